@@ -12,6 +12,7 @@ use drover_socket::ConnectionInfo;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
+use crate::blocking::Poll;
 use crate::multi::Multi;
 use crate::outage::Pipeline;
 use crate::pubsub::Subscriptions;
@@ -39,6 +40,8 @@ pub(crate) struct Client {
     /// The retry of a job that it has left waiting for space. It gets no further replies.
     pub held_command: Option<Vec<Bytes>>,
     pub pipeline: Pipeline,
+    /// Its latest blocking command, if that has timed out.
+    pub poll: Option<Arc<Poll>>,
     /// Closes the connection after the running command. A stopping node cancels it too.
     pub killed: CancellationToken,
     /// Cancelled with `killed`, or when the peer has closed its side.
@@ -97,6 +100,7 @@ impl Client {
             has_pinged: false,
             held_command: None,
             pipeline: Pipeline::default(),
+            poll: None,
             killed,
             left,
             entry,

@@ -11,6 +11,7 @@ use drover_kv::node::Error;
 use drover_metrics::Metrics;
 use futures::future::BoxFuture;
 
+use crate::blocking::Polls;
 use crate::contact::Contact;
 use crate::databases::Databases;
 use crate::dispatch::Space;
@@ -66,6 +67,7 @@ pub(crate) struct Node {
     pub forwarded_scripts: Scripts,
     pub contact: Contact,
     pub draws: SpareDraws,
+    pub polls: Polls,
     pub pubsub: PubSub,
     pub redelivery: Arc<Redelivery>,
     pub sentinel: Sentinel,
@@ -86,6 +88,7 @@ impl Node {
             forwarded_scripts: Scripts::default(),
             contact: Contact::default(),
             draws: SpareDraws::default(),
+            polls: Polls::default(),
             pubsub: PubSub::default(),
             redelivery: Redelivery::new(config, Arc::clone(&metrics)),
             sentinel: Sentinel::default(),

@@ -13,6 +13,7 @@ mod expiry;
 pub mod forwarding;
 mod groups;
 mod hyperloglog;
+mod idle;
 mod import;
 mod large;
 mod names;

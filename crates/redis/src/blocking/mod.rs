@@ -2,7 +2,9 @@
 //!
 //! A command first runs like any other. If it finds nothing, it [waits](Store::wait) for the metadata rows of its keys,
 //! from the snapshot of that run. A timeout, `CLIENT UNBLOCK` or a disconnection ends the wait unless a commit is in
-//! flight.
+//! flight. Workers that are `idle` share their first runs.
+
+mod idle;
 
 use std::future::pending;
 use std::pin::pin;
@@ -18,6 +20,7 @@ use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_kv::Reason;
 use futures::future::BoxFuture;
+pub(crate) use idle::{Poll, Polls};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -34,8 +37,9 @@ const PAUSE: Duration = Duration::from_millis(250);
 
 pub(crate) async fn run(client: &mut Client, command: Vec<Bytes>) -> Result<Reply> {
     let started = Instant::now();
+    let poll = client.poll.take().filter(|poll| poll.matches(client.db, &command));
     let reply = loop {
-        let result = complete(client, command.clone(), started).await;
+        let result = complete(client, command.clone(), started, poll.as_ref()).await;
         let wait = dispatch::end_step(client, false).filter(|_| Wait::has_stopped(&result));
         let timeout = wait.and_then(|wait| timeout_of(&command).filter(|limit| limit.is_some() || !wait.is_for_disk));
         let Some(timeout) = timeout else { break result? };
@@ -51,7 +55,9 @@ pub(crate) async fn run(client: &mut Client, command: Vec<Bytes>) -> Result<Repl
     if client.has_pinged && command[0].eq_ignore_ascii_case(b"brpop") {
         client.deliveries.note_task(&reply);
     }
-    if reply == NO_REPLY {
+    if reply == Reply::NullArray {
+        client.poll = poll.or_else(|| Poll::of(client, &command));
+    } else if reply == NO_REPLY {
         // The commands behind this one must not run.
         client.killed.cancel();
     }
@@ -98,12 +104,17 @@ fn timeout_of(command: &[Bytes]) -> Option<Option<Duration>> {
     }
 }
 
-async fn complete(client: &Client, command: Vec<Bytes>, started: Instant) -> Result<Reply> {
+async fn complete(client: &Client, command: Vec<Bytes>, started: Instant, poll: Option<&Arc<Poll>>) -> Result<Reply> {
     let first = FirstRun { command, context: client.context(), left: client.left.clone(), admission: Arc::default() };
+    if let Some(poll) = poll
+        && let Some(reply) = poll.complete(client, &first, started).await?
+    {
+        return Ok(reply);
+    }
     let (store, (reply, blocked), snapshot) = try_once(client, &first).await?;
     let Some(blocked) = blocked else { return Ok(reply) };
     let deadline = blocked.timeout.and_then(|timeout| started.checked_add(timeout));
-    let waiter = BlockedCommand { retry: Retry::new(first.command.clone(), blocked)?, first };
+    let waiter = BlockedCommand { retry: Retry::new(first.command.clone(), blocked)?, first, poll: None };
     let mut reply = Reply::NullArray;
     let stop = async { reply = stopped(client, deadline).await };
     Ok(wait(client, store, snapshot, waiter, stop).await?.unwrap_or(reply))
@@ -252,6 +263,16 @@ impl Forwardable for FirstRun {
 struct BlockedCommand {
     first: FirstRun,
     retry: Retry,
+    /// If it may have skipped its first run: its poll, and when it started.
+    poll: Option<(Arc<Poll>, Instant)>,
+}
+
+impl BlockedCommand {
+    /// Whether no run has checked its keys since it started. One of them may have had the wrong type all along, which a
+    /// [`Retry`] would ignore.
+    fn needs_first_run(&self) -> bool {
+        self.poll.as_ref().is_some_and(|(poll, started)| !poll.was_empty_after(*started))
+    }
 }
 
 /// Runs a blocked command again. Unlike the first run, it ignores keys of the wrong type, except in `XREADGROUP`.
@@ -307,6 +328,9 @@ impl Retry {
 impl Command<Option<Reply>> for BlockedCommand {
     fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::node::Result<Option<Reply>>> {
         Box::pin(async move {
+            if self.needs_first_run() {
+                return self.first.run(txn).await.map(|(reply, blocked)| blocked.is_none().then_some(reply));
+            }
             let FirstRun { context, admission, .. } = &self.first;
             admission.begin(context);
             let reply =
@@ -317,7 +341,7 @@ impl Command<Option<Reply>> for BlockedCommand {
     }
 
     fn forwardable(&self) -> Option<&dyn Forwardable> {
-        self.first.forwardable().and(Some(self))
+        self.first.forwardable().filter(|_| !self.needs_first_run()).and(Some(self))
     }
 
     fn read_output(&self, output: Bytes) -> Option<Option<Reply>> {
