@@ -94,6 +94,13 @@ impl<'a> Delivery<'a> {
             || Instant::now() >= self.notice_at
     }
 
+    /// Rounds down to a 32nd of the interval, so that idle watches wake the node together.
+    fn next_notice(&self) -> Instant {
+        let (started_at, progress) = (self.stream.watches.started_at, self.watcher.spec().progress);
+        let due = started_at.elapsed() + progress;
+        started_at + due - Duration::from_nanos((due.as_nanos() % (progress / 32).as_nanos()) as u64)
+    }
+
     fn authorize(&self) -> Result<(), Error> {
         self.stream.caller.recheck(footprint(self.watcher.spec()))
     }
@@ -154,7 +161,7 @@ impl<'a> Delivery<'a> {
         self.control.credit.fetch_sub(i64::try_from(bytes).unwrap_or(i64::MAX), SeqCst);
         let (resolved, fragment) = (self.watcher.resolved(), self.watcher.is_fragment());
         self.requested.take_if(|at| *at <= resolved);
-        (self.sent_fragment, self.notice_at) = (fragment, Instant::now() + self.watcher.spec().progress);
+        (self.sent_fragment, self.notice_at) = (fragment, self.next_notice());
         stream.watches.front.metrics().watch.events.inc_by(events.len() as u64);
         let response = WatchUpdate { id: self.id, events, resolved, fragment, error: None };
         stream.outbox.send(response, ticket);

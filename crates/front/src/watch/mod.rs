@@ -26,6 +26,7 @@ use drover_kv::Reason;
 use drover_kv::node::Error;
 use futures::stream::BoxStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 
 use crate::auth::Footprint;
 use crate::describe::Keys;
@@ -67,6 +68,7 @@ pub(crate) struct Watches {
     hub: Arc<Hub>,
     slots: Arc<Semaphore>,
     limits: WatchLimits,
+    started_at: Instant,
 }
 
 /// What the watches of one stream share.
@@ -118,7 +120,8 @@ impl Session {
 impl Watches {
     pub(crate) fn new(front: Arc<Front>, limits: WatchLimits) -> Arc<Self> {
         let hub = Hub::with_retention(Arc::clone(front.coordinator()), limits.buffer_bytes, limits.retention);
-        let watches = Arc::new(Self { front, hub, slots: Arc::new(Semaphore::new(limits.max_watchers)), limits });
+        let slots = Arc::new(Semaphore::new(limits.max_watchers));
+        let watches = Arc::new(Self { front, hub, slots, limits, started_at: Instant::now() });
         let observed = Arc::downgrade(&watches);
         watches.front.metrics().on_scrape(move |_| observed.upgrade().iter().for_each(|watches| watches.observe()));
         watches
