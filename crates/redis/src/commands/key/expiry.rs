@@ -57,15 +57,14 @@ async fn set(db: &mut Db<'_>, mut args: Args<'_>, command: &str, unit_ms: i64, o
     let condition = Condition::parse(args)?;
     let at = time.integer()?.checked_mul(unit_ms).and_then(|ms| ms.checked_add(origin_ms));
     let at = at.ok_or_else(|| Error::new(format_args!("invalid expire time in '{command}' command")))?;
-    let Some(mut meta) = db.meta(name).await?.filter(|meta| condition.allows(meta.expire_at, at)) else {
+    let Some(meta) = db.meta(name).await?.filter(|meta| condition.allows(meta.expire_at, at)) else {
         return Ok(false.into());
     };
     db.expire_pops(name, Some(at.max(0).cast_unsigned())).await?;
     if at <= db.now_ms() {
         db.remove(name).await?;
     } else {
-        meta.expire_at = Some(at.cast_unsigned());
-        db.store(name, &meta).await?;
+        db.store_expiry(name, meta, Some(at.cast_unsigned())).await?;
     }
     Ok(true.into())
 }

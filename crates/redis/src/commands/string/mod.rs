@@ -1,4 +1,4 @@
-//! Strings, which are stored whole in their metadata row until a bitmap command moves them to pages.
+//! Strings, which are stored whole in their metadata row until a partial change moves them to pages.
 
 mod number;
 mod options;
@@ -14,7 +14,7 @@ use options::{Expiry, Options, Unit};
 use crate::rows::{KeyMeta, Kind, StoredString};
 use crate::{Args, Db, Error, Reply, Result};
 
-/// Redis's own limit. Drover's is `limits.value_bytes`.
+/// Redis's own limit. A string that is stored whole must also fit `limits.value_bytes`.
 const REDIS_MAX_BYTES: usize = 512 << 20;
 
 /// A key's string and its expiry.
@@ -55,14 +55,14 @@ pub(crate) async fn getdel(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
 
 pub(crate) async fn getex(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let (name, options) = (args.next()?, Options::of_getex(args)?);
-    let Some(mut meta) = db.meta(name).await? else { return Ok(Reply::Null) };
+    let Some(meta) = db.meta(name).await? else { return Ok(Reply::Null) };
     let (value, before) = (StoredString::of(db, name, Some(&meta)).await?.value(db).await?, meta.expire_at);
-    meta.expire_at = match options.expiry {
+    let expire_at = match options.expiry {
         None | Some(Expiry::Keep) => before,
         Some(expiry) => expiry.resolve(db.now_ms(), "getex")?,
     };
-    if meta.expire_at != before {
-        db.store(name, &meta).await?;
+    if expire_at != before {
+        db.store_expiry(name, meta, expire_at).await?;
     }
     Ok(value.into())
 }
@@ -152,16 +152,15 @@ pub(crate) async fn setrange(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Repl
     overwrite(db, name, Some(offset), part).await
 }
 
-/// Writes at `offset` or at the end, and returns the new length. It never converts between a plain and a paged string.
+/// Writes at `offset` or at the end, and returns the new length.
 async fn overwrite(db: &mut Db<'_>, name: &[u8], offset: Option<usize>, part: &[u8]) -> Result<Reply> {
     let string = StoredString::open(db, name).await?;
     let offset = offset.unwrap_or(string.len());
     let len = offset.saturating_add(part.len()).max(string.len());
-    if string.has_rows() {
-        check_length(len, usize::MAX)?;
+    check_length(len, if string.has_rows() { usize::MAX } else { db.txn.limits().value_bytes })?;
+    if string.has_rows() || string.should_page(db, len).await? {
         string.write_at(db, offset, part).await?;
     } else {
-        check_length(len, db.txn.limits().value_bytes)?;
         db.txn.hold(len)?;
         let mut value = string.value(db).await?.unwrap_or_default().to_vec();
         value.resize(len, 0);

@@ -10,19 +10,24 @@
 //! ```
 //!
 //! A missing page is all zeros. The first page always exists, so the map is never empty or inline.
+//!
+//! Reading pages costs more than reading one row. `APPEND`, `SETRANGE` and a renewed expiry therefore move only a string
+//! of more than [`MAX_REWRITTEN_BYTES`], and `SET` always stores its value whole.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
+use drover_adapter::Purpose;
 use drover_kv::Reason;
 
 use super::{INLINE_BYTES, Map};
-use crate::rows::{KeyMeta, Kind, SINCE_0_5, Span, damaged};
+use crate::rows::{Generation, KeyMeta, Kind, SINCE_0_5, Span, damaged};
 use crate::{Db, Result};
 
 pub(crate) const PAGE_BYTES: usize = 4096;
 const _: () = assert!(PAGE_BYTES > INLINE_BYTES);
+const MAX_REWRITTEN_BYTES: usize = 64 << 10;
 /// The index of the string's length in the map's type state.
 const LENGTH: usize = 0;
 
@@ -79,6 +84,18 @@ impl<'a> StoredString<'a> {
             Form::Whole(_, expire_at) => *expire_at,
             Form::Rows(map) => map.expire_at,
         }
+    }
+
+    /// Whether a change that leaves `len` bytes should move the string to pages, instead of rewriting it whole. Pages
+    /// take longer keys and more rows, which must not make the command exceed a limit.
+    pub async fn should_page(&self, db: &mut Db<'_>, len: usize) -> Result<bool> {
+        if self.inline().len() <= MAX_REWRITTEN_BYTES {
+            return Ok(false);
+        }
+        let key_bytes = db.locate(self.name).await?.key.len() + size_of::<Generation>() + size_of::<u32>();
+        let rows = len.div_ceil(PAGE_BYTES);
+        let fits = key_bytes <= db.txn.limits().key_bytes && db.txn.can_spare(rows, rows * (key_bytes + PAGE_BYTES));
+        Ok(fits && db.txn.has_version(SINCE_0_5).await?)
     }
 
     /// The whole string, if the key exists.
@@ -209,6 +226,26 @@ impl<'a> StoredString<'a> {
 
     fn inline(&self) -> &[u8] {
         if let Form::Whole(string, _) = &self.form { string } else { &[] }
+    }
+}
+
+impl Db<'_> {
+    /// Changes the expiry of a key of any type, which rewrites its metadata row. An expiry that is renewed once will
+    /// probably be renewed again, so a large string then moves out of that row.
+    pub async fn store_expiry(&mut self, name: &[u8], mut meta: KeyMeta, expire_at: Option<u64>) -> Result<()> {
+        let is_renewed = meta.expire_at.is_some() && expire_at > Some(self.now_ms().unsigned_abs());
+        meta.expire_at = expire_at;
+        if !is_renewed || meta.kind() != Kind::String {
+            return self.store(name, &meta).await;
+        }
+        let string = StoredString::of(self, name, Some(&meta)).await?;
+        let should_page = string.should_page(self, string.len()).await?;
+        self.store(name, &meta).await?;
+        // A full database admits expiries because they add nothing, but pages take more space.
+        if should_page && self.txn.has_space(Purpose::Adds) {
+            Box::pin(string.write(self, Pages::new(), 0)).await?;
+        }
+        Ok(())
     }
 }
 
