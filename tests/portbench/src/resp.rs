@@ -1,4 +1,5 @@
-//! The load generator of `scripts/bench redis`. Each client has its own connection and one command in flight.
+//! The load generator of `scripts/bench redis`. Each client has its own connection and one command or pipeline in
+//! flight.
 
 #![allow(clippy::print_stdout, reason = "a command-line tool")]
 
@@ -16,6 +17,9 @@ const BATCH: u64 = 500;
 const COUNTER: &str = "bench/counter";
 const QUEUE: &str = "bench/queue";
 const BACKLOG: &str = "bench/backlog";
+const LOOP: &str = "local sum = 0 for n = 1, 1000000 do sum = sum + n % 7 end return sum";
+/// What an idle Celery worker passes to `BRPOP`: a list for each priority, and a timeout of one second.
+const CELERY_POLL: [&str; 5] = ["celery", "celery\x06\x163", "celery\x06\x166", "celery\x06\x169", "1"];
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Workload {
@@ -35,6 +39,10 @@ enum Workload {
     Pop,
     /// Pass --keys elements through the backlog, in batches
     Age,
+    /// Run a Lua loop of a million steps
+    Lua,
+    /// Poll empty lists, as idle Celery workers do; prints a line once all have connected
+    Idle,
 }
 
 /// Measures one workload through Redis's protocol. It overwrites keys, so use a scratch server.
@@ -53,12 +61,18 @@ struct Options {
     /// The size of a value or an element
     #[arg(long, default_value_t = 256)]
     value_bytes: usize,
-    /// The duration of set, get, incr and queue
+    /// The duration of set, get, incr, queue, lua and idle
     #[arg(long, default_value_t = 5.0)]
     seconds: f64,
     /// Pipeline `WAIT REPLICAS 0` and `WAITAOF 1 REPLICAS 0` with each write
     #[arg(long, value_name = "REPLICAS")]
     wait_aof: Option<u32>,
+    /// Give the keys of fill and set an expiry of one day
+    #[arg(long)]
+    expire: bool,
+    /// The commands that set sends together
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u64).range(1..))]
+    pipeline: u64,
 }
 
 struct Worker {
@@ -71,10 +85,18 @@ struct Worker {
 }
 
 impl Worker {
-    /// Records the latency unless the command found nothing.
     async fn timed(&mut self, name: &'static str, arguments: Vec<Bytes>) -> Result<Reply> {
-        let mut commands = vec![[vec![name.into()], arguments].concat()];
-        if let Some(replicas) = self.options.wait_aof.filter(|_| name != "GET") {
+        self.timed_pipeline(name, vec![arguments]).await
+    }
+
+    /// Sends a command once for each list of arguments, and returns the first reply. Records the latency for each,
+    /// unless a queue's consumer found nothing.
+    async fn timed_pipeline(&mut self, name: &'static str, lists: Vec<Vec<Bytes>>) -> Result<Reply> {
+        let count = lists.len();
+        let mut commands: Vec<Vec<Bytes>> =
+            lists.into_iter().map(|arguments| [vec![Bytes::from(name)], arguments].concat()).collect();
+        let writes = !matches!(self.options.workload, Workload::Get | Workload::Lua | Workload::Idle);
+        if let Some(replicas) = self.options.wait_aof.filter(|_| writes) {
             // WAITAOF alone takes a second unless other clients wait too: a replica reports its sync only when it is
             // asked again.
             commands.push(vec!["WAIT".into(), replicas.to_string().into(), "0".into()]);
@@ -85,18 +107,35 @@ impl Worker {
         if let Some(error) = replies.iter().find(|reply| matches!(reply, Reply::Error(_))) {
             bail!("{name}: {error:?}");
         }
-        self.latencies.extend((replies[0] != Reply::NullArray).then(|| sent.elapsed()));
+        if replies[0] != Reply::NullArray || self.options.workload != Workload::Queue {
+            self.latencies.extend(std::iter::repeat_n(sent.elapsed(), count));
+        }
         Ok(replies.swap_remove(0))
     }
 
     /// Runs step number `step` of all clients' steps.
     async fn step(&mut self, step: u64) -> Result<()> {
-        let Options { workload, keys, value_bytes, .. } = *self.options;
+        let Options { workload, keys, value_bytes, expire, pipeline, .. } = *self.options;
         let (random_key, value) = (|| key("bench", rand::random_range(0..keys)), || random_value(value_bytes));
         let batch = step * BATCH..keys.min((step + 1) * BATCH);
+        let set =
+            |key: Bytes| if expire { vec![key, value(), "EX".into(), "86400".into()] } else { vec![key, value()] };
         match workload {
+            Workload::Fill if expire => {
+                self.timed_pipeline("SET", batch.map(|n| set(key("bench", n))).collect()).await?;
+            }
             Workload::Fill => drop(self.timed("MSET", batch.flat_map(|n| [key("bench", n), value()]).collect()).await?),
-            Workload::Set => drop(self.timed("SET", vec![random_key(), value()]).await?),
+            Workload::Set => {
+                drop(self.timed_pipeline("SET", (0..pipeline).map(|_| set(random_key())).collect()).await?)
+            }
+            Workload::Lua => {
+                let sum = self.timed("EVAL", vec![LOOP.into(), "0".into()]).await?;
+                ensure!(sum == Reply::Integer(2_999_998), "the loop returned {sum:?}");
+            }
+            Workload::Idle => {
+                let job = self.timed("BRPOP", CELERY_POLL.map(Bytes::from).to_vec()).await?;
+                ensure!(job == Reply::NullArray, "a list was not empty");
+            }
             Workload::Get => {
                 ensure!(
                     self.timed("GET", vec![random_key()]).await? != Reply::Null,
@@ -134,8 +173,12 @@ impl Worker {
         let steps = match self.options.workload {
             Workload::Fill | Workload::Push | Workload::Age => Some(self.options.keys.div_ceil(BATCH)),
             Workload::Pop => Some(self.options.keys),
-            Workload::Set | Workload::Get | Workload::Incr | Workload::Queue => None,
+            Workload::Set | Workload::Get | Workload::Incr | Workload::Queue | Workload::Lua | Workload::Idle => None,
         };
+        if self.options.workload == Workload::Idle {
+            // Real workers are not in lockstep, which would let their polls share requests.
+            tokio::time::sleep(Duration::from_micros(1_000_000 * self.number / self.options.clients)).await;
+        }
         let mut ended = Instant::now();
         for step in (self.number..steps.unwrap_or(u64::MAX)).step_by(self.options.clients as usize) {
             let measured = self.latencies.len();
@@ -159,6 +202,9 @@ async fn main() -> Result<()> {
         let reply = client.call(["DEL", COUNTER, QUEUE]).await?;
         ensure!(matches!(reply, Reply::Integer(_)), "{address} does not serve: {reply:?}");
         workers.push(Worker { options: Arc::clone(&options), number, client, latencies: Vec::new(), added: 0 });
+    }
+    if options.workload == Workload::Idle {
+        println!("ready");
     }
     let began = Instant::now();
     let results = join(workers.into_iter().map(|worker| worker.run(began + duration)).collect()).await?;

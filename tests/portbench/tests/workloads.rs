@@ -22,7 +22,8 @@ fn run(program: &str, address: &str, arguments: &str) -> Result<u64, String> {
     let mut command = Command::new(program);
     command.args(["--endpoints", address, "--clients", "2", "--seconds", "0.1"]);
     let output = command.args(arguments.split(' ')).output().expect("the program runs");
-    let report = serde_json::from_slice::<Value>(&output.stdout).ok().filter(|_| output.status.success());
+    let report = output.stdout.strip_prefix(b"ready\n").unwrap_or(&output.stdout);
+    let report = serde_json::from_slice::<Value>(report).ok().filter(|_| output.status.success());
     report.and_then(|report| report["count"].as_u64()).ok_or(String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
@@ -33,7 +34,9 @@ async fn each_redis_workload_counts_what_it_measures_and_rejects_wrong_replies()
     assert!(count("get").unwrap_err().contains("a key is missing"));
     assert!(count("set --wait-aof 0").unwrap_err().contains("appendonly is disabled"));
     assert_eq!(count("fill --keys 1100"), Ok(3));
-    for workload in ["get", "set", "incr", "queue"] {
+    assert_eq!(["fill --expire --keys 600", "idle"].map(count), [Ok(600), Ok(2)]);
+    assert_eq!(count("set --expire --pipeline 16").unwrap() % 16, 0);
+    for workload in ["get", "set", "incr", "queue", "lua"] {
         assert!(count(&format!("{workload} --keys 1100")).unwrap() >= 1, "{workload}");
     }
     assert_eq!(["push --keys 7", "age --keys 1100", "pop --keys 7"].map(count), [Ok(1), Ok(6), Ok(7)]);
@@ -54,6 +57,9 @@ async fn each_etcd_workload_counts_what_it_measures_and_rejects_wrong_responses(
     assert_eq!(count("fill --directory other --compressible --keys 5"), Ok(1));
     assert!(count("count --directory other --keys 6").unwrap_err().contains("the count is 5"));
     assert_eq!(count("watch --keys 3 --watchers 5 --rate 100"), Ok(50));
+    for workload in ["open-watches", "trail", "idle-watches"] {
+        assert!(count(&format!("{workload} --keys 4")).unwrap() >= 1, "{workload}");
+    }
     assert_eq!(count("leases --keys 7"), Ok(7));
 }
 

@@ -36,6 +36,12 @@ enum Workload {
     Count,
     /// Put keys at a fixed rate, and time their events
     Watch,
+    /// Time how long a new stream takes to create the first client's watchers
+    OpenWatches,
+    /// Put a key on the last node, and time how long after the response its event reaches the first
+    Trail,
+    /// Keep watchers open without writes; prints a line once all are created
+    IdleWatches,
     /// Keep one ten-second lease per key alive, and count the lost keys
     Leases,
 }
@@ -142,6 +148,9 @@ async fn main() -> Result<()> {
         Workload::Page | Workload::FirstPage => kv::measure(&load, kv::pages).await,
         Workload::Count => kv::measure(&load, kv::count).await,
         Workload::Watch => watch::measure(&load).await,
+        Workload::OpenWatches => watch::measure_opening(&load).await,
+        Workload::Trail => watch::measure_trail(&load).await,
+        Workload::IdleWatches => watch::stay_idle(&load).await,
         Workload::Leases => leases::measure(&load).await,
     };
     println!("{}", report?);
