@@ -39,7 +39,7 @@ fill_table() {
             --from "${row:0:2*(${#1}+14)}$(printf %04x $((65536 * n / GROUPS_OF_DROVER)))"
     done
     generate fill --name "$1" --keys "$2" --clients 12 >/dev/null
-    generate get --name "$1" --keys "$2" --seconds 1 >/dev/null
+    generate get --name "$1" --keys "$2" --seconds "$(warm_seconds)" >/dev/null
 }
 
 # Measures one side of $row: `baseline` or `aws`.
@@ -65,7 +65,7 @@ check_rows
 require_programs drover-aws-bench
 for ((round = 1; round <= ROUNDS; round++)); do
     SERVE=aws start_drover "$DROVER" drover "$GROUPS_OF_DROVER" "$KEYS"
-    unary --mix get --seconds 1 >/dev/null
+    unary --mix get --seconds "$(warm_seconds)" >/dev/null
     fill_table bench "$KEYS"
     ! has_row query || fill_table small $((KEYS / 10))
     for row in $ALL_ROWS; do

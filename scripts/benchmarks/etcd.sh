@@ -58,7 +58,7 @@ measure_row() {
 measure_requests() {
     local row
     start_filled "$1" "$KEYS"
-    generate get --keys "$KEYS" --clients "$CLIENTS" --seconds 1 >/dev/null
+    generate get --keys "$KEYS" --clients "$CLIENTS" --seconds "$(warm_seconds)" >/dev/null
     for row in ${ALL_ROWS% memory}; do
         ! has_row "$row" || measure_row "$1" "$row"
     done

@@ -53,7 +53,8 @@ measure() {
             eventually drover group transfer-leader "$group" --to $((group > 2 ? group - 1 : 1))
         done
     fi
-    eventually "$DROVER" bench "${target[@]}" --keys "$KEYS" --value-bytes "$VALUE_BYTES" --mix get --seconds 1 --warm-up 1ms
+    eventually "$DROVER" bench "${target[@]}" --keys "$KEYS" --value-bytes "$VALUE_BYTES" --mix get \
+        --seconds "$(warm_seconds)" --warm-up 1ms
     for row in $ROWS; do
         for client in "${clients[@]}"; do
             ! can_run "$client" "$row" || measure_row "$1" "$client" "$row" "${target[@]}"

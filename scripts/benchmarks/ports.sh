@@ -33,6 +33,11 @@ divide_keyspace() {
     done
 }
 
+# Prints how long to read before measuring. Rows of gets need a few reads of each key, which fill the nodes' caches.
+warm_seconds() {
+    if [[ "$ROWS" == *get* ]]; then echo "${WARM_SECONDS:-$((1 + KEYS / 7000))}"; else echo 1; fi
+}
+
 # Runs a load generator, and keeps the figures of its report.
 #   record SYSTEM-ROW COMMAND...
 record() {
@@ -45,6 +50,38 @@ record() {
     for figure in per_second p50_ms p99_ms p50_us p99_us node_cpu_us lost; do
         ! grep -q "\"$figure\": *[0-9]" "$report" || largest_of "$figure" "$report" >>"$RESULTS/$1.$figure"
     done
+}
+
+# Like `record`, and also keeps the CPU time of all nodes for each request, as node_cpu_us.
+record_cpu() {
+    local from report="$WORK/report.json"
+    from="$(cpu_ms "${PIDS[@]}")"
+    record "$@"
+    [[ ! -s "$report" ]] ||
+        ratio $((1000 * ($(cpu_ms "${PIDS[@]}") - from))) "$(last_of count "$report")" >>"$RESULTS/$1.node_cpu_us"
+}
+
+# Prints the milliseconds of CPU time that all nodes use in a second, over $SECONDS_EACH seconds.
+cpu_rate() {
+    local from
+    from="$(cpu_ms "${PIDS[@]}")"
+    sleep "$SECONDS_EACH"
+    ratio $(($(cpu_ms "${PIDS[@]}") - from)) "$SECONDS_EACH"
+}
+
+# Keeps that rate without clients as `empty`, and what a generator's idle clients add to it as `added`. The generator
+# prints a line when they are ready, and they then get two seconds to settle.
+#   record_idle SYSTEM-ROW COMMAND...
+record_idle() {
+    local empty busy
+    wait_for_compactions
+    empty="$(cpu_rate)"
+    if busy="$("${@:2}" --seconds $((SECONDS_EACH + 3)) | { read -r && sleep 2 && cpu_rate && cat >&2; })"; then
+        echo "$empty" >>"$RESULTS/$1.empty"
+        awk "BEGIN { print $busy - $empty }" >>"$RESULTS/$1.added"
+    else
+        FAILED+=("$1")
+    fi
 }
 
 is_complete() {
@@ -96,6 +133,14 @@ print_pair() {
 #   print_row ROW.FIGURE DECIMALS LABEL
 print_row() {
     ! has_row "$1" || print_pair "$PEER-$1" "drover-$1" "$2" "$3"
+}
+
+#   print_idle ROW LABEL
+print_idle() {
+    local other="$PEER-$1.added" own="drover-$1.added"
+    # A difference may be near zero or negative, so a ratio would mean nothing.
+    ! has_row "$1" || echo "| $2: added CPU time, ms per second | $(cell "$other" 0) | $(cell "$own" 0) | |"
+    print_row "$1.empty" 0 "– the nodes without them"
 }
 
 print_rate() {

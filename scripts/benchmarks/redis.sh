@@ -4,19 +4,23 @@
 #
 #   ROUNDS=3            fresh clusters per system
 #   SECONDS_EACH=3      duration of each measurement; concurrent SETs run three times as long
-#   ROWS="get set incr queue bullmq pop redeliver"    a selection; they run in this order
-#   CLIENTS="50 1"      each row but pop runs with each of these
+#   ROWS="idle lua get set pipeline incr queue bullmq expiry pop redeliver"    a selection; they run in this order
+#   ROWS=steady         only Drover, before and after STEADY_SECONDS=600 of SETs; it needs about 8 GB of disk
+#   CLIENTS="50 1"      the rows from get to expiry, and redeliver, run with each of these; steady with the first
+#   WORKERS=1000        idle Celery workers
 #   POPS=1000000        pop is measured before and after this many elements have passed through its list
 #   CPU_POPS=50000      redeliver compares the nodes' CPU time for this many pops with and without redis.redeliver
 #   KEYS=100000   VALUE_BYTES=256   GROUPS_OF_DROVER=3
 
 # shellcheck shell=bash
 
-ALL_ROWS="get set incr queue bullmq pop redeliver"
-ROWS="${ROWS:-$ALL_ROWS}"
+ALL_ROWS="idle lua get set pipeline incr queue bullmq expiry pop redeliver steady"
+ROWS="${ROWS:-${ALL_ROWS% steady}}"
 ROUNDS="${ROUNDS:-3}"
 SECONDS_EACH="${SECONDS_EACH:-3}"
 CLIENTS="${CLIENTS:-50 1}"
+WORKERS="${WORKERS:-1000}"
+STEADY_SECONDS="${STEADY_SECONDS:-600}"
 POPS="${POPS:-1000000}"
 CPU_POPS="${CPU_POPS:-50000}"
 KEYS="${KEYS:-100000}"
@@ -55,10 +59,10 @@ start_filled() {
         ENDPOINTS="$PORT_NODES" DURABILITY=()
         eventually generate fill --keys 1
         divide_keyspace redis "$KEYS"
-        unary --mix get --seconds 1 >/dev/null
+        if has_row get || has_row set; then unary --mix get --seconds "$(warm_seconds)" >/dev/null; fi
     fi
     generate fill --keys "$KEYS" --clients 3 >/dev/null
-    generate get --keys "$KEYS" --seconds 1 >/dev/null
+    generate get --keys "$KEYS" --seconds "$(warm_seconds)" >/dev/null
 }
 
 # Measures $row with $clients, through a system's Redis port or, for `unary`, through gRPC.
@@ -68,9 +72,42 @@ measure_row() {
     [[ "$row" != set || "$clients" == 1 ]] || seconds=$((3 * SECONDS_EACH))
     case "$1:$row" in
         unary:*) record "$result" unary --mix "${row/set/put}" --no-prefill --clients "$clients" --seconds "$seconds" ;;
+        *:pipeline)
+            record "$result:single" generate set --keys "$KEYS" --clients "$clients" --seconds "$seconds"
+            record "$result" generate set --keys "$KEYS" --clients "$clients" --seconds "$seconds" --pipeline 16
+            ;;
+        Valkey:expiry) ;;
+        drover:expiry) in_turn "$round" measure_expiry plain expiring ;;
         *:bullmq) record "$result" node tests/portbench/bullmq.cjs "$ENDPOINTS" "$clients" "$seconds" "$VALUE_BYTES" ;;
         *) record "$result" generate "$row" --keys "$KEYS" --clients "$clients" --seconds "$seconds" ;;
     esac
+}
+
+# Measures GET and SET with $clients.
+#   measure_strings SYSTEM-ROW SECONDS [options]
+measure_strings() {
+    local command
+    for command in get set; do
+        record_cpu "$1:$command" generate "$command" --keys "$KEYS" --clients "$clients" --seconds "${@:2}"
+    done
+}
+
+#   measure_expiry plain|expiring
+measure_expiry() {
+    local options=()
+    [[ "$1" == plain ]] || options=(--expire)
+    generate fill --keys "$KEYS" --clients 1 "${options[@]}" >/dev/null
+    measure_strings "$1-expiry:$clients" "$SECONDS_EACH" "${options[@]}"
+}
+
+# The measurements are long, so that the later ones include their share of flushes and compactions.
+measure_steady() {
+    local clients="${CLIENTS%% *}"
+    start_filled drover
+    measure_strings fresh-steady $((5 * SECONDS_EACH))
+    generate set --keys "$KEYS" --clients "$clients" --seconds "$STEADY_SECONDS" >&2
+    measure_strings aged-steady $((5 * SECONDS_EACH))
+    remove_nodes
 }
 
 # The list never empties, so the later pops are next to the tombstones of all earlier ones.
@@ -100,7 +137,9 @@ measure_pop_cpu() {
 measure() {
     local row clients
     start_filled "$1"
-    for row in ${ALL_ROWS% pop *}; do
+    ! has_row idle || record_idle "$1-idle" generate idle --clients "$WORKERS"
+    ! has_row lua || record "$1-lua" generate lua --clients 1 --seconds "$SECONDS_EACH"
+    for row in get set pipeline incr queue bullmq expiry; do
         has_row "$row" || continue
         for clients in $CLIENTS; do
             case "$1:$row" in
@@ -123,22 +162,27 @@ count_clients() {
 }
 
 check_rows
+ulimit -n "$(ulimit -Hn)"
 scripts/setup --redis
 require_programs drover-resp-bench
 export NODE_PATH="$REDIS_CLIENTS/bullmq/node_modules"
 for ((round = 1; round <= ROUNDS; round++)); do
-    [[ "$ROWS" == redeliver ]] || in_turn "$round" measure Valkey drover
+    [[ "$ROWS" =~ ^(redeliver|steady)$ ]] || in_turn "$round" measure Valkey drover
     ! has_row redeliver || in_turn "$round" measure_pop_cpu plain recorded
+    ! has_row steady || measure_steady
 done
 
 print_header "Valkey $VALKEY_RELEASE"
 for n in $CLIENTS; do
     print_rate "set:$n" "\`SET\`, $(count_clients "$n")"
     print_rate "get:$n" "\`GET\`, $(count_clients "$n")"
+    print_rate "pipeline:$n" "\`SET\` in pipelines of 16, $(count_clients "$n")"
     print_rate "incr:$n" "\`INCR\` of one key, $(count_clients "$n")"
     print_rate "queue:$n" "\`LPUSH\` and \`BRPOP\` on one list, $(count_clients "$n")"
     print_rate "bullmq:$n" "BullMQ jobs, $n at a time"
 done
+print_row lua.p50_ms 1 "A Lua loop of a million steps: median, ms"
+print_idle idle "$WORKERS idle Celery workers"
 print_row pop:new.p50_ms 2 "\`RPOP\` from a new list: median, ms"
 print_row pop:aged.p50_ms 2 "– after $POPS pops"
 
@@ -146,10 +190,27 @@ printf '\n| Drover against itself, per second | Baseline | Command | ÷ baseline
 for n in $CLIENTS; do
     print_own "unary-set:$n" "drover-set:$n" "\`SET\` against unary puts, $(count_clients "$n")"
     print_own "unary-get:$n" "drover-get:$n" "\`GET\` against unary gets, $(count_clients "$n")"
+    print_own "drover-pipeline:$n"{:single,} "\`SET\` in pipelines of 16 against single ones, $(count_clients "$n")"
+    print_own "Valkey-pipeline:$n"{:single,} "– the same in Valkey"
     print_own "drover-set:$n" "drover-incr:$n" "\`INCR\` of one key against \`SET\`, $(count_clients "$n")"
     print_own "drover-set:$n" "drover-queue:$n" "\`LPUSH\` and \`BRPOP\` against \`SET\`, $(count_clients "$n")"
 done
 print_own drover-pop:new drover-pop:aged "\`RPOP\` after $POPS pops against a new list"
+if has_row expiry; then
+    printf '\n| CPU time of all nodes, µs | Plain | With an expiry | ÷ plain |\n|---|---:|---:|---:|\n'
+    for n in $CLIENTS; do
+        for command in set get; do
+            print_pair {plain,expiring}"-expiry:$n:$command.node_cpu_us" 0 "\`${command^^}\`, $(count_clients "$n")"
+        done
+    done
+fi
+if has_row steady; then
+    printf '\n| Steady load | Fresh nodes | After %s s | ÷ fresh |\n|---|---:|---:|---:|\n' "$STEADY_SECONDS"
+    for command in set get; do
+        print_pair {fresh,aged}"-steady:$command.per_second" 0 "\`${command^^}\`, per second"
+        print_pair {fresh,aged}"-steady:$command.node_cpu_us" 0 "– CPU time of all nodes, µs"
+    done
+fi
 if has_row redeliver; then
     printf '\n| CPU time of all nodes, µs | Plain | With redelivery | ÷ plain |\n|---|---:|---:|---:|\n'
     for n in $CLIENTS; do
