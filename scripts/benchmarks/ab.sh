@@ -40,7 +40,12 @@ generate() {
 }
 
 start_filled() {
+    local group
     SERVE="${port#native}" start_drover "${BUILDS[$1]}" "$1" "$GROUPS_OF_DROVER" "$KEYS"
+    # Random leaders would differ between the builds, and with them the number of hops.
+    for ((group = 1; group <= GROUPS_OF_DROVER + 1; group++)); do
+        eventually "${BUILDS[$1]}" group transfer-leader "$group" --to $((group > 2 ? (group - 2) % 3 + 1 : 1))
+    done
     if [[ "$port" == native ]]; then
         KEYS=1 CLIENTS=1 MIX=put IDEMPOTENCY=off eventually native --seconds 1
         native --seconds "$(ROWS="$MIX" warm_seconds)"
