@@ -93,6 +93,14 @@ impl Index {
         if tree.extents.len() < MIN_ELEMENTS {
             return Self::delete(txn, tree, meta_key).await;
         }
+        match Self::append(txn, tree, meta_key, unsaved).await {
+            // The index can be built again, so its damage must not block the key's writes.
+            Err(error) if error == damaged() => Self::delete(txn, tree, meta_key).await,
+            result => result,
+        }
+    }
+
+    async fn append(txn: &mut Txn, tree: &Tree, meta_key: &[u8], unsaved: &[Change]) -> Result<()> {
         let key = log_key(tree, meta_key);
         let Some(log) = txn.get(&key).await? else { return Ok(()) };
         let mut changes = decode_log(log.value).ok_or_else(damaged)?;

@@ -56,6 +56,18 @@ async fn ranks_equal_a_model_while_the_index_grows_shrinks_and_is_deleted() {
     }
 }
 
+#[tokio::test]
+async fn a_lost_node_fails_ranks_until_a_writer_deletes_the_index() {
+    let (mut txn, context) = (Txn::empty(Default::default()), Context::default());
+    let db = &mut Db::new(&mut txn, &context);
+    run(db, &format!("ZADD z{}", String::from_iter((0..700).map(|it| format!(" {it} {it}"))))).await;
+    step(db.txn, meta_key(b"z"), "s".into()).await.unwrap();
+    let tree = db.meta(b"z").await.unwrap().unwrap().tree().unwrap().unwrap();
+    db.txn.delete(key(&tree.index_prefix(&meta_key(b"z")), ROOT)).unwrap();
+    assert!(run(db, "ZRANK z 300").await.contains("damaged"));
+    assert_eq!([run(db, "ZREMRANGEBYRANK z 0 49").await, run(db, "ZRANK z 300").await], ["50", "250"]);
+}
+
 /// The test deletes the rows that a command must not need, so that a longer scan would give another reply.
 #[tokio::test]
 async fn a_rank_in_the_middle_reads_one_leaf_at_any_size() {
