@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use drover_keys::{GroupId, ReplicaId};
 
 use crate::replicas::{decode, encode};
+use crate::untrusted::{self, Cause};
 use crate::{RecordState, ReplicaRecord, parse_nodes, render_nodes};
 
 /// Whether the bytes are a `replicas` file.
@@ -39,4 +40,14 @@ pub fn nodes(bytes: &[u8]) -> bool {
 pub fn nodes_files() -> Vec<Vec<u8>> {
     let addresses = ["127.0.0.1:7400".to_owned(), "b.example:2".to_owned()];
     vec![render_nodes(&addresses).into_bytes(), render_nodes(&addresses[1..]).into_bytes()]
+}
+
+/// Whether the bytes are the name of a mark in `groups/untrusted/`.
+pub fn mark_name(bytes: &[u8]) -> bool {
+    std::str::from_utf8(bytes).ok().and_then(untrusted::parse).is_some()
+}
+
+/// Seeds for [`mark_name`].
+pub fn mark_names() -> Vec<Vec<u8>> {
+    Cause::ALL.map(|cause| format!("2-30.{}", cause.extension()).into_bytes()).into()
 }

@@ -26,18 +26,26 @@ const WEEK: Duration = Duration::from_secs(7 * 24 * 3_600);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Cause {
+    /// It was removed while it was stopped for no fault of its files, as on a full disk.
+    Stopped,
     /// Part of its store is unreadable. Its votes are valid, and so is whatever it can read.
     Damaged,
-    /// It may have forgotten votes or entries. Its store is valid.
+    /// Its log is an older copy, so it may have forgotten votes or entries. Its store is valid.
+    Reverted,
+    /// Its log is damaged or missing, with the same effect.
     LogLost,
     /// Its rows differ from those of a majority.
     Diverged,
 }
 
 impl Cause {
-    fn extension(self) -> &'static str {
+    pub(crate) const ALL: [Self; 5] = [Self::Stopped, Self::Damaged, Self::Reverted, Self::LogLost, Self::Diverged];
+
+    pub(crate) fn extension(self) -> &'static str {
         match self {
+            Self::Stopped => "stopped",
             Self::Damaged => "damaged",
+            Self::Reverted => "reverted",
             Self::LogLost => "log-lost",
             Self::Diverged => "diverged",
         }
@@ -108,10 +116,11 @@ impl Untrusted {
         self.marks.lock().get(&(group, replica)).cloned()
     }
 
-    /// The most replicas of one group that were marked within a week. A fault that hits many groups counts once.
+    /// The most replicas of one group that were damaged within a week. A fault that hits many groups counts once.
     pub fn recent_faults(&self) -> usize {
+        let counts = |mark: &Mark| mark.is_recent() && !matches!(mark.cause, Cause::Stopped | Cause::Reverted);
         let groups: Vec<GroupId> =
-            self.marks.lock().iter().filter(|(_, mark)| mark.is_recent()).map(|((group, _), _)| *group).collect();
+            self.marks.lock().iter().filter(|(_, mark)| counts(mark)).map(|((group, _), _)| *group).collect();
         groups.chunk_by(|one, next| one == next).map(<[GroupId]>::len).max().unwrap_or(0)
     }
 
@@ -138,10 +147,9 @@ impl Untrusted {
     }
 }
 
-fn parse(name: &str) -> Option<(GroupId, ReplicaId, Cause)> {
+pub(crate) fn parse(name: &str) -> Option<(GroupId, ReplicaId, Cause)> {
     let (stem, extension) = name.split_once('.')?;
     let (group, replica) = stem.split_once('-')?;
-    let cause =
-        [Cause::Damaged, Cause::LogLost, Cause::Diverged].into_iter().find(|one| one.extension() == extension)?;
+    let cause = Cause::ALL.into_iter().find(|one| one.extension() == extension)?;
     Some((GroupId(group.parse().ok()?), ReplicaId(replica.parse().ok()?), cause))
 }

@@ -6,15 +6,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_guards::{self as guards, Guard};
-use drover_mvcc::{Digest, GroupStore, MetaKey};
+use drover_mvcc::{Digest, GroupStore};
 use drover_seams::blocking::aside;
 use drover_wire::proto::storage::v1::Comparison;
 use prost::Message;
 use tokio::sync::watch;
 
+use crate::ApplyError;
 use crate::handle::{FsmHandle, Shared};
-use crate::{ApplyError, digest};
 
 /// The size of a span. All replicas must use the same, so a change needs a new command.
 const SPAN_BYTES: usize = 4 << 20;
@@ -64,17 +63,9 @@ impl Shared {
         self.compared.lock().span = Some((index, result));
         let (shared, view) = (Arc::clone(self), self.cell.view());
         aside(move || {
-            // Compactions ignore snapshots, so a later safe point may have removed versions that this digest counts.
-            let mut is_intact = true;
-            let mut check = || {
-                let now = shared.cell.view();
-                is_intact = now.state.owned == view.state.owned && now.snapshot.kept() == view.snapshot.kept();
-            };
-            let span = (&cursor[..], SPAN_BYTES);
-            let hashed = view.snapshot.digest_span(&digest::scopes(&view), &[MetaKey::GroupState], span, &mut check);
-            let hashed = hashed.inspect_err(|error| shared.report_failure(&error.to_string())).ok();
+            let hashed = shared.hash(&view, (&cursor[..], SPAN_BYTES));
             drop((view, shared));
-            done.send_replace(hashed.filter(|_| is_intact || !guards::on(Guard::LateDigestAbstains)));
+            done.send_replace(hashed.ok());
         });
     }
 

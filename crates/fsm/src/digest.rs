@@ -2,17 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use drover_guards::{self as guards, Guard};
 use drover_kv::{Error, Reason};
 use drover_mvcc::{Digest, DigestScope, MetaKey};
 use tokio::sync::watch;
 
 use crate::cell::View;
+use crate::error::Severity;
+use crate::handle::Shared;
 
 /// The number of digests to retain.
 const MAX_DIGESTS: usize = 16;
 
 /// The result of a digest, or `None` while it is being computed.
-type Slot = Option<Result<Digest, String>>;
+type Slot = Option<Result<Digest, Error>>;
 
 /// The most recent digests, by log index.
 pub struct DigestCache(watch::Sender<BTreeMap<u64, Slot>>);
@@ -34,7 +37,7 @@ impl DigestCache {
     }
 
     /// Stores the result of a pending digest, unless its slot has been evicted.
-    pub fn complete(&self, index: u64, result: Result<Digest, String>) {
+    pub fn complete(&self, index: u64, result: Result<Digest, Error>) {
         self.0.send_modify(|slots| {
             if let Some(slot) = slots.get_mut(&index) {
                 *slot = Some(result);
@@ -45,15 +48,13 @@ impl DigestCache {
     /// Waits for the digest at `index`. The entry must already be applied.
     ///
     /// # Errors
-    /// [`Reason::FailedPrecondition`] if no digest was taken at `index` or it was evicted; [`Reason::ReplicaStopped`]
-    /// if the store could not be read.
+    /// [`Reason::FailedPrecondition`] if no digest was taken at `index` or it was evicted, or the digest's own error.
     pub async fn wait(&self, index: u64) -> Result<Digest, Error> {
         let mut slots = self.0.subscribe();
         let ready = slots.wait_for(|slots| !matches!(slots.get(&index), Some(None))).await;
         let ready = ready.map_err(|_| Error::definite(Reason::ShuttingDown, "the replica is closing"))?;
         match ready.get(&index).cloned().flatten() {
-            Some(Ok(digest)) => Ok(digest),
-            Some(Err(why)) => Err(Error::definite(Reason::ReplicaStopped, format!("the digest failed: {why}"))),
+            Some(result) => result,
             None => Err(Error::definite(
                 Reason::FailedPrecondition,
                 format!(
@@ -64,13 +65,29 @@ impl DigestCache {
     }
 }
 
-/// Computes the digest of a view's data, records, locks and control state, excluding anything GC may drop.
-pub fn compute(view: &View) -> Result<Digest, String> {
-    view.snapshot.digest(&scopes(view), &[MetaKey::GroupState]).map_err(|e| e.to_string())
+impl Shared {
+    /// Hashes a span of a view's data, records, locks and control state, excluding anything GC may drop. Also returns
+    /// the next cursor. Blocks.
+    pub(crate) fn hash(&self, view: &View, span: (&[u8], usize)) -> Result<(Digest, Vec<u8>), Error> {
+        // Compactions ignore snapshots, so a later safe point may have removed versions that this digest counts.
+        let mut is_intact = true;
+        let mut check = || {
+            let now = self.cell.view();
+            is_intact = now.state.owned == view.state.owned && now.snapshot.kept() == view.snapshot.kept();
+        };
+        match view.snapshot.digest_span(&scopes(view), &[MetaKey::GroupState], span, &mut check) {
+            Ok(hashed) if is_intact || !guards::on(Guard::LateDigestAbstains) => Ok(hashed),
+            Ok(_) => Err(Error::definite(Reason::SnapshotTooOld, "garbage collection overtook the digest; try again")),
+            Err(error) => {
+                self.report_failure(Severity::of(&error), &error.to_string());
+                Err(Error::definite(Reason::ReplicaStopped, format!("the digest failed: {error}")))
+            }
+        }
+    }
 }
 
 /// The intervals in which GC may have dropped versions.
-pub fn scopes(view: &View) -> Vec<DigestScope> {
+fn scopes(view: &View) -> Vec<DigestScope> {
     let owned = view.state.owned.iter();
     owned.map(|o| DigestScope { shard: o.shard, interval: o.interval.clone(), safe_point: o.safe_point }).collect()
 }
@@ -99,8 +116,8 @@ mod tests {
         futures::executor::block_on(async {
             let cache = DigestCache::new();
             cache.begin(7);
-            let (digest, ()) = futures::join!(cache.wait(7), async { cache.complete(7, Err("disk".into())) });
-            assert_eq!(digest.unwrap_err().reason, Reason::ReplicaStopped);
+            let (digest, ()) = futures::join!(cache.wait(7), async { cache.complete(7, Ok(Digest::default())) });
+            assert_eq!(digest, Ok(Digest::default()));
         });
     }
 }

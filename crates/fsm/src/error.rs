@@ -1,4 +1,4 @@
-//! Fatal apply errors and read errors.
+//! Fatal apply errors and read errors, and what they mean for a replica.
 
 use std::io;
 
@@ -52,6 +52,36 @@ impl From<ApplyError> for io::Error {
     }
 }
 
+/// What an error means for its replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Severity {
+    /// Some files are unreadable. Whatever the replica can still read is right.
+    Damage,
+    /// The replica stops until the next start, and its disk is not blamed: the same cause may stop a whole group. For
+    /// example, a row that passes its checksum but does not decode shows that other rows may be wrong unnoticed.
+    Fatal,
+}
+
+impl Severity {
+    /// Classifies an [`ApplyError`], a [`StoreError`], or an [`io::Error`] that may wrap either.
+    pub fn of(error: &(dyn std::error::Error + 'static)) -> Self {
+        if let Some(error) = error.downcast_ref::<io::Error>() {
+            let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+            return if is_full { Self::Fatal } else { error.get_ref().map_or(Self::Damage, |inner| Self::of(inner)) };
+        }
+        match (error.downcast_ref::<ApplyError>(), error.downcast_ref::<StoreError>()) {
+            (Some(ApplyError::Store(inner)), _) => Self::of(inner),
+            (Some(_), _) | (_, Some(StoreError::NoSpace { .. } | StoreError::NewerFormat { .. })) => Self::Fatal,
+            (_, Some(error)) if error.is_bad_row() => Self::Fatal,
+            _ => Self::Damage,
+        }
+    }
+}
+
+/// Starts the message of a fatal [`ReadError`], which is released and so has no field for a [`Severity`].
+const FATAL: &str = "the replica must stop: ";
+
 /// The reason a read failed. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReadError {
@@ -59,6 +89,14 @@ pub enum ReadError {
     Refused(Refusal),
     /// The read failed for any other reason.
     Failed(Error),
+}
+
+impl ReadError {
+    /// Returns the store's failure, if that is why the read failed.
+    pub(crate) fn failure(&self) -> Option<(Severity, &str)> {
+        let Self::Failed(Error { reason: Reason::ReplicaStopped, message, .. }) = self else { return None };
+        Some(message.strip_prefix(FATAL).map_or((Severity::Damage, message.as_str()), |why| (Severity::Fatal, why)))
+    }
 }
 
 impl From<Refusal> for ReadError {
@@ -69,15 +107,14 @@ impl From<Refusal> for ReadError {
 
 impl From<StoreError> for ReadError {
     fn from(error: StoreError) -> Self {
-        ReadError::Failed(Error::definite(
-            Reason::ReplicaStopped,
-            format!("the replica's store failed: {error}; nothing was changed, try another replica"),
-        ))
+        ApplyError::Store(error).into()
     }
 }
 
 impl From<ApplyError> for ReadError {
     fn from(error: ApplyError) -> Self {
-        ReadError::Failed(Error::definite(Reason::ReplicaStopped, format!("{error}; nothing was changed")))
+        let prefix = if Severity::of(&error) == Severity::Fatal { FATAL } else { "" };
+        let message = format!("{prefix}{error}; nothing was changed, try another replica");
+        ReadError::Failed(Error::definite(Reason::ReplicaStopped, message))
     }
 }

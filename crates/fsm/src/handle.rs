@@ -16,12 +16,12 @@ use drover_seams::blocking::aside;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::ApplyError;
 use crate::cell::{StateCell, View};
 use crate::codec::applied::Applied;
 use crate::codec::table;
 use crate::comparison::Compared;
-use crate::digest::{self, DigestCache};
+use crate::digest::DigestCache;
+use crate::error::{ApplyError, ReadError, Severity};
 use crate::group_dir::GroupDir;
 use crate::moving::TableChunk;
 use crate::reply::ReplySlots;
@@ -46,6 +46,8 @@ pub(crate) struct Shared {
     pub(crate) flushed: watch::Sender<Option<LogId>>,
     /// The first reported failure, after which the store can no longer be trusted.
     pub(crate) failure: watch::Sender<Option<String>>,
+    /// The first failure that is [`Severity::Fatal`], even if it follows damage.
+    pub(crate) fatal: watch::Sender<Option<String>>,
     /// The evidence that the store's rows differ from those of a majority.
     pub(crate) divergence: watch::Sender<Option<String>>,
 }
@@ -164,6 +166,11 @@ impl FsmHandle {
         self.shared.failure.subscribe()
     }
 
+    /// Watches for a failure that is [`Severity::Fatal`]. The caller must then stop the replica.
+    pub fn fatal_failure(&self) -> watch::Receiver<Option<String>> {
+        self.shared.fatal.subscribe()
+    }
+
     /// Forgets the reported failure, because the store has been verified since.
     pub fn clear_failure(&self) {
         self.shared.failure.send_replace(None);
@@ -174,16 +181,24 @@ impl FsmHandle {
         self.shared.divergence.subscribe()
     }
 
-    /// Reports that the store can no longer be trusted. Only the first reason is kept.
+    /// Reports that the store is damaged. Only the first reason is kept.
     pub fn report_failure(&self, why: &str) {
-        self.shared.report_failure(why);
+        self.shared.report_failure(Severity::Damage, why);
+    }
+
+    /// Reports the store's failure, if that is why a read failed.
+    pub fn report_read_error(&self, error: &ReadError) {
+        if let Some((severity, why)) = error.failure() {
+            self.shared.report_failure(severity, why);
+        }
     }
 
     /// Waits until the entry at `index` is applied and returns its digest. Waits forever if the index is
     /// never applied, so the caller must set a deadline.
     ///
     /// # Errors
-    /// [`Reason::FailedPrecondition`] if no digest was taken at that entry, or it was evicted.
+    /// [`Reason::FailedPrecondition`] if no digest was taken at that entry, or it was evicted;
+    /// [`Reason::SnapshotTooOld`] if garbage collection may have overtaken it.
     pub async fn digest(&self, index: u64) -> Result<Digest, Error> {
         let mut applied = self.applied_log_id();
         let reached = applied.wait_for(|applied| applied.is_some_and(|id| id.index >= index)).await;
@@ -222,7 +237,7 @@ impl FsmHandle {
             if let Err(error) = &done
                 && !error.is_no_space()
             {
-                shared.report_failure(&error.to_string());
+                shared.report_failure(Severity::of(error), &error.to_string());
             }
             done
         })
@@ -277,21 +292,20 @@ impl Shared {
 
     /// Reports the error in `done`, if any, before it stops Raft.
     pub(crate) fn report_if_failed<T>(&self, done: io::Result<T>) -> io::Result<T> {
-        done.inspect_err(|error| self.report_failure(&error.to_string()))
+        done.inspect_err(|error| self.report_failure(Severity::of(error), &error.to_string()))
     }
 
     pub(crate) fn report_divergence(&self, why: &str) {
         self.divergence.send_replace(Some(why.to_owned()));
     }
 
-    pub(crate) fn report_failure(&self, why: &str) {
-        self.failure.send_if_modified(|failure| {
-            let first = failure.is_none();
-            if first {
-                *failure = Some(why.to_owned());
-            }
-            first
-        });
+    pub(crate) fn report_failure(&self, severity: Severity, why: &str) {
+        let keep_first = |known: &mut Option<String>| known.is_none() && known.replace(why.to_owned()).is_none();
+        // In this order, no watcher takes a fatal failure for damage.
+        if severity == Severity::Fatal {
+            self.fatal.send_if_modified(keep_first);
+        }
+        self.failure.send_if_modified(keep_first);
     }
 
     /// Publishes the catalog to watchers if it has changed.
@@ -321,11 +335,8 @@ impl Shared {
         self.durable_imports.lock().clear();
         let shared = Arc::clone(self);
         aside(move || {
-            let digest = digest::compute(&view);
-            if let Err(why) = &digest {
-                shared.report_failure(why);
-            }
-            shared.digests.complete(index, digest);
+            let hashed = shared.hash(&view, (&[], usize::MAX));
+            shared.digests.complete(index, hashed.map(|(digest, _)| digest));
         });
     }
 }

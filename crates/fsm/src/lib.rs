@@ -111,6 +111,7 @@ pub mod node {
     pub use crate::codec::lock::Lock;
     pub use crate::codec::marker::Marker;
     pub use crate::due::{DueRecords, RecordClass};
+    pub use crate::error::Severity;
     pub use crate::fingerprint::txn_fingerprint;
     pub use crate::gate::primary::TxnRows;
     pub use crate::read::may_become_visible;

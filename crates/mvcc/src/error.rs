@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use drover_keys::advice::REPLACE_REPLICA;
 use drover_keys::escape;
 
+const BAD_ROW: &str = "row ";
+
 /// An error from a store operation. Nothing was changed on disk unless the variant states otherwise. All of these
 /// errors are fatal to a state machine: the replica stops and reports the error to the operator.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -72,9 +74,14 @@ impl StoreError {
         matches!(self, StoreError::NoSpace { .. })
     }
 
+    /// Whether a row with a valid checksum cannot be decoded. This type is released, so that has no variant of its own.
+    pub fn is_bad_row(&self) -> bool {
+        matches!(self, StoreError::Corruption { message } if message.starts_with(BAD_ROW))
+    }
+
     /// Creates the error for a stored row that cannot be decoded.
     pub(crate) fn bad_row(family: &str, key: &[u8], reason: impl std::fmt::Display) -> Self {
-        StoreError::Corruption { message: format!("row {} of {family}: {reason}", escape(key)) }
+        StoreError::Corruption { message: format!("{BAD_ROW}{} of {family}: {reason}", escape(key)) }
     }
 
     /// Creates the error for a failed system call on `path`.

@@ -249,14 +249,10 @@ impl Group {
     /// Converts a state machine read error into the caller's error. Also reports an unreadable store, so that the
     /// replica is replaced.
     pub(crate) fn read_error(&self, error: ReadError) -> Error {
+        self.fsm.report_read_error(&error);
         match error {
             ReadError::Refused(refusal) => drover_wire::node::refusal_to_error(&refusal),
-            ReadError::Failed(error) => {
-                if error.reason == Reason::ReplicaStopped {
-                    self.fsm.report_failure(&error.message);
-                }
-                error.into()
-            }
+            ReadError::Failed(error) => error.into(),
         }
     }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::{Duration, Instant};
 
 use drover_fsm::watch::{LEASE_SWEEPS, Segment, WatchIndex};
-use drover_fsm::{FsmHandle, ReadError, SpanOutcome, Walk};
+use drover_fsm::{FsmHandle, SpanOutcome, Walk};
 use drover_hlc::Timestamp;
 use drover_keys::NodeId;
 use drover_kv::node::ReadReply;
@@ -75,11 +75,10 @@ impl WatchBudget {
             match blocking::here(|| walk.step(fsm)) {
                 Ok(None) => tokio::task::yield_now().await,
                 Ok(segment) => return segment,
-                Err(ReadError::Failed(error)) if error.reason == Reason::ReplicaStopped => {
-                    fsm.report_failure(&error.message);
+                Err(error) => {
+                    fsm.report_read_error(&error);
                     break;
                 }
-                Err(_) => break,
             }
         }
         None

@@ -304,7 +304,9 @@ fn print_digests(as_json: bool, output: &mut Output, comparison: &DigestComparis
             .collect();
         return output.json(&json!({ "index": comparison.index, "equal": comparison.equal, "digests": digests }));
     }
-    let verdict = if comparison.equal { "all equal" } else { "NOT all equal" };
+    let taken = || comparison.digests.iter().filter(|one| one.error.is_empty()).map(|one| &one.digest);
+    let unequal = if taken().min() == taken().max() { "some digests are missing" } else { "NOT all equal" };
+    let verdict = if comparison.equal { "all equal" } else { unequal };
     output.line(&format!("at log index {}: {verdict}", comparison.index))?;
     let rows = comparison.digests.iter().map(|digest| {
         let shown = if digest.error.is_empty() { format_hex(&digest.digest) } else { digest.error.clone() };
@@ -333,7 +335,7 @@ mod tests {
             captured.text()
         };
         let text = shown(false);
-        assert!(text.starts_with("at log index 9: NOT all equal\n") && text.contains("no answer"), "{text}");
+        assert!(text.starts_with("at log index 9: some digests are missing\n") && text.contains("no answer"), "{text}");
         assert!(shown(true).contains(r#""digest":"abab""#), "{}", shown(true));
     }
 }

@@ -95,11 +95,13 @@ fn a_replica_abstains_if_garbage_collection_overtakes_its_digest() {
         let (release, held) = std::sync::mpsc::channel::<()>();
         let _only_thread = drover_seams::blocking::aside(move || held.recv());
         let late = apply(&mut machine, Command::DigestSpan("".into())).await;
+        let whole = apply(&mut machine, Command::TakeDigest { request_id: 0 }).await;
         machine.command(AdvanceSafePoint(ts(30))).await;
         let concurrent = apply(&mut machine, Command::DigestSpan("".into())).await;
         collect_garbage(&machine);
         drop(release);
         assert_eq!(machine.handle.span_digest(late).await, None);
+        assert_eq!(machine.handle.digest(whole).await.unwrap_err().reason, drover_kv::Reason::SnapshotTooOld);
         assert_eq!(machine.handle.span_digest(concurrent).await, None);
         assert_eq!(span(&mut machine, b"").await.0.rows, 2);
     });

@@ -10,6 +10,7 @@ mod comparison;
 mod determinism;
 mod driver;
 mod due;
+mod failure;
 mod kept;
 mod keyspace;
 mod moving;

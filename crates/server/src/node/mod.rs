@@ -92,7 +92,7 @@ use member::Member;
 use options::{coordinator_options, millis, peer_options, seeds};
 use peers::{OraclePeers, PeerService};
 use replicas::{ReplicaParts, Replicas, TimeParts};
-use reversion::Reversion;
+use reversion::{OUTDATED, Reversion};
 use stall::StallMonitor;
 use timestamps::NodeTimestamps;
 use version_floor::VersionFloor;
@@ -305,8 +305,8 @@ pub(crate) async fn run_node(
     tokio::spawn(stop.clone().run_until_cancelled_owned(comparing));
     let (allowed, exposed) =
         (identities::may_stamp(registered.clone(), cluster_version.subscribe()), reversion.clone());
-    let stamping =
-        tokio::spawn(Arc::clone(&peers).exchange_stamps(allowed, move |why| exposed.distrust(why), stop.clone()));
+    let distrust = move |why: String| exposed.distrust(format!("{OUTDATED}{why}"));
+    let stamping = tokio::spawn(Arc::clone(&peers).exchange_stamps(allowed, distrust, stop.clone()));
     let version_floor = VersionFloor::new(version);
     let parts = ReplicaParts {
         version_floor: version_floor.clone(),

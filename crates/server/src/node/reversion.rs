@@ -13,6 +13,9 @@ use tokio::sync::watch;
 
 use super::NodeError;
 
+/// Starts the evidence, also in the file `REVERTED`, against a log that is old but not damaged.
+pub const OUTDATED: &str = "outdated Raft log: ";
+
 /// Carries the evidence from the component that found it to the node.
 #[derive(Clone, Default)]
 pub struct Reversion {
@@ -34,8 +37,8 @@ impl Reversion {
     /// Reports that the log of `group` lacks the acknowledged entry at `index`.
     pub fn report(&self, group: GroupId, index: u64) {
         self.distrust(format!(
-            "this node acknowledged entry {index} of group {group} but no longer has it: the data directory was \
-             restored from an older copy, or the disk lost synced writes"
+            "{OUTDATED}this node acknowledged entry {index} of group {group} but no longer has it: the data directory \
+             was restored from an older copy, or the disk lost synced writes"
         ));
     }
 

@@ -132,6 +132,7 @@ pub const ALL: &[Decoder] = &[
     Decoder { name: "s3_chunks", run: drover_s3::fuzzing::chunks, seeds: drover_s3::fuzzing::chunked_bodies },
     Decoder { name: "s3_xml", run: drover_s3::fuzzing::xml, seeds: drover_s3::fuzzing::documents },
     Decoder { name: "known_nodes", run: server::nodes, seeds: server::nodes_files },
+    Decoder { name: "untrusted_mark", run: server::mark_name, seeds: server::mark_names },
     Decoder { name: "certificate", run: tls::certificate, seeds: tls::certificates },
     Decoder { name: "configuration", run: server::configuration, seeds: server::configurations },
     Decoder { name: "dynamodb_expression", run: dynamodb::expression, seeds: dynamodb::expressions },

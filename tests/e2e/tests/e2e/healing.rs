@@ -58,6 +58,22 @@ pub fn flip(path: &Path, percent: u64) {
     file.write_all_at(&[byte[0] ^ 1], at).unwrap();
 }
 
+async fn restart_with_a_bad_row(node: &Node) {
+    node.terminate(TIMEOUT).await.unwrap();
+    {
+        let env = StoreEnv::new(StoreEnvOptions::default()).unwrap();
+        let (_, fsm) = FsmStateMachine::open(env, &node.data_dir().join("groups/2"), DATA).unwrap();
+        let (store, shard) = (fsm.store(), fsm.state().owned[0].shard);
+        let (all, budget) = (Interval::all(), ExportBudget { bytes: 1 << 20, scanned_bytes: 1 << 20 });
+        let rows = store.snapshot().export(RowKind::Version, shard, &all, Timestamp::ZERO, b"", budget).unwrap().rows;
+        let mut batch = store.batch();
+        batch.import(shard, &RawRow { value: Some("garbage".into()), ..rows[0].clone() }, false).unwrap();
+        batch.commit().unwrap();
+        store.flush().unwrap();
+    }
+    node.start().unwrap();
+}
+
 /// Waits until the node reports damage. A digest makes each replica read all of its rows.
 async fn find_damage(cluster: &Cluster, node: u64) {
     let found = wait_until("the damage", TIMEOUT, async || {
@@ -124,19 +140,7 @@ async fn a_damaged_leader_steps_down_even_if_all_disks_are_full() {
 async fn a_replica_whose_row_does_not_decode_stops() {
     let (cluster, _, cli) = start(Cluster::builder().nodes(1)).await;
     let node = cluster.node(NodeId(1));
-    node.terminate(TIMEOUT).await.unwrap();
-    {
-        let env = StoreEnv::new(StoreEnvOptions::default()).unwrap();
-        let (_, fsm) = FsmStateMachine::open(env, &node.data_dir().join("groups/2"), DATA).unwrap();
-        let (store, shard) = (fsm.store(), fsm.state().owned[0].shard);
-        let (all, budget) = (Interval::all(), ExportBudget { bytes: 1 << 20, scanned_bytes: 1 << 20 });
-        let rows = store.snapshot().export(RowKind::Version, shard, &all, Timestamp::ZERO, b"", budget).unwrap().rows;
-        let mut batch = store.batch();
-        batch.import(shard, &RawRow { value: Some("garbage".into()), ..rows[0].clone() }, false).unwrap();
-        batch.commit().unwrap();
-        store.flush().unwrap();
-    }
-    node.start().unwrap();
+    restart_with_a_bad_row(node).await;
     let stopped = wait_until("the replica to stop", TIMEOUT, async || {
         let scan = cli.run("scan --timeout 1s").await;
         node.log().contains("the replica has stopped").then_some(()).ok_or(scan.err)
@@ -288,4 +292,26 @@ async fn the_only_copy_survives_a_failed_sync_of_its_manifest() {
     // RocksDB deletes the tables that it considers unused when the store closes.
     restart(&cluster).await;
     assert_eq!(client.with_deadline(TIMEOUT).get("kept").await.unwrap().unwrap().value, "v");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_stopped_replica_counts_against_its_disk_only_if_it_is_damaged() {
+    let (cluster, client, cli) = start(Cluster::builder().set("disk.max_rebuilds", 0)).await;
+    let node = cluster.node(NodeId(3));
+    restart_with_a_bad_row(node).await;
+    let stopped = wait_until("the replica to stop", TIMEOUT, async || {
+        cli.run("group transfer-leader 2 --to 3 --timeout 2s").await;
+        let scan = cli.run("scan --timeout 1s").await;
+        node.log().contains("the replica has stopped").then_some(()).ok_or(scan.err)
+    });
+    stopped.await.unwrap();
+    cli.text("balance set mode repair").await;
+    healed(&cluster, &client, DATA, 1).await;
+    assert!(node.data_dir().join("groups/untrusted/2-3.stopped").exists());
+
+    node.terminate(TIMEOUT).await.unwrap();
+    std::fs::remove_file(table(node, DATA)).unwrap();
+    node.start().unwrap();
+    shows(&cli, "health", 1, "", "the disk of node 3 is failing").await;
 }

@@ -35,7 +35,7 @@ async fn wait_stamp(witness: &Node, node: NodeId) {
 
 /// Only the leader and the restored node had the write. The third node has restarted, and never led.
 async fn restore_while_the_leader_is_down(volume: &str) {
-    let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
+    let cluster = Cluster::builder().data_groups(1).set("disk.max_rebuilds", 0).start().await.unwrap();
     let [leader, lagging, restored] = [1, 2, 3].map(|id| cluster.node(NodeId(id)));
     let client = cluster.client_of(leader.id()).await.unwrap().with_deadline(TIMEOUT);
     client.put("k", "old").await.unwrap();
@@ -73,6 +73,8 @@ async fn restore_while_the_leader_is_down(volume: &str) {
     restored.wait_log("gave up its replicas", TIMEOUT).await.unwrap();
     tokio::join!(wait_stamp(leader, restored.id()), wait_stamp(lagging, restored.id()));
     assert_eq!(restored.log().matches("gave up its replicas").count(), 1);
+    assert!(restored.data_dir().join("groups/untrusted/2-3.reverted").exists());
+    assert!(!cluster.node_status(restored.id()).await.unwrap().disk_failing);
     assert!(!leader.log().contains("cannot trust") && !lagging.log().contains("cannot trust"));
 }
 

@@ -111,7 +111,7 @@ async fn healing_resumes_after_a_crash_at_each_step_and_the_old_log_is_never_use
         fs::remove_dir_all(&log).unwrap();
         fs::rename(&volume, &log).unwrap();
         node.start().unwrap();
-        node.wait_log("a replaced Raft log has reappeared", TIMEOUT).await.unwrap();
+        node.wait_log("a replaced log has reappeared", TIMEOUT).await.unwrap();
     };
     assert_heals(&cluster, &client, node, mount).await;
     let damage_small_files = async || {

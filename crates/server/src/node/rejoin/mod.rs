@@ -28,6 +28,7 @@ use drover_seams::{blocking, is_simulated};
 use drover_transport::Stamps;
 use futures::StreamExt;
 
+use super::reversion::OUTDATED;
 use super::{NodeError, OpenLog, Ports, duplicate, open_raftlog, seeds};
 use crate::lifecycle::Shutdown;
 use crate::listen::Incoming;
@@ -120,7 +121,7 @@ pub(crate) fn find_damage(root: &Path, cluster: ClusterId) -> Result<Option<Stri
     Ok(match inspect(root) {
         Err(error) => Some(damage_in(&error).ok_or(error)?),
         Ok(LogDir::Nothing) => Some(MISSING.to_owned()),
-        Ok(_) if log_reset::is_superseded(root, cluster) => Some("a replaced Raft log has reappeared".to_owned()),
+        Ok(_) if log_reset::is_superseded(root, cluster) => Some(format!("{OUTDATED}a replaced log has reappeared")),
         Ok(_) => offline::replicas(root).err().filter(is_damage).map(|error| error.to_string()),
     })
 }
@@ -152,12 +153,13 @@ fn give_up(data: &DataDir, Survey { mut fences, listed }: Survey, evidence: &str
     data.raftlog().metadata()?;
     log_reset::begin(data.root(), evidence)?;
     let untrusted = Untrusted::open(data.root())?;
+    let cause = if evidence.starts_with(OUTDATED) { Cause::Reverted } else { Cause::LogLost };
     let is_fenced = guards::on(Guard::RejoinFencesNumbers);
     fences.retain(|group, _| is_fenced || stores.contains(group));
     for group in listed.into_iter().filter(|_| is_fenced).chain(stores) {
         // Only a removed group has no fence, and its tombstone drops every number.
         let replica = *fences.entry(group).or_insert(ReplicaId(1));
-        untrusted.mark(group, replica, Cause::LogLost, evidence)?;
+        untrusted.mark(group, replica, cause, evidence)?;
         // A recovery would overlook a store in `groups/` once its record is gone.
         untrusted.set_aside(group, replica)?;
         crash_point(Place::RejoinMarked);

@@ -47,7 +47,7 @@ impl Replicas {
             self.pause_compactions(&group, false);
         }
         let found = group.fsm().failure().wait_for(Option::is_some).await.ok().and_then(|why| why.clone());
-        let Some(why) = found.filter(|why| !must_stop(why)) else { return };
+        let Some(why) = found.filter(|_| group.fsm().fatal_failure().borrow().is_none()) else { return };
         let why = why.replace(&format!("; {}", drover_keys::advice::REPLACE_REPLICA), "");
         tracing::error!(group = %group.id(), %why, "the replica is damaged; `drover health` says what happens next");
         self.mark(group.id(), replica, Cause::Damaged, &why);
@@ -99,15 +99,6 @@ impl Replicas {
             }
         }
     }
-}
-
-/// Whether a store's failure stops its replica until the next start, instead of counting as damage.
-///
-/// A row that passes its checksum but does not decode shows that other rows may be wrong unnoticed. A full disk says
-/// nothing about the files. Neither leaves a mark, because the same cause may stop every replica of a group.
-pub(super) fn must_stop(why: &str) -> bool {
-    let phrases = ["store is corrupt: row ", "rebuild this replica from another one", "no space left on the device"];
-    phrases.iter().any(|phrase| why.contains(phrase))
 }
 
 /// Whether every block and every row of the replica's store can be read.
@@ -170,21 +161,5 @@ fn needs_files(row: &CatalogRow, group: GroupId, (node, old): (NodeId, ReplicaId
             found.in_change().is_some() || found.replicas.get(&node).map_or(is_short, |here| here.id == old)
         }
         _ => false,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use drover_fsm::ApplyError;
-    use drover_mvcc::StoreError;
-
-    #[test]
-    fn an_undecodable_record_and_a_full_disk_are_not_damage() {
-        let errors = [
-            ApplyError::Corrupt { what: "lock", why: String::new() },
-            StoreError::NoSpace { message: String::new() }.into(),
-            StoreError::Corruption { message: "block checksum mismatch".to_owned() }.into(),
-        ];
-        assert_eq!(errors.map(|error| super::must_stop(&error.to_string())), [true, true, false]);
     }
 }

@@ -149,7 +149,8 @@ impl Replicas {
         if let Some(Replica::Stopped(why)) = self.parts.directory.replica(group)
             && self.parts.untrusted.get(group, id).is_none()
         {
-            self.mark(group, id, Cause::Damaged, &why);
+            let cause = if self.unreadable.lock().remove(&(group, id)) { Cause::Damaged } else { Cause::Stopped };
+            self.mark(group, id, cause, &why);
         }
         let record = ReplicaRecord { id, state: RecordState::Removing };
         blocking::here(|| self.parts.records.set(group, record)).map_err(|error| error.to_string())?;

@@ -9,6 +9,7 @@ use drover_coordinator::Replica;
 use drover_datadir::untrusted::Cause;
 use drover_datadir::{RecordState, ReplicaRecord};
 use drover_fsm::FsmStateMachine;
+use drover_fsm::node::Severity;
 use drover_guards::{self as guards, Guard};
 use drover_keys::{GroupId, ReplicaId};
 use drover_migrator::{Cluster, ClusterParts, Migrator};
@@ -56,10 +57,11 @@ impl Replicas {
             mark => mark.map(|mark| mark.why),
         };
         env.pause_compactions(&dir, damage.is_some());
-        let (state_machine, fsm) = blocking::aside(move || FsmStateMachine::open(env, &dir, id))
-            .await
-            .map_err(|error| error.to_string())?
-            .map_err(|error| error.to_string())?;
+        let opened = blocking::aside(move || FsmStateMachine::open(env, &dir, id)).await;
+        let (state_machine, fsm) = opened.map_err(|error| error.to_string())?.map_err(|error| {
+            self.unreadable.lock().extend((Severity::of(&error) == Severity::Damage).then_some((id, replica)));
+            error.to_string()
+        })?;
         let network = self.parts.peers.raft_network(id).with_version_floor(self.parts.version_floor.of(id, &fsm));
         if let Some(why) = damage {
             fsm.report_failure(&why);
@@ -154,7 +156,8 @@ impl Replicas {
     async fn watch(&self, group: &Arc<Group>, replica: ReplicaId, stop: &CancellationToken) {
         // The metrics change with every entry. The vote rarely does, and its watch closes when Raft exits.
         let (metrics, mut vote) = (group.raft().metrics(), group.raft().watch_vote_progress());
-        let (mut store, mut divergence) = (group.fsm().failure(), group.fsm().divergence());
+        let (mut fatal, mut divergence) = (group.fsm().fatal_failure(), group.fsm().divergence());
+        let store = group.fsm().failure();
         loop {
             let running = metrics.borrow_watched().running_state.clone();
             let why = match running {
@@ -168,7 +171,7 @@ impl Replicas {
                         Err(_) if metrics.borrow_watched().running_state.is_err() => continue,
                         Err(_) => "its Raft task exited".to_owned(),
                     },
-                    failed = store.wait_for(|why| why.as_deref().is_some_and(heal::must_stop)) => {
+                    failed = fatal.wait_for(Option::is_some) => {
                         failed.ok().and_then(|why| why.clone()).unwrap_or_default()
                     }
                     diverged = divergence.wait_for(Option::is_some) => match diverged.as_deref() {
@@ -177,10 +180,12 @@ impl Replicas {
                     },
                 },
                 // Prefer the state machine's error: Raft may know only that it stopped.
-                Err(error) => store.borrow().clone().unwrap_or_else(|| error.to_string()),
+                Err(error) => fatal.borrow().clone().or(store.borrow().clone()).unwrap_or_else(|| error.to_string()),
             };
             if divergence.borrow().is_some() {
                 self.mark(group.id(), replica, Cause::Diverged, &why);
+            } else if store.borrow().is_some() && fatal.borrow().is_none() {
+                self.unreadable.lock().insert((group.id(), replica));
             }
             if !stop.is_cancelled() {
                 tracing::error!(group = %group.id(), %why, "the replica has stopped");
@@ -189,7 +194,7 @@ impl Replicas {
                 group.shutdown().await;
                 // Stop the replica's background tasks.
                 stop.cancel();
-                if group.fsm().store().stats().background_errors > 0 && !heal::must_stop(&why) {
+                if group.fsm().store().stats().background_errors > 0 && fatal.borrow().is_none() {
                     // Its group may need its vote, and the store may work without compactions.
                     self.mark(group.id(), replica, Cause::Damaged, &why);
                     self.reopenings.send_modify(|all| _ = all.entry((group.id(), replica)).or_insert(true));

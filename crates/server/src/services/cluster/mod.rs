@@ -40,6 +40,8 @@ use crate::status::Nodes;
 
 /// Default timeout for a leadership transfer or a digest comparison.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+/// A comparison starts again if garbage collection overtakes a replica's digest.
+const DIGEST_ATTEMPTS: u32 = 3;
 
 /// `drover.v1.Cluster`.
 pub struct ClusterService {
@@ -180,19 +182,28 @@ impl ClusterService {
         let group = self.group(request.group_id)?;
         let deadline = Instant::now() + timeout(request.timeout_ms);
         let dispatcher = self.front.coordinator().dispatcher();
-        let first = dispatcher.take_digest(group, deadline).await?;
-        let members = self.directory.members(group);
-        // Reserve time to report a replica that never reaches the index because it is cut off from the leader.
-        let deadline = deadline - deadline.saturating_duration_since(Instant::now()) / 8;
-        let calls = members.iter().map(|node| async move {
-            let op = GroupOp::Digest { index: first.index };
-            (*node, dispatcher.send_to(*node, group, op, deadline).await)
-        });
-        let mut digests: Vec<_> = futures::future::join_all(calls)
-            .await
-            .into_iter()
-            .map(|(node, result)| replica_digest(node, result))
-            .collect();
+        let is_overtaken = |error: &Error| error.reason == Reason::SnapshotTooOld;
+        let mut attempts = 0;
+        let (first, replies) = loop {
+            attempts += 1;
+            let first = match dispatcher.take_digest(group, deadline).await {
+                Err(error) if is_overtaken(&error) && attempts < DIGEST_ATTEMPTS => continue,
+                taken => taken?,
+            };
+            let members = self.directory.members(group);
+            // Reserve time to report a replica that never reaches the index because it is cut off from the leader.
+            let deadline = deadline - deadline.saturating_duration_since(Instant::now()) / 8;
+            let calls = members.iter().map(|node| async move {
+                let op = GroupOp::Digest { index: first.index };
+                (*node, dispatcher.send_to(*node, group, op, deadline).await)
+            });
+            let replies = futures::future::join_all(calls).await;
+            let abstains = replies.iter().any(|one| matches!(&one.1, Err(Failure::Answered(why)) if is_overtaken(why)));
+            if !abstains || attempts == DIGEST_ATTEMPTS {
+                break (first, replies);
+            }
+        };
+        let mut digests: Vec<_> = replies.into_iter().map(|(node, result)| replica_digest(node, result)).collect();
         let expect = &first.digest.to_be_bytes()[..];
         let equal = digests.iter().all(|digest| digest.error.is_empty() && digest.digest == expect);
         if !reads_all {

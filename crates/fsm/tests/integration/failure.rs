@@ -1,0 +1,42 @@
+//! Which failures stop a replica.
+
+use std::io;
+
+use drover_fsm::ApplyError;
+use drover_fsm::node::Severity;
+use drover_mvcc::StoreError;
+
+use crate::support::*;
+
+/// Its path must not make it look like a full disk.
+fn bad_block() -> StoreError {
+    StoreError::Corruption { message: "checksum mismatch in /no space left on the device/7.sst".to_owned() }
+}
+
+#[test]
+fn only_unreadable_files_are_damage() {
+    let full = || StoreError::NoSpace { message: String::new() };
+    for (error, severity) in [
+        (io::Error::other(bad_block()), Severity::Damage),
+        (ApplyError::Store(bad_block()).into(), Severity::Damage),
+        (io::Error::new(io::ErrorKind::NotFound, "ACTIVE is missing"), Severity::Damage),
+        (io::Error::other(full()), Severity::Fatal),
+        (ApplyError::Store(full()).into(), Severity::Fatal),
+        (io::ErrorKind::StorageFull.into(), Severity::Fatal),
+        (ApplyError::UnknownEntry { index: 1 }.into(), Severity::Fatal),
+    ] {
+        assert_eq!(Severity::of(&error), severity, "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_fatal_failure_counts_even_after_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    let machine = Machine::bootstrapped(&env(), dir.path()).await;
+    let (failure, fatal) = (machine.handle.failure(), machine.handle.fatal_failure());
+    machine.handle.report_read_error(&bad_block().into());
+    assert!(failure.borrow().is_some() && fatal.borrow().is_none());
+    machine.handle.report_read_error(&ApplyError::Corrupt { what: "lock", why: String::new() }.into());
+    machine.handle.report_read_error(&bad_block().into());
+    assert!(fatal.borrow().as_ref().unwrap().starts_with("stored lock cannot be read"));
+}
