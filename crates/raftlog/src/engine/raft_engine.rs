@@ -128,6 +128,16 @@ impl RaftEngineLog {
         check_read(group, range, &entries)?;
         Ok(entries)
     }
+
+    /// Looks for damage behind an error that raft-engine does not call corruption, as with a wrong compression flag.
+    fn diagnose(&self, error: LogError) -> LogError {
+        let check = |file: &LogFile| {
+            let damage = file.check_content(&std::fs::read(&file.path).ok()?).err()?;
+            Some(LogError::corrupt(Place::file(&file.path), damage))
+        };
+        let LogError::Engine { .. } = error else { return error };
+        self.files().iter().find_map(check).unwrap_or(error)
+    }
 }
 
 impl Drop for RaftEngineLog {
@@ -201,7 +211,7 @@ impl RawEngine for RaftEngineLog {
     fn read(&self, group: GroupId, range: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, LogError> {
         self.fetch(group, &range, max_bytes).or_else(|_| {
             let _reclaim_lock = self.reclaiming.lock();
-            self.fetch(group, &range, max_bytes)
+            self.fetch(group, &range, max_bytes).map_err(|error| self.diagnose(error))
         })
     }
 
@@ -226,8 +236,8 @@ impl RawEngine for RaftEngineLog {
         }
         // raft-engine returns the groups that keep old files alive. It rewrites a group's entries after returning it
         // nine times.
-        let blocking_groups = guarded(Place::file(&self.dir), "reclaim", || self.engine().purge_expired_files())?;
-        Ok(blocking_groups.into_iter().map(GroupId).collect())
+        let blocking_groups = guarded(Place::file(&self.dir), "reclaim", || self.engine().purge_expired_files());
+        Ok(blocking_groups.map_err(|error| self.diagnose(error))?.into_iter().map(GroupId).collect())
     }
 
     fn set_short_of_space(&self, is_short: bool) {

@@ -121,7 +121,16 @@ fn intact_batch(bytes: &[u8], signature: u32) -> Option<usize> {
     let entries = &bytes[BATCH_HEADER_LEN..items];
     let intact =
         (entries.is_empty() || has_valid_checksum(entries, 0)) && has_valid_checksum(&bytes[items..len], signature);
-    intact.then_some(len)
+    (intact && fits_compression(entries, bytes[7] == 1)).then_some(len)
+}
+
+/// Checks the compression flag, which no checksum covers. A wrong one passes only in a batch of at least 128 MiB.
+///
+/// Compressed entries start with their original length (4 bytes, little-endian), which LZ4 shrinks by less than 255
+/// times. Plain ones are short, and their fourth byte is a protobuf tag, so they read as a length of at least 128 MiB.
+fn fits_compression(entries: &[u8], is_compressed: bool) -> bool {
+    let Some(length) = entries.first_chunk().map(|bytes| u32::from_le_bytes(*bytes)) else { return !is_compressed };
+    if is_compressed { length as usize / 255 <= entries.len() } else { length >= 128 << 20 }
 }
 
 /// Parses the batch header at the start of `bytes`. Returns the items offset and the batch length if they are

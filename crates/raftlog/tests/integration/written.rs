@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use drover_keys::GroupId;
 use drover_raftlog::{EngineKind, LogFile, NodeLog};
-use openraft::storage::RaftLogStorage;
+use openraft::storage::{RaftLogReader, RaftLogStorage};
 
 use crate::support::*;
 
@@ -26,16 +26,19 @@ async fn damage_up_to_the_last_written_byte_is_found() {
     let options = small(EngineKind::RaftEngine);
     let node = open(dir.path(), &options).unwrap();
     append(&mut node.group(GroupId(1)), entries(1, 0..3)).await;
+    // One batch is compressed, and one has no entries.
+    append(&mut node.group(GroupId(1)), vec![entry(1, 3, 200_000)]).await;
+    node.group(GroupId(1)).save_vote(&vote(1, 1)).await.unwrap();
     copy_dir(dir.path(), crashed.path());
     for node in [node, open(crashed.path(), &options).unwrap()] {
         assert_intact(&node);
         let file = newest(&node, "raftlog");
         let bytes = fs::read(&file.path).unwrap();
         assert!(bytes[file.bytes..].iter().all(|byte| *byte == 0));
-        for at in 0..file.bytes {
+        for bit in 0..file.bytes * 8 {
             let mut flipped = bytes[..file.bytes].to_vec();
-            flipped[at] ^= 2;
-            assert!(file.check_content(&flipped).is_err(), "{at}");
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert!(file.check_content(&flipped).is_err(), "bit {bit}");
         }
         fs::write(&file.path, &bytes[..file.bytes - 1]).unwrap();
         assert!(file.check_present().unwrap_err().to_string().contains("truncated"));
@@ -74,4 +77,25 @@ async fn reclaiming_space_neither_looks_like_damage_nor_hides_it() {
     }
     drop(node);
     assert!(open(dir.path(), &options).unwrap_err().to_string().contains(".rewrite"));
+}
+
+#[tokio::test]
+async fn a_read_that_meets_a_wrong_compression_flag_reports_damage() {
+    for bytes in [64, 20_000] {
+        let (dir, options) = (tempfile::tempdir().unwrap(), small(EngineKind::RaftEngine));
+        let node = open(dir.path(), &options).unwrap();
+        let file = newest(&node, "raftlog");
+        append(&mut node.group(GroupId(1)), vec![entry(1, 0, bytes)]).await;
+        // Opening the log checks only its newest file.
+        for index in 1..4 {
+            append(&mut node.group(GroupId(1)), vec![entry(1, index, 5_000)]).await;
+        }
+        node.close().unwrap();
+        let mut content = fs::read(&file.path).unwrap();
+        content[file.bytes + 7] ^= 1;
+        fs::write(&file.path, content).unwrap();
+        let node = open(dir.path(), &options).unwrap();
+        node.group(GroupId(1)).get_log_reader().await.try_get_log_entries(..).await.unwrap_err();
+        assert!(node.failure().unwrap().to_string().contains("damaged"), "{bytes}");
+    }
 }

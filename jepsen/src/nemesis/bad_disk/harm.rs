@@ -98,8 +98,7 @@ impl Change {
                 // Damage to the tail of a log looks like a crash.
                 let (at, mut byte) = (rng.random_range(written / 4..written / 2), [0_u8]);
                 file.read_exact_at(&mut byte, at)?;
-                // The lowest bit may be a log batch's compression flag, which raft-engine leaves out of its checksums.
-                let bit: u32 = rng.random_range(1..8);
+                let bit: u32 = rng.random_range(0..8);
                 file.write_all_at(&[byte[0] ^ (1 << bit)], at).map(|()| at)
             }
             Change::Truncate => file.set_len(written / 2).map(|()| written / 2),
