@@ -34,10 +34,8 @@ impl<'a> Round<'a> {
     /// Redundancy and operators' requests may fill a disk that far. The other rules must leave a margin.
     pub fn check_disk(&self, node: &Node, bytes: u64, rule: Rule) -> Result<(), Rejection> {
         let status = node.status.ok_or("does not answer")?;
-        let log_limit = if status.raftlog_max_bytes == 0 { DEFAULT_LOG_BYTES } else { status.raftlog_max_bytes };
         let added = self.usage(node).incoming_bytes.saturating_add(bytes);
-        let available = status.disk_free_bytes.saturating_sub(status.disk_reserve_bytes);
-        if status.disk_full || available <= added.saturating_add(bytes.min(log_limit)) {
+        if status.disk_full || self.missing_bytes(node, bytes).is_some() {
             return Err("has too little free disk space");
         }
         let capacity = status.disk_used_bytes.saturating_add(status.disk_free_bytes);
@@ -45,6 +43,14 @@ impl<'a> Round<'a> {
             return Err("would use over 75% of its disk");
         }
         Ok(())
+    }
+
+    /// The free space that the node lacks to store `bytes` more.
+    pub fn missing_bytes(&self, node: &Node, bytes: u64) -> Option<u64> {
+        let status = node.status?;
+        let log_limit = if status.raftlog_max_bytes == 0 { DEFAULT_LOG_BYTES } else { status.raftlog_max_bytes };
+        let needs = [status.disk_reserve_bytes, self.usage(node).incoming_bytes, bytes, bytes.min(log_limit)];
+        needs.into_iter().fold(0, u64::saturating_add).checked_sub(status.disk_free_bytes)
     }
 
     /// Refuses unless the node can take a replica of `bytes`.

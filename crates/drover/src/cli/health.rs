@@ -1,6 +1,6 @@
 //! `drover health`, and the verdict that opens `drover status`.
 
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use drover_client::{BalancePolicy, Client, ClusterStatus, Error, Hold, JobFilter, JobPhase, Reason};
 use drover_report::health::{Healing, Health, Observation, Verdict, assess, leaderless_groups};
@@ -15,8 +15,6 @@ use super::{ENDPOINTS_ADVICE, Global, notice};
 const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for a node that has already failed to respond to a peer.
 const SILENT_NODE_TIMEOUT: Duration = Duration::from_millis(500);
-/// The pause before asking again for a status that lacked some nodes.
-const TOPOLOGY_POLL: Duration = Duration::from_millis(100);
 /// One page of a listing.
 const RECENT_JOBS: usize = 100;
 
@@ -50,7 +48,7 @@ pub async fn connect_and_fetch(global: &Global) -> anyhow::Result<Report> {
 /// Observes the cluster.
 pub async fn fetch(client: &Client) -> Result<Report, Error> {
     // Ask for the status first, so that the other requests avoid the nodes that this one found to be down.
-    let mut status = client.status().await?;
+    let status = client.status().await?;
     let within = |limit: Duration| client.with_deadline(limit.min(client.deadline()));
     let (client, direct) = (within(DETAILS_TIMEOUT), &within(SILENT_NODE_TIMEOUT));
     let silent = status.nodes.iter().filter(|node| !node.error.is_empty()).map(|node| async move {
@@ -67,13 +65,6 @@ pub async fn fetch(client: &Client) -> Result<Report, Error> {
         client.holds(),
         join_all(silent)
     );
-    // A node that has just started reports only itself, until it has learned the topology.
-    let members = Vec::from_iter(groups.iter().flatten().flat_map(|group| &group.replicas).map(|one| one.node_id));
-    let deadline = Instant::now() + client.deadline();
-    while Instant::now() < deadline && members.iter().any(|id| status.nodes.iter().all(|node| node.node_id != *id)) {
-        tokio::time::sleep(TOPOLOGY_POLL).await;
-        status = client.status().await.unwrap_or(status);
-    }
     let mut observed = Observation::default();
     (observed.nodes, observed.policy, observed.groups) = (status.nodes.clone(), policy.ok(), groups.ok());
     observed.reached_directly = reached.into_iter().flatten().collect();

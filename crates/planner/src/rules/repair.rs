@@ -1,5 +1,6 @@
 //! Replaces replicas that have failed or whose nodes are leaving, and removes the emptied nodes.
 
+use bytesize::ByteSize;
 use drover_keys::{GroupId, NodeId};
 
 use crate::cluster::Group;
@@ -25,13 +26,18 @@ pub(super) fn replace_failed(round: &mut Round) {
             false => format!("the replica on node {} is stopped, lost or stalled", node.id),
         };
         let need = format!("{cause}, and {} of {} voters are live", group.live_voters(), group.voters().count());
-        let proposal = replacement(round, group, node.id, Rule::Repair).map_err(|obstacle| match node.status {
-            Some(status) if status.disk_failing => format!("node {} has a failing disk, and {obstacle}", node.id),
-            _ => obstacle,
+        let lacks_spare = round.choose_node(group, &group.members, Some(node.id), Rule::Repair).is_err();
+        let missing = group.replica_bytes().ok().and_then(|bytes| round.missing_bytes(node, bytes)).map(ByteSize);
+        let proposal = replacement(round, group, node.id, Rule::Repair).map_err(|why| match (node.status, missing) {
+            (Some(status), _) if status.disk_failing => format!("node {} has a failing disk, and {why}", node.id),
+            (_, Some(size)) if lacks_spare => {
+                format!("{why}; add a node, or free over {size} on node {} for a copy beside the old files", node.id)
+            }
+            _ => why,
         });
         let must_rebuild = proposal.is_err()
             && round.budget.check_change(group, Rule::Rebuild).is_ok()
-            && round.choose_node(group, &group.members, Some(node.id), Rule::Repair).is_err()
+            && lacks_spare
             && group.replica_bytes().is_ok_and(|bytes| round.check_node(node, bytes, Rule::Rebuild).is_ok());
         match round.removal(group, node.id) {
             Ok(step) if must_rebuild => round.propose(Rule::Rebuild, Subject::Group(group.id), need, Ok(step)),

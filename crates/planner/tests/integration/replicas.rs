@@ -47,6 +47,7 @@ fn failed_replicas_are_replaced() {
         ("tight spare", 4, |w| { w.kill(3); w.machine(4).other_bytes = 800 * GIB }, "124 124", ""),
         ("best zone", 5, |w| { w.kill(3); w.zones("abcac") }, "125 125", ""),
         ("stopped", 4, |w| w.stop_replica(2, 3), "123 124", ""),
+        ("no space", 3, |w| { w.stop_replica(2, 3); w.machine(3).edit = Some(|status| status.disk_free_bytes = 1) }, "123 123", "on node 3 for a copy"),
         ("lost", 4, |w| w.machine(3).edit = Some(|status| status.replicas.truncate(1)), "123 124", ""),
         ("stalled disk", 4, |w| w.machine(3).edit = Some(|status| status.disk_stalled = true), "124 124", ""),
         ("damaged", 4, |w| damage(w, 3), "123 124", ""),

@@ -29,6 +29,8 @@ pub struct Group<'a> {
     pub members: BTreeSet<u64>,
     /// The voters that run on a working disk.
     pub running: BTreeSet<u64>,
+    /// Whether a majority is missing only because replicas are still opening, or the reporting node does not know them yet.
+    pub is_starting: bool,
     /// The replicas that reported, by node.
     pub replicas: BTreeMap<u64, &'a ReplicaStatus>,
 }
@@ -107,8 +109,15 @@ impl<'a> Group<'a> {
             replicas.get(node).is_some_and(|replica| !matches!(replica.role(), Role::Stopped | Role::Unspecified))
                 && !up[node].disk_stalled
         };
-        let running = voters.iter().copied().filter(runs).collect();
-        Self { id, leader, voters, members, running, replicas }
+        let running: BTreeSet<u64> = voters.iter().copied().filter(runs).collect();
+        let is_pending = |node: &u64| match replicas.get(node) {
+            Some(replica) => replica.role() == Role::Unspecified && !up[node].disk_stalled,
+            None => listed().next().is_some() && observed.nodes.iter().all(|asked| asked.node_id != *node),
+        };
+        let expected = voters.iter().filter(|node| runs(node) || is_pending(node)).count();
+        let is_starting = (running.len()..expected).contains(&(voters.len() / 2))
+            || (voters.is_empty() && replicas.keys().any(is_pending));
+        Self { id, leader, voters, members, running, is_starting, replicas }
     }
 
     pub fn is_majority(&self, voters: usize) -> bool {

@@ -99,7 +99,10 @@ pub fn stopped_replica(cluster: &Cluster, group: &Group, node: u64) -> String {
     }
     let replace = match planner(cluster).filter(|policy| policy.mode != "off") {
         Some(policy) if policy.paused => "run `drover balance resume`, and the planner replaces it".to_owned(),
-        Some(_) => "the planner replaces it; `drover balance plan` shows what it waits for".to_owned(),
+        Some(_) => match super::healing::forecast(cluster).and_then(|forecast| forecast.blocked.get(&id)) {
+            Some(obstacle) => return format!("the planner cannot replace it yet: {obstacle}"),
+            None => "the planner replaces it; `drover balance plan` shows what it waits for".to_owned(),
+        },
         None => format!("run `drover group remove-replica {id} {node}`, then `drover group add-replica {id} {node}`"),
     };
     format!("{replace} (if the cause is a full or unavailable disk, fix that and restart the node instead)")

@@ -102,7 +102,7 @@ impl DownNode {
 }
 
 /// A deposed leader may still report a forecast, so only the current one counts.
-fn forecast<'a>(cluster: &Cluster<'a>) -> Option<&'a RepairForecast> {
+pub(super) fn forecast<'a>(cluster: &Cluster<'a>) -> Option<&'a RepairForecast> {
     let (leader, _) = cluster.groups.first().filter(|catalog| catalog.is_led())?.leader?;
     cluster.up[&leader].repairs.as_ref()
 }
@@ -122,7 +122,7 @@ fn repair(cluster: &Cluster, group: &Group) -> Option<GroupRepair> {
     // A replica that is rebuilt on its own node is removed first.
     let mut settings = cluster.observed.policy.iter().flat_map(|policy| &policy.settings);
     let is_short = settings.any(|one| one.name == "replicas" && one.number > group.voters.len() as u64);
-    if lost.is_empty() && !(is_short && joining.is_some()) {
+    if group.is_starting || (lost.is_empty() && !(is_short && joining.is_some())) {
         return None;
     }
     let mut sent = group.leader.iter().flat_map(|(leader, _)| &cluster.up[leader].snapshots);

@@ -121,6 +121,8 @@ pub enum ProblemKind {
     ReplicaDamaged,
     /// Replicas keep failing on a node's disk.
     DiskFailing,
+    /// A node may have founded this cluster only because it lost its data directory.
+    FounderDisputed,
 }
 
 impl ProblemKind {
@@ -128,6 +130,7 @@ impl ProblemKind {
     pub fn verdict(self) -> Verdict {
         match self {
             Self::Unreachable | Self::NoMajority | Self::NoLeader | Self::NoSpace => Verdict::Unavailable,
+            Self::FounderDisputed => Verdict::Unavailable,
             _ => Verdict::Degraded,
         }
     }
@@ -177,11 +180,13 @@ impl Health {
         grouped(&self.problems, |problem| problem.fix.as_str())
     }
 
-    /// Summarizes [`Health::verification`], once any replica has been verified.
+    /// Summarizes [`Health::verification`], unless no node verifies its replicas.
     pub fn verified_line(&self) -> Option<String> {
         let times: Vec<u64> = self.verification.iter().filter_map(|one| one.verified_unix_ms).collect();
-        let oldest = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(*times.iter().min()?));
-        Some(format!("verified: {} of {} replicas since {oldest}", times.len(), self.verification.len()))
+        let format = |ms: &u64| humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(*ms));
+        let when = times.iter().min().map_or("so far".to_owned(), |oldest| format!("since {}", format(oldest)));
+        let all = self.verification.len();
+        (all > 0).then(|| format!("verified: {} of {all} replicas {when}", times.len()))
     }
 
     fn new(mut problems: Vec<Problem>, warnings: Vec<String>) -> Self {

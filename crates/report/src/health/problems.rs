@@ -21,6 +21,7 @@ pub fn find(cluster: &Cluster) -> Vec<Problem> {
     let mut problems: Vec<_> = silent.map(|node| silent_node(cluster, node)).collect();
     let clock = cluster.clock();
     for node in cluster.up.values() {
+        problems.extend(disputed_founder(node));
         problems.extend(disk(cluster, node));
         problems.extend(clock.and_then(|clock| wrong_clock(node, clock)));
     }
@@ -48,6 +49,14 @@ fn silent_node(cluster: &Cluster, node: &NodeStatus) -> Problem {
     }
     let message = format!("node {id} ({address}) is down: {error}");
     Problem { kind: Kind::NodeDown, message, fix: fixes::down_node(cluster, node) }
+}
+
+fn disputed_founder(NodeStatus { node_id, is_disputed, .. }: &NodeStatus) -> Option<Problem> {
+    is_disputed.then(|| Problem {
+        kind: Kind::FounderDisputed,
+        message: format!("node {node_id} refuses clients: it founded a new cluster, but another cluster has called it"),
+        fix: "restart it on its real data directory; to keep the new cluster, run `drover init`".to_owned(),
+    })
 }
 
 fn disk(cluster: &Cluster, node: &NodeStatus) -> Option<Problem> {
@@ -105,7 +114,9 @@ fn offset(clock: u64, agreed: u64) -> Option<String> {
 
 fn outage(cluster: &Cluster, group: &Group) -> Option<Problem> {
     let full: Vec<u64> = group.running.iter().copied().filter(|node| cluster.up[node].disk_full).collect();
-    let (kind, state, fix) = if group.voters.is_empty() {
+    let (kind, state, fix) = if group.is_starting {
+        (Kind::NoLeader, "is starting".to_owned(), "wait a few seconds; if it lasts, check the nodes' logs".to_owned())
+    } else if group.voters.is_empty() {
         (Kind::NoMajority, "has no running replica".to_owned(), fixes::lost_majority("its nodes"))
     } else if !group.is_majority(group.running.len()) {
         let state = format!("has no majority: {} of {} voters run", group.running.len(), group.voters.len());

@@ -173,6 +173,7 @@ fn a_fault_that_leaves_a_majority_degrades_and_has_a_fix_for_the_balance_mode() 
             (nodes(4).down(4), &[NodeDown], "`drover node remove 4`"),
             (nodes(3).cut_off(1).cut_off(2), &[LinkDown, LinkDown], "network"),
             (nodes(3).stopped(3), &[ReplicaStopped], "!remove-replica"),
+            (nodes(3).stopped(3).forecast(0, Some("free 1 GiB")), &[ReplicaStopped], "it yet: free 1 GiB"),
             (nodes(3).stopped(3).paused(), &[ReplicaStopped], "resume`, and the planner replaces it"),
             (nodes(3).stopped(3).node(3, |one| one.disk_failing = true), &[DiskFailing, ReplicaStopped], "!planner re"),
             (nodes(3).stopped(3).off(), &[ReplicaStopped], "remove-replica 2 3`, then `drover group add-replica 2 3`"),
@@ -206,6 +207,8 @@ fn a_group_that_cannot_serve_makes_the_cluster_unavailable() {
             (nodes(3).replica(1, unheard), &[NoLeader], "group 2 has no leader"),
             (nodes(4).down(2).down(3), &[NoMajority, NoMajority, NodeDown, NodeDown], "!decommission"),
             (nodes(3).down(2).down(3).without_catalog(), &[NoMajority, NoMajority, NodeDown, NodeDown], "nodes 2, 3"),
+            (Observation { nodes: nodes(1).nodes, ..nodes(3) }, &[NoLeader, NoLeader], "!majority"),
+            (cluster(1, &[&[1], &[1]]).replica(1, |one| one.role = 0), &[NoLeader], "group 2 is starting"),
             (cluster(2, &[&[1], &[2]]).down(2), &[NoMajority, NodeDown], "group 2 has no majority: 0 of 1"),
             (cluster(2, &[&[1], &[2]]).down(1).without_catalog(), &[NoMajority, NodeDown], "!node remove"),
             (nodes(3).down(2).stopped(3).off(), &[NoMajority, NodeDown, ReplicaStopped], "!remove-replica"),
@@ -319,7 +322,8 @@ fn a_port_degrades_the_cluster_only_if_it_fails_its_clients_unintentionally() {
 #[test]
 fn a_damaged_replica_does_not_count_as_verified() {
     let observed = nodes(3).replica(1, |one| (one.verified_unix_ms, one.verify_by_unix_ms) = (NOW - HOUR, NOW));
-    assert_eq!(assess(&observed.replica(1, |one| one.damage = "a bad block".to_owned())).verified_line(), None);
+    let health = assess(&observed.replica(1, |one| one.damage = "a bad block".to_owned()));
+    assert_eq!(health.verified_line().unwrap(), "verified: 0 of 1 replicas so far");
 }
 
 #[test]

@@ -8,7 +8,7 @@ use drover_fsm::FsmStateMachine;
 use drover_hlc::Timestamp;
 use drover_mvcc::{ExportBudget, RawRow, RowKind, StoreEnv, StoreEnvOptions};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{ClusterBuilder, Node, TIMEOUT};
+use drover_testkit::cluster::{ClusterBuilder, Node, TIMEOUT, http_get};
 use drover_testkit::preload::Call;
 use drover_testkit::wait::wait_until;
 
@@ -162,7 +162,13 @@ async fn a_starting_node_reports_no_lost_majority() {
     for _ in 0..3 {
         node.terminate(TIMEOUT).await.unwrap();
         node.start().unwrap();
-        let health = Cli::of(&cluster).run(&format!("health --endpoints {}", node.grpc_address())).await;
+        let first_status = wait_until("the status", TIMEOUT, async || {
+            let reply = http_get(&node.admin_address(), "/v1/status").await.map_err(|error| error.to_string())?;
+            if reply.body.contains("verdict") { Ok(reply.body) } else { Err(reply.body) }
+        });
+        let (cli, line) = (Cli::of(&cluster), format!("health --endpoints {}", node.grpc_address()));
+        let (status, health) = tokio::join!(first_status, cli.run(&line));
+        assert!(!status.as_ref().unwrap().contains("no_majority"), "{status:?}");
         assert!(!health.out.is_empty() && !health.out.contains("drover recover"), "{}{}", health.out, health.err);
         node.wait_ready(TIMEOUT).await.unwrap();
     }

@@ -297,7 +297,8 @@ async fn a_wiped_founder_refuses_clients_once_an_old_peer_calls() {
     wait_until("the dispute", TIMEOUT, is_saved).await.unwrap();
     assert!(connected.get("k").await.unwrap_err().message.contains(DISPUTED));
     let shown = drover_testkit::cluster::http_get(&founder.admin_address(), "/v1/status").await.unwrap().body;
-    assert!(shown.contains(DISPUTED) && !shown.contains(r#""refusals":[]"#), "{shown}");
+    assert!(shown.contains(DISPUTED) && shown.contains("founder_disputed"), "{shown}");
+    assert_refused(founder, "health", "founded a new cluster, but another cluster has called it").await;
     founder.add_flags(&["--join", &peer.grpc_address()]);
     // The node starts anyway if the peer is too slow to report its cluster.
     let exits = async || {

@@ -102,11 +102,7 @@ pub async fn get_status(Extension(call): Extension<Call>) -> Reply<Status> {
     observed.keyspaces = keyspaces.ok().map(|status| status.keyspaces);
     observed.holds = holds.ok().map(|found| found.holds);
     observed.clock_unix_ms = view.clock.wall().unix_ms();
-    let (mut health, nodes) = (assess(&observed), observed.nodes.into_iter().map(node).collect());
-    if view.front.is_disputed() {
-        health.refusals.push("this node may be on the wrong data directory".to_owned());
-        health.warnings.push(drover_front::DISPUTED.to_owned());
-    }
+    let (health, nodes) = (assess(&observed), observed.nodes.into_iter().map(node).collect());
     Ok(Json(Status { cluster_id: status.cluster_id, node_id: view.node.0, health, nodes }))
 }
 

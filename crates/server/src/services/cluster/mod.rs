@@ -40,6 +40,8 @@ use crate::status::Nodes;
 
 /// Default timeout for a leadership transfer or a digest comparison.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the status waits for the node to learn of its peers.
+const TOPOLOGY_TIMEOUT: Duration = Duration::from_secs(2);
 /// A comparison starts again if garbage collection overtakes a replica's digest.
 const DIGEST_ATTEMPTS: u32 = 3;
 
@@ -69,6 +71,11 @@ impl ClusterService {
 
     /// Every node's report. With `statistics`, each group's leader adds its load and size.
     pub(crate) async fn status(&self, request: v1::GetStatusRequest) -> v1::GetStatusResponse {
+        // A node that has just started would report only itself.
+        let mut topology = self.nodes.view().topology.subscribe();
+        if self.nodes.others().is_empty() {
+            drop(tokio::time::timeout(TOPOLOGY_TIMEOUT, topology.wait_for(|known| known.revision > 0)).await);
+        }
         let nodes = self.nodes.fetch_all(request.statistics).await;
         v1::GetStatusResponse { cluster_id: self.cluster.to_string(), nodes }
     }

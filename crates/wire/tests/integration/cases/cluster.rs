@@ -118,6 +118,7 @@ fn status() -> Vec<Case> {
         case("NodeStatus/stopped", with(Role::Stopped)),
         case("NodeStatus/stalled", NodeStatus { disk_stalled: true, clock_unix_ms: 300, ..NodeStatus::default() }),
         case("NodeStatus/failing", NodeStatus { disk_failing: true, ..NodeStatus::default() }),
+        case("NodeStatus/disputed", NodeStatus { is_disputed: true, ..NodeStatus::default() }),
         case("ReplicaStatus/damage", ReplicaStatus { damage: "d".into(), ..ReplicaStatus::default() }),
         case("NodeStatus/log", NodeStatus { raftlog_max_bytes: 300, ..NodeStatus::default() }),
         case(
