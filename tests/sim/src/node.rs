@@ -77,6 +77,7 @@ pub struct Machine {
     /// No write to `disk` that starts before this time completes before it.
     stalled_until: Mutex<Duration>,
     scenario: Scenario,
+    seed: u64,
     dir: PathBuf,
     replicas: Mutex<Weak<GroupDirectory>>,
     stop: Mutex<Option<ShutdownTrigger>>,
@@ -85,7 +86,7 @@ pub struct Machine {
 
 impl Machine {
     /// Creates a machine that keeps its files under `root`.
-    pub fn new(node: NodeId, scenario: &Scenario, root: &std::path::Path) -> Arc<Self> {
+    pub fn new(node: NodeId, scenario: &Scenario, seed: u64, root: &std::path::Path) -> Arc<Self> {
         let dir = root.join(name(node));
         Arc::new(Self {
             node,
@@ -95,6 +96,7 @@ impl Machine {
             wants_restart: AtomicBool::new(false),
             stalled_until: Mutex::default(),
             scenario: scenario.clone(),
+            seed,
             dir,
             replicas: Mutex::default(),
             stop: Mutex::default(),
@@ -202,9 +204,11 @@ impl Machine {
             format!("[[bootstrap.groups]]\nid = {id}\nreplicas = {replicas:?}\n")
         };
         let groups: String = (1..=1 + DATA_GROUPS).map(group).collect();
+        // Verification doubles the CPU time of a run. Five is coprime to the periods of the other seeded choices.
+        let scrub = if self.seed.is_multiple_of(5) { "scrub_interval_ms = 10000\n" } else { "scrub_interval_ms = 0\n" };
         let (limits, storage, disk) = match self.scenario {
             // Random stalls are short. Nodes should still withdraw during most of them.
-            Scenario::Random => (String::new(), "scrub_interval_ms = 10000\n".to_owned(), "stall_timeout_ms = 2000\n"),
+            Scenario::Random => (String::new(), scrub.to_owned(), "stall_timeout_ms = 2000\n"),
             Scenario::Liveness(_) => (
                 format!("batch_bytes = {LOG_QUEUE_BYTES}\nvalue_bytes = {}\n", LOG_QUEUE_BYTES / 2),
                 format!("raftlog_queue_bytes = {LOG_QUEUE_BYTES}\n"),

@@ -51,7 +51,7 @@ pub fn run(seed: u64, scenario: &Scenario, root: &std::path::Path, trace: &Trace
         .enable_random_order()
         .build();
     let machines: Vec<Arc<Machine>> =
-        (1..=scenario.nodes()).map(|node| Machine::new(NodeId(node), scenario, root)).collect();
+        (1..=scenario.nodes()).map(|node| Machine::new(NodeId(node), scenario, seed, root)).collect();
     let history = History::new(trace.clone());
     let has_queue = matches!(scenario, Scenario::Random) && seed.is_multiple_of(2);
     let queue = has_queue.then(|| Queue::new(history.clone(), scenario.healed() + clients::RUN_AFTER_FAULTS));

@@ -14,7 +14,10 @@ use drover_testkit::wait::wait_until;
 
 use crate::admission::wait_metric;
 use crate::cli::Cli;
+use crate::elastic::converged;
+use crate::healing::{flip, table};
 use crate::health::shows;
+use crate::recovery::{apply_and_start, plan};
 
 const INTERVAL: &str = "storage.scrub_interval_ms";
 const DATA: GroupId = GroupId(2);
@@ -144,4 +147,58 @@ async fn garbage_collection_moves_snapshots_and_crashes_cause_no_difference() {
     wait_metric(&admin, "drover_replica_swept_versions_total", |swept| swept > 0).await;
     wait_for_a_pass(&cluster).await;
     wait_metric(&admin, DIFFERED, |at| at == 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn an_adoption_a_merge_and_a_drop_each_meet_a_rebuild_and_cause_no_difference() {
+    let builder = Cluster::builder().data_groups(2).set(INTERVAL, 200).set("storage.flush_interval_ms", 600_000);
+    let cluster = builder.start().await.unwrap();
+    let (client, cli) = (cluster.client().await.unwrap().with_deadline(TIMEOUT), Cli::of(&cluster));
+    for n in 0..30 {
+        client.put(format!("app/{}", n % 9), vec![n; 1 << 10]).await.unwrap();
+        client.delete(format!("app/{}", n % 4)).await.unwrap();
+        client.put(format!("z{n}"), "kept").await.unwrap();
+    }
+    cli.text("balance set interval 200ms").await;
+    cli.text("keyspace create app --from-prefix app/").await;
+    let lines =
+        ["route merge 1 2 --max-pause 60s", "keyspace adopt app --wait --max-pause 60s", "keyspace drop app --yes"];
+    for (node, line) in cluster.nodes().iter().zip(lines) {
+        cli.text("balance set mode off").await;
+        node.terminate(TIMEOUT).await.unwrap();
+        flip(&table(node, DATA), 1);
+        flip(&table(node, GroupId(3)), 1);
+        node.start().unwrap();
+        shows(&cli, "health", 1, "degraded\n", "corrupt").await;
+        cli.text("balance set mode repair").await;
+        cli.text(&format!("{line} --timeout 1m")).await;
+        converged(&client, "two more new replicas", |groups| {
+            let new = groups.iter().flat_map(|group| &group.replicas).filter(|one| one.replica_id > 3);
+            new.count() as u64 == 2 * node.id().0
+        })
+        .await;
+        wait_for_a_pass(&cluster).await;
+    }
+    assert_eq!(cluster.all_rows(NodeId(1)).await.unwrap().len(), 30);
+    wait_metric(&cluster.nodes()[0].admin_address(), DIFFERED, |at| at == 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_recovery_ends_a_dispute_and_comparisons_resume() {
+    let cluster = Cluster::builder().data_groups(1).set(INTERVAL, 200).start().await.unwrap();
+    let cli = Cli::of(&cluster);
+    cli.text("put z right").await;
+    cli.text("group remove-replica 2 3").await;
+    falsify(cluster.node(NodeId(2)), DATA).await;
+    shows(&cli, "health", 1, "degraded\n", "hold different data").await;
+    cluster.kill_all().unwrap();
+    apply_and_start(&cluster, &plan(&cluster, &[1, 3]).await).await;
+    let client = cluster.client_of(NodeId(1)).await.unwrap().with_deadline(TIMEOUT);
+    crate::registered::all_can_move(&client).await;
+    cli.text("group add-replica 2 3").await;
+    wait_for_a_pass(&cluster).await;
+    shows(&cli, "health", 0, "healthy\n", "").await;
+    assert_eq!(client.get("z").await.unwrap().unwrap().value, "right");
 }
