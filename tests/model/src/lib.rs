@@ -29,6 +29,7 @@ pub mod ghost;
 pub mod group;
 pub mod history;
 pub mod identity;
+pub mod latest;
 pub mod liveness;
 pub mod merge;
 pub mod migrator;

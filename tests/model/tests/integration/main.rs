@@ -8,6 +8,7 @@ mod expiry;
 mod guards;
 mod history;
 mod identity;
+mod latest;
 mod move_model;
 mod proven;
 mod recovery;
