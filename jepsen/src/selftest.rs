@@ -698,6 +698,8 @@ mod tests {
         Guard::MarkerOutlastsWriter,
         // A snapshot that is served too late still has the right values.
         Guard::ProofExpires,
+        // No mutant renews a key just as it expires.
+        Guard::ExpiredReadAgain,
         // No mutant runs an adoption.
         Guard::ProofCoversMap,
         Guard::KeyspaceVersionRequired,

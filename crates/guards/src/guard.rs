@@ -223,6 +223,9 @@ guards! {
     /// H50: a latest read that waited would see a newer write without reporting a matching read timestamp.
     FreshAfterWait:
         "drover-raftgroup::integration" "reads_and_writes::a_latest_read_that_waited_is_made_at_a_fresh_timestamp";
+    /// H50: a latest read would report a key as expired, and miss the earlier write that renewed it.
+    ExpiredReadAgain:
+        "drover-raftgroup::integration" "reads_and_writes::a_key_that_is_renewed_during_a_read_is_never_absent";
     /// H52: readers would wait forever for a write that was never proposed.
     UnproposedIsRemoved:
         "drover-raftgroup::integration" "reads_and_writes::a_write_that_times_out_unproposed_never_applies_or_blocks_reads";

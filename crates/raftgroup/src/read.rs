@@ -1,7 +1,7 @@
 //! The single read path: prove leadership, wait for pending writes, then read gates and data from one snapshot.
 //!
-//! A latest read of one key needs no timestamp unless something blocks it. A read that had to wait, covers several
-//! keys, or finds a version with an expiry runs as a snapshot read: it starts over at a fresh timestamp, with a new
+//! A latest read of one key needs a timestamp only to check an expiry. A read that had to wait, covers several
+//! keys, or finds an expired version runs as a snapshot read: it starts over at a fresh timestamp, with a new
 //! proof. The proof follows the timestamp, so any later leader gives its writes higher timestamps. So does this leader
 //! for writes that register after the timestamp was issued. A read therefore waits only once, for the writes that were
 //! pending when it arrived.
@@ -196,15 +196,22 @@ impl Group {
             return self.get_at(key, at, observed, deadline).await;
         }
         let waited = self.admit_read(&Scope::Key(key), None, deadline).await?;
-        if !(waited && guards::on(Guard::FreshAfterWait))
-            && let ReadOutcome::Version(version) =
-                self.read_keys(key, deadline, move |fsm, key| fsm.get(key, At::Latest, observed)).await?
-        {
-            self.record_load(&Request::get(key, version.as_ref()));
-            return Ok(ReadReply::Get { version, read_ts: None });
+        if waited && guards::on(Guard::FreshAfterWait) {
+            let at = self.timestamps.timestamps(1, deadline).await?;
+            return self.get_at(key, at, observed, deadline).await;
         }
-        let at = self.timestamps.timestamps(1, deadline).await?;
-        self.get_at(key, at, observed, deadline).await
+        let mut version = self.read_keys(key, deadline, move |fsm, key| fsm.newest(key, observed)).await?;
+        if let Some(expire_at) = version.as_ref().and_then(|version| version.expire_at) {
+            // A value that is alive now was alive when it was read. One that has expired may have been renewed in
+            // between, so that the key was never absent.
+            let now = self.timestamps.timestamps(1, deadline).await?;
+            version = version.filter(|_| now < expire_at);
+            if version.is_none() && guards::on(Guard::ExpiredReadAgain) {
+                return self.get_at(key, now, observed, deadline).await;
+            }
+        }
+        self.record_load(&Request::get(key, version.as_ref()));
+        Ok(ReadReply::Get { version, read_ts: None })
     }
 
     async fn get_at(

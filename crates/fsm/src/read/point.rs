@@ -42,6 +42,14 @@ impl FsmHandle {
         self.get_in(&self.view(), key, at, observed)
     }
 
+    /// Reads a key's newest value, which may have expired.
+    ///
+    /// # Errors
+    /// See [`FsmHandle::get`].
+    pub fn newest(&self, key: &Bytes, observed: Option<CatalogVersion>) -> Result<Option<Versioned>, ReadError> {
+        newest(&self.view(), key, observed)
+    }
+
     pub(super) fn get_in(
         &self,
         view: &View,
@@ -49,15 +57,13 @@ impl FsmHandle {
         at: At,
         observed: Option<CatalogVersion>,
     ) -> Result<ReadOutcome, ReadError> {
-        let interval = Interval::point(key.clone());
-        let logical = LogicalKey::plain(key.clone());
         match at {
-            At::Latest => {
-                let admitted = Admitted::check(view, &interval, observed, None)?;
-                admitted.key_unlocked(&logical, None)?;
-                Ok(latest(view.snapshot.newest(admitted.owned[0].shard, &logical)?))
-            }
+            At::Latest => Ok(match newest(view, key, observed)? {
+                Some(Versioned { expire_at: Some(_), .. }) => ReadOutcome::NeedTimestamp,
+                version => ReadOutcome::Version(version),
+            }),
             At::Ts(at) => {
+                let (interval, logical) = (Interval::point(key.clone()), LogicalKey::plain(key.clone()));
                 let admitted = Admitted::check(view, &interval, observed, Some(at))?;
                 admitted.key_unlocked(&logical, Some(at))?;
                 let version = view.snapshot.visible(admitted.owned[0].shard, &logical, at)?;
@@ -143,12 +149,12 @@ impl FsmHandle {
     }
 }
 
-fn latest(newest: Option<(Timestamp, Stored)>) -> ReadOutcome {
-    match newest {
-        None | Some((_, Stored::Tombstone)) => ReadOutcome::Version(None),
-        Some((_, Stored::Put { expire_at: Some(_), .. })) => ReadOutcome::NeedTimestamp,
-        Some((commit_ts, Stored::Put { value, expire_at: None })) => {
-            ReadOutcome::Version(Some(Versioned { value, commit_ts, expire_at: None }))
-        }
-    }
+fn newest(view: &View, key: &Bytes, observed: Option<CatalogVersion>) -> Result<Option<Versioned>, ReadError> {
+    let (interval, logical) = (Interval::point(key.clone()), LogicalKey::plain(key.clone()));
+    let admitted = Admitted::check(view, &interval, observed, None)?;
+    admitted.key_unlocked(&logical, None)?;
+    Ok(match view.snapshot.newest(admitted.owned[0].shard, &logical)? {
+        None | Some((_, Stored::Tombstone)) => None,
+        Some((commit_ts, Stored::Put { value, expire_at })) => Some(Versioned { value, commit_ts, expire_at }),
+    })
 }

@@ -253,17 +253,38 @@ async fn concurrent_writes_share_entries_and_get_their_own_responses() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_version_with_an_expiry_is_read_at_a_fresh_timestamp() {
+async fn a_value_with_an_expiry_takes_one_proof_and_one_timestamp_until_it_expires() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     let kind = WriteKind::Put { key: "a".into(), value: "1".into(), ttl_ms: Some(1) };
     fixture.write(kind, None).await.unwrap();
-    let (value, at) = fixture.get("a", None).await.unwrap();
-    assert_eq!(value.as_deref(), Some("1"));
-    assert!(at.is_some());
+    let costs = || (fixture.group.stats().snapshot().proofs, fixture.script.requests());
+    let (proofs, timestamps) = costs();
+    assert_eq!(fixture.get("a", None).await.unwrap(), (Some("1".to_owned()), None));
+    assert_eq!(costs(), (proofs + 1, timestamps + 1));
     // This source increments the logical part, so one millisecond is 65,536 timestamps.
     fixture.script.list([5 << 16]);
     assert_eq!(fixture.get("a", None).await.unwrap(), (None, Some(Timestamp::from_raw(5 << 16))));
+    fixture.close().await;
+}
+
+/// Hazard H50.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_is_renewed_during_a_read_is_never_absent() {
+    let dir = tempfile::tempdir().unwrap();
+    let fixture = Fixture::open(dir.path()).await;
+    fixture.write(WriteKind::Put { key: "a".into(), value: "old".into(), ttl_ms: Some(1) }, None).await.unwrap();
+    let (seen, mut read) = (fixture.script.requests(), Box::pin(fixture.get("a", None)));
+    fixture.script.hold();
+    tokio::select! {
+        early = &mut read => panic!("{early:?}"),
+        () = fixture.script.wait_for_request(seen) => {}
+    }
+    // The read has found the old value, and gets its timestamp only when it is polled again.
+    fixture.script.release();
+    fixture.put("a", "new").await.unwrap();
+    fixture.script.advance_to(5 << 16);
+    assert_eq!(read.await.unwrap().0.as_deref(), Some("new"));
     fixture.close().await;
 }
 
