@@ -6,6 +6,7 @@
 //! If the transaction's outcome is already recorded, the step returns that outcome. It changes nothing, except that a
 //! rollback may make the record stay longer.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -263,7 +264,7 @@ impl Work<'_, '_> {
         gate::check_snapshot_age(footprint.all(), *start_ts)?;
         let (expire_at, fingerprint) = (later(self.now, prepare.ttl_ms), prepare.fingerprint);
         let requester = Requester { txn: *txn, fingerprint, supersedes: *supersedes };
-        let mut to_lock = Vec::with_capacity(mutations.len());
+        let (mut to_lock, mut seen) = (Vec::with_capacity(mutations.len()), BTreeSet::new());
         let mut changes_at: Option<Timestamp> = None;
         for (mutation, owned) in mutations.iter().zip(&footprint.keys) {
             let lock = self.lock(owned.shard, &mutation.key)?;
@@ -278,9 +279,10 @@ impl Work<'_, '_> {
             }
             let expiry = newest.and_then(|(_, version)| gate::expiry_after(&version, *start_ts));
             changes_at = changes_at.into_iter().chain(expiry).min();
+            let replaces = !seen.insert(&mutation.key) || lock.is_some();
             match status {
                 LockStatus::Own => {}
-                LockStatus::Free | LockStatus::Superseded => to_lock.push((mutation, owned.shard)),
+                LockStatus::Free | LockStatus::Superseded => to_lock.push((mutation, owned.shard, replaces)),
             }
         }
         let has_primary = mutations[0].key == *primary;
@@ -289,7 +291,7 @@ impl Work<'_, '_> {
             let record = TxnRecord { start_ts: *start_ts, state: TxnState::RolledBack { through } };
             self.put_record(footprint.shard(), primary, txn.id, record)?;
         }
-        for (Mutation { key, update }, shard) in to_lock {
+        for (Mutation { key, update }, shard, replaces) in to_lock {
             let lock = Lock {
                 txn: *txn,
                 primary: primary.clone(),
@@ -299,7 +301,9 @@ impl Work<'_, '_> {
                 update: update.clone(),
             };
             let key = LogicalKey::plain(key.clone());
-            self.uncount_lock(shard, &key)?;
+            if replaces {
+                self.uncount_lock(shard, &key)?;
+            }
             self.delta.locks += 1;
             Arc::make_mut(self.holders).add(&key.route_key, &lock);
             self.batch.put_lock(shard, &key, lock.encode());
@@ -313,13 +317,17 @@ impl Work<'_, '_> {
         let mut own = Vec::with_capacity(keys.len());
         for (key, owned) in keys.iter().zip(&footprint.keys) {
             match self.lock(owned.shard, key)? {
-                Some(lock) if lock.txn == *txn => own.push((*owned, key.clone(), copied(lock.update))),
+                Some(lock) if lock.txn == *txn => own.push((*owned, key, without_primary(lock))),
                 // The coordinator rolled the lock back, or a higher attempt replaced it.
                 Some(_) | None => return Err(Refusal::TxnAborted { through: txn.attempt }.into()),
             }
         }
-        for (owned, key, update) in own {
-            self.commit_lock(owned, key, &update, *commit_ts)?;
+        let mut seen = BTreeSet::new();
+        for (owned, key, lock) in own {
+            self.commit_version(owned, key.clone(), &lock.update, *commit_ts)?;
+            if seen.insert(key) {
+                self.remove_lock(owned.shard, key.clone(), &lock);
+            }
         }
         let state = TxnState::Committed {
             attempt: txn.attempt,
@@ -338,10 +346,10 @@ impl Work<'_, '_> {
             let lock = self.lock(owned.shard, key)?;
             let Some(lock) = lock.filter(|lock| gate::is_holder(lock, *txn)) else { continue };
             fingerprint = Some(lock.fingerprint);
-            match verdict {
-                Verdict::Committed { commit_ts } => self.commit_lock(owned, key.clone(), &lock.update, *commit_ts)?,
-                Verdict::RolledBack => self.unlock(owned.shard, key.clone())?,
+            if let Verdict::Committed { commit_ts } = verdict {
+                self.commit_version(owned, key.clone(), &lock.update, *commit_ts)?;
             }
+            self.remove_lock(owned.shard, key.clone(), &lock);
         }
         let commit_ts = match verdict {
             Verdict::Committed { commit_ts } => Some(*commit_ts),
@@ -418,8 +426,8 @@ impl Work<'_, '_> {
         Ok(Outcome::TxnResolved)
     }
 
-    /// Replaces a lock with a committed version.
-    fn commit_lock(
+    /// Writes the update of a lock as a committed version.
+    fn commit_version(
         &mut self,
         owned: &OwnedInterval,
         key: Bytes,
@@ -429,9 +437,16 @@ impl Work<'_, '_> {
         floor::check_finishing(self.state, std::slice::from_ref(owned), commit_ts)?;
         let shard = owned.shard;
         let version = stored(update, commit_ts);
-        self.batch.put_version(shard, &LogicalKey::plain(key.clone()), commit_ts, &version)?;
+        self.batch.put_version(shard, &LogicalKey::plain(key), commit_ts, &version)?;
         self.delta.wrote = self.delta.wrote.max(Some(commit_ts));
-        self.unlock(shard, key)
+        Ok(())
+    }
+
+    /// Like [`Work::unlock`], for a lock that the step has already read.
+    fn remove_lock(&mut self, shard: ShardId, key: Bytes, lock: &Lock) {
+        self.delta.locks -= 1;
+        Arc::make_mut(self.holders).remove(lock);
+        self.batch.delete_lock(shard, &LogicalKey::plain(key));
     }
 
     fn unlock(&mut self, shard: ShardId, key: Bytes) -> Result<(), Stop> {
@@ -497,12 +512,12 @@ impl Work<'_, '_> {
     }
 }
 
-/// Copies a lock's update. A slice would keep the whole lock in memory, including its copy of the primary key.
-fn copied(mut update: TxnUpdate) -> TxnUpdate {
-    if let TxnUpdate::Put { value, .. } | TxnUpdate::PutUntil { value, .. } = &mut update {
+/// Frees a lock's copy of the primary key. Its value is copied, because a slice would keep the whole row in memory.
+fn without_primary(mut lock: Lock) -> Lock {
+    if let TxnUpdate::Put { value, .. } | TxnUpdate::PutUntil { value, .. } = &mut lock.update {
         *value = Bytes::copy_from_slice(value);
     }
-    update
+    Lock { primary: Bytes::new(), ..lock }
 }
 
 /// Returns the timestamp `ttl_ms` milliseconds after `now`.
