@@ -36,6 +36,7 @@ mod forward;
 mod job;
 mod large;
 pub mod object_scan;
+mod overwrite;
 mod queue;
 mod released;
 mod rewrite;
@@ -57,6 +58,7 @@ pub use txn::{Purpose, Row, Savepoint};
 /// only wrap them.
 pub mod node {
     pub use crate::job::{Command, Job};
+    pub use crate::overwrite::Overwrite;
     pub use crate::store::Store;
     pub use crate::txn::Txn;
     pub use crate::wait::Waiting;

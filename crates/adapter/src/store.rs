@@ -1,6 +1,7 @@
 //! One node's access to one served keyspace.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,7 +33,10 @@ const MAX_HINTS: usize = 1024;
 /// The capacity of the queue of requests for maintenance.
 const MAX_MAINTENANCE_REQUESTS: usize = 64;
 /// How long blind writes, which read nothing, reuse a start timestamp instead of asking the oracle.
-const BLIND_SNAPSHOT_AGE: Duration = Duration::from_millis(500);
+pub(crate) const BLIND_SNAPSHOT_AGE: Duration = Duration::from_millis(500);
+
+/// Builds the mutations of a blind write from its start timestamp.
+type Mutations<'a> = dyn Fn(Timestamp) -> Result<Vec<Mutation>> + Sync + 'a;
 
 /// Runs jobs on a served keyspace until its attachment ends, as when the keyspace is detached or dropped.
 pub struct Store {
@@ -49,6 +53,8 @@ pub struct Store {
     maintenance_requests: tokio::sync::Mutex<mpsc::Receiver<(Bytes, Bytes)>>,
     /// When a large transaction was last known to run in the keyspace.
     pub(crate) large_seen: Mutex<Option<Instant>>,
+    /// How many more calls of [`Store::overwrite`] avoid a two-phase commit.
+    pub(crate) splits_left: AtomicU32,
     blind_snapshot: Mutex<Option<(Timestamp, Instant)>>,
 }
 
@@ -70,6 +76,7 @@ impl Store {
             maintenance,
             maintenance_requests: maintenance_requests.into(),
             large_seen: Mutex::default(),
+            splits_left: AtomicU32::new(0),
             blind_snapshot: Mutex::default(),
         })
     }
@@ -173,11 +180,20 @@ impl Store {
         let update = drover_wire::node::checked_put(value, ttl_ms, None)?;
         let (mutation, session) = (Mutation { key, update }, self.attachment.bind(session));
         let session = if crate::is_internal(&mutation.key) { session.freeing() } else { session };
-        let (arrived, mut max_age) = (Instant::now(), BLIND_SNAPSHOT_AGE);
-        let timeout = self.attachment.default_timeout();
+        self.write_blind(&session, &|_| Ok(vec![mutation.clone()]), BLIND_SNAPSHOT_AGE).await
+    }
+
+    /// Repeats [`Store::commit_blind`] after conflicts, and while a large transaction delays it.
+    pub(crate) async fn write_blind(
+        &self,
+        session: &Session,
+        mutations: &Mutations<'_>,
+        mut max_age: Duration,
+    ) -> Result<()> {
+        let (arrived, timeout) = (Instant::now(), self.attachment.default_timeout());
         let has_time = || Instant::now() < pause::extend(arrived + timeout, timeout);
         loop {
-            match pause::retry(|| self.commit_blind(&session, mutation.clone(), max_age, None)).await {
+            match pause::retry(|| self.commit_blind(session, mutations, max_age, None)).await {
                 Err(error) if !error.is_unknown() && is_conflict(error.reason) && has_time() => {}
                 Err(error) if self.is_delayed_by_large(&error, arrived).await => {}
                 result => return result,
@@ -200,19 +216,18 @@ impl Store {
         not_after: Timestamp,
     ) -> Result<bool> {
         let mutation = Mutation { key, update: drover_wire::node::checked_put(value, None, expire_at)? };
-        let session = self.attachment.bind(session);
-        match pause::retry(|| self.commit_blind(&session, mutation.clone(), BLIND_SNAPSHOT_AGE, Some(not_after))).await
-        {
+        let (session, mutations) = (self.attachment.bind(session), |_: Timestamp| Ok(vec![mutation.clone()]));
+        match pause::retry(|| self.commit_blind(&session, &mutations, BLIND_SNAPSHOT_AGE, Some(not_after))).await {
             Err(error) if !error.is_unknown() && is_conflict(error.reason) => Ok(false),
             result => result.map(|()| true),
         }
     }
 
-    /// Commits one mutation, from a snapshot timestamp that is younger than `max_age`.
-    async fn commit_blind(
+    /// Commits without reads, from a snapshot timestamp that is younger than `max_age`.
+    pub(crate) async fn commit_blind(
         &self,
         session: &Session,
-        mutation: Mutation,
+        mutations: &Mutations<'_>,
         max_age: Duration,
         not_after: Option<Timestamp>,
     ) -> Result<()> {
@@ -224,7 +239,7 @@ impl Store {
                 *self.blind_snapshot.lock().insert(fresh)
             }
         };
-        let changes = (vec![mutation], ReadSet::default());
+        let changes = (mutations(start_ts)?, ReadSet::default());
         commit::commit(self, (session, None), TxnId(rand::random()), start_ts, not_after, changes).await
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_catalog::Version;
-use drover_keys::NodeId;
+use drover_keys::{GroupId, NodeId};
 use drover_kv::node::Error;
 use futures::future::BoxFuture;
 use prost::Message;
@@ -31,6 +31,11 @@ impl Attachment {
     /// This node.
     pub fn node(&self) -> NodeId {
         self.front().coordinator().dispatcher().node()
+    }
+
+    /// The group that owns `key` according to this node's route map, which may be stale.
+    pub fn group_of(&self, key: &Bytes) -> Option<GroupId> {
+        self.front().coordinator().group_in(self.id(), key)
     }
 
     /// The node that probably leads the group of `key`, if it is another one and this node still serves.

@@ -1,21 +1,24 @@
-//! Runs consecutive data commands of one connection with one commit.
+//! Runs consecutive data commands of one connection together, usually with one commit.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use drover_adapter::node::Store;
+use drover_adapter::node::{Overwrite, Store};
 use drover_kv::Reason;
 use futures::future::BoxFuture;
 
 use super::work::{self, Abandonment, Work};
+use crate::commands::string::as_overwrite;
 use crate::error::denied;
 use crate::forward::{Unit, Words};
-use crate::rows::{decode_string, encode_string, is_long, meta_key};
+use crate::rows::{decode_string, is_long, meta_key};
 use crate::table::{self, Flag, Function, Spec};
-use crate::{Client, Db, Reply, Result, redeliver, script};
+use crate::{Client, Db, Error, Reply, Result, redeliver, script};
 
 /// The most commands that are submitted together. One batch runs no more than this.
 const MAX_COMMANDS: usize = 1024;
+/// The most bytes of pipelined `SET`s that bypass the batches, which charge their copies to the memory budget.
+const MAX_OVERWRITE_BYTES: usize = 256 << 10;
 
 struct Single {
     spec: &'static Spec,
@@ -75,9 +78,14 @@ pub(super) async fn run(
         };
         let followers = if spec.has(Flag::Scans) { Vec::new() } else { followers(client, queue).await };
         if followers.is_empty()
-            && let Some(reply) = run_natively(client, &store, &first).await?
+            && let Some(reply) = get_natively(client, &store, &first).await?
         {
             return Ok(vec![Ok(reply)]);
+        }
+        if let Some(rows) = overwrites(&first, &followers)
+            && let Some(results) = overwrite(client, &store, &first, &rows).await?
+        {
+            return Ok(results);
         }
         let mut jobs = Vec::with_capacity(1 + followers.len());
         for single in [first].into_iter().chain(followers) {
@@ -108,32 +116,47 @@ async fn followers(client: &Client, queue: &VecDeque<Vec<Bytes>>) -> Vec<Single>
     followers
 }
 
-/// Runs a plain `GET` or `SET` as one request. Returns `None` for other commands.
-async fn run_natively(client: &Client, store: &Store, single: &Single) -> Result<Option<Reply>> {
-    match (single.spec.name, &single.command[1..]) {
-        (_, [name, ..]) if is_long(name) => Ok(None),
-        ("get", [name]) => {
-            match store.get(client.session()?, meta_key(name)).await.map_err(denied("read", "the key", name)) {
-                // Fall back to a transaction, which treats an oversized key as absent.
-                Err(error) if error.reason == Reason::KeyTooLarge => Ok(None),
-                Ok(Some(row)) if row.is_postponed() => Ok(None),
-                // A paged string also falls back to a transaction.
-                row => row?.map_or(Ok(Some(Reply::Null)), |row| Ok(decode_string(row.value)?.map(Reply::Bulk))),
-            }
-        }
-        ("set", [name, value]) => {
-            let abandonment = Abandonment::of(client);
-            let written = tokio::select! {
-                biased;
-                written = store.put(client.session()?, meta_key(name), encode_string(value), None) => written,
-                () = abandonment.happened() => Err(drover_kv::node::Error::unknown(Reason::TimeoutIndefinite, "the client left")),
-            };
-            match written {
-                // Fall back to a transaction, where `space` may admit the write as that of a queue's consumer.
-                Err(error) if error.reason == Reason::DiskFull && !error.is_unknown() => Ok(None),
-                result => Ok(result.map(|()| Some(Reply::OK)).map_err(denied("write", "the key", name))?),
-            }
-        }
-        _ => Ok(None),
+/// Runs a `GET` as one request. Returns `None` for other commands.
+async fn get_natively(client: &Client, store: &Store, single: &Single) -> Result<Option<Reply>> {
+    let name = match (single.spec.name, &single.command[1..]) {
+        ("get", [name]) if !is_long(name) => name,
+        _ => return Ok(None),
+    };
+    match store.get(client.session()?, meta_key(name)).await.map_err(denied("read", "the key", name)) {
+        // Fall back to a transaction, which treats an oversized key as absent.
+        Err(error) if error.reason == Reason::KeyTooLarge => Ok(None),
+        Ok(Some(row)) if row.is_postponed() => Ok(None),
+        // A paged string also falls back to a transaction.
+        row => row?.map_or(Ok(Some(Reply::Null)), |row| Ok(decode_string(row.value)?.map(Reply::Bulk))),
+    }
+}
+
+/// The row of each command, if all of them only overwrite one.
+fn overwrites(first: &Single, followers: &[Single]) -> Option<Vec<Overwrite>> {
+    if followers.iter().flat_map(|single| &single.command).map(Bytes::len).sum::<usize>() > MAX_OVERWRITE_BYTES {
+        return None;
+    }
+    [first].into_iter().chain(followers).map(|single| as_overwrite(single.spec.name, &single.command[1..])).collect()
+}
+
+/// Writes some of the leading `rows`. Returns `None` if their commands must run as jobs instead.
+async fn overwrite(
+    client: &Client,
+    store: &Store,
+    first: &Single,
+    rows: &[Overwrite],
+) -> Result<Option<Vec<Result<Reply>>>> {
+    let abandonment = Abandonment::of(client);
+    let written = tokio::select! {
+        biased;
+        written = store.overwrite(client.session()?, rows) => written,
+        () = abandonment.happened() => Err(drover_kv::node::Error::unknown(Reason::TimeoutIndefinite, "the client left")),
+    };
+    match written.map_err(denied("write", "the key", &first.command[1])).map_err(Error::from) {
+        Ok(count) => Ok((count > 0).then(|| vec![Ok(Reply::OK); count])),
+        Err(error) if error.is_unknown() || error.is_temporary() => Ok(Some(vec![Err(error); rows.len()])),
+        // As jobs, only the commands that caused the refusal fail, and `space` may admit those of a queue's consumer.
+        Err(Error::Cluster(error)) if rows.len() > 1 || error.reason == Reason::DiskFull => Ok(None),
+        Err(error) => Err(error),
     }
 }

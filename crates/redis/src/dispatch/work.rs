@@ -58,8 +58,9 @@ impl Abandonment {
     }
 
     pub async fn happened(&self) {
-        sleep_until(self.after).await;
+        // In this order, a client that stays costs no timer.
         self.left.cancelled().await;
+        sleep_until(self.after).await;
     }
 
     fn error() -> drover_kv::node::Error {

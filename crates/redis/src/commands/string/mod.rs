@@ -8,14 +8,17 @@ mod tests;
 use std::ops::Range;
 
 use bytes::Bytes;
+use drover_adapter::node::Overwrite;
 pub(crate) use number::{add_floats, decr, decrby, incr, incrby, incrbyfloat};
 use options::{Expiry, Options, Unit};
 
-use crate::rows::{KeyMeta, Kind, StoredString};
+use crate::rows::{KeyMeta, Kind, StoredString, encode_string, is_long, meta_key};
 use crate::{Args, Db, Error, Reply, Result};
 
 /// Redis's own limit. A string that is stored whole must also fit `limits.value_bytes`.
 const REDIS_MAX_BYTES: usize = 512 << 20;
+/// 34 years. A longer TTL runs in a transaction, which checks it for overflow and caps the expiry.
+const MAX_OVERWRITE_TTL_MS: u64 = 1 << 40;
 
 /// A key's string and its expiry.
 pub(super) async fn load(db: &mut Db<'_>, name: &Bytes) -> Result<(Option<Bytes>, Option<u64>)> {
@@ -84,6 +87,25 @@ pub(crate) async fn set(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
         db.store(name, &KeyMeta::of_string(value, expire_at)).await?;
     }
     Ok(reply)
+}
+
+/// The row that a valid `SET`, `SETEX` or `PSETEX` writes, unless the command needs a transaction.
+pub(crate) fn as_overwrite(command: &str, args: &[Bytes]) -> Option<Overwrite> {
+    let (name, value, expiry) = match (command, args) {
+        ("set", [name, value]) => (name, value, Expiry::Never),
+        ("set", [name, value, unit, ttl]) if unit.eq_ignore_ascii_case(b"ex") => {
+            (name, value, Expiry::Time(Unit::Ex, ttl))
+        }
+        ("set", [name, value, unit, ttl]) if unit.eq_ignore_ascii_case(b"px") => {
+            (name, value, Expiry::Time(Unit::Px, ttl))
+        }
+        ("setex", [name, ttl, value]) => (name, value, Expiry::Time(Unit::Ex, ttl)),
+        ("psetex", [name, ttl, value]) => (name, value, Expiry::Time(Unit::Px, ttl)),
+        _ => return None,
+    };
+    let ttl_ms = expiry.resolve(0, command).ok()?;
+    let fits = !is_long(name) && ttl_ms.is_none_or(|ms| ms <= MAX_OVERWRITE_TTL_MS);
+    fits.then(|| Overwrite::new(meta_key(name), encode_string(value), ttl_ms))
 }
 
 pub(crate) async fn setnx(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {

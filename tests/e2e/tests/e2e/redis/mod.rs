@@ -18,6 +18,7 @@ mod import;
 mod large;
 mod names;
 mod outage;
+mod overwrites;
 mod programs;
 mod pubsub;
 mod ranks;

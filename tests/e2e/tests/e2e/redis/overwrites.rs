@@ -1,0 +1,86 @@
+//! `SET`s that read nothing, alone and in pipelines.
+
+use drover_guards::{CrashPoint, Moment, Place, TxnEntry};
+use drover_keys::NodeId;
+use drover_testkit::Cluster;
+use drover_testkit::cluster::TIMEOUT;
+
+use super::batches::{release, wait_expired};
+use super::{Redis, head_key, pipeline, text};
+
+const PREPARING: CrashPoint = CrashPoint::Txn(TxnEntry::Prepare, Moment::Unsent);
+
+/// The names from `m` on are in a second group.
+async fn in_two_groups() -> Redis {
+    let redis = Redis::start(Cluster::builder().nodes(1).data_groups(2)).await;
+    let churn = redis.churn().await;
+    let owner = churn.split(&head_key("m")).await.unwrap();
+    let other = redis.cluster.data_groups().into_iter().find(|group| *group != owner).unwrap();
+    churn.place(&head_key("m"), other).await.unwrap();
+    assert_eq!(text(&mut redis.client(1).await, "MGET a z").await, "[nil, nil]");
+    redis
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_set_reads_nothing_even_with_an_expiry_or_in_a_pipeline() {
+    let redis = in_two_groups().await;
+    let client = &mut redis.client(1).await;
+    // The first expiry and the first two-phase commit read the cluster version.
+    assert_eq!(pipeline(client, "SETEX f 1 0; SET w 0").await, "OK; OK");
+    redis.cluster.node(NodeId(1)).arm(None, Place::ReadProven.into()).unwrap();
+    for command in ["SET a 1 ex 1000", "SET b 2 PX 1000000", "SETEX c 1000 3", "PSETEX d 1000000 4", "SET e 5 PX 1"] {
+        assert_eq!(text(client, command).await, "OK");
+    }
+    assert_eq!(pipeline(client, "SET x 0 EX 5; SET g 6; SET x 7; SETEX y 1000 8").await, "OK; OK; OK; OK");
+    release(&redis);
+
+    wait_expired(client, "e").await;
+    assert_eq!(text(client, "GET e").await, "nil");
+    assert_eq!(pipeline(client, "MGET a b c d g x y; TTL x").await, "[1, 2, 3, 4, 6, 7, 8]; -1");
+    for name in ["a", "b", "c", "d", "y"] {
+        let left: u64 = text(client, &format!("PTTL {name}")).await.parse().unwrap();
+        assert!((900_000..=1_000_000).contains(&left), "{name}: {left}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_set_fails_alone_in_its_pipeline() {
+    let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1).set("limits.value_bytes", 4096)).await;
+    let client = &mut redis.client(1).await;
+    for (n, refused) in ["v EX 0", "v PX x", "v EX 9223372036854775", &"v".repeat(5000)].into_iter().enumerate() {
+        let replies = pipeline(client, &format!("SET a {n}; SET b {refused}; SET c {n}")).await;
+        assert!(replies.starts_with("OK; ERR") && replies.ends_with("; OK"), "{replies}");
+        assert_eq!(text(client, "MGET a b c").await, format!("[{n}, nil, {n}]"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_conflict_pipelines_commit_in_order_without_locks_for_a_while() {
+    let redis = in_two_groups().await;
+    let (node, native) = (redis.cluster.node(NodeId(1)), redis.native().await);
+    let (client, other) = (&mut redis.client(1).await, &mut redis.client(1).await);
+    let mut write = async || {
+        assert_eq!(pipeline(client, "SET z 1; SET a 1; SET b 1 EX 1000; SET y 1").await, "OK; OK; OK; OK");
+        let mut commits = Vec::new();
+        for name in ["z", "a", "b", "y"] {
+            commits.push(native.get(head_key(name)).await.unwrap().unwrap().commit_ts);
+        }
+        assert!(commits.is_sorted(), "{commits:?}");
+        commits.dedup();
+        commits.len()
+    };
+    assert_eq!(write().await, 1);
+
+    node.arm(None, Some(PREPARING)).unwrap();
+    let interfere = async {
+        node.wait_held(PREPARING, 1, TIMEOUT).await.unwrap();
+        assert_eq!(text(other, "SET a 2").await, "OK");
+        release(&redis);
+    };
+    assert_eq!(tokio::join!(write(), interfere).0, 3);
+    assert_eq!(text(other, "GET a").await, "1");
+    for _ in 0..32 {
+        assert_eq!(write().await, 3);
+    }
+    assert_eq!(write().await, 1);
+}
