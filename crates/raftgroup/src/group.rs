@@ -14,16 +14,17 @@ use drover_rafttypes::{CommandBytes, ControlReply, Node, TypeConfig};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::WatchChangeHandle;
 use openraft::raft::linearizable_read::{Linearizer, LinearizerOption};
 use openraft::{Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::contact::Contact;
 use crate::fair::{Sharing, Tenant};
 use crate::incomplete;
+use crate::leader_watch::LeaderWatch;
 use crate::leadership::Leadership;
 use crate::network::{AnyNetwork, LeaseCheck, Sending, Streams};
 use crate::options::GroupOptions;
@@ -92,7 +93,7 @@ pub struct Group {
     /// Term that this replica leads in, set after `leadership`.
     pub(crate) led: watch::Sender<Option<u64>>,
     /// Tracks leadership changes until it is dropped.
-    watch: Mutex<Option<WatchChangeHandle<TypeConfig>>>,
+    watch: Mutex<Option<AbortOnDropHandle<()>>>,
     /// When the last message of the group's leader arrived.
     pub(crate) last_leader_message: Mutex<Option<Instant>>,
     /// When the last notice of a sleeping leader expires. The replica does not campaign while this is set.
@@ -208,38 +209,30 @@ impl Group {
             let honoured = Duration::from_millis(self.options.election_max_ms);
             tokio::time::sleep(self.options.silence_after_restart() - honoured).await;
         }
-        let (began, ended) = (Arc::clone(&self.leadership), Arc::clone(&self.leadership));
-        let (led, left) = (self.led.clone(), self.led.clone());
+        let (current, led) = (Arc::clone(&self.leadership), self.led.clone());
         let (group, load_window, contact) = (self.id, self.options.load_window, Arc::clone(&self.contact));
         self.raft.run();
         self.start_heartbeats();
-        let watch = self.raft.on_leader_change(
-            move |leader| {
-                let (began, led) = (Arc::clone(&began), led.clone());
+        let mut role = LeaderWatch::new(self.node, &self.raft);
+        let watch = tokio::spawn(async move {
+            let mut is_running = true;
+            // A request admitted under one leadership sees it end before it can see the next.
+            while is_running && let Some(leader) = role.elected().await {
                 contact.stop_probing();
-                async move {
-                    tracing::info!(%group, term = leader.term, "this replica leads the group");
-                    // A request admitted under the old leadership must see it end before it can see the new one.
-                    if let Some(before) = began.swap(None) {
-                        before.over.cancel();
-                    }
-                    began.store(Some(Leadership::begin_measuring(leader, load_window)));
-                    led.send_replace(Some(leader.term));
+                tracing::info!(%group, term = leader.term, "this replica leads the group");
+                current.store(Some(Leadership::begin_measuring(leader, load_window)));
+                led.send_replace(Some(leader.term));
+
+                is_running = role.deposed(leader).await;
+                reached(Place::LeadershipLost).await;
+                tracing::info!(%group, term = leader.term, "this replica no longer leads the group");
+                if let Some(ended) = current.swap(None) {
+                    ended.over.cancel();
                 }
-            },
-            move |leader| {
-                let (ended, left) = (Arc::clone(&ended), left.clone());
-                async move {
-                    reached(Place::LeadershipLost).await;
-                    tracing::info!(%group, term = leader.term, "this replica no longer leads the group");
-                    if let Some(before) = ended.swap(None) {
-                        before.over.cancel();
-                    }
-                    left.send_replace(None);
-                }
-            },
-        );
-        *self.watch.lock() = Some(watch);
+                led.send_replace(None);
+            }
+        });
+        *self.watch.lock() = Some(AbortOnDropHandle::new(watch));
     }
 
     /// Initializes the group with these voters. Idempotent: an initialized group is left unchanged.
@@ -437,11 +430,11 @@ impl Group {
 
     /// Stops the replica, or cleans up after one that has failed. Leaves its log and state machine unchanged.
     pub async fn shutdown(&self) {
-        // A failed Raft task does not end the leadership. End it here, or holders of this replica would keep sending it
-        // requests.
+        // Wait for the watching task first, so that it cannot begin another leadership after this one has ended.
         let watch = self.watch.lock().take();
-        if let Some(mut watch) = watch {
-            watch.close().await;
+        if let Some(watch) = watch {
+            watch.abort();
+            drop(watch.await);
         }
         if let Some(leadership) = self.leadership.swap(None) {
             leadership.over.cancel();

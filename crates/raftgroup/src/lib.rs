@@ -39,6 +39,7 @@ mod horizon;
 mod incomplete;
 mod kept;
 mod keyspace;
+mod leader_watch;
 mod leadership;
 mod linger;
 mod link;
@@ -76,6 +77,8 @@ pub use duties::{FloorSource, GrantSource, granted};
 pub use fair::{Sharing, Tenant};
 pub use group::{Group, GroupParts, GroupRaft, OpenError};
 pub use kept::HistorySource;
+#[doc(hidden)]
+pub use leader_watch::LeaderWatch;
 pub use leadership::Leadership;
 pub use link::AnyLink;
 pub use load::{LOAD_WINDOWS, LoadHistory, LoadRecorder, LoadSample};

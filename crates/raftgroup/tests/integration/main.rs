@@ -6,6 +6,7 @@ mod checksums;
 mod duties;
 mod fair;
 mod leader_transfer;
+mod leader_watch;
 mod leases;
 mod load;
 mod long_links;
