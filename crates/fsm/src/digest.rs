@@ -77,7 +77,9 @@ impl Shared {
         };
         match view.snapshot.digest_span(&scopes(view), &[MetaKey::GroupState], span, &mut check) {
             Ok(hashed) if is_intact || !guards::on(Guard::LateDigestAbstains) => Ok(hashed),
-            Ok(_) => Err(Error::definite(Reason::SnapshotTooOld, "garbage collection overtook the digest; try again")),
+            Ok(_) => {
+                Err(Error::definite(Reason::SnapshotTooOld, "a safe point or a move overtook the digest; try again"))
+            }
             Err(error) => {
                 self.report_failure(Severity::of(&error), &error.to_string());
                 Err(Error::definite(Reason::ReplicaStopped, format!("the digest failed: {error}")))

@@ -6,7 +6,8 @@
 //! | vote | `1`, then `drover.storage.v1.Vote` |
 //! | window | `1`, then a message: three `drover.storage.v1.LogId` purged = 1, last = 2, committed = 3; `uint64` first = 4 |
 //!
-//! The first byte identifies the format. Format bytes are never reused.
+//! The first byte identifies the format. Format bytes are never reused. `engine/torn.rs` takes a batch for damaged
+//! unless the fourth byte of an entry is at least 8, as the protobuf tag there is.
 
 use bytes::Bytes;
 use drover_rafttypes::{
