@@ -41,7 +41,7 @@ impl Reader<'_> {
                     return Ok(ReadReply::Get { version: is_live.then_some(version), read_ts });
                 }
                 (None, _) => match self.point(fallback, PointRead::Get(read_ts)).await? {
-                    // The fallback chose a snapshot because its value expires. The primary may have been written
+                    // The fallback chose a snapshot because its value has expired. The primary may have been written
                     // between its read and the expiry, so read both at that snapshot.
                     ReadReply::Get { read_ts: chosen, .. } if chosen != read_ts => read_ts = chosen,
                     reply => return Ok(reply),
