@@ -28,6 +28,10 @@ use crate::{Db, Result};
 pub(crate) const PAGE_BYTES: usize = 4096;
 const _: () = assert!(PAGE_BYTES > INLINE_BYTES);
 const MAX_REWRITTEN_BYTES: usize = 64 << 10;
+/// One in this many renewals of an expiry moves a large string to pages. The move costs several rewrites, and the next
+/// `SET` leaves its pages to the sweeper, so it pays only for a value that is renewed often. Chance finds such values
+/// without storing a count.
+const RENEWALS_PER_MOVE: u32 = 16;
 /// The index of the string's length in the map's type state.
 const LENGTH: usize = 0;
 
@@ -230,12 +234,12 @@ impl<'a> StoredString<'a> {
 }
 
 impl Db<'_> {
-    /// Changes the expiry of a key of any type, which rewrites its metadata row. An expiry that is renewed once will
-    /// probably be renewed again, so a large string then moves out of that row.
+    /// Changes the expiry of a key of any type, which rewrites its metadata row. A large string whose expiry keeps
+    /// being renewed moves out of that row.
     pub async fn store_expiry(&mut self, name: &[u8], mut meta: KeyMeta, expire_at: Option<u64>) -> Result<()> {
         let is_renewed = meta.expire_at.is_some() && expire_at > Some(self.now_ms().unsigned_abs());
         meta.expire_at = expire_at;
-        if !is_renewed || meta.kind() != Kind::String {
+        if !is_renewed || meta.kind() != Kind::String || rand::random_range(0..RENEWALS_PER_MOVE) != 0 {
             return self.store(name, &meta).await;
         }
         let string = StoredString::of(self, name, Some(&meta)).await?;

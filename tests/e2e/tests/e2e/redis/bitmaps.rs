@@ -1,9 +1,10 @@
 //! Bitmaps and other strings in pages, at real sizes.
 
+use drover_keys::Interval;
 use drover_testkit::Cluster;
 
 use super::collections::wait_rows;
-use super::{Redis, pipeline, text};
+use super::{Redis, head_key, pipeline, text};
 use crate::watch_service::metric;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -31,7 +32,7 @@ async fn a_bitmap_stores_only_the_pages_that_were_written() {
 #[tokio::test(flavor = "multi_thread")]
 async fn repeated_changes_to_a_large_string_log_less_than_one_copy_of_it() {
     let redis = Redis::single().await;
-    let client = &mut redis.client(1).await;
+    let (client, native) = (&mut redis.client(1).await, redis.native().await);
     // Random, because the log compresses its entries.
     let value: String = (0..200_000).map(|_| rand::random_range('a'..='z')).collect();
     let logged_bytes = async || metric(&redis.cluster, "drover_raftlog_appended_bytes_total").await;
@@ -44,7 +45,13 @@ async fn repeated_changes_to_a_large_string_log_less_than_one_copy_of_it() {
         // The first expiry leaves the string in one row.
         assert_eq!(pipeline(client, &format!("SET s {value}; EXPIREAT s 8000000000")).await, "OK; 1");
         wait_rows(&redis, 1).await;
-        text(client, &change.replace('#', "0")).await;
+        // A renewal moves the string to pages only by chance.
+        for turn in 0..1000 {
+            text(client, &change.replace('#', ["0", "9"][turn % 2])).await;
+            if native.count(Interval::prefix(head_key("s")), None).await.unwrap() > 1 {
+                break;
+            }
+        }
         wait_rows(&redis, 50).await;
         let before = logged_bytes().await;
         for digit in ["1", "2", "3", "4", "5"] {
