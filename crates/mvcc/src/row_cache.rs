@@ -9,6 +9,8 @@
 //!   snapshots read RocksDB. An expired version may outlast the equivalent tombstone that a compaction makes of it.
 //! - A read adds an entry only if no write has followed its snapshot, which it checks under the bucket's lock. A write
 //!   takes that lock after it becomes visible, so it either prevents the entry or finds it.
+//! - An ingestion may not advance the sequence number, and clears the cache only afterwards. That is safe because no
+//!   client reads its range before a later commit activates it.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

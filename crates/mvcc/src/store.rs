@@ -87,7 +87,7 @@ impl GroupStore {
         let db = Arc::new(engine::open(path, resources, &gc).map_err(|e| locked_elsewhere(path, e))?);
         let store = Self {
             spans: Mutex::new(Spans::load(&db)?),
-            rows: RowCache::new(resources.rows.clone(), View::latest(&db).sequence()),
+            rows: RowCache::new(resources.rows.clone(), Sequence(db.latest_sequence_number())),
             _memtables: resources.memtables.register(&db),
             db,
             gc,
