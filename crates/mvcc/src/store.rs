@@ -452,11 +452,14 @@ impl GroupStore {
     }
 }
 
-/// Maps an error on RocksDB's lock file to [`StoreError::InUse`]. Another process, or another environment in this
+/// Maps a refusal of RocksDB's lock to [`StoreError::InUse`]. Another process, or another environment in this
 /// process, holds the lock.
 fn locked_elsewhere(path: &Path, error: StoreError) -> StoreError {
+    let refusals = ["/LOCK: Resource temporarily unavailable", "lock hold by current process"];
     match error {
-        StoreError::Io { message } if message.contains("/LOCK:") => StoreError::InUse { path: path.to_owned() },
+        StoreError::Io { message } if refusals.iter().any(|text| message.contains(text)) => {
+            StoreError::InUse { path: path.to_owned() }
+        }
         other => other,
     }
 }
@@ -468,6 +471,12 @@ mod tests {
 
     use super::*;
     use crate::{GcRule, StoreEnv, StoreEnvOptions, Stored};
+
+    #[test]
+    fn a_disk_error_on_the_lock_file_stays_a_disk_error() {
+        let error = StoreError::Io { message: "while open a file for lock: /d/LOCK: Input/output error".to_owned() };
+        assert_eq!(locked_elsewhere(Path::new("/d"), error.clone()), error);
+    }
 
     #[test]
     fn gc_waits_for_an_explicit_flush_of_the_safe_point() {
