@@ -262,7 +262,7 @@ async fn poll_owners(gateway: &Client, prefix: &str, node: usize, maps: &Maps) {
             && let Some((ownership, route)) = answer.ownership.zip(answer.route)
         {
             // A node with a stale map queries the old owner, which reports the range until it releases it.
-            let before = before.min(answer.version);
+            let before = if answer.version < before { 0 } else { before };
             maps.own(key, ownership.acquired_version, (route.group_id, ownership.shard_id), before);
         }
     }
