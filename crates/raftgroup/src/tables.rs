@@ -68,10 +68,9 @@ impl Group {
                 continue;
             }
             let unplaced = tables.take_unplaced();
-            // Raft handles this request after every proposal that was queued before it.
-            let Ok(last) = self.raft.with_raft_state(|state| state.log_ids.last().copied()).await else { return };
+            let Some(last) = self.last_queued_index().await else { return };
             for id in unplaced {
-                tables.keep_through(id, index(last));
+                tables.keep_through(id, last);
             }
             if let Err(error) = self.remove_tables(self.purged()).await {
                 tracing::warn!(group = %self.id, %error, "failed to remove a table file; will retry after a restart");

@@ -77,18 +77,22 @@ impl Group {
         })
     }
 
-    /// Waits until `to` has every entry of this leader's log and has responded within a lease, since a transfer cannot
-    /// be cancelled. The timeout is short because no entries are admitted meanwhile.
-    async fn wait_until_matched(&self, to: NodeId, deadline: Instant) -> Result<(), Error> {
-        // Metrics may miss the latest entries, so query the Raft task, which handles earlier proposals first. Avoid
-        // `with_raft_state`: it logs an error if the caller is cancelled before the response, which is normal here.
+    /// The log's last index after every proposal queued so far, which the metrics may miss. `None` if Raft has stopped.
+    pub(crate) async fn last_queued_index(&self) -> Option<u64> {
+        // Avoid `with_raft_state`: it logs an error if the caller is cancelled before the response, which is normal.
         let (sender, last) = tokio::sync::oneshot::channel();
         let query = move |state: &openraft::RaftState<TypeConfig>| {
             let _ = sender.send(state.log_ids.last().map_or(0, |id| id.index));
         };
+        self.raft.external_request(query).await.ok()?;
+        last.await.ok()
+    }
+
+    /// Waits until `to` has every entry of this leader's log and has responded within a lease, since a transfer cannot
+    /// be cancelled. The timeout is short because no entries are admitted meanwhile.
+    async fn wait_until_matched(&self, to: NodeId, deadline: Instant) -> Result<(), Error> {
         let stopped = || Error::definite(Reason::ReplicaStopped, "the replica stopped; nothing was changed");
-        self.raft.external_request(query).await.map_err(|_| stopped())?;
-        let last = last.await.map_err(|_| stopped())?;
+        let last = self.last_queued_index().await.ok_or_else(stopped)?;
         let mut metrics = self.raft.metrics();
         let until = deadline.min(Instant::now() + self.options.transfer_catch_up);
         let lease = Duration::from_millis(self.options.election_max_ms);
