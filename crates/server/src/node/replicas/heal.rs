@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 
 use drover_catalog::CatalogRow;
 use drover_datadir::untrusted::Cause;
-use drover_fsm::FsmHandle;
 use drover_guards::{self as guards, Guard};
 use drover_keys::{GroupId, NodeId, ReplicaId};
 use drover_mvcc::inspect_checkpoint;
@@ -117,10 +116,11 @@ async fn is_readable(group: &Group) -> bool {
 
 /// Verifies a snapshot before it leaves. Its receiver would otherwise fail on damage that this node has not found yet,
 /// and be blamed for it.
-pub(super) async fn verify_snapshot(fsm: FsmHandle, dir: PathBuf) -> Result<(), String> {
+pub(super) async fn verify_snapshot(group: Option<Arc<Group>>, dir: PathBuf) -> Result<(), String> {
     if !guards::on(Guard::SnapshotVerifiedAtSource) {
         return Ok(());
     }
+    let fsm = group.ok_or("the replica is not running")?.fsm().clone();
     let known = fsm.failure().borrow().clone();
     known.map_or(Ok(()), Err)?;
     // Report only after the wait. A caller that gives up deletes the directory, which must not count as damage.

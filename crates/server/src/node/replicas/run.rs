@@ -8,8 +8,8 @@ use std::sync::Arc;
 use drover_coordinator::Replica;
 use drover_datadir::untrusted::Cause;
 use drover_datadir::{RecordState, ReplicaRecord};
-use drover_fsm::FsmStateMachine;
 use drover_fsm::node::Severity;
+use drover_fsm::{FsmHandle, FsmStateMachine};
 use drover_guards::{self as guards, Guard};
 use drover_keys::{GroupId, ReplicaId};
 use drover_migrator::{Cluster, ClusterParts, Migrator};
@@ -66,20 +66,30 @@ impl Replicas {
         if let Some(why) = damage {
             fsm.report_failure(&why);
         }
-        let source = fsm.clone();
-        let network = network.with_snapshot_check(move |dir| heal::verify_snapshot(source.clone(), dir).boxed());
+        // Raft's replication tasks can outlive the replica, so the network must not keep its store open.
+        let directory = Arc::clone(&self.parts.directory);
+        let network = network.with_snapshot_check(move |dir| heal::verify_snapshot(directory.running(id), dir).boxed());
         let parts = GroupParts {
             group: id,
             node: self.node,
             log: self.parts.log.group(id),
             state_machine,
-            fsm,
+            fsm: fsm.clone(),
             network: AnyNetwork::new(network).with_lease_check(self.parts.peers.lease_check()),
             timestamps: Arc::clone(&self.parts.time.timestamps),
             clock_lead: Arc::clone(&self.parts.time.clock_lead),
             options: self.options.clone(),
         };
-        Group::open_sharing(parts, Arc::clone(&self.sharing)).await.map_err(|error| error.to_string())
+        Group::open_sharing(parts, Arc::clone(&self.sharing)).await.map_err(|error| {
+            self.note_stop(&fsm, replica);
+            error.to_string()
+        })
+    }
+
+    fn note_stop(&self, fsm: &FsmHandle, replica: ReplicaId) {
+        if fsm.failure().borrow().is_some() && fsm.fatal_failure().borrow().is_none() {
+            self.unreadable.lock().insert((fsm.group(), replica));
+        }
     }
 
     /// Runs a replica and its background tasks until `stop` or a failure.
@@ -184,9 +194,8 @@ impl Replicas {
             };
             if divergence.borrow().is_some() {
                 self.mark(group.id(), replica, Cause::Diverged, &why);
-            } else if store.borrow().is_some() && fatal.borrow().is_none() {
-                self.unreadable.lock().insert((group.id(), replica));
             }
+            self.note_stop(group.fsm(), replica);
             if !stop.is_cancelled() {
                 tracing::error!(group = %group.id(), %why, "the replica has stopped");
                 self.parts.service.withdraw(group.id());
