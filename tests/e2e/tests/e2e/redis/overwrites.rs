@@ -8,7 +8,7 @@ use drover_testkit::cluster::TIMEOUT;
 use super::batches::{release, wait_expired};
 use super::{Redis, head_key, pipeline, text};
 
-const PREPARING: CrashPoint = CrashPoint::Txn(TxnEntry::Prepare, Moment::Unsent);
+const PREPARING: CrashPoint = CrashPoint::Txn(TxnEntry::PreparePrimary, Moment::Unsent);
 
 /// The names from `m` on are in a second group.
 async fn in_two_groups() -> Redis {
