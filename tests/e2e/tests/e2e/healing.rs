@@ -321,3 +321,20 @@ async fn a_stopped_replica_counts_against_its_disk_only_if_it_is_damaged() {
     node.start().unwrap();
     shows(&cli, "health", 1, "", "the disk of node 3 is failing").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_removed_leader_closes_its_store_while_a_follower_hangs() {
+    let (cluster, _, cli) = start(Cluster::builder()).await;
+    cli.text("group create").await;
+    for group in 1..=3 {
+        cluster.lead(GroupId(group), NodeId(1), TIMEOUT).await.unwrap();
+    }
+    cluster.node(NodeId(3)).stop().unwrap();
+    cli.run("group digests 3 --timeout 300ms").await;
+    cli.text("group remove 3 --timeout 1m").await;
+    let node = cluster.node(NodeId(1));
+    let is_gone = async || (!node.data_dir().join("groups/3").exists()).then_some(()).ok_or("it exists");
+    wait_until("the store's removal", TIMEOUT, is_gone).await.unwrap();
+    assert!(!node.log().contains("still has readers"));
+}
