@@ -181,7 +181,7 @@ async fn reads_ahead_follow_each_other_and_renew_no_subscription() {
         fill(&mut machine, after + 1..after + 10).await;
         let reads = index.take_reads(NODE);
         assert_eq!(reads, [SpanRead { max_bytes: 64 << 10, ..span("b", "c", after, after + 9) }]);
-        let outcome = fsm.watch(None, &reads).run(WALK_BYTES).remove(0);
+        let outcome = fsm.read_spans(None, &reads).run(WALK_BYTES).remove(0);
         assert!(matches!(outcome, Ok(SpanOutcome::Page(page)) if page.events.len() == 3));
         assert!(index.take_reads(NODE).is_empty());
         assert_eq!(index.sweep(), sweeps < LEASE_SWEEPS);
