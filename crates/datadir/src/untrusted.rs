@@ -74,12 +74,14 @@ impl Mark {
 pub struct Untrusted {
     root: PathBuf,
     marks: Mutex<BTreeMap<(GroupId, ReplicaId), Mark>>,
+    /// Held while a mark is written, because two writers of one mark would share its temporary file.
+    writing: Mutex<()>,
 }
 
 impl Untrusted {
     /// Reads the marks in the data directory `root`.
     pub fn open(root: &Path) -> io::Result<Self> {
-        let this = Self { root: root.to_owned(), marks: Mutex::default() };
+        let this = Self { root: root.to_owned(), marks: Mutex::default(), writing: Mutex::default() };
         if root.join(DIR).try_exists()? {
             for entry in fs::read_dir(root.join(DIR))? {
                 let entry = entry?;
@@ -94,6 +96,7 @@ impl Untrusted {
     /// Durably marks a replica. If that fails, the mark still holds for this process.
     pub fn mark(&self, group: GroupId, replica: ReplicaId, cause: Cause, why: &str) -> io::Result<()> {
         self.insert(group, replica, Mark { cause, why: why.to_owned(), at: SystemTime::now() });
+        let _writing = self.writing.lock();
         durable::create_dir_all(&self.root.join(DIR))?;
         durable::write(&self.files(group, replica).with_extension(cause.extension()), why.as_bytes())
     }
@@ -152,4 +155,18 @@ pub(crate) fn parse(name: &str) -> Option<(GroupId, ReplicaId, Cause)> {
     let (group, replica) = stem.split_once('-')?;
     let cause = Cause::ALL.into_iter().find(|one| one.extension() == extension)?;
     Some((GroupId(group.parse().ok()?), ReplicaId(replica.parse().ok()?), cause))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_can_be_marked_from_two_threads() {
+        let dir = tempfile::tempdir().unwrap();
+        let marks = Untrusted::open(dir.path()).unwrap();
+        let mark = || (0..20).for_each(|_| marks.mark(GroupId(2), ReplicaId(1), Cause::Damaged, "why").unwrap());
+        std::thread::scope(|scope| _ = [scope.spawn(mark), scope.spawn(mark)]);
+        assert_eq!(Untrusted::open(dir.path()).unwrap().get(GroupId(2), ReplicaId(1)).unwrap().why, "why");
+    }
 }

@@ -1,4 +1,4 @@
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,12 +32,12 @@ pub struct InternalServer {
     service: Arc<dyn NodeService>,
     sessions: Sessions,
     snapshots: Arc<Receiver>,
-    /// The last handshake refusal for each node, to avoid a warning on every retry.
-    refused: Mutex<BTreeMap<u64, String>>,
+    /// The refused handshakes, by node and reason, to avoid a warning on every retry.
+    refused: Mutex<BTreeSet<(u64, String)>>,
 }
 
-/// Maximum number of refused nodes to remember, so that made-up node ids cannot exhaust memory.
-const MAX_REFUSED_NODES: usize = 256;
+/// Maximum number of refusals to remember, so that made-up node ids cannot exhaust memory.
+const MAX_REFUSALS: usize = 256;
 
 /// Maximum number of requests per connection that may be cancelled before this node accepts them. By default the HTTP/2
 /// server treats twenty as an attack and closes the connection, failing every other request on it. Here many requests
@@ -73,16 +73,16 @@ impl InternalServer {
     }
 
     fn report_refusal(&self, node: u64, error: &Error) {
-        let mut refused = self.refused.lock();
-        if refused.get(&node) == Some(&error.message) {
+        let (mut refused, refusal) = (self.refused.lock(), (node, error.message.clone()));
+        if refused.contains(&refusal) {
             tracing::debug!(node, error = %error.message, "handshake refused again");
             return;
         }
         tracing::warn!(node, error = %error.message, "handshake refused");
-        if refused.len() >= MAX_REFUSED_NODES {
+        if refused.len() >= MAX_REFUSALS {
             refused.clear();
         }
-        refused.insert(node, error.message.clone());
+        refused.insert(refusal);
     }
 
     fn peer(&self, metadata: &MetadataMap) -> Result<NodeId, Status> {
