@@ -4,7 +4,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use bytes::Bytes;
-use drover_client::{Client, GroupId, JobAction, JobId, JobPhase, MoveRequest, MoveWhat, RouteId, SplitJob, has_ended};
+use drover_client::{
+    Client, GroupId, JobAction, JobFilter, JobId, JobPhase, MoveRequest, MoveWhat, RouteId, SplitJob, has_ended,
+};
 use drover_testkit::moves::{random_move, route_of};
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -98,6 +100,32 @@ impl Nemesis {
         }
         self.note_unwatched(id);
         Ok(Attempt { outcome: Outcome::Unclear, what, undo: Undo::Nothing })
+    }
+
+    /// Lets the moves that a round has left finish, because they would block those of later rounds. The recovery phase
+    /// reports any that never do.
+    pub(crate) async fn finish_moves(&self, within: Duration) {
+        let (until, running) = (Instant::now() + within, JobFilter { ended: Some(false), ..JobFilter::default() });
+        while Instant::now() < until {
+            let jobs = self.client.jobs(&running).await;
+            if jobs.as_ref().is_ok_and(Vec::is_empty) {
+                return;
+            }
+            for status in jobs.unwrap_or_default() {
+                let Some(job) = status.job else { continue };
+                let action = match job.phase() {
+                    JobPhase::Failed => JobAction::Retry,
+                    _ if job.paused => JobAction::Resume,
+                    JobPhase::Backfill if u128::from(job.max_pause_ms) < LONG_PAUSE.as_millis() => {
+                        JobAction::Adjust { max_pause: Some(LONG_PAUSE), max_bytes_per_second: None }
+                    }
+                    _ => continue,
+                };
+                // On failure, the next poll tries again.
+                let _ = self.client.change_job(JobId(job.job_id), action, ACTOR).await;
+            }
+            tokio::time::sleep(10 * POLL_INTERVAL).await;
+        }
     }
 
     /// Polls a job. Records phase changes, and the first failed poll after a successful one.

@@ -95,11 +95,16 @@ impl Nemesis {
             self.until(STEP_TIMEOUT, "the old replica did not leave", async || self.wait_members(id, gone).await)
                 .await?;
         }
-        let forget = async || match self.client.remove_node(NodeId(old), ACTOR).await {
-            Err(error) if self.client.nodes().await.map_err(convert)?.iter().any(|node| node.node_id == old) => {
-                Err(convert(error))
+        // Each join whose response was lost has registered another node at this address.
+        let forget = async || {
+            let nodes = self.client.nodes().await?;
+            let address = nodes.iter().find(|node| node.node_id == new).map(|node| node.grpc_address.clone());
+            for node in nodes {
+                if node.node_id == old || (node.node_id != new && Some(node.grpc_address) == address) {
+                    self.client.remove_node(NodeId(node.node_id), ACTOR).await?;
+                }
             }
-            _ => Ok(()),
+            anyhow::Ok(())
         };
         self.until(STEP_TIMEOUT, "could not remove the old node", forget).await?;
         Ok(json!({"place": node, "old": old, "new": new, "groups": groups_of_old}))

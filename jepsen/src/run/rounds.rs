@@ -62,7 +62,7 @@ impl Turns {
     }
 }
 
-/// Runs the nemeses for the test's duration. Between rounds, heals the cluster and waits for readiness.
+/// Runs the nemeses for the test's duration. Between rounds, heals the cluster, and waits for readiness and for moves.
 pub(super) async fn run_nemeses(
     test: &Test,
     nemeses: &[(Fault, Nemesis)],
@@ -116,6 +116,9 @@ pub(super) async fn run_nemeses(
         heal(cluster).await?;
         if let Some(at) = test.nemeses.iter().position(|fault| *fault == Fault::Probe) {
             nemeses[at].1.remove_fake_nodes().await?;
+        }
+        if let Some((_, nemesis)) = nemeses.first() {
+            stop.run_until_cancelled(nemesis.finish_moves(ROUND)).await;
         }
     }
     Ok(())
