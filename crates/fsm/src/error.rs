@@ -52,12 +52,14 @@ impl From<ApplyError> for io::Error {
     }
 }
 
-/// What an error means for its replica.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// What an error means for its replica, from mildest to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Severity {
     /// Some files are unreadable. Whatever the replica can still read is right.
     Damage,
+    /// The replica stops until its disk has space again.
+    NoSpace,
     /// The replica stops until the next start, and its disk is not blamed: the same cause may stop a whole group. For
     /// example, a row that passes its checksum but does not decode shows that other rows may be wrong unnoticed.
     Fatal,
@@ -68,11 +70,12 @@ impl Severity {
     pub fn of(error: &(dyn std::error::Error + 'static)) -> Self {
         if let Some(error) = error.downcast_ref::<io::Error>() {
             let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
-            return if is_full { Self::Fatal } else { error.get_ref().map_or(Self::Damage, |inner| Self::of(inner)) };
+            return if is_full { Self::NoSpace } else { error.get_ref().map_or(Self::Damage, |inner| Self::of(inner)) };
         }
         match (error.downcast_ref::<ApplyError>(), error.downcast_ref::<StoreError>()) {
             (Some(ApplyError::Store(inner)), _) => Self::of(inner),
-            (Some(_), _) | (_, Some(StoreError::NoSpace { .. } | StoreError::NewerFormat { .. })) => Self::Fatal,
+            (_, Some(StoreError::NoSpace { .. })) => Self::NoSpace,
+            (Some(_), _) | (_, Some(StoreError::NewerFormat { .. })) => Self::Fatal,
             (_, Some(error)) if error.is_bad_row() => Self::Fatal,
             _ => Self::Damage,
         }

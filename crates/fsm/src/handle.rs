@@ -46,8 +46,8 @@ pub(crate) struct Shared {
     pub(crate) flushed: watch::Sender<Option<LogId>>,
     /// The first reported failure, after which the store can no longer be trusted.
     pub(crate) failure: watch::Sender<Option<String>>,
-    /// The first failure that is [`Severity::Fatal`], even if it follows damage.
-    pub(crate) fatal: watch::Sender<Option<String>>,
+    /// The worst failure beyond [`Severity::Damage`].
+    pub(crate) fatal: watch::Sender<Option<(Severity, String)>>,
     /// The evidence that the store's rows differ from those of a majority.
     pub(crate) divergence: watch::Sender<Option<String>>,
 }
@@ -166,8 +166,8 @@ impl FsmHandle {
         self.shared.failure.subscribe()
     }
 
-    /// Watches for a failure that is [`Severity::Fatal`]. The caller must then stop the replica.
-    pub fn fatal_failure(&self) -> watch::Receiver<Option<String>> {
+    /// Watches for a failure beyond [`Severity::Damage`]. The caller must then stop the replica.
+    pub fn fatal_failure(&self) -> watch::Receiver<Option<(Severity, String)>> {
         self.shared.fatal.subscribe()
     }
 
@@ -300,12 +300,15 @@ impl Shared {
     }
 
     pub(crate) fn report_failure(&self, severity: Severity, why: &str) {
-        let keep_first = |known: &mut Option<String>| known.is_none() && known.replace(why.to_owned()).is_none();
         // In this order, no watcher takes a fatal failure for damage.
-        if severity == Severity::Fatal {
-            self.fatal.send_if_modified(keep_first);
-        }
-        self.failure.send_if_modified(keep_first);
+        self.fatal.send_if_modified(|known| {
+            let is_worse = severity > known.as_ref().map_or(Severity::Damage, |(worst, _)| *worst);
+            if is_worse {
+                *known = Some((severity, why.to_owned()));
+            }
+            is_worse
+        });
+        self.failure.send_if_modified(|known| known.is_none() && known.replace(why.to_owned()).is_none());
     }
 
     /// Publishes the catalog to watchers if it has changed.

@@ -17,8 +17,8 @@ pub enum StoreError {
         /// Describes the corruption, including the file and offset, or the row.
         message: String,
     },
-    /// The disk is full and the failed write is not durable. Free space and restart the replica.
-    #[error("no space left on the device: {message}; the write is not durable; free space and restart")]
+    /// The disk is full and the failed write is not durable. Open the store again once there is space.
+    #[error("no space left on the device: {message}; the write is not durable; it resumes when there is space")]
     NoSpace {
         /// The message from RocksDB or the operating system, including the file name.
         message: String,

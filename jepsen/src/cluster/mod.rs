@@ -8,7 +8,7 @@ mod config;
 mod exit;
 mod replace;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
@@ -36,8 +36,6 @@ pub const SPLITS: [&str; 5] = ["bank/4", "h", "o", "set/j", "set/r"];
 pub const RANGES: [&str; 3] = ["c", "k", "p"];
 /// The number of data groups, excluding the default group.
 pub const DATA_GROUPS: u64 = 3;
-/// The readiness message of a replica whose store ran out of space.
-const FREE_AND_RESTART: &str = "free space and restart";
 /// Timeout for startup and recovery.
 pub const READY_TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -403,7 +401,7 @@ impl Cluster {
     /// # Errors
     /// If a node exits or is not ready within `bound`.
     pub async fn wait_ready(&self, bound: Duration) -> Result<()> {
-        let (until, mut restarted) = (Instant::now() + bound, BTreeSet::new());
+        let until = Instant::now() + bound;
         for node in self.nodes() {
             let admin = self.net.addresses(node).admin;
             loop {
@@ -416,23 +414,7 @@ impl Cluster {
                 if Instant::now() > until {
                     bail!("node {node} is not ready within {} s: {seen}", bound.as_secs());
                 }
-                self.restart_full(&mut restarted).await?;
                 tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-        }
-        Ok(())
-    }
-
-    /// Restarts each node that requests it after running out of space, unless it is already in `restarted`.
-    ///
-    /// # Errors
-    /// If a node cannot be killed or started.
-    pub async fn restart_full(&self, restarted: &mut BTreeSet<u64>) -> Result<()> {
-        for node in self.nodes().into_iter().filter(|node| self.state(*node) == State::Running) {
-            let answer = http_get(&self.net.addresses(node).admin, "/readyz").await;
-            if answer.is_ok_and(|answer| answer.body.contains(FREE_AND_RESTART)) && restarted.insert(node) {
-                self.kill(node)?;
-                self.start_node(node)?;
             }
         }
         Ok(())

@@ -104,10 +104,7 @@ pub(super) async fn run_nemeses(
                 // Healing now would let the cluster pass the check without serving during the fault, or with help.
                 Err(_) if test.checks_liveness() || test.nemeses.contains(&Fault::BadDisk) => {}
                 // A replacement needs a quorum, so restart the nodes that other nemeses left down.
-                Err(_) => {
-                    cluster.heal()?;
-                    cluster.restart_full(&mut BTreeSet::new()).await?;
-                }
+                Err(_) => cluster.heal()?,
             }
         }
         if stop.is_cancelled() || Instant::now() >= until {

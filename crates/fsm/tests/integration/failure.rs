@@ -20,9 +20,9 @@ fn only_unreadable_files_are_damage() {
         (io::Error::other(bad_block()), Severity::Damage),
         (ApplyError::Store(bad_block()).into(), Severity::Damage),
         (io::Error::new(io::ErrorKind::NotFound, "ACTIVE is missing"), Severity::Damage),
-        (io::Error::other(full()), Severity::Fatal),
-        (ApplyError::Store(full()).into(), Severity::Fatal),
-        (io::ErrorKind::StorageFull.into(), Severity::Fatal),
+        (io::Error::other(full()), Severity::NoSpace),
+        (ApplyError::Store(full()).into(), Severity::NoSpace),
+        (io::ErrorKind::StorageFull.into(), Severity::NoSpace),
         (ApplyError::UnknownEntry { index: 1 }.into(), Severity::Fatal),
     ] {
         assert_eq!(Severity::of(&error), severity, "{error}");
@@ -38,5 +38,5 @@ async fn a_fatal_failure_counts_even_after_damage() {
     assert!(failure.borrow().is_some() && fatal.borrow().is_none());
     machine.handle.report_read_error(&ApplyError::Corrupt { what: "lock", why: String::new() }.into());
     machine.handle.report_read_error(&bad_block().into());
-    assert!(fatal.borrow().as_ref().unwrap().starts_with("stored lock cannot be read"));
+    assert!(fatal.borrow().as_ref().unwrap().1.starts_with("stored lock cannot be read"));
 }

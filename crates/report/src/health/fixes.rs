@@ -88,6 +88,9 @@ pub fn damaged_replica(cluster: &Cluster, group: &Group, node: u64) -> String {
 
 pub fn stopped_replica(cluster: &Cluster, group: &Group, node: u64) -> String {
     let id = group.id;
+    if cluster.up[&node].disk_full && !group.running.contains(&node) {
+        return format!("free space on node {node}; a replica that stopped for lack of it then resumes by itself");
+    }
     if !cluster.can_change(group) {
         return format!(
             "repair the disk of node {node} and restart it; keep its files, because a majority is missing. If none \
@@ -105,5 +108,5 @@ pub fn stopped_replica(cluster: &Cluster, group: &Group, node: u64) -> String {
         },
         None => format!("run `drover group remove-replica {id} {node}`, then `drover group add-replica {id} {node}`"),
     };
-    format!("{replace} (if the cause is a full or unavailable disk, fix that and restart the node instead)")
+    format!("{replace} (if the cause is an unavailable disk, fix that and restart the node instead)")
 }

@@ -174,6 +174,7 @@ fn a_fault_that_leaves_a_majority_degrades_and_has_a_fix_for_the_balance_mode() 
             (nodes(3).cut_off(1).cut_off(2), &[LinkDown, LinkDown], "network"),
             (nodes(3).stopped(3), &[ReplicaStopped], "!remove-replica"),
             (nodes(3).stopped(3).forecast(0, Some("free 1 GiB")), &[ReplicaStopped], "it yet: free 1 GiB"),
+            (nodes(3).stopped(3).full(3), &[DiskFull, ReplicaStopped], "then resumes by itself"),
             (nodes(3).stopped(3).paused(), &[ReplicaStopped], "resume`, and the planner replaces it"),
             (nodes(3).stopped(3).node(3, |one| one.disk_failing = true), &[DiskFailing, ReplicaStopped], "!planner re"),
             (nodes(3).stopped(3).off(), &[ReplicaStopped], "remove-replica 2 3`, then `drover group add-replica 2 3`"),

@@ -276,6 +276,43 @@ async fn wait_acknowledged(ledger: &Ledger, more: usize) {
     written.await.unwrap();
 }
 
+/// Only the stores' volume fills, so the Raft log keeps the process alive.
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root")]
+#[ignore = "deep tier"]
+async fn replicas_that_ran_out_of_space_resume_each_time_without_a_restart_as_root() {
+    let builder = Cluster::builder().nodes(1).data_groups(1).set("disk.reserve_bytes", 0);
+    let cluster = builder.set("storage.flush_interval_ms", 100).start().await.unwrap();
+    let node = cluster.node(NodeId(1));
+    node.terminate(TIMEOUT).await.unwrap();
+    let (stores, saved) = (node.data_dir().join("groups"), cluster.dir().join("saved"));
+    std::fs::rename(&stores, &saved).unwrap();
+    let disk = SmallDisk::mount(&stores, 320);
+    assert!(Command::new("cp").arg("-aT").args([saved, stores]).status().unwrap().success());
+    cluster.start_all(TIMEOUT).await.unwrap();
+    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    let stops = || node.log().matches("the replica has stopped").count();
+    for key in ["a", "b", "c"] {
+        client.put(key, "kept").await.unwrap();
+        let (before, ballast) = (stops(), disk.fill());
+        let stopped = wait_until("a replica to stop", TIMEOUT, async || {
+            let put = client.with_deadline(Duration::from_secs(1)).put("k", "v").await;
+            (stops() > before).then_some(()).ok_or(format!("{put:?}"))
+        });
+        stopped.await.unwrap();
+        if key == "c" {
+            node.restart().unwrap();
+            node.wait_log("the replica cannot be opened", TIMEOUT).await.unwrap();
+        }
+        std::fs::remove_file(ballast).unwrap();
+        wait_until("a write", TIMEOUT, async || client.put("k", "v").await).await.unwrap();
+        assert_eq!(client.get(key).await.unwrap().unwrap().value, "kept");
+    }
+    assert!(!node.log().contains("is damaged"));
+    drop(cluster);
+    drop(disk);
+}
+
 /// Without a reserve nothing is refused in advance, so a failing disk write is the first symptom.
 #[tokio::test(flavor = "multi_thread")]
 #[cfg_attr(not(feature = "root-tests"), ignore = "needs root")]

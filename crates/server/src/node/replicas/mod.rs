@@ -13,7 +13,7 @@ mod reconcile;
 mod run;
 mod transfer;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use drover_catalog::{CatalogCommand, Version};
@@ -128,8 +128,8 @@ pub struct Replicas {
     seeds: Vec<String>,
     disk: tokio::sync::watch::Receiver<DiskState>,
     opened: Mutex<BTreeMap<GroupId, Opened>>,
-    /// The replicas that damage has stopped or kept from opening. Their removal counts against the disk.
-    unreadable: Mutex<BTreeSet<(GroupId, ReplicaId)>>,
+    /// The replicas that a failure of their store has stopped or kept from opening, and when.
+    stops: Mutex<BTreeMap<(GroupId, ReplicaId), (drover_fsm::node::Severity, std::time::Instant)>>,
     /// The replicas that a failed compaction or flush has stopped, and whether their one reopening is still due.
     reopenings: tokio::sync::watch::Sender<BTreeMap<(GroupId, ReplicaId), bool>>,
     pub(super) short_of_space: Arc<super::kept_history::ShortOfSpace>,
@@ -171,7 +171,7 @@ impl Replicas {
             founders: config.bootstrap.groups.iter().map(|group| (group.id, voters(config, group))).collect(),
             seeds,
             opened: Mutex::default(),
-            unreadable: Mutex::default(),
+            stops: Mutex::default(),
             reopenings: tokio::sync::watch::Sender::default(),
             short_of_space: Arc::default(),
         })

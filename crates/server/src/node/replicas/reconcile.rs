@@ -10,6 +10,7 @@ use drover_catalog::{Holding, HostingStep, Topology, hosting_steps};
 use drover_coordinator::Replica;
 use drover_datadir::untrusted::Cause;
 use drover_datadir::{RecordState, ReplicaRecord};
+use drover_fsm::node::Severity;
 use drover_guards::{Place, crash_point};
 use drover_keys::advice::REPLACE_REPLICA;
 use drover_keys::{GroupId, ReplicaId};
@@ -24,6 +25,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 const CLOSE_POLL: Duration = Duration::from_millis(10);
 /// Delay before retrying an incomplete replica change.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// How long a replica stays stopped at least after its store has run out of space.
+const NO_SPACE_PAUSE: Duration = Duration::from_secs(2);
 
 impl Replicas {
     /// Adds and removes local replicas as the catalog changes, until `stop`.
@@ -56,20 +59,38 @@ impl Replicas {
         results.into_iter().all(|done| done)
     }
 
-    /// Opens the replicas again whose reopening is due. Returns false if a store has not closed yet.
+    /// Opens the replicas again whose reopening is due. Returns false while one waits for space, or for its store to close.
     async fn reopen(self: &Arc<Self>, stop: &CancellationToken) -> bool {
-        let mut due = self.reopenings.borrow().clone();
-        due.retain(|_, is_due| *is_due);
-        for (group, id) in due.into_keys() {
-            let record = self.parts.records.here().remove(&group);
-            if let Some(record) = record.filter(|record| record.id == id && record.state != RecordState::Removing) {
-                if self.close(group).await.is_err() || self.wait_closed(group).await.is_err() {
-                    return false;
-                }
-                // `open` logs a failure and reports it in the node's status.
-                drop(self.open(group, record, stop).await);
+        let (reopenings, stops, mut done) = (self.reopenings.borrow().clone(), self.stops.lock().clone(), true);
+        for (key, _) in reopenings.into_iter().filter(|(_, is_due)| *is_due) {
+            match self.reopen_one(key, stop).await {
+                true => self.reopenings.send_modify(|all| _ = all.insert(key, false)),
+                false => done = false,
             }
-            self.reopenings.send_modify(|all| _ = all.insert((group, id), false));
+        }
+        for (key, (_, at)) in stops.into_iter().filter(|(_, (severity, _))| *severity == Severity::NoSpace) {
+            // Do not wait for the whole reserve: consumers may need the replica to free it.
+            let disk = *self.disk.borrow();
+            if !disk.exhausted && disk.free_bytes > 0 && at.elapsed() >= NO_SPACE_PAUSE {
+                self.reopen_one(key, stop).await;
+            }
+            done = false;
+        }
+        done
+    }
+
+    /// Returns false if the store has not closed yet.
+    async fn reopen_one(self: &Arc<Self>, (group, id): (GroupId, ReplicaId), stop: &CancellationToken) -> bool {
+        let record = self.parts.records.here().remove(&group);
+        if let Some(record) = record.filter(|record| record.id == id && record.state != RecordState::Removing) {
+            if self.close(group).await.is_err() || self.wait_closed(group).await.is_err() {
+                return false;
+            }
+            tracing::info!(%group, "opening the stopped replica again");
+            // `open` logs a failure and reports it in the node's status.
+            drop(self.open(group, record, stop).await);
+        } else {
+            self.stops.lock().remove(&(group, id));
         }
         true
     }
@@ -146,11 +167,11 @@ impl Replicas {
 
     /// Stops a replica if it is running and deletes its data. Safe to repeat after a crash at any point.
     pub(super) async fn remove(&self, group: GroupId, id: ReplicaId) -> Result<(), String> {
+        let is_damaged = matches!(self.stops.lock().remove(&(group, id)), Some((Severity::Damage, _)));
         if let Some(Replica::Stopped(why)) = self.parts.directory.replica(group)
             && self.parts.untrusted.get(group, id).is_none()
         {
-            let cause = if self.unreadable.lock().remove(&(group, id)) { Cause::Damaged } else { Cause::Stopped };
-            self.mark(group, id, cause, &why);
+            self.mark(group, id, if is_damaged { Cause::Damaged } else { Cause::Stopped }, &why);
         }
         let record = ReplicaRecord { id, state: RecordState::Removing };
         blocking::here(|| self.parts.records.set(group, record)).map_err(|error| error.to_string())?;

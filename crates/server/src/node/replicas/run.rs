@@ -4,6 +4,7 @@
 //! that the replica may have granted.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use drover_coordinator::Replica;
 use drover_datadir::untrusted::Cause;
@@ -34,6 +35,7 @@ impl Replicas {
         stop: &CancellationToken,
     ) -> Result<(), String> {
         self.parts.directory.set(group, Replica::Starting);
+        self.stops.lock().remove(&(group, record.id));
         let stop = stop.child_token();
         match self.try_open(group, record.id).await {
             Ok(running) => {
@@ -59,7 +61,7 @@ impl Replicas {
         env.pause_compactions(&dir, damage.is_some());
         let opened = blocking::aside(move || FsmStateMachine::open(env, &dir, id)).await;
         let (state_machine, fsm) = opened.map_err(|error| error.to_string())?.map_err(|error| {
-            self.unreadable.lock().extend((Severity::of(&error) == Severity::Damage).then_some((id, replica)));
+            self.note_stop(id, replica, Some(Severity::of(&error)));
             error.to_string()
         })?;
         let network = self.parts.peers.raft_network(id).with_version_floor(self.parts.version_floor.of(id, &fsm));
@@ -81,15 +83,14 @@ impl Replicas {
             options: self.options.clone(),
         };
         Group::open_sharing(parts, Arc::clone(&self.sharing)).await.map_err(|error| {
-            self.note_stop(&fsm, replica);
+            self.note_stop(id, replica, severity(&fsm));
             error.to_string()
         })
     }
 
-    fn note_stop(&self, fsm: &FsmHandle, replica: ReplicaId) {
-        if fsm.failure().borrow().is_some() && fsm.fatal_failure().borrow().is_none() {
-            self.unreadable.lock().insert((fsm.group(), replica));
-        }
+    /// Records why a replica does not run.
+    fn note_stop(&self, group: GroupId, replica: ReplicaId, severity: Option<Severity>) {
+        self.stops.lock().extend(severity.map(|severity| ((group, replica), (severity, Instant::now()))));
     }
 
     /// Runs a replica and its background tasks until `stop` or a failure.
@@ -182,7 +183,7 @@ impl Replicas {
                         Err(_) => "its Raft task exited".to_owned(),
                     },
                     failed = fatal.wait_for(Option::is_some) => {
-                        failed.ok().and_then(|why| why.clone()).unwrap_or_default()
+                        failed.ok().and_then(|found| found.clone()).map(|(_, why)| why).unwrap_or_default()
                     }
                     diverged = divergence.wait_for(Option::is_some) => match diverged.as_deref() {
                         Ok(Some(why)) => why.clone(),
@@ -190,12 +191,15 @@ impl Replicas {
                     },
                 },
                 // Prefer the state machine's error: Raft may know only that it stopped.
-                Err(error) => fatal.borrow().clone().or(store.borrow().clone()).unwrap_or_else(|| error.to_string()),
+                Err(error) => {
+                    let worst = fatal.borrow().clone().map(|(_, why)| why);
+                    worst.or_else(|| store.borrow().clone()).unwrap_or_else(|| error.to_string())
+                }
             };
             if divergence.borrow().is_some() {
                 self.mark(group.id(), replica, Cause::Diverged, &why);
             }
-            self.note_stop(group.fsm(), replica);
+            self.note_stop(group.id(), replica, severity(group.fsm()));
             if !stop.is_cancelled() {
                 tracing::error!(group = %group.id(), %why, "the replica has stopped");
                 self.parts.service.withdraw(group.id());
@@ -208,8 +212,16 @@ impl Replicas {
                     self.mark(group.id(), replica, Cause::Damaged, &why);
                     self.reopenings.send_modify(|all| _ = all.entry((group.id(), replica)).or_insert(true));
                 }
+                // Wake the task that waits for space on its behalf.
+                self.reopenings.send_modify(|_| ());
             }
             return;
         }
     }
+}
+
+/// The store's worst failure so far.
+fn severity(fsm: &FsmHandle) -> Option<Severity> {
+    let damage = fsm.failure().borrow().is_some().then_some(Severity::Damage);
+    fsm.fatal_failure().borrow().as_ref().map(|(severity, _)| *severity).or(damage)
 }
