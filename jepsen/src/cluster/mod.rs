@@ -396,7 +396,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until every node is ready. Restarts nodes that request it after running out of space.
+    /// Waits until every node is ready.
     ///
     /// # Errors
     /// If a node exits or is not ready within `bound`.

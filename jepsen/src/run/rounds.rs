@@ -1,6 +1,5 @@
 //! Schedules nemeses, either all together or in rotating rounds.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -176,7 +175,11 @@ mod tests {
             let (mut turns, mut had) = (Turns::new(count, 5), vec![0_usize; count]);
             for _ in 0..50 {
                 let drawn = turns.next(at_once);
-                assert_eq!(drawn.iter().collect::<BTreeSet<_>>().len(), at_once.min(count), "{drawn:?}");
+                assert_eq!(
+                    drawn.iter().collect::<std::collections::BTreeSet<_>>().len(),
+                    at_once.min(count),
+                    "{drawn:?}"
+                );
                 drawn.iter().for_each(|one| had[*one] += 1);
                 let (least, most) = (had.iter().min(), had.iter().max());
                 assert!(most.zip(least).is_none_or(|(most, least)| most - least <= 1), "{had:?}");
