@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use drover_keys::GroupId;
 use drover_raftlog::{EngineKind, LogFile, NodeLog};
-use openraft::storage::{RaftLogReader, RaftLogStorage};
+use openraft::storage::RaftLogStorage;
 
 use crate::support::*;
 
@@ -86,7 +86,7 @@ async fn a_read_that_meets_a_wrong_compression_flag_reports_damage() {
         let node = open(dir.path(), &options).unwrap();
         let file = newest(&node, "raftlog");
         append(&mut node.group(GroupId(1)), vec![entry(1, 0, bytes)]).await;
-        // Opening the log checks only its newest file.
+        // Opening the log scans only its newest file, but reads the first entry.
         for index in 1..4 {
             append(&mut node.group(GroupId(1)), vec![entry(1, index, 5_000)]).await;
         }
@@ -94,8 +94,7 @@ async fn a_read_that_meets_a_wrong_compression_flag_reports_damage() {
         let mut content = fs::read(&file.path).unwrap();
         content[file.bytes + 7] ^= 1;
         fs::write(&file.path, content).unwrap();
-        let node = open(dir.path(), &options).unwrap();
-        node.group(GroupId(1)).get_log_reader().await.try_get_log_entries(..).await.unwrap_err();
-        assert!(node.failure().unwrap().to_string().contains("damaged"), "{bytes}");
+        let error = open(dir.path(), &options).unwrap_err();
+        assert!(matches!(error, drover_raftlog::LogError::Corrupt { .. }), "{bytes}: {error}");
     }
 }

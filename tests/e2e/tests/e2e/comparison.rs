@@ -165,6 +165,9 @@ async fn an_adoption_a_merge_and_a_drop_each_meet_a_rebuild_and_cause_no_differe
     let lines =
         ["route merge 1 2 --max-pause 60s", "keyspace adopt app --wait --max-pause 60s", "keyspace drop app --yes"];
     for (node, line) in cluster.nodes().iter().zip(lines) {
+        if line.contains("drop") {
+            cli.text("keyspace legacy app refuse").await;
+        }
         cli.text("balance set mode off").await;
         node.terminate(TIMEOUT).await.unwrap();
         flip(&table(node, DATA), 1);
