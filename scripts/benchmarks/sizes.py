@@ -75,6 +75,9 @@ class Database:
                 self.call("EVAL", FILL % statement, 0, first, min(first + BATCH - 1, self.size))
         for name in words.intersection(STRINGS):
             self.call("SET", name, self.variables["VALUE"])
+        if "session" in words:
+            # Only a string that is renewed often moves to pages.
+            self.call("EVAL", FILL % "call('EXPIRE', 'session', 9000)", 0, 1, 200)
 
     def cpu_ms(self, command: str) -> float:
         words = re.sub(r"\b[A-Z]+\b", lambda word: str(self.variables.get(word[0], word[0])), command).split()
