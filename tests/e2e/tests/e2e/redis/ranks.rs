@@ -120,7 +120,7 @@ async fn an_indexed_list_with_gaps_is_shown_restored_and_reverted() {
     }
     target.wait_serving().await;
     assert_eq!(text(client, "DEL l").await, "1");
-    cli.text(&format!("revert --keyspace redis --yes --timeout 1m --all --to {to}")).await;
+    cli.json(&format!("revert --keyspace redis --yes --timeout 1m --all --to {to}")).await;
     for client in [client, &mut target.client(1).await] {
         assert_eq!(pipeline(client, "LPUSH l a; RPUSH l z; LINDEX l 700").await, "1500; 1501; new");
         assert_eq!(items(call(client, "LRANGE l 1 -2").await), values);

@@ -40,19 +40,19 @@ async fn compare_sorted_sets(score: &str, padding: usize, size: u32, times: usiz
     );
     let add = |numbers| format!("ZADD z{}", each(numbers, &format!(" {score} {m}#")));
     // The set gets an index, outgrows its leaves, loses whole nodes and then the index, and gets a new one.
-    for (change, is_indexed) in [
+    for (change, awaits_index) in [
         (add(0..511), false),
         (add(511..900), true),
         (add(900..size), true),
         (format!("ZREMRANGEBYRANK z 300 {}", size / 2), true),
-        ("ZREMRANGEBYRANK z 0 -513".to_owned(), true),
+        ("ZREMRANGEBYRANK z 0 -513".to_owned(), false),
         ("ZPOPMAX z 200".to_owned(), false),
-        (add(0..900), true),
+        (add(0..1_600), true),
         ("RENAME z y; COPY y z".to_owned(), true),
     ] {
         servers.check(&change).await;
-        if is_indexed {
-            wait_index(&drover, "ZRANGE z 400 400").await;
+        if awaits_index {
+            wait_index(&drover, "ZRANDMEMBER z").await;
         }
         servers.check(&each(63..67, "ZRANGE z # #; ZREVRANGE z # #;")).await;
         for numbers in [0..size, 0..size, 0..600] {
@@ -90,7 +90,7 @@ async fn compare_lists(halvings: u32, times: usize) {
         each(0..40, "LINSERT l AFTER p f#;"),
         each(0..20, " n#")
     );
-    for (change, is_indexed) in [
+    for (change, awaits_index) in [
         (format!("{push} LREM l 1 32; LINSERT l AFTER 31 x; LREM l 1 33"), true),
         (halve, true),
         (trim, false),
@@ -102,7 +102,7 @@ async fn compare_lists(halvings: u32, times: usize) {
         (push, true),
     ] {
         servers.check(&format!("{change}; LRANGE l 0 -1")).await;
-        if is_indexed {
+        if awaits_index {
             wait_index(&drover, "LINDEX l 600").await;
         }
         servers.check(&random(rng, &(1..1_500), times, mix)).await;
