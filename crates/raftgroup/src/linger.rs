@@ -3,9 +3,6 @@
 //! An entry costs as much CPU as many writes, and the clients of one entry tend to return together. The next entry
 //! therefore waits until most of the recent concurrency is back in the queue. The wait is a fraction of the time that an
 //! entry takes, so a group with few writers or fast entries never waits.
-//!
-//! On saturated nodes, entries take several times as long as the group's fastest one, and mostly queue behind those of
-//! other groups. Fewer entries then lower the latency, so a small entry waits longer.
 
 use std::time::Duration;
 
@@ -16,7 +13,6 @@ const MIN_CONCURRENCY: usize = 4;
 /// The resolution of tokio's timers. A shorter wait would be rounded up, so it is skipped.
 const MIN_WAIT: Duration = Duration::from_millis(1);
 const MAX_WAIT: Duration = Duration::from_millis(4);
-const MAX_SATURATED_WAIT: Duration = Duration::from_millis(16);
 
 /// The recent concurrency and speed of one group's writes.
 #[derive(Default)]
@@ -24,8 +20,6 @@ pub struct Linger {
     /// The most writes that were in the pipeline at once since the last entry began.
     peak: usize,
     wait: Duration,
-    /// The shortest time from the proposal of an entry until its apply.
-    fastest: Option<Duration>,
     /// When the pipeline became empty, while it is.
     idle_since: Option<Instant>,
     /// The end of the current wait.
@@ -37,7 +31,7 @@ impl Linger {
     pub fn observe(&mut self, writes: usize, now: Instant) {
         if writes == 0 {
             self.idle_since.get_or_insert(now);
-        } else if self.idle_since.take().is_some_and(|since| now > since + MAX_WAIT.max(self.wait)) {
+        } else if self.idle_since.take().is_some_and(|since| now > since + MAX_WAIT) {
             self.peak = 0;
         }
         self.peak = self.peak.max(writes);
@@ -63,14 +57,6 @@ impl Linger {
 
     pub fn entry_finished(&mut self, took: Duration) {
         self.wait = (took / 2).min(MAX_WAIT);
-    }
-
-    /// Lengthens the next wait if the small entry that just finished was mostly queued. It `took` this long from its
-    /// proposal until its apply, with `round_trip` to a quorum.
-    pub fn small_entry_applied(&mut self, took: Duration, round_trip: Duration) {
-        let fastest = *self.fastest.insert(self.fastest.unwrap_or(took).min(took));
-        let queued = took.saturating_sub(2 * fastest.max(round_trip));
-        self.wait = self.wait.max((2 * queued).min(MAX_SATURATED_WAIT));
     }
 }
 
@@ -106,18 +92,6 @@ mod tests {
             let (mut linger, now) = (after_entry(writes, MS * took_ms, ended), ended + MS * idle_ms);
             linger.observe(queued, now);
             assert_eq!(linger.wait_until(queued, now), wait_ms.map(|ms| now + MS * ms), "{row:?}");
-        }
-    }
-
-    #[test]
-    fn saturation_lengthens_the_wait_but_a_slow_disk_or_distance_does_not() {
-        // The fastest entry, the round trip, the last entry, the expected wait.
-        for row @ (fastest, trip, took, wait) in [(1, 0, 6, 8), (1, 0, 90, 16), (5, 0, 6, 3), (1, 80, 90, 4)] {
-            let now = Instant::now();
-            let mut linger = after_entry(16, MS * took, now);
-            linger.small_entry_applied(MS * fastest, Duration::ZERO);
-            linger.small_entry_applied(MS * took, MS * trip);
-            assert_eq!(linger.wait_until(1, now), Some(now + MS * wait), "{row:?}");
         }
     }
 

@@ -44,8 +44,6 @@ use crate::write_queue::{CANCELLED, Lane, PROPOSED, QUEUED, Queue, Queued, cost}
 const GRACE_AFTER_LEADERSHIP: Duration = Duration::from_secs(1);
 /// How many writes of one keyspace may be ahead of another's while the group's capacity is used up.
 const PLACES: usize = 4;
-/// Writes of this [cost] outweigh the fixed cost of their entry.
-const SMALL_ENTRY_COST: usize = 32 << 10;
 
 /// Submits writes to the pipeline.
 #[derive(Clone)]
@@ -207,7 +205,11 @@ impl Pipeline {
             tokio::select! {
                 biased;
                 Some((batch, outcome)) = proposed.next() => {
-                    self.record_timing(&batch, &outcome, &queue);
+                    let took = batch.began.elapsed();
+                    self.linger.entry_finished(took);
+                    self.pace.entry_finished(took.saturating_sub(batch.waited));
+                    let round_trip = self.parts.contact.round_trips.lock().to_quorum();
+                    self.window.entry_finished(queue.in_flight_cost, took.saturating_sub(batch.waited), round_trip);
                     queue.entry_ended(batch.size);
                     self.finish(batch, outcome);
                 }
@@ -238,20 +240,6 @@ impl Pipeline {
                 }
             }
         }
-    }
-
-    /// Adapts the waits and the window to an entry that has finished.
-    fn record_timing(&mut self, batch: &Batch, outcome: &ProposalOutcome, queue: &Queue) {
-        let (took, (_, cost)) = (batch.began.elapsed(), batch.size);
-        let since_proposal = took.saturating_sub(batch.waited);
-        let round_trip = self.parts.contact.round_trips.lock().to_quorum();
-        self.linger.entry_finished(took);
-        // On a shared node, a longer wait would delay one keyspace for the throughput of another.
-        if cost < SMALL_ENTRY_COST && queue.window.is_none() && matches!(outcome, ProposalOutcome::Applied(..)) {
-            self.linger.small_entry_applied(since_proposal, round_trip);
-        }
-        self.pace.entry_finished(since_proposal);
-        self.window.entry_finished(queue.in_flight_cost, since_proposal, round_trip);
     }
 
     /// Begins every entry that is due. If the next one waits for more writes, returns until when.
