@@ -8,7 +8,7 @@
 //! Only names carry meaning, so a bad disk cannot undo a mark by damaging its content. Replica numbers are never reused,
 //! so marks stay as the disk's history. Release 0.5 ignores this directory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 use std::{fs, io};
@@ -120,10 +120,15 @@ impl Untrusted {
     }
 
     /// The most replicas of one group that were damaged within a week. A fault that hits many groups counts once.
+    /// A stop without damage counts only when it recurs, so that its rebuilds end too.
     pub fn recent_faults(&self) -> usize {
-        let counts = |mark: &Mark| mark.is_recent() && !matches!(mark.cause, Cause::Stopped | Cause::Reverted);
-        let groups: Vec<GroupId> =
-            self.marks.lock().iter().filter(|(_, mark)| counts(mark)).map(|((group, _), _)| *group).collect();
+        let (mut stopped, mut groups) = (BTreeSet::new(), Vec::new());
+        for ((group, _), mark) in self.marks.lock().iter().filter(|(_, mark)| mark.is_recent()) {
+            let is_first_stop = mark.cause == Cause::Stopped && stopped.insert(*group);
+            if !is_first_stop && mark.cause != Cause::Reverted {
+                groups.push(*group);
+            }
+        }
         groups.chunk_by(|one, next| one == next).map(<[GroupId]>::len).max().unwrap_or(0)
     }
 
@@ -160,6 +165,16 @@ pub(crate) fn parse(name: &str) -> Option<(GroupId, ReplicaId, Cause)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stop_counts_only_when_it_recurs_in_one_group() {
+        let dir = tempfile::tempdir().unwrap();
+        let marks = Untrusted::open(dir.path()).unwrap();
+        for (group, replica, faults) in [(2, 1, 0), (3, 1, 0), (2, 4, 1), (2, 5, 2)] {
+            marks.mark(GroupId(group), ReplicaId(replica), Cause::Stopped, "why").unwrap();
+            assert_eq!(marks.recent_faults(), faults);
+        }
+    }
 
     #[test]
     fn a_replica_can_be_marked_from_two_threads() {
