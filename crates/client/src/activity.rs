@@ -12,8 +12,8 @@ impl Client {
     /// A denial without role `monitor`, or `INVALID_ARGUMENT`. Always definite.
     pub async fn slow_commands(&self, request: ListSlowRequest) -> Result<ListSlowResponse, Error> {
         self.read_any_node(|node, timeout_ms| {
-            let (mut activity, request) = (node.activity(), ListSlowRequest { timeout_ms, ..request.clone() });
-            async move { activity.list_slow(request).await }
+            let request = ListSlowRequest { timeout_ms, ..request.clone() };
+            async move { node.activity().list_slow(request).await }
         })
         .await
     }
@@ -23,9 +23,8 @@ impl Client {
     /// # Errors
     /// A denial without role `monitor`. Always definite.
     pub async fn client_loads(&self) -> Result<ListClientsResponse, Error> {
-        self.read_any_node(|node, timeout_ms| {
-            let mut activity = node.activity();
-            async move { activity.list_clients(ListClientsRequest { timeout_ms }).await }
+        self.read_any_node(|node, timeout_ms| async move {
+            node.activity().list_clients(ListClientsRequest { timeout_ms }).await
         })
         .await
     }

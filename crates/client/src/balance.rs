@@ -5,7 +5,6 @@ use drover_kv::Error;
 use drover_wire::proto::v1::{self, explain_request::Subject};
 
 use crate::Client;
-use crate::membership::request_id;
 
 /// What [`Client::explain_balance`] is asked about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,9 +24,8 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn balance_policy(&self) -> Result<v1::BalancePolicy, Error> {
-        let call = self.read_any_node(|endpoint, timeout_ms| {
-            let (mut balance, request) = (endpoint.balance(), v1::GetPolicyRequest { timeout_ms });
-            async move { balance.get_policy(request).await }
+        let call = self.read_any_node(|endpoint, timeout_ms| async move {
+            endpoint.balance().get_policy(v1::GetPolicyRequest { timeout_ms }).await
         });
         call.await
     }
@@ -38,13 +36,10 @@ impl Client {
     /// `INVALID_ARGUMENT`, or `FAILED_PRECONDITION` below cluster version 0.3.
     /// Unknown if a response was lost.
     pub async fn set_balance_policy(&self, name: &str, value: &str, actor: &str) -> Result<bool, Error> {
-        let request_id = request_id();
-        let call = self.call_any_node(|endpoint, timeout_ms| {
-            let (request_id, actor) = (request_id.clone(), actor.to_owned());
+        let call = self.change_as(actor, |endpoint, request_id, actor, timeout_ms| async move {
             let request =
                 v1::SetPolicyRequest { name: name.to_owned(), value: value.to_owned(), request_id, actor, timeout_ms };
-            let mut balance = endpoint.balance();
-            async move { balance.set_policy(request).await }
+            endpoint.balance().set_policy(request).await
         });
         call.await.map(|response| response.changed)
     }
@@ -54,10 +49,9 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn balance_plan(&self, mode: Option<&str>) -> Result<v1::BalancePlan, Error> {
-        let call = self.read_any_node(|endpoint, timeout_ms| {
-            let (mut balance, request) =
-                (endpoint.balance(), v1::GetPlanRequest { mode: mode.unwrap_or_default().to_owned(), timeout_ms });
-            async move { balance.get_plan(request).await }
+        let call = self.read_any_node(|endpoint, timeout_ms| async move {
+            let request = v1::GetPlanRequest { mode: mode.unwrap_or_default().to_owned(), timeout_ms };
+            endpoint.balance().get_plan(request).await
         });
         call.await
     }
@@ -73,8 +67,8 @@ impl Client {
             BalanceSubject::Route(route) => Subject::RouteId(route.0),
         });
         let call = self.read_any_node(|endpoint, timeout_ms| {
-            let (mut balance, request) = (endpoint.balance(), v1::ExplainRequest { subject, timeout_ms });
-            async move { balance.explain(request).await }
+            let request = v1::ExplainRequest { subject, timeout_ms };
+            async move { endpoint.balance().explain(request).await }
         });
         call.await.map(|response| response.lines)
     }
@@ -85,17 +79,14 @@ impl Client {
     /// `UNKNOWN_NODE`, or `FAILED_PRECONDITION` if too few nodes can take a replica.
     /// Unknown if a response was lost.
     pub async fn create_group(&self, nodes: &[NodeId], actor: &str) -> Result<GroupId, Error> {
-        let request_id = request_id();
-        let call = self.call_any_node(|endpoint, timeout_ms| {
-            let (request_id, actor) = (request_id.clone(), actor.to_owned());
+        let call = self.change_as(actor, |endpoint, request_id, actor, timeout_ms| async move {
             let request = v1::CreateGroupRequest {
                 node_ids: nodes.iter().map(|node| node.0).collect(),
                 request_id,
                 actor,
                 timeout_ms,
             };
-            let mut balance = endpoint.balance();
-            async move { balance.create_group(request).await }
+            endpoint.balance().create_group(request).await
         });
         call.await.map(|response| GroupId(response.group_id))
     }
@@ -106,12 +97,9 @@ impl Client {
     /// `UNKNOWN_GROUP`, or `FAILED_PRECONDITION` if its routes have nowhere to go.
     /// Unknown if a response was lost.
     pub async fn remove_group(&self, group: GroupId, on: bool, actor: &str) -> Result<bool, Error> {
-        let request_id = request_id();
-        let call = self.call_any_node(|endpoint, timeout_ms| {
-            let (request_id, actor) = (request_id.clone(), actor.to_owned());
+        let call = self.change_as(actor, |endpoint, request_id, actor, timeout_ms| async move {
             let request = v1::ChangeGroupRequest { group_id: group.0, undo: !on, request_id, actor, timeout_ms };
-            let mut balance = endpoint.balance();
-            async move { balance.remove_group(request).await }
+            endpoint.balance().remove_group(request).await
         });
         call.await.map(|response| response.changed)
     }
@@ -122,12 +110,9 @@ impl Client {
     /// `UNKNOWN_GROUP`.
     /// Unknown if a response was lost.
     pub async fn pin_group(&self, group: GroupId, on: bool, actor: &str) -> Result<bool, Error> {
-        let request_id = request_id();
-        let call = self.call_any_node(|endpoint, timeout_ms| {
-            let (request_id, actor) = (request_id.clone(), actor.to_owned());
+        let call = self.change_as(actor, |endpoint, request_id, actor, timeout_ms| async move {
             let request = v1::ChangeGroupRequest { group_id: group.0, undo: !on, request_id, actor, timeout_ms };
-            let mut balance = endpoint.balance();
-            async move { balance.pin_group(request).await }
+            endpoint.balance().pin_group(request).await
         });
         call.await.map(|response| response.changed)
     }
@@ -138,12 +123,9 @@ impl Client {
     /// `UNKNOWN_NODE`, or `FAILED_PRECONDITION` if its replicas have nowhere to go.
     /// Unknown if a response was lost.
     pub async fn decommission_node(&self, node: NodeId, on: bool, actor: &str) -> Result<bool, Error> {
-        let request_id = request_id();
-        let call = self.call_any_node(|endpoint, timeout_ms| {
-            let (request_id, actor) = (request_id.clone(), actor.to_owned());
+        let call = self.change_as(actor, |endpoint, request_id, actor, timeout_ms| async move {
             let request = v1::DecommissionNodeRequest { node_id: node.0, undo: !on, request_id, actor, timeout_ms };
-            let mut balance = endpoint.balance();
-            async move { balance.decommission_node(request).await }
+            endpoint.balance().decommission_node(request).await
         });
         call.await.map(|response| response.changed)
     }

@@ -2,6 +2,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use drover_keys::{GroupId, NodeId};
 use drover_kv::{Error, Reason};
 use drover_wire::proto::v1::{
@@ -16,6 +17,7 @@ use crate::Client;
 use crate::connection::Epoch;
 use crate::diagnosis::{LostMajority, is_from_node, is_unavailable};
 use crate::drive::server_timeout_ms;
+use crate::membership::request_id;
 use crate::node::Node;
 use crate::retry::sticky;
 use crate::session::describe;
@@ -54,11 +56,7 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn status(&self) -> Result<GetStatusResponse, Error> {
-        self.read_any_node(|node, _| {
-            let mut cluster = node.cluster();
-            async move { cluster.get_status(GetStatusRequest::default()).await }
-        })
-        .await
+        self.read_any_node(|node, _| async move { node.cluster().get_status(GetStatusRequest::default()).await }).await
     }
 
     /// Asks the node at `address` for its own status, which works even if its peers cannot reach it.
@@ -81,9 +79,8 @@ impl Client {
     /// # Errors
     /// If no node responds. Always definite.
     pub async fn diagnostics(&self) -> Result<Vec<NodeDiagnostics>, Error> {
-        let all = self.read_any_node(|node, timeout_ms| {
-            let mut service = node.diagnostics();
-            async move { service.collect(CollectDiagnosticsRequest { only_local: false, timeout_ms }).await }
+        let all = self.read_any_node(|node, timeout_ms| async move {
+            node.diagnostics().collect(CollectDiagnosticsRequest { only_local: false, timeout_ms }).await
         });
         let completed = all.await?.nodes.into_iter().map(|report| async move {
             if report.error.is_empty() { report } else { self.ask_directly(&report).await.unwrap_or(report) }
@@ -104,13 +101,10 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn cached_groups(&self) -> Result<Vec<GroupTopology>, Error> {
-        self.read_any_node(|node, _| {
-            let mut cluster = node.cluster();
-            async move {
-                let mut updates = cluster.watch_topology(WatchTopologyRequest::default()).await?.into_inner();
-                let first = updates.message().await?.ok_or_else(|| Status::unavailable("the node is stopping"))?;
-                Ok(Response::new(first.groups))
-            }
+        self.read_any_node(|node, _| async move {
+            let mut updates = node.cluster().watch_topology(WatchTopologyRequest::default()).await?.into_inner();
+            let first = updates.message().await?.ok_or_else(|| Status::unavailable("the node is stopping"))?;
+            Ok(Response::new(first.groups))
         })
         .await
     }
@@ -122,10 +116,9 @@ impl Client {
     /// may still happen; retrying is safe.
     pub async fn transfer_leader(&self, group: GroupId, to: NodeId) -> Result<Leadership, Error> {
         let response = self
-            .call_any_node(|node, timeout_ms| {
+            .call_any_node(|node, timeout_ms| async move {
                 let request = TransferLeaderRequest { group_id: group.0, to_node: to.0, timeout_ms };
-                let mut cluster = node.cluster();
-                async move { cluster.transfer_leader(request).await }
+                node.cluster().transfer_leader(request).await
             })
             .await?;
         self.inner.refresh.notify_one();
@@ -138,10 +131,8 @@ impl Client {
     /// A failed call changes nothing, except that it may append one entry to the group's log.
     pub async fn compare_digests(&self, group: GroupId) -> Result<DigestComparison, Error> {
         let response = self
-            .call_any_node(|node, timeout_ms| {
-                let request = CompareDigestsRequest { group_id: group.0, timeout_ms };
-                let mut cluster = node.cluster();
-                async move { cluster.compare_digests(request).await }
+            .call_any_node(|node, timeout_ms| async move {
+                node.cluster().compare_digests(CompareDigestsRequest { group_id: group.0, timeout_ms }).await
             })
             .await?;
         Ok(DigestComparison { index: response.index, digests: response.digests, equal: response.equal })
@@ -152,11 +143,25 @@ impl Client {
     ///
     /// # Errors
     /// Definite only if every attempt was definite: a node whose response was lost may still forward the request.
-    pub(crate) async fn call_any_node<T, F>(&self, call: impl Fn(&Arc<Node>, u32) -> F) -> Result<T, Error>
+    pub(crate) async fn call_any_node<T, F>(&self, call: impl Fn(Arc<Node>, u32) -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
         self.try_nodes(false, sticky, is_node_specific, call).await
+    }
+
+    /// Like [`Client::call_any_node`], for a change that the audit log attributes to `actor`. Each attempt gets the
+    /// node, the same new request id, the actor and its timeout in milliseconds.
+    pub(crate) async fn change_as<T, F>(
+        &self,
+        actor: &str,
+        call: impl Fn(Arc<Node>, Bytes, String, u32) -> F,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let request_id = request_id();
+        self.call_any_node(|node, timeout_ms| call(node, request_id.clone(), actor.to_owned(), timeout_ms)).await
     }
 
     /// Like [`Client::call_any_node`], for read-only requests. Every node but the last gets half the remaining time,
@@ -164,7 +169,7 @@ impl Client {
     ///
     /// # Errors
     /// Always definite.
-    pub(crate) async fn read_any_node<T, F>(&self, call: impl Fn(&Arc<Node>, u32) -> F) -> Result<T, Error>
+    pub(crate) async fn read_any_node<T, F>(&self, call: impl Fn(Arc<Node>, u32) -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
@@ -182,7 +187,7 @@ impl Client {
         split_deadline: bool,
         combine: impl Fn(&Error, Error) -> Error,
         is_retryable: impl Fn(&Error) -> bool,
-        call: impl Fn(&Arc<Node>, u32) -> F,
+        call: impl Fn(Arc<Node>, u32) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<Response<T>, Status>>,
@@ -203,9 +208,10 @@ impl Client {
                 remaining
             };
             let epoch = node.epoch();
+            let request = call(Arc::clone(&node), server_timeout_ms(remaining));
             let response = tokio::select! {
                 biased;
-                response = tokio::time::timeout(remaining, call(&node, server_timeout_ms(remaining))) => response,
+                response = tokio::time::timeout(remaining, request) => response,
                 () = redial_while_slow(&node, epoch, due), if split_deadline && is_first => {
                     last = combine(&last, timeout_error(&node, MIN_NODE_TIMEOUT));
                     queue.push_front((node, attempt + 1));

@@ -8,7 +8,6 @@ use drover_wire::proto::v1;
 use tokio::sync::watch;
 
 use crate::Client;
-use crate::membership::request_id;
 
 /// Bounds on the timeout of a renewal, so that one hung node cannot use up the lease.
 const MIN_RENEW_TIMEOUT: Duration = Duration::from_secs(1);
@@ -108,12 +107,10 @@ impl Client {
             let message = "there is no snapshot at timestamp zero; nothing was changed; hold a newer one";
             return Err(Error::definite(Reason::SnapshotTooOld, message));
         }
-        let (request_id, at, lease_ms) = (request_id(), at.map_or(0, Timestamp::raw), millis(lease));
-        let call = self.call_any_node(|node, timeout_ms| {
-            let (name, request_id, actor) = (name.to_owned(), request_id.clone(), actor.to_owned());
-            let request = v1::SetHoldRequest { name, at, lease_ms, request_id, actor, timeout_ms };
-            let mut history = node.history();
-            async move { history.set_hold(request).await }
+        let (at, lease_ms) = (at.map_or(0, Timestamp::raw), millis(lease));
+        let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
+            let request = v1::SetHoldRequest { name: name.to_owned(), at, lease_ms, request_id, actor, timeout_ms };
+            node.history().set_hold(request).await
         });
         call.await.map(decode)
     }
@@ -136,10 +133,9 @@ impl Client {
     }
 
     async fn update_hold(&self, name: &str, raise_to: Option<u64>, lease: Duration) -> Result<Option<Hold>, Error> {
-        let call = self.call_any_node(|node, timeout_ms| {
+        let call = self.call_any_node(|node, timeout_ms| async move {
             let request = v1::RenewHoldRequest { name: name.to_owned(), lease_ms: millis(lease), raise_to, timeout_ms };
-            let mut history = node.history();
-            async move { history.renew_hold(request).await }
+            node.history().renew_hold(request).await
         });
         Ok(call.await?.hold.map(decode))
     }
@@ -162,11 +158,9 @@ impl Client {
     /// # Errors
     /// `INVALID_ARGUMENT`. Unknown if a response was lost.
     pub async fn release_hold(&self, name: &str, actor: &str) -> Result<bool, Error> {
-        let request_id = request_id();
-        let call = self.call_any_node(|node, timeout_ms| {
-            let (name, request_id, actor) = (name.to_owned(), request_id.clone(), actor.to_owned());
-            let mut history = node.history();
-            async move { history.release_hold(v1::ReleaseHoldRequest { name, request_id, actor, timeout_ms }).await }
+        let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
+            let request = v1::ReleaseHoldRequest { name: name.to_owned(), request_id, actor, timeout_ms };
+            node.history().release_hold(request).await
         });
         Ok(call.await?.released)
     }
@@ -176,9 +170,8 @@ impl Client {
     /// # Errors
     /// `FAILED_PRECONDITION` below cluster version 0.3. Always definite.
     pub async fn holds(&self) -> Result<Holds, Error> {
-        let call = self.read_any_node(|node, timeout_ms| {
-            let mut history = node.history();
-            async move { history.list_holds(v1::ListHoldsRequest { timeout_ms }).await }
+        let call = self.read_any_node(|node, timeout_ms| async move {
+            node.history().list_holds(v1::ListHoldsRequest { timeout_ms }).await
         });
         let v1::ListHoldsResponse { holds, gc_floor, now } = call.await?;
         let holds = holds.into_iter().map(decode).collect();

@@ -14,9 +14,8 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn cluster_id(&self) -> Result<ClusterId, Error> {
-        let call = self.read_any_node(|node, _| {
-            let mut cluster = node.cluster();
-            async move { cluster.get_node_status(GetNodeStatusRequest::default()).await }
+        let call = self.read_any_node(|node, _| async move {
+            node.cluster().get_node_status(GetNodeStatusRequest::default()).await
         });
         call.await?.cluster_id.parse().map_err(|_| malformed(Class::Read, "an invalid cluster id"))
     }

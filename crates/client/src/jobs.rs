@@ -163,9 +163,8 @@ impl Client {
     /// # Errors
     /// `UNKNOWN_JOB`; definite.
     pub async fn job(&self, job: JobId) -> Result<SplitJobStatus, Error> {
-        self.read_any_node(|node, timeout_ms| {
-            let mut distribution = node.distribution();
-            async move { distribution.get_split_job(GetSplitJobRequest { job_id: job.0, timeout_ms }).await }
+        self.read_any_node(|node, timeout_ms| async move {
+            node.distribution().get_split_job(GetSplitJobRequest { job_id: job.0, timeout_ms }).await
         })
         .await
     }
@@ -193,8 +192,7 @@ impl Client {
                     page_token: page_token.clone(),
                     timeout_ms,
                 };
-                let mut distribution = node.distribution();
-                async move { distribution.list_split_jobs(request).await }
+                async move { node.distribution().list_split_jobs(request).await }
             });
             let page = page.await?;
             found.extend(page.jobs);
@@ -211,13 +209,10 @@ impl Client {
     /// # Errors
     /// Fails with `UNKNOWN_JOB`, or if no node responds. Definite.
     pub async fn watch_job(&self, job: JobId) -> Result<JobWatch, Error> {
-        self.read_any_node(|node, _| {
-            let node = Arc::clone(node);
+        self.read_any_node(|node, _| async move {
             let request = WatchSplitJobRequest { job_id: job.0 };
-            async move {
-                let response = node.distribution().watch_split_job(request).await?;
-                Ok(response.map(|events| JobWatch { node, events }))
-            }
+            let response = node.distribution().watch_split_job(request).await?;
+            Ok(response.map(|events| JobWatch { node, events }))
         })
         .await
     }
@@ -228,23 +223,19 @@ impl Client {
     /// `UNKNOWN_JOB`, `FAILED_PRECONDITION` if the job's phase does not allow the action, `INVALID_ARGUMENT` if an
     /// option is invalid. Unknown if a response was lost.
     pub async fn change_job(&self, job: JobId, action: JobAction, actor: &str) -> Result<SplitJob, Error> {
-        let request_id = request_id();
-        let call = self.call_any_node(|node, timeout_ms| {
-            let (request_id, actor) = (request_id.clone(), actor.to_owned());
+        let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
             let request = ChangeSplitJobRequest { job_id: job.0, request_id, actor, timeout_ms };
             let mut distribution = node.distribution();
-            async move {
-                match action {
-                    JobAction::Abandon => distribution.abandon_split_job(request).await,
-                    JobAction::Retry => distribution.retry_split_job(request).await,
-                    JobAction::Pause => distribution.pause_split_job(request).await,
-                    JobAction::Resume => distribution.resume_split_job(request).await,
-                    JobAction::Adjust { max_pause, max_bytes_per_second } => {
-                        let options = encode_options(max_pause, max_bytes_per_second);
-                        let ChangeSplitJobRequest { job_id, request_id, actor, timeout_ms } = request;
-                        let request = AdjustSplitJobRequest { job_id, options, request_id, actor, timeout_ms };
-                        distribution.adjust_split_job(request).await
-                    }
+            match action {
+                JobAction::Abandon => distribution.abandon_split_job(request).await,
+                JobAction::Retry => distribution.retry_split_job(request).await,
+                JobAction::Pause => distribution.pause_split_job(request).await,
+                JobAction::Resume => distribution.resume_split_job(request).await,
+                JobAction::Adjust { max_pause, max_bytes_per_second } => {
+                    let options = encode_options(max_pause, max_bytes_per_second);
+                    let ChangeSplitJobRequest { job_id, request_id, actor, timeout_ms } = request;
+                    let request = AdjustSplitJobRequest { job_id, options, request_id, actor, timeout_ms };
+                    distribution.adjust_split_job(request).await
                 }
             }
         });
@@ -252,12 +243,11 @@ impl Client {
     }
 }
 
-fn start(
-    node: &Arc<Node>,
+async fn start(
+    node: Arc<Node>,
     request: &StartSplitMigrationRequest,
     timeout_ms: u32,
-) -> impl Future<Output = Result<tonic::Response<StartSplitMigrationResponse>, tonic::Status>> + use<> {
+) -> Result<tonic::Response<StartSplitMigrationResponse>, tonic::Status> {
     let request = StartSplitMigrationRequest { timeout_ms, ..request.clone() };
-    let mut distribution = node.distribution();
-    async move { distribution.start_split_migration(request).await }
+    node.distribution().start_split_migration(request).await
 }

@@ -8,7 +8,6 @@ use drover_wire::proto::v1;
 
 use crate::Client;
 use crate::holds::millis;
-use crate::membership::request_id;
 
 /// The newest complete backup in a repository.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,10 +38,9 @@ impl Client {
         period: Option<Duration>,
     ) -> Result<(), Error> {
         let (at, period_ms) = (at.raw(), period.map_or(0, millis));
-        let call = self.call_any_node(|node, timeout_ms| {
+        let call = self.call_any_node(|node, timeout_ms| async move {
             let backup = Some(v1::LastBackup { repository: label.to_owned(), id: id.to_owned(), at, period_ms });
-            let mut history = node.history();
-            async move { history.record_backup(v1::RecordBackupRequest { backup, timeout_ms }).await }
+            node.history().record_backup(v1::RecordBackupRequest { backup, timeout_ms }).await
         });
         call.await.map(drop)
     }
@@ -52,12 +50,9 @@ impl Client {
     /// # Errors
     /// `INVALID_ARGUMENT`. Unknown if a response was lost.
     pub async fn retire_repository(&self, label: &str, actor: &str) -> Result<bool, Error> {
-        let request_id = request_id();
-        let call = self.call_any_node(|node, timeout_ms| {
-            let (repository, request_id, actor) = (label.to_owned(), request_id.clone(), actor.to_owned());
-            let request = v1::RetireRepositoryRequest { repository, request_id, actor, timeout_ms };
-            let mut history = node.history();
-            async move { history.retire_repository(request).await }
+        let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
+            let request = v1::RetireRepositoryRequest { repository: label.to_owned(), request_id, actor, timeout_ms };
+            node.history().retire_repository(request).await
         });
         Ok(call.await?.changed)
     }
@@ -67,9 +62,8 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn last_backups(&self) -> Result<Vec<LastBackup>, Error> {
-        let call = self.read_any_node(|node, timeout_ms| {
-            let mut history = node.history();
-            async move { history.list_last_backups(v1::ListLastBackupsRequest { timeout_ms }).await }
+        let call = self.read_any_node(|node, timeout_ms| async move {
+            node.history().list_last_backups(v1::ListLastBackupsRequest { timeout_ms }).await
         });
         let v1::ListLastBackupsResponse { backups, now } = call.await?;
         let unix_ms = |raw| Timestamp::from_raw(raw).physical().unix_ms();

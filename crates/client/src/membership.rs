@@ -69,9 +69,8 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn nodes(&self) -> Result<Vec<RegisteredNode>, Error> {
-        let call = self.read_any_node(|node, timeout_ms| {
-            let mut cluster = node.cluster();
-            async move { cluster.list_nodes(ListNodesRequest { timeout_ms }).await }
+        let call = self.read_any_node(|node, timeout_ms| async move {
+            node.cluster().list_nodes(ListNodesRequest { timeout_ms }).await
         });
         call.await.map(|response| response.nodes)
     }
@@ -81,12 +80,9 @@ impl Client {
     /// # Errors
     /// `UNKNOWN_NODE`. Unknown if a response was lost.
     pub async fn drain_node(&self, node_id: NodeId, on: bool, actor: &str) -> Result<bool, Error> {
-        let request_id = request_id();
-        let call = self.call_any_node(|node, timeout_ms| {
-            let (request_id, actor) = (request_id.clone(), actor.to_owned());
+        let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
             let request = DrainNodeRequest { node_id: node_id.0, on, request_id, actor, timeout_ms };
-            let mut cluster = node.cluster();
-            async move { cluster.drain_node(request).await }
+            node.cluster().drain_node(request).await
         });
         call.await.map(|response| response.changed)
     }
@@ -96,12 +92,9 @@ impl Client {
     /// # Errors
     /// `UNKNOWN_NODE`, or `FAILED_PRECONDITION` if the node holds replicas. Unknown if a response was lost.
     pub async fn remove_node(&self, node_id: NodeId, actor: &str) -> Result<(), Error> {
-        let request_id = request_id();
-        let call = self.call_any_node(|node, timeout_ms| {
-            let (request_id, actor) = (request_id.clone(), actor.to_owned());
+        let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
             let request = RemoveNodeRequest { node_id: node_id.0, request_id, actor, timeout_ms };
-            let mut cluster = node.cluster();
-            async move { cluster.remove_node(request).await }
+            node.cluster().remove_node(request).await
         });
         call.await.map(drop)
     }
@@ -112,8 +105,7 @@ impl Client {
     /// `WRONG_NODE` if another node has the address, `FAILED_PRECONDITION` if the build is too old. Unknown if a
     /// response was lost, in which case a node id may have been allocated.
     pub async fn register_node(&self, node: &NewNode, actor: &str) -> Result<(NodeId, ClusterId), Error> {
-        let request_id = request_id();
-        let call = self.call_any_node(|endpoint, timeout_ms| {
+        let call = self.change_as(actor, |endpoint, request_id, actor, timeout_ms| async move {
             let (major, minor) = node.version;
             let request = RegisterNodeRequest {
                 store_id: Bytes::copy_from_slice(&node.store),
@@ -121,13 +113,12 @@ impl Client {
                 admin_address: node.admin_address.clone(),
                 version: Some(SoftwareVersion { major: major.into(), minor: minor.into() }),
                 capabilities: node.capabilities.clone(),
-                request_id: request_id.clone(),
-                actor: actor.to_owned(),
+                request_id,
+                actor,
                 timeout_ms,
                 ..RegisterNodeRequest::default()
             };
-            let mut cluster = endpoint.cluster();
-            async move { cluster.register_node(request).await }
+            endpoint.cluster().register_node(request).await
         });
         let reply = call.await?;
         let cluster = reply.cluster_id.parse().map_err(|_| {
@@ -143,12 +134,9 @@ impl Client {
     /// # Errors
     /// `UNKNOWN_GROUP`, `UNKNOWN_NODE` or `FAILED_PRECONDITION`. Unknown if a response was lost.
     pub async fn add_replica(&self, group: GroupId, node: NodeId, actor: &str) -> Result<GroupInfo, Error> {
-        let request_id = request_id();
-        let call = self.call_any_node(|endpoint, timeout_ms| {
-            let (request_id, actor) = (request_id.clone(), actor.to_owned());
+        let call = self.change_as(actor, |endpoint, request_id, actor, timeout_ms| async move {
             let request = AddReplicaRequest { group_id: group.0, node_id: node.0, request_id, actor, timeout_ms };
-            let mut cluster = endpoint.cluster();
-            async move { cluster.add_replica(request).await }
+            endpoint.cluster().add_replica(request).await
         });
         call.await.map(|response| response.group.unwrap_or_default())
     }
@@ -159,13 +147,10 @@ impl Client {
     /// `UNKNOWN_GROUP`, or `FAILED_PRECONDITION` if the removal would endanger the group. Unknown if a response was
     /// lost.
     pub async fn remove_replicas(&self, group: GroupId, nodes: &[NodeId], actor: &str) -> Result<GroupInfo, Error> {
-        let request_id = request_id();
-        let call = self.call_any_node(|endpoint, timeout_ms| {
-            let (request_id, actor) = (request_id.clone(), actor.to_owned());
+        let call = self.change_as(actor, |endpoint, request_id, actor, timeout_ms| async move {
             let node_ids = nodes.iter().map(|node| node.0).collect();
             let request = RemoveReplicasRequest { group_id: group.0, node_ids, request_id, actor, timeout_ms };
-            let mut cluster = endpoint.cluster();
-            async move { cluster.remove_replicas(request).await }
+            endpoint.cluster().remove_replicas(request).await
         });
         call.await.map(|response| response.group.unwrap_or_default())
     }
@@ -175,9 +160,8 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn groups(&self) -> Result<Vec<GroupInfo>, Error> {
-        let call = self.read_any_node(|node, timeout_ms| {
-            let mut cluster = node.cluster();
-            async move { cluster.list_groups(ListGroupsRequest { timeout_ms }).await }
+        let call = self.read_any_node(|node, timeout_ms| async move {
+            node.cluster().list_groups(ListGroupsRequest { timeout_ms }).await
         });
         call.await.map(|response| response.groups)
     }
@@ -187,9 +171,8 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn audit_events(&self, limit: u32) -> Result<Vec<AuditEvent>, Error> {
-        let call = self.read_any_node(|node, timeout_ms| {
-            let mut cluster = node.cluster();
-            async move { cluster.list_audit_events(ListAuditEventsRequest { limit, timeout_ms }).await }
+        let call = self.read_any_node(|node, timeout_ms| async move {
+            node.cluster().list_audit_events(ListAuditEventsRequest { limit, timeout_ms }).await
         });
         call.await.map(|response| response.events)
     }
@@ -201,16 +184,13 @@ impl Client {
     /// `FAILED_PRECONDITION` if there is no version to freeze. Unknown if a response was lost, or if the reported
     /// outcome does not match the action.
     pub async fn compat(&self, action: CompatAction, actor: &str) -> Result<CompatResponse, Error> {
-        let request_id = request_id();
-        let call = self.call_any_node(|node, timeout_ms| {
-            let request = CompatRequest { request_id: request_id.clone(), actor: actor.to_owned(), timeout_ms };
+        let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
+            let request = CompatRequest { request_id, actor, timeout_ms };
             let mut compat = node.compat();
-            async move {
-                match action {
-                    CompatAction::Show => compat.get_compat(request).await,
-                    CompatAction::Freeze => compat.freeze(request).await,
-                    CompatAction::Unfreeze => compat.unfreeze(request).await,
-                }
+            match action {
+                CompatAction::Show => compat.get_compat(request).await,
+                CompatAction::Freeze => compat.freeze(request).await,
+                CompatAction::Unfreeze => compat.unfreeze(request).await,
             }
         });
         let state = call.await?;

@@ -42,8 +42,7 @@ impl Client {
         self.read_any_node(|node, timeout_ms| {
             let options = encode_options(options.max_pause, options.max_bytes_per_second);
             let request = PlanMergeRequest { left_route_id: left.0, right_route_id: right.0, options, timeout_ms };
-            let mut merge = node.merge();
-            async move { merge.plan_merge(request).await }
+            async move { node.merge().plan_merge(request).await }
         })
         .await
     }
@@ -63,8 +62,7 @@ impl Client {
             let options = encode_options(options.max_pause, options.max_bytes_per_second);
             let request =
                 AdvanceMergeRequest { boundary: plan.boundary.clone(), options, actor: actor.to_owned(), timeout_ms };
-            let mut merge = node.merge();
-            async move { merge.advance_merge(request).await }
+            async move { node.merge().advance_merge(request).await }
         });
         let response = call.await?;
         match response.state {

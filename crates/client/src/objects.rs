@@ -9,35 +9,23 @@ use crate::Client;
 #[doc(hidden)]
 impl Client {
     pub async fn list_objects(&self, request: &v1::ListObjectsRequest) -> Result<v1::ListObjectsResponse, Error> {
-        let call = self.read_any_node(|node, _| {
-            let (mut service, request) = (node.objects(), request.clone());
-            async move { service.list_objects(request).await }
-        });
+        let call = self.read_any_node(|node, _| async move { node.objects().list_objects(request.clone()).await });
         call.await
     }
 
     pub async fn read_object(&self, request: &v1::ReadObjectRequest) -> Result<v1::ReadObjectResponse, Error> {
-        let call = self.read_any_node(|node, _| {
-            let (mut service, request) = (node.objects(), request.clone());
-            async move { service.read_object(request).await }
-        });
+        let call = self.read_any_node(|node, _| async move { node.objects().read_object(request.clone()).await });
         call.await
     }
 
     pub async fn object_history(&self, request: &v1::ObjectHistoryRequest) -> Result<v1::ObjectHistoryResponse, Error> {
-        let call = self.read_any_node(|node, _| {
-            let (mut service, request) = (node.objects(), request.clone());
-            async move { service.object_history(request).await }
-        });
+        let call = self.read_any_node(|node, _| async move { node.objects().object_history(request.clone()).await });
         call.await
     }
 
     /// After any error, a part of the step may be written. Repeating it is safe.
     pub async fn revert_objects(&self, request: &v1::RevertObjectsRequest) -> Result<v1::RevertObjectsResponse, Error> {
-        let call = self.call_any_node(|node, _| {
-            let (mut service, request) = (node.objects(), request.clone());
-            async move { service.revert_objects(request).await }
-        });
+        let call = self.call_any_node(|node, _| async move { node.objects().revert_objects(request.clone()).await });
         call.await
     }
 }

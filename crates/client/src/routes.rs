@@ -9,7 +9,6 @@ use drover_wire::proto::v1::{
     GetRouteOwnershipRequest, GetRouteOwnershipResponse, ListRoutesRequest, ListRoutesResponse, Route, RouteEvent,
     SplitRangeRequest, SplitRangeResponse, WatchRoutesRequest, route_event::Event,
 };
-use rand::RngExt;
 use tonic::Status;
 
 use crate::Client;
@@ -114,9 +113,8 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn list_routes(&self, with_sizes: bool) -> Result<Routes, Error> {
-        let call = self.read_any_node(|node, timeout_ms| {
-            let node = node.clone();
-            async move { all_routes(&node, with_sizes, timeout_ms).await.map(tonic::Response::new) }
+        let call = self.read_any_node(|node, timeout_ms| async move {
+            all_routes(&node, with_sizes, timeout_ms).await.map(tonic::Response::new)
         });
         let (map, locations) = call.await?;
         Ok(match &self.keyspace {
@@ -141,8 +139,7 @@ impl Client {
         let key = key.into();
         self.read_any_node(|node, timeout_ms| {
             let request = GetRouteOwnershipRequest { key: key.clone(), timeout_ms, keyspace_id: self.keyspace_id() };
-            let mut distribution = node.distribution();
-            async move { distribution.get_route_ownership(request).await }
+            async move { node.distribution().get_route_ownership(request).await }
         })
         .await
     }
@@ -152,14 +149,11 @@ impl Client {
     /// # Errors
     /// Fails if no node responds.
     pub async fn watch_routes(&self, known: Option<CatalogVersion>) -> Result<RouteWatch, Error> {
-        self.read_any_node(|node, _| {
-            let node = Arc::clone(node);
+        self.read_any_node(|node, _| async move {
             let request =
                 WatchRoutesRequest { known_version: known.map_or(0, |version| version.0), cluster_id: String::new() };
-            async move {
-                let response = node.distribution().watch_routes(request).await?;
-                Ok(response.map(|events| RouteWatch { node, events }))
-            }
+            let response = node.distribution().watch_routes(request).await?;
+            Ok(response.map(|events| RouteWatch { node, events }))
         })
         .await
     }
@@ -179,19 +173,17 @@ impl Client {
         actor: &str,
     ) -> Result<SplitRangeResponse, Error> {
         let key = key.into();
-        let id: [u8; 16] = rand::rng().random();
-        self.call_any_node(|node, timeout_ms| {
+        self.change_as(actor, |node, request_id, actor, timeout_ms| {
             let request = SplitRangeRequest {
                 expected_version: expected.0,
                 route_id: route.0,
                 keyspace_id: self.keyspace_id(),
                 key: key.clone(),
-                request_id: Bytes::copy_from_slice(&id),
-                actor: actor.to_owned(),
+                request_id,
+                actor,
                 timeout_ms,
             };
-            let mut distribution = node.distribution();
-            async move { distribution.split_range(request).await }
+            async move { node.distribution().split_range(request).await }
         })
         .await
     }

@@ -29,11 +29,8 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn status_with_statistics(&self) -> Result<ClusterStatus, Error> {
-        self.read_any_node(|node, _| {
-            let mut cluster = node.cluster();
-            async move { cluster.get_status(GetStatusRequest { statistics: true }).await }
-        })
-        .await
+        let request = GetStatusRequest { statistics: true };
+        self.read_any_node(|node, _| async move { node.cluster().get_status(request).await }).await
     }
 
     /// Returns all routes, by descending recent load, then average load, then size. Routes of unknown load come last.

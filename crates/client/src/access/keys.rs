@@ -35,10 +35,9 @@ impl Client {
     /// `FAILED_PRECONDITION` if there is no such user, or the node has no cluster key. Unknown if a response was lost.
     pub async fn create_access_key(&self, user: &str, ttl: Option<Duration>) -> Result<NewAccessKey, Error> {
         let (ttl_ms, never_expires) = (ttl.map_or(0, millis), ttl.is_none());
-        let call = self.call_any_node(|node, timeout_ms| {
-            let (mut auth, request) =
-                (node.auth(), v1::CreateTokenRequest { user: user.to_owned(), ttl_ms, never_expires, timeout_ms });
-            async move { auth.create_access_key(request).await }
+        let call = self.call_any_node(|node, timeout_ms| async move {
+            let request = v1::CreateTokenRequest { user: user.to_owned(), ttl_ms, never_expires, timeout_ms };
+            node.auth().create_access_key(request).await
         });
         let v1::CreateAccessKeyResponse { secret, info } = call.await?;
         let info = info.ok_or_else(|| malformed(Class::NamedWrite, "an access key without an id"))?;
@@ -50,9 +49,8 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn access_keys(&self) -> Result<Vec<v1::TokenInfo>, Error> {
-        let call = self.read_any_node(|node, timeout_ms| {
-            let (mut auth, request) = (node.auth(), v1::ListTokensRequest { timeout_ms });
-            async move { auth.list_access_keys(request).await }
+        let call = self.read_any_node(|node, timeout_ms| async move {
+            node.auth().list_access_keys(v1::ListTokensRequest { timeout_ms }).await
         });
         Ok(call.await?.tokens)
     }

@@ -32,10 +32,7 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn who_am_i(&self) -> Result<Identity, Error> {
-        let call = self.read_any_node(|node, _| {
-            let (mut auth, request) = (node.auth(), v1::WhoAmIRequest {});
-            async move { auth.who_am_i(request).await }
-        });
+        let call = self.read_any_node(|node, _| async move { node.auth().who_am_i(v1::WhoAmIRequest {}).await });
         let me = call.await?;
         Ok(Identity {
             user: Some(me.user).filter(|user| !user.is_empty()),
@@ -146,10 +143,9 @@ impl Client {
 
     async fn issue_token(&self, user: &str, ttl: Option<Duration>) -> Result<NewToken, Error> {
         let (ttl_ms, never_expires) = (ttl.map_or(0, millis), ttl.is_none());
-        let call = self.call_any_node(|node, timeout_ms| {
-            let (mut auth, request) =
-                (node.auth(), v1::CreateTokenRequest { user: user.to_owned(), ttl_ms, never_expires, timeout_ms });
-            async move { auth.create_token(request).await }
+        let call = self.call_any_node(|node, timeout_ms| async move {
+            let request = v1::CreateTokenRequest { user: user.to_owned(), ttl_ms, never_expires, timeout_ms };
+            node.auth().create_token(request).await
         });
         let v1::CreateTokenResponse { token, info } = call.await?;
         let info = info.ok_or_else(|| malformed(Class::NamedWrite, "a token without an id"))?;
@@ -164,9 +160,9 @@ impl Client {
     pub async fn extend_token(&self, id: &str, ttl: Option<Duration>) -> Result<bool, Error> {
         let (ttl_ms, never_expires, request_id) = (ttl.map_or(0, millis), ttl.is_none(), request_id());
         let call = self.call_any_node(|node, timeout_ms| {
-            let (mut auth, request_id) = (node.auth(), request_id.clone());
+            let request_id = request_id.clone();
             let request = v1::ExtendTokenRequest { id: id.to_owned(), ttl_ms, never_expires, request_id, timeout_ms };
-            async move { auth.extend_token(request).await }
+            async move { node.auth().extend_token(request).await }
         });
         Ok(call.await?.changed)
     }
@@ -176,9 +172,8 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn tokens(&self) -> Result<Vec<v1::TokenInfo>, Error> {
-        let call = self.read_any_node(|node, timeout_ms| {
-            let (mut auth, request) = (node.auth(), v1::ListTokensRequest { timeout_ms });
-            async move { auth.list_tokens(request).await }
+        let call = self.read_any_node(|node, timeout_ms| async move {
+            node.auth().list_tokens(v1::ListTokensRequest { timeout_ms }).await
         });
         Ok(call.await?.tokens)
     }
@@ -190,9 +185,9 @@ impl Client {
     pub async fn revoke_token(&self, id: &str) -> Result<(), Error> {
         let request_id = request_id();
         let call = self.call_any_node(|node, timeout_ms| {
-            let (mut auth, request_id) = (node.auth(), request_id.clone());
+            let request_id = request_id.clone();
             let request = v1::RevokeTokenRequest { id: id.to_owned(), request_id, timeout_ms };
-            async move { auth.revoke_token(request).await }
+            async move { node.auth().revoke_token(request).await }
         });
         call.await.map(drop)
     }
@@ -210,9 +205,8 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn export_access_with_tokens(&self) -> Result<Bytes, Error> {
-        let call = self.read_any_node(|node, timeout_ms| {
-            let (mut auth, request) = (node.auth(), v1::ListAccessRequest { timeout_ms });
-            async move { auth.export_tokens(request).await }
+        let call = self.read_any_node(|node, timeout_ms| async move {
+            node.auth().export_tokens(v1::ListAccessRequest { timeout_ms }).await
         });
         Ok(call.await?.encode_to_vec().into())
     }
@@ -265,9 +259,9 @@ impl Client {
         for batch in tokens.chunks(IMPORT_BATCH) {
             let request_id = request_id();
             let call = self.call_any_node(|node, timeout_ms| {
-                let (mut auth, request_id) = (node.auth(), request_id.clone());
+                let request_id = request_id.clone();
                 let request = v1::ImportTokensRequest { tokens: batch.to_vec(), request_id, timeout_ms };
-                async move { auth.import_tokens(request).await }
+                async move { node.auth().import_tokens(request).await }
             });
             call.await?;
         }
@@ -287,9 +281,8 @@ impl Client {
     }
 
     async fn list_access(&self) -> Result<v1::ListAccessResponse, Error> {
-        let call = self.read_any_node(|node, timeout_ms| {
-            let (mut auth, request) = (node.auth(), v1::ListAccessRequest { timeout_ms });
-            async move { auth.list_access(request).await }
+        let call = self.read_any_node(|node, timeout_ms| async move {
+            node.auth().list_access(v1::ListAccessRequest { timeout_ms }).await
         });
         call.await
     }
@@ -297,9 +290,9 @@ impl Client {
     async fn change_user(&self, edit: AccessEdit, user: &v1::UserInfo) -> Result<bool, Error> {
         let request_id = request_id();
         let call = self.call_any_node(|node, timeout_ms| {
-            let (mut auth, request_id) = (node.auth(), request_id.clone());
+            let request_id = request_id.clone();
             let request = v1::ChangeUserRequest { edit: edit.into(), user: Some(user.clone()), request_id, timeout_ms };
-            async move { auth.change_user(request).await }
+            async move { node.auth().change_user(request).await }
         });
         Ok(call.await?.changed)
     }
@@ -307,9 +300,9 @@ impl Client {
     async fn change_role(&self, edit: AccessEdit, role: &v1::RoleInfo) -> Result<bool, Error> {
         let request_id = request_id();
         let call = self.call_any_node(|node, timeout_ms| {
-            let (mut auth, request_id) = (node.auth(), request_id.clone());
+            let request_id = request_id.clone();
             let request = v1::ChangeRoleRequest { edit: edit.into(), role: Some(role.clone()), request_id, timeout_ms };
-            async move { auth.change_role(request).await }
+            async move { node.auth().change_role(request).await }
         });
         Ok(call.await?.changed)
     }

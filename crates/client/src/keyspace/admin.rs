@@ -6,7 +6,6 @@ use bytes::Bytes;
 use drover_kv::{Error, Reason};
 use drover_wire::proto::v1;
 
-use crate::membership::request_id;
 use crate::{Client, Keyspace, KeyspacesStatus};
 
 /// Options for [`Client::create_keyspace`]. The default creates an empty keyspace.
@@ -69,9 +68,7 @@ impl Client {
             return Err(Error::definite(Reason::InvalidArgument, message));
         }
         let (prefix, adopt) = (options.prefix.unwrap_or_default(), options.adopt);
-        let request_id = request_id();
-        let call = self.call_any_node(|node, timeout_ms| {
-            let (mut service, request_id, actor) = (node.keyspaces(), request_id.clone(), actor.to_owned());
+        let call = self.change_as(actor, |node, request_id, actor, timeout_ms| {
             let request = v1::CreateKeyspaceRequest {
                 name: name.to_owned(),
                 prefix: prefix.clone(),
@@ -80,7 +77,7 @@ impl Client {
                 actor,
                 timeout_ms,
             };
-            async move { service.create(request).await }
+            async move { node.keyspaces().create(request).await }
         });
         call.await
     }
@@ -92,9 +89,7 @@ impl Client {
     /// `INVALID_ARGUMENT`, or `FAILED_PRECONDITION` for an unknown name. Unknown if a response was lost; retrying is safe.
     pub async fn adopt_keyspace(&self, name: &str, options: AdoptOptions, actor: &str) -> Result<Keyspace, Error> {
         let max_pause_ms = options.max_pause.map(|pause| u32::try_from(pause.as_millis()).unwrap_or(u32::MAX));
-        let request_id = request_id();
-        let call = self.call_any_node(|node, timeout_ms| {
-            let (mut service, request_id, actor) = (node.keyspaces(), request_id.clone(), actor.to_owned());
+        let call = self.change_as(actor, |node, request_id, actor, timeout_ms| {
             let request = v1::AdoptKeyspaceRequest {
                 name: name.to_owned(),
                 max_pause_ms,
@@ -103,7 +98,7 @@ impl Client {
                 actor,
                 timeout_ms,
             };
-            async move { service.adopt(request).await }
+            async move { node.keyspaces().adopt(request).await }
         });
         call.await
     }
@@ -113,11 +108,9 @@ impl Client {
     /// # Errors
     /// `FAILED_PRECONDITION` unless the adoption is complete. Unknown if a response was lost.
     pub async fn set_keyspace_legacy(&self, name: &str, refuse: bool, actor: &str) -> Result<Keyspace, Error> {
-        let request_id = request_id();
-        let call = self.call_any_node(|node, timeout_ms| {
-            let (mut service, request_id, actor) = (node.keyspaces(), request_id.clone(), actor.to_owned());
+        let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
             let request = v1::SetKeyspaceLegacyRequest { name: name.to_owned(), refuse, request_id, actor, timeout_ms };
-            async move { service.set_legacy(request).await }
+            node.keyspaces().set_legacy(request).await
         });
         call.await
     }
@@ -127,11 +120,9 @@ impl Client {
     /// # Errors
     /// `FAILED_PRECONDITION` during an adoption, or while its prefix is forwarded. Unknown if a response was lost.
     pub async fn drop_keyspace(&self, name: &str, actor: &str) -> Result<Keyspace, Error> {
-        let request_id = request_id();
-        let call = self.call_any_node(|node, timeout_ms| {
-            let (mut service, request_id, actor) = (node.keyspaces(), request_id.clone(), actor.to_owned());
+        let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
             let request = v1::DropKeyspaceRequest { name: name.to_owned(), request_id, actor, timeout_ms };
-            async move { service.drop(request).await }
+            node.keyspaces().drop(request).await
         });
         call.await
     }
@@ -141,11 +132,9 @@ impl Client {
     /// # Errors
     /// `FAILED_PRECONDITION` below cluster version 0.3. Unknown if a response was lost.
     pub async fn set_keyspace_policy(&self, adopt: bool, actor: &str) -> Result<KeyspacesStatus, Error> {
-        let request_id = request_id();
-        let call = self.call_any_node(|node, timeout_ms| {
-            let (mut service, request_id, actor) = (node.keyspaces(), request_id.clone(), actor.to_owned());
+        let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
             let request = v1::SetKeyspacePolicyRequest { adopt, request_id, actor, timeout_ms };
-            async move { service.set_policy(request).await }
+            node.keyspaces().set_policy(request).await
         });
         call.await
     }
@@ -155,10 +144,8 @@ impl Client {
     /// # Errors
     /// See [`Client::keyspace`].
     pub async fn keyspace_status(&self, name: &str, with_sizes: bool) -> Result<Keyspace, Error> {
-        let call = self.read_any_node(|node, timeout_ms| {
-            let request = v1::GetKeyspaceRequest { name: name.to_owned(), with_sizes, timeout_ms };
-            let mut service = node.keyspaces();
-            async move { service.get(request).await }
+        let call = self.read_any_node(|node, timeout_ms| async move {
+            node.keyspaces().get(v1::GetKeyspaceRequest { name: name.to_owned(), with_sizes, timeout_ms }).await
         });
         call.await
     }
@@ -168,9 +155,8 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn keyspaces(&self, with_sizes: bool) -> Result<KeyspacesStatus, Error> {
-        let call = self.read_any_node(|node, timeout_ms| {
-            let mut service = node.keyspaces();
-            async move { service.status(v1::GetKeyspacesStatusRequest { with_sizes, timeout_ms }).await }
+        let call = self.read_any_node(|node, timeout_ms| async move {
+            node.keyspaces().status(v1::GetKeyspacesStatusRequest { with_sizes, timeout_ms }).await
         });
         call.await
     }

@@ -3,7 +3,6 @@
 use drover_kv::Error;
 use drover_wire::proto::v1;
 
-use crate::membership::request_id;
 use crate::{Client, Keyspace};
 
 impl Client {
@@ -13,11 +12,9 @@ impl Client {
     /// `INVALID_ARGUMENT` for zero bytes or for `default`. `FAILED_PRECONDITION` for an unknown name, or below cluster
     /// version 0.5. It is safe to repeat after an unknown outcome.
     pub async fn set_keyspace_quota(&self, name: &str, bytes: Option<u64>, actor: &str) -> Result<Keyspace, Error> {
-        let request_id = request_id();
-        let call = self.call_any_node(|node, timeout_ms| {
-            let (mut service, request_id, actor) = (node.keyspaces(), request_id.clone(), actor.to_owned());
+        let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
             let request = v1::SetKeyspaceQuotaRequest { name: name.to_owned(), bytes, request_id, actor, timeout_ms };
-            async move { service.set_quota(request).await }
+            node.keyspaces().set_quota(request).await
         });
         call.await
     }

@@ -5,7 +5,6 @@ use std::time::Duration;
 use drover_kv::Error;
 use drover_wire::proto::v1;
 
-use crate::membership::request_id;
 use crate::{Client, Keyspace};
 
 /// Options for [`Client::create_served_keyspace`].
@@ -76,9 +75,7 @@ impl Client {
         options: ServedOptions,
         actor: &str,
     ) -> Result<Keyspace, Error> {
-        let request_id = request_id();
-        let call = self.call_any_node(|node, timeout_ms| {
-            let (mut service, request_id, actor) = (node.keyspaces(), request_id.clone(), actor.to_owned());
+        let call = self.change_as(actor, |node, request_id, actor, timeout_ms| {
             let request = v1::CreateServedKeyspaceRequest {
                 name: name.to_owned(),
                 protocol: options.protocol.clone(),
@@ -88,7 +85,7 @@ impl Client {
                 actor,
                 timeout_ms,
             };
-            async move { service.create_served(request).await }
+            async move { node.keyspaces().create_served(request).await }
         });
         call.await
     }
@@ -99,9 +96,7 @@ impl Client {
     /// `FAILED_PRECONDITION` if it is not served, its import has not finished, or it is attached already and `options`
     /// would change its revisions. Unknown if a response was lost or a group is unavailable.
     pub async fn attach_keyspace(&self, name: &str, options: AttachOptions, actor: &str) -> Result<Keyspace, Error> {
-        let request_id = request_id();
-        let call = self.call_any_node(|node, timeout_ms| {
-            let (mut service, request_id, actor) = (node.keyspaces(), request_id.clone(), actor.to_owned());
+        let call = self.change_as(actor, |node, request_id, actor, timeout_ms| {
             let request = v1::AttachKeyspaceRequest {
                 name: name.to_owned(),
                 revisions_above: options.revisions_above,
@@ -110,7 +105,7 @@ impl Client {
                 actor,
                 timeout_ms,
             };
-            async move { service.attach(request).await }
+            async move { node.keyspaces().attach(request).await }
         });
         call.await
     }
@@ -121,11 +116,9 @@ impl Client {
     /// `FAILED_PRECONDITION` if it is not served. Unknown if a response was lost or a group is unavailable; retrying is
     /// safe.
     pub async fn detach_keyspace(&self, name: &str, actor: &str) -> Result<Keyspace, Error> {
-        let request_id = request_id();
-        let call = self.call_any_node(|node, timeout_ms| {
-            let (mut service, request_id, actor) = (node.keyspaces(), request_id.clone(), actor.to_owned());
+        let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
             let request = v1::DetachKeyspaceRequest { name: name.to_owned(), request_id, actor, timeout_ms };
-            async move { service.detach(request).await }
+            node.keyspaces().detach(request).await
         });
         call.await
     }
@@ -136,9 +129,7 @@ impl Client {
     /// # Errors
     /// `INVALID_ARGUMENT` above 366 days, or as [`Client::detach_keyspace`].
     pub async fn set_keyspace_history(&self, name: &str, history: Duration, actor: &str) -> Result<Keyspace, Error> {
-        let request_id = request_id();
-        let call = self.call_any_node(|node, timeout_ms| {
-            let (mut service, request_id, actor) = (node.keyspaces(), request_id.clone(), actor.to_owned());
+        let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
             let request = v1::SetKeyspaceHistoryRequest {
                 name: name.to_owned(),
                 history_ms: millis(history),
@@ -146,7 +137,7 @@ impl Client {
                 actor,
                 timeout_ms,
             };
-            async move { service.set_history(request).await }
+            node.keyspaces().set_history(request).await
         });
         call.await
     }

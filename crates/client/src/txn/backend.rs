@@ -83,8 +83,7 @@ impl Backend for Client {
                     timeout_ms,
                     keyspace_id: self.keyspace_id(),
                 };
-                let mut reservations = node.reservations();
-                async move { reservations.reserve(request).await }
+                async move { node.reservations().reserve(request).await }
             });
             call.await.map(drop)
         })
@@ -94,10 +93,8 @@ impl Backend for Client {
 impl Client {
     /// Fetches a new timestamp from the cluster.
     pub(crate) async fn begin_timestamp(&self) -> Result<Timestamp, Error> {
-        let call = self.read_any_node(|node, timeout_ms| {
-            let mut txn = node.txn();
-            async move { txn.begin(TxnBeginRequest { timeout_ms }).await }
-        });
+        let call = self
+            .read_any_node(|node, timeout_ms| async move { node.txn().begin(TxnBeginRequest { timeout_ms }).await });
         let begun = Timestamp::from_raw(call.await?.start_ts);
         self.inner.set_cluster_time(begun);
         Ok(begun)

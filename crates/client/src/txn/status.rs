@@ -83,8 +83,7 @@ impl Client {
                 timeout_ms,
                 keyspace_id: self.keyspace_id(),
             };
-            let mut txn = node.txn();
-            async move { txn.status(request).await }
+            async move { node.txn().status(request).await }
         });
         call.await.and_then(|state| decode_status(Class::Read, &state)).map_err(Error::for_read)
     }
@@ -110,8 +109,7 @@ impl Client {
                 timeout_ms,
                 keyspace_id: self.keyspace_id(),
             };
-            let mut txn = node.txn();
-            async move { txn.abort(request).await }
+            async move { node.txn().abort(request).await }
         });
         call.await.and_then(|state| decode_status(Class::NamedWrite, &state))
     }
@@ -133,8 +131,7 @@ impl Client {
                 timeout_ms,
                 keyspace_id: self.keyspace_id(),
             };
-            let mut txn = node.txn();
-            async move { txn.heartbeat(request).await }
+            async move { node.txn().heartbeat(request).await }
         });
         call.await.and_then(|state| decode_status(Class::NamedWrite, &state))
     }
@@ -159,8 +156,7 @@ impl Client {
         let cursor = cursor.unwrap_or_default();
         let call = self.read_any_node(|node, timeout_ms| {
             let request = ListPreparedRequest { limit_locks: 0, cursor: cursor.clone(), timeout_ms };
-            let mut txn = node.txn();
-            async move { txn.list_prepared(request).await }
+            async move { node.txn().list_prepared(request).await }
         });
         let (mut page, mut keyspaces) = (call.await?, BTreeMap::new());
         page.transactions.retain(|txn| self.keyspace.is_none() || txn.keyspace_id == self.keyspace_id());
@@ -189,10 +185,8 @@ impl Client {
     /// # Errors
     /// `FAILED_PRECONDITION` if the transaction holds no locks or may still be running, or any write error.
     pub async fn resolve_transaction(&self, id: TxnId, force: bool) -> Result<TransactionStatus, Error> {
-        let call = self.call_any_node(|node, timeout_ms| {
-            let request = TxnResolveRequest { txn_id: encode_txn_id(id), force, timeout_ms };
-            let mut txn = node.txn();
-            async move { txn.resolve(request).await }
+        let call = self.call_any_node(|node, timeout_ms| async move {
+            node.txn().resolve(TxnResolveRequest { txn_id: encode_txn_id(id), force, timeout_ms }).await
         });
         call.await.and_then(|state| decode_status(Class::NamedWrite, &state))
     }
