@@ -179,12 +179,7 @@ impl DataDir {
 
     /// Writes the identity again, which undoes any damage to its file. The first start must have recorded the replicas.
     pub fn rewrite_identity(&self) -> Result<(), DataDirError> {
-        let path = self.root.join(IDENTITY);
-        durable::write(&path, &self.identity.encode()).map_err(|source| DataDirError::Io {
-            doing: "write",
-            path,
-            source,
-        })
+        self.write_file(IDENTITY, &self.identity.encode())
     }
 
     /// The random id of this directory. A replacement directory gets a different one.
@@ -300,12 +295,7 @@ impl DataDir {
     /// # Errors
     /// If the file cannot be written. The previous addresses remain.
     pub fn save_nodes(&self, addresses: &[String]) -> Result<(), DataDirError> {
-        let path = self.root.join(NODES);
-        durable::write(&path, render_nodes(addresses).as_bytes()).map_err(|source| DataDirError::Io {
-            doing: "write",
-            path,
-            source,
-        })
+        self.write_file(NODES, render_nodes(addresses).as_bytes())
     }
 
     /// The names of the optional ports of the last start. They are only hints, so an unreadable file yields none.
@@ -318,12 +308,7 @@ impl DataDir {
     /// # Errors
     /// If the file cannot be written. The previous names remain.
     pub fn save_ports(&self, names: &[&str]) -> Result<(), DataDirError> {
-        let path = self.root.join(PORTS);
-        durable::write(&path, names.join("\n").as_bytes()).map_err(|source| DataDirError::Io {
-            doing: "write",
-            path,
-            source,
-        })
+        self.write_file(PORTS, names.join("\n").as_bytes())
     }
 
     /// Returns the longest lease, in milliseconds, that local voters may have granted a leader by promising not to vote
@@ -344,12 +329,12 @@ impl DataDir {
     /// # Errors
     /// If the file cannot be written. The previous value remains.
     pub fn save_promise(&self, election_max_ms: u64) -> Result<(), DataDirError> {
-        let path = self.root.join(PROMISE);
-        durable::write(&path, format!("{election_max_ms}\n").as_bytes()).map_err(|source| DataDirError::Io {
-            doing: "write",
-            path,
-            source,
-        })
+        self.write_file(PROMISE, format!("{election_max_ms}\n").as_bytes())
+    }
+
+    fn write_file(&self, name: &str, contents: &[u8]) -> Result<(), DataDirError> {
+        let path = self.root.join(name);
+        durable::write(&path, contents).map_err(|source| DataDirError::Io { doing: "write", path, source })
     }
 
     /// Durably deletes a replica's store and snapshots. The store must be closed.
