@@ -6,6 +6,7 @@ use axum::response::{IntoResponse, Json, Response};
 use drover_kv::Reason;
 use drover_kv::node::{Detail, Error};
 use serde::Serialize;
+use tonic::Code;
 use utoipa::ToSchema;
 
 use super::compat::CompatVersion;
@@ -69,46 +70,16 @@ impl ApiError {
 }
 
 fn status_of(error: &Error) -> StatusCode {
-    match error.reason {
+    match drover_wire::code_of(error.reason) {
         _ if error.is_unknown() => StatusCode::SERVICE_UNAVAILABLE,
         _ if error.is_unauthenticated() => StatusCode::UNAUTHORIZED,
         _ if error.is_permission_denied() => StatusCode::FORBIDDEN,
-        Reason::KeyEmpty
-        | Reason::KeyTooLarge
-        | Reason::ValueTooLarge
-        | Reason::BatchTooLarge
-        | Reason::RangeReversed
-        | Reason::InvalidArgument
-        | Reason::CursorInvalid
-        | Reason::SnapshotTooOld
-        | Reason::TimestampInFuture
-        | Reason::TxnTooOld => StatusCode::BAD_REQUEST,
-        Reason::UnknownGroup | Reason::UnknownNode | Reason::UnknownRoute | Reason::UnknownJob => StatusCode::NOT_FOUND,
-        Reason::VersionMismatch
-        | Reason::WrongCluster
-        | Reason::WrongNode
-        | Reason::IdempotencyExpired
-        | Reason::IdempotencySettled
-        | Reason::IdempotencyReused
-        | Reason::TxnReused
-        | Reason::FailedPrecondition
-        | Reason::TimestampTooLow
-        | Reason::Locked
-        | Reason::TxnConflict
-        | Reason::TxnAborted => StatusCode::CONFLICT,
-        Reason::Internal => StatusCode::INTERNAL_SERVER_ERROR,
-        Reason::NotLeader
-        | Reason::Unavailable
-        | Reason::RouteMoved
-        | Reason::CutoverPending
-        | Reason::StaleRoute
-        | Reason::RouteFenced
-        | Reason::ShuttingDown
-        | Reason::ReplicaStopped
-        | Reason::Timeout
-        | Reason::TimeoutIndefinite
-        | Reason::Overloaded
-        | Reason::DiskFull => StatusCode::SERVICE_UNAVAILABLE,
+        Code::InvalidArgument | Code::OutOfRange => StatusCode::BAD_REQUEST,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::Aborted | Code::FailedPrecondition => StatusCode::CONFLICT,
+        Code::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+        // No leader, a timeout, overload or a full disk.
+        _ => StatusCode::SERVICE_UNAVAILABLE,
     }
 }
 
