@@ -100,7 +100,7 @@ impl View<'_> {
         let all = [
             ("SenderId", Some(if message.sender.is_empty() { ACCOUNT } else { &message.sender }.to_owned())),
             ("SentTimestamp", Some(message.sent_ms.to_string())),
-            ("ApproximateReceiveCount", Some(delivery.count.to_string())),
+            ("ApproximateReceiveCount", Some((message.earlier.0 + delivery.count).to_string())),
             ("ApproximateFirstReceiveTimestamp", Some(delivery.first_received_ms.to_string())),
             ("SequenceNumber", queue.is_fifo().then(|| sequence_number(receipt.sequence))),
             ("MessageGroupId", message.group.clone()),

@@ -8,7 +8,7 @@ use super::batch::{self, Results};
 use super::{Progress, Step};
 use crate::queue::Queue;
 use crate::request::{self, Request};
-use crate::rows::{Message, Sequence, now_ms};
+use crate::rows::{EarlierReceives, Message, Sequence, now_ms};
 use crate::settings::{DELAY_S, MAX_MESSAGE_BYTES};
 use crate::{attributes, digest, error};
 
@@ -62,6 +62,7 @@ fn parse(txn: &mut Txn, request: &Request, params: Params) -> Result<Message> {
         group: request::id(params, "MessageGroupId")?.map(str::to_owned),
         deduplication_id: request::id(params, "MessageDeduplicationId")?.map(str::to_owned),
         source: None,
+        earlier: EarlierReceives(0),
         system_attributes: own.or_else(|| attributes::request_trace(request.params())).into_iter().collect(),
         attributes: attributes::parse(params)?,
         body: body.ok_or_else(|| Error::missing("MessageBody"))?.into(),

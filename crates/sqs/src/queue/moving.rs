@@ -197,7 +197,8 @@ impl Move<'_> {
             txn.peek_many(&groups).await?;
         }
         for (index, message) in self.messages {
-            let message = Message { id: digest::random(txn), sent_ms: now_ms(txn), source: None, ..message };
+            let (id, earlier) = (digest::random(txn), rows::EarlierReceives(0));
+            let message = Message { id, sent_ms: now_ms(txn), source: None, earlier, ..message };
             let target = &mut self.targets[index];
             target.append(txn, &message, target.meta.settings.delay_s).await?;
         }

@@ -1,8 +1,8 @@
 //! Takes the due rows of a queue, and delivers their messages or moves them to the dead-letter queue.
 
 use bytes::Bytes;
-use drover_adapter::Row;
 use drover_adapter::node::Txn;
+use drover_adapter::{Row, Version};
 use drover_aws::Result;
 
 use super::Queue;
@@ -23,6 +23,8 @@ const READ_AHEAD: u64 = 256;
 /// A receive that finds nothing saves the raised floor only if the stored one lags by this much, which limits the
 /// writes of idle polling.
 const FLOOR_LAG_MS: u64 = 1000;
+/// Older nodes cannot read a message that has earlier receives.
+const EARLIER_RECEIVES_SINCE: Version = Version::new(0, 6);
 
 pub(crate) struct Received {
     pub receipt: Receipt,
@@ -160,7 +162,7 @@ impl<'a> Receive<'a> {
             && let Some(target) = Queue::find(txn, name).await?
         {
             self.queue.erase(txn, sequence)?;
-            self.move_to(txn, target, message).await?;
+            self.move_to(txn, target, message, count).await?;
             return Ok(None);
         }
         let (token, until_ms) = (Token(digest::random(txn)), now + self.timeout_s * 1000);
@@ -180,8 +182,11 @@ impl<'a> Receive<'a> {
     }
 
     /// Appends a dead letter to `target`. It bypasses deduplication, which could drop the message.
-    async fn move_to(&mut self, txn: &mut Txn, mut target: Queue, mut message: Message) -> Result<()> {
+    async fn move_to(&mut self, txn: &mut Txn, mut target: Queue, mut message: Message, receives: u64) -> Result<()> {
         self.dead_letters += 1;
+        if txn.has_version(EARLIER_RECEIVES_SINCE).await? {
+            message.earlier.0 += receives;
+        }
         message.source = Some(self.queue.name.as_str().into());
         if target.name.is_fifo() {
             (message.sent_ms, message.deduplication_id) = (now_ms(txn), Some(digest::uuid(message.id)));

@@ -98,8 +98,24 @@ pub(crate) struct Message {
     /// In order of their names.
     pub attributes: Vec<Attribute>,
     pub body: String,
+    pub earlier: EarlierReceives,
 }
-fields!(Message: id, sent_ms, sender, group, deduplication_id, source, system_attributes, attributes, body);
+fields!(Message: id, sent_ms, sender, group, deduplication_id, source, system_attributes, attributes, body, earlier);
+
+/// How often a dead letter was received from other queues. It ends its row, and zero takes no bytes, as before 0.6.
+pub(crate) struct EarlierReceives(pub u64);
+
+impl Field for EarlierReceives {
+    fn write(&self, out: &mut Vec<u8>) {
+        if self.0 > 0 {
+            self.0.write(out);
+        }
+    }
+
+    fn read(input: &mut Bytes) -> Option<Self> {
+        if input.is_empty() { Some(Self(0)) } else { u64::read(input).filter(|count| *count > 0).map(Self) }
+    }
+}
 
 impl Message {
     /// The size that SQS's limits apply to.

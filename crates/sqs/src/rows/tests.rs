@@ -55,8 +55,11 @@ fn the_values_of_a_generation_keep_their_bytes() {
         system_attributes: Vec::new(),
         attributes: vec![Attribute { name: "n".into(), data_type: "String".into(), value: "v".into() }],
         body: "hi".into(),
+        earlier: EarlierReceives(0),
     };
     assert_golden(message, VALUES[2]);
+    let letter = Message { earlier: EarlierReceives(3), ..decode(&VALUES[2].into()).unwrap() };
+    assert_eq!(encode(&letter), [VALUES[2], b"\x03"].concat());
     let delivery =
         Delivery { token: TOKEN, count: 2, first_received_ms: 3, received_ms: 4, until_ms: 5, expiry_ms: 6, group };
     assert_golden(delivery, VALUES[3]);

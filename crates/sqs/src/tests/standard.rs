@@ -133,6 +133,21 @@ fn dead_letters_are_in_exactly_one_queue_and_do_not_hide_other_messages() {
 }
 
 #[test]
+fn the_receive_count_continues_in_each_dead_letter_queue() {
+    for (mut q, targets) in both().into_iter().zip([["d", "e", "f"], ["d.fifo", "e.fifo", "f.fifo"]]) {
+        q.send("a");
+        for (target, count) in targets.into_iter().zip(["1", "2", "3"]) {
+            q.create(target, json!({}));
+            q.redrive(target, 1).unwrap();
+            assert_eq!(q.expect(1, "a")[0]["Attributes"]["ApproximateReceiveCount"], count);
+            q.sqs.advance(30_000);
+            q.expect(1, "");
+            q.queue = target;
+        }
+    }
+}
+
+#[test]
 fn a_receive_of_large_messages_leaves_the_rest_for_the_next() {
     for mut q in both() {
         "abcde".chars().for_each(|letter| q.send(&letter.to_string().repeat(1 << 20)));

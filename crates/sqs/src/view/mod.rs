@@ -132,7 +132,7 @@ async fn messages(txn: &mut Txn, queue: &Queue, range: Interval, limit: usize) -
         let custom: Value = message.attributes.iter().map(|one| (one.name.as_str(), one.to_json())).collect();
         let attributes = [
             Some(attribute("age_seconds", now_ms(txn).saturating_sub(message.sent_ms) / 1000)),
-            Some(attribute("receives", delivery.as_ref().map_or(0, |delivery| delivery.count))),
+            Some(attribute("receives", message.earlier.0 + delivery.as_ref().map_or(0, |delivery| delivery.count))),
             delivery.filter(|delivery| delivery.until_ms > now_ms(txn)).map(|_| attribute("in_flight", true)),
             message.group.map(|group| attribute("group", group)),
             message.source.map(|source| attribute("source_queue", source)),
