@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 /// The temporary file that [`write`] renames to `path`. A crash may leave it behind; it is safe to ignore.
@@ -34,7 +35,7 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Durably creates a directory and its parents.
+/// Durably creates a directory and its parents, to which only their owner has access.
 ///
 /// # Errors
 /// If a file system operation fails.
@@ -46,7 +47,7 @@ pub fn create_dir_all(dir: &Path) -> io::Result<()> {
     if !parent.as_os_str().is_empty() {
         create_dir_all(parent)?;
     }
-    match fs::create_dir(dir) {
+    match fs::DirBuilder::new().mode(0o700).create(dir) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }

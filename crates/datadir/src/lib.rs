@@ -14,6 +14,7 @@
 //! nodes           the last known node addresses, one per line
 //! keyspaces       the last known keyspaces, for a recovery (format in `keyspaces.rs`)
 //! scrub           the progress of background verification (see the server's `node/scrub.rs`)
+//! audit-cursor    the last event in the audit file (see the server's `node/audit/`)
 //! ports           the optional ports of the last start, one name per line
 //! promise         the longest lease that local voters may have granted, in milliseconds
 //! replicas        the replicas that this node holds (format in `replicas.rs`)
@@ -42,6 +43,7 @@ pub mod keyspaces;
 mod links;
 mod lock;
 pub mod log_reset;
+mod modes;
 pub mod offline;
 mod pending;
 mod ports;
@@ -159,8 +161,15 @@ impl DataDir {
     fn with_layout(self) -> Result<Self, DataDirError> {
         let root = &self.root;
         let failed = |doing| move |source| DataDirError::Io { doing, path: root.clone(), source };
+        if !root.join(GROUPS).exists() {
+            // The operator may have made the empty directory. The warning below covers a failure that matters.
+            let _ = modes::close(root);
+        }
         for dir in [RAFTLOG, GROUPS, SNAPSHOTS] {
             durable::create_dir_all(&root.join(dir)).map_err(failed("create subdirectories in"))?;
+        }
+        if modes::is_open(root) {
+            tracing::warn!("other users have access to the data directory; run `chmod -R o-rwx {}`", root.display());
         }
         // A killed process may have created or renamed an entry without syncing it.
         durable::sync_dir(root).map_err(failed("sync"))?;

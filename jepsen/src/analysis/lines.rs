@@ -24,10 +24,12 @@ const STOPS: &[Fault] = &[Fault::WriteError, Fault::SyncError, Fault::ReadError]
 const CHANGES_MEMBERS: &[Fault] = &[Fault::Membership, Fault::Replace, Fault::Damage, Fault::BadDisk, Fault::Planner];
 
 /// Startup warnings, which are expected in any run.
-const STARTUP_WARNINGS: [&str; 3] = [
+const STARTUP_WARNINGS: [&str; 4] = [
     // Nodes in network namespaces do not listen on loopback.
     "there is no TLS or authentication",
     "few files may be open",
+    // An older release or a fault made the directory.
+    "other users have access to the data directory",
     // The self-test must detect a disabled guard from its effects, not from this line.
     "this server runs without safety guards",
 ];

@@ -22,6 +22,8 @@ const ENDPOINTS: [&str; 3] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_EN
 const KEY_FILE: &str = "AWS_SHARED_CREDENTIALS_FILE";
 /// These replace the system's CA certificates.
 const SYSTEM_ROOTS: [&str; 2] = ["SSL_CERT_FILE", "SSL_CERT_DIR"];
+/// The bits of a file's mode that apply to other users.
+const OTHERS: u32 = 0o007;
 
 /// A directory, or a prefix in an S3 bucket with the settings to reach it. Has no `Debug`, because it holds secrets.
 pub struct Location(Kind);
@@ -80,7 +82,13 @@ impl Location {
         if let Kind::Directory(path) = &self.0 { Some(path.clone()) } else { None }
     }
 
-    /// Opens the store. With `create`, makes a missing directory, which only its owner can read.
+    /// Whether this is a directory to which users other than its owner and its group have access.
+    pub fn is_exposed(&self) -> bool {
+        self.directory().is_some_and(|path| path.metadata().is_ok_and(|dir| dir.permissions().mode() & OTHERS != 0))
+    }
+
+    /// Opens the store. With `create`, makes a missing directory, which only its owner can read, and closes
+    /// an empty one to other users.
     pub(crate) fn store(&self, create: bool) -> Result<Store> {
         let failed = |error: &(dyn std::error::Error + 'static)| Error::store(&format!("open {self}"), error);
         match &self.0 {
@@ -88,6 +96,13 @@ impl Location {
                 let store = Store::create_directory(path).map_err(|error| failed(&error))?;
                 std::fs::set_permissions(path, Permissions::from_mode(0o700)).map_err(|error| failed(&error))?;
                 Ok(store)
+            }
+            Kind::Directory(path) if create && path.read_dir().is_ok_and(|mut files| files.next().is_none()) => {
+                // Only the owner can do this. Otherwise the repository stays exposed, and its user is warned.
+                let close =
+                    |old: Permissions| std::fs::set_permissions(path, Permissions::from_mode(old.mode() & !OTHERS));
+                let _ = path.metadata().and_then(|old| close(old.permissions()));
+                Store::directory(path).map_err(|error| failed(&error))
             }
             Kind::Directory(path) if matches!(path.try_exists(), Ok(false)) => {
                 Err(Error::Store(format!("{self} does not exist; a full backup creates it")))

@@ -124,6 +124,7 @@ impl Work<'_> {
         (self.step_done)();
         let groups = || plan.groups.iter().filter(|group| group.voter == me.node);
         let mut replayer = Replayer::open(self.root)?;
+        durable::create_dir_all(&self.scratch.join(RAFTLOG))?;
         let log = NodeLog::open(&self.scratch.join(RAFTLOG), LogOptions::default())?;
         for group in groups() {
             let replica = match group.position {

@@ -69,7 +69,7 @@ impl Replayer {
     /// Empties the scratch directory of the locked `root`, and opens a copy of the log there.
     pub fn open(root: &Path) -> io::Result<Self> {
         files::remove(&root.join(SCRATCH))?;
-        std::fs::create_dir_all(root.join(SCRATCH).join(GROUPS))?;
+        drover_datadir::durable::create_dir_all(&root.join(SCRATCH).join(GROUPS))?;
         let env = StoreEnv::new(StoreEnvOptions::default()).map_err(io::Error::other)?;
         let runtime = tokio::runtime::Builder::new_current_thread().build()?;
         let (untrusted, replicas) = (Untrusted::open(root)?, BTreeMap::new());

@@ -24,6 +24,8 @@ impl fmt::Display for LogLine {
 /// Returns the WARN, ERROR and panic lines that contain none of `allowed`. Handles text and JSON logs.
 pub fn warning_lines(node: NodeId, log: &str, allowed: &[&str]) -> Vec<LogLine> {
     let warnings = log.lines().filter(|line| is_warning(line) && !allowed.iter().any(|part| line.contains(part)));
+    // Tests copy data directories, and start from those of older releases.
+    let warnings = warnings.filter(|line| !line.contains("other users have access to the data directory"));
     warnings.map(|line| LogLine { node, text: line.to_owned() }).collect()
 }
 

@@ -107,6 +107,9 @@ impl RepositoryArgs {
         let location = self.parse()?;
         let cluster = Arc::new(Connection::new(global.connect_cluster().await?, global.actor()));
         let repository = Repository::open(&location, access).await.map_err(classify)?;
+        if access != Access::Read && location.is_exposed() {
+            notice(&format!("warning: other users have access to {location}; close it with `chmod o-rwx`"));
+        }
         self.warn_of_unlisted(&repository).await;
         Ok((repository, cluster))
     }
