@@ -24,6 +24,8 @@ pub(crate) fn of_command(command: &Command) -> u128 {
     out.field(command.actor.as_bytes());
     match &command.kind {
         Operation::Base(kind) => out.kind(kind),
+        // It has no request record, so nothing compares its fingerprint.
+        Operation::Audit(_) => out.tag(90),
     }
     xxh3_128(&out.0)
 }

@@ -31,6 +31,21 @@ pub struct Command {
 pub enum Operation {
     /// An operation that release 0.5 has.
     Base(CatalogCommandKind),
+    /// Adds an event to the audit log, and changes nothing else.
+    Audit(Audit),
+}
+
+/// The text of an audit event that a node reports. `details` must be unique, because equal text counts as a retry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Audit {
+    pub action: String,
+    pub subject: String,
+    pub details: String,
+}
+
+impl Audit {
+    /// The cluster version that introduced the command.
+    pub const SINCE: Version = Version::new(0, 6);
 }
 
 /// Why the catalog refused a command. Nothing was changed.
@@ -73,6 +88,7 @@ impl Command {
         check_actor(&self.actor)?;
         match &self.kind {
             Operation::Base(kind) => kind.check(),
+            Operation::Audit(_) => Ok(()),
         }
     }
 }
@@ -82,6 +98,7 @@ impl Operation {
     pub fn base(&self) -> Option<&CatalogCommandKind> {
         match self {
             Self::Base(kind) => Some(kind),
+            Self::Audit(_) => None,
         }
     }
 
@@ -89,6 +106,7 @@ impl Operation {
     pub(crate) fn required_version(&self) -> Option<Version> {
         match self {
             Self::Base(kind) => kind.required_version(),
+            Self::Audit(_) => Some(Audit::SINCE),
         }
     }
 
@@ -96,6 +114,7 @@ impl Operation {
     pub(crate) fn is_recorded(&self) -> bool {
         match self {
             Self::Base(kind) => kind.is_recorded(),
+            Self::Audit(_) => false,
         }
     }
 }

@@ -601,5 +601,7 @@ group = 3
         "filter" => filter: LogFilter, default "info,openraft=error,openraft::raft::api::management=off";
         /// Output format; `json` writes one object per line.
         "format" => format: LogFormat, default "text";
+        /// File that receives audit events and failed logins as JSON lines, or `-` for standard output.
+        "audit_file" => audit_file: Option<PathBuf>;
     }
 }

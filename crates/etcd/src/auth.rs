@@ -57,6 +57,7 @@ pub(crate) async fn authenticate(
     let session = connection.log_in(info.credentials().with_token(token.as_bytes())).await;
     let session = session.map_err(|error| reword(error, Error::AUTH_FAILED))?;
     if session.caller().name() != Some(&request.name) {
+        connection.record_failed_login(info.remote, session.caller().name(), "the token is another user's");
         return Err(Error::AUTH_FAILED);
     }
     let call = Call::new(node.stores.current(None).await?, &session, None);

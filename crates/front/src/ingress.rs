@@ -10,6 +10,7 @@ use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
 
 use crate::activity::Activity;
+use crate::audit::LocalEvents;
 use crate::budget::Budget;
 use crate::slots::Slots;
 use crate::watch::Watches;
@@ -23,14 +24,15 @@ pub struct Ingress {
     authority: Arc<Authority>,
     pub(crate) front: SetOnce<Arc<Front>>,
     pub(crate) activity: Arc<Activity>,
+    events: Arc<LocalEvents>,
     watches: OnceLock<Arc<Watches>>,
 }
 
 impl Ingress {
     /// Creates the ingress of a node that may hold `inflight_bytes` of requests and responses.
     pub fn new(metrics: Arc<Metrics>, authority: Arc<Authority>, inflight_bytes: usize) -> Arc<Self> {
-        let (front, activity, watches) = Default::default();
-        Arc::new(Self { metrics, budget: Budget::new(inflight_bytes), authority, front, activity, watches })
+        let (front, activity, events, watches) = Default::default();
+        Arc::new(Self { metrics, budget: Budget::new(inflight_bytes), authority, front, activity, events, watches })
     }
 
     /// Starts to record the commands of the native API and of the `served` protocols, each given with its keyspace. The slow
@@ -74,6 +76,11 @@ impl Ingress {
     /// Identifies the callers of all ports.
     pub fn authority(&self) -> &Arc<Authority> {
         &self.authority
+    }
+
+    /// The events that wait for the node's audit file.
+    pub fn events(&self) -> &Arc<LocalEvents> {
+        &self.events
     }
 
     pub(crate) fn front(&self) -> Result<&Arc<Front>, Error> {

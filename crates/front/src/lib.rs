@@ -32,6 +32,8 @@
 //! - The interface has no type of tonic or hyper, and none of protobuf but the reports of `activity`.
 
 mod activity;
+#[doc(hidden)]
+pub mod audit;
 mod auth;
 pub mod budget;
 mod describe;

@@ -1,5 +1,6 @@
 //! The two steps from an accepted socket to a session.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -55,7 +56,8 @@ impl Connection {
         operation: Option<Operation>,
     ) -> Result<Session, Error> {
         self.client().address.get_or_init(|| credentials.remote);
-        self.admit(self.authority().identify(credentials).await?, operation).await
+        let caller = self.authority().identify(credentials).await.inspect_err(|error| self.note(credentials, error))?;
+        self.admit(caller, operation).await
     }
 
     /// Starts to authenticate by the access key `id`, on a node that enforces. `credentials` describe only the connection.
@@ -64,7 +66,20 @@ impl Connection {
     /// `UNAUTHENTICATED` unless this node can verify that key, or `UNAVAILABLE` without a current policy.
     pub async fn claim(&self, credentials: Credentials<'_>, id: &str) -> Result<Claim<'_>, Error> {
         self.client().address.get_or_init(|| credentials.remote);
-        Claim::new(self, credentials, id).await
+        Claim::new(self, credentials, id).await.inspect_err(|error| self.note(credentials, error))
+    }
+
+    /// Audits a login that the protocol itself refuses. Neither `user` nor `why` may quote the request, where any field
+    /// can hold a misplaced secret.
+    pub fn record_failed_login(&self, remote: Option<SocketAddr>, user: Option<&str>, why: &str) {
+        self.memory.ingress().events().failed_login(self.client().port, remote, user.unwrap_or_default(), why);
+    }
+
+    /// Audits `error` if it refuses the credentials.
+    fn note(&self, credentials: Credentials<'_>, error: &Error) {
+        if error.is_unauthenticated() {
+            self.record_failed_login(credentials.remote, credentials.claimed_name().as_deref(), &error.message);
+        }
     }
 
     pub(crate) fn authority(&self) -> &Arc<Authority> {
@@ -87,7 +102,8 @@ impl Connection {
     /// As [`Connection::log_in_for`].
     pub async fn authorize_scrape(&self, credentials: Credentials<'_>, operation: Operation) -> Result<(), Error> {
         self.client().address.get_or_init(|| credentials.remote);
-        self.authority().require_last_known(credentials, operation).await?;
+        let allowed = self.authority().require_last_known(credentials, operation).await;
+        allowed.inspect_err(|error| self.note(credentials, error))?;
         trace::identify_as(&self.memory, credentials.claimed_name().as_deref());
         self.slot.keep_as_client()
     }

@@ -49,7 +49,7 @@ pub(crate) struct Client {
     /// What other connections see of this one.
     pub entry: Arc<Entry>,
     session: Option<Session>,
-    info: Arc<ConnectionInfo>,
+    pub info: Arc<ConnectionInfo>,
 }
 
 /// The setting of `CLIENT REPLY`.

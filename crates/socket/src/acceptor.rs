@@ -2,11 +2,12 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use drover_front::Credentials;
+use drover_front::audit::LocalEvents;
 use drover_kv::{Error, Reason};
 use drover_tls::{Certificates, HandshakeError, Protocol, Stream, Subject, Throttle};
 use tokio::net::TcpStream;
@@ -57,12 +58,18 @@ pub struct Acceptor {
     enforces: bool,
     refusals: AtomicU64,
     throttle: Throttle,
+    events: OnceLock<Arc<LocalEvents>>,
 }
 
 impl Acceptor {
     /// Creates the acceptor of a node, which requires TLS if it `enforces` authentication.
     pub fn new(certificates: Option<Arc<Certificates>>, enforces: bool) -> Arc<Self> {
         Arc::new(Self { certificates, enforces, ..Self::default() })
+    }
+
+    /// Audits each later refusal as a failed login.
+    pub fn audit_in(&self, events: Arc<LocalEvents>) {
+        self.events.get_or_init(|| events);
     }
 
     /// The number of refused handshakes and plaintext requests.
@@ -112,6 +119,9 @@ impl Acceptor {
 
     fn record_refusal(&self, info: &ConnectionInfo, cause: &str) {
         self.refusals.fetch_add(1, Ordering::Relaxed);
+        if let Some(events) = self.events.get() {
+            events.failed_login("tls", info.remote, "", cause);
+        }
         let remote = info.remote.map(|remote| remote.ip().to_string()).unwrap_or_default();
         if self.throttle.allows(format!("{remote} {cause}"), Instant::now()) {
             tracing::warn!(target: LOG_TARGET, %remote, %cause, "refused a connection");

@@ -66,6 +66,14 @@ impl Refusal {
 }
 
 impl SignatureError {
+    /// Records a refusal as a failed login. Only its code is kept, because its message may quote the request.
+    pub(super) fn audited(self, slot: &drover_front::Connection, info: &drover_socket::ConnectionInfo) -> Self {
+        if let Self::Refused(refusal, _) = &self {
+            slot.record_failed_login(info.remote, None, refusal.status_and_code().1);
+        }
+        self
+    }
+
     /// The same error in DynamoDB or SQS.
     pub(crate) fn in_dialect(self, dialect: crate::Dialect) -> crate::Error {
         let is_sqs = dialect == crate::Dialect::Sqs;

@@ -68,7 +68,7 @@ pub async fn authenticate(
     if info.enforces && session_token(head).is_some() {
         let why = "S3 takes no session token, since a presigned URL would reveal it; unset AWS_SESSION_TOKEN, and use a \
                    key from `drover access-key create`";
-        return Err(Refusal::InvalidToken.because(why));
+        return Err(Refusal::InvalidToken.because(why).audited(slot, info));
     }
     if !info.enforces || (info.subject.is_some() && !names_access_key(head)) {
         let session = slot.log_in(info.credentials()).await.map_err(|error| Refusal::AccessDenied.of(error))?;
@@ -101,8 +101,8 @@ impl<'a> Pending<'a> {
         slot: &'a Connection,
         info: &ConnectionInfo,
     ) -> Result<Self, SignatureError> {
-        let signed = Signed::parse(head, service)?;
-        signed.check_time(SystemTime::now())?;
+        let signed = Signed::parse(head, service).map_err(|error| error.audited(slot, info))?;
+        signed.check_time(SystemTime::now()).map_err(|error| error.audited(slot, info))?;
         let claim = slot.claim(info.credentials(), &signed.key_id).await;
         Ok(Self { signed, claim: claim.map_err(|error| Refusal::InvalidAccessKeyId.of(error))? })
     }

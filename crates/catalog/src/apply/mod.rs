@@ -4,6 +4,7 @@
 //! or a [`Plan`]. Executing a plan cannot fail, so a refusal never changes anything.
 
 mod access;
+mod audit;
 mod backups;
 mod bootstrap;
 mod compat;
@@ -151,6 +152,7 @@ impl Catalog {
         let evaluator = Evaluator { contents, actor: &command.actor, now, planned: None };
         match &command.kind {
             Operation::Base(kind) => Ok(evaluator.evaluate(kind)?),
+            Operation::Audit(audit) => Ok(evaluator.audit(audit)?),
         }
     }
 

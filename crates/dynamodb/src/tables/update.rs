@@ -6,7 +6,7 @@ use serde_json::json;
 use super::describe::description;
 use super::{echo, keys, pricing, settings, size, writable};
 use crate::database::Database;
-use crate::errors::invalid;
+use crate::errors::{invalid, table_not_found};
 use crate::schema::{Effect, alter};
 use crate::table::Table;
 
@@ -36,13 +36,18 @@ pub(crate) async fn update_table(db: &Database, call: &Call) -> Result<Reply> {
 }
 
 pub(crate) async fn delete_table(db: &Database, call: &Call) -> Result<Reply> {
-    let delete = |table: &mut Table| match table.is_protected {
+    let delete = |table: &Table| match table.is_protected {
         true => Err(Error::validation(
             "Resource cannot be deleted as it is currently protected against deletion. Disable deletion protection first.",
         )),
         false => Ok(Effect::Deletion),
     };
-    let table = alter(db, call, writable(db, call, "TableName").await?, delete).await?;
+    let name = writable(db, call, "TableName").await?;
+    // Check first, so that a refused request leaves no audit event.
+    let current = db.read_definition(name).await?.ok_or_else(|| table_not_found(name))?;
+    delete(&current)?;
+    call.session.audit_deletion("delete-table", format!("table {name}")).await?;
+    let table = alter(db, call, name, move |table| delete(table)).await?;
     let mut description = description(&table, &[], call);
     description["TableStatus"] = "DELETING".into();
     Ok(json!({"TableDescription": description}).into())

@@ -113,7 +113,7 @@ impl Drop for User {
 
 /// What is known of the other end of one connection.
 pub(crate) struct Client {
-    port: &'static str,
+    pub port: &'static str,
     pub address: OnceLock<Option<SocketAddr>>,
     pub(super) agent: OnceLock<String>,
     pub is_peer: AtomicBool,

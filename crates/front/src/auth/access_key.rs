@@ -97,13 +97,18 @@ impl<'a> Claim<'a> {
     /// As [`Connection::log_in`].
     pub async fn prove<T>(self, verify: impl FnOnce(&str) -> Option<T>) -> Result<Option<(Session, T)>, Error> {
         let authority = self.connection.authority();
+        let failed = |why: &str| self.connection.record_failed_login(self.remote, Some(&self.bearer.user), why);
         let Some(proof) = verify(&self.secret) else {
             let why = format!("the signature is not that of access key {PREFIX}{}", self.bearer.id);
+            failed(&why);
             authority.denials.record(&Error::unauthenticated(why), self.remote);
             return Ok(None);
         };
-        let caller = authority.verify(Principal::Token(self.bearer), self.remote).await?;
-        Ok(Some((self.connection.admit(caller, None).await?, proof)))
+        let caller = authority.verify(Principal::Token(self.bearer.clone()), self.remote).await;
+        if let Some(error) = caller.as_ref().err().filter(|error| error.is_unauthenticated()) {
+            failed(&error.message);
+        }
+        Ok(Some((self.connection.admit(caller?, None).await?, proof)))
     }
 }
 

@@ -5,7 +5,7 @@
 //! A [`Session`] is a caller and the memory of its connection. Its calls share no state, so they may run
 //! concurrently. `execute` runs requests, `space` admits them on a full disk, `reader` gives reads their types,
 //! `txn` has the other steps of a transaction, `backend` connects both to the
-//! transaction runner, `served` has what a bound session adds, `access` manages users, and
+//! transaction runner, `served` has what a bound session adds, `access` manages users, `audit` records deletions, and
 //! `crate::watch` has the watches.
 //!
 //! # Invariants
@@ -16,6 +16,7 @@
 //! - An error names no key that the caller may not see.
 
 mod access;
+mod audit;
 mod backend;
 mod execute;
 mod quota;

@@ -72,6 +72,27 @@ fn the_catalog_recovers_from_its_flushed_rows() {
 }
 
 #[test]
+fn an_audit_command_keeps_its_bytes_needs_version_0_6_and_applies_once() {
+    use drover_catalog::node::{self, Audit, Operation};
+    use drover_fsm::codec::catalog::node::{decode_command, encode_command};
+
+    let (request_id, now) = (RequestId(*b"0123456789abcdef"), PhysicalMs::new(1).unwrap());
+    let command = |kind| node::Command { request_id, actor: "u".into(), now, kind };
+    let audit = command(Operation::Audit(Audit { action: "a".into(), subject: "s".into(), details: "d".into() }));
+    let golden =
+        Bytes::from_static(b"\x0a\x100123456789abcdef\x12\x01u\x18\x01\xd2\x05\x09\x0a\x01a\x12\x01s\x1a\x01d");
+    assert_eq!(encode_command(&audit).unwrap(), golden);
+    assert_eq!(decode_command(golden).unwrap(), audit);
+    for (minor, events) in [(5, 0), (6, 1)] {
+        let CatalogCommandKind::Bootstrap(bootstrap) = create() else { unreachable!() };
+        let (mut catalog, version) = (drover_catalog::Catalog::default(), drover_catalog::Version::new(0, minor));
+        catalog.run(&command(CatalogCommandKind::Found { bootstrap, version }.into())).unwrap();
+        assert_eq!([(); 2].map(|()| catalog.run(&audit).is_ok()), [events == 1; 2]);
+        assert_eq!(catalog.audit().filter(|event| event.action == "a").count(), events);
+    }
+}
+
+#[test]
 fn a_planned_command_of_an_earlier_term_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let mut replica = Replica::open_group(&env(), &dir.path().join("store"), GroupId::DEFAULT);

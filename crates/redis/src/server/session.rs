@@ -33,7 +33,11 @@ async fn log_in(client: &mut Client, user: Option<&[u8]>, token: &[u8]) -> Resul
     let session = client.authenticate(Some(token.trim_ascii())).await?.ok_or(WRONG_PASSWORD)?;
     match (user, session.caller().name().map(str::as_bytes)) {
         (None, None) => return Err(NO_PASSWORD),
-        (Some(user), owner) if user != DEFAULT_USER.as_bytes() && Some(user) != owner => return Err(WRONG_PASSWORD),
+        (Some(user), owner) if user != DEFAULT_USER.as_bytes() && Some(user) != owner => {
+            let why = "the token is another user's";
+            client.entry.slot.record_failed_login(client.info.remote, session.caller().name(), why);
+            return Err(WRONG_PASSWORD);
+        }
         _ => client.set_session(Some(session)),
     }
     Ok(())

@@ -73,6 +73,7 @@ impl Storage {
         self.check(user, &[], &[keys::objects(name)]).await?;
         let rows = vec![keys::bucket(name)];
         let bucket = self.run(user, rows.clone(), name.to_owned(), |txn, name| Box::pin(suspend(txn, name))).await?;
+        user.audit_deletion("delete-bucket", format!("bucket {name}")).await?;
         let since_ms = Box::pin(user.next_timestamp(None)).await?.physical().unix_ms();
         let (deletion, mut wait_ms) = (Deletion { name: name.to_owned(), bucket, since_ms }, LEASE_MS);
         while wait_ms > 0 {

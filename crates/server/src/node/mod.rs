@@ -11,6 +11,7 @@
 //! - A replica receives messages only once it may participate in its group.
 //! - Shutdown transfers leadership, finishes admitted requests, stops the replicas and closes the log, in that order.
 
+mod audit;
 mod build;
 mod catalog;
 mod comparison;
@@ -84,6 +85,7 @@ pub use crate::released::node::*;
 pub use crate::status::NodeView;
 pub use crate::status::clock::{NodeClock, SystemClock, shift_clock};
 
+use audit::Exporter;
 use catalog::CatalogCaches;
 use drain::Node;
 use error::fail;
@@ -157,6 +159,7 @@ pub(crate) async fn run_node(
         .map_err(|source| NodeError::Io { what: "cannot measure the free space of the data directory", source })?;
     let reversion = Reversion::default();
     let data = Arc::new(data);
+    let exporter = config.log.audit_file.clone().map(|path| Exporter::open(path, Arc::clone(&data))).transpose()?;
     let log = Arc::new(log);
     let records = Arc::new(data.replicas(replicas::founding(&config), found)?);
     let directory = Arc::new(GroupDirectory::default());
@@ -228,6 +231,8 @@ pub(crate) async fn run_node(
     let watches = WatchLimits::new(config.watch.max_watchers, config.watch.buffer_bytes.0, config.watch.stall_timeout)
         .with_retention(config.storage.gc_retention);
     ingress.open(Arc::clone(&front), watches, stop.clone());
+    let (coordinator, events) = (Arc::clone(front.coordinator()), Arc::clone(ingress.events()));
+    let exporting = exporter.map(|exporter| tokio::spawn(exporter.run(coordinator, events, stop.clone())));
     let view = NodeView {
         authority: Arc::new(crate::released::auth::Authority(Arc::clone(ingress.authority()))),
         node: config.node.id,
@@ -379,6 +384,9 @@ pub(crate) async fn run_node(
         replicas.stop().await;
         // Its last write must end while the directory is locked.
         let _ = stamping.await;
+        if let Some(exporting) = exporting {
+            let _ = tokio::time::timeout(audit::LAST_WRITE_TIMEOUT, exporting).await;
+        }
         if let Some(admin) = admin
             && let Ok(Err(error)) = admin.await
         {

@@ -48,6 +48,7 @@ pub(crate) mod watch;
 
 pub(crate) use call::{Call, Sessions, grpc_timeout};
 pub use cluster::ClusterService;
+pub(crate) use cluster::membership::read_audit;
 pub(crate) use cluster_id::check_cluster_header;
 pub use cluster_id::require_cluster;
 pub use compat::CompatService;

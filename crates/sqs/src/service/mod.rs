@@ -50,7 +50,9 @@ impl Service for Sqs {
     fn call(self: Arc<Self>, call: Call) -> BoxFuture<'static, Result<Reply>> {
         Box::pin(async move {
             let starts_task = call.operation == "StartMessageMoveTask";
-            let reply = Arc::new(Driver::of_call(&self, call).await?).run().await?;
+            let driver = Arc::new(Driver::of_call(&self, call).await?);
+            driver.audit().await?;
+            let reply = driver.run().await?;
             if starts_task {
                 self.task_started.notify_one();
             }
@@ -115,6 +117,19 @@ impl Driver {
         drover_front::trace::key(queue.as_ref().map_or("", Name::as_str).as_bytes());
         let actor = if operation.actor == Actor::Node { store.attachment().background() } else { user.clone() };
         Ok(Self { store: Arc::clone(store), request, queue, user, actor, stopping: CancellationToken::new() })
+    }
+
+    /// Audits a deletion or a purge, unless it is refused.
+    async fn audit(&self) -> Result<()> {
+        let (action, name) = match (self.request.operation.name, &self.queue) {
+            ("DeleteQueue", Some(name)) => ("delete-queue", name),
+            ("PurgeQueue", Some(name)) => ("purge-queue", name),
+            _ => return Ok(()),
+        };
+        self.authorize().await?;
+        let node = self.store.attachment().background();
+        Box::pin(self.store.get(&node, rows::meta_key(name))).await?.ok_or_else(crate::error::no_queue)?;
+        Ok(self.user.audit_deletion(action, format!("queue {}", name.as_str())).await?)
     }
 
     /// A receive that may have failed because of its dead-letter queue runs once more, without that queue.

@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 use drover_catalog::RequestId;
-use drover_catalog::node::{Command, Key, Operation, Refusal, Row};
+use drover_catalog::node::{Audit, Command, Key, Operation, Refusal, Row};
 use drover_kv::{Error, Reason};
 use drover_wire::catalog_refusal_to_error;
 use drover_wire::proto::storage::v1 as pb;
+use pb::catalog_command::Kind;
 use prost::Message;
 
 use super::parts::{bytes16, missing, time};
@@ -37,6 +38,10 @@ pub fn decode_row(key: &[u8], value: Bytes) -> Result<Row, ApplyError> {
 pub(crate) fn to_message(command: &Command) -> pb::CatalogCommand {
     let kind = match &command.kind {
         Operation::Base(kind) => command::encode_kind(kind),
+        Operation::Audit(audit) => {
+            let Audit { action, subject, details } = audit.clone();
+            Kind::Audit(pb::AuditCommand { action, subject, details })
+        }
     };
     pb::CatalogCommand {
         request_id: command.request_id.0.to_vec().into(),
@@ -49,8 +54,11 @@ pub(crate) fn to_message(command: &Command) -> pb::CatalogCommand {
 pub(crate) fn from_message(message: pb::CatalogCommand) -> Result<Command, String> {
     let request_id = RequestId(bytes16("the request id", &message.request_id)?);
     let now = time(message.now_ms)?;
-    let kind = message.kind.ok_or_else(missing("the kind of a catalog command"))?;
-    Ok(Command { request_id, actor: message.actor, now, kind: Operation::Base(command::decode_kind(kind)?) })
+    let kind = match message.kind.ok_or_else(missing("the kind of a catalog command"))? {
+        Kind::Audit(it) => Operation::Audit(Audit { action: it.action, subject: it.subject, details: it.details }),
+        kind => Operation::Base(command::decode_kind(kind)?),
+    };
+    Ok(Command { request_id, actor: message.actor, now, kind })
 }
 
 /// Encodes a command as a `drover.storage.v1.CatalogCommand` to send to another node.

@@ -37,8 +37,10 @@ async fn flush(client: &mut Client, mut args: Args<'_>, indexes: std::ops::Range
         checked.map_err(denied("write", "the prefix", b""))?;
         stores.push(store);
     }
-    let Some(clock) = stores.first().map(|store| store.attachment().background()) else { return Ok(Reply::OK) };
-    let to = clock.next_timestamp(None).await?;
+    if !stores.is_empty() {
+        let subject = if indexes.len() == 1 { format!("database {}", indexes.start) } else { "all databases".into() };
+        session.audit_deletion("flush", subject).await?;
+    }
     for store in stores {
         empty(&store, &session).await.map_err(|mut error| {
             let cause = error.message.split("; ").next().unwrap_or_default();
@@ -48,7 +50,6 @@ async fn flush(client: &mut Client, mut args: Args<'_>, indexes: std::ops::Range
             if error.is_temporary() { partial } else { error }
         })?;
     }
-    tracing::info!(user = session.caller().name(), databases = ?indexes, %to, "a client flushed Redis databases; `drover revert --to` brings the keys back");
     Ok(Reply::OK)
 }
 

@@ -82,6 +82,7 @@ impl Ports {
         }
         let inflight_bytes = usize::try_from(config.limits.inflight_bytes.0).unwrap_or(usize::MAX);
         let ingress = Ingress::new(Arc::clone(&metrics), authority, inflight_bytes);
+        tls.acceptor.audit_in(Arc::clone(ingress.events()));
         let served = config.ports().flat_map(|(port, _)| port.serves).map(|one| (one.protocol.name, one.name(config)));
         ingress.record(&served.collect::<Vec<_>>(), config.slow.threshold, config.slow.entries as usize);
         let api = Api::new(config, Arc::clone(&tls), Arc::clone(&ingress));

@@ -201,24 +201,27 @@ impl ClusterService {
         &self,
         request: v1::ListAuditEventsRequest,
     ) -> Result<v1::ListAuditEventsResponse, Error> {
-        let coordinator = self.front.coordinator();
         let limit = if request.limit == 0 { EVENTS } else { request.limit };
-        let rows = coordinator.catalog_rows(CatalogPart::Audit, limit, deadline(request.timeout_ms)).await?;
-        let event = |row| match row {
-            CatalogRow::Audit(event) => Some(v1::AuditEvent {
-                seq: event.seq,
-                at_unix_ms: event.at.unix_ms(),
-                actor: event.actor.clone(),
-                action: event.action.clone(),
-                subject: event.subject.clone(),
-                details: event.details.clone(),
-            }),
-            _ => None,
-        };
-        Ok(v1::ListAuditEventsResponse {
-            events: rows.into_iter().filter_map(event).map(failed_attempt::decode).collect(),
-        })
+        let events = read_audit(self.front.coordinator(), limit, deadline(request.timeout_ms)).await?;
+        Ok(v1::ListAuditEventsResponse { events })
     }
+}
+
+/// The newest `limit` audit events, oldest first.
+pub async fn read_audit(coordinator: &Coordinator, limit: u32, until: Instant) -> Result<Vec<v1::AuditEvent>, Error> {
+    let rows = coordinator.catalog_rows(CatalogPart::Audit, limit, until).await?;
+    let event = |row| match row {
+        CatalogRow::Audit(event) => Some(v1::AuditEvent {
+            seq: event.seq,
+            at_unix_ms: event.at.unix_ms(),
+            actor: event.actor.clone(),
+            action: event.action.clone(),
+            subject: event.subject.clone(),
+            details: event.details.clone(),
+        }),
+        _ => None,
+    };
+    Ok(rows.into_iter().filter_map(event).map(failed_attempt::decode).collect())
 }
 
 pub async fn groups(coordinator: &Coordinator, deadline: Instant) -> Result<Vec<GroupDescriptor>, Error> {

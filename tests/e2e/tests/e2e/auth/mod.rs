@@ -1,6 +1,7 @@
 //! Users, roles and tokens on nodes that require TLS.
 
 mod access_keys;
+mod audit;
 mod aws;
 mod etcd;
 mod isolation;

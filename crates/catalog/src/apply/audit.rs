@@ -1,0 +1,26 @@
+//! Records what a client does outside the catalog in the audit log.
+
+use std::sync::Arc;
+
+use super::{Decision, Evaluator, PendingReply};
+use crate::node::Audit;
+use crate::{AuditEvent, CatalogRefusal, CatalogReply, CatalogRow};
+
+/// A retry is recognized among this many of the newest events. The command has no request record, because clients could
+/// then displace those of operators.
+const RETRY_WINDOW: usize = 256;
+
+impl Evaluator<'_> {
+    pub(super) fn audit(&self, audit: &Audit) -> Result<Decision, CatalogRefusal> {
+        let Audit { action, subject, details } = audit.clone();
+        let is_same = |old: &Arc<AuditEvent>| old.details == details && old.subject == subject && old.action == action;
+        if self.contents.audit.iter().rev().take(RETRY_WINDOW).any(is_same) {
+            return Ok(Decision::Nothing(CatalogReply::Done { changed: false }));
+        }
+        let mut plan = self.plan(PendingReply::Ready(CatalogReply::Done { changed: true }), None);
+        let (seq, actor) = (plan.meta.next_audit, self.actor.to_owned());
+        (plan.meta.next_audit, plan.visible) = (seq + 1, false);
+        let event = AuditEvent { seq, at: self.now, actor, action, subject, details };
+        plan.put(CatalogRow::Audit(Arc::new(event))).decided()
+    }
+}

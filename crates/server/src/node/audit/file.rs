@@ -1,0 +1,28 @@
+//! The file that a collector reads. Every call may block.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::fs::{FileExt, FileTypeExt, OpenOptionsExt};
+use std::path::Path;
+
+/// Checks that the file can be opened. A named pipe is exempt, because opening it waits for its reader.
+pub fn check(path: &Path) -> io::Result<()> {
+    if path.metadata().is_ok_and(|file| file.file_type().is_fifo()) { Ok(()) } else { append(path, "") }
+}
+
+/// Durably appends whole `lines`. The path `-` is standard output.
+///
+/// The file is opened for each call, so a rotation may rename, truncate or delete it without telling the node.
+pub fn append(path: &Path, lines: &str) -> io::Result<()> {
+    if path == Path::new("-") {
+        return io::stdout().write_all(lines.as_bytes());
+    }
+    let mut file = File::options().append(true).create(true).mode(0o640).open(path)?;
+    let (metadata, mut last) = (file.metadata()?, [0]);
+    // A crash or a full disk may have left part of a line, which must not spoil the next one.
+    if metadata.len() > 0 && File::open(path)?.read_at(&mut last, metadata.len() - 1)? == 1 && last != *b"\n" {
+        file.write_all(b"\n")?;
+    }
+    file.write_all(lines.as_bytes())?;
+    if metadata.is_file() { file.sync_data() } else { Ok(()) }
+}

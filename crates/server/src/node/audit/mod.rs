@@ -1,0 +1,133 @@
+//! Copies the catalog's audit events and the node's failed logins to `log.audit_file`, as lines of JSON.
+//!
+//! No request waits for the file. While it is blocked, events collect in the catalog and in the node's [`LocalEvents`].
+//! Both are bounded, and a `gap` line counts what they have dropped.
+//!
+//! The file `audit-cursor` in the data directory holds the cluster's id and the number of the last event that was copied.
+//! It is written after the lines, so a crash can repeat an event but not skip one.
+
+mod file;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::{fs, io};
+
+use drover_coordinator::Coordinator;
+use drover_datadir::{DataDir, durable};
+use drover_front::audit::{Batch, LocalEvents};
+use drover_kv::node::Error;
+use drover_seams::blocking;
+use drover_wire::proto::v1::AuditEvent;
+use serde_json::{Value, json};
+use tokio_util::sync::CancellationToken;
+
+use super::NodeError;
+use crate::services::read_audit;
+
+const CURSOR: &str = "audit-cursor";
+const INTERVAL: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// A read asks for this many events more than it lacks, because others may arrive meanwhile.
+const READ_MARGIN: u64 = 64;
+/// How long a stopping node waits for the last write.
+pub const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Clone)]
+pub struct Exporter {
+    path: PathBuf,
+    data: Arc<DataDir>,
+    /// The number of the last catalog event that is in the file or in `unwritten`.
+    cursor: u64,
+    unwritten: String,
+}
+
+impl Exporter {
+    /// Fails if the file cannot be opened. Starts from the oldest event if the cursor is missing, damaged or from before
+    /// a recovery.
+    pub fn open(path: PathBuf, data: Arc<DataDir>) -> Result<Self, NodeError> {
+        file::check(&path).map_err(|source| NodeError::Io { what: "cannot open log.audit_file", source })?;
+        let saved = fs::read_to_string(data.root().join(CURSOR)).unwrap_or_default();
+        let cursor = saved.strip_prefix(&data.identity().cluster.to_string()).and_then(|seq| seq.trim().parse().ok());
+        Ok(Self { path, data, cursor: cursor.unwrap_or(0), unwritten: String::new() })
+    }
+
+    /// Writes once per second, and once more after `stop`.
+    pub async fn run(mut self, coordinator: Arc<Coordinator>, local: Arc<LocalEvents>, stop: CancellationToken) {
+        let mut is_last = false;
+        while !is_last {
+            is_last = tokio::time::timeout(INTERVAL, stop.cancelled()).await.is_ok();
+            let is_retry = !self.unwritten.is_empty();
+            if !is_retry {
+                // If the catalog is unavailable, a later round finds its events.
+                if let Some(Ok(events)) = stop.run_until_cancelled(read_after(&coordinator, self.cursor)).await {
+                    events.into_iter().for_each(|event| self.add_cluster_event(event));
+                }
+                self.add_local_events(local.take());
+            }
+            if self.unwritten.is_empty() {
+                continue;
+            }
+            let this = self.clone();
+            match blocking::aside(move || this.write()).await.unwrap_or_else(|error| Err(io::Error::other(error))) {
+                Ok(()) => self.unwritten = String::new(),
+                Err(_) if is_retry => {}
+                Err(error) => tracing::warn!(%error, "cannot write log.audit_file; retrying every second"),
+            }
+        }
+    }
+
+    fn add_cluster_event(&mut self, AuditEvent { seq, at_unix_ms, actor, action, subject, details }: AuditEvent) {
+        let (time, first) = (UNIX_EPOCH + Duration::from_millis(at_unix_ms), self.cursor + 1);
+        if seq > first {
+            let details = format!("the catalog no longer has events {first} to {}", seq - 1);
+            tracing::warn!(details, "log.audit_file has a gap");
+            self.add(time, json!({"action": "gap", "subject": "cluster", "details": details, "count": seq - first}));
+        }
+        self.add(time, json!({"seq": seq, "actor": actor, "action": action, "subject": subject, "details": details}));
+        self.cursor = seq;
+    }
+
+    fn add_local_events(&mut self, batch: Batch) {
+        for (event, time, count) in batch.events {
+            let line = json!({
+                "actor": event.actor, "action": event.action, "subject": event.subject, "details": event.details,
+                "address": event.address, "count": count,
+            });
+            self.add(time, line);
+        }
+        if batch.lost > 0 {
+            self.add(SystemTime::now(), json!({"action": "gap", "subject": "node", "count": batch.lost}));
+        }
+    }
+
+    fn add(&mut self, time: SystemTime, mut line: Value) {
+        line["time"] = humantime::format_rfc3339_millis(time).to_string().into();
+        line["cluster"] = self.data.identity().cluster.to_string().into();
+        line["node"] = self.data.identity().node.0.into();
+        self.unwritten += &format!("{}\n", drover_keys::escape_json_controls(&line.to_string()));
+    }
+
+    fn write(&self) -> io::Result<()> {
+        file::append(&self.path, &self.unwritten)?;
+        let cursor = format!("{} {}\n", self.data.identity().cluster, self.cursor);
+        if let Err(error) = durable::write(&self.data.root().join(CURSOR), cursor.as_bytes()) {
+            tracing::info!(%error, "cannot save the audit cursor, so a restart may repeat events");
+        }
+        Ok(())
+    }
+}
+
+/// The retained events after `cursor`. The catalog lists only its newest events, so the first read finds how many.
+async fn read_after(coordinator: &Coordinator, cursor: u64) -> Result<Vec<AuditEvent>, Error> {
+    let (mut limit, deadline) = (1, Instant::now() + READ_TIMEOUT);
+    loop {
+        let mut events = read_audit(coordinator, limit, deadline).await?;
+        let missing = events.last().map_or(0, |newest| newest.seq.saturating_sub(cursor));
+        if missing <= u64::from(limit) || events.len() < limit as usize {
+            events.retain(|event| event.seq > cursor);
+            return Ok(events);
+        }
+        limit = u32::try_from(missing + READ_MARGIN).unwrap_or(u32::MAX);
+    }
+}

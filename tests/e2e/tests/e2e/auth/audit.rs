@@ -1,0 +1,212 @@
+//! Audits deletions and failed logins, follows the audit file, and checks who can open the directories.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use drover_awsclient::Client as AwsClient;
+use drover_testkit::cluster::{ClusterBuilder, build_with_version};
+use drover_tls::Dialer;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::aws::{create_table, dynamodb, sqs, table};
+use crate::cli::Cli;
+use crate::port::{wait_all_serving, with_all_ports};
+use crate::redis::{Redis, dial, pipeline, text};
+use crate::s3::Client as HttpClient;
+
+fn logging_to(path: &Path) -> ClusterBuilder {
+    Cluster::builder().nodes(1).data_groups(1).set("log.audit_file", path.to_str().unwrap())
+}
+
+fn parse(text: &str) -> Vec<Value> {
+    text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
+}
+
+/// Waits for a line with the members of `wanted`, and returns all lines.
+async fn wait_line(path: &Path, wanted: Value) -> Vec<Value> {
+    let matches = |line: &Value| wanted.as_object().unwrap().iter().all(|(name, value)| line[name] == *value);
+    let poll = async || {
+        let text = fs::read_to_string(path).unwrap_or_default();
+        Some(parse(&text)).filter(|lines| lines.iter().any(matches)).ok_or(text)
+    };
+    wait_until(&wanted.to_string(), TIMEOUT, poll).await.unwrap()
+}
+
+fn numbers(lines: &[Value]) -> Vec<u64> {
+    lines.iter().filter_map(|line| line["seq"].as_u64()).collect()
+}
+
+/// A well-formed token that no cluster has issued.
+fn unknown_token(real: &str, user: &str) -> String {
+    format!("{}_{user}", real.rsplit_once('_').unwrap().0)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deletions_and_failed_logins_of_every_port_reach_the_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("audit.json");
+    let cluster = with_all_ports(logging_to(&path)).with_tls().start_alone(None).await.unwrap();
+    wait_all_serving(&cluster).await;
+    let (node, root) = (cluster.node(NodeId(1)), as_user(&cluster, 1, "root").await);
+    root.create_user("ada", &["admin"]).await.unwrap();
+    root.create_user("eve", &["monitor"]).await.unwrap();
+    let [ada, eve, nobody] = [Some("ada"), Some("eve"), None].map(|user| cluster.certs().dialer(user));
+
+    let (aws, s3) =
+        (AwsClient::new(ada.clone(), &node.aws_address()), HttpClient::new(ada.clone(), &node.s3_address()));
+    create_table(&aws, table("orders", &[("k", "S")])).await;
+    let (queue, orders) =
+        (sqs(&aws, "CreateQueue", json!({"QueueName": "jobs"})).await, json!({"TableName": "orders"}));
+    s3.put("/files", "").await;
+    AwsClient::new(eve, &node.aws_address()).sqs("PurgeQueue", queue.clone()).await.unwrap_err();
+    dynamodb(&aws, "DeleteTable", orders.clone()).await;
+    sqs(&aws, "PurgeQueue", queue.clone()).await;
+    sqs(&aws, "DeleteQueue", queue.clone()).await;
+    s3.ok("DELETE", "/files", &[], "").await;
+    aws.dynamodb("DeleteTable", orders).await.unwrap_err();
+    aws.sqs("DeleteQueue", queue).await.unwrap_err();
+    assert_eq!(s3.send("DELETE", "/files", &[], "").await.status, 404);
+    let mut redis = dial(&ada, &node.redis_address()).await;
+    assert_eq!(pipeline(&mut redis, "SET k v; FLUSHDB; FLUSHALL").await, "OK; OK; OK");
+    let mut events = root.audit_events(1000).await.unwrap();
+    events.retain(|event| event.actor == "ada" || event.actor == "eve");
+    assert_eq!(
+        Vec::from_iter(events.iter().map(|event| format!("{} {}", event.action, event.subject))).join(", "),
+        "delete-table table orders, purge-queue queue jobs, delete-queue queue jobs, delete-bucket bucket files, \
+         flush database 0, flush all databases"
+    );
+    let to = events[4].details.strip_prefix("after ").unwrap();
+    Cli::of(&cluster).text(&format!("revert --keyspace redis --all --to {to} --yes")).await;
+    assert_eq!(text(&mut redis, "GET k").await, "v");
+    wait_line(&path, json!({"actor": "ada", "action": "delete-table", "seq": events[0].seq})).await;
+
+    let token = root.create_token("ada", DAY).await.unwrap().token;
+    let bad = unknown_token(&token, "bob");
+    let header = format!("Bearer {bad}");
+    assert_eq!(outcome(as_bearer(&cluster, 1, &bad).await), "UNAUTHENTICATED");
+    aws.with_token(&bad).sqs("ListQueues", json!({})).await.unwrap_err();
+    for (address, method, url) in [
+        (node.admin_address(), "GET", "/metrics"),
+        (node.etcd_address(), "POST", "/v3/lease/leases"),
+        (node.s3_address(), "GET", "/"),
+    ] {
+        let reply =
+            HttpClient::new(nobody.clone(), &address).send(method, url, &[("authorization", &header)], "").await;
+        assert!(reply.status >= 400, "{reply:?}");
+    }
+    HttpClient::new(Dialer::default(), &node.s3_address()).send("GET", "/", &[], "").await;
+    for arguments in [bad.clone(), format!("{token} {token}")] {
+        assert!(text(&mut redis, &format!("AUTH {arguments}")).await.starts_with("WRONGPASS"));
+    }
+    let by_token = ["grpc", "admin", "etcd", "aws", "redis"].map(|port| (port, "bob"));
+    for (port, actor) in by_token.into_iter().chain([("s3", ""), ("tls", ""), ("redis", "ada")]) {
+        wait_line(&path, json!({"action": "login-failed", "subject": port, "actor": actor, "address": "127.0.0.1"}))
+            .await;
+    }
+    assert!(!fs::read_to_string(&path).unwrap().contains(token.rsplit('_').nth(1).unwrap()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_file_continues_after_a_rotation_a_failure_and_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("audit.json");
+    let cluster = logging_to(&path).start_alone(None).await.unwrap();
+    let (node, cli) = (cluster.node(NodeId(1)), Cli::of(&cluster));
+    let event = async |actor: &str| {
+        cli.text(&format!("--actor {actor} compat show")).await;
+        wait_line(&path, json!({"actor": actor})).await
+    };
+    event("a\"\u{202e}b").await;
+    let old = dir.path().join("old");
+    fs::rename(&path, &old).unwrap();
+    fs::create_dir(&path).unwrap();
+    cli.text("compat show").await;
+    node.wait_log("cannot write log.audit_file", TIMEOUT).await.unwrap();
+    fs::remove_dir(&path).unwrap();
+    event("rotated").await;
+    node.terminate(TIMEOUT).await.unwrap();
+    fs::write(&path, fs::read_to_string(&path).unwrap() + "{\"torn").unwrap();
+    cluster.start_all(TIMEOUT).await.unwrap();
+    let old = fs::read_to_string(old).unwrap();
+    let all = numbers(&[parse(&old), event("restarted").await].concat());
+    assert_eq!(all, Vec::from_iter(1..=all.len() as u64));
+    assert!(old.contains(r"\u202e"), "{old}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_stuck_collector_stops_no_request_and_learns_what_it_lost() {
+    let dir = tempfile::tempdir().unwrap();
+    let (path, pipe) = (dir.path().join("audit.json"), dir.path().join("pipe"));
+    assert!(std::process::Command::new("mkfifo").arg(&path).status().unwrap().success());
+    let redis = Redis::of(logging_to(&path).redis().with_tls().start_alone(None).await.unwrap());
+    redis.wait_serving().await;
+    let (root, dialer) = (as_user(&redis.cluster, 1, "root").await, redis.cluster.dialer());
+    // More events than the catalog keeps, even if the first write took some.
+    let flush = async |_| {
+        let mut client = dial(&dialer, &redis.address(1)).await;
+        for _ in 0..500 {
+            assert_eq!(text(&mut client, "FLUSHDB").await, "OK");
+        }
+    };
+    futures::future::join_all((0..32).map(flush)).await;
+    root.create_user("ada", &["monitor"]).await.unwrap();
+    let (token, mut client) =
+        (root.create_token("ada", DAY).await.unwrap().token, dial(&dialer, &redis.address(1)).await);
+    for user in 0..50 {
+        text(&mut client, "AUTH wrong").await;
+        text(&mut client, &format!("AUTH {}", unknown_token(&token, &format!("u{user}")))).await;
+    }
+    fs::rename(&path, &pipe).unwrap();
+    let first = parse(&fs::read_to_string(pipe).unwrap());
+    wait_line(&path, json!({"action": "login-failed", "count": 50})).await;
+    wait_line(&path, json!({"action": "gap", "subject": "node", "count": 41})).await;
+    let lines = [first, wait_line(&path, json!({"action": "gap", "subject": "cluster"})).await].concat();
+    let (gap, all) =
+        (lines.iter().find(|line| line["action"] == "gap" && line["subject"] == "cluster"), numbers(&lines));
+    assert_eq!(gap.unwrap()["count"], all[all.len() - 1] - all.len() as u64);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn below_cluster_version_0_6_a_deletion_reaches_only_the_file() {
+    let cluster = with_all_ports(logging_to(Path::new("-"))).prepare().unwrap();
+    let node = cluster.node(NodeId(1));
+    node.set_binary(Some(build_with_version("0.5", cluster.dir()).unwrap()));
+    cluster.start_all(TIMEOUT).await.unwrap();
+    wait_all_serving(&cluster).await;
+    assert_eq!(text(&mut dial(&cluster.dialer(), &node.redis_address()).await, "FLUSHDB").await, "OK");
+    wait_line(node.log_path(), json!({"action": "flush", "actor": "unnamed", "seq": null, "count": 1})).await;
+    let events = cluster.client().await.unwrap().audit_events(1000).await.unwrap();
+    assert!(events.iter().all(|event| event.action != "flush"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_directories_are_closed_to_other_users_and_an_open_one_gets_a_warning() {
+    const WARNING: &str = "other users have access";
+    let mode = |path: &Path| path.metadata().unwrap().permissions().mode() & 0o777;
+    let open = |path: &Path| {
+        fs::create_dir_all(path).unwrap();
+        fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
+    };
+    let cluster = Cluster::builder().start_alone(None).await.unwrap();
+    let (node, cli) = (cluster.node(NodeId(1)), Cli::of(&cluster));
+    assert_eq!(["", "raftlog", "groups", "snapshots"].map(|name| mode(&node.data_dir().join(name))), [0o700; 4]);
+    let warns = async |path: &Path| {
+        let result = cli.run(&format!("backup create {}", path.display())).await;
+        (result.err.contains(WARNING), mode(path))
+    };
+    let [new, empty] = ["new", "empty"].map(|name| cluster.dir().join(name));
+    open(&empty);
+    assert_eq!([warns(&new).await, warns(&empty).await], [(false, 0o700), (false, 0o750)]);
+    open(&new);
+    assert_eq!(warns(&new).await, (true, 0o755));
+
+    assert!(!node.log().contains(WARNING));
+    open(node.data_dir());
+    node.restart().unwrap();
+    node.wait_log(WARNING, TIMEOUT).await.unwrap();
+}
