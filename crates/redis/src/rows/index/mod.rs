@@ -9,6 +9,9 @@
 //! full. A leaf may thus have any size. A reader that scans far in one asks the `builder` to cut it, so a collection gets
 //! an index only if commands use its ranks.
 //!
+//! A recovery can leave a node missing or out of date. A reader scans that node's range as one leaf, and the builder or a
+//! writer then starts the index again.
+//!
 //! # Invariants
 //!
 //! - The index exists if its log does, and only while the collection has [`MIN_ELEMENTS`].
@@ -73,19 +76,25 @@ fn key(prefix: &[u8], id: NodeId) -> Bytes {
     [prefix, &id.to_be_bytes()].concat().into()
 }
 
+async fn delete_rows(txn: &mut Txn, prefix: Bytes) -> Result<()> {
+    let keys = txn.keys(Interval::prefix(prefix), usize::MAX).await?;
+    Ok(keys.into_iter().try_for_each(|key| txn.delete(key))?)
+}
+
 impl Index {
     /// Opens the index of a tree that is not empty. The tree counts the `unsaved` changes, and the log does not.
     pub async fn open(txn: &mut Txn, tree: &Tree, meta_key: &[u8], unsaved: &[Change]) -> Result<Self> {
-        let mut index = Self { prefix: tree.index_prefix(meta_key), root: Node::default(), changes: Vec::new() };
-        let Some(log) = index.read(txn, &[LOG, ROOT]).await?.swap_remove(0) else {
-            return Ok(Self { root: Node::of_extents(&tree.extents), ..index });
-        };
-        index.changes = decode_log(log).ok_or_else(damaged)?;
-        index.changes.extend_from_slice(unsaved);
-        index.changes.sort_unstable();
-        let whole = Entry { count: tree.extents.len(), ..Entry::default() };
-        index.root = index.load(txn, ROOT, &whole, &index.changes).await?;
-        Ok(index)
+        let index = Self { prefix: tree.index_prefix(meta_key), root: Node::default(), changes: Vec::new() };
+        let log = index.read(txn, &[LOG, ROOT]).await?.swap_remove(0);
+        if let Some(mut changes) = log.and_then(decode_log) {
+            changes.extend_from_slice(unsaved);
+            changes.sort_unstable();
+            let whole = Entry { count: tree.extents.len(), ..Entry::default() };
+            if let Some(root) = index.load(txn, ROOT, &whole, &changes).await? {
+                return Ok(Self { root, changes, ..index });
+            }
+        }
+        Ok(Self { root: Node::of_extents(&tree.extents), ..index })
     }
 
     /// Adds a command's changes to the index, if there is one.
@@ -93,19 +102,9 @@ impl Index {
         if tree.extents.len() < MIN_ELEMENTS {
             return Self::delete(txn, tree, meta_key).await;
         }
-        match Self::append(txn, tree, meta_key, unsaved).await {
-            // The index can be built again, so its damage must not block the key's writes.
-            Err(error) if error == damaged() => Self::delete(txn, tree, meta_key).await,
-            result => result,
-        }
-    }
-
-    async fn append(txn: &mut Txn, tree: &Tree, meta_key: &[u8], unsaved: &[Change]) -> Result<()> {
         let key = log_key(tree, meta_key);
         let Some(log) = txn.get(&key).await? else { return Ok(()) };
-        let mut changes = decode_log(log.value).ok_or_else(damaged)?;
-        changes.extend_from_slice(unsaved);
-        match encode_log(&changes) {
+        match decode_log(log.value).and_then(|changes| encode_log(&[&changes[..], unsaved].concat())) {
             Some(log) => Ok(txn.put(key, log, None)?),
             None => Self::open(txn, tree, meta_key, unsaved).await?.save(txn, &[]).await,
         }
@@ -114,9 +113,7 @@ impl Index {
     /// Deletes the index, if there is one. It has a row for every few thousand elements.
     pub async fn delete(txn: &mut Txn, tree: &Tree, meta_key: &[u8]) -> Result<()> {
         if txn.get(&log_key(tree, meta_key)).await?.is_some() {
-            for key in txn.keys(Interval::prefix(tree.index_prefix(meta_key)), usize::MAX).await? {
-                txn.delete(key)?;
-            }
+            delete_rows(txn, tree.index_prefix(meta_key)).await?;
         }
         Ok(())
     }
@@ -140,13 +137,17 @@ impl Index {
             let entry = node.0[position].clone();
             (leaf.span.start, leaf.count, changes) = (entry.start.clone(), entry.count, node.share(position, changes));
             let Some(id) = entry.child else { return Ok(leaf) };
-            below = Some(self.load(txn, id, &entry, changes).await?);
+            let Some(child) = self.load(txn, id, &entry, changes).await? else { return Ok(leaf) };
+            below = Some(child);
         }
     }
 
     /// Folds the changes into the nodes, and empties the log. Any `pieces` replace the leaf that they were cut from.
     async fn save(&self, txn: &mut Txn, pieces: &[Entry]) -> Result<()> {
-        let mut root = self.rewrite(txn, &self.root, &self.changes, pieces).await?;
+        let mut root = match self.rewrite(txn, &self.root, &self.changes, pieces).await {
+            Err(error) if error == damaged() => return delete_rows(txn, self.prefix.clone()).await,
+            root => root?,
+        };
         while root.is_overfull() {
             root = Node(self.store(txn, None, root)?);
         }
@@ -173,7 +174,7 @@ impl Index {
                 match entry.child {
                     Some(id) if changed.contains(&id) || !pieces.is_empty() => {
                         let changes = node.share(position, changes);
-                        let child = self.load(txn, id, entry, changes).await?;
+                        let child = self.load(txn, id, entry, changes).await?.ok_or_else(damaged)?;
                         let child = self.rewrite(txn, &child, changes, pieces).await?;
                         new.0.extend(self.store(txn, Some(id), child)?);
                     }
@@ -199,9 +200,10 @@ impl Index {
         Ok(entries)
     }
 
-    async fn load(&self, txn: &mut Txn, id: NodeId, parent: &Entry, changes: &[Change]) -> Result<Node> {
+    /// Returns `None` if the node is missing, or disagrees with `parent`.
+    async fn load(&self, txn: &mut Txn, id: NodeId, parent: &Entry, changes: &[Change]) -> Result<Option<Node>> {
         let value = self.read(txn, &[id]).await?.swap_remove(0);
-        value.and_then(|value| Node::decode(value)?.updated(parent, changes)).ok_or_else(damaged)
+        Ok(value.and_then(|value| Node::decode(value)?.updated(parent, changes)))
     }
 
     /// Reads rows without keeping their memory charged, because a command holds only one path at a time.

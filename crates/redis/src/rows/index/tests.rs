@@ -57,15 +57,34 @@ async fn ranks_equal_a_model_while_the_index_grows_shrinks_and_is_deleted() {
 }
 
 #[tokio::test]
-async fn a_lost_node_fails_ranks_until_a_writer_deletes_the_index() {
-    let (mut txn, context) = (Txn::empty(Default::default()), Context::default());
-    let db = &mut Db::new(&mut txn, &context);
-    run(db, &format!("ZADD z{}", String::from_iter((0..700).map(|it| format!(" {it} {it}"))))).await;
-    step(db.txn, meta_key(b"z"), "s".into()).await.unwrap();
-    let tree = db.meta(b"z").await.unwrap().unwrap().tree().unwrap().unwrap();
-    db.txn.delete(key(&tree.index_prefix(&meta_key(b"z")), ROOT)).unwrap();
-    assert!(run(db, "ZRANK z 300").await.contains("damaged"));
-    assert_eq!([run(db, "ZREMRANGEBYRANK z 0 49").await, run(db, "ZRANK z 300").await], ["50", "250"]);
+async fn a_damaged_index_fails_no_command_and_is_built_again() {
+    // The log, the root, and all nodes below it. Long members make the tree deep.
+    for (ids, removed) in [(LOG..=LOG, 0), (ROOT..=ROOT, 1), (ROOT + 1..=NodeId::MAX, 0), (ROOT + 1..=NodeId::MAX, 9)] {
+        let (mut txn, context, meta) = (Txn::empty(Default::default()), Context::default(), meta_key(b"z"));
+        let (db, rank) = (&mut Db::new(&mut txn, &context), format!("ZRANK z {:0200}", 300));
+        run(db, &format!("ZADD z{}", String::from_iter((0..1_500).map(|it| format!(" 0 {it:0200}"))))).await;
+        step(db.txn, meta.clone(), "t".into()).await.unwrap();
+        let tree = db.meta(b"z").await.unwrap().unwrap().tree().unwrap().unwrap();
+        let [first, last] = [ids.start(), ids.end()].map(|id| Interval::point(key(&tree.index_prefix(&meta), *id)));
+        for row in db.txn.keys(first.hull(&last), 99).await.unwrap() {
+            db.txn.put(row, Bytes::new(), None).unwrap();
+        }
+        let leaf = async |txn: &mut Txn| {
+            Index::open(txn, &tree, &meta, &[]).await.unwrap().find(txn, Target::Rank(1_800)).await.unwrap()
+        };
+        let Leaf { span, count, .. } = leaf(db.txn).await;
+        assert!(count > LONG_SCAN && run(db, &rank).await == "300", "{ids:?}");
+        if removed > 0 {
+            run(db, &format!("ZPOPMIN z {removed}")).await;
+        } else {
+            let mut next = Some(span.start);
+            while let Some(element) = next {
+                next = step(db.txn, meta.clone(), element).await.unwrap();
+            }
+            assert!(leaf(db.txn).await.count <= LONG_SCAN, "{ids:?}");
+        }
+        assert_eq!(run(db, &rank).await, (300 - removed).to_string());
+    }
 }
 
 /// The test deletes the rows that a command must not need, so that a longer scan would give another reply.

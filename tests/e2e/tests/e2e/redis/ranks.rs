@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use drover_client::{CompatAction, Interval, NodeId, ScanQuery};
+use drover_client::{CompatAction, GroupId, Interval, NodeId, ScanQuery};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, build_with_version};
 use drover_testkit::wait::wait_until;
@@ -12,6 +12,7 @@ use futures::TryStreamExt;
 use super::collections::{fill, items, member, wait_rows};
 use super::{Redis, call, head_key, pipeline, show, text};
 use crate::cli::Cli;
+use crate::recovery::{apply_and_start, layout, plan};
 use crate::upgrade::{cluster_version, replace};
 
 async fn rows(redis: &Redis, name: &str) -> BTreeSet<(Bytes, Bytes)> {
@@ -150,4 +151,52 @@ async fn indexes_and_gaps_wait_for_cluster_version_0_6() {
     native.compat(CompatAction::Unfreeze, "").await.unwrap();
     wait_index(&redis, &rank).await;
     assert_eq!(text(client, &rank).await, "5000");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn readers_rebuild_an_index_whose_root_a_recovery_has_lost() {
+    let redis = Redis::start(layout([&[2], &[3], &[1]])).await;
+    let (churn, rank) = (redis.churn().await, format!("ZRANK z {}", member(400)));
+    fill(&mut redis.client(1).await, "ZADD z", "1", 800).await;
+    wait_index(&redis, &rank).await;
+    let (root, _) = rows(&redis, "z").await.into_iter().skip_while(|row| row.1.len() != 512).nth(1).unwrap();
+    assert_eq!(churn.split(&Bytes::from([&root[..], b"x"].concat())).await.unwrap(), GroupId(3));
+    churn.place(&root, GroupId(2)).await.unwrap();
+    redis.cluster.kill_all().unwrap();
+    apply_and_start(&redis.cluster, &plan(&redis.cluster, &[1]).await).await;
+    redis.wait_serving().await;
+
+    let client = &mut redis.client(1).await;
+    let has_root = async || rows(&redis, "z").await.iter().any(|row| row.0 == root);
+    assert!(!has_root().await);
+    assert_eq!(text(client, &rank).await, "400");
+    wait_until("the builder", TIMEOUT, async || has_root().await.then_some(()).ok_or("no root")).await.unwrap();
+    assert_eq!(pipeline(client, &format!("ZREMRANGEBYRANK z 0 49; {rank}")).await, "50; 350");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn collections_over_a_quota_are_indexed_and_drained() {
+    let redis = Redis::single().await;
+    let client = &mut redis.client(1).await;
+    fill(client, "ZADD z", "1", 1_500).await;
+    fill(client, "RPUSH l", "", 1_500).await;
+    redis.native().await.set_keyspace_quota("redis", Some(1_000), "test").await.unwrap();
+    let is_full = async || text(client, "SET k v").await.starts_with("OOM").then_some(()).ok_or("a SET passed");
+    wait_until("the quota", 3 * TIMEOUT, is_full).await.unwrap();
+
+    assert!(text(client, &format!("LINSERT l AFTER {} new", member(700))).await.starts_with("OOM"));
+    assert_eq!(text(client, &format!("LREM l 1 {}", member(1_400))).await, "1");
+    let rank = format!("ZRANK z {}", member(700));
+    for read in [rank.as_str(), "LINDEX l 700"] {
+        wait_index(&redis, read).await;
+    }
+    // Both logs fill up, and are folded into their nodes.
+    for turn in 0..60 {
+        let replies = pipeline(client, &format!("ZADD z 2 {}; {rank}; LPOP l; LINDEX l 699", member(turn))).await;
+        assert_eq!(replies, format!("0; {}; {}; {}", 699 - turn, member(turn), member(700 + turn)));
+    }
+    assert_eq!(pipeline(client, "ZREMRANGEBYRANK z 0 999; LTRIM l 0 499").await, "1000; OK");
+    assert_eq!([rows(&redis, "z").await.len(), rows(&redis, "l").await.len()], [1_001, 501]);
 }
