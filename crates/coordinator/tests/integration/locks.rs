@@ -490,3 +490,25 @@ async fn rows_of_scan(fixture: &Fixture, reverse: bool) -> Result<u64, Error> {
 async fn all_rows(fixture: &Fixture) -> Result<u64, Error> {
     rows_of_scan(fixture, false).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_commit_in_one_group_conflicts_once_the_lock_on_a_key_that_it_read_changes_hands() {
+    let fixture = Fixture::new().await;
+    let start_ts = fixture.now().await;
+    let (first, group) = (fixture.prepare(7, start_ts, &["a"]).await, fixture.group("a"));
+    // The waiting commit takes a timestamp to see whether the lock has expired.
+    fixture.on_timestamp(move |_| {
+        let release = TxnResolve { txn: first, start_ts, verdict: Verdict::RolledBack, keys: vec!["a".into()] };
+        let (txn, primary, mutations) = (TxnRef { id: TxnId([8; 16]), ..first }, "a".into(), vec![set("a", "")]);
+        let lock = TxnPrepare { txn, start_ts, primary, fingerprint: 0, ttl_ms: 10_000, supersedes: false, mutations };
+        let group = Arc::clone(&group);
+        async move {
+            for step in [TxnWrite::Resolve(release), TxnWrite::Prepare(lock)] {
+                write(&group, WriteKind::Txn(Box::new(step))).await.unwrap();
+            }
+        }
+        .boxed()
+    });
+    let error = fixture.commit(request(9, start_ts, vec![set("a", "1")], &["a"])).await.unwrap_err();
+    assert_eq!((error.reason, error.is_unknown()), (Reason::TxnConflict, false), "{error}");
+}

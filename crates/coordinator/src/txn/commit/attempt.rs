@@ -10,7 +10,7 @@ use drover_kv::{Attempt, Certainty, Reason, TxnDecide, TxnRef};
 use drover_raftgroup::reached;
 use drover_wire::node::GroupReply;
 
-use super::{CommitAttempt, Ended, Origin, check_not_after, too_late};
+use super::{CommitAttempt, Ended, Origin, check_not_after, lock_conflict, too_late};
 use crate::coordinator::unexpected_response;
 use crate::dispatch::{Attempts, CallError};
 use crate::retry::Repeat;
@@ -29,7 +29,7 @@ impl CommitAttempt<'_> {
         let step = TxnWrite::Commit(commit);
         let crash = TxnCrash::of_step(&step);
         let op = self.write(plan, step);
-        let mut backoff = Backoff::default();
+        let (mut backoff, mut last_lock) = (Backoff::default(), None);
         loop {
             reached(crash.point(Moment::Unsent)).await;
             let dispatcher = self.coordinator.dispatcher();
@@ -44,6 +44,16 @@ impl CommitAttempt<'_> {
                 Err(CallError::Fenced(_)) => return Err(Ended::Fenced),
                 // A single-group commit holds no locks, so it may wait.
                 Err(CallError::Blocked(error)) => {
+                    // Apply reports a lock before a conflict, so a key that is always locked would keep a stale
+                    // transaction waiting. Only after a conflict does it run again, and reserve its keys.
+                    if let Some(lock) = &error.lock
+                        && let Some((key, holder)) = last_lock.replace((lock.key.clone(), lock.txn.id))
+                        && key == lock.key
+                        && holder != lock.txn.id
+                        && self.has_read(&key)
+                    {
+                        return self.end(lock_conflict(lock), attempts.is_unknown(), plan).await;
+                    }
                     let unblocked = self.coordinator.unblock(&error, &mut backoff, attempts, self.deadline);
                     if let Err(error) = unblocked.await {
                         return self.end(error, attempts.is_unknown(), plan).await;

@@ -321,6 +321,10 @@ impl CommitAttempt<'_> {
         &self.request.mutations[0].key
     }
 
+    fn has_read(&self, key: &Bytes) -> bool {
+        self.request.reads.keys.contains(key) || self.request.reads.intervals.iter().any(|range| range.contains(key))
+    }
+
     fn keys_written(&self) -> impl Iterator<Item = &[u8]> {
         self.request.mutations.iter().map(|mutation| mutation.key.as_ref())
     }
