@@ -1,10 +1,10 @@
 //! One keyspace's writes beside the backlog of another.
 
-use drover_client::KeyspaceOptions;
+use drover_client::{Interval, KeyspaceOptions};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
+use futures::TryStreamExt;
 use futures::stream::FuturesUnordered;
-use futures::{StreamExt, TryStreamExt};
 
 use crate::upgrade::{OWN_VERSION, cluster_version};
 
@@ -21,12 +21,15 @@ async fn a_put_through_a_follower_overtakes_the_backlog_of_another_keyspace() {
     let quiet = cluster.client_of(follower).await.unwrap().with_deadline(TIMEOUT).keyspace("quiet").await.unwrap();
     quiet.put("k", "v").await.unwrap();
 
-    let mut backlog: FuturesUnordered<_> = (0..BACKLOG).map(|n| busy.put(n.to_string(), vec![0; 128 << 10])).collect();
-    // Writes arrive faster than they commit, so the rest is queued by then.
-    for _ in 0..BACKLOG / 2 {
-        backlog.next().await.unwrap().unwrap();
-    }
-    let (put, rest) = tokio::try_join!(quiet.put("k", "v"), backlog.try_collect::<Vec<_>>()).unwrap();
-    let overtaken = rest.iter().filter(|at| **at > put).count();
-    assert!(overtaken >= BACKLOG / 8, "the put overtook {overtaken} of {} writes", rest.len());
+    let direct = cluster.client_of(leader).await.unwrap().with_deadline(TIMEOUT);
+    let backlog: FuturesUnordered<_> = (0..BACKLOG).map(|n| busy.put(format!("b{n}"), vec![0; 128 << 10])).collect();
+    let put = async {
+        // Writes arrive faster than they commit, so the rest is queued by then. Count rows and not responses: a write
+        // whose first attempt timed out is answered long after its commit.
+        while direct.count(Interval::prefix("b"), None).await? < BACKLOG as u64 / 2 {}
+        quiet.put("k", "v").await
+    };
+    let (put, backlog) = tokio::try_join!(put, backlog.try_collect::<Vec<_>>()).unwrap();
+    let overtaken = backlog.iter().filter(|at| **at > put).count();
+    assert!(overtaken >= BACKLOG / 8, "the put overtook {overtaken} writes");
 }

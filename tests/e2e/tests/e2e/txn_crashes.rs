@@ -150,7 +150,7 @@ impl Fixture {
         let (_, (), written, ()) = tokio::join!(
             lists.run([long_deadline.clone(), short_deadline.clone()].concat(), &load.recorder, &stop),
             self.bank.run(long_deadline.clone(), vec![long_deadline[1].clone()], &load.report, &stop),
-            wide.run(short_deadline, &load.wide, &stop),
+            wide.run([&short_deadline[..], &long_deadline[1..]].concat(), &load.wide, &stop),
             crash
         );
         let crashed_after = began.elapsed();
