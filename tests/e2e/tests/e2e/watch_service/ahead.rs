@@ -1,6 +1,21 @@
 //! A remote leader sends events with its hints.
 
+use drover_client::CompatAction;
+
 use super::*;
+use crate::compat::{LAST_RELEASE, released_binary};
+use crate::upgrade::replace;
+
+async fn put_until_read_ahead(cluster: &Cluster, client: &Client, watch: &mut One) {
+    // Some events coincide with a refresh, which does call the leader.
+    let (mut without_read, deadline) = (0, std::time::Instant::now() + TIMEOUT);
+    while without_read < 5 {
+        assert!(std::time::Instant::now() < deadline, "only {without_read} events needed no read");
+        let reads = metric(cluster, "drover_watch_reads_total").await;
+        watch.until(client.put("a", "v").await.unwrap()).await.unwrap();
+        without_read += u32::from(metric(cluster, "drover_watch_reads_total").await == reads);
+    }
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn events_from_a_remote_leader_need_no_read_and_match_the_history() {
@@ -8,15 +23,8 @@ async fn events_from_a_remote_leader_need_no_read_and_match_the_history() {
     cluster.lead(group, NodeId(2), TIMEOUT).await.unwrap();
     let create = v1::WatchCreate { previous: true, progress_ms: 1_000, ..prefix("a") };
     let mut watch = One::open(connect(&cluster, FIRST), create.clone()).await.unwrap();
-    let (after_ts, deadline) = (watch.resolved_ts, std::time::Instant::now() + TIMEOUT);
-    // Some events coincide with a refresh, which does call the leader.
-    let mut without_read = 0;
-    while without_read < 5 {
-        assert!(std::time::Instant::now() < deadline, "only {without_read} events needed no read");
-        let reads = metric(&cluster, "drover_watch_reads_total").await;
-        watch.until(client.put("a", "v").await.unwrap()).await.unwrap();
-        without_read += u32::from(metric(&cluster, "drover_watch_reads_total").await == reads);
-    }
+    let after_ts = watch.resolved_ts;
+    put_until_read_ahead(&cluster, &client, &mut watch).await;
 
     // These exceed a round's first reservation and a poll's page, and some commit through locks.
     let before = watch.events.len();
@@ -35,4 +43,44 @@ async fn events_from_a_remote_leader_need_no_read_and_match_the_history() {
     assert_eq!(watch.until(end).await.unwrap().len() - before, 71);
     let mut history = One::open(connect(&cluster, NodeId(3)), v1::WatchCreate { after_ts, ..create }).await.unwrap();
     assert!(history.until(end).await.unwrap() == watch.events);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn watches_get_hints_from_either_release_and_read_ahead_once_the_upgrade_ends() {
+    let (cluster, old, group) = (builder(3).prepare().unwrap(), NodeId(2), GroupId(2));
+    cluster.node(old).set_binary(Some(released_binary()));
+    cluster.start_all(TIMEOUT).await.unwrap();
+    let client = cluster.client_of(FIRST).await.unwrap().with_deadline(TIMEOUT);
+    cluster_version(&client, LAST_RELEASE).await;
+    client.compat(CompatAction::Freeze, "test").await.unwrap();
+    let create = v1::WatchCreate { previous: true, ..prefix("a") };
+    let open = async |node, after_ts| {
+        One::open(connect(&cluster, node), v1::WatchCreate { after_ts, ..create.clone() }).await.unwrap()
+    };
+    let mut watches = [open(FIRST, 0).await, open(old, 0).await];
+    let (after_ts, mut events) = (watches[0].resolved_ts, 0_usize);
+    for leader in cluster.node_ids() {
+        cluster.lead(group, leader, TIMEOUT).await.unwrap();
+        for watch in &mut watches {
+            // A hint resolves the watch exactly to its commit. A refresh goes beyond it.
+            let is_hinted = async || {
+                let at = commit(&client, &["a0", "a1", "z"], &events.to_string()).await;
+                events += 2;
+                assert_eq!(watch.until(at).await.unwrap().len(), events);
+                (watch.resolved_ts == at.raw()).then_some(()).ok_or("a refresh found the events")
+            };
+            wait_until("a hint", TIMEOUT, is_hinted).await.unwrap();
+        }
+    }
+
+    let [mut watch, released] = watches;
+    replace(&cluster, old, &None).await;
+    client.compat(CompatAction::Unfreeze, "test").await.unwrap();
+    cluster_version(&client, OWN_VERSION).await;
+    cluster.lead(group, old, TIMEOUT).await.unwrap();
+    put_until_read_ahead(&cluster, &client, &mut watch).await;
+    let end = client.put("a", "end").await.unwrap();
+    assert_eq!(watch.until(end).await.unwrap(), open(old, after_ts).await.until(end).await.unwrap());
+    assert!(watch.events.starts_with(&released.events));
 }
