@@ -1,4 +1,4 @@
-//! What the imports from etcd, Redis and DynamoDB share.
+//! What the imports and exports of etcd, Redis and DynamoDB share.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
@@ -7,9 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use drover_client::{Error, Reason};
 use drover_tls::pem::Pem;
+use indicatif::{ProgressBar, ProgressStyle};
 use rustls::{ClientConfig, RootCertStore};
 
+use super::exit::UsageError;
+use super::interrupt::Signals;
 use super::output::Output;
 use super::{Global, notice};
 
@@ -28,6 +32,32 @@ pub async fn retry<T, E>(is_temporary: fn(&E) -> bool, mut request: impl AsyncFn
             (result, _) => return result,
         }
     }
+}
+
+/// Runs `work`, and turns Ctrl-C or SIGTERM into an error with an unknown outcome.
+pub async fn interruptible<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    let (in_flight, mut signals) = Signals::listen()?;
+    in_flight.set();
+    let done = signals.run_cancellable(work).await;
+    in_flight.clear();
+    done.unwrap_or_else(|| Err(Error::unknown(Reason::TimeoutIndefinite, "interrupted").into()))
+}
+
+/// Restarts a progress bar for the next phase.
+pub fn show_phase(bar: &ProgressBar, template: &str) {
+    bar.set_style(ProgressStyle::with_template(template).expect("the templates are constants"));
+    bar.reset();
+}
+
+/// The address of a node's port: the one `given` in `flag`, or else `port` on the host of the first endpoint.
+pub fn port_address(global: &Global, flag: &str, given: Option<&str>, port: u16) -> Result<String, UsageError> {
+    let address = || {
+        let text = given.or(global.endpoints.first().map(String::as_str));
+        let url =
+            url::Url::parse(&format!("tcp://{}", text.filter(|text| !text.contains(['@', '/', '?', '#']))?)).ok()?;
+        Some(format!("{}:{}", url.host_str()?, given.and(url.port()).unwrap_or(port)))
+    };
+    address().ok_or_else(|| UsageError(format!("pass {flag} HOST:PORT; nothing was sent")))
 }
 
 /// A key for a message, which may be too long to print whole.

@@ -206,10 +206,10 @@ pub enum Command {
     ///
     /// It shows what would change and asks. It never overwrites a write made after it began.
     Revert(revert::Args),
-    /// Move the data of an etcd cluster into Drover
+    /// Move the data of an etcd cluster into Drover, or back
     #[command(subcommand)]
     Etcd(etcd::Command),
-    /// Move the data of a Redis server into Drover
+    /// Move the data of a Redis server into Drover, or back
     #[command(subcommand)]
     Redis(redis::Command),
     /// Move the data of a DynamoDB table into Drover

@@ -35,9 +35,10 @@ fn server(Client { node, is_sentinel, .. }: &Client) -> String {
     let (version, cluster, uptime) =
         (env!("CARGO_PKG_VERSION"), node.config.cluster.id, node.started.elapsed().as_secs());
     let (id, bits, port, days) = (node.config.node.id, usize::BITS, node.port(), uptime / 86_400);
+    let keyspace = node.config.redis.keyspace.as_ref().map_or(drover_protocols::REDIS.name, |name| name.as_str());
     format!(
         "redis_version:{REDIS_VERSION}\nredis_mode:{mode}\nserver_name:drover\ndrover_version:{version}\n\
-         drover_cluster:{cluster}\ndrover_node:{id}\narch_bits:{bits}\ntcp_port:{port}\n\
+         drover_cluster:{cluster}\ndrover_node:{id}\ndrover_keyspace:{keyspace}\narch_bits:{bits}\ntcp_port:{port}\n\
          uptime_in_seconds:{uptime}\nuptime_in_days:{days}\n"
     )
 }

@@ -32,7 +32,7 @@ use table::Table;
 
 use super::Global;
 use super::exit::Exit;
-use super::interrupt::Signals;
+use super::importing::interruptible;
 use super::output::Output;
 
 const UNCHANGED: &str = "the import did not start, and nothing was changed";
@@ -79,17 +79,12 @@ pub async fn run(global: &Global, Command::Import(args): Command, output: &mut O
     let counts = check(&files, &schema).context(UNCHANGED)?;
     let unchecked = files.iter().filter(|file| file.expected.is_none()).count();
 
-    let (in_flight, mut signals) = Signals::listen()?;
-    in_flight.set();
     let work = Box::pin(async {
         let written = writer::write(&table, files, schema, &progress("writing", counts.items)).await?;
         anyhow::ensure!(written == counts.items, "the files changed during the import");
         Ok(table.count(&progress("counting", counts.items)).await?)
     });
-    let done = signals.run_cancellable(work).await;
-    in_flight.clear();
-    let interrupted = || Err(Error::unknown(Reason::TimeoutIndefinite, "interrupted").into());
-    let stored = done.unwrap_or_else(interrupted).context(UNFINISHED)?;
+    let stored = interruptible(work).await.context(UNFINISHED)?;
 
     let (exit, remark) = counts.compare(stored, was_empty);
     let mut message = format!("imported {} items; table {} has {stored}{remark}", counts.items, args.table);

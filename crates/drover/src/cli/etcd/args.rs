@@ -13,12 +13,27 @@ pub enum Command {
     /// Copy a live etcd with its revisions, follow it, and cut over
     #[command(after_help = "The keyspace is `etcd` unless --keyspace names another. It must be new or empty.")]
     Import(ImportArgs),
+    /// Copy Drover's etcd keys and leases into an empty etcd, and verify them
+    #[command(after_help = "Stop the clients first. etcd must have compacted a revision above Drover's.")]
+    Export(ExportArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct ExportArgs {
+    #[command(flatten)]
+    pub target: MemberArgs,
+    /// The etcd port of a Drover node [default: port 2379 of the first endpoint]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub from: Option<String>,
+    /// The least time for which Drover must get no writes; an idle kube-apiserver writes every 10s
+    #[arg(long, default_value = "12s", value_parser = parse_duration, value_name = "DURATION")]
+    pub quiet_for: Duration,
 }
 
 #[derive(Debug, Args)]
 pub struct ImportArgs {
     #[command(flatten)]
-    pub source: SourceArgs,
+    pub source: MemberArgs,
     /// Cut over right after the copy; etcd's clients have already stopped
     #[arg(long, conflicts_with = "cut_over_when")]
     pub cut_over: bool,
@@ -34,7 +49,7 @@ pub struct ImportArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct SourceArgs {
+pub struct MemberArgs {
     /// The client URL of one etcd member, such as https://10.0.0.1:2379
     #[allow(rustdoc::bare_urls, reason = "this is help text")]
     pub url: String,
@@ -47,7 +62,7 @@ pub struct SourceArgs {
     /// The key of that certificate
     #[arg(long, requires = "etcd_cert", value_name = "FILE")]
     pub etcd_key: Option<PathBuf>,
-    /// An etcd user who may read all keys
+    /// An etcd user with access to all keys
     #[arg(long, requires = "etcd_password_file", value_name = "NAME")]
     pub etcd_user: Option<String>,
     /// A file whose first line is that user's password

@@ -13,7 +13,7 @@ use tokio_rustls::TlsConnector;
 use tonic::codegen::http::uri::Authority;
 use tonic::transport::{Channel, Endpoint};
 
-use super::args::SourceArgs;
+use super::args::MemberArgs;
 use crate::cli::exit::UsageError;
 use crate::cli::importing::tls_config;
 
@@ -24,7 +24,7 @@ const ALERT_TIMEOUT: Duration = Duration::from_secs(2);
 const CONNECTION_WINDOW_BYTES: u32 = 128 << 20;
 
 /// A channel that connects on first use, and again after a failure.
-pub fn channel(args: &SourceArgs) -> Result<Channel> {
+pub fn channel(args: &MemberArgs) -> Result<Channel> {
     let address = address(&args.url, args.etcd_cacert.is_some());
     let address = address.map_err(|why| UsageError(format!("{why}; nothing was sent")))?;
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?

@@ -8,8 +8,8 @@ use anyhow::Result;
 use drover_etcdtypes::pb;
 use tonic::{Status, Streaming};
 
+use super::member::{Member, PAGE_BYTES, is_temporary};
 use super::retry;
-use super::source::{PAGE_BYTES, Source, is_temporary};
 
 /// The memory of a change besides its key and value.
 const CHANGE_BYTES: usize = 256;
@@ -19,7 +19,7 @@ const CHANGE_BYTES: usize = 256;
 pub struct Compacted;
 
 pub struct Feed<'a> {
-    source: &'a Source,
+    source: &'a Member,
     watch: Option<Streaming<pb::WatchResponse>>,
     /// The newest revision that has arrived whole.
     received: i64,
@@ -27,7 +27,7 @@ pub struct Feed<'a> {
 }
 
 impl<'a> Feed<'a> {
-    pub fn after(source: &'a Source, revision: i64) -> Self {
+    pub fn after(source: &'a Member, revision: i64) -> Self {
         Self { source, watch: None, received: revision, pending: VecDeque::new() }
     }
 

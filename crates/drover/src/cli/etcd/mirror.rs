@@ -12,12 +12,13 @@ use bytes::Bytes;
 use drover_etcdtypes::pb::KeyValue;
 use drover_etcdtypes::row::{self, Envelope, Lease};
 use futures::{StreamExt, TryStreamExt, stream};
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 
 use super::feed::Feed;
+use super::member::{Member, NUL};
 use super::show_key;
-use super::source::{NUL, Source};
 use super::target::{PARALLEL, Rows, Target, show_row};
+use crate::cli::importing::show_phase;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -28,6 +29,10 @@ pub enum Mismatch {
     Written(String),
     #[error("{0} differs from etcd; stop whatever else writes to the keyspace")]
     Differs(String),
+    #[error("Drover still has a writer, which changed {0}; stop all its etcd clients")]
+    DroverWritten(String),
+    #[error("{0} differs from Drover; stop whatever else writes to etcd")]
+    ExportDiffers(String),
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -46,7 +51,7 @@ enum Mode {
 }
 
 pub struct Mirror<'a> {
-    source: &'a Source,
+    source: &'a Member,
     target: &'a Target,
     bar: &'a ProgressBar,
     feed: Feed<'a>,
@@ -55,10 +60,10 @@ pub struct Mirror<'a> {
 
 impl<'a> Mirror<'a> {
     /// Makes the keyspace's keys equal to etcd's, whatever it held before.
-    pub async fn copy(source: &'a Source, target: &'a Target, bar: &'a ProgressBar) -> Result<Self> {
+    pub async fn copy(source: &'a Member, target: &'a Target, bar: &'a ProgressBar) -> Result<Self> {
         let revision = source.revision().await?;
         let mut mirror = Self { source, target, bar, feed: Feed::after(source, revision), revision };
-        mirror.show("copying {bar:30} {pos}/{len} keys eta {eta}");
+        show_phase(bar, "copying {bar:30} {pos}/{len} keys eta {eta}");
         mirror.pass(Mode::Copy).await?;
         Ok(mirror)
     }
@@ -80,11 +85,11 @@ impl<'a> Mirror<'a> {
 
     /// Verifies the keys and copies the leases, provided that no client writes to etcd meanwhile, for at least `quiet`.
     pub async fn cut_over(&mut self, quiet: Duration) -> Result<Totals> {
-        self.show("verifying {bar:30} {pos}/{len} keys eta {eta}");
+        show_phase(self.bar, "verifying {bar:30} {pos}/{len} keys eta {eta}");
         let (last, start) = (self.source.revision().await?, Instant::now());
         self.advance(last, Mode::Copy).await?;
         self.pass(Mode::Verify).await?;
-        self.show("checking that etcd has no writers, {pos} s left");
+        show_phase(self.bar, "checking that etcd has no writers, {pos} s left");
         while let Some(left) = quiet.checked_sub(start.elapsed()) {
             self.bar.set_position(left.as_secs());
             tokio::time::sleep(left.min(POLL_INTERVAL)).await;
@@ -103,7 +108,7 @@ impl<'a> Mirror<'a> {
     async fn pass(&mut self, mode: Mode) -> Result<()> {
         let mut start = NUL;
         loop {
-            let (page, revision) = self.source.page(&start).await?;
+            let (page, revision) = self.source.page(&start, 0).await?;
             self.bar.set_length(self.bar.position() + page.count.unsigned_abs());
             self.advance(revision, mode).await?;
             let end = page.kvs.last().filter(|_| page.more).map_or(NUL, |last| [&last.key[..], &NUL].concat().into());
@@ -157,24 +162,12 @@ impl<'a> Mirror<'a> {
 
     /// Each lease starts its TTL again, as after an election in etcd.
     async fn copy_leases(&self) -> Result<()> {
-        let ids = self.source.lease_ids().await?;
-        self.show("copying {bar:30} {pos}/{len} leases");
-        self.bar.set_length(ids.len() as u64);
-        let ttls = stream::iter(&ids).map(|id| self.source.granted_ttl(*id)).buffered(PARALLEL);
-        let ttls: Vec<_> = ttls.inspect(|_| self.bar.inc(1)).try_collect().await?;
+        let leases = self.source.leases(self.bar).await?;
         let rows = |key: fn(i64) -> Bytes| {
-            ids.iter()
-                .zip(&ttls)
-                .filter_map(|(id, ttl)| Some((key(*id), Some(Lease::open((*ttl)?).encode()))))
-                .collect()
+            leases.iter().map(|(id, ttl)| (key(*id), Some(Lease::open(*ttl).encode()))).collect()
         };
         self.target.replace(&row::lease_range(), rows(row::lease_key)).await?;
         self.target.replace(&row::renewal_range(), rows(row::renewal_key)).await
-    }
-
-    fn show(&self, template: &str) {
-        self.bar.set_style(ProgressStyle::with_template(template).expect("the templates are constants"));
-        self.bar.reset();
     }
 }
 

@@ -1,19 +1,21 @@
-//! `drover etcd import`: copies a live etcd into a served keyspace, with its revisions.
+//! `drover etcd import`: copies a live etcd into a served keyspace, with its revisions. `export` is the way back.
 //!
-//! `source` reads etcd and `feed` its changes. `target` writes the detached keyspace, and `mirror` keeps the two equal.
+//! `member` reads etcd and `feed` its changes. `target` writes the detached keyspace, and `mirror` keeps the two equal.
 //! This file has the phases: copy, follow, and cut over.
 //!
 //! # Invariants
 //!
-//! - etcd's keys and leases are only read.
+//! - The source's keys and leases are only read.
 //! - Attaching is the last step, so no client sees a part of the import.
 //! - There is no stored progress. A rerun compares every key, and writes those that differ.
 
 mod args;
 mod dial;
+mod export;
 mod feed;
+mod member;
 mod mirror;
-mod source;
+mod snapshot;
 mod target;
 
 use std::io::IsTerminal;
@@ -25,9 +27,9 @@ use args::ImportArgs;
 use drover_client::{Error, Reason};
 use feed::Compacted;
 use indicatif::{ProgressBar, ProgressFinish};
+use member::Member;
 use mirror::{Mirror, Mismatch, Totals};
 use serde_json::json;
-use source::Source;
 use target::Target;
 
 use super::exit::{Exit, UsageError};
@@ -40,15 +42,19 @@ use super::{Global, notice};
 /// How often etcd may compact unread changes before the import gives up.
 const MAX_RESTARTS: u32 = 5;
 
-pub async fn run(global: &Global, Command::Import(args): Command, output: &mut Output) -> Result<Exit> {
+pub async fn run(global: &Global, command: Command, output: &mut Output) -> Result<Exit> {
+    let args = match command {
+        Command::Import(args) => args,
+        Command::Export(args) => return Box::pin(export::run(global, &args, output)).await,
+    };
     if args.asks() && !std::io::stdin().is_terminal() {
         let message = "there is no terminal to confirm the cut-over; nothing was sent; pass --cut-over if etcd's \
                        clients have stopped, or else --cut-over-when FILE";
         return Err(UsageError(message.to_owned()).into());
     }
-    let source = Source::connect(&args.source, global.timeout).await?;
+    let source = Member::connect(&args.source, global.timeout).await?;
     let (client, name) = (global.connect_cluster().await?, global.keyspace.as_deref().unwrap_or("etcd"));
-    if client.cluster_id().await?.0.starts_with(&source.cluster_id().to_be_bytes()) {
+    if source.is_in(client.cluster_id().await?) {
         let message = "the URL is this cluster's own etcd port; nothing was changed; pass the URL of the etcd to copy";
         return Err(UsageError(message.to_owned()).into());
     }
@@ -66,12 +72,7 @@ pub async fn run(global: &Global, Command::Import(args): Command, output: &mut O
     let (Totals { keys, leases, revision }, base) = match done {
         Some(Ok(done)) => done,
         Some(Err(error)) if !has_begun => return Err(error),
-        Some(Err(error)) if error.is::<Mismatch>() => {
-            // A closed pipe must not turn this into success.
-            let _ = report_error(global, Syntax::Cli(&[], "", ""), output, &unfinished(name, error), Exit::No);
-            return Ok(Exit::No);
-        }
-        Some(Err(error)) => return Err(unfinished(name, error)),
+        Some(Err(error)) => return fail(global, output, unfinished(name, error)),
         None => return Err(unfinished(name, Error::unknown(Reason::TimeoutIndefinite, "interrupted").into())),
     };
     match global.json {
@@ -85,6 +86,16 @@ pub async fn run(global: &Global, Command::Import(args): Command, output: &mut O
     }
     output.flush()?;
     Ok(Exit::Done)
+}
+
+/// Reports a [`Mismatch`] as a negative result, and returns any other error.
+fn fail(global: &Global, output: &mut Output, error: anyhow::Error) -> Result<Exit> {
+    if !error.is::<Mismatch>() {
+        return Err(error);
+    }
+    // A closed pipe must not turn this into success.
+    let _ = report_error(global, Syntax::Cli(&[], "", ""), output, &error, Exit::No);
+    Ok(Exit::No)
 }
 
 fn unfinished(name: &str, error: anyhow::Error) -> anyhow::Error {
@@ -101,7 +112,7 @@ fn refusal(message: String) -> anyhow::Error {
 async fn import(
     global: &Global,
     args: &ImportArgs,
-    source: &Source,
+    source: &Member,
     target: &Target,
     output: &mut Output,
 ) -> Result<Totals> {

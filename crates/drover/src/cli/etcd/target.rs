@@ -12,7 +12,7 @@ use drover_etcdtypes::row::{self, Envelope, IMPORT_KEY};
 use drover_hlc::Step;
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::source::PAGE_BYTES;
+use super::member::PAGE_BYTES;
 use super::{refusal, show_key};
 use crate::cli::load::chunks;
 

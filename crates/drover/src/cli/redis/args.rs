@@ -12,12 +12,27 @@ use crate::cli::notation::parse_duration;
 pub enum Command {
     /// Copy and verify a Redis or Valkey, stopped or running
     Import(ImportArgs),
+    /// Copy Drover's Redis databases into an empty Redis or Valkey, and verify them
+    #[command(after_help = "Stop the clients first. The target must be Redis 7.0 or later.")]
+    Export(ExportArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct ExportArgs {
+    #[command(flatten)]
+    pub target: ServerArgs,
+    /// The Redis port of a Drover node [default: port 6379 of the first endpoint]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub from: Option<String>,
+    /// The least time for which Drover must get no writes
+    #[arg(long, default_value = "2s", value_parser = parse_duration, value_name = "DURATION")]
+    pub quiet_for: Duration,
 }
 
 #[derive(Debug, Args)]
 pub struct ImportArgs {
-    /// The Redis to copy, such as redis://10.0.0.1:6379 or, with TLS, rediss://USER@10.0.0.1
-    pub url: String,
+    #[command(flatten)]
+    pub source: ServerArgs,
     /// The Redis port of a Drover node [default: port 6379 of the first endpoint]
     #[arg(long, value_name = "HOST:PORT")]
     pub to: Option<String>,
@@ -39,6 +54,12 @@ pub struct ImportArgs {
     /// The least time for which the cut-over checks that Redis gets no writes
     #[arg(long, requires = "follow", default_value = "2s", value_parser = parse_duration, value_name = "DURATION")]
     pub quiet_for: Duration,
+}
+
+#[derive(Debug, Args)]
+pub struct ServerArgs {
+    /// The Redis or Valkey, such as redis://10.0.0.1:6379 or, with TLS, rediss://USER@10.0.0.1
+    pub url: String,
     /// A file whose first line is the password for Redis
     #[arg(long, value_name = "FILE")]
     pub redis_password_file: Option<PathBuf>,

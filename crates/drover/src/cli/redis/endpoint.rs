@@ -11,17 +11,24 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use url::Url;
 
-use super::args::ImportArgs;
+use super::args::ServerArgs;
 use crate::cli::Global;
 use crate::cli::exit::UsageError;
-use crate::cli::importing::{read_password, tls_config};
+use crate::cli::importing::{port_address, read_password, tls_config};
 
 const DEFAULT_PORT: u16 = 6379;
 const DUMP_ADVICE: &str = "the import reads a server, not a dump file; load the file into a temporary server of the same \
     or a later version, with `redis-server --bind 127.0.0.1 --port 6390 --dir DIRECTORY --dbfilename NAME.rdb --save ''`, \
     and then import redis://127.0.0.1:6390";
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Side {
+    Source,
+    Target,
+}
+
 pub struct Endpoint {
+    side: Side,
     address: String,
     transport: Transport,
     /// The arguments of `AUTH`, if any.
@@ -34,8 +41,11 @@ enum Transport {
 }
 
 impl Endpoint {
-    pub fn source(args: &ImportArgs) -> Result<Self> {
-        if args.url.ends_with(".rdb") && !(args.url.contains("://") && parse(&args.url).is_some()) {
+    pub fn redis(side: Side, args: &ServerArgs) -> Result<Self> {
+        if side == Side::Source
+            && args.url.ends_with(".rdb")
+            && !(args.url.contains("://") && parse(&args.url).is_some())
+        {
             return Err(usage(DUMP_ADVICE));
         }
         let (host, url) = parse(&args.url).ok_or_else(|| {
@@ -62,16 +72,18 @@ impl Endpoint {
         // As for redis-cli, a single word before the @ is a password.
         let login = user.into_iter().chain(password).collect();
         let address = format!("{host}:{}", url.port().unwrap_or(DEFAULT_PORT));
-        Ok(Self { address, transport: Transport::Redis(tls), login })
+        Ok(Self { side, address, transport: Transport::Redis(tls), login })
     }
 
-    pub fn target(global: &Global, args: &ImportArgs) -> Result<Self> {
-        let text = args.to.as_ref().or(global.endpoints.first()).filter(|text| !text.contains(['@', '/']));
-        let (host, url) = text.and_then(|text| parse(text)).ok_or_else(|| usage("pass --to HOST:PORT"))?;
-        let port = url.port().filter(|_| args.to.is_some()).unwrap_or(DEFAULT_PORT);
+    pub fn drover(side: Side, global: &Global, given: Option<&str>) -> Result<Self> {
+        let address = port_address(global, if side == Side::Source { "--from" } else { "--to" }, given, DEFAULT_PORT)?;
         let (dialer, token) = global.credentials.dialer()?;
         let login = token.into_iter().map(Vec::from).collect();
-        Ok(Self { address: format!("{host}:{port}"), transport: Transport::Drover(dialer), login })
+        Ok(Self { side, address, transport: Transport::Drover(dialer), login })
+    }
+
+    pub fn is_drover(&self) -> bool {
+        matches!(self.transport, Transport::Drover(_))
     }
 
     pub async fn open(&self) -> Result<Client> {
@@ -89,7 +101,7 @@ impl Endpoint {
 
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let role = if matches!(self.transport, Transport::Drover(_)) { "target" } else { "source" };
+        let role = if self.side == Side::Target { "target" } else { "source" };
         write!(f, "the {role} at {}", self.address)
     }
 }

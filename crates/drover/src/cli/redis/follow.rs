@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::args::ImportArgs;
 use super::feed::{Changes, Feed};
 use super::inventory::Inventory;
-use super::pass::{Import, Outcome, Pass, Place, Places, is_temporary};
+use super::pass::{Copier, Outcome, Pass, Place, Places, is_temporary};
 use super::reply::{Result, refusal};
 use super::report::{Finding, Report};
 use super::server::command;
@@ -28,7 +28,7 @@ const SHORT_ROUND: Duration = Duration::from_secs(1);
 const SHOWN_KEYS: usize = 10;
 
 pub struct Follower<'a> {
-    import: &'a mut Import,
+    import: &'a mut Copier,
     args: &'a ImportArgs,
     feed: Feed,
     /// The keys to copy again.
@@ -41,7 +41,7 @@ pub struct Follower<'a> {
 }
 
 impl<'a> Follower<'a> {
-    pub fn new(import: &'a mut Import, args: &'a ImportArgs, feed: Feed) -> Self {
+    pub fn new(import: &'a mut Copier, args: &'a ImportArgs, feed: Feed) -> Self {
         Self { import, args, feed, dirty: Places::new(), gap: None, groups: BTreeMap::new(), omitted: Vec::new() }
     }
 
@@ -148,7 +148,7 @@ impl<'a> Follower<'a> {
 
     /// Tracking does not report deliveries and acknowledgements.
     async fn poll_groups(&mut self) -> Result<()> {
-        let Import { source, databases, patched, .. } = &mut *self.import;
+        let Copier { source, databases, patched, .. } = &mut *self.import;
         self.groups.retain(|place, _| patched.contains_key(place));
         for db in databases.iter() {
             let streams = patched.iter().filter(|(place, kind)| place.0 == *db && *kind == "stream");

@@ -1,4 +1,4 @@
-//! What the source's `INFO` says about its data.
+//! What a server's `INFO` says about it.
 
 use std::collections::BTreeSet;
 
@@ -39,6 +39,10 @@ impl Inventory {
         }
         inventory
     }
+}
+
+pub fn is_older(info: &Info, than: [u32; 2]) -> bool {
+    info.get("redis_version").is_some_and(|version| version.split('.').map(|part| part.parse().unwrap_or(0)).lt(than))
 }
 
 /// Whether the source has certainly changed.

@@ -2,16 +2,18 @@
 //!
 //! The import is an ordinary client of both sides, so it verifies exactly what applications will read. `reader` turns a
 //! value into commands, `pass` runs them for all keys, and this file orders the passes. With `--follow`, `follow` does: `feed`
-//! names the keys that change, and `patch` updates the large ones in place.
+//! names the keys that change, and `patch` updates the large ones in place. `export` runs the same passes in the other
+//! direction, while `writes` watches Drover for clients.
 //!
 //! # Invariants
 //!
-//! - The source is only read, and only a Drover node is written.
+//! - The source is only read. An import writes only to Drover, and an export only to a server that was empty.
 //! - Whatever is left out is listed.
 //! - No message contains a password.
 
 mod args;
 mod endpoint;
+mod export;
 mod feed;
 mod follow;
 mod inventory;
@@ -21,36 +23,41 @@ mod reader;
 mod reply;
 mod report;
 mod server;
+mod writes;
 
 use std::io::IsTerminal;
 
 use anyhow::Context;
 pub use args::Command;
 use args::ImportArgs;
-use drover_client::{Error, Reason};
-use endpoint::Endpoint;
+use endpoint::{Endpoint, Side};
 use feed::Feed;
 use follow::Follower;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use inventory::{DATABASES, Inventory};
-use pass::{Import, Pass, is_temporary};
+use pass::{Copier, Pass, is_temporary};
 use reply::{Result, refusal};
 use report::{Finding, Report};
 use server::{Info, Server};
 
 use super::Global;
 use super::exit::{Exit, UsageError};
-use super::importing::retry;
-use super::interrupt::Signals;
+use super::importing::{interruptible, retry};
 use super::output::Output;
 
 /// Expiries are copied as points in time, so a larger difference between the clocks would distort short TTLs.
 const MAX_SKEW_MS: i64 = 60_000;
+const SKEWED: &str = "has a clock that is over a minute from Drover's, which would change TTLs; correct it";
 const UNCHANGED: &str = "the import did not start, and nothing was changed";
 const UNFINISHED: &str = "the import is unfinished, and the source is unchanged; repeat it with --replace and --to";
 
-pub async fn run(global: &Global, Command::Import(args): Command, output: &mut Output) -> anyhow::Result<Exit> {
-    let (source, target) = (Endpoint::source(&args)?, Endpoint::target(global, &args)?);
+pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
+    let args = match command {
+        Command::Import(args) => args,
+        Command::Export(args) => return Box::pin(export::run(global, &args, output)).await,
+    };
+    let source = Endpoint::redis(Side::Source, &args.source)?;
+    let target = Endpoint::drover(Side::Target, global, args.to.as_deref())?;
     let skip = args.skip_key.iter().map(|name| global.notation().parse(name)).collect::<Result<_, _>>()?;
     if args.follow && args.cut_over_when.is_none() && !std::io::stdin().is_terminal() {
         let message = "there is no terminal to confirm the cut-over; nothing was sent; pass --cut-over-when FILE";
@@ -68,7 +75,7 @@ pub async fn run(global: &Global, Command::Import(args): Command, output: &mut O
         .with_style(style)
         .with_finish(ProgressFinish::AndClear);
     let (skipped, patched) = Default::default();
-    let mut import = Import { source, target, databases, value_bytes, skew_ms, skip, skipped, patched, bar };
+    let mut import = Copier { source, target, databases, value_bytes, skew_ms, skip, skipped, patched, bar };
 
     let mut report = Report { omitted, ..Report::default() };
     if Box::pin(survey(&mut import, &args, &mut report)).await.context(UNCHANGED)? {
@@ -79,15 +86,10 @@ pub async fn run(global: &Global, Command::Import(args): Command, output: &mut O
             }
             match feed {
                 Some(feed) => Follower::new(&mut import, &args, feed).run(global, output, &mut report).await,
-                None => Ok(copy(&mut import, &info, &mut report).await?),
+                None => Ok(copy_stopped(&mut import, &info, &mut report).await?),
             }
         };
-        let (in_flight, mut signals) = Signals::listen()?;
-        in_flight.set();
-        let done = signals.run_cancellable(Box::pin(work)).await;
-        in_flight.clear();
-        done.unwrap_or_else(|| Err(Error::unknown(Reason::TimeoutIndefinite, "interrupted").into()))
-            .context(UNFINISHED)?;
+        interruptible(Box::pin(work)).await.context(UNFINISHED)?;
     }
     drop(import.bar);
     report.skipped.extend(import.skipped.into_iter().map(|place| Finding::from((place, "--skip-key names it".into()))));
@@ -95,7 +97,7 @@ pub async fn run(global: &Global, Command::Import(args): Command, output: &mut O
 }
 
 /// Returns whether the copy may start.
-async fn survey(import: &mut Import, args: &ImportArgs, report: &mut Report) -> Result<bool> {
+async fn survey(import: &mut Copier, args: &ImportArgs, report: &mut Report) -> Result<bool> {
     report.omitted.extend(import.run(Pass::Survey).await?.findings.into_iter().map(Finding::from));
     let large = import.run(Pass::Measure).await?.findings;
     let may_start = report.omitted.iter().all(|finding| args.allows(finding)) && (large.is_empty() || !args.follow);
@@ -118,16 +120,14 @@ async fn check_servers(
     let is_shard = from.get("cluster_enabled").is_some_and(|enabled| enabled != "0");
     let skew_ms = source.now_ms().await?.saturating_sub(target.now_ms().await?).saturating_abs();
     let is_skewed = skew_ms > MAX_SKEW_MS;
-    let is_old = from
-        .get("redis_version")
-        .is_some_and(|version| version.split('.').map(|part| part.parse().unwrap_or(0)).lt([6, 2]));
+    let is_old = inventory::is_older(&from, [6, 2]);
     let is_replica = from.get("role").is_some_and(|role| role == "slave");
     let faults = [
         (!to.contains_key("drover_version"), &target, "is not Drover; pass a node's Redis port in --to"),
         (is_other_cluster, &target, "is not in the cluster that --expect-cluster names"),
         (from.contains_key("drover_version"), &source, "is Drover; use `drover backup` to copy between clusters"),
         (is_shard, &source, "is a part of a Redis Cluster; only a standalone server can be imported"),
-        (is_skewed, &source, "has a clock that is over a minute from Drover's, which would change TTLs; correct it"),
+        (is_skewed, &source, SKEWED),
         (args.follow && is_old, &source, "is older than Redis 6.2; stop its clients, and import it without --follow"),
         (args.follow && is_replica, &source, "is a replica, which may lag at the cut-over; follow its primary"),
     ];
@@ -148,9 +148,10 @@ async fn check_servers(
     Ok((from, skew_ms))
 }
 
-async fn copy(import: &mut Import, before: &Info, report: &mut Report) -> Result<()> {
-    let refused = import.run(Pass::Copy).await?.findings;
-    let mut compared = import.compare(None).await?;
+/// Copies all keys, and then compares them.
+async fn copy(copier: &mut Copier, report: &mut Report) -> Result<()> {
+    let refused = copier.run(Pass::Copy).await?.findings;
+    let mut compared = copier.compare(None).await?;
     compared.findings.retain(|place, _| !refused.contains_key(place));
     report.keys = Some(compared.keys);
     report
@@ -158,6 +159,11 @@ async fn copy(import: &mut Import, before: &Info, report: &mut Report) -> Result
         .retain(|surveyed| surveyed.db.zip(surveyed.key.clone()).is_none_or(|place| !refused.contains_key(&place)));
     report.omitted.extend(refused.into_iter().map(Finding::from));
     report.different.extend(compared.findings.into_iter().map(Finding::from));
+    Ok(())
+}
+
+async fn copy_stopped(import: &mut Copier, before: &Info, report: &mut Report) -> Result<()> {
+    copy(import, report).await?;
     if inventory::was_written(before, &retry(is_temporary, async || import.source.info("default").await).await?) {
         report.different.push(Finding { db: None, key: None, what: "the source was written during the import".into() });
     }

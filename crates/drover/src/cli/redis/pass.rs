@@ -58,11 +58,11 @@ impl Outcome {
     }
 }
 
-pub struct Import {
+pub struct Copier {
     pub source: Server,
     pub target: Server,
     pub databases: BTreeSet<u32>,
-    /// The target's `limits.value_bytes`.
+    /// The target's `proto-max-bulk-len`, which in Drover is `limits.value_bytes`.
     pub value_bytes: usize,
     pub skew_ms: i64,
     /// The names to leave out, and where they were seen.
@@ -77,7 +77,7 @@ pub fn is_temporary(error: &drover_client::Error) -> bool {
     error.reason == Reason::Unavailable
 }
 
-impl Import {
+impl Copier {
     pub async fn run(&mut self, pass: Pass) -> Result<Outcome> {
         let mut outcome = Outcome::default();
         for db in self.databases.clone() {
@@ -99,7 +99,7 @@ impl Import {
         Ok(outcome)
     }
 
-    /// Like [`Import::run`], for some keys, which need not exist.
+    /// Like [`Copier::run`], for some keys, which need not exist.
     pub async fn run_on(&mut self, pass: Pass, places: &Places) -> Result<Outcome> {
         let (mut outcome, places) = (Outcome::default(), Vec::from_iter(places));
         for page in places.chunk_by(|a, b| a.0 == b.0).flat_map(|database| database.chunks(PAGE_KEYS)) {
@@ -158,7 +158,7 @@ impl Import {
         }
         for key in keys.iter().filter(|key| key.kind == "string" && key.name.len() <= MAX_NAME_BYTES) {
             // Pages need the same cluster version as groups.
-            if findings.contains_key(&key.name) && self.target.has_groups().await? {
+            if findings.contains_key(&key.name) && self.target.endpoint.is_drover() && self.target.has_groups().await? {
                 findings.remove(&key.name);
                 let name = show_key(&key.name);
                 self.warn(&format!("key {name} is copied as a bitmap; SET cannot write more than limits.value_bytes"));
@@ -234,7 +234,8 @@ impl Import {
     async fn verify(&mut self, keys: &[Key]) -> Result<Findings> {
         let mut readers: Vec<_> = keys.iter().filter_map(Reader::new).collect();
         let copies = self.target.describe(keys.iter().map(|key| key.name.clone()).collect()).await?;
-        let tolerance = if self.source.has_exact_expiry { 0 } else { EXPIRY_TOLERANCE_MS };
+        let tolerance =
+            if self.source.has_exact_expiry && self.target.has_exact_expiry { 0 } else { EXPIRY_TOLERANCE_MS };
         let end = |key: &Key| key.expire_at.map_or(i64::MAX, |at| at.min(LAST_EXPIRY_MS));
         let mut findings = Findings::new();
         for (key, copy) in keys.iter().zip(copies) {

@@ -1,4 +1,4 @@
-//! The result of an import.
+//! The result of an import or an export.
 
 use std::{fmt, io};
 
@@ -77,6 +77,12 @@ impl Report {
                 &*format!("{done}, without what is listed"),
             ),
         };
+        self.print_as(global, (exit, state, summary), output)
+    }
+
+    /// Prints the findings with a verdict: the exit code, the state in JSON, and a summary.
+    pub fn print_as(&self, global: &Global, verdict: (Exit, &str, &str), output: &mut Output) -> io::Result<Exit> {
+        let (exit, state, summary) = verdict;
         let printed = if global.json { self.json(global, state, summary, output) } else { self.text(summary, output) };
         // A closed pipe must not turn a failure into success.
         match printed.and_then(|()| output.flush()) {

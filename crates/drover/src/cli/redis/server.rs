@@ -58,7 +58,8 @@ pub struct Server {
 impl Server {
     /// This does not retry, so a wrong argument fails at once.
     pub async fn connect(endpoint: Endpoint, timeout: Duration) -> Result<Self> {
-        let mut server = Self { endpoint, has_exact_expiry: false, timeout, has_groups: None, db: 0, client: None };
+        let has_groups = (!endpoint.is_drover()).then_some(true);
+        let mut server = Self { endpoint, has_exact_expiry: false, timeout, has_groups, db: 0, client: None };
         let replies = server.pipeline(&[words(["PEXPIRETIME", "key"])]).await?;
         server.has_exact_expiry = matches!(replies[..], [Reply::Integer(_)]);
         Ok(server)

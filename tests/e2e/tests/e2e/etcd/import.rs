@@ -81,11 +81,11 @@ impl Setup {
     }
 }
 
-fn signal(child: &Child, signal: Signal) {
+pub fn signal(child: &Child, signal: Signal) {
     kill_process(Pid::from_raw(child.id().unwrap().cast_signed()).unwrap(), signal).unwrap();
 }
 
-async fn assert_ends(child: Child, code: i32, why: &str) {
+pub async fn assert_ends(child: Child, code: i32, why: &str) {
     let output = child.wait_with_output().await.unwrap();
     assert!(output.status.code() == Some(code) && String::from_utf8_lossy(&output.stderr).contains(why), "{output:?}");
 }

@@ -5,6 +5,7 @@ mod bursts;
 mod concurrency;
 mod differential;
 mod expiry;
+mod export;
 mod forwarding;
 mod gateway;
 mod hot_key;

@@ -10,6 +10,7 @@ mod connection;
 mod databases;
 mod differential;
 mod expiry;
+mod export;
 pub mod forwarding;
 mod groups;
 mod hyperloglog;

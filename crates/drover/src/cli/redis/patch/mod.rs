@@ -10,6 +10,7 @@ mod stream;
 use drover_client::Error;
 use drover_resp::Reply;
 
+use super::endpoint::Side;
 use super::reader::{Reader, TOO_LARGE, is_oversized};
 use super::reply::{self, Words, integer};
 use super::server::{Key, Server};
@@ -30,12 +31,6 @@ impl From<Error> for Stop {
 }
 
 type Result<T> = std::result::Result<T, Stop>;
-
-#[derive(Clone, Copy)]
-enum Side {
-    Source,
-    Target,
-}
 
 pub struct Patch<'a> {
     pub source: &'a mut Server,

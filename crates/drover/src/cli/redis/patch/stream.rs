@@ -30,7 +30,9 @@ impl Patch<'_> {
             patch.pending(&groups, parse_id(&ids[0])?, parse_id(&ids[ids.len() - 1])?).await
         })
         .await?;
-        self.write(&[set_id(self.key, &info)?]).await
+        self.write(&[set_id(self.key, &info)?]).await?;
+        // Newer servers cap a group's count of read entries at the stream's count of added ones, which is only now right.
+        self.groups().await.map(drop)
     }
 
     /// Returns the copy's last id. A copy that is beyond `last` belongs to an earlier stream, and is replaced.

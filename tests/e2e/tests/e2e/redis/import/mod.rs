@@ -10,6 +10,22 @@ use drover_testkit::valkey::ReferenceValkey;
 use super::{Redis, call, show, text};
 use crate::cli::Cli;
 
+/// A script that writes 259 keys.
+pub const EVERY_TYPE: &str = r"
+    for i = 1, 700 do
+        c('rpush', 'list', i) c('sadd', 'set', 'm' .. i) c('hset', 'hash', i, i) c('zadd', 'zset', i / 7, i)
+        c('xadd', 'stream', '5-' .. i, 'a', i, 'a', '') c('set', 'k' .. i % 250, i)
+    end
+    for i = 1, 3 do c('rpush', 'list', string.rep(i, 3e5)) end
+    c('mset', '', '', '\0\255', '\0', 'long', string.rep('abc', 3e5)) c('zadd', 'zset', '-inf', 'low', '-0', 'zero')
+    c('xgroup', 'create', 'stream', 'g', 0) c('xreadgroup', 'group', 'g', 'c', 'streams', 'stream', '>')
+    c('xgroup', 'createconsumer', 'stream', 'g', 'idle') c('xack', 'stream', 'g', '5-2') c('xtrim', 'stream', 'minid', '5-9')
+    c('xdel', 'stream', '5-700') c('xadd', 'empty', 'maxlen', 0, '9-9', 'a', 1)
+    c('expire', 'hash', 3600) c('expire', 'k1', 1e12)";
+pub const EVERY_TYPE_READS: &str = "DBSIZE,GET long,LRANGE list 0 -1,SCARD set,HMGET hash 1 700,PEXPIRETIME hash,TTL list,ZRANGE zset 0 -1,\
+    XPENDING stream g,XINFO GROUPS stream,XREADGROUP GROUP g c STREAMS stream 0,\
+    XRANGE stream - +,XADD stream 5-* a 1,XADD empty 9-* a 1,XLEN empty,SELECT 15,PEXPIRETIME far";
+
 struct Setup {
     reference: ReferenceValkey,
     drover: Redis,
@@ -45,7 +61,7 @@ impl Setup {
 }
 
 /// Commas separate the commands.
-async fn assert_same(source: &mut Client, target: &mut Client, commands: &str) {
+pub async fn assert_same(source: &mut Client, target: &mut Client, commands: &str) {
     for line in commands.split(',') {
         let (original, copy) = (call(source, line).await, call(target, line).await);
         assert!(original == copy, "{line}: {:.500} became {:.500}", show(&original), show(&copy));
@@ -55,25 +71,10 @@ async fn assert_same(source: &mut Client, target: &mut Client, commands: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_copies_every_type_with_its_expiry_and_notices_a_writer() {
     let setup = Setup::start(&[]).await;
-    let script = r"
-        for i = 1, 700 do
-            c('rpush', 'list', i) c('sadd', 'set', 'm' .. i) c('hset', 'hash', i, i) c('zadd', 'zset', i / 7, i)
-            c('xadd', 'stream', '5-' .. i, 'a', i, 'a', '') c('set', 'k' .. i % 250, i)
-        end
-        for i = 1, 3 do c('rpush', 'list', string.rep(i, 3e5)) end
-        c('mset', '', '', '\0\255', '\0', 'long', string.rep('abc', 3e5)) c('zadd', 'zset', '-inf', 'low', '-0', 'zero')
-        c('xgroup', 'create', 'stream', 'g', 0) c('xreadgroup', 'group', 'g', 'c', 'streams', 'stream', '>')
-        c('xgroup', 'createconsumer', 'stream', 'g', 'idle') c('xack', 'stream', 'g', '5-2') c('xtrim', 'stream', 'minid', '5-9')
-        c('xdel', 'stream', '5-700') c('xadd', 'empty', 'maxlen', 0, '9-9', 'a', 1)
-        c('expire', 'hash', 3600) c('expire', 'k1', 1e12)
-        c('select', 15) c('set', 'far', 1, 'ex', 3600)";
-    setup.fill(script).await;
+    setup.fill(&format!("{EVERY_TYPE} c('select', 15) c('set', 'far', 1, 'ex', 3600)")).await;
     setup.assert_import("", 0, &["verified 260 keys"]).await;
     let (mut source, mut target) = (setup.source().await, setup.drover.client(1).await);
-    let reads = "DBSIZE,GET long,LRANGE list 0 -1,SCARD set,HMGET hash 1 700,PEXPIRETIME hash,TTL list,ZRANGE zset 0 -1,\
-                 XPENDING stream g,XINFO GROUPS stream,XREADGROUP GROUP g c STREAMS stream 0,\
-                 XRANGE stream - +,XADD stream 5-* a 1,XADD empty 9-* a 1,XLEN empty,SELECT 15,PEXPIRETIME far";
-    assert_same(&mut source, &mut target, reads).await;
+    assert_same(&mut source, &mut target, EVERY_TYPE_READS).await;
     setup.assert_import("", 4, &["is not empty", "nothing was changed"]).await;
 
     let writer = async {

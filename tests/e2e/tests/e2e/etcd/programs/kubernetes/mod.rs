@@ -21,6 +21,7 @@ use tokio::time::timeout;
 use self::server::ApiServer;
 use self::workload::{EVENTS, MAPS, SPLITS, Workload, version, watch};
 use crate::cli::Cli;
+use crate::etcd::export::Target;
 use crate::etcd::{Etcd, range};
 use crate::programs::{Process, script, wrapper};
 
@@ -119,7 +120,7 @@ async fn objects(server: &ApiServer) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn an_import_keeps_the_objects_and_their_resource_versions() {
+async fn the_api_server_keeps_its_objects_through_an_import_and_an_export() {
     let (source, etcd) = (ReferenceEtcd::start(&[]).await.unwrap(), Etcd::single().await);
     let (url, dir) = (format!("http://{}", source.address()), etcd.cluster.dir());
     let (server, mut workload) = (ApiServer::start(dir, &url, &[]).await, Workload::default());
@@ -144,12 +145,34 @@ async fn an_import_keeps_the_objects_and_their_resource_versions() {
 
     let server = ApiServer::on_drover(&etcd, &[]).await;
     assert_eq!(objects(&server).await, before);
-    let events = pb::RangeRequest { range_end: "/registry/events0".into(), ..range("/registry/events/") };
-    let events = etcd.client(1).call(events).await.unwrap().kvs;
+    let all_events = pb::RangeRequest { range_end: "/registry/events0".into(), ..range("/registry/events/") };
+    let events = etcd.client(1).call(all_events.clone()).await.unwrap().kvs;
     assert!(!events.is_empty() && events.iter().all(|event| event.lease != 0), "{events:?}");
     assert_eq!(server.send("GET", &list_at(old), None).await.body["reason"], "Expired");
     // These start from the objects that etcd returned.
     workload.contend(&server, "a1").await;
+    workload.round(&server).await;
+
+    let target = Target::prepare(&etcd, &[], "").await;
+    let (mut before, old) = (objects(&server).await, version(&server.get(MAPS).await));
+    let stale = server.get(&format!("{MAPS}/a1")).await;
+    drop(server);
+    target.assert_export("", 0, "exported").await;
+    let server = ApiServer::start(dir, &format!("http://{}", target.reference.address()), &[]).await;
+    let after = objects(&server).await;
+    for (object, copy) in before["items"].as_array_mut().unwrap().iter_mut().zip(after["items"].as_array().unwrap()) {
+        assert!(version(copy) > old, "{copy}");
+        object["metadata"]["resourceVersion"] = version(copy).to_string().into();
+    }
+    assert_eq!(after, before);
+    let events = target.client.call(all_events).await.unwrap().kvs;
+    assert!(!events.is_empty() && events.iter().all(|event| event.lease != 0), "{events:?}");
+    // A controller that kept running must list again, and cannot overwrite from its cache.
+    let resumed = server.send("GET", &format!("{MAPS}?watch=1&resourceVersion={old}"), None).await;
+    assert_eq!(resumed.body["object"]["reason"], "Expired", "{resumed:?}");
+    assert_eq!(server.send("PUT", &format!("{MAPS}/a1"), Some(&stale)).await.body["reason"], "Conflict");
+    workload.reload(&server).await;
+    workload.contend(&server, "e1").await;
     workload.round(&server).await;
 }
 

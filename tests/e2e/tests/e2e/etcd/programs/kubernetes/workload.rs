@@ -56,6 +56,13 @@ impl Workload {
         self.changes.clone()
     }
 
+    /// Reads all objects again, for their new resource versions.
+    pub async fn reload(&mut self, server: &ApiServer) {
+        for (name, object) in &mut self.objects {
+            *object = server.get(&format!("{MAPS}/{name}")).await;
+        }
+    }
+
     async fn create(&mut self, server: &ApiServer, name: &str) {
         let object = json!({ "metadata": { "name": name }, "data": { "text": "" } });
         let reply = server.send("POST", MAPS, Some(&object)).await;

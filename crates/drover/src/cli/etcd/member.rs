@@ -1,18 +1,23 @@
-//! Reads the keys and leases of one etcd member. Every read is linearizable.
+//! A connection to one etcd member, or to the etcd port of a Drover node. Every read is linearizable.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::Result;
 use bytes::Bytes;
-use drover_client::{Error, Reason};
+use drover_client::{ClusterId, Error, Reason};
 use drover_etcdtypes::{Client, Method, pb};
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
+use indicatif::ProgressBar;
+use tonic::transport::Endpoint;
 use tonic::{Code, Status, Streaming};
 
-use super::args::SourceArgs;
+use super::args::MemberArgs;
+use super::target::PARALLEL;
 use super::{dial, refusal, retry};
-use crate::cli::importing::read_password;
+use crate::cli::Global;
+use crate::cli::importing::{read_password, show_phase};
 
 /// As a key, the lowest one. As the end of a range, no bound.
 pub const NUL: Bytes = Bytes::from_static(b"\0");
@@ -22,8 +27,9 @@ const MAX_PAGE_KEYS: usize = 2_000;
 /// A larger page is dropped unread, and requested again with fewer keys.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
-pub struct Source {
-    url: String,
+pub struct Member {
+    /// Its name in messages.
+    name: String,
     timeout: Duration,
     anonymous: Client,
     login: Option<pb::AuthenticateRequest>,
@@ -34,29 +40,45 @@ pub struct Source {
     page_keys: Cell<usize>,
 }
 
-impl Source {
-    /// Checks that all keys can be read. This does not retry, so a wrong argument fails at once.
-    pub async fn connect(args: &SourceArgs, timeout: Duration) -> Result<Self> {
+impl Member {
+    pub async fn connect(args: &MemberArgs, timeout: Duration) -> Result<Self> {
         let password = args.etcd_password_file.as_deref().map(read_password).transpose()?;
-        let mut source = Self {
-            url: args.url.clone(),
-            timeout,
-            anonymous: Client::new(dial::channel(args)?).with_max_response_bytes(MAX_RESPONSE_BYTES),
-            login: args
-                .etcd_user
-                .clone()
-                .zip(password)
-                .map(|(name, password)| pb::AuthenticateRequest { name, password }),
-            authenticated: RefCell::default(),
-            cluster_id: 0,
-            newest: Cell::new(0),
-            page_keys: Cell::new(16),
-        };
-        let response = source.send(count_all()).await.map_err(|status| source.error(status));
-        let advice = "nothing was changed; check the URL, and that the --etcd-* options give access to all keys";
-        let response = response.map_err(|error| Error { message: format!("{}; {advice}", error.message), ..error })?;
-        source.cluster_id = response.header.unwrap_or_default().cluster_id;
-        Ok(source)
+        let login =
+            args.etcd_user.clone().zip(password).map(|(name, password)| pb::AuthenticateRequest { name, password });
+        let advice = "check the URL, and that the --etcd-* options give access to all keys";
+        Self::open(format!("etcd at {}", args.url), Client::new(dial::channel(args)?), login, timeout, advice).await
+    }
+
+    pub async fn connect_drover(global: &Global, address: &str) -> Result<Self> {
+        let (dialer, token) = global.credentials.dialer()?;
+        let mut client = Client::new(dialer.connect_lazy(Endpoint::from_shared(format!("http://{address}"))?));
+        if let Some(token) = token {
+            client = client.with_metadata("token", token.parse()?);
+        }
+        let advice = "check that --from is a node's --etcd-listen address, and that the user may read all keys";
+        Self::open(format!("Drover at {address}"), client, None, global.timeout, advice).await
+    }
+
+    /// Checks that all keys can be read. This does not retry, so a wrong argument fails at once.
+    async fn open(
+        name: String,
+        client: Client,
+        login: Option<pb::AuthenticateRequest>,
+        timeout: Duration,
+        advice: &str,
+    ) -> Result<Self> {
+        let anonymous = client.with_max_response_bytes(MAX_RESPONSE_BYTES);
+        let (authenticated, newest, page_keys) = (RefCell::default(), Cell::new(0), Cell::new(16));
+        let member = Self { name, timeout, anonymous, login, authenticated, cluster_id: 0, newest, page_keys };
+        let advise =
+            |error: Error| Error { message: format!("{}; nothing was changed; {advice}", error.message), ..error };
+        let response = member.send(count_all()).await.map_err(|status| advise(member.error(status)))?;
+        Ok(Self { cluster_id: response.header.unwrap_or_default().cluster_id, ..member })
+    }
+
+    /// Whether this is a port of that Drover cluster.
+    pub fn is_in(&self, cluster: ClusterId) -> bool {
+        cluster.0.starts_with(&self.cluster_id.to_be_bytes())
     }
 
     pub fn cluster_id(&self) -> u64 {
@@ -73,11 +95,12 @@ impl Source {
         Ok((response.count.unsigned_abs(), self.revision_of(response.header)?))
     }
 
-    /// Some keys from `key` on, and their revision. That is the current one, so no compaction can fail the read.
-    pub async fn page(&self, key: &Bytes) -> Result<(pb::RangeResponse, i64)> {
+    /// Some keys from `key` on, and the current revision. A `revision` of zero reads at that one, which is never compacted.
+    pub async fn page(&self, key: &Bytes, revision: i64) -> Result<(pb::RangeResponse, i64)> {
         loop {
             let keys = self.page_keys.get();
-            let request = pb::RangeRequest { key: key.clone(), limit: keys as i64, count_only: false, ..count_all() };
+            let request =
+                pb::RangeRequest { key: key.clone(), limit: keys as i64, revision, count_only: false, ..count_all() };
             match retry(is_temporary, async || self.send(request.clone()).await).await {
                 Ok(page) => {
                     let bytes: usize = page.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
@@ -92,8 +115,29 @@ impl Source {
         }
     }
 
-    pub async fn lease_ids(&self) -> Result<Vec<i64>> {
-        Ok(self.call(pb::LeaseLeasesRequest {}).await?.leases.iter().map(|lease| lease.id).collect())
+    /// The granted TTLs of the leases that have not ended, by id.
+    pub async fn leases(&self, bar: &ProgressBar) -> Result<BTreeMap<i64, i64>> {
+        let leases = self.call(pb::LeaseLeasesRequest {}).await?.leases;
+        show_phase(bar, "reading {bar:30} {pos}/{len} leases");
+        bar.set_length(leases.len() as u64);
+        let ttls = stream::iter(&leases).map(|lease| self.granted_ttl(lease.id)).buffered(PARALLEL);
+        let ttls: Vec<_> = ttls.inspect(|_| bar.inc(1)).try_collect().await?;
+        Ok(leases.iter().zip(ttls).filter_map(|(lease, ttl)| Some((lease.id, ttl?))).collect())
+    }
+
+    /// Restarts the TTLs of leases, and returns them. That of a missing lease is zero.
+    pub async fn renew(&self, ids: &[i64]) -> Result<Vec<i64>, Error> {
+        let attempt = async || {
+            let requests = Vec::from_iter(ids.iter().map(|id| pb::LeaseKeepAliveRequest { id: *id }));
+            let mut responses = self.timed(self.client().await?.stream(stream::iter(requests))).await?;
+            let mut ttls = Vec::new();
+            while let Some(response) = self.timed(responses.message()).await? {
+                ttls.push(response.ttl);
+            }
+            if ttls.len() == ids.len() { Ok(ttls) } else { Err(Status::unavailable("it ended the keep-alives")) }
+        };
+        let ttls = retry(is_temporary, async || attempt().await.inspect_err(|_| drop(self.authenticated.take())));
+        ttls.await.map_err(|status| self.error(status))
     }
 
     /// The granted TTL of a lease in seconds, unless the lease has ended.
@@ -121,19 +165,28 @@ impl Source {
         let causes = std::iter::successors(std::error::Error::source(&status), |cause| cause.source());
         let why = causes.last().map_or_else(|| status.message().to_owned(), ToString::to_string);
         let reason = if is_temporary(&status) { Reason::Unavailable } else { Reason::FailedPrecondition };
-        Error::definite(reason, format!("cannot read etcd at {}: {why}", self.url))
+        Error::definite(reason, format!("a request to {} failed: {why}", self.name))
     }
 
     fn revision_of(&self, header: Option<pb::ResponseHeader>) -> Result<i64> {
         let pb::ResponseHeader { cluster_id, revision, .. } = header.unwrap_or_default();
         if cluster_id != self.cluster_id || revision < self.newest.replace(revision) {
-            return Err(refusal(format!("etcd at {} was replaced or restored during the import", self.url)));
+            return Err(refusal(format!("{} was replaced or restored during the copy", self.name)));
         }
         Ok(revision)
     }
 
-    async fn call<M: Method + Clone>(&self, request: M) -> Result<M::Response, Error> {
+    pub async fn call<M: Method + Clone>(&self, request: M) -> Result<M::Response, Error> {
         retry(is_temporary, async || self.send(request.clone()).await).await.map_err(|status| self.error(status))
+    }
+
+    /// Like [`Member::call`], for a request that may be refused with `code`. Returns the text of that refusal.
+    pub async fn call_allowing<M: Method + Clone>(&self, request: M, code: Code) -> Result<Option<String>, Error> {
+        match retry(is_temporary, async || self.send(request.clone()).await).await {
+            Ok(_) => Ok(None),
+            Err(status) if status.code() == code => Ok(Some(status.message().to_owned())),
+            Err(status) => Err(self.error(status)),
+        }
     }
 
     async fn send<M: Method>(&self, request: M) -> Result<M::Response, Status> {

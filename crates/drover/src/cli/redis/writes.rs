@@ -1,0 +1,92 @@
+//! Notices every write to Drover's Redis databases, through native watches of their keyspaces.
+//!
+//! A comparison would miss a write to a key that it has passed, and a job that is pushed and popped again.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use drover_client::{Client, Error, Interval, Reason, Watch, WatchEvent, WatchQuery};
+use drover_protocols::REDIS;
+
+use super::inventory::DATABASES;
+use super::reply::{Result, refusal};
+use super::report::Finding;
+use crate::cli::importing::retry;
+
+/// The metadata row of a stream's consumer groups extends its parent's key by this mark and two integers.
+const NESTED_MARK: &[u8] = b"\0nested\0";
+const NESTED_BYTES: usize = NESTED_MARK.len() + 2 * size_of::<u64>();
+
+pub struct Writes {
+    cluster: Client,
+    /// The keyspace of database 0. Release 0.5 does not report it, and then all Redis keyspaces are watched.
+    first: Option<String>,
+    watches: BTreeMap<String, Watch>,
+}
+
+impl Writes {
+    pub async fn watch(cluster: Client, first: Option<String>) -> Result<Self> {
+        let mut writes = Self { cluster, first, watches: BTreeMap::new() };
+        for name in writes.keyspaces().await? {
+            let query = WatchQuery::new(REDIS.rows(&Interval::all())).previous();
+            let watch = writes.cluster.keyspace(&name).await?.watch(query).await?;
+            writes.watches.insert(name, watch);
+        }
+        Ok(writes)
+    }
+
+    /// Describes a write, if any was acknowledged before this call. Cancelling the call loses none.
+    pub async fn find(&mut self, timeout: Duration) -> Result<Option<Finding>> {
+        let is_temporary = |error: &Error| error.is_transient() || error.reason == Reason::Timeout;
+        let late =
+            || Error::definite(Reason::Timeout, "the watch of Drover's writes made no progress within --timeout");
+        retry(is_temporary, async || tokio::time::timeout(timeout, self.catch_up()).await.map_err(|_| late())?).await
+    }
+
+    async fn catch_up(&mut self) -> Result<Option<Finding>> {
+        let finding = |key, name: &str| Finding { db: None, key, what: format!("a client wrote to keyspace {name}") };
+        let now = self.cluster.now().await?;
+        if let Some(new) = self.keyspaces().await?.iter().find(|name| !self.watches.contains_key(*name)) {
+            return Ok(Some(finding(None, new)));
+        }
+        for (name, watch) in &mut self.watches {
+            watch.request_progress();
+            loop {
+                let batch = watch.next().await?;
+                if let Some(key) = batch.events.iter().find_map(written_key) {
+                    return Ok(Some(finding(Some(key.into()), name)));
+                }
+                if batch.resolved_ts >= now {
+                    break;
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Fails for a detached database, whose keys the port does not show.
+    async fn keyspaces(&self) -> Result<Vec<String>> {
+        let mut names = Vec::new();
+        for keyspace in self.cluster.keyspaces(false).await?.keyspaces {
+            let name = keyspace.name;
+            let is_database =
+                |first: &String| name == *first || DATABASES.skip(1).any(|db| name == format!("{first}-{db}"));
+            match keyspace.served.filter(|one| one.protocol == REDIS.name && self.first.iter().all(is_database)) {
+                Some(served) if served.attached => names.push(name),
+                Some(_) => return Err(refusal(format!("keyspace {name} is detached; attach or drop it"))),
+                None => {}
+            }
+        }
+        Ok(names)
+    }
+}
+
+/// The key that a client has changed. Every change puts a metadata row, or deletes that of a key which has not expired.
+/// The node does neither when it sweeps dead rows and builds indexes.
+fn written_key(event: &WatchEvent) -> Option<Vec<u8>> {
+    let (name, rest) = REDIS.decode(&event.key)?;
+    let is_metadata =
+        rest.chunks(NESTED_BYTES).all(|level| level.len() == NESTED_BYTES && level.starts_with(NESTED_MARK));
+    let is_write = if event.version.is_some() { is_metadata } else { rest.is_empty() && event.previous.is_some() };
+    is_write.then_some(name)
+}
