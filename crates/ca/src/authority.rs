@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use drover_tls::pem::Pem;
-use drover_tls::{Certificate, ClusterKey, FileError, Files, Validity};
+use drover_tls::{Certificate, ClusterKey, FileError, Files, RevocationList, Validity};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     PublicKeyData,
@@ -24,7 +24,7 @@ pub fn valid_for(lifetime: Duration) -> Validity {
 /// The paths of a CA's bundle and key, and of the certificates that it issues.
 #[derive(Debug, Clone)]
 pub struct Authority {
-    dir: PathBuf,
+    pub(crate) dir: PathBuf,
     bundle: PathBuf,
     key: PathBuf,
 }
@@ -82,12 +82,16 @@ impl Authority {
         self.add(&Pem::read(&self.bundle)?.certificates()?, validity, Existing::Replace)
     }
 
-    /// Removes all CAs but the one that signs from the bundle.
+    /// Removes all CAs but the one that signs from the bundle, and then their revocation lists.
     ///
     /// # Errors
-    /// If the bundle or the key is unusable, or the bundle cannot be written.
+    /// If the bundle, the lists or the key is unusable, or a file cannot be written.
     pub fn retire(&self) -> Result<(), FileError> {
-        commit([Staged::certificates(&self.bundle, [&*self.signer()?.0.der])?], Existing::Replace)
+        let ((ca, _), mut retired) = (self.signer()?, Pem::read(&self.bundle)?.certificates()?);
+        let has_lists = !RevocationList::read(&self.revocations(), &retired)?.is_empty();
+        retired.retain(|other| *other != ca);
+        commit([Staged::certificates(&self.bundle, [&*ca.der])?], Existing::Replace)?;
+        if has_lists { self.write_list(&[], &retired) } else { Ok(()) }
     }
 
     /// Whether the chain in the file at `path` names the signing CA as an issuer. Signatures are not checked.
@@ -138,7 +142,7 @@ impl Authority {
         staged.into_iter().try_for_each(|file| commit([file], existing))
     }
 
-    fn signer(&self) -> Result<(Certificate, KeyPair), FileError> {
+    pub(crate) fn signer(&self) -> Result<(Certificate, KeyPair), FileError> {
         if matches!(self.bundle.try_exists(), Ok(false)) {
             return Err(FileError::new(&self.bundle, "does not exist; run `drover cert ca` first"));
         }

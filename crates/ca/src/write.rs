@@ -27,9 +27,17 @@ pub(crate) struct Staged<'a> {
 
 impl<'a> Staged<'a> {
     pub fn certificates<'d>(path: &'a Path, all: impl IntoIterator<Item = &'d [u8]>) -> Result<Self, FileError> {
+        Self::sections(path, "CERTIFICATE", all)
+    }
+
+    pub fn sections<'d>(
+        path: &'a Path,
+        kind: &str,
+        all: impl IntoIterator<Item = &'d [u8]>,
+    ) -> Result<Self, FileError> {
         let sections = all.into_iter().map(|der| {
             let lines: String = der.chunks(48).map(|line| BASE64_STANDARD.encode(line) + "\n").collect();
-            format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n")
+            format!("-----BEGIN {kind}-----\n{lines}-----END {kind}-----\n")
         });
         Self::new(path, &sections.collect::<String>(), 0o644)
     }

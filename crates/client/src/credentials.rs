@@ -39,8 +39,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Uses TLS, and trusts only the CAs in this PEM file. The client reloads its files when they change. Default:
-    /// plaintext.
+    /// Uses TLS, and trusts only the CAs in this PEM file. Their revocation lists apply if they are beside it, as
+    /// `ca.crl` for `ca.crt`. The client reloads its files when they change. Default: plaintext.
     #[must_use]
     pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.credentials.ca = Some(path.into());

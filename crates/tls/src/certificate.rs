@@ -114,6 +114,8 @@ pub struct Certificate {
     pub subject: Result<Subject, String>,
     /// The distinguished name of the issuer.
     pub issuer: String,
+    /// The serial number, big-endian and without leading zeros.
+    pub serial: Vec<u8>,
     /// The host names and IP addresses.
     pub names: Vec<String>,
     /// When it is valid.
@@ -136,13 +138,11 @@ impl Certificate {
     pub fn parse(der: &[u8]) -> Result<Self, String> {
         let (_, parsed) = x509_parser::parse_x509_certificate(der).map_err(|error| error.to_string())?;
         let names = parsed.subject_alternative_name().map_err(|error| error.to_string())?;
-        let time = |time: ASN1Time| {
-            SystemTime::UNIX_EPOCH + Duration::from_secs(time.timestamp().clamp(0, MAX_UNIX_SECONDS).unsigned_abs())
-        };
         let is_v3 = parsed.version() == X509Version::V3;
         Ok(Self {
             subject: Subject::of(parsed.subject()),
             issuer: parsed.issuer().to_string(),
+            serial: parsed.serial.to_bytes_be(),
             names: names.iter().flat_map(|names| &names.value.general_names).filter_map(host).collect(),
             validity: Validity::new(time(parsed.validity().not_before), time(parsed.validity().not_after)),
             // A version 1 root has no extension to say so.
@@ -164,6 +164,10 @@ impl Certificate {
 /// The host of `address` (`host:port`).
 pub(crate) fn server_name(address: &str) -> Option<ServerName<'static>> {
     address.rsplit_once(':')?.0.trim_matches(['[', ']']).to_owned().try_into().ok()
+}
+
+pub(crate) fn time(time: ASN1Time) -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_secs(time.timestamp().clamp(0, MAX_UNIX_SECONDS).unsigned_abs())
 }
 
 fn host(name: &GeneralName<'_>) -> Option<String> {

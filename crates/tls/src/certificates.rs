@@ -1,7 +1,7 @@
 //! Keeps the certificates in step with their files.
 //!
-//! Polling compares contents, because times and inodes do not show every way to replace a file. The CAs and the pair
-//! reload separately, so that a broken pair cannot delay the removal of a CA.
+//! Polling compares contents, because times and inodes do not show every way to replace a file. The CAs, their
+//! revocation lists and the pair reload separately, so that one broken file cannot delay a change to another.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -42,6 +42,24 @@ pub(crate) struct Current {
 }
 
 impl Current {
+    /// Replaces `trust` only if it has changed, because every open connection is then verified again.
+    fn reload_trust(&mut self, files: &Files, contents: &Contents) {
+        let old = Arc::clone(&self.trust);
+        let mut trust = contents.ca.clone().and_then(|pem| Trust::parse(&pem)).unwrap_or_else(|problem| {
+            self.problems.push(problem);
+            Trust::clone(&old)
+        });
+        let (revocations, problem) =
+            old.revocations.reload(&files.revocations(), contents.revocations.clone(), &trust.authorities);
+        trust.revocations = revocations;
+        self.problems.extend(problem);
+        if trust.authorities != old.authorities || trust.revocations != old.revocations {
+            let revoked: usize = trust.revocations.lists.iter().map(|list| list.revoked.len()).sum();
+            tracing::info!(count = trust.authorities.len(), revoked, "reloaded the trusted CAs and their revocations");
+            self.trust = Arc::new(trust);
+        }
+    }
+
     /// Only access keys need the file, so a node also starts with a damaged one.
     fn load_cluster_key(&mut self, contents: &Contents) {
         match contents.cluster_key.clone().map(|file| ClusterKey::parse(&file?)).transpose() {
@@ -63,6 +81,10 @@ pub struct Summary {
     pub ca: Validity,
     /// The name of a trusted CA above the certificate's own issuer. All its other issuers are trusted too.
     pub ca_above_issuer: Option<String>,
+    /// A fingerprint of the revoked certificates, or empty if there are none.
+    pub revocations_id: String,
+    /// Why the revocation lists may be incomplete. Each continues a sentence about their file.
+    pub revocation_warnings: Vec<String>,
     /// Why files on disk are not in use.
     pub problems: Vec<FileError>,
 }
@@ -94,7 +116,12 @@ impl Certificates {
 
     fn load_once(files: Files, is_node: bool) -> Result<Arc<Self>, FileError> {
         let contents = files.read(is_node);
-        let trust = Arc::new(Trust::parse(&contents.ca.clone()?)?);
+        let mut trust = Trust::parse(&contents.ca.clone()?)?;
+        match trust.revocations.reload(&files.revocations(), contents.revocations.clone(), &trust.authorities) {
+            (revocations, None) => trust.revocations = revocations,
+            (_, Some(problem)) => return Err(problem),
+        }
+        let trust = Arc::new(trust);
         let identity = contents.pair.clone()?.map(|pair| match is_node {
             true => usable(&pair, &trust, is_node, SystemTime::now()),
             false => Identity::parse(&pair, &trust).map(Arc::new),
@@ -121,6 +148,8 @@ impl Certificates {
             ca_above_issuer: identity.as_ref().and_then(|identity| trust.ca_above_issuer(&identity.chain)),
             chain: identity.map(|identity| identity.validity()),
             ca: first_to_expire(&trust.authorities),
+            revocations_id: trust.revocations.id.clone(),
+            revocation_warnings: trust.revocations.warnings(&trust.authorities, SystemTime::now()),
             problems,
         }
     }
@@ -169,14 +198,7 @@ impl Certificates {
     fn reload(&self, contents: &Contents, now: SystemTime) {
         let mut next = self.current();
         let known = std::mem::take(&mut next.problems);
-        match contents.ca.clone().and_then(|pem| Trust::parse(&pem)) {
-            Ok(trust) if trust.authorities == next.trust.authorities => {}
-            Ok(trust) => {
-                tracing::info!(count = trust.authorities.len(), "reloaded the trusted CAs");
-                next.trust = Arc::new(trust);
-            }
-            Err(problem) => next.problems.push(problem),
-        }
+        next.reload_trust(&self.files, contents);
         let pair = contents.pair.clone().transpose();
         match pair.map(|pair| usable(&pair?, &next.trust, self.is_node, now)) {
             Some(Ok(new)) if next.identity.as_ref().is_none_or(|old| old.chain != new.chain) => {

@@ -71,6 +71,7 @@ fn refusal(alert: AlertDescription, own: Option<Validity>) -> String {
         AlertDescription::CertificateExpired => own
             .and_then(|own| own.check(SystemTime::now()).err())
             .unwrap_or_else(|| "has expired or is not valid yet by its clock".to_owned()),
+        AlertDescription::CertificateRevoked => "has been revoked".to_owned(),
         AlertDescription::UnsupportedCertificate => "lacks the extended key usage for this side".to_owned(),
         AlertDescription::BadCertificate | AlertDescription::CertificateUnknown => {
             "has a wrong host name, subject or CA".to_owned()
@@ -90,6 +91,7 @@ pub(crate) fn fault(error: &rustls::Error) -> String {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             "is not signed by a trusted CA; check ca.crt, and that any intermediates follow the certificate".to_owned()
         }
+        CertificateError::Revoked => "has been revoked; issue a new one".to_owned(),
         CertificateError::ExpiredContext { not_after, .. } => format!("expired at {}; renew it", date(not_after)),
         CertificateError::NotValidYetContext { not_before, .. } => {
             format!("is not valid until {}; check the clocks", date(not_before))

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::pem::Pem;
+use crate::revocation_list::read_if_present;
 use crate::{ClusterKey, FileError};
 
 /// The PEM files of one side of a connection.
@@ -19,6 +20,7 @@ pub struct Files {
 #[derive(PartialEq, Eq)]
 pub(crate) struct Contents {
     pub ca: Result<Pem, FileError>,
+    pub revocations: Option<Result<Vec<u8>, FileError>>,
     pub pair: Result<Option<(Pem, Pem)>, FileError>,
     pub cluster_key: Option<Result<Pem, FileError>>,
 }
@@ -40,10 +42,16 @@ impl Files {
         (dir.join(format!("{prefix}{name}.crt")), dir.join(format!("{prefix}{name}.key")))
     }
 
+    /// The optional file of revocation lists. It has the name of the CAs' file, with the extension `crl`.
+    pub fn revocations(&self) -> PathBuf {
+        self.ca.with_extension("crl")
+    }
+
     pub(crate) fn read(&self, is_node: bool) -> Contents {
         let pair = self.pair.as_ref().map(|(certificate, key)| Ok((Pem::read(certificate)?, Pem::read(key)?)));
         let own = self.pair.as_ref().filter(|_| is_node);
         let cluster_key = own.and_then(|(_, key)| ClusterKey::read(&key.with_file_name(ClusterKey::FILE)));
-        Contents { ca: Pem::read(&self.ca), pair: pair.transpose(), cluster_key }
+        let revocations = read_if_present(&self.revocations());
+        Contents { ca: Pem::read(&self.ca), revocations, pair: pair.transpose(), cluster_key }
     }
 }

@@ -10,7 +10,8 @@
 //!
 //! - Only a node certificate passes as a server, whatever names and key usages a user's certificate has.
 //! - Every connection verifies the whole chain. Sessions are never resumed.
-//! - A stream fails once the other side's certificate has expired or lost its CA.
+//! - A stream fails once the other side's certificate has expired, lost its CA, or is in a [`RevocationList`].
+//! - A damaged or deleted file of such lists takes back no revocation while the process runs.
 //! - A dial succeeds only after the node has accepted the certificate, so a refusal proves that nothing was sent.
 //! - A dial tries every address of a name, so a dead or silent one only delays it.
 //! - No message contains any part of a key file. There is no process-wide state.
@@ -27,6 +28,8 @@ mod files;
 mod identity;
 pub mod pem;
 mod race;
+mod revocation_list;
+mod revocations;
 mod stream;
 mod throttle;
 mod trust;
@@ -38,5 +41,6 @@ pub use dial::Dialer;
 pub use error::{FileError, HandshakeError};
 pub use files::Files;
 pub use race::race;
+pub use revocation_list::RevocationList;
 pub use stream::{Protocol, Stream};
 pub use throttle::Throttle;

@@ -24,17 +24,7 @@ impl Pem {
     /// # Errors
     /// If it is not a readable file of at most 1 MiB.
     pub fn read(path: &Path) -> Result<Self, FileError> {
-        let unreadable = |error| FileError::new(path, format!("cannot be read: {error}"));
-        // Opening a pipe would block.
-        if !std::fs::metadata(path).map_err(unreadable)?.is_file() {
-            return Err(FileError::new(path, "is not a regular file"));
-        }
-        let mut bytes = Vec::new();
-        File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)).map_err(unreadable)?;
-        match bytes.len() as u64 {
-            ..=MAX_FILE_BYTES => Ok(Self::new(path, &bytes)),
-            _ => Err(FileError::new(path, "is larger than 1 MiB")),
-        }
+        Ok(Self::new(path, &read_bytes(path)?))
     }
 
     /// Takes the bytes of the file at `path`, as editors save them or `cat` joins them.
@@ -73,7 +63,7 @@ impl Pem {
             .map_err(|keys| self.error(format!("has {} private keys in PEM format, not one", keys.len())))
     }
 
-    fn sections<T: PemObject>(&self) -> Result<Vec<T>, FileError> {
+    pub(crate) fn sections<T: PemObject>(&self) -> Result<Vec<T>, FileError> {
         // The parser takes a section with a damaged first line for a comment.
         let is_whole = self.text.matches("-----BEGIN ").count() == self.text.matches("-----END ").count()
             && self.text.lines().last().is_none_or(|line| !"-----BEGIN".starts_with(line));
@@ -84,5 +74,19 @@ impl Pem {
 
     pub(crate) fn error(&self, problem: impl Into<String>) -> FileError {
         FileError::new(&self.path, problem)
+    }
+}
+
+pub(crate) fn read_bytes(path: &Path) -> Result<Vec<u8>, FileError> {
+    let unreadable = |error| FileError::new(path, format!("cannot be read: {error}"));
+    // Opening a pipe would block.
+    if !std::fs::metadata(path).map_err(unreadable)?.is_file() {
+        return Err(FileError::new(path, "is not a regular file"));
+    }
+    let mut bytes = Vec::new();
+    File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)).map_err(unreadable)?;
+    match bytes.len() as u64 {
+        ..=MAX_FILE_BYTES => Ok(bytes),
+        _ => Err(FileError::new(path, "is larger than 1 MiB")),
     }
 }

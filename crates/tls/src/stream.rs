@@ -64,7 +64,7 @@ struct Secured {
 pub(crate) struct Peer {
     side: Side,
     chain: Vec<CertificateDer<'static>>,
-    /// The chain needs no verification while these CAs are current and `expires` has not passed.
+    /// The chain needs no verification while these CAs and lists are current and `expires` has not passed.
     verified_by: Arc<Trust>,
     expires: SystemTime,
     close: oneshot::Sender<String>,

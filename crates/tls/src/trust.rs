@@ -1,4 +1,4 @@
-//! Verifies certificates: webpki checks the chain, and this module the subject.
+//! Verifies certificates: webpki checks the chain, and this module the subject and the revocations.
 
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use rustls::{
 };
 
 use crate::pem::Pem;
+use crate::revocations::Revocations;
 use crate::{Certificate, FileError, Subject};
 
 /// The role of a certificate's owner in a connection.
@@ -22,10 +23,11 @@ pub(crate) enum Side {
     Server,
 }
 
-/// A bundle of trusted CAs.
-#[derive(Debug)]
+/// A bundle of trusted CAs, and the certificates that they have revoked.
+#[derive(Debug, Clone)]
 pub(crate) struct Trust {
     pub authorities: Vec<Certificate>,
+    pub revocations: Revocations,
     pub provider: Arc<CryptoProvider>,
     roots: Arc<RootCertStore>,
     webpki: Arc<dyn ClientCertVerifier>,
@@ -44,7 +46,8 @@ impl Trust {
         #[allow(deprecated, reason = "ring lacks post-quantum key exchange, but needs no further build tools")]
         let (roots, provider) = (Arc::new(roots), Arc::new(rustls::crypto::ring::default_provider()));
         let webpki = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider)).build();
-        Ok(Self { authorities, provider, roots, webpki: webpki.expect("there is a CA and no revocation list") })
+        let webpki = webpki.expect("there is a CA, and webpki gets no revocation list");
+        Ok(Self { authorities, revocations: Revocations::default(), provider, roots, webpki })
     }
 
     /// The name of a trusted CA above the issuer of `chain[0]`.
@@ -77,6 +80,13 @@ impl Trust {
                     now,
                     algorithms,
                 )?;
+            }
+        }
+        if !self.revocations.lists.is_empty() {
+            for der in intermediates.iter().map(|der| &**der).chain([&**leaf]) {
+                if self.revocations.contains(&Certificate::parse(der).map_err(invalid)?) {
+                    return Err(CertificateError::Revoked.into());
+                }
             }
         }
         match (side, Certificate::parse(leaf).and_then(|leaf| leaf.subject).map_err(invalid)?) {

@@ -1,4 +1,4 @@
-//! `drover cert`: creates and lists the files of a certificate directory.
+//! `drover cert`: creates, revokes and lists the files of a certificate directory.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -54,6 +54,8 @@ pub enum Command {
         #[arg(long)]
         overwrite: bool,
     },
+    /// Add certificates to the revocation list, ca.crl, which you then copy to every node and client
+    Revoke(RevokeArgs),
     /// Show and check the certificates; exit with 1 if one is unusable
     List,
 }
@@ -66,6 +68,19 @@ pub struct IssueArgs {
     /// How long the certificate is valid, at most until the CA expires: 12h, 90d, 1y
     #[arg(long, default_value = "5y", value_parser = parse_lifetime, value_name = "DURATION")]
     lifetime: Duration,
+    /// The CA's key [default: ca.key in --certs-dir]
+    #[arg(long, value_name = "FILE")]
+    ca_key: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub struct RevokeArgs {
+    /// The certificates, such as certs/client.ada.crt
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Revoke even the current node.crt, which cuts off every node that uses it
+    #[arg(long)]
+    force: bool,
     /// The CA's key [default: ca.key in --certs-dir]
     #[arg(long, value_name = "FILE")]
     ca_key: Option<PathBuf>,
@@ -106,6 +121,7 @@ pub fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Re
             }
             return Ok(Exit::Done);
         }
+        Command::Revoke(revoke) => return revoke.run(global, dir, output),
         Command::List => certificate_files(dir).with_context(|| format!("cannot read {}", dir.display()))?,
     };
     let rows: Vec<Row> = files.iter().flat_map(|path| rows(dir, path)).collect();
@@ -149,6 +165,35 @@ pub fn ensure_node_is_named(dir: &Path, address: &str) -> anyhow::Result<()> {
 impl IssueArgs {
     fn run(self, dir: &Path, holder: &Holder) -> anyhow::Result<PathBuf> {
         Ok(Authority::new(dir, self.ca_key).issue(holder, valid_for(self.lifetime), existing(self.overwrite))?)
+    }
+}
+
+impl RevokeArgs {
+    fn run(self, global: &Global, dir: &Path, output: &mut Output) -> anyhow::Result<Exit> {
+        let leaf = |path: &Path| Pem::read(path).and_then(|pem| pem.certificates()).ok()?.into_iter().next();
+        let node = leaf(&Files::pair_in(dir, "node").0);
+        ensure!(
+            self.force || node.is_none() || self.files.iter().all(|path| leaf(path) != node),
+            "revoking the current node.crt cuts off every node that uses it; nothing was changed. Keep a copy, give \
+             the nodes a new certificate, and then revoke the copy. Or pass --force"
+        );
+        let authority = Authority::new(dir, self.ca_key);
+        let revoked = authority.revoke(&self.files)?.into_iter().map(|one| {
+            let serial = one.serial.iter().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>().concat();
+            (one.subject.ok().map(|subject| subject.to_string()), serial)
+        });
+        let file = authority.revocations().display().to_string();
+        if global.json {
+            let revoked = revoked.map(|(subject, serial)| serde_json::json!({ "subject": subject, "serial": serial }));
+            output.json(&serde_json::json!({ "file": file, "revoked": revoked.collect::<Vec<_>>() }))?;
+            return Ok(Exit::Done);
+        }
+        for (subject, serial) in revoked {
+            output.line(&format!("revoked {}, serial number {serial}", subject.as_deref().unwrap_or("-")))?;
+        }
+        output.line(&format!("copy {file} to every node and client, beside ca.crt, and check `drover health`"))?;
+        output.line("any users, tokens and access keys that the holder created still work; review them")?;
+        Ok(Exit::Done)
     }
 }
 

@@ -4,13 +4,13 @@
 //! the catalog is down. Anything that it could not check becomes a warning.
 
 mod cluster;
-mod cluster_key;
 mod fixes;
 mod healing;
 mod moves;
 mod ports;
 mod problems;
 mod refusals;
+mod shared_files;
 mod space;
 #[cfg(test)]
 mod tests;

@@ -10,7 +10,7 @@ use drover_wire::proto::v1::replica_status::Role;
 use drover_wire::proto::v1::{Keyspace, NodeStatus, SplitJob};
 
 use super::cluster::{Cluster, Group, MAX_CLOCK_OFFSET_MS};
-use super::{Problem, ProblemKind as Kind, balance_summary, cluster_key, fixes, moves, ports, space, tokens};
+use super::{Problem, ProblemKind as Kind, balance_summary, fixes, moves, ports, shared_files, space, tokens};
 use crate::json::ServedState;
 
 /// The same limit as in a node's readiness check.
@@ -225,7 +225,7 @@ pub fn warnings(cluster: &Cluster) -> Vec<String> {
         node.tls_warnings.iter().for_each(|warning| tls.entry(warning).or_default().push(*id));
     }
     warnings.extend(tls.iter().map(|(warning, nodes)| format!("{}: {warning}", list("node", nodes))));
-    warnings.extend(cluster_key::warning(cluster));
+    warnings.extend(shared_files::warnings(cluster));
     warnings.extend(tokens::warnings(cluster));
     warnings.extend(super::verification::warnings(cluster));
     match &observed.policy {

@@ -88,6 +88,7 @@ impl NodeView {
             tls_stage: self.tls.stage_name().to_owned(),
             tls_warnings: self.tls.warnings().into_iter().chain(self.authority.0.access_key_warning()).collect(),
             cluster_key_id: self.authority.0.cluster_key_id(),
+            revocations_id: self.tls.revocations_id(),
             expiring_tokens: self.authority.0.expiring_tokens(),
             draining: self.front.is_draining(),
             replicas: self.directory.replicas().into_iter().map(|(id, replica)| replica_status(id, &replica)).collect(),

@@ -24,6 +24,11 @@ impl NodeTls {
         own.is_none_or(|own| own.covers(&self.advertised))
     }
 
+    /// A fingerprint of the revoked certificates, or empty if there are none.
+    pub(crate) fn revocations_id(&self) -> String {
+        self.certificates.as_ref().map(|certificates| certificates.summary().revocations_id).unwrap_or_default()
+    }
+
     /// The risks that an operator should know of.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::from_iter(
@@ -83,5 +88,6 @@ fn certificate_warnings(summary: &Summary, advertised: &str, now: SystemTime) ->
         uncovered.map(|_| format!("node.crt lacks the host name of the advertised address {advertised}; add it")),
     ];
     let on_disk = summary.problems.iter().map(|problem| format!("{problem}; its last usable version is in use"));
-    in_use.into_iter().flatten().chain(on_disk)
+    let lists = summary.revocation_warnings.iter().map(|warning| format!("ca.crl {warning}"));
+    in_use.into_iter().flatten().chain(lists).chain(on_disk)
 }

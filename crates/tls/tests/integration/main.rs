@@ -4,6 +4,7 @@
 
 mod handshakes;
 mod reload;
+mod revocation;
 
 use std::path::PathBuf;
 use std::process::Command;

@@ -134,6 +134,7 @@ pub const ALL: &[Decoder] = &[
     Decoder { name: "known_nodes", run: server::nodes, seeds: server::nodes_files },
     Decoder { name: "untrusted_mark", run: server::mark_name, seeds: server::mark_names },
     Decoder { name: "certificate", run: tls::certificate, seeds: tls::certificates },
+    Decoder { name: "revocation_list", run: tls::revocation_list, seeds: tls::revocation_lists },
     Decoder { name: "configuration", run: server::configuration, seeds: server::configurations },
     Decoder { name: "dynamodb_expression", run: dynamodb::expression, seeds: dynamodb::expressions },
     Decoder { name: "dynamodb_item", run: dynamodb::item, seeds: dynamodb::items },

@@ -60,6 +60,21 @@ async fn run_tools(source: &str) {
 }
 
 #[test]
+fn the_recipe_revokes_the_old_certificate_with_either_ca() {
+    for source in ["Create certificates", "Use your own CA"] {
+        let temp = tempfile::tempdir().unwrap();
+        let run = |script: &str, code| bash(temp.path(), script, code);
+        run(&example(source), 0);
+        let out = run(&example("Revoke"), 0);
+        assert!(out.contains(run("openssl x509 -in leaked.crt -noout -serial | cut -d= -f2", 0).trim()), "{out}");
+        let verify = "openssl verify -crl_check -CAfile certs/ca.crt -CRLfile certs/ca.crl";
+        assert!(run(&format!("{verify} leaked.crt"), 2).contains("certificate revoked"));
+        run(&format!("{verify} certs/client.root.crt; drover cert revoke certs/node.crt --force --certs-dir certs"), 0);
+        assert_eq!(run("drover cert list --certs-dir certs", 1).matches("has been revoked").count(), 1);
+    }
+}
+
+#[test]
 fn cert_commands_protect_their_files_and_rotate_the_ca() {
     let temp = tempfile::tempdir().unwrap();
     let cert = |line: &str, code| bash(temp.path(), &format!("drover cert {line} --certs-dir certs"), code);
@@ -73,6 +88,9 @@ fn cert_commands_protect_their_files_and_rotate_the_ca() {
         ("node a", 5, "--overwrite"),
         ("client root", 5, "--overwrite"),
         ("ca --rotate --ca-key certs/node.key", 5, "belongs to no CA"),
+        ("revoke certs/client.root.crt certs/node.crt", 5, "--force"),
+        ("revoke certs/client.root.crt certs/ca.crt", 5, "is a trusted CA"),
+        ("revoke certs/client.root.key", 5, "has no certificate"),
         ("node a:7400", 2, "omit any scheme and port"),
         ("client Node", 2, "reserved"),
         ("client ../a", 2, "not a user name"),

@@ -1,6 +1,7 @@
 //! TLS on real nodes.
 
 mod manual;
+mod revocation;
 mod stages;
 
 use std::fs;

@@ -1,0 +1,119 @@
+//! `drover cert revoke` on running nodes.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use drover_client::Client;
+use drover_keys::NodeId;
+use drover_testkit::Cluster;
+use drover_testkit::cluster::TIMEOUT;
+use drover_testkit::wait::wait_until;
+use drover_tls::{Certificates, Dialer, Files, Protocol};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::task::JoinHandle;
+
+use super::shows;
+use crate::cli::Cli;
+use crate::port::{wait_all_serving, with_all_ports};
+
+/// Copies the current certificates to a directory that gets no updates.
+fn copy_certificates(cluster: &Cluster, name: &str) -> PathBuf {
+    let copy = cluster.dir().join(name);
+    fs::create_dir(&copy).unwrap();
+    for file in ["ca.crt", "cluster.key", "node.crt", "node.key", "client.root.crt", "client.root.key"] {
+        fs::copy(cluster.certs().dir().join(file), copy.join(file)).unwrap();
+    }
+    copy
+}
+
+/// Repeats a request on one connection, in a task that ends when the node closes it. Returns after the first response.
+async fn keep_busy(dialer: &Dialer, address: &str, request: &'static str) -> JoinHandle<()> {
+    let (mut stream, mut buffer) = (dialer.open(address, Protocol::Resp).await.unwrap(), vec![0; 1 << 16]);
+    stream.write_all(request.as_bytes()).await.unwrap();
+    assert!(stream.read(&mut buffer).await.unwrap() > 0, "{request}");
+    tokio::spawn(async move {
+        while stream.write_all(request.as_bytes()).await.is_ok() && matches!(stream.read(&mut buffer).await, Ok(1..)) {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revoked_root_loses_its_connections_on_every_port_and_its_successor_keeps_them() {
+    let cluster = with_all_ports(Cluster::builder().nodes(1).data_groups(1).with_tls()).start().await.unwrap();
+    wait_all_serving(&cluster).await;
+    let (node, cli, old) = (cluster.node(NodeId(1)), Cli::of(&cluster), copy_certificates(&cluster, "old"));
+    cli.text("cert client root --overwrite").await;
+    let dialer = |dir: &Path| Dialer::new(Certificates::for_client(Files::in_dir(dir, Some("root"))).unwrap());
+    let (leaked, renewed) = (dialer(&old), dialer(cluster.certs().dir()));
+    let client = Client::builder().certs_dir(&old, "root").endpoints(cluster.endpoints());
+    let client = client.deadline(TIMEOUT).connect().await.unwrap();
+    client.get("k").await.unwrap();
+    let mut connections = Vec::new();
+    for (address, request) in [
+        (node.admin_address(), "GET /healthz HTTP/1.1\r\nhost: localhost\r\n\r\n"),
+        (node.etcd_address(), "POST /v3/auth/status HTTP/1.1\r\nhost: localhost\r\ncontent-length: 2\r\n\r\n{}"),
+        (node.redis_address(), "PING\r\n"),
+        (node.redis_address(), "PING\r\nBLPOP empty 0\r\n"),
+        (node.s3_address(), "GET / HTTP/1.1\r\nhost: localhost\r\n\r\n"),
+        (
+            node.aws_address(),
+            "POST / HTTP/1.1\r\nhost: localhost\r\nx-amz-target: AmazonSQS.ListQueues\r\n\
+             content-type: application/x-amz-json-1.0\r\ncontent-length: 2\r\n\r\n{}",
+        ),
+    ] {
+        let stays = keep_busy(&renewed, &address, request).await;
+        connections.push((request, stays, keep_busy(&leaked, &address, request).await));
+    }
+
+    let revoked = cli.json(&format!("cert revoke {}/client.root.crt", old.display())).await;
+    assert_eq!(revoked["revoked"][0]["subject"], "root");
+    for (request, stays, ends) in connections {
+        tokio::time::timeout(TIMEOUT, ends).await.expect(request).unwrap();
+        assert!(!stays.is_finished(), "{request}");
+    }
+    assert!(client.with_deadline(Duration::from_secs(1)).get("k").await.is_err());
+    shows(&cli, &format!("put k v --certs-dir {}", old.display()), 4, "has been revoked").await;
+    node.wait_log("the client's certificate has been revoked", TIMEOUT).await.unwrap();
+    shows(&cli, "put k v", 0, "done").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn peers_cut_off_a_revoked_leader_until_it_has_a_new_certificate_and_health_names_a_node_without_the_list() {
+    let cluster = Cluster::builder().data_groups(1).with_tls().start().await.unwrap();
+    let (node, cli, own) = (cluster.node(NodeId(3)), Cli::of(&cluster), copy_certificates(&cluster, "own"));
+    let copy = |name: &str| _ = fs::copy(cluster.certs().dir().join(name), own.join(name)).unwrap();
+    node.add_flags(&["--certs-dir", own.to_str().unwrap()]);
+    node.restart().unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
+    for group in cluster.groups() {
+        cluster.lead(group, node.id(), TIMEOUT).await.unwrap();
+    }
+    // The open connections between the other two nodes still have the old certificate.
+    cluster.certs().renew();
+    cli.text(&format!("cert revoke {}/node.crt", own.display())).await;
+    for peer in &cluster.nodes()[..2] {
+        peer.wait_log("the client's certificate has been revoked", TIMEOUT).await.unwrap();
+        peer.wait_log("the node's certificate has been revoked", TIMEOUT).await.unwrap();
+    }
+    shows(&cli, "put k written", 0, "done").await;
+    let read = format!("get k --endpoints {}", node.grpc_address());
+    shows(&cli, &read, 4, "has been revoked").await;
+
+    copy("node.crt");
+    copy("node.key");
+    shows(&cli, &read, 0, "written").await;
+    shows(&cli, "health", 0, "ca.crl differs (missing on node 3;").await;
+    copy("ca.crl");
+    let agree = async || {
+        let health = cli.run("health").await;
+        (health.code == 0 && !health.out.contains("ca.crl")).then_some(()).ok_or(health.out)
+    };
+    wait_until("the lists to agree", TIMEOUT, agree).await.unwrap();
+    fs::write(own.join("ca.crl"), "").unwrap();
+    shows(&cli, "health", 0, "ca.crl has no revocation list").await;
+    node.restart().unwrap();
+    assert_eq!(node.wait_exit(TIMEOUT).await.unwrap().code(), Some(5));
+}
