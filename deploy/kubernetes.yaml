@@ -55,12 +55,13 @@ spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        runAsGroup: 10001
+        runAsNonRoot: true
+        runAsUser: 10001
+        seccompProfile:
+          type: RuntimeDefault
       # Longer than server.drain_timeout_ms.
       terminationGracePeriodSeconds: 30
       affinity:
@@ -75,8 +76,10 @@ spec:
           image: localhost/drover:0.6.0
           securityContext:
             allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
             readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           env:
             - {name: DROVER_CERTS_DIR, value: /etc/drover/certs}
             - name: POD
@@ -118,12 +121,16 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/drover}
             - {name: certs, mountPath: /etc/drover/certs, readOnly: true}
-      # root's certificate is for `kubectl exec`. It grants nothing that the node's does not.
       volumes:
         - name: certs
           projected:
             defaultMode: 288 # 0440
             sources:
+              - secret:
+                  name: drover-trust
+                  optional: true
+                  items:
+                    - {key: ca.crl, path: ca.crl}
               - secret:
                   name: drover-trust
                   items:
@@ -169,19 +176,22 @@ spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        runAsGroup: 10001
+        runAsNonRoot: true
+        runAsUser: 10001
+        seccompProfile:
+          type: RuntimeDefault
       containers:
         - name: init
           image: localhost/drover:0.6.0
           securityContext:
             allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
             readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           env:
             - {name: DROVER_CERTS_DIR, value: /etc/drover/certs}
             - name: POD
@@ -199,6 +209,11 @@ spec:
           projected:
             defaultMode: 288 # 0440
             sources:
+              - secret:
+                  name: drover-trust
+                  optional: true
+                  items:
+                    - {key: ca.crl, path: ca.crl}
               - secret:
                   name: drover-trust
                   items:

@@ -4,7 +4,19 @@ image:
   repository: localhost/drover
   # The chart's version by default.
   tag: ""
+  pullPolicy: ""
   pullSecrets: []
+
+# Replace `drover`, or the whole prefix, in every name. A new prefix means new volumes, so set these only when you install.
+nameOverride: ""
+fullnameOverride: ""
+
+# Such as cluster.local. The nodes' certificate then also has the Services' fully qualified names.
+clusterDomain: ""
+
+# For every object and pod.
+commonLabels: {}
+commonAnnotations: {}
 
 # Remove a node from the cluster before you lower this.
 replicas: 3
@@ -30,6 +42,8 @@ tls:
   # A cert-manager issuer that serves only this cluster, such as {name: drover-ca}. Without one, you create the Secrets
   # drover-node and drover-root. You always create drover-trust, and for access keys drover-cluster-key.
   issuerRef: {}
+  # Whether the nodes get root's key, for `kubectl exec`. Without it, pass `--user node` there.
+  mountRoot: true
 
 # Kubernetes refuses to change these after the installation.
 storage:
@@ -41,11 +55,44 @@ resources:
   requests: {cpu: 500m, memory: 1Gi}
   limits: {memory: 2Gi}
 
-# Whether separate machines are `preferred` or `required`.
-antiAffinity: preferred
+# The Job that founds the cluster.
+init:
+  resources: {}
+
+# For every pod: the nodes, the Job and the backups.
+podLabels: {}
 nodeSelector: {}
 tolerations: []
+priorityClassName: ""
+# Drover needs no permissions, and no token is mounted.
+serviceAccount: {create: false, name: "", annotations: {}}
+# Each field replaces the chart's, which pass the `restricted` level, and "" removes it. runAsUser is 10001, and
+# runAsGroup and fsGroup follow it. Where the platform assigns all three, as OpenShift does, set {runAsUser: ""}.
+podSecurityContext: {}
+# The same for the containers.
+securityContext: {}
+
+# For the nodes only, in the syntax of a pod.
 podAnnotations: {}
+extraEnv: []
+extraEnvFrom: []
+extraVolumes: []
+extraVolumeMounts: []
+extraContainers: []
+topologySpreadConstraints: []
+affinity: {}
+# Whether separate machines are `preferred` or `required`, unless affinity has a podAntiAffinity.
+antiAffinity: preferred
+
+# Lets the chart's pods reach only each other and DNS, and admits only the peers below.
+networkPolicy:
+  enabled: false
+  # To port 7400 and the enabled ports. The default is this namespace. A load balancer's clients need an ipBlock.
+  clients: [{podSelector: {}}]
+  # To port 7401, for metrics and the console.
+  monitors: []
+  # More rules, such as {ports: [{port: 443}]} for backups to S3.
+  extraEgress: []
 
 zones:
   # Schedules the pods evenly over the zones.
@@ -75,6 +122,7 @@ backup:
   recipients: []
   # A Secret with AWS_* variables.
   envSecret: ""
+  extraEnv: []
   serviceAccountName: ""
   # Such as --with-tokens, --instance-credentials or --max-rate=20MiB.
   extraArgs: []

@@ -1,6 +1,54 @@
-{{/* The prefix of every name. The alerts need "drover" in the name of the scrape job. */}}
+{{/*
+`helm upgrade --reuse-values` ignores this chart's values.yaml. So the templates must work without any value that
+release 0.5 lacked, and hold the defaults of those values themselves.
+*/}}
+
+{{/* The prefix of every name. */}}
 {{- define "drover.name" -}}
-{{ .Release.Name }}{{ if not (contains "drover" .Release.Name) }}-drover{{ end }}
+{{- $suffix := .Values.nameOverride | default "drover" }}
+{{- .Values.fullnameOverride | default (contains $suffix .Release.Name | ternary .Release.Name (print .Release.Name "-" $suffix)) }}
+{{- end }}
+
+{{/* The labels and annotations of an object. Takes a list: the context, and a map with the object's own. */}}
+{{- define "drover.metadata" -}}
+{{- $values := (first .).Values }}
+{{- range $field, $common := dict "labels" $values.commonLabels "annotations" $values.commonAnnotations }}
+{{- with merge dict (get (last $) $field | default dict) ($common | default dict) }}
+  {{ $field }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The same for a pod. Takes a list: the context, the suffix of the pod's name, and its own annotations. */}}
+{{- define "drover.podMetadata" -}}
+{{- $values := (first .).Values -}}
+labels:
+  app.kubernetes.io/name: {{ include "drover.name" (first .) }}{{ index . 1 }}
+  {{- with merge dict ($values.podLabels | default dict) ($values.commonLabels | default dict) }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+{{- with merge dict (last . | default dict) ($values.commonAnnotations | default dict) }}
+annotations: {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* The pods' service account, or nothing for the namespace's default. */}}
+{{- define "drover.serviceAccount" -}}
+{{- with .Values.serviceAccount }}
+{{- if .name }}{{ .name }}{{ else if .create }}{{ include "drover.name" $ }}{{ end }}
+{{- end }}
+{{- end }}
+
+{{/*
+Takes a list of two maps. Each field of the second replaces that of the first, and "" removes it. So does null, but Helm
+drops a null in a parent chart's values.
+*/}}
+{{- define "drover.override" -}}
+{{- $result := first . }}
+{{- range $field, $value := last . }}
+{{- if has (toJson $value) (list "null" `""`) }}{{ $_ := unset $result $field }}{{ else }}{{ $_ := set $result $field $value }}{{ end }}
+{{- end }}
+{{- toYaml $result }}
 {{- end }}
 
 {{/* The ports that are on, as a YAML map. */}}
@@ -30,6 +78,11 @@
 {{- $hosts = append $hosts (regexReplaceAll "^[^.]*(.*):.*" . "*${1}") }}
 {{- end }}
 {{- end }}
+{{- range $host := $hosts }}
+{{- if and $.Values.clusterDomain (hasSuffix $domain $host) }}
+{{- $hosts = append $hosts (print $host "." $.Values.clusterDomain) }}
+{{- end }}
+{{- end }}
 {{- uniq $hosts | join " " }}
 {{- end }}
 
@@ -44,27 +97,29 @@ imagePullSecrets:
   - name: {{ quote . }}
   {{- end }}
 {{- end }}
-{{- range $field, $value := pick .Values "nodeSelector" "tolerations" }}
+{{- range $field, $value := pick .Values "nodeSelector" "tolerations" "priorityClassName" }}
 {{- with $value }}
 {{ $field }}: {{ toJson . }}
 {{- end }}
 {{- end }}
+{{- $context := dict "runAsNonRoot" true "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
+{{- /* The groups follow the user, because only a new fsGroup makes the kubelet hand over a volume's files. */}}
+{{- with dig "runAsUser" 10001 (.Values.podSecurityContext | default dict) }}
+{{- $context = merge $context (dict "runAsUser" . "runAsGroup" . "fsGroup" .) }}
+{{- end }}
 securityContext:
-  runAsNonRoot: true
-  runAsUser: 10001
-  runAsGroup: 10001
-  fsGroup: 10001
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: {type: RuntimeDefault}
+  {{- include "drover.override" (list $context .Values.podSecurityContext) | nindent 2 }}
 {{- end }}
 
 {{/* The fields that all containers share. They end within `env`. */}}
 {{- define "drover.container" -}}
 image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{- with .Values.image.pullPolicy }}
+imagePullPolicy: {{ . }}
+{{- end }}
+{{- $context := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
 securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities: {drop: [ALL]}
+  {{- include "drover.override" (list $context .Values.securityContext) | nindent 2 }}
 env:
   - {name: DROVER_CERTS_DIR, value: /etc/drover/certs}
   - name: POD
@@ -91,6 +146,11 @@ Secret, because the one from cert-manager may be a root that other issuers share
   projected:
     defaultMode: 288 # 0440
     sources:
+      - secret:
+          name: {{ first . }}-trust
+          optional: true
+          items:
+            - {key: ca.crl, path: ca.crl}
       {{- range rest . }}
       - secret:
           name: {{ first $ }}-{{ . }}

@@ -5,6 +5,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ $name }}-backup
+  {{- include "drover.metadata" (list $ dict) }}
 spec:
   replicas: 1
   # One schedule at a time. The next resumes an unfinished backup.
@@ -12,11 +13,10 @@ spec:
   selector: {matchLabels: {app.kubernetes.io/name: {{ $name }}-backup}}
   template:
     metadata:
-      labels:
-        app.kubernetes.io/name: {{ $name }}-backup
+      {{- include "drover.podMetadata" (list . "-backup" dict) | nindent 6 }}
     spec:
       {{- include "drover.pod" . | nindent 6 }}
-      {{- with $backup.serviceAccountName }}
+      {{- with $backup.serviceAccountName | default (include "drover.serviceAccount" .) }}
       serviceAccountName: {{ quote . }}
       {{- end }}
       containers:
@@ -24,6 +24,9 @@ spec:
           {{- include "drover.container" . | nindent 10 }}
             - {name: DROVER_ENDPOINTS, value: "{{ include "drover.seeds" . }}"}
             - {name: DROVER_TOKEN_FILE, value: /etc/drover/certs/token}
+            {{- range $backup.extraEnv }}
+            - {{ toJson . }}
+            {{- end }}
           {{- with $backup.envSecret }}
           envFrom:
             - secretRef: {name: {{ quote . }}}

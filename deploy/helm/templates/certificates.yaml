@@ -9,6 +9,7 @@ apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: {{ $name }}-node
+  {{- include "drover.metadata" (list $ dict) }}
 spec:
   secretName: {{ $name }}-node
   issuerRef: {{ toJson . }}
@@ -22,6 +23,7 @@ apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: {{ $name }}-root
+  {{- include "drover.metadata" (list $ dict) }}
 spec:
   secretName: {{ $name }}-root
   issuerRef: {{ toJson . }}

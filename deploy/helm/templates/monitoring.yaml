@@ -5,7 +5,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: {{ $name }}
-  labels: {{ toJson .Values.monitoring.labels }}
+  {{- include "drover.metadata" (list $ (pick .Values.monitoring "labels")) }}
 spec:
   selector: {matchLabels: {app.kubernetes.io/name: {{ $name }}}}
   podMetricsEndpoints:
@@ -28,7 +28,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ $name }}
-  labels: {{ toJson .Values.monitoring.labels }}
+  {{- include "drover.metadata" (list $ (pick .Values.monitoring "labels")) }}
 spec:
   {{- .Files.Get "alerts.yaml" | required "the chart lacks alerts.yaml: copy the chart with cp -RL" | nindent 2 }}
 {{- end }}

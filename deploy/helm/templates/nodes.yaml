@@ -6,6 +6,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ $name }}
+  {{- include "drover.metadata" (list $ dict) }}
 spec:
   # In a cluster of any size, two nodes may be the majority of a group.
   maxUnavailable: 1
@@ -15,6 +16,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
+  {{- include "drover.metadata" (list $ dict) }}
 spec:
   serviceName: {{ $name }}
   replicas: {{ .Values.replicas }}
@@ -25,16 +27,19 @@ spec:
   selector: {{ $selector }}
   template:
     metadata:
-      labels:
-        app.kubernetes.io/name: {{ $name }}
-      {{- with .Values.podAnnotations }}
-      annotations: {{ toJson . }}
-      {{- end }}
+      {{- include "drover.podMetadata" (list . "" .Values.podAnnotations) | nindent 6 }}
     spec:
       {{- include "drover.pod" . | nindent 6 }}
+      {{- with include "drover.serviceAccount" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       # Longer than server.drain_timeout_ms.
       terminationGracePeriodSeconds: 30
       affinity:
+        {{- with .Values.affinity }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+        {{- if not (hasKey (.Values.affinity | default dict) "podAntiAffinity") }}
         podAntiAffinity:
           {{- if eq .Values.antiAffinity "required" }}
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -47,12 +52,18 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector: {{ $selector }}
           {{- end }}
-      {{- if .Values.zones.spread }}
+        {{- end }}
+      {{- if or .Values.zones.spread .Values.topologySpreadConstraints }}
       topologySpreadConstraints:
+        {{- range .Values.topologySpreadConstraints }}
+        - {{ toJson . }}
+        {{- end }}
+        {{- if .Values.zones.spread }}
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: DoNotSchedule
           labelSelector: {{ $selector }}
+        {{- end }}
       {{- end }}
       containers:
         - name: drover
@@ -61,6 +72,12 @@ spec:
             - name: ZONE
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['{{ . }}']"}}
             {{- end }}
+            {{- range .Values.extraEnv }}
+            - {{ toJson . }}
+            {{- end }}
+          {{- with .Values.extraEnvFrom }}
+          envFrom: {{ toJson . }}
+          {{- end }}
           args:
             - server
             - --data=/var/lib/drover
@@ -109,9 +126,18 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/drover}
             - {name: certs, mountPath: /etc/drover/certs, readOnly: true}
-      # root's certificate is for `kubectl exec`. It grants nothing that the node's does not.
+            {{- range .Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
+        {{- range .Values.extraContainers }}
+        - {{ toJson . }}
+        {{- end }}
       volumes:
-        {{- include "drover.certs" (list $name "trust" "node" "root" "cluster-key") | nindent 8 }}
+        {{- $root := dig "mountRoot" true .Values.tls | ternary "root" "" }}
+        {{- include "drover.certs" (list $name "trust" "node" $root "cluster-key" | compact) | nindent 8 }}
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data

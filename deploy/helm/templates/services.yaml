@@ -4,6 +4,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
+  {{- include "drover.metadata" (list $ dict) }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -21,6 +22,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-client
+  {{- include "drover.metadata" (list $ dict) }}
 spec:
   selector:
     app.kubernetes.io/name: {{ $name }}
@@ -33,9 +35,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-{{ $port }}
-  {{- with $service.annotations }}
-  annotations: {{ toJson . }}
-  {{- end }}
+  {{- include "drover.metadata" (list $ (pick $service "annotations")) }}
 spec:
   {{- with omit $service "annotations" }}
   {{- toYaml . | nindent 2 }}

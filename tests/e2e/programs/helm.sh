@@ -86,13 +86,15 @@ create_surroundings() {
     {
         machines
         volumes "" plain-{1..6}
-        volumes fast fast-{1..6}
+        volumes fast fast-{1..9}
         definition cert-manager.io Certificate
         definition monitoring.coreos.com PodMonitor
         definition monitoring.coreos.com PrometheusRule
     } | kubectl create -f - >/dev/null
     kubectl create namespace old
-    kubectl label namespace default old pod-security.kubernetes.io/enforce=restricted
+    kubectl create namespace platform
+    kubectl create priorityclass databases --value 1000
+    kubectl label namespace default old platform pod-security.kubernetes.io/enforce=restricted
 }
 
 # Waits until the pods are scheduled, and reports them as ready.
@@ -154,6 +156,40 @@ install_a_second_release() {
     holds '.metadata | (.deletionTimestamp or .ownerReferences) | not' persistentvolumeclaim data-shop-drover-0
 }
 
+revoke_as_in_the_manual() {
+    drover cert revoke certs/client.root.crt --certs-dir certs
+    eval "$(block $PAGE 'To [revoke' sh)"
+    holds '.data | keys == ["ca.crl", "ca.crt"]' secret drover-trust
+}
+
+# Waits until the namespace's Pod Security level has admitted a node, a Job and a backup that run as this user.
+admits_user() {
+    eventually holds '.status.observedGeneration == .metadata.generation' statefulset drover
+    kubectl delete pods --all --force --wait=false
+    eventually holds "[.items[].spec | select(.securityContext.runAsUser == $1 and .priority == 1000).containers[0].name] |
+        unique == [\"backup\", \"drover\", \"init\"]" pods
+}
+
+upgrade_from_the_released_chart() {
+    local released values before list=(kubectl get 'statefulsets,services,deployments' -o custom-columns=:metadata.uid)
+    released="$(dirname "$0")/../release-0.5"
+    values=(--values "$released/helm-values.yaml" --set replicas=3)
+    kubectl config set-context test --namespace platform
+    helm install drover "$released/chart.tar.gz" "${values[@]}"
+    before="$("${list[@]}")"
+    helm upgrade drover deploy/helm "${values[@]}"
+    helm rollback drover 1
+    helm upgrade drover deploy/helm --reuse-values
+    holds '.spec.template.spec | .securityContext.fsGroup == 10001 and (.volumes | tostring | contains("drover-root"))' statefulset drover
+    helm upgrade drover deploy/helm --reuse-values --values "$(dirname "$0")/helm-platform.yaml"
+    admits_user 1000680000
+    kubectl get networkpolicy/drover serviceaccount/drover
+    helm upgrade drover deploy/helm --reuse-values --set podSecurityContext.runAsUser=
+    admits_user null
+    refused 'violates PodSecurity' kubectl run plain --image plain
+    diff <("${list[@]}") - <<<"$before"
+}
+
 upgrade_from_the_released_manifest() {
     local list=(kubectl get 'statefulsets,services,poddisruptionbudgets' -o 'custom-columns=:metadata.name,:metadata.uid') before
     kubectl config set-context test --namespace old
@@ -173,4 +209,4 @@ upgrade_from_the_released_manifest() {
 }
 
 steps start_control_plane create_surroundings install_as_in_the_manual open_a_port_in_a_rollout install_a_second_release \
-    upgrade_from_the_released_manifest
+    revoke_as_in_the_manual upgrade_from_the_released_chart upgrade_from_the_released_manifest

@@ -1,5 +1,7 @@
 //! What the Helm chart renders and refuses.
 
+use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use drover_config::PORTS;
@@ -11,9 +13,12 @@ use crate::programs::script;
 pub const NAMESPACE: &str = "shop";
 
 fn template() -> Command {
+    template_of(&in_checkout("deploy/helm"))
+}
+
+fn template_of(chart: &Path) -> Command {
     let mut helm = Command::new("helm");
-    helm.args(["template", "--kubeconfig=/dev/null", "--namespace", NAMESPACE, "drover"])
-        .arg(in_checkout("deploy/helm"));
+    helm.args(["template", "--kubeconfig=/dev/null", "--namespace", NAMESPACE, "drover"]).arg(chart);
     helm
 }
 
@@ -44,6 +49,64 @@ fn the_values_of_release_0_5_still_give_its_objects() {
             "{released}"
         );
     }
+}
+
+/// `helm upgrade --reuse-values` renders the new templates with the old chart's defaults.
+#[test]
+fn the_defaults_of_release_0_5_give_the_same_objects() {
+    let dir = tempfile::tempdir().unwrap();
+    run(Command::new("cp").arg("-RLT").arg(in_checkout("deploy/helm")).arg(dir.path()));
+    fs::copy("release-0.5/values.yaml", dir.path().join("values.yaml")).unwrap();
+    for values in
+        ["--values=release-0.5/helm-values.yaml", "--set=networkPolicy.enabled=true,serviceAccount.create=true"]
+    {
+        assert_eq!(run(template_of(dir.path()).arg(values)), run(template().arg(values)));
+    }
+}
+
+#[test]
+fn a_platforms_values_reach_every_object_and_pod() {
+    let values = ["helm-values.yaml", "helm-platform.yaml"].map(|name| format!("--values=programs/{name}"));
+    let objects = documents(&run(template().args(values)));
+    assert!(objects.iter().all(|object| object["metadata"]["labels"]["team"] == "data"));
+    for (kind, name, account) in [
+        ("StatefulSet", "drover", "drover"),
+        ("Job", "drover-init", "drover"),
+        ("Deployment", "drover-backup", "default"),
+    ] {
+        let pod = &spec(&objects, kind, name)["template"];
+        assert_eq!(pod["metadata"]["labels"], json!({"app.kubernetes.io/name": name, "team": "data", "tier": "1"}));
+        let (pod, container) = (&pod["spec"], &pod["spec"]["containers"][0]);
+        assert_eq!([text(&pod["serviceAccountName"]), text(&pod["priorityClassName"])], [account, "databases"]);
+        assert_eq!(pod["securityContext"]["fsGroup"], 1_000_680_000);
+        assert_eq!(container["securityContext"]["runAsNonRoot"], true);
+        assert_eq!(container["imagePullPolicy"], "Always");
+        assert_eq!(items(&container["env"]).any(|variable| variable["name"] == "TZ"), kind != "Job");
+        assert_eq!(pod["volumes"].to_string().contains("drover-root"), kind == "Job");
+    }
+    let names = &spec(&objects, "Certificate", "drover-node")["dnsNames"];
+    assert!(items(names).any(|name| name == "drover-redis.shop.svc.corp.example"));
+    let ports = |rule: &Value| items(&rule["ports"]).map(|port| port["port"].clone()).collect::<Value>();
+    let admitted: Value = items(&spec(&objects, "NetworkPolicy", "drover")["ingress"]).map(ports).collect();
+    assert_eq!(admitted, json!([[7400, 7401], [7400, 8000, 2379, 6380, 9000], [7401]]));
+}
+
+#[test]
+fn a_parent_chart_names_the_cluster_admits_no_client_and_leaves_the_user_to_the_platform() {
+    let dir = tempfile::tempdir().unwrap();
+    let chart = "{apiVersion: v2, name: shop, version: 1.0.0, dependencies: [{name: drover, version: '*', \
+        condition: drover.enabled}]}";
+    let values = "{global: {region: eu}, drover: {enabled: true, nameOverride: db, \
+        podSecurityContext: {runAsUser: ''}, networkPolicy: {enabled: true, clients: []}}}";
+    fs::write(dir.path().join("Chart.yaml"), chart).unwrap();
+    fs::write(dir.path().join("values.yaml"), values).unwrap();
+    fs::create_dir(dir.path().join("charts")).unwrap();
+    run(Command::new("cp").arg("-RL").arg(in_checkout("deploy/helm")).arg(dir.path().join("charts/drover")));
+    let objects = documents(&run(&mut template_of(dir.path())));
+    let context = &spec(&objects, "StatefulSet", "drover-db")["template"]["spec"]["securityContext"];
+    assert_eq!(["runAsUser", "runAsGroup", "fsGroup"].map(|field| context.get(field)), [None; 3]);
+    assert_eq!(context["runAsNonRoot"], true);
+    assert_eq!(items(&spec(&objects, "NetworkPolicy", "drover-db")["ingress"]).count(), 1);
 }
 
 #[test]
@@ -91,6 +154,12 @@ fn mistaken_values_are_refused_by_name() {
         ("ports.aws.hosts={https://db.example}", "/ports/aws/hosts"),
         ("ports.aws.enabled=true,ports.aws.port=7401", "which the admin port uses"),
         ("settings.redis.listen=0.0.0.0:6379", "the chart manages settings.redis.listen"),
+        ("image.pullPolicy=always", "/image/pullPolicy"),
+        (r"podLabels.app\.kubernetes\.io/name=db", "remove it from podLabels"),
+        ("extraEnv[0].name=POD", "the chart manages the variable POD"),
+        ("fullnameOverride=db,monitoring.scrape=true", "the alerts find the nodes"),
+        ("networkPolicy.enabled=true,monitoring.scrape=true", "would block Prometheus"),
+        ("networkPolicy.enabled=true,backup.enabled=true,backup.repository=s3://backups", "would block backups"),
         ("storage.size=50", "/storage/size"),
         ("resources.limits.memory=2000m", "/resources/limits/memory"),
         ("backup.enabled=true", "either backup.repository or backup.claim"),

@@ -49,18 +49,19 @@ fn follow_manual(sandbox: &Sandbox, start: &str, pod: Option<&Host<'_>>) {
 fn pod<'a>(sandbox: &'a Sandbox, image: &Image, workload: &Value, name: &str) -> (Host<'a>, Vec<String>) {
     let spec = &workload["template"]["spec"];
     let container = &spec["containers"][0];
-    assert_eq!(spec["securityContext"]["runAsUser"], image.user);
+    let user = u32::try_from(spec["securityContext"]["runAsUser"].as_u64().unwrap()).unwrap();
     let domain = workload["serviceName"].as_str().map(|service| format!(".{service}.{NAMESPACE}.svc"));
     let mount =
         |name: &Value| items(&container["volumeMounts"]).find(|mount| mount["name"] == *name)?["mountPath"].as_str();
     let volume = mount(&"data".into());
-    let mut host = sandbox.host(&format!("{name}{}", domain.unwrap_or_default()), image.user, volume);
+    let mut host = sandbox.host(&format!("{name}{}", domain.unwrap_or_default()), user, volume);
     for volume in items(&spec["volumes"]).filter(|volume| volume["persistentVolumeClaim"].is_null()) {
         assert_eq!(volume["projected"]["defaultMode"], 0o440);
         let files = items(&volume["projected"]["sources"]).flat_map(|source| {
             let secret = sandbox.dir().join(text(&source["secret"]["name"]));
             items(&source["secret"]["items"])
                 .map(move |item| (secret.join(text(&item["key"])), text(&item["path"]).to_owned()))
+                .filter(move |(file, _)| source["secret"]["optional"] != true || file.exists())
         });
         host.mount_files(mount(&volume["name"]).unwrap(), spec["securityContext"]["fsGroup"].as_u64().unwrap(), files);
     }
@@ -128,6 +129,7 @@ async fn the_stateful_set_starts_and_serves_through_a_rolling_update_to_the_char
     let image = Image::build(&sandbox);
     follow_manual(&sandbox, "ns=", None);
     let set = spec("StatefulSet", "drover");
+    assert_eq!(set["template"]["spec"]["securityContext"]["runAsUser"], image.user);
     let start = |set: &Value, ordinal: usize| {
         let (mut host, argv) = pod(&sandbox, &image, set, &format!("drover-{ordinal}"));
         host.start(&argv);
@@ -165,6 +167,35 @@ async fn the_stateful_set_starts_and_serves_through_a_rolling_update_to_the_char
     backup.start(&argv);
     wait_output(backup.command(&["drover", "backup", "list", &argv[3]]), |list| list.contains("complete")).await;
     backup.stop();
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root")]
+#[ignore = "deep tier"]
+async fn the_pods_run_as_any_user_without_roots_key_and_with_a_revocation_list_as_root() {
+    let sandbox = Sandbox::new();
+    let image = Image::build(&sandbox);
+    follow_manual(&sandbox, "ns=", None);
+    let certs = sandbox.dir().join("certs");
+    let objects = chart::with_everything("replicas=3,podSecurityContext.runAsUser=54321,tls.mountRoot=false");
+    let start = |ordinal: usize| {
+        let set = chart::spec(&objects, "StatefulSet", "drover");
+        let (mut host, argv) = pod(&sandbox, &image, set, &format!("drover-{ordinal}"));
+        host.start(&argv);
+        host
+    };
+    let mut pods: Vec<Host<'_>> = (0..3).map(start).collect();
+    let (job, init) = pod(&sandbox, &image, chart::spec(&objects, "Job", "drover-init"), "drover-init");
+    wait_success(job.command(&init)).await;
+    wait_output(pods[0].command(&["drover", "group", "list", "--json", "--user=node"]), is_replicated).await;
+    assert!(try_run(&mut pods[0].command(&["drover", "health"])).unwrap_err().contains("client.root.crt"));
+
+    drover_ca::Authority::new(&certs, None).revoke(&[certs.join("client.root.crt")]).unwrap();
+    std::fs::copy(certs.join("ca.crl"), sandbox.dir().join("drover-trust/ca.crl")).unwrap();
+    pods.remove(0).stop();
+    let node = start(0);
+    wait_output(node.command(&["drover", "health", "--user=node"]), |health| health.contains("ca.crl differs")).await;
+    assert!(try_run(&mut job.command(&init)).unwrap_err().contains("has been revoked"));
 }
 
 /// Reaches `node` under the name of each Service, and as Prometheus would.
