@@ -34,6 +34,7 @@ install_s3_clients() {
     install_conda_client rclone "$RCLONE_RELEASE"
     install_conda_client restic "$RESTIC_RELEASE"
     python_environment "$AWS_CLIENTS/deltalake" tests/e2e/programs/s3/requirements.txt
+    python_environment "$AWS_CLIENTS/links" tests/e2e/programs/s3/requirements-links.txt
 }
 
 # Installs bin/tofu, and the AWS provider in the filesystem mirror plugins/. They take 1.5 GB.

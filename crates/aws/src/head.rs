@@ -76,11 +76,16 @@ impl RequestHead {
     /// Refuses requests from browsers, since any web page could otherwise reach the port through its visitor's network.
     ///
     /// A browser sends `Origin` with every `POST`, even after DNS rebinding, so the port needs no list of allowed
-    /// hosts. A `GET` may lack `Origin`, but has `Accept-Language`, which a page cannot remove and no SDK sends.
+    /// hosts. A `GET` may lack `Origin`, but has `Accept-Language`, which a page cannot remove.
+    ///
+    /// Node's `fetch` sends that header as `*`. A page can too, and SQS's `GET` has effects, so neither that value nor
+    /// a known host is enough. But Node also sends `Sec-Fetch-Mode`, which a page cannot set and a browser sends only
+    /// together with `Sec-Fetch-Site`.
     pub fn refuse_browser(&self) -> Result<()> {
         let headers = &self.0.headers;
-        let is_link =
-            self.0.method == Method::GET && (headers.contains_key(ACCEPT_LANGUAGE) || headers.contains_key(REFERER));
+        let is_node_js = self.text(ACCEPT_LANGUAGE) == Some("*") && headers.contains_key("sec-fetch-mode");
+        let has_language = headers.contains_key(ACCEPT_LANGUAGE) && !is_node_js;
+        let is_link = self.0.method == Method::GET && (has_language || headers.contains_key(REFERER));
         if is_link || headers.contains_key(ORIGIN) || headers.contains_key("sec-fetch-site") {
             let message = "requests from web pages are refused; nothing was changed; send a POST without the Origin and \
                            Sec-Fetch-Site headers";

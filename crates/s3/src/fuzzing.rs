@@ -8,8 +8,9 @@ use crate::store::Object;
 use crate::wire::chunked::Decoder;
 use crate::wire::document::Element;
 use crate::wire::head::RequestHead;
+use crate::wire::link::Link;
 use crate::wire::xml::Xml;
-use crate::wire::{checksum, conditions, metadata, range, supported};
+use crate::wire::{checksum, conditions, cors, metadata, range, supported};
 
 const SIZE: u64 = 12;
 
@@ -27,6 +28,7 @@ pub fn head(text: &[u8]) -> bool {
 
 fn interpret(mut head: RequestHead) -> Result<()> {
     let (operation, object) = (Operation::find(&head)?, Object { size: SIZE, ..Object::default() });
+    Link::parse(&head, std::time::UNIX_EPOCH)?;
     head.adopt_parameters()?;
     supported::check(&head, operation.takes_conditions)?;
     for range in range::of_read(&head, &object)?.into_iter().chain([range::of_copy(&head, SIZE)?]) {
@@ -40,6 +42,7 @@ fn interpret(mut head: RequestHead) -> Result<()> {
 /// Valid request heads.
 pub fn heads() -> Vec<Vec<u8>> {
     let heads = [
+        "PUT\n/abc/k?tagging&AWSAccessKeyId=a&Expires=9&Signature=AAAA&content-type=a&x-amz-meta-a=b",
         "GET\n/k%C3%A9?a=b\nhost:abc.s3.test:1\nrange:bytes=1-5\nif-modified-since:Sat, 29 Oct 1994 19:43:31 GMT",
         "PUT\n/abc/k?x-amz-meta-a=b\nif-match:\"a\", b\nx-amz-tagging:a=b&c\nx-amz-checksum-crc32:AAAAAA==",
         "PUT\n/abc/k?uploadId=a&partNumber=1\nx-amz-copy-source:/abc/l?versionId=null\nx-amz-copy-source-range:bytes=0-3",
@@ -72,11 +75,16 @@ pub fn chunked_bodies() -> Vec<Vec<u8>> {
     vec![signed.into(), "2\r\n\r\n\r\na\r\n0123456789\r\n0\r\nsum:1\r\n\r\n".into()]
 }
 
-/// Panics if the tree exceeds its charge, or if writing and reading the input as a key changes it.
+/// Panics if the tree exceeds its charge, or if writing and reading the input as a key or as CORS rules changes it.
 pub fn xml(text: &[u8]) -> bool {
     let key = String::from_utf8_lossy(text).replace('\0', "");
     let written = Element::parse(Xml::new("A").text("Key", &key).finish().as_bytes(), "A").expect("it is well-formed");
     assert_eq!(written.required("Key"), Ok(key.as_str()));
+    let read_rules = |text: &[u8]| cors::read(&Element::parse(text, cors::ROOT)?);
+    if let Ok(rules) = read_rules(text) {
+        assert_eq!(read_rules(cors::write(&mut Xml::new(cors::ROOT), &rules).finish().as_bytes()), Ok(rules));
+        return true;
+    }
     let Ok(root) = Element::parse(text, "Delete") else { return false };
     assert!(text.len() + heap_bytes(&root) <= Element::memory_bytes(text.len()));
     true
@@ -91,6 +99,9 @@ fn heap_bytes(Element { name, text, children }: &Element) -> usize {
 pub fn documents() -> Vec<Vec<u8>> {
     vec![
         br#"<?xml version="1.0"?><Delete xmlns="a"><Object><Key> &lt;&#xD;<![CDATA[&]]></Key></Object><Q/></Delete>"#
+            .into(),
+        b"<CORSConfiguration><CORSRule><ID>a</ID><AllowedOrigin>*</AllowedOrigin><AllowedMethod>GET</AllowedMethod>\
+          <MaxAgeSeconds>1</MaxAgeSeconds></CORSRule></CORSConfiguration>"
             .into(),
     ]
 }

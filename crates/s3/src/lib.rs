@@ -14,7 +14,7 @@
 //! - A header or parameter that could change the meaning of a write is honoured or refused, never ignored.
 //! - An error has a status that SDKs retry only if the request had no effect.
 //! - A download delivers all its bytes, or breaks its connection.
-//! - A request from a browser must be signed, and a stored object cannot run scripts in a browser.
+//! - A request from a browser must be signed, except for a CORS preflight. A stored object cannot run scripts.
 
 mod body;
 mod error;

@@ -48,18 +48,28 @@ pub struct Authenticated {
     pub session: Session,
     /// What `x-amz-content-sha256` declares about the body. The port must check the body against it.
     pub payload: Payload,
-    /// The verifier for a body with signed chunks. `None` unless the caller used an access key, since there is no
-    /// secret to verify them with.
+    /// The verifier for a body with signed chunks. `None` unless the caller used an access key with Version 4, since
+    /// there is no signing key to verify them with.
     pub chunks: Option<ChunkVerifier>,
 }
 
+/// A presigned URL of Signature Version 2 that has not expired. Only the S3 port knows the text that it signs.
+pub trait Version2: Sync {
+    /// The access key that it names.
+    fn key_id(&self) -> &str;
+
+    /// Whether the holder of `secret` signed it.
+    fn is_signed_with(&self, secret: &str) -> bool;
+}
+
 /// Authenticates an S3 request by its access key, or else by its connection's certificate. A node that does not enforce
-/// authentication admits every caller. `head` must be as it arrived.
+/// authentication admits every caller. `head` must be as it arrived, unless `link` has its signature.
 ///
 /// # Errors
 /// A [`Refusal`], or the error of a node that cannot decide or has too many clients.
 pub async fn authenticate(
     head: &Parts,
+    link: Option<&dyn Version2>,
     slot: &Connection,
     info: &ConnectionInfo,
 ) -> Result<Authenticated, SignatureError> {
@@ -74,12 +84,24 @@ pub async fn authenticate(
         let session = slot.log_in(info.credentials()).await.map_err(|error| Refusal::AccessDenied.of(error))?;
         return Ok(Authenticated { session, payload, chunks: None });
     }
+    if let Some(link) = link {
+        return Ok(Authenticated { session: verify_link(link, slot, info).await?, payload, chunks: None });
+    }
     let pending = Pending::start(head, S3, slot, info).await?;
     let declared = declared.as_deref().or(pending.signed.is_presigned().then_some(payload::UNSIGNED));
     let declared = declared.ok_or_else(|| Refusal::InvalidRequest.because("x-amz-content-sha256 is missing"))?;
     let (session, chunks) = pending.finish(declared).await?;
     let chunks = matches!(payload, Payload::Chunked { is_signed: true, .. }).then_some(chunks);
     Ok(Authenticated { session, payload, chunks })
+}
+
+async fn verify_link(link: &dyn Version2, slot: &Connection, info: &ConnectionInfo) -> Result<Session, SignatureError> {
+    let invalid = |error| Refusal::InvalidAccessKeyId.of(error);
+    let claim = slot.claim(info.credentials(), link.key_id()).await.map_err(invalid)?;
+    let proven = claim.prove(|secret| link.is_signed_with(secret).then_some(())).await.map_err(invalid)?;
+    let why = "the signature does not match; check the secret, and that the URL was signed with the request's \
+               Content-Type, x-amz-* headers and parameters";
+    proven.map(|(session, ())| session).ok_or_else(|| Refusal::SignatureDoesNotMatch.because(why))
 }
 
 /// Whether the request names a Drover access key. Clients that authenticate with a token or a certificate still sign,

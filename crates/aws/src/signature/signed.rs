@@ -105,7 +105,7 @@ fn is_presigned(head: &Parts) -> Result<bool, SignatureError> {
             Err(Refusal::AccessDenied.because("the request is not signed; use a key from `drover access-key create`"))
         }
         _ => Err(Refusal::NotImplemented
-            .because("Drover supports only Signature Version 4; in boto3, set signature_version=\"s3v4\"")),
+            .because("this request needs Signature Version 4; in boto3, set signature_version=\"s3v4\"")),
     }
 }
 

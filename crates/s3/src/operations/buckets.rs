@@ -3,18 +3,32 @@
 use super::Call;
 use crate::body::SHORT_XML_BYTES;
 use crate::error::{Error, Result};
+use crate::store::{self, Change};
+use crate::wire::metadata::{MAX_BUCKET_TAGS, tag_set};
 use crate::wire::reply::Reply;
 use crate::wire::xml::Xml;
 
 const MAX_LISTED: usize = 10_000;
+const LIST_OPTIONS: [&str; 4] = ["bucket-region", "continuation-token", "max-buckets", "prefix"];
+const REGION: &str = "us-east-1";
 
 pub(super) async fn create(Call { head, body, user, storage, .. }: Call<'_>) -> Result<Reply> {
+    let (mut tags, mut has_region) = (std::collections::BTreeMap::new(), false);
     if body.size != Some(0) {
         let (document, _charge) = body.document("CreateBucketConfiguration", SHORT_XML_BYTES, user.memory()).await?;
         document.allow_only(&["LocationConstraint", "Tags"])?;
-        document.all("Tags").try_for_each(|tags| tags.allow_only(&[]))?;
+        has_region = document.optional("LocationConstraint")?.is_some_and(|region| !region.is_empty());
+        if document.all("Tags").next().is_some() {
+            tags = tag_set(document.child("Tags")?, MAX_BUCKET_TAGS)?;
+        }
     }
-    storage.create_bucket(user, &head.bucket).await?;
+    // In its default region, S3 lets the owner create a bucket again. With tags, a success would hide that they were
+    // not stored.
+    let may_exist = !has_region && tags.is_empty();
+    match storage.create_bucket(user, &head.bucket, Change::Tags(tags)).await {
+        Err(store::Error::BucketExists) if may_exist => {}
+        created => created?,
+    }
     Ok(Reply::new(200).header("location", format!("/{}", head.bucket)))
 }
 
@@ -25,7 +39,7 @@ pub(super) async fn delete(Call { head, user, storage, .. }: Call<'_>) -> Result
 
 pub(super) async fn head(Call { head, user, storage, .. }: Call<'_>) -> Result<Reply> {
     storage.head_bucket(user, &head.bucket).await?;
-    Ok(Reply::new(200).header("x-amz-bucket-region", "us-east-1"))
+    Ok(Reply::new(200).header("x-amz-bucket-region", REGION).header("x-amz-access-point-alias", "false"))
 }
 
 pub(super) async fn list(Call { head, user, storage, .. }: Call<'_>) -> Result<Reply> {
@@ -36,8 +50,10 @@ pub(super) async fn list(Call { head, user, storage, .. }: Call<'_>) -> Result<R
     let buckets = storage.list_buckets(user, head.text("prefix"), head.text("continuation-token"), limit + 1).await?;
     let mut xml = Xml::new("ListAllMyBucketsResult");
     xml.owner().open("Buckets");
-    for (name, bucket) in buckets.iter().take(limit) {
-        xml.open("Bucket").text("Name", name).time("CreationDate", bucket.created_ms).close();
+    let has_options = LIST_OPTIONS.iter().any(|name| head.parameter(name).is_some());
+    for (name, created_ms) in buckets.iter().take(limit) {
+        xml.open("Bucket").text("Name", name).time("CreationDate", *created_ms);
+        xml.optional("BucketRegion", has_options.then_some(REGION)).close();
     }
     let next = (buckets.len() > limit).then(|| &buckets[limit - 1].0);
     Ok(xml.close().optional("ContinuationToken", next).optional("Prefix", head.parameter("prefix")).into())

@@ -71,13 +71,15 @@ async fn list(call: &Call<'_>, root: &'static str, after: &str) -> Result<(Page,
 }
 
 fn describe(xml: &mut Xml, object: &Object) {
-    xml.time("LastModified", object.modified_ms).etag(&object.digests);
+    xml.time("LastModified", object.modified_ms).etag(&object.digests).checksum_kind(object.digests.checksum.as_ref());
     xml.text("Size", object.size).text("StorageClass", "STANDARD");
 }
 
 pub(super) async fn objects(call: Call<'_>) -> Result<Reply> {
     let (page, listing, mut xml) = list(&call, "ListBucketResult", call.head.text("marker")).await?;
-    xml.text("Marker", page.key(&page.query.after)).optional("NextMarker", page.next(&listing));
+    // Without a delimiter, S3 sends no `NextMarker`, and clients continue from the last key.
+    let next = page.next(&listing).filter(|_| !page.query.delimiter.is_empty());
+    xml.text("Marker", page.key(&page.query.after)).optional("NextMarker", next);
     Ok(page.finish(&mut xml, &listing, "Contents", |xml, object| describe(xml.owner(), object)))
 }
 

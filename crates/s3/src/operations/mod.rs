@@ -7,6 +7,7 @@ mod delete;
 mod listing;
 mod multipart;
 mod objects;
+mod settings;
 mod table;
 
 use drover_front::Session;
@@ -29,6 +30,7 @@ pub(crate) struct Call<'a> {
     pub user: &'a Session,
     pub storage: &'a Storage,
     pub max_object_bytes: u64,
+    pub is_tls: bool,
     /// Notified when a long copy has passed its checks. The port may then send the status 200 before the result.
     pub accepted: &'a Notify,
 }

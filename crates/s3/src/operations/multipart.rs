@@ -25,7 +25,7 @@ pub(super) async fn put_part(call: Call<'_>) -> Result<Reply> {
     let (number, mut writer) = (range::part_number(call.head)?, call.writer(call.body.size).await?);
     let digests = call.body.store(&mut writer).await?;
     let part = writer.put_part(number, digests).await?;
-    Ok(Reply::new(200).etag(&part.digests).checksum(&part.digests))
+    Ok(Reply::new(200).etag(&part.digests).checksum_value(&part.digests))
 }
 
 pub(super) async fn abort(Call { head, user, storage, .. }: Call<'_>) -> Result<Reply> {
@@ -33,7 +33,8 @@ pub(super) async fn abort(Call { head, user, storage, .. }: Call<'_>) -> Result<
     Ok(Reply::new(204))
 }
 
-pub(super) async fn complete(Call { head, mut body, user, storage, max_object_bytes, .. }: Call<'_>) -> Result<Reply> {
+pub(super) async fn complete(call: Call<'_>) -> Result<Reply> {
+    let Call { head, mut body, user, storage, max_object_bytes, is_tls, .. } = call;
     // This checksum is the object's, not the body's.
     let (given, size) = (body.checksum.take(), head.header_number("x-amz-mp-object-size")?);
     let (given_type, conditions) = (head.header(checksum::TYPE).map(str::to_owned), conditions::of_write(head)?);
@@ -45,17 +46,19 @@ pub(super) async fn complete(Call { head, mut body, user, storage, max_object_by
     let parts = document.children.iter().map(listed_part).collect::<Result<_>>()?;
     let combine = Box::new(move |upload: &Upload, parts: &[Part]| {
         let digests = checksum::combine(upload.checksum.as_ref().or(given.as_ref()), parts)?;
-        let is_expected = size.is_none_or(|size| size == parts.iter().map(|part| part.blob.size).sum::<u64>())
-            && digests.checksum.as_ref().is_none_or(|found| {
-                given.as_ref().is_none_or(|given| given.algorithm == found.algorithm && given.value == found.value)
-                    && given_type.as_ref().is_none_or(|name| name == type_name(found))
-            });
+        if size.is_some_and(|size| size != parts.iter().map(|part| part.blob.size).sum::<u64>()) {
+            return Err(store::Error::WrongSize);
+        }
+        let is_expected = digests.checksum.as_ref().is_none_or(|found| {
+            given.as_ref().is_none_or(|given| given.algorithm == found.algorithm && given.value == found.value)
+                && given_type.as_ref().is_none_or(|name| name == type_name(found))
+        });
         if is_expected { Ok(digests) } else { Err(store::Error::BadDigest) }
     });
     let completion = Completion { parts, conditions, max_bytes: max_object_bytes, combine };
     let digests = storage.complete(user, &head.path()?, head.text("uploadId"), completion).await?.digests;
     let mut xml = result("CompleteMultipartUploadResult", head);
-    xml.text("Location", head.parts.uri.path()).digests(&digests);
+    xml.text("Location", head.url(is_tls)).digests(&digests);
     Ok(xml.optional("ChecksumType", digests.checksum.as_ref().map(type_name)).into())
 }
 
@@ -87,9 +90,7 @@ pub(super) async fn list_parts(Call { head, user, storage, .. }: Call<'_>) -> Re
 }
 
 pub(super) fn describe<'a>(xml: &'a mut Xml, id: &str, upload: &Upload) -> &'a mut Xml {
-    if let Some(kind) = &upload.checksum {
-        xml.text("ChecksumAlgorithm", &kind.algorithm).text("ChecksumType", type_name(kind));
-    }
+    xml.checksum_kind(upload.checksum.as_ref());
     xml.text("UploadId", id).open("Initiator").account().close().owner().text("StorageClass", "STANDARD")
 }
 

@@ -74,22 +74,14 @@ fn describe(mut reply: Reply, head: &RequestHead, object: &Object) -> Result<Rep
 }
 
 pub(super) async fn get_tags(Call { head, user, storage, .. }: Call<'_>) -> Result<Reply> {
-    let (found, xml) = (storage.get(user, &head.path()?).await?, &mut Xml::new("Tagging"));
-    xml.open("TagSet");
-    for (key, value) in &found.object.metadata.tags {
-        xml.open("Tag").text("Key", key).text("Value", value).close();
-    }
-    Ok(xml.into())
+    let found = storage.get(user, &head.path()?).await?;
+    Ok(Xml::new("Tagging").tags(&found.object.metadata.tags).into())
 }
 
 pub(super) async fn put_tags(Call { head, body, user, storage, .. }: Call<'_>) -> Result<Reply> {
     let (document, _charge) = body.document("Tagging", SHORT_XML_BYTES, user.memory()).await?;
-    let set = document.all("TagSet").next().ok_or_else(|| Error::xml("Tagging lacks TagSet"))?;
-    let mut pairs = Vec::new();
-    for tag in &set.children {
-        pairs.push((tag.required("Key")?.to_owned(), tag.required("Value")?.to_owned()));
-    }
-    storage.set_tags(user, &head.path()?, metadata::tags(pairs)?).await?;
+    let tags = metadata::tag_set(document.child("TagSet")?, metadata::MAX_OBJECT_TAGS)?;
+    storage.set_tags(user, &head.path()?, tags).await?;
     Ok(Reply::new(200))
 }
 

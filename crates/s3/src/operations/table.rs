@@ -4,9 +4,11 @@ use futures::TryFutureExt;
 use futures::future::BoxFuture;
 
 use super::absent::{self, Answer};
+use super::settings::{self, Setting};
 use super::{Call, buckets, copy, delete, listing, multipart, objects};
 use crate::error::{Error, Result};
 use crate::wire::head::{COPY_SOURCE, RequestHead, is_amz};
+use crate::wire::link;
 use crate::wire::reply::Reply;
 
 #[derive(PartialEq)]
@@ -60,6 +62,19 @@ table! {
     DeleteObjectTagging: DELETE Object ["tagging"] => objects::delete_tags;
     DeleteObject: DELETE Object [] conditional => delete::one;
 
+    GetBucketTagging: GET Bucket ["tagging"] => settings::get, Setting::Tags;
+    PutBucketTagging: PUT Bucket ["tagging"] => settings::put, Setting::Tags;
+    DeleteBucketTagging: DELETE Bucket ["tagging"] => settings::delete, Setting::Tags;
+    GetBucketCors: GET Bucket ["cors"] => settings::get, Setting::Cors;
+    PutBucketCors: PUT Bucket ["cors"] => settings::put, Setting::Cors;
+    DeleteBucketCors: DELETE Bucket ["cors"] => settings::delete, Setting::Cors;
+    GetPublicAccessBlock: GET Bucket ["publicAccessBlock"] => settings::get, Setting::AccessBlock;
+    PutPublicAccessBlock: PUT Bucket ["publicAccessBlock"] => settings::put, Setting::AccessBlock;
+    DeletePublicAccessBlock: DELETE Bucket ["publicAccessBlock"] => settings::delete, Setting::AccessBlock;
+    GetBucketOwnershipControls: GET Bucket ["ownershipControls"] => settings::get, Setting::Ownership;
+    PutBucketOwnershipControls: PUT Bucket ["ownershipControls"] => settings::put, Setting::Ownership;
+    DeleteBucketOwnershipControls: DELETE Bucket ["ownershipControls"] => settings::delete, Setting::Ownership;
+
     ListBuckets: GET Service [] => buckets::list;
     HeadBucket: HEAD Bucket [] => buckets::head;
     PutBucketAcl: PUT Bucket ["acl"] => absent::keep_private;
@@ -82,8 +97,6 @@ table! {
         absent::read, Answer::Xml("RequestPaymentConfiguration", "<Payer>BucketOwner</Payer>");
     GetBucketPolicy: GET Bucket ["policy"] => absent::read, Answer::Missing("NoSuchBucketPolicy");
     GetBucketPolicyStatus: GET Bucket ["policyStatus"] => absent::read, Answer::Missing("NoSuchBucketPolicy");
-    GetBucketTagging: GET Bucket ["tagging"] => absent::read, Answer::Missing("NoSuchTagSet");
-    GetBucketCors: GET Bucket ["cors"] => absent::read, Answer::Missing("NoSuchCORSConfiguration");
     GetBucketWebsite: GET Bucket ["website"] => absent::read, Answer::Missing("NoSuchWebsiteConfiguration");
     GetBucketLifecycleConfiguration: GET Bucket ["lifecycle"] =>
         absent::read, Answer::Missing("NoSuchLifecycleConfiguration");
@@ -91,12 +104,8 @@ table! {
         absent::read, Answer::Missing("ServerSideEncryptionConfigurationNotFoundError");
     GetBucketReplication: GET Bucket ["replication"] =>
         absent::read, Answer::Missing("ReplicationConfigurationNotFoundError");
-    GetBucketOwnershipControls: GET Bucket ["ownershipControls"] =>
-        absent::read, Answer::Missing("OwnershipControlsNotFoundError");
     GetObjectLockConfiguration: GET Bucket ["object-lock"] =>
         absent::read, Answer::Missing("ObjectLockConfigurationNotFoundError");
-    GetPublicAccessBlock: GET Bucket ["publicAccessBlock"] =>
-        absent::read, Answer::Missing("NoSuchPublicAccessBlockConfiguration");
     ListObjects: GET Bucket [] => listing::objects;
 }
 
@@ -122,7 +131,10 @@ impl Operation {
         let method = head.parts.method.as_str();
         let found =
             TABLE.iter().find(|row| row.target == target && row.method == method && row.selectors.iter().all(has));
-        let found = found.ok_or_else(|| Error::unsupported(format_args!("this {method} request")))?;
+        let found = found.ok_or_else(|| match method {
+            "POST" if target != Target::Service => Error::unsupported("this POST request"),
+            _ => Error::refused(405, "MethodNotAllowed", format_args!("S3 has no {method} for this resource")),
+        })?;
         // Any other parameter may select another operation: `DELETE /bucket?policy` must not delete the bucket.
         let is_known = |name: &str, value: &str| {
             found.selectors.contains(&name) || is_general(name) || (head.is_read() && is_option(name, value))
@@ -145,7 +157,7 @@ impl Operation {
 
 /// Whether any operation may have this parameter. `supported::check` validates those that matter.
 fn is_general(name: &str) -> bool {
-    is_amz(name) || matches!(name, "x-id" | "versionId" | "AWSAccessKeyId" | "Expires" | "Signature")
+    is_amz(name) || matches!(name, "x-id" | "versionId") || link::PARAMETERS.contains(&name)
 }
 
 /// Whether a parameter of a read is an option instead of a subresource such as `?acl`. Subresources have no value, and

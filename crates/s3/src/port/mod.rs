@@ -1,5 +1,6 @@
 //! The listener, and what its connections share.
 
+mod browsers;
 mod connection;
 
 use std::collections::HashMap;
@@ -13,6 +14,7 @@ use drover_metrics::{MethodMetrics, Metrics, OpenCall};
 use drover_protocols::S3;
 use drover_socket::{Acceptor, Bound, HttpSettings, Listener};
 
+use self::browsers::BrowserGuard;
 use crate::store::Storage;
 
 /// How long a stopping node waits for its connections to close.
@@ -21,9 +23,12 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 const STREAM_WINDOW: u32 = 0;
 /// The metric label of all unsupported operations.
 const UNKNOWN: &str = "unknown";
+/// The metric label of `OPTIONS` requests.
+const PREFLIGHT: &str = "Preflight";
 
 struct Server {
     storage: PerAttachment<(Attachment, Storage)>,
+    browsers: BrowserGuard,
     domains: Vec<String>,
     max_object_bytes: u64,
     acceptor: Arc<Acceptor>,
@@ -38,14 +43,17 @@ pub fn start(config: &Config, Bound { socket, port, mut keyspaces, acceptor, met
     let open = |attachment: Attachment| (attachment.clone(), Storage::new(Store::new(attachment)));
     let mut http = HttpSettings::of(&config.server, STREAM_WINDOW);
     http.reads_ahead = true;
+    let domains =
+        Vec::from_iter(config.s3.domains.iter().map(|name| name.trim_matches(['*', '.']).to_ascii_lowercase()));
     let server = Arc::new(Server {
         storage: PerAttachment::new(keyspaces.remove(0), open),
-        domains: config.s3.domains.iter().map(|name| name.trim_matches(['*', '.']).to_ascii_lowercase()).collect(),
+        browsers: BrowserGuard::new(config, &domains),
+        domains,
         max_object_bytes: config.s3.max_object_bytes.0,
         acceptor,
         http,
         metrics,
-        series: crate::operations().chain([UNKNOWN]).map(|name| (name, OnceLock::new())).collect(),
+        series: crate::operations().chain([UNKNOWN, PREFLIGHT]).map(|name| (name, OnceLock::new())).collect(),
     });
     let listener = Listener::new(&stop, DRAIN_TIMEOUT);
     let (shared, stop) = (Arc::clone(&server), listener.stopping().clone());

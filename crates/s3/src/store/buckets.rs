@@ -18,7 +18,7 @@ use drover_kv::Reason;
 use tokio::time::{Instant, sleep};
 
 use super::keys::{self, UploadKeys};
-use super::{Bucket, Error, Result, Storage, load, now_ms, records, save, timestamp, uploads};
+use super::{Bucket, Change, Error, Result, Storage, load, now_ms, records, save, timestamp, uploads};
 
 /// The first cluster version that allows buckets. Older releases would restore a backup without its internal rows, such
 /// as buckets and chunks.
@@ -58,14 +58,20 @@ impl Lease {
 }
 
 impl Storage {
-    pub async fn create_bucket(&self, user: &Session, name: &str) -> Result<()> {
+    pub async fn create_bucket(&self, user: &Session, name: &str, initial: Change) -> Result<()> {
         // Report an existing bucket before checking the write grant. Tools call `CreateBucket` before they write, even
         // if their user has access to only one folder.
         match self.head_bucket(user, name).await {
             Err(Error::NoSuchBucket) => {}
             found => return found.and(Err(Error::BucketExists)),
         }
-        self.run(user, vec![keys::bucket(name)], name.to_owned(), |txn, name| Box::pin(create(txn, name))).await
+        let created = self.run(user, vec![keys::bucket(name)], (name.to_owned(), initial), |txn, (name, initial)| {
+            Box::pin(async move {
+                create(txn, name).await?;
+                initial.apply(txn, name).await
+            })
+        });
+        created.await
     }
 
     pub async fn delete_bucket(&self, user: &Session, name: &str) -> Result<()> {
@@ -102,14 +108,14 @@ impl Storage {
         Ok(())
     }
 
-    /// The first `limit` buckets after `after` in which the user has a grant.
+    /// The first `limit` buckets after `after` in which the user has a grant, with their creation times.
     pub async fn list_buckets(
         &self,
         user: &Session,
         prefix: &str,
         after: &str,
         limit: usize,
-    ) -> Result<Vec<(String, Bucket)>> {
+    ) -> Result<Vec<(String, u64)>> {
         let (rights, session, mut found) = (user.caller().refreshed_permissions().await?, self.bind(user), Vec::new());
         let range =
             object_scan::starting_at(&Interval::prefix(keys::bucket(prefix)), keys::bucket(&format!("{after}\0")));
@@ -118,7 +124,7 @@ impl Storage {
             for entry in self.reader(&session).page(&mut scan).await?.entries {
                 let name = String::from_utf8_lossy(&entry.key[keys::BUCKETS.len()..]);
                 if found.len() < limit && self.is_visible(&rights, &name) {
-                    found.push((name.into_owned(), records::decode(&entry.version.value)?));
+                    found.push((name.into_owned(), records::decode::<Bucket>(&entry.version.value)?.created_ms));
                 }
             }
             if scan.cursor.is_none() || found.len() == limit {
@@ -161,17 +167,23 @@ impl Storage {
 
 pub(crate) async fn create(txn: &mut Txn, name: &str) -> Result<()> {
     txn.check(&[], &[keys::objects(name)]).await?;
-    if !txn.has_version(SINCE).await? {
-        let message = format!(
-            "S3 needs cluster version {SINCE}; nothing was changed; upgrade all nodes, and run `drover compat unfreeze`"
-        );
-        return Err(drover_kv::node::Error::definite(Reason::FailedPrecondition, message).into());
-    }
+    require_version(txn, SINCE, "S3").await?;
     if txn.get(&keys::bucket(name)).await?.is_some() {
         return Err(Error::BucketExists);
     }
-    let bucket = Bucket { created_ms: now_ms(txn), generation: rand::random(), suspended_ms: 0 };
+    let bucket = Bucket { created_ms: now_ms(txn), generation: rand::random(), ..Bucket::default() };
     save(txn, keys::bucket(name), &bucket)
+}
+
+pub(super) async fn require_version(txn: &mut Txn, version: Version, feature: &str) -> Result<()> {
+    if txn.has_version(version).await? {
+        return Ok(());
+    }
+    let message = format!(
+        "{feature} needs cluster version {version}; nothing was changed; upgrade all nodes, and run `drover compat \
+         unfreeze`"
+    );
+    Err(drover_kv::node::Error::definite(Reason::FailedPrecondition, message).into())
 }
 
 pub(super) async fn suspend(txn: &mut Txn, name: &str) -> Result<Bucket> {

@@ -25,8 +25,10 @@ pub(crate) enum Error {
     PartTooSmall,
     /// The parts together exceed the limit of an object.
     TooLarge,
-    /// The parts do not have the size or checksum that the client expects of the object.
+    /// The parts do not have the checksum that the client expects of the object.
     BadDigest,
+    /// The parts do not have the size that the client expects of the object.
+    WrongSize,
     /// The writer was idle for so long that the sweeper has started to delete its chunks.
     Abandoned,
     /// The object was replaced or deleted during the read, and its chunks are gone.

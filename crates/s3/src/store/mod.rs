@@ -5,7 +5,7 @@
 //! | key | value |
 //! |---|---|
 //! | `bucket/key` | an [`Object`], with up to 64 KiB of data or a list of blobs |
-//! | `00 00 b` bucket | a [`Bucket`] |
+//! | `00 00 b` bucket | a [`Bucket`], with its settings |
 //! | `00 00 u` memcomparable `bucket/key`, upload id | an [`Upload`] |
 //! | `00 00 d` blob id, index | a chunk of 512 KiB |
 //! | `00 00 d` area, `p`, number | a [`Part`] |
@@ -31,6 +31,7 @@ mod listing;
 pub(crate) mod objects;
 pub(crate) mod reader;
 pub(crate) mod records;
+mod settings;
 #[cfg(test)]
 mod tests;
 mod turns;
@@ -54,6 +55,7 @@ use parking_lot::Mutex;
 pub(crate) use reader::ObjectReader;
 use records::Bucket;
 pub(crate) use records::{Checksum, Digests, Metadata, Object, Part, Upload};
+pub(crate) use settings::Change;
 use turns::Turns;
 pub(crate) use uploads::{Completion, MAX_PARTS};
 pub(crate) use writer::Writer;

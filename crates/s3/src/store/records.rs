@@ -57,6 +57,43 @@ pub(crate) struct Bucket {
     /// Leases are suspended until this time, because of a `DeleteBucket`. It never decreases.
     #[prost(uint64, tag = "3")]
     pub suspended_ms: u64,
+    /// `None` while all have their defaults, and so always before cluster version 0.6.
+    #[prost(message, optional, tag = "4")]
+    pub settings: Option<Settings>,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Settings {
+    #[prost(btree_map = "string, string", tag = "1")]
+    pub tags: BTreeMap<String, String>,
+    #[prost(message, repeated, tag = "2")]
+    pub cors: Vec<CorsRule>,
+    /// The flags of the public access block that are off, such as `BlockPublicAcls`.
+    #[prost(string, repeated, tag = "3")]
+    pub unblocked: Vec<String>,
+    #[prost(bool, tag = "4")]
+    pub is_block_deleted: bool,
+    /// Whether a client has deleted the ownership controls, whose only value is `BucketOwnerEnforced`.
+    #[prost(bool, tag = "5")]
+    pub is_ownership_deleted: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct CorsRule {
+    #[prost(string, optional, tag = "1")]
+    pub id: Option<String>,
+    #[prost(string, repeated, tag = "2")]
+    pub origins: Vec<String>,
+    #[prost(string, repeated, tag = "3")]
+    pub methods: Vec<String>,
+    /// The request headers that a page may send.
+    #[prost(string, repeated, tag = "4")]
+    pub headers: Vec<String>,
+    /// The response headers that it may read.
+    #[prost(string, repeated, tag = "5")]
+    pub exposed: Vec<String>,
+    #[prost(uint32, optional, tag = "6")]
+    pub max_age_s: Option<u32>,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

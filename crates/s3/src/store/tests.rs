@@ -300,7 +300,20 @@ fn rows_keep_their_bytes_and_survive_a_restore() {
         request: vec![6],
         ..Object::default()
     };
-    let values: [(Bytes, &[u8]); 6] = [
+    let [origins, methods, headers, exposed, unblocked] = ["o", "m", "h", "e", "d"].map(|text| vec![text.to_owned()]);
+    let settings = Some(records::Settings {
+        tags: metadata.tags.clone(),
+        cors: vec![records::CorsRule { id: Some("i".into()), origins, methods, headers, exposed, max_age_s: Some(7) }],
+        unblocked,
+        is_block_deleted: true,
+        is_ownership_deleted: true,
+    });
+    let values: [(Bytes, &[u8]); 7] = [
+        (
+            records::encode(&Bucket { settings, ..Bucket::default() }),
+            b"\x01\x22\x22\n\x06\n\x01t\x12\x01w\x12\x11\n\x01i\x12\x01o\x1a\x01m\x22\x01h\x2a\x01e\x30\x07\
+              \x1a\x01d\x20\x01\x28\x01",
+        ),
         (small.to_row(), b"\x01\0\0\0\0\0\0\x02\0\0\0\0\0\x07\0\x01e\0\x1a\0\x22\0\x2a\x02hi"),
         (
             large.to_row(),
@@ -308,7 +321,7 @@ fn rows_keep_their_bytes_and_survive_a_restore() {
               \x32\x14\n\x10AAAAAAAAAAAAAAAA\x10\x05\x3a\x01u\x42\x01\x08\x4a\x01\x06",
         ),
         (
-            records::encode(&Bucket { created_ms: 1, generation: 2, suspended_ms: 3 }),
+            records::encode(&Bucket { created_ms: 1, generation: 2, suspended_ms: 3, settings: None }),
             b"\x01\x08\x01\x11\x02\0\0\0\0\0\0\0\x18\x03",
         ),
         (

@@ -65,6 +65,12 @@ impl Element {
         self.children.iter().filter(move |child| child.name == name)
     }
 
+    pub fn child(&self, name: &'static str) -> Result<&Self> {
+        let mut all = self.all(name);
+        let only = all.next().filter(|_| all.next().is_none());
+        only.ok_or_else(|| Error::xml(format_args!("{} takes one {name}", self.name)))
+    }
+
     pub fn optional(&self, name: &'static str) -> Result<Option<&str>> {
         let mut all = self.all(name);
         match (all.next(), all.next()) {

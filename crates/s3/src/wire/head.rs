@@ -9,20 +9,21 @@ use hyper::header::{HOST, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use percent_encoding::percent_decode_str;
 
+use super::{link, query};
 use crate::error::{Error, Result};
 use crate::store::Path;
 
 pub(crate) const COPY_SOURCE: &str = "x-amz-copy-source";
 const CRC32: &str = "x-amz-checksum-crc32";
-/// Limits the parsed query, which is not charged to the memory budget.
-const MAX_PARAMETERS: usize = 100;
 
 /// A request's method, URL and headers, with the bucket and the key that they name.
 pub(crate) struct RequestHead {
-    /// The raw method, URL and headers. They stay as they were signed until [`RequestHead::adopt_parameters`].
+    /// The raw method, URL and headers. They stay as Version 4 signs them until [`RequestHead::adopt_parameters`].
     pub parts: Parts,
     /// Empty if the request is for the service.
     pub bucket: String,
+    /// Whether the host names the bucket, instead of the path.
+    pub is_hosted: bool,
     /// Empty if the request is not for an object.
     pub key: String,
     pub parameters: BTreeMap<String, String>,
@@ -33,12 +34,34 @@ impl RequestHead {
     /// `domains`.
     pub fn parse(parts: Parts, domains: &[String]) -> Result<Self> {
         let path = parts.uri.path().strip_prefix('/').ok_or_else(|| Error::bad("InvalidURI", "the URL has no path"))?;
-        let (bucket, key) = match hosted_bucket(&parts, domains) {
+        let hosted = hosted_bucket(&parts, domains);
+        let is_hosted = hosted.is_some();
+        let (bucket, key) = match hosted {
             Some(bucket) => (bucket, decode(path)?),
             None => split(path)?,
         };
         let key = if guards::on(Guard::ObjectKeysVerbatim) { key } else { key.replace("//", "/").replace('+', " ") };
-        Ok(Self { bucket, key, parameters: pairs(parts.uri.query().unwrap_or_default())?, parts })
+        // Pages add parameters such as `?1699` to an object's URL to bypass caches, and S3 ignores them.
+        let reads_object = parts.method.is_safe() && !key.is_empty();
+        let is_wanted = |name: &str| !reads_object || query::is_defined(name);
+        let parameters = query::pairs(parts.uri.query().unwrap_or_default(), is_wanted)?;
+        let mut head = Self { parts, bucket, is_hosted, key, parameters };
+        if head.parameters.contains_key(link::KEY_ID) {
+            head.adopt_link_parameters()?;
+        }
+        Ok(head)
+    }
+
+    /// Version 2 signs some parameters as headers, so they become headers before the signature is verified.
+    fn adopt_link_parameters(&mut self) -> Result<()> {
+        for (name, value) in self.parameters.extract_if(.., |name, _| query::is_header(name)) {
+            let (name, value) = header(&name, value.trim())?;
+            if self.parts.headers.insert(&name, value.clone()).is_some_and(|sent| sent != value) {
+                let why = format!("the header {name} differs from its value in the presigned URL");
+                return Err(Error::refused(403, "SignatureDoesNotMatch", why));
+            }
+        }
+        Ok(())
     }
 
     /// Turns the `x-amz-*` query parameters of a presigned URL into headers. Call this once the signature is verified.
@@ -48,8 +71,7 @@ impl RequestHead {
             self.parameters.retain(|name, _| name != CRC32 && name != "x-amz-sdk-checksum-algorithm");
         }
         for (name, value) in self.parameters.extract_if(.., |name, _| is_amz(name)) {
-            let header = HeaderName::try_from(&name).ok().zip(HeaderValue::try_from(value).ok());
-            let (name, value) = header.ok_or_else(|| Error::argument(format!("the parameter {name} is invalid")))?;
+            let (name, value) = header(&name, &value)?;
             self.parts.headers.insert(name, value);
         }
         Ok(())
@@ -59,10 +81,11 @@ impl RequestHead {
         self.parts.method.is_safe()
     }
 
-    /// Whether the request has a header that browsers add and a page cannot remove. `Accept-Language` is sent even
-    /// after DNS rebinding, and by no SDK.
-    pub fn is_from_browser(&self) -> bool {
-        ["origin", "sec-fetch-site", "accept-language"].iter().any(|name| self.parts.headers.contains_key(*name))
+    /// The URL without its query, as the client sees it. A proxy may add TLS.
+    pub fn url(&self, is_tls: bool) -> String {
+        let scheme = if is_tls || self.header("x-forwarded-proto") == Some("https") { "https" } else { "http" };
+        let path = self.parts.uri.path();
+        self.header("host").map_or_else(|| path.to_owned(), |host| format!("{scheme}://{host}{path}"))
     }
 
     /// The first value of a header, if it is UTF-8. For the headers that affect an operation, `supported::check`
@@ -115,16 +138,9 @@ pub(crate) fn check_version(version: Option<&str>) -> Result<()> {
     }
 }
 
-/// Decodes a query. A signature does not cover the order of its pairs, so a name may occur only once.
-pub(super) fn pairs(query: &str) -> Result<BTreeMap<String, String>> {
-    let mut pairs = BTreeMap::new();
-    for pair in query.replace('+', " ").split('&').filter(|pair| !pair.is_empty()) {
-        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        if pairs.insert(decode(name)?, decode(value)?).is_some() || pairs.len() > MAX_PARAMETERS {
-            return Err(Error::argument(format!("a query has at most {MAX_PARAMETERS} parameters, each only once")));
-        }
-    }
-    Ok(pairs)
+fn header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue)> {
+    let header = HeaderName::try_from(name).ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok());
+    header.ok_or_else(|| Error::argument(format!("the parameter {name} is invalid")))
 }
 
 fn number<T: FromStr>(name: &str, text: Option<&str>) -> Result<Option<T>> {
@@ -143,7 +159,7 @@ fn split(path: &str) -> Result<(String, String)> {
     Ok((decode(bucket)?, decode(key)?))
 }
 
-fn decode(text: &str) -> Result<String> {
+pub(super) fn decode(text: &str) -> Result<String> {
     let decoded = percent_decode_str(text).decode_utf8();
     decoded.map(String::from).map_err(|_| Error::bad("InvalidURI", "a name is not percent-encoded UTF-8"))
 }

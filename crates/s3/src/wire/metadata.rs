@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::head::{RequestHead, pairs};
+use super::document::Element;
+use super::head::RequestHead;
+use super::query::pairs;
 use crate::error::{Error, Result};
 use crate::store::Metadata;
 
@@ -14,7 +16,8 @@ pub(crate) const AWS_CHUNKED: &str = "aws-chunked";
 // S3's limits.
 const MAX_USER_BYTES: usize = 2 << 10;
 const MAX_HEADER_BYTES: usize = 8 << 10;
-const MAX_TAGS: usize = 10;
+pub(crate) const MAX_OBJECT_TAGS: usize = 10;
+pub(crate) const MAX_BUCKET_TAGS: usize = 50;
 const MAX_TAG_KEY_CHARS: usize = 128;
 const MAX_TAG_VALUE_CHARS: usize = 256;
 
@@ -37,17 +40,27 @@ pub(crate) fn read(head: &RequestHead) -> Result<Metadata> {
             format!("an object keeps {MAX_HEADER_BYTES} bytes of headers, with {MAX_USER_BYTES} of user metadata");
         return Err(Error::bad("MetadataTooLarge", why));
     }
-    Ok(Metadata { headers, tags: tags(pairs(head.header("x-amz-tagging").unwrap_or_default())?)? })
+    let given = pairs(head.header("x-amz-tagging").unwrap_or_default(), |_| true)?;
+    Ok(Metadata { headers, tags: tags(given, MAX_OBJECT_TAGS)? })
 }
 
-pub(crate) fn tags(pairs: impl IntoIterator<Item = (String, String)>) -> Result<BTreeMap<String, String>> {
+/// Reads a list of `Tag` elements.
+pub(crate) fn tag_set(set: &Element, max_tags: usize) -> Result<BTreeMap<String, String>> {
+    let mut pairs = Vec::new();
+    for tag in &set.children {
+        pairs.push((tag.required("Key")?.to_owned(), tag.required("Value")?.to_owned()));
+    }
+    tags(pairs, max_tags)
+}
+
+fn tags(pairs: impl IntoIterator<Item = (String, String)>, max_tags: usize) -> Result<BTreeMap<String, String>> {
     let fits = |text: &str, limit| text.chars().count() <= limit && !text.contains(char::is_control);
     let mut tags = BTreeMap::new();
     for (key, value) in pairs {
         let is_valid = !key.is_empty() && fits(&key, MAX_TAG_KEY_CHARS) && fits(&value, MAX_TAG_VALUE_CHARS);
-        if !is_valid || tags.insert(key, value).is_some() || tags.len() > MAX_TAGS {
+        if !is_valid || tags.insert(key, value).is_some() || tags.len() > max_tags {
             let why = format!(
-                "an object has up to {MAX_TAGS} tags, with distinct keys of 1 to {MAX_TAG_KEY_CHARS} printable \
+                "the limit is {max_tags} tags, with distinct keys of 1 to {MAX_TAG_KEY_CHARS} printable \
                  characters and values of up to {MAX_TAG_VALUE_CHARS}"
             );
             return Err(Error::bad("InvalidTag", why));

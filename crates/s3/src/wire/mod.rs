@@ -3,9 +3,12 @@
 pub mod checksum;
 pub mod chunked;
 pub mod conditions;
+pub mod cors;
 pub mod document;
 pub mod head;
+pub mod link;
 pub mod metadata;
+mod query;
 pub mod range;
 pub mod reply;
 pub mod supported;

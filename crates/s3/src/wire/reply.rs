@@ -70,10 +70,15 @@ impl Reply {
         self.header("etag", format!("\"{}\"", digests.etag))
     }
 
+    /// An object's checksum, with its type.
     pub fn checksum(self, digests: &Digests) -> Self {
+        let Some(kind) = &digests.checksum else { return self };
+        self.checksum_value(digests).header(checksum::TYPE, checksum::type_name(kind))
+    }
+
+    pub fn checksum_value(self, digests: &Digests) -> Self {
         let Some((checksum, text)) = checksum::text(digests) else { return self };
         self.header(&format!("x-amz-checksum-{}", checksum.algorithm), text)
-            .header(checksum::TYPE, checksum::type_name(checksum))
     }
 }
 

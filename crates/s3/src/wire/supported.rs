@@ -9,9 +9,8 @@ use crate::error::{Error, Result};
 
 /// `takes_conditions` says whether a write evaluates `If-Match` and `If-None-Match`.
 pub(crate) fn check(head: &RequestHead, takes_conditions: bool) -> Result<()> {
-    let is_version_2 = head.header("authorization").is_some_and(|value| value.starts_with("AWS "));
-    if is_version_2 || head.parameter("AWSAccessKeyId").is_some() {
-        return Err(Error::unsupported("Signature Version 2; in boto3, set signature_version=\"s3v4\""));
+    if head.header("authorization").is_some_and(|value| value.starts_with("AWS ")) {
+        return Err(Error::unsupported("Signature Version 2, except in presigned URLs; use Version 4"));
     }
     for name in head.parts.headers.keys().map(|name| name.as_str()).filter(|name| is_interpreted(name)) {
         let value = head.header(name).filter(|_| head.parts.headers.get_all(name).iter().count() == 1);

@@ -1,12 +1,13 @@
 //! Writes the XML of a response.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Display, Write};
 
 use chrono::SecondsFormat;
 
 use super::{ACCOUNT, checksum};
 use crate::error::Error;
-use crate::store::Digests;
+use crate::store::{Checksum, Digests};
 
 pub(super) const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
@@ -58,6 +59,23 @@ impl Xml {
             Some(value) => self.text(name, value),
             None => self,
         }
+    }
+
+    pub fn each(&mut self, name: &str, values: &[String]) -> &mut Self {
+        values.iter().fold(self, |xml, value| xml.text(name, value))
+    }
+
+    pub fn tags(&mut self, tags: &BTreeMap<String, String>) -> &mut Self {
+        self.open("TagSet");
+        for (key, value) in tags {
+            self.open("Tag").text("Key", key).text("Value", value).close();
+        }
+        self.close()
+    }
+
+    pub fn checksum_kind(&mut self, kind: Option<&Checksum>) -> &mut Self {
+        self.optional("ChecksumAlgorithm", kind.map(|kind| &kind.algorithm));
+        self.optional("ChecksumType", kind.map(checksum::type_name))
     }
 
     pub fn time(&mut self, name: &str, ms: u64) -> &mut Self {

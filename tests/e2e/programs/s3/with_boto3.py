@@ -14,7 +14,7 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 from rounds import BUCKET, ENDPOINTS, MIB, ROUND, files
 
-# Without the setting, boto3 presigns with Signature Version 2.
+# Without the setting, boto3 presigns with Signature Version 2, which links.py tests.
 writer = boto3.client("s3")
 reader = boto3.client("s3", endpoint_url=ENDPOINTS[1], config=Config(signature_version="s3v4"))
 FILES = files(ROUND)

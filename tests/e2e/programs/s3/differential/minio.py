@@ -42,10 +42,12 @@ TOLERATED: dict[str, Rule] = {
     r"PutObject 400 Code": values("BadDigest", "XAmzContentChecksumMismatch"),
     # MinIO predates checksum types.
     r".* x-amz-checksum-type": only_drover,
+    # S3's listings name each object's kind of checksum.
+    r"ListObjects.* 200 Contents.*/Checksum(Algorithm|Type)": only_drover,
     # MinIO's copies lose the checksum and `Expires`, which S3's keep.
     r"CopyObject 200 Checksum.*|(Get|Head)Object ... (expires|x-amz-checksum-.*)": only_drover,
-    # S3 always names the region, and MinIO only a configured one.
-    r"HeadBucket 200 x-amz-bucket-region": only_drover,
+    # S3 always names the region, and MinIO only a configured one. MinIO has no access points.
+    r"HeadBucket 200 x-amz-(bucket-region|access-point-alias)": only_drover,
     # The reply has no content, so Drover names no type.
     r"HeadBucket 200 content-type": only_minio,
     # S3's pages have at most 1,000 entries.
@@ -60,6 +62,9 @@ TOLERATED: dict[str, Rule] = {
 def normalize_listing(request: Request, theirs: Reply) -> Reply:
     # S3's marker is a key. MinIO appends the id of a cache.
     theirs = {name: re.sub(r"(\[|%5B)minio_cache.*", "", value) for name, value in theirs.items()}
+    if "delimiter" not in request.query:
+        # S3 sends this marker only with a delimiter.
+        theirs.pop("NextMarker", None)
     if "encoding-type" in request.query:
         # Here Drover differs from both: it writes a space as `%20`, which every decoder accepts.
         return {name: value.replace("+", "%20") for name, value in theirs.items()}
@@ -82,6 +87,9 @@ def ask(endpoint: str, request: Request) -> Reply:
 def unexplained(request: Request, ours: Reply, theirs: Reply) -> dict[str, tuple[str | None, str | None]]:
     if request.operation.startswith("ListObjects"):
         theirs = normalize_listing(request, theirs)
+    if theirs.get("Code") == "BucketAlreadyOwnedByYou":
+        # In its default region, S3 lets the owner create a bucket again.
+        theirs = {"status": "200", "location": f"/{request.path}"}
 
     def is_tolerated(name: str) -> bool:
         place, pair = f"{request.operation} {ours['status']} {name}", (ours.get(name), theirs.get(name))

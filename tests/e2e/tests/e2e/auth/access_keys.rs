@@ -3,6 +3,7 @@
 use std::fs;
 use std::time::SystemTime;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use drover_testkit::cluster::ClusterBuilder;
 use ring::{digest, hmac};
 use serde::Deserialize;
@@ -45,6 +46,13 @@ impl Key {
                 hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), part.as_bytes()).as_ref().to_vec()
             });
         hex(&signature)
+    }
+
+    /// The parameters of a link with Signature Version 2. The fourth line of `text` is its expiry.
+    fn sign_version_2(&self, text: &str) -> String {
+        let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, self.secret.as_bytes());
+        let signature = BASE64_STANDARD.encode(hmac::sign(&key, text.as_bytes()));
+        format!("AWSAccessKeyId={}&Expires={}&Signature={signature}", self.id, text.lines().nth(3).unwrap())
     }
 
     fn link(&self, path: &str) -> String {
@@ -143,6 +151,51 @@ async fn a_presigned_url_works_only_unchanged_and_until_its_key_is_revoked() {
     assert_eq!(sqs.send("POST", &list, &headers, form).await.code(), "InvalidClientTokenId");
     let (log, cluster_key) = (cluster.node(NodeId(1)).log(), str::from_utf8(&file[..64]).unwrap());
     assert!(log.contains(&key.id) && !log.contains(&key.secret) && !log.contains(cluster_key));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_link_of_version_2_works_only_if_all_that_has_an_effect_is_signed() {
+    const MISMATCH: &str = "SignatureDoesNotMatch";
+    let site = Site::start(Cluster::builder().nodes(1).set("s3.domains", "s3.test")).await;
+    let (as_root, anonymous) = (site.s3(1, Some("root")), site.s3(1, None));
+    as_root.put("/shop", "").await;
+    let signature = site.key.sign_version_2("PUT\n\na/b\n9999999999\nx-amz-meta-a:1\n/shop/a%20b");
+    let put = format!("/shop/a%20b?content-type=a%2Fb&x-amz-meta-a=1&{signature}");
+    anonymous.put(&put, "paid").await;
+    for (from, to, code) in [
+        ("?", "?X-Amz-Copy-Source=shop/secret&", MISMATCH),
+        ("?", "?X-Amz-Meta-A=2&", MISMATCH),
+        ("?", "?%74agging&", MISMATCH),
+        ("?", "?uploadId=1&partNumber=1&", MISMATCH),
+        ("?", "?x-amz-security-token=a&", "InvalidToken"),
+        ("x-amz-meta-a=1&", "", MISMATCH),
+        ("a%20b", "c", MISMATCH),
+        ("9999999999", "9999999998", MISMATCH),
+        ("9999999999", "1", "AccessDenied"),
+        ("Signature=", "Signature=!", MISMATCH),
+    ] {
+        assert_eq!(as_root.send("PUT", &put.replace(from, to), &[], "").await.code(), code, "{to}");
+    }
+    for header in [("x-amz-copy-source", "shop/secret"), ("content-type", "text/html")] {
+        assert_eq!(anonymous.send("PUT", &put, &[header], "").await.code(), MISMATCH, "{header:?}");
+    }
+
+    let sign_get = |resource: &str| site.key.sign_version_2(&format!("GET\n\n\n9999999999\n{resource}"));
+    let resource = "/shop/a%20b?response-cache-control=a&response-expires=0";
+    let get = format!("{resource}&{}", sign_get(resource));
+    let read = anonymous.ok("GET", &format!("{}&1699", &get[5..]), &[("host", "shop.s3.test")], "").await;
+    assert_eq!([read.text(), read.header("content-type"), read.header("x-amz-meta-a")], ["paid", "a/b", "1"]);
+    for (url, code) in [
+        (format!("{get}&response-content-type=text/html"), MISMATCH),
+        (format!("{get}&retention"), MISMATCH),
+        (get.replace("&response-", "%26response-"), "AccessDenied"),
+        (format!("/shop/?{}", sign_get("/shop/")), "AccessDenied"),
+        (format!("/bank/a?{}", sign_get("/bank/a")), "AccessDenied"),
+    ] {
+        assert_eq!(site.get(1, &url).await.code(), code, "{url}");
+    }
+    site.cli.text(&format!("access-key revoke {}", site.key.id)).await;
+    site.wait_code(1, &get, "InvalidAccessKeyId").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

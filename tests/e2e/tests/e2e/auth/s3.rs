@@ -55,6 +55,16 @@ const CASES: &str = "\
     GetBucketPolicyStatus rwb GET $B?policyStatus
     GetBucketTagging rwb GET $B?tagging
     GetBucketCors rwb GET $B?cors
+    PutBucketTagging wb PUT $B?tagging <Tagging><TagSet/></Tagging>
+    PutBucketCors wb PUT $B-absent?cors <CORSConfiguration><CORSRule><AllowedOrigin>*</AllowedOrigin>\
+        <AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>
+    PutPublicAccessBlock wb PUT $B-absent?publicAccessBlock <PublicAccessBlockConfiguration/>
+    PutBucketOwnershipControls wb PUT $B?ownershipControls <OwnershipControls><Rule>\
+        <ObjectOwnership>BucketOwnerEnforced</ObjectOwnership></Rule></OwnershipControls>
+    DeleteBucketTagging wb DELETE $B?tagging
+    DeleteBucketCors wb DELETE $B?cors
+    DeletePublicAccessBlock wb DELETE $B-absent?publicAccessBlock
+    DeleteBucketOwnershipControls wb DELETE $B-absent?ownershipControls
     GetBucketWebsite rwb GET $B?website
     GetBucketLifecycleConfiguration rwb GET $B?lifecycle
     GetBucketEncryption rwb GET $B?encryption

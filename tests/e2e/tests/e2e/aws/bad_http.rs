@@ -71,6 +71,8 @@ async fn a_bad_request_gets_a_clear_error_and_leaves_its_connection_usable() {
         (post(FORM, "Action=%ff"), 400, "<Code>MalformedQueryString</Code>"),
         (post(&format!("{FORM}\r\nOrigin: null"), "Action=ListQueues"), 403, "web pages"),
         (get("/?Action=ListQueues", "Accept-Language: en"), 403, "web pages"),
+        (get("/?Action=ListQueues", "Accept-Language: *"), 403, "web pages"),
+        (get("/?Action=ListQueues", "Accept-Language: *\r\nSec-Fetch-Mode: cors"), 200, "ListQueuesResponse"),
         (get("/", "Accept: */*"), 200, "healthy"),
         (post(LIST, "{}").replace("POST", "GET"), 400, "send a POST"),
         (post(LIST, "{}").replace("Host", "Other"), 400, "valid Host header"),

@@ -75,3 +75,20 @@ fn opentofu_applies_and_then_plans_no_change_as_root() {
         assert!(sqs(&aws.client(2), "ListQueues", json!({})).await["QueueUrls"][0].is_null());
     });
 }
+
+#[test]
+#[ignore = "deep tier"]
+fn a_bucket_with_its_settings_applies_and_converges_as_root() {
+    confined(async {
+        let s3 = crate::s3::S3::single().await;
+        let tofu = Tofu::init(s3.cluster.dir(), &s3.address(1), "bucket.tf").await;
+        for changed in [false, true] {
+            for command in ["apply -auto-approve", "plan -detailed-exitcode"] {
+                tofu.start(&format!("{command} -var changed={changed}")).succeeds(10 * TIMEOUT).await;
+            }
+        }
+        assert_eq!(s3.client(1).get("/assets?tagging").await.all("Key"), ["team"]);
+        tofu.start("destroy -auto-approve -var changed=true").succeeds(10 * TIMEOUT).await;
+        assert_eq!(s3.client(1).get("/").await.all("Name"), [""; 0]);
+    });
+}

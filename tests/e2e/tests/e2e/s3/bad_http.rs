@@ -138,6 +138,8 @@ async fn an_unsupported_malformed_or_oversized_request_changes_nothing() {
         ("PUT /box/k?X-Amz-Server-Side-Encryption=AES256", "A: b", "NotImplemented"),
         ("PUT /box/k?retention", "A: b", "NotImplemented"),
         ("PUT /box/k?partNumber=1", "A: b", "NotImplemented"),
+        ("PUT /box/k?1699", "A: b", "NotImplemented"),
+        ("PATCH /box/k", "A: b", "MethodNotAllowed"),
         ("PUT /box/%ff", "A: b", "InvalidURI"),
         (&format!("PUT /box/{}", "k".repeat(1025)), "A: b", "KeyTooLongError"),
         ("GET /box/k?torrent", "A: b", "NotImplemented"),
@@ -215,12 +217,21 @@ async fn no_key_changes_on_its_way() {
 /// Hazard H97.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_page_uses_the_port_or_runs_on_its_origin() {
-    let (_s3, client) = start(Cluster::builder()).await;
+    let (_s3, client) = start(Cluster::builder().set("s3.domains", "s3.test").set("admin.hosts", "db.test")).await;
     client.ok("PUT", "/box/page", &[("content-type", "text/html")], "<p>").await;
     let page = client.get("/box/page?response-content-security-policy=none").await;
     assert_eq!([page.header("x-content-type-options"), page.header("content-security-policy")], ["nosniff", "sandbox"]);
     for (method, header) in [("DELETE", ("origin", "http://localhost")), ("GET", ("accept-language", "en"))] {
         assert_eq!(client.send(method, "/box/page", &[header], "").await.code(), "AccessDenied");
+    }
+    // Node's `fetch` sends this language, and so can a page after DNS rebinding.
+    let status =
+        async |host: &str| client.send("GET", "/", &[("accept-language", "*"), ("host", host)], "").await.status;
+    for host in ["127.0.0.1:1", "[::1]:1", "LocalHost.", "s3.test", "box.s3.test:1", "db.test"] {
+        assert_eq!(status(host).await, 200, "{host}");
+    }
+    for host in ["", "other.test", "127.0.0.1.test", "localhost.test", "not-s3.test", "a.db.test"] {
+        assert_eq!(status(host).await, 403, "{host}");
     }
 }
 

@@ -5,6 +5,7 @@ mod client;
 mod failures;
 mod operations;
 mod programs;
+mod settings;
 mod storage;
 mod transfers;
 

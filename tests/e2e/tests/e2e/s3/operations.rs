@@ -27,6 +27,10 @@ async fn a_bucket_goes_through_every_kind_of_operation() {
 
     let first = client.get("/state?list-type=2&delimiter=/&prefix=&max-keys=2").await;
     assert_eq!((first.all("Key"), first.all("Prefix")), (vec!["big"], vec!["", "dir/"]));
+    assert_eq!([first.all("ChecksumAlgorithm"), first.all("ChecksumType")], [["CRC32"], ["COMPOSITE"]]);
+    assert_eq!(client.get("/state?max-keys=1").await.all("NextMarker"), [""; 0]);
+    assert_eq!(client.get("/state?max-keys=1&delimiter=/").await.all("NextMarker"), ["big"]);
+    assert_eq!(client.get("/?prefix=s").await.all("BucketRegion"), ["us-east-1"]);
     let token = first.all("NextContinuationToken")[0];
     let second = client.get(&format!("/state?list-type=2&delimiter=/&continuation-token={token}")).await;
     assert_eq!((second.all("Key"), second.all("IsTruncated")), (vec!["whole"], vec!["false"]));
@@ -63,7 +67,7 @@ async fn take_a_lock(client: &Client) {
 async fn read_and_copy(client: &Client) {
     let headers = [("host", "State.s3.test:1"), ("x-amz-tagging", "a=b+c"), ("cache-control", "a, b")];
     client.ok("PUT", "/dir/a?X-Amz-Meta-Owner=%C3%A9", &headers, "123456789").await;
-    let head = client.ok("HEAD", "/state/dir/a", &[("host", "s3.test")], "").await;
+    let head = client.ok("HEAD", "/state/dir/a?1699", &[("host", "s3.test")], "").await;
     assert_eq!(
         ["etag", "content-length", "cache-control", "x-amz-meta-owner"].map(|name| head.header(name)),
         ["\"25f9e794323b453885f5181f1b624d0b\"", "9", "a, b", "é"]
@@ -98,7 +102,7 @@ async fn read_and_copy(client: &Client) {
         assert_eq!(client.send("PUT", "/state/dir/b", headers, "").await.status, 412, "{headers:?}");
     }
     client.ok("PUT", "/state/dir/b", &onto_itself[..2], "").await;
-    let read = client.get("/state/dir/b?response-content-type=a/b").await;
+    let read = client.get("/state/dir/b?1699&v=%ff&v&response-content-type=a/b").await;
     assert_eq!([read.text(), read.header("cache-control"), read.header("content-type")], ["123456789", "", "a/b"]);
     assert_eq!(client.get("/state/dir/b?tagging").await.all("Value"), ["b c"]);
 }
@@ -109,16 +113,18 @@ async fn upload_in_parts(client: &Client) {
     let whole = client.ok("PUT", "/state/whole", &kind[..1], &data).await;
     let first = client.put(&format!("{upload}&partNumber=1"), &data[..5 << 20]).await;
     let second = client.put(&format!("{upload}&partNumber=2"), &data[5 << 20..]).await;
+    assert_eq!(second.header("x-amz-checksum-type"), "");
     let same = [(SOURCE, "state/whole"), ("x-amz-copy-source-range", "bytes=5242880-5242979")];
     client.ok("PUT", &format!("{upload}&partNumber=2"), &same, "").await;
     assert_eq!(client.get(&upload).await.all("Size"), ["5242880", "100"]);
     assert_eq!(client.get("/state?uploads").await.all("Key"), ["big"]);
 
     let (parts, crc) = (completion(&[first, second]), "x-amz-checksum-crc32c");
-    for wrong in [(crc, "AAAAAA=="), ("x-amz-mp-object-size", "1")] {
-        assert_eq!(client.send("POST", &upload, &[wrong], &parts).await.code(), "BadDigest");
+    for (wrong, code) in [((crc, "AAAAAA=="), "BadDigest"), (("x-amz-mp-object-size", "1"), "InvalidRequest")] {
+        assert_eq!(client.send("POST", &upload, &[wrong], &parts).await.code(), code);
     }
-    client.ok("POST", &upload, &[(crc, whole.header(crc))], &parts).await;
+    let done = client.ok("POST", &upload, &[(crc, whole.header(crc)), ("host", "h:1")], &parts).await;
+    assert_eq!(done.all("Location"), ["http://h:1/state/big"]);
     let read = client.ok("GET", "/state/big", &[WITH_CHECKSUM], "").await;
     assert!(read.body == data && read.etag().ends_with("-2\"") && read.header(crc) == whole.header(crc));
     let part = client.ok("GET", "/state/big?partNumber=2", &[WITH_CHECKSUM], "").await;

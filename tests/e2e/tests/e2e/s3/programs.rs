@@ -10,9 +10,10 @@ use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
 
 use super::S3;
+use crate::aws::Aws;
 use crate::aws::programs::{REST, client};
 use crate::programs::jobs::VICTIM;
-use crate::programs::{Process, balancer, confined, program, python_path, wrapper};
+use crate::programs::{Process, balancer, confined, program, python_path, script, wrapper};
 
 /// The middle of the blobs' random ids.
 const AMONG_CHUNKS: &[u8] = b"\0\0d\x80";
@@ -23,7 +24,7 @@ const STAYS: &[u64] = &[1];
 
 fn python(id: &str, module: &str, endpoint: &str) -> Command {
     let python = match id {
-        "boto3-s3" | "deltalake" => program(id),
+        "boto3-s3" | "deltalake" | "django-storages" | "s3cmd" | "s3fs" => program(id),
         _ => wrapper(program("boto3-s3").get_program(), id),
     };
     let mut python = client(python, endpoint);
@@ -116,6 +117,49 @@ fn programs_handle_a_lost_reply_as_the_manual_says_as_root() {
             script.arg(id).env("HOME", s3.cluster.dir());
             Process::start(script, s3.cluster.dir().join("lost.log")).succeeds(5 * TIMEOUT).await;
         }
+    });
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn the_default_links_of_programs_work_as_root() {
+    confined(async {
+        for (builder, scheme) in [(Cluster::builder().with_tls(), "https"), (Cluster::builder(), "http")] {
+            let s3 = S3::start(builder.nodes(1).data_groups(1)).await;
+            s3.client(1).put("/work", "").await;
+            let credentials = credentials(&s3).await;
+            for id in ["boto3-s3", "django-storages", "s3cmd", "s3fs"] {
+                let mut script = python(id, "links", &format!("{scheme}://{}", s3.address(1)));
+                script.arg(id).envs(credentials.clone()).env("HOME", s3.cluster.dir());
+                Process::start(script, s3.cluster.dir().join("links.log")).succeeds(5 * TIMEOUT).await;
+            }
+        }
+    });
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn a_page_in_chromium_uses_links_only_with_a_cors_rule_as_root() {
+    confined(async {
+        let s3 = S3::start(Cluster::builder().nodes(1).data_groups(1).with_tls()).await;
+        s3.client(1).put("/work", "").await;
+        let mut script = python("playwright", "with_chromium", &format!("https://{}", s3.address(1)));
+        script.envs(credentials(&s3).await).env("CERTIFICATE", s3.cluster.certs().dir().join("node.crt"));
+        script.env("HOME", s3.cluster.dir()).env("NODE_PATH", std::env::var_os("NODE_PATH").unwrap());
+        Process::start(script, s3.cluster.dir().join("chromium.log")).succeeds(10 * TIMEOUT).await;
+    });
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn nodes_fetch_is_not_taken_for_a_browser_as_root() {
+    confined(async {
+        let s3 = S3::start(Cluster::builder().nodes(1).data_groups(1).aws()).await;
+        let (address, aws) = (s3.address(1), Aws::of(s3.cluster));
+        aws.wait_serving().await;
+        let mut node = program("playwright");
+        node.arg(script("s3/fetch.cjs")).args([address, aws.address(1)]);
+        Process::start(node, aws.cluster.dir().join("fetch.log")).succeeds(2 * TIMEOUT).await;
     });
 }
 

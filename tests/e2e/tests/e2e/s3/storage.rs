@@ -11,7 +11,7 @@ use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use http_body_util::BodyExt;
 
-use super::{Client, S3, completion, content};
+use super::{Client, S3, completion, content, settings};
 use crate::cli::Cli;
 use crate::upgrade::{OWN_VERSION, cluster_version};
 
@@ -120,6 +120,7 @@ async fn an_object_in_two_groups_survives_a_move_a_merge_and_a_restore() {
     churn.merge(&keys[4]).await.unwrap();
     assert_data(&client, "/box/big", &data).await;
     let (url, parts) = upload(&client, "/box/open", &data).await;
+    settings::put_all(&client).await;
 
     cluster_version(&target.cluster.client().await.unwrap(), OWN_VERSION).await;
     let repository = source.cluster.dir().join("backups");
@@ -129,6 +130,7 @@ async fn an_object_in_two_groups_survives_a_move_a_merge_and_a_restore() {
     target.wait_serving().await;
     for s3 in [&source, &target] {
         let client = s3.client(1);
+        settings::assert_all(&client).await;
         client.ok("POST", &url, &[], &parts).await;
         for path in ["/box/big", "/box/open"] {
             assert_data(&client, path, &data).await;
@@ -182,7 +184,7 @@ async fn over_a_quota_deletes_and_aborts_free_the_space() {
     };
     wait_put(true).await;
     assert_data(&client, "/box/big", &data).await;
-    for url in ["/box/big", &url] {
+    for url in ["/box?cors", "/box/big", &url] {
         client.ok("DELETE", url, &[], "").await;
     }
     wait_put(false).await;
@@ -210,7 +212,13 @@ async fn a_folders_user_reaches_its_own_objects_and_no_chunk() {
     assert_ne!(team.send("PUT", "/box", &[], "").await.status, 403);
     assert_eq!(team.get("/").await.all("Name"), ["box"]);
     assert_eq!(team.get("/box").await.all("Key"), ["team/a"]);
-    for (method, url) in [("GET", "/box?prefix=secret/"), ("GET", &secret), ("DELETE", &secret), ("DELETE", "/box")] {
+    for (method, url) in [
+        ("GET", "/box?prefix=secret/"),
+        ("GET", &secret),
+        ("DELETE", &secret),
+        ("DELETE", "/box"),
+        ("DELETE", "/box?cors"),
+    ] {
         assert_eq!(team.send(method, url, &[], "").await.code(), "AccessDenied", "{method} {url}");
     }
     assert_eq!(team.send("POST", &secret.replace("secret", "team"), &[], parts).await.code(), "NoSuchUpload");

@@ -1,0 +1,68 @@
+//! Changes a bucket's settings. They are part of its row, so they are deleted, backed up and recovered with it.
+
+use std::collections::BTreeMap;
+
+use drover_adapter::node::Txn;
+use drover_adapter::{Purpose, Version};
+use drover_front::Session;
+
+use super::records::{self, CorsRule, Settings};
+use super::{Bucket, Error, Result, Storage, buckets, keys, load, save};
+
+/// The first cluster version that allows settings. An older release would drop them when it rewrites the row.
+const SINCE: Version = Version::new(0, 6);
+
+/// A new value for one of the [`Settings`].
+pub(crate) enum Change {
+    Tags(BTreeMap<String, String>),
+    Cors(Vec<CorsRule>),
+    /// The flags that are off. `None` deletes the block.
+    AccessBlock(Option<Vec<String>>),
+    OwnershipDeleted(bool),
+}
+
+impl Storage {
+    /// Needs the write grant on the whole bucket. A change that `frees` is admitted even over a quota.
+    pub async fn change_settings(&self, user: &Session, name: &str, change: Change, frees: bool) -> Result<()> {
+        keys::check_bucket(name)?;
+        self.check(user, &[], &[keys::objects(name)]).await?;
+        let (rows, arguments) = (vec![keys::bucket(name)], (name.to_owned(), change, frees));
+        self.run(user, rows, arguments, |txn, (name, change, frees)| {
+            if *frees {
+                txn.admit_as(Purpose::Frees);
+            }
+            Box::pin(change.apply(txn, name))
+        })
+        .await
+    }
+
+    /// Reads the rules without a user, since a preflight has none. An absent bucket has no rules.
+    pub async fn cors_rules(&self, name: &str) -> Result<Vec<CorsRule>> {
+        if keys::check_bucket(name).is_err() {
+            return Ok(Vec::new());
+        }
+        let row = self.store.get(&self.store.attachment().background(), keys::bucket(name)).await?;
+        let bucket = row.map(|row| records::decode::<Bucket>(&row.value)).transpose()?;
+        Ok(bucket.and_then(|bucket| bucket.settings).unwrap_or_default().cors)
+    }
+}
+
+impl Change {
+    pub(super) async fn apply(&self, txn: &mut Txn, name: &str) -> Result<()> {
+        let mut bucket: Bucket = load(txn, &keys::bucket(name)).await?.ok_or(Error::NoSuchBucket)?;
+        let mut settings = bucket.settings.take().unwrap_or_default();
+        match self {
+            Self::Tags(tags) => settings.tags.clone_from(tags),
+            Self::Cors(rules) => settings.cors.clone_from(rules),
+            Self::AccessBlock(off) => {
+                (settings.is_block_deleted, settings.unblocked) = (off.is_none(), off.clone().unwrap_or_default());
+            }
+            Self::OwnershipDeleted(is_deleted) => settings.is_ownership_deleted = *is_deleted,
+        }
+        if settings != Settings::default() {
+            buckets::require_version(txn, SINCE, "this setting of a bucket").await?;
+            bucket.settings = Some(settings);
+        }
+        save(txn, keys::bucket(name), &bucket)
+    }
+}

@@ -1,0 +1,138 @@
+//! A bucket's tags, CORS rules, public access block and ownership controls.
+
+use drover_client::{CompatAction, NodeId};
+use drover_testkit::Cluster;
+use drover_testkit::cluster::{TIMEOUT, build_with_version};
+
+use super::storage::open;
+use super::{Client, Reply, S3};
+use crate::upgrade::{OWN_VERSION, cluster_version, replace};
+
+const TAG: &str = "<Tag><Key>a</Key><Value>&lt;</Value></Tag>";
+const RULES: &str = "<CORSRule><ID>app</ID><AllowedOrigin>https://*.app.test</AllowedOrigin>\
+    <AllowedMethod>GET</AllowedMethod><AllowedMethod>PUT</AllowedMethod><AllowedHeader>X-Amz-*</AllowedHeader>\
+    <ExposeHeader>ETag</ExposeHeader><MaxAgeSeconds>0</MaxAgeSeconds></CORSRule>\
+    <CORSRule><AllowedOrigin>*</AllowedOrigin><AllowedMethod>HEAD</AllowedMethod></CORSRule>";
+/// Each setting's URL, and the root and content of its XML.
+const SETTINGS: [[&str; 3]; 4] = [
+    ["/box?tagging", "Tagging", "<TagSet><Tag><Key>b</Key><Value></Value></Tag></TagSet>"],
+    ["/box?cors", "CORSConfiguration", RULES],
+    ["/box?publicAccessBlock", "PublicAccessBlockConfiguration", "<BlockPublicAcls>false</BlockPublicAcls>"],
+    [
+        "/box?ownershipControls",
+        "OwnershipControls",
+        "<Rule><ObjectOwnership>BucketOwnerEnforced</ObjectOwnership></Rule>",
+    ],
+];
+
+async fn put(client: &Client, [url, root, content]: [&str; 3]) -> Reply {
+    client.send("PUT", url, &[], format!("<{root}>{content}</{root}>")).await
+}
+
+async fn create_tagged(client: &Client, url: &str) -> Reply {
+    put(client, [url, "CreateBucketConfiguration", &format!("<Tags>{TAG}</Tags>")]).await
+}
+
+pub(super) async fn put_all(client: &Client) {
+    for setting in SETTINGS {
+        assert_eq!(put(client, setting).await.text(), "");
+    }
+}
+
+pub(super) async fn assert_all(client: &Client) {
+    for [url, _, content] in SETTINGS {
+        assert!(client.get(url).await.text().contains(content), "{url}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn settings_are_validated_apply_to_pages_and_go_with_their_bucket() {
+    let s3 = S3::start(Cluster::builder().nodes(1).data_groups(1).with_tls()).await;
+    let client = &open(&s3).await;
+    put_all(client).await;
+    let many_tags = String::from_iter((0..50).map(|n| TAG.replace(">a<", &format!(">{n}<")))) + "<Tag>";
+    for (index, from, to, code) in [
+        (0, "<Tag>", many_tags.as_str(), "InvalidTag"),
+        (1, RULES, "", "MalformedXML"),
+        (1, RULES, &RULES.repeat(51), "MalformedXML"),
+        (1, "PUT", "PATCH", "InvalidRequest"),
+        (1, "*.app", "*.*", "InvalidRequest"),
+        (1, "ETag", "a&#xa;b", "InvalidRequest"),
+        (1, ">0<", ">-1<", "MalformedXML"),
+        (1, "<AllowedOrigin>*</AllowedOrigin>", "", "MalformedXML"),
+        (2, "false", "no", "MalformedXML"),
+        (3, "BucketOwnerEnforced", "ObjectWriter", "NotImplemented"),
+    ] {
+        let [url, root, content] = SETTINGS[index];
+        assert_eq!(put(client, [url, root, &content.replace(from, to)]).await.code(), code, "{to:.99}");
+    }
+    client.put("/box", "").await;
+    assert_eq!(create_tagged(client, "/box").await.code(), "BucketAlreadyOwnedByYou");
+    assert_all(client).await;
+    only_a_rule_gives_cors_headers(&s3).await;
+
+    for [url, ..] in SETTINGS {
+        client.ok("DELETE", url, &[], "").await;
+        assert_eq!(client.send("GET", url, &[], "").await.status, 404, "{url}");
+    }
+    put_all(client).await;
+    client.ok("DELETE", "/box", &[], "").await;
+    assert_eq!(put(client, SETTINGS[1]).await.code(), "NoSuchBucket");
+    assert_eq!(create_tagged(client, "/box").await.status, 200);
+    assert_eq!(client.get("/box?tagging").await.all("TagSet"), [TAG]);
+    assert_eq!(client.send("GET", "/box?cors", &[], "").await.code(), "NoSuchCORSConfiguration");
+    assert_eq!(client.get("/box?publicAccessBlock").await.all("BlockPublicAcls"), ["true"]);
+}
+
+async fn only_a_rule_gives_cors_headers(s3: &S3) {
+    let (anonymous, own) = (Client::new(s3.cluster.certs().dialer(None), &s3.address(1)), "https://a.app.test");
+    let has_cors = |reply: &Reply| reply.headers.keys().any(|name| name.as_str().starts_with("access-control-"));
+    for (url, origin, method, names, allowed) in [
+        ("/box/k?uploadId=1", own, "PUT", "x-amz-acl, x-amz-date", own),
+        ("/box", "null", "HEAD", "", "*"),
+        ("/box/k", own, "PUT", "x-amz-acl,range", ""),
+        ("/box/k", own, "DELETE", "", ""),
+        ("/box/k", "https://app.test", "GET", "", ""),
+        ("/box/k", "https://a.app.test.other.test", "GET", "", ""),
+        ("/absent/k", own, "GET", "", ""),
+    ] {
+        let headers =
+            [("origin", origin), ("access-control-request-method", method), ("access-control-request-headers", names)];
+        let reply = anonymous.send("OPTIONS", url, &headers, "").await;
+        assert_eq!(reply.header("access-control-allow-origin"), allowed, "{headers:?}");
+        assert_eq!(
+            (reply.code(), has_cors(&reply)),
+            if allowed.is_empty() { ("AccessForbidden", false) } else { ("", true) }
+        );
+    }
+    // A rule does not let a page use root's certificate.
+    for origin in [own, "https://other.test"] {
+        let reply = s3.client(1).send("PUT", "/box/k", &[("origin", origin)], "").await;
+        assert_eq!((reply.code(), has_cors(&reply)), ("AccessDenied", origin == own));
+        assert!(reply.header("vary").starts_with("Origin"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_cluster_that_may_roll_back_to_release_0_5_stores_no_settings() {
+    let s3 = S3::of(Cluster::builder().nodes(1).data_groups(1).s3().prepare().unwrap());
+    let (cluster, node) = (&s3.cluster, s3.cluster.node(NodeId(1)));
+    node.set_binary(Some(build_with_version("0.5", cluster.dir()).unwrap()));
+    cluster.start_all(TIMEOUT).await.unwrap();
+    let native = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    cluster_version(&native, "0.5").await;
+    native.compat(CompatAction::Freeze, "").await.unwrap();
+    replace(cluster, node.id(), &None).await;
+    s3.wait_serving().await;
+
+    let client = &s3.client(1);
+    client.put("/box", "").await;
+    for reply in [put(client, SETTINGS[1]).await, create_tagged(client, "/other").await] {
+        assert!(reply.status == 400 && reply.text().contains("drover compat unfreeze"), "{reply:?}");
+    }
+    assert_eq!(client.get("/").await.all("Name"), ["box"]);
+    native.compat(CompatAction::Unfreeze, "").await.unwrap();
+    cluster_version(&native, OWN_VERSION).await;
+    put_all(client).await;
+}
