@@ -16,7 +16,8 @@ s3, http = boto3.client("s3"), urllib3.PoolManager(ca_certs=CA, retries=False)
 
 
 def follow(method: str, url: str, body: bytes | None = None, **headers: str) -> urllib3.BaseHTTPResponse:
-    assert "AWSAccessKeyId=" in url and urlsplit(url).netloc == ENDPOINT.netloc, url
+    assert "AWSAccessKeyId=" in url, url
+    assert urlsplit(url).netloc == ENDPOINT.netloc, url
     response = http.request(method, url, body=body, headers=headers)
     assert response.status < 300, (url, response.data)
     return response
