@@ -30,8 +30,8 @@ protocols! {
             json_field: "redis_key",
             hint: "this keyspace stores Redis keys under encoded names; read them with redis-cli or `drover objects`",
         },
-        // The index of pops in flight, and the scripts.
-        restore: Restore::Rows { keep_internal: &[b"\0\0p", b"\0\0s"] },
+        // The setting of keyspace notifications, the index of pops in flight, and the scripts.
+        restore: Restore::Rows { keep_internal: &[b"\0\0n", b"\0\0p", b"\0\0s"] },
         damage: Damage::Warn(
             "A Redis collection of keyspace {keyspace} that spans groups may disagree with its own length. Delete such \
              a key, or restore a backup.",

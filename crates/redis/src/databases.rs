@@ -42,6 +42,15 @@ impl Databases {
         (0..COUNT).filter_map(|index| Some((index, self.database(index).cached()?))).collect()
     }
 
+    pub fn index_of(&self, keyspace: KeyspaceId) -> Option<u8> {
+        (0..COUNT).find(|index| self.database(*index).cached().is_some_and(|store| store.attachment().id() == keyspace))
+    }
+
+    /// Database 0, which is never missing.
+    pub async fn first(&self) -> Result<Arc<Store>> {
+        Ok(self.database(0).current(None).await?)
+    }
+
     /// Signals each store that [`Databases::known`] gains from now on.
     pub fn changed(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
@@ -57,7 +66,7 @@ impl Databases {
     /// Returns `None` if the database was missing at some time during the call. Database 0 never is.
     pub async fn existing(&self, index: u8) -> Result<Option<Arc<Store>>> {
         Ok(match index {
-            0 => Some(self.database(0).current(None).await?),
+            0 => Some(self.first().await?),
             _ => pause::retry(|| self.database(index).existing(None)).await?,
         })
     }
@@ -82,7 +91,8 @@ impl Databases {
         let serve = |store: Arc<Store>| async move {
             let backlogs = backlog::report(&node.config, store.attachment());
             let pops = Box::pin(node.redelivery.serve(&store));
-            tokio::join!(forward::execute(Arc::clone(node), &store), rows::sweep(Arc::clone(&store)), backlogs, pops);
+            let (sweep, timers) = (rows::sweep(Arc::clone(&store)), Box::pin(node.notifications.serve(&store)));
+            tokio::join!(forward::execute(Arc::clone(node), &store), sweep, backlogs, pops, timers);
         };
         let others = self.all[1..].iter().map(|database| database.follow(serve));
         tokio::join!(self.database(0).maintain(serve), join_all(others), Box::pin(dispatch::keep_credit(node)));

@@ -8,6 +8,7 @@ use drover_adapter::node::Txn;
 use drover_front::Session;
 
 use crate::commands::stream::Read;
+use crate::notify::Event;
 use crate::redeliver::Claim;
 use crate::{Node, Reply, Result};
 
@@ -41,6 +42,8 @@ pub(crate) struct Db<'a> {
     pub is_write: bool,
     /// Set by a blocking command that found nothing.
     pub blocked: Option<Blocked>,
+    /// What the running command has [noted](Db::note), if keyspace notifications are on.
+    pub events: Option<Vec<Event>>,
 }
 
 /// What a blocking command waits for.
@@ -55,7 +58,7 @@ pub(crate) struct Blocked {
 
 impl<'a> Db<'a> {
     pub fn new(txn: &'a mut Txn, context: &'a Context) -> Self {
-        Self { txn, context, resp3: context.resp3, is_write: false, blocked: None }
+        Self { txn, context, resp3: context.resp3, is_write: false, blocked: None, events: None }
     }
 
     /// The time of the snapshot, in Unix milliseconds.

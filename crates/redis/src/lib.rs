@@ -10,7 +10,7 @@
 //!
 //! `table` lists every command, `rows` gives the stored layout, and `error` maps failures to the wire. `peers` asks the
 //! other nodes about their connections, and `sentinel` tells clients which node is the master. `redeliver` returns
-//! popped elements that did not reach their client.
+//! popped elements that did not reach their client. `notify` publishes keyspace notifications.
 //!
 //! # Invariants
 //!
@@ -35,6 +35,7 @@ mod forward;
 mod glob;
 mod multi;
 mod node;
+mod notify;
 mod outage;
 mod peers;
 mod port;

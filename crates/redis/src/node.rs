@@ -16,6 +16,7 @@ use crate::contact::Contact;
 use crate::databases::Databases;
 use crate::dispatch::Space;
 use crate::draws::SpareDraws;
+use crate::notify::Notifications;
 use crate::pubsub::{self, PubSub};
 use crate::redeliver::Redelivery;
 use crate::registry::Registry;
@@ -67,6 +68,7 @@ pub(crate) struct Node {
     pub forwarded_scripts: Scripts,
     pub contact: Contact,
     pub draws: SpareDraws,
+    pub notifications: Notifications,
     pub polls: Polls,
     pub pubsub: PubSub,
     pub redelivery: Arc<Redelivery>,
@@ -88,6 +90,7 @@ impl Node {
             forwarded_scripts: Scripts::default(),
             contact: Contact::default(),
             draws: SpareDraws::default(),
+            notifications: Notifications::default(),
             polls: Polls::default(),
             pubsub: PubSub::default(),
             redelivery: Redelivery::new(config, Arc::clone(&metrics)),
@@ -113,6 +116,7 @@ impl Node {
             closing,
             sentinel::run(&self),
             self.key_counts.run(&self),
+            Box::pin(self.notifications.run(&self)),
             self.contact.run(&self),
             self.databases.run(&self),
             pubsub::run(Arc::clone(&self))

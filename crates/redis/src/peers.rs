@@ -43,6 +43,9 @@ pub(crate) enum Question {
     /// The answer is how many microseconds ago Celery stored this delivery tag. Needs cluster version 0.6.
     #[prost(bytes, tag = "8")]
     StoredTag(Vec<u8>),
+    /// The answer is whether the node has read `notify-keyspace-events` again. Needs cluster version 0.6.
+    #[prost(message, tag = "9")]
+    ReloadNotifications(()),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -61,7 +64,7 @@ pub(crate) struct Unblock {
 
 #[derive(Clone, PartialEq, Message)]
 struct Request {
-    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
     question: Option<Question>,
 }
 
@@ -86,6 +89,7 @@ pub(crate) async fn answer(node: &Node, from: NodeId, request: Bytes) -> Result<
         Question::Sentinel(report) => sentinel::answer(node, &report).encode_to_vec(),
         Question::Claim(claim) => node.space.answer(&claim).encode_to_vec(),
         Question::StoredTag(tag) => node.redelivery.stored_tags.age_us(&tag).encode_to_vec(),
+        Question::ReloadNotifications(()) => Box::pin(node.notifications.reload(node)).await.is_ok().encode_to_vec(),
     }))
 }
 
@@ -110,6 +114,7 @@ mod tests {
             (Question::Unblock(Unblock { id: 3, with_error: true }), b"\x22\x04\x08\x03\x10\x01"),
             (Question::KillScript(()), b"\x2a\0"),
             (Question::Sentinel(sentinel::Report::default()), b"\x32\0"),
+            (Question::ReloadNotifications(()), b"\x4a\0"),
             (Question::StoredTag(vec![7]), b"\x42\x01\x07"),
             (
                 Question::Claim(Claim {

@@ -51,7 +51,9 @@ pub(crate) async fn smove(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> 
         if is_member {
             source.delete(db, member).await?;
             source.save(db).await?;
-            add(db, target, vec![member.clone()]).await?;
+            db.note('s', "srem", from);
+            let is_new = add(db, target, vec![member.clone()]).await? > 0;
+            db.note_if(is_new, 's', "sadd", to);
         }
     }
     Ok(is_member.into())

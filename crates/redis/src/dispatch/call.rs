@@ -5,6 +5,7 @@ use drover_keys::Interval;
 use futures::future::BoxFuture;
 
 use crate::error::denied;
+use crate::notify::Observation;
 use crate::rows::meta_key;
 use crate::table::{self, Flag, Function, Spec};
 use crate::{Args, Db, Error, Reply, Result};
@@ -21,8 +22,14 @@ pub(crate) fn call<'a>(db: &'a mut Db<'_>, command: &'a [Bytes]) -> BoxFuture<'a
         }
         authorize(db, spec, command).await?;
         db.is_write = spec.is_write();
+        let observation = Observation::begin(db, spec, command).await?;
         let savepoint = db.txn.savepoint();
-        let result = function(db, Args(&command[1..])).await;
+        let mut result = function(db, Args(&command[1..])).await;
+        let (has_written, mut event_bytes) = (db.txn.has_written_since(&savepoint), 0);
+        if let Some(observation) = observation.filter(|_| result.is_ok()) {
+            let published = Box::pin(observation.end(db, spec, command, has_written)).await;
+            result = published.map(|bytes| event_bytes = bytes).and(result);
+        }
         // Redis stops its clock during a command. One that only reads gets the same from its snapshot.
         if db.txn.has_writes() || (spec.is_write() && !spec.has(Flag::Script)) {
             db.txn.postpone_expiries();
@@ -31,8 +38,8 @@ pub(crate) fn call<'a>(db: &'a mut Db<'_>, command: &'a [Bytes]) -> BoxFuture<'a
             Ok(reply) => {
                 // Record the write for admission on a full disk. A script is skipped, because each of its commands
                 // passes through here.
-                if spec.is_write() && !spec.has(Flag::Script) && db.txn.has_written_since(&savepoint) {
-                    super::space::record(db.context, spec.name, command, reply.memory_bytes());
+                if spec.is_write() && !spec.has(Flag::Script) && has_written {
+                    super::space::record(db.context, spec.name, command, reply.memory_bytes(), event_bytes);
                 }
                 db.txn.release(savepoint);
                 db.txn.hold(reply.memory_bytes())?;

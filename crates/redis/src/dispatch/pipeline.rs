@@ -83,6 +83,7 @@ pub(super) async fn run(
             return Ok(vec![Ok(reply)]);
         }
         if let Some(rows) = overwrites(&first, &followers)
+            && client.node.notifications.active(&client.node).await.is_none()
             && let Some(results) = overwrite(client, &store, &first, &rows).await?
         {
             return Ok(results);

@@ -122,6 +122,9 @@ impl<W: Work> Forwardable for InContext<W> {
 pub(super) fn job(client: &Client, work: impl Work, claim: Option<Arc<Claim>>) -> Job<Reply> {
     let (mut reads, writes) = work.rows();
     reads.extend(claim.iter().flat_map(|claim| claim.reads()));
+    if let Some(timers) = client.node.notifications.cached().timers() {
+        reads.extend(writes.iter().map(|row| timers.key_row(row)));
+    }
     let (context, abandonment) = (Context { claim, ..client.context() }, Abandonment::of(client));
     Job::new(reads, writes, InContext { work, context, admission: Admission::default(), abandonment })
 }

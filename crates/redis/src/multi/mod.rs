@@ -17,6 +17,7 @@ pub(crate) use exec::{Transaction, exec};
 use watch::Watches;
 pub(crate) use watch::{unwatch, watch};
 
+use crate::args::parse_integer;
 use crate::table::{Flag, Spec};
 use crate::{Args, Client, Error, Reply, Result};
 
@@ -97,7 +98,8 @@ pub(crate) async fn discard(client: &mut Client, _: Args<'_>) -> Result<Reply> {
 /// Queues a command after `MULTI`.
 pub(crate) fn enqueue(client: &mut Client, spec: &'static Spec, command: &[Bytes]) -> Result<Reply> {
     let (memory, multi) = (client.session()?.memory().clone(), &mut client.multi);
-    if spec.has(Flag::NoMulti) {
+    // A transaction stays in one database.
+    if spec.has(Flag::NoMulti) || spec.name == "select" && parse_integer(&command[1]) != Some(client.db.into()) {
         return Err(multi.refuse(command, Error::NOT_IN_TRANSACTION));
     }
     if !multi.has_failed {

@@ -7,7 +7,7 @@ use drover_adapter::Version;
 use drover_front::Permissions;
 
 use super::counts::{Counts, Key};
-use super::message::Message;
+use super::message::{self, Message};
 use super::mirrors;
 use super::topic::{Mode, SWITCH_CHANNEL, Topic};
 use crate::args::quoted;
@@ -43,7 +43,7 @@ async fn send(db: &mut Db<'_>, mut args: Args<'_>, mode: Mode) -> Result<Reply> 
     let name = args.next()?;
     let channel = Topic::new(mode, name)?;
     db.txn.check(&[], &[channel.rows()]).await.map_err(denied("write", "the channel", name))?;
-    Message { mode, channel: channel.name.clone(), payload: args.next()?.clone() }.write(db.txn)?;
+    message::write(db.txn, Message { mode, channel: channel.name.clone(), payload: args.next()?.clone() }.encode())?;
     let mut count = 0;
     inspect(db, |counts, _| count += counts.receivers(mode, &channel.name)).await?;
     // Matching the patterns takes time, and a transaction may publish many messages.

@@ -21,6 +21,7 @@ const BACKOFF: Duration = Duration::from_millis(200);
 
 pub(super) struct Feed {
     pub store: Arc<Store>,
+    database: u8,
     /// All messages up to this timestamp are in the inboxes. It is `None` until the watch has started.
     resolved: watch::Sender<Result<Option<Timestamp>>>,
     wants_progress: Arc<Notify>,
@@ -28,8 +29,9 @@ pub(super) struct Feed {
 
 impl Feed {
     /// Without `after`, the feed starts at the current time.
-    pub fn new(store: Arc<Store>, after: Option<Timestamp>) -> Arc<Self> {
-        Arc::new(Self { store, resolved: watch::Sender::new(Ok(after)), wants_progress: Arc::default() })
+    pub fn new(database: u8, store: Arc<Store>, after: Option<Timestamp>) -> Arc<Self> {
+        let resolved = watch::Sender::new(Ok(after));
+        Arc::new(Self { store, database, resolved, wants_progress: Arc::default() })
     }
 
     pub fn has_failed(&self) -> bool {
@@ -87,8 +89,10 @@ impl Feed {
             for Event { position, version, .. } in update.events {
                 let Some(version) = version.filter(|_| last.as_ref() < Some(&position)) else { continue };
                 let damaged = || Error::definite(Reason::Internal, "the row of a published message is damaged");
-                let message = Message::decode(&version.value).ok_or_else(damaged)?;
-                node.pubsub.registry.read().deliver(&message, attachment.id(), position.ts, capacity);
+                let (messages, key) = Message::expand(&version.value, self.database).ok_or_else(damaged)?;
+                for message in &messages {
+                    node.pubsub.registry.read().deliver(message, key.as_ref(), attachment.id(), position.ts, capacity);
+                }
                 *last = Some(position.detached());
                 tokio::task::consume_budget().await;
             }

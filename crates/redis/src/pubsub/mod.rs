@@ -15,6 +15,7 @@
 //! - The messages of one database arrive in commit order.
 //! - A subscription needs a read grant in the connection's database for as long as it lasts. A message from another
 //!   database arrives only with a read grant there too. Sentinel mode's announcements need none.
+//! - A keyspace notification needs only a read grant on its key.
 //! - A feed never waits for a subscriber.
 //! - Counts are used only in replies. A stale count cannot lose a message.
 
@@ -33,6 +34,7 @@ mod topic;
 use std::sync::Arc;
 
 pub(crate) use commands::{publish, pubsub, spublish};
+pub(crate) use message::write_event;
 pub(crate) use mirrors::changes;
 use parking_lot::RwLock;
 use registry::Registry;

@@ -13,7 +13,6 @@ use super::inbox::{DELIVERY_BYTES, Delivery, Inbox};
 use super::ledger::Ledger;
 use super::message::Message;
 use super::topic::{Mode, Topic};
-use crate::glob;
 use crate::rows::meta_key;
 
 const TOO_SLOW: &str = "its unsent messages exceed their share of limits.inflight_bytes";
@@ -32,9 +31,9 @@ pub(super) struct Subscriber {
 
 impl Subscriber {
     /// Whether it may read `rows` of `keyspace`. Disconnects it if it has lost the right to its subscription.
-    fn authorize(&self, topic: &Topic, keyspace: KeyspaceId, rows: &Interval) -> bool {
+    fn authorize(&self, topic: &Topic, keyspace: KeyspaceId, rows: &Interval, is_event: bool) -> bool {
         match self.caller.current_permissions() {
-            Ok(rights) if rights.keys.of(self.keyspace).read.covers(rows) || topic.is_public() => {
+            Ok(rights) if is_event || rights.keys.of(self.keyspace).read.covers(rows) || topic.is_public() => {
                 rights.keys.of(keyspace).read.covers(rows)
             }
             _ => {
@@ -96,30 +95,29 @@ impl Registry {
     /// The channel itself, then the patterns that match it.
     fn matching(&self, Message { mode, channel, .. }: &Message) -> impl Iterator<Item = (&Topic, &Subscribers)> {
         let exact = self.topics.get_key_value(&Topic { mode: *mode, name: channel.clone() });
-        exact.into_iter().chain(
-            self.patterns().filter(move |(pattern, _)| *mode == Mode::Channel && glob::matches(&pattern.name, channel)),
-        )
+        let patterns = self.patterns().filter(move |(pattern, _)| *mode == Mode::Channel && pattern.matches(channel));
+        exact.into_iter().chain(patterns)
     }
 
-    /// Queues a message of `keyspace`. All inboxes together hold at most `capacity` bytes and one more message, and each
-    /// holds half of that.
-    pub fn deliver(&self, message: &Message, keyspace: KeyspaceId, commit_ts: Timestamp, capacity: usize) {
+    /// Queues a message of `source`. All inboxes together hold at most `capacity` bytes and one more message, and each
+    /// holds half of that. A notification needs a grant on its `key` instead of its channel.
+    pub fn deliver(&self, message: &Message, key: Option<&Bytes>, source: KeyspaceId, at: Timestamp, capacity: usize) {
         while self.unsent.used_bytes() > capacity {
             let slowest = self.inboxes().filter(|inbox| inbox.bytes() > 0).max_by_key(|inbox| inbox.bytes());
             let Some(slowest) = slowest else { break };
             slowest.fail(TOO_SLOW);
         }
         let (rows, shared) =
-            (Interval::point(meta_key(&message.channel)), Arc::new(self.unsent.force(message.bytes())));
+            (Interval::point(meta_key(key.unwrap_or(&message.channel))), Arc::new(self.unsent.force(message.bytes())));
         for (topic, subscribers) in self.matching(message) {
             for Subscriber { inbox, .. } in
-                subscribers.values().filter(|subscriber| subscriber.authorize(topic, keyspace, &rows))
+                subscribers.values().filter(|subscriber| subscriber.authorize(topic, source, &rows, key.is_some()))
             {
                 if inbox.bytes() > capacity / 2 {
                     inbox.fail(TOO_SLOW);
                 }
                 let _charges = (Arc::clone(&shared), self.unsent.force(DELIVERY_BYTES));
-                inbox.push(Delivery { topic: topic.clone(), message: message.clone(), commit_ts, _charges });
+                inbox.push(Delivery { topic: topic.clone(), message: message.clone(), commit_ts: at, _charges });
             }
         }
     }
@@ -144,7 +142,7 @@ impl Registry {
     pub fn enforce_grants(&self) {
         for (topic, subscribers) in &self.topics {
             for subscriber in subscribers.values().filter(|subscriber| subscriber.caller.is_revocable()) {
-                subscriber.authorize(topic, subscriber.keyspace, &topic.rows());
+                subscriber.authorize(topic, subscriber.keyspace, &topic.rows(), false);
             }
         }
     }

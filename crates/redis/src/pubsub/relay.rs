@@ -113,15 +113,15 @@ impl Relay {
 
     /// Takes a timestamp, and then starts the missing feeds.
     async fn discover(&mut self, node: &Arc<Node>) -> Result<Checkpoint> {
-        let first = node.databases.existing(0).await?.expect("database 0 is never missing");
+        let first = node.databases.first().await?;
         let session = first.attachment().background();
         let at = pause::retry(|| session.next_timestamp(None)).await?;
         node.databases.refresh().await?;
         while self.tasks.try_join_next().is_some() {}
         self.feeds.retain(|feed| !feed.has_failed());
-        for (_, store) in node.databases.known() {
+        for (database, store) in node.databases.known() {
             if !self.feeds.iter().any(|feed| feed.store.attachment().id() == store.attachment().id()) {
-                let feed = Feed::new(store, self.floor);
+                let feed = Feed::new(database, store, self.floor);
                 self.tasks.spawn(Arc::clone(&feed).run(Arc::clone(node)));
                 self.feeds.push(feed);
             }

@@ -52,9 +52,18 @@ impl Topic {
         }
     }
 
-    /// Whether any user may subscribe. The messages of other clients still need a grant.
+    /// Whether any user may subscribe. The messages of other clients, and notifications, still need a grant.
     pub fn is_public(&self) -> bool {
         self.mode == Mode::Channel && SENTINEL_CHANNELS.iter().any(|name| self.name == *name)
+            || self.mode != Mode::Shard && self.name.starts_with(b"__key")
+    }
+
+    /// Whether this pattern matches. Only a notification has a channel beyond the limit. To bound the cost, the excess
+    /// can match only a final `*`.
+    pub fn matches(&self, channel: &[u8]) -> bool {
+        let (start, excess) = channel.split_at(channel.len().min(MAX_NAME_BYTES));
+        let is_open = self.name.ends_with(b"*") && !self.name.ends_with(b"\\*");
+        (excess.is_empty() || is_open) && glob::matches(&self.name, start)
     }
 
     /// What a subscription counts against the limits.

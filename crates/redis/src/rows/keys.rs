@@ -14,17 +14,20 @@ use crate::{Db, Result};
 const LAST_EXPIRY_MS: u64 = (1 << 46) - 1;
 const CHUNK_KEYS: usize = 1024;
 
-/// A key's type and generation, without its content.
+/// A key's type, expiry and generation, without its content.
 pub(crate) struct KeySummary {
     /// `None` if the metadata row is damaged, which must not prevent its deletion.
     pub kind: Option<Kind>,
+    /// Unix time in milliseconds.
+    pub expire_at: Option<u64>,
     generation: Option<Generation>,
 }
 
 impl KeySummary {
     fn of(row: Row) -> Self {
-        let meta = decode(row).ok();
-        Self { kind: meta.as_ref().map(KeyMeta::kind), generation: meta.and_then(|meta| meta.generation().ok()?) }
+        let (expire_at, meta) = (row.expire_at.map(|at| at.physical().unix_ms()), decode(row).ok());
+        let kind = meta.as_ref().map(KeyMeta::kind);
+        Self { kind, expire_at, generation: meta.and_then(|meta| meta.generation().ok()?) }
     }
 }
 
@@ -98,7 +101,8 @@ impl Db<'_> {
     /// Deletes a key, and returns what it was.
     pub async fn remove(&mut self, name: &[u8]) -> Result<Option<KeyMeta>> {
         let Some(meta) = self.meta(name).await? else { return Ok(None) };
-        self.unlink(name, &KeySummary { kind: Some(meta.kind()), generation: meta.generation()? }).await?;
+        let summary = KeySummary { kind: Some(meta.kind()), expire_at: meta.expire_at, generation: meta.generation()? };
+        self.unlink(name, &summary).await?;
         Ok(Some(meta))
     }
 

@@ -17,11 +17,9 @@ pub(crate) mod kill;
 mod pool;
 mod run;
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 pub(crate) use cache::Scripts;
-use drover_adapter::node::{Job, Store};
+use drover_adapter::node::Job;
 use drover_front::{Operation, Privilege};
 use drover_keys::Interval;
 use drover_lua::{Writes, sha1_hex};
@@ -112,13 +110,13 @@ async fn find(client: &Client, name: &[u8]) -> Result<Option<Bytes>> {
     if let Some(source) = scripts.get(&name, now) {
         return Ok(Some(source));
     }
-    let row = store(client).await?.get(client.session()?, row_key(&name)).await?;
+    let row = client.node.databases.first().await?.get(client.session()?, row_key(&name)).await?;
     Ok(row.map(|row| row.value).inspect(|source| scripts.insert(&name, source, Some(now))))
 }
 
 async fn load(client: &Client, source: &Bytes) -> Result<Reply> {
     validate(source.clone()).await?;
-    let (name, store, session) = (sha1_hex(source), store(client).await?, client.session()?);
+    let (name, store, session) = (sha1_hex(source), client.node.databases.first().await?, client.session()?);
     let key = row_key(name.as_bytes());
     if store.get(session, key.clone()).await?.is_none() {
         let keyspace = store.attachment().id();
@@ -142,14 +140,10 @@ async fn flush(client: &Client) -> Result<Reply> {
             })
         })
     };
-    let store = store(client).await?;
+    let store = client.node.databases.first().await?;
     while store.run_one(client.session()?, delete_some()).await?.output {}
     client.node.scripts.clear();
     Ok(Reply::OK)
-}
-
-async fn store(client: &Client) -> Result<Arc<Store>> {
-    Ok(client.node.databases.existing(0).await?.expect("database 0 always exists"))
 }
 
 fn row_key(name: &[u8]) -> Bytes {

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::pool::{self, LARGE_HEAP_BYTES};
 use crate::commands::stream::ReadOptions;
-use crate::{Args, Db, Error, Reply, Result, dispatch, table};
+use crate::{Args, Db, Error, Reply, Result, dispatch, server, table};
 
 /// The wall-clock limit of a script. It covers what the CPU limit cannot: waits for reads, and steps that the sandbox
 /// cannot interrupt.
@@ -95,14 +95,25 @@ async fn run(db: &mut Db<'_>, args: Args<'_>, read_only: bool) -> Result<Reply> 
             (_, Some(failure)) => failure.into(),
         })
     });
-    let reply = timeout_at(deadline, work).await.unwrap_or_else(|_| Err(timed_out(limit)));
+    // On a busy machine, a script can run out of time before its CPU limit. Unless it is waiting for a command, it then
+    // needs the large transaction just the same.
+    let overdue = |_| Err(if large_cpu.is_none() && lent.try_lock().is_ok() { outgrown() } else { timed_out(limit) });
+    let reply = timeout_at(deadline, work).await.unwrap_or_else(overdue);
     // This waits for a command in progress. After the deadline, no other starts.
     *db.txn = std::mem::take(&mut *lent.lock().await);
     reply
 }
 
 async fn call(db: &mut Db<'_>, command: &[Bytes], read_only: bool) -> Result<Reply> {
-    check(command, read_only)?;
+    match (check(command, read_only)?, &db.context.node) {
+        ("info", Some(node)) => return server::report(node, db.context.user(), false, Args(&command[1..])).await,
+        ("select", Some(node)) => {
+            let current = db.context.database.or_else(|| node.databases.index_of(db.txn.keyspace()?));
+            let stays = current.map(i64::from) == Some(Args(&command[1..]).integer()?);
+            return if stays { Ok(Reply::OK) } else { Err(unsupported("SELECT of another database in scripts")) };
+        }
+        _ => {}
+    }
     // The savepoint frees the reply's memory, which the sandbox counts from here on.
     let savepoint = db.txn.savepoint();
     let result = dispatch::call(db, command).await;
@@ -110,14 +121,15 @@ async fn call(db: &mut Db<'_>, command: &[Bytes], read_only: bool) -> Result<Rep
     result
 }
 
-fn check(command: &[Bytes], read_only: bool) -> Result<()> {
+/// Returns the command's name if a script may call it.
+fn check(command: &[Bytes], read_only: bool) -> Result<&'static str> {
     let blocks = || ReadOptions::parse(Args(&command[1..]), true, 0).is_ok_and(|options| options.block.is_some());
     Err(Error::new(match table::find(&command[0]) {
         None => match table::unsupported_feature(&command[0]) {
             Some(feature) => return Err(unsupported(feature)),
             None => "Unknown Redis command called from script",
         },
-        Some(spec) if ["select", "flushdb", "flushall", "info"].contains(&spec.name) => {
+        Some(spec) if ["flushdb", "flushall"].contains(&spec.name) => {
             return Err(unsupported(&format!("{} in scripts", spec.name.to_uppercase())));
         }
         Some(spec) if !spec.accepts(command.len()) => "Wrong number of args calling Redis command from script",
@@ -129,7 +141,7 @@ fn check(command: &[Bytes], read_only: bool) -> Result<()> {
             let name = command[0].escape_ascii();
             return Err(Error::new(format!("{name} command is not allowed with BLOCK option from scripts")));
         }
-        Some(_) => return Ok(()),
+        Some(spec) => return Ok(spec.name),
     }))
 }
 

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use drover_adapter::Row;
 use drover_adapter::node::Store;
+use drover_front::Session;
 use drover_keys::{Interval, KeyspaceId, memcomparable};
 use futures::future::join_all;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::{Client, Node, Result, databases, rows};
+use crate::{Node, Result, databases, rows};
 
 const PAGE_ROWS: u64 = 1024;
 /// A count is kept for this many times as long as it took, so counting takes a small part of the node's time.
@@ -53,8 +54,8 @@ impl KeyCounts {
 }
 
 /// The lines of the section `Keyspace`. A database shows to the role `monitor`, and to users who may read all of it.
-pub(super) async fn section(client: &Client, is_named: bool) -> Result<String> {
-    let (node, rights) = (&client.node, client.session()?.caller().current_permissions()?);
+pub(super) async fn section(node: &Node, session: &Session, is_named: bool) -> Result<String> {
+    let rights = session.caller().current_permissions()?;
     let mut lines = Vec::new();
     for (index, store) in node.databases.known() {
         if rights.is_monitor() || rights.keys.of(store.attachment().id()).read.covers(&rows::with_prefix(b"")) {

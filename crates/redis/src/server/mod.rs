@@ -18,7 +18,7 @@ pub(crate) use clients::client;
 pub(crate) use key_counts::KeyCounts;
 pub(crate) use parameters::config;
 pub(crate) use probes::{acl, latency, module, readonly, readonly as readwrite};
-pub(crate) use report::info;
+pub(crate) use report::{info, report};
 pub(crate) use session::{auth, hello, quit, reset, select};
 pub(crate) use slow::slowlog;
 

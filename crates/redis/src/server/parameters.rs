@@ -1,4 +1,4 @@
-//! `CONFIG`, which describes the node in Redis's terms and changes no setting but the slow log's.
+//! `CONFIG`, which describes the node in Redis's terms. It changes only the slow log and keyspace notifications.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use drover_front::{Operation, Privilege, SlowLog};
 
 use super::{require, slow, unknown_subcommand, unsupported};
 use crate::args::parse_integer;
+use crate::notify::Flags;
 use crate::{Args, Client, Error, Node, Reply, Result, databases, glob};
 
 /// Parameters that tune Redis's layout in memory, with its defaults. Any value is accepted and ignored.
@@ -28,6 +29,7 @@ const LAYOUT: [(&str, i64); 14] = [
     ("zset-max-ziplist-value", 64),
 ];
 const SLOWER_THAN: &str = "slowlog-log-slower-than";
+const EVENTS: &str = "notify-keyspace-events";
 const MAX_LEN: &str = "slowlog-max-len";
 /// Bounds the time that `CONFIG GET` spends on patterns.
 const MAX_PATTERN_BYTES: usize = 16 << 10;
@@ -35,7 +37,7 @@ const HELP: [&str; 4] = [
     "CONFIG <subcommand> [<arg> ...]. Subcommands are:",
     "GET <pattern> ...",
     "RESETSTAT",
-    "SET <parameter> <value> ..., which accepts only slowlog-* and what is already true of Drover",
+    "SET <parameter> <value> ..., which accepts only slowlog-*, notify-keyspace-events and current values",
 ];
 
 /// A parameter that `CONFIG SET` accepts only with its current value. `why` explains the refusal of any other.
@@ -45,7 +47,7 @@ struct FixedParameter {
     why: &'static str,
 }
 
-fn fixed_parameters(node: &Node) -> [FixedParameter; 14] {
+fn fixed_parameters(node: &Node) -> [FixedParameter; 13] {
     const DURABLE: &str = "Drover syncs every write to a majority's logs; use `drover backup` for snapshots";
     const NO_EVICTION: &str = "Drover keeps data on disk and never evicts a key";
     const METRICS: &str = "use Drover's metrics";
@@ -60,7 +62,6 @@ fn fixed_parameters(node: &Node) -> [FixedParameter; 14] {
         fixed("maxclients", &node.host.max_clients(), "use the setting server.max_connections"),
         fixed("maxmemory", &0, NO_EVICTION),
         fixed("maxmemory-policy", &"noeviction", NO_EVICTION),
-        fixed("notify-keyspace-events", &"", "Drover sends no keyspace notifications; see `drover watch`"),
         fixed("port", &node.port(), "use the setting redis.listen"),
         fixed("proto-max-bulk-len", &node.config.limits.value_bytes.0, "use the setting limits.value_bytes"),
         fixed("save", &"", DURABLE),
@@ -71,7 +72,7 @@ fn fixed_parameters(node: &Node) -> [FixedParameter; 14] {
 pub(crate) async fn config(client: &mut Client, mut args: Args<'_>) -> Result<Reply> {
     let (given, subcommand) = (args, args.word().ok_or(Error::SYNTAX)?);
     match (subcommand.as_str(), args.len()) {
-        ("get", 1..) => get(&client.node, client.session()?.slow_log(), &args),
+        ("get", 1..) => get(&client.node, client.session()?.slow_log(), &args).await,
         ("help", 0) => Ok(Reply::array(HELP.map(Reply::simple))),
         ("resetstat", 0) => {
             require(client, Operation::new("CONFIG RESETSTAT", &[Privilege::Operate])).await?;
@@ -85,15 +86,16 @@ pub(crate) async fn config(client: &mut Client, mut args: Args<'_>) -> Result<Re
     }
 }
 
-fn get(node: &Node, log: &SlowLog, patterns: &[Bytes]) -> Result<Reply> {
+async fn get(node: &Node, log: &SlowLog, patterns: &[Bytes]) -> Result<Reply> {
     if patterns.iter().map(|pattern| pattern.len() + 1).sum::<usize>() > MAX_PATTERN_BYTES {
         return Err(Error::new(format_args!("the patterns may have {MAX_PATTERN_BYTES} bytes in all")));
     }
+    let events = node.notifications.active(node).await.unwrap_or(node.notifications.cached()).flags.text();
     let patterns: Vec<_> = patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
     let layout = LAYOUT.map(|(name, value)| (name, value.to_string()));
     let threshold = log.threshold().map_or(-1, |threshold| threshold.as_micros() as i64);
-    let slow = [(SLOWER_THAN, threshold.to_string()), (MAX_LEN, log.capacity().to_string())];
-    let all = fixed_parameters(node).into_iter().map(|fixed| (fixed.name, fixed.value)).chain(slow).chain(layout);
+    let live = [(SLOWER_THAN, threshold.to_string()), (MAX_LEN, log.capacity().to_string()), (EVENTS, events)];
+    let all = fixed_parameters(node).into_iter().map(|fixed| (fixed.name, fixed.value)).chain(live).chain(layout);
     let wanted = all.filter(|(name, _)| patterns.iter().any(|pattern| glob::matches(pattern, name.as_bytes())));
     Ok(Reply::Map(wanted.map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))).collect()))
 }
@@ -101,12 +103,17 @@ fn get(node: &Node, log: &SlowLog, patterns: &[Bytes]) -> Result<Reply> {
 /// Changes all parameters or none.
 async fn set(client: &Client, mut args: Args<'_>) -> Result<Reply> {
     let (fixed_parameters, mut threshold, mut capacity) = (fixed_parameters(&client.node), None, None);
+    let mut flags = None;
     while let Some(name) = args.word() {
         let value = args.next()?;
         let why = match fixed_parameters.iter().find(|fixed| fixed.name == name) {
             Some(fixed) if value.eq_ignore_ascii_case(fixed.value.as_bytes()) => continue,
             Some(fixed) => fixed.why,
             None if name == "requirepass" => "Drover authenticates with TLS and tokens; see `drover help token`",
+            None if name == EVENTS => match Flags::parse(value).map(|parsed| flags = Some(parsed)) {
+                Ok(()) => continue,
+                Err(why) => why,
+            },
             None if name == SLOWER_THAN => match parse_integer(value) {
                 Some(micros @ -1..) => {
                     threshold = Some(u64::try_from(micros).ok().map(Duration::from_micros));
@@ -126,6 +133,9 @@ async fn set(client: &Client, mut args: Args<'_>) -> Result<Reply> {
             None => continue,
         };
         return Err(Error::new(format_args!("CONFIG SET failed (possibly related to argument '{name}') - {why}")));
+    }
+    if let Some(flags) = flags {
+        client.node.notifications.set(client, flags).await?;
     }
     if threshold.is_some() || capacity.is_some() {
         require(client, slow::CHANGE).await?;

@@ -2,36 +2,45 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{REDIS_VERSION, key_counts};
-use crate::{Args, Client, Reply, Result};
+use drover_front::Session;
 
-/// Returns the lines of a section.
-type Section = fn(&Client) -> String;
+use super::{REDIS_VERSION, key_counts};
+use crate::{Args, Client, Node, Reply, Result};
+
+/// Returns the lines of a section, given whether the connection is in Sentinel mode.
+type Section = fn(&Node, bool) -> String;
 
 const SECTIONS: [(&str, Section); 7] = [
     ("Server", server),
     ("Clients", clients),
     ("Memory", memory),
-    ("Persistence", |_| "loading:0\nrdb_bgsave_in_progress:0\naof_enabled:1\naof_rewrite_in_progress:0\n".to_owned()),
+    ("Persistence", |_, _| {
+        "loading:0\nrdb_bgsave_in_progress:0\naof_enabled:1\naof_rewrite_in_progress:0\n".to_owned()
+    }),
     ("Stats", stats),
     // Every node accepts writes, and no replica uses Redis's replication.
-    ("Replication", |_| "role:master\nconnected_slaves:0\n".to_owned()),
-    ("Cluster", |_| "cluster_enabled:0\n".to_owned()),
+    ("Replication", |_, _| "role:master\nconnected_slaves:0\n".to_owned()),
+    ("Cluster", |_, _| "cluster_enabled:0\n".to_owned()),
 ];
 
 pub(crate) async fn info(client: &mut Client, args: Args<'_>) -> Result<Reply> {
+    report(&client.node, client.session()?, client.is_sentinel == Some(true), args).await
+}
+
+/// `INFO` without a connection, which a script lacks.
+pub(crate) async fn report(node: &Node, session: &Session, is_sentinel: bool, args: Args<'_>) -> Result<Reply> {
     let is_named = |name: &str| args.iter().any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()));
     let wants_all = args.is_empty() || ["all", "default", "everything"].into_iter().any(is_named);
     let wanted = SECTIONS.iter().filter(|(name, _)| wants_all || is_named(name));
-    let mut sections: Vec<_> = wanted.map(|(name, lines)| format!("# {name}\n{}", lines(client))).collect();
+    let mut sections: Vec<_> = wanted.map(|(name, lines)| format!("# {name}\n{}", lines(node, is_sentinel))).collect();
     if wants_all || is_named("keyspace") {
-        sections.push(format!("# Keyspace\n{}", key_counts::section(client, is_named("keyspace")).await?));
+        sections.push(format!("# Keyspace\n{}", key_counts::section(node, session, is_named("keyspace")).await?));
     }
     Ok(Reply::Verbatim(sections.join("\n").replace('\n', "\r\n").into()))
 }
 
-fn server(Client { node, is_sentinel, .. }: &Client) -> String {
-    let mode = if *is_sentinel == Some(true) { "sentinel" } else { "standalone" };
+fn server(node: &Node, is_sentinel: bool) -> String {
+    let mode = if is_sentinel { "sentinel" } else { "standalone" };
     let (version, cluster, uptime) =
         (env!("CARGO_PKG_VERSION"), node.config.cluster.id, node.started.elapsed().as_secs());
     let (id, bits, port, days) = (node.config.node.id, usize::BITS, node.port(), uptime / 86_400);
@@ -43,13 +52,13 @@ fn server(Client { node, is_sentinel, .. }: &Client) -> String {
     )
 }
 
-fn clients(Client { node, .. }: &Client) -> String {
+fn clients(node: &Node, _: bool) -> String {
     let (entries, limit) = (node.clients.open(), node.host.max_clients());
     let blocked = entries.iter().filter(|entry| entry.is_blocked()).count();
     format!("connected_clients:{}\nmaxclients:{limit}\nblocked_clients:{blocked}\n", entries.len())
 }
 
-fn memory(_: &Client) -> String {
+fn memory(_: &Node, _: bool) -> String {
     let used = drover_metrics::resident_bytes().map(|bytes| {
         let mebibytes = bytes as f64 / f64::from(1 << 20);
         format!("used_memory:{bytes}\nused_memory_human:{mebibytes:.2}M\nused_memory_rss:{bytes}\n")
@@ -57,7 +66,7 @@ fn memory(_: &Client) -> String {
     used.unwrap_or_default() + "maxmemory:0\nmaxmemory_policy:noeviction\n"
 }
 
-fn stats(Client { node, .. }: &Client) -> String {
+fn stats(node: &Node, _: bool) -> String {
     let totals = node.statistics.totals().map(|(name, total)| format!("{name}:{}\n", total.load(Ordering::Relaxed)));
     totals.concat() + "evicted_keys:0\n"
 }

@@ -46,7 +46,7 @@ pub(super) static COMMANDS: &[Spec] = &[
     spec!(Data, server::echo, 2, [], Local),
     spec!(Connection, server::quit, -1, [], NoAuth, Subscriber, Immediate),
     spec!(Connection, server::reset, 1, [], NoAuth, Subscriber, Immediate),
-    spec!(Connection, server::select, 2, [], NoMulti),
+    spec!(Connection, server::select, 2, []),
     spec!(Connection, server::client, -2, []),
     spec!(Data, describe::command, -1, [], Local),
     spec!(Connection, server::info, -1, []),

@@ -51,7 +51,7 @@ pub(crate) enum Flag {
     Immediate,
     /// Is refused after `MULTI`, because it can neither join the transaction nor wait until after it.
     NoMulti,
-    /// Is refused in scripts, as all connection commands are.
+    /// Is refused in scripts, as most connection commands are.
     NoScript,
     /// Uses neither rows nor the time, and so needs no snapshot.
     Local,
@@ -85,6 +85,7 @@ impl Spec {
 
     pub fn is_allowed_in_scripts(&self) -> bool {
         matches!(self.function, Function::Data(_)) && !self.has(Flag::NoScript) && !self.has(Flag::Script)
+            || matches!(self.name, "select" | "info")
     }
 
     /// The keys that `command` names, each with the grants that it needs.

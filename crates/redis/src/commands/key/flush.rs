@@ -5,12 +5,14 @@
 
 use std::sync::Arc;
 
-use drover_adapter::node::{Job, Store, Txn};
+use drover_adapter::node::{self, Job, Store, Txn};
 use drover_front::Session;
 use drover_keys::{End, Interval};
 
 use crate::error::denied;
+use crate::notify::{Setting, Timers};
 use crate::rows::{self, plain_key};
+use crate::view::native;
 use crate::{Args, Client, Context, Db, Error, Reply, Result, databases, redeliver};
 
 const PAGE_ROWS: usize = 1024;
@@ -41,8 +43,9 @@ async fn flush(client: &mut Client, mut args: Args<'_>, indexes: std::ops::Range
         let subject = if indexes.len() == 1 { format!("database {}", indexes.start) } else { "all databases".into() };
         session.audit_deletion("flush", subject).await?;
     }
+    let timers = client.node.notifications.active(&client.node).await.and_then(Setting::timers);
     for store in stores {
-        empty(&store, &session).await.map_err(|mut error| {
+        empty(&store, &session, timers).await.map_err(|mut error| {
             let cause = error.message.split("; ").next().unwrap_or_default();
             error.message = format!("{cause}; some keys may have been deleted; flush again");
             // `LOADING` would say that the command had no effect.
@@ -53,12 +56,12 @@ async fn flush(client: &mut Client, mut args: Args<'_>, indexes: std::ops::Range
     Ok(Reply::OK)
 }
 
-async fn empty(store: &Arc<Store>, session: &Session) -> drover_adapter::node::Result<()> {
+async fn empty(store: &Arc<Store>, session: &Session, timers: Option<Timers>) -> node::Result<()> {
     // This comes first, so that no element returns to a list that the flush has passed.
     redeliver::void_all(store).await?;
     let mut rest = Some(rows::with_prefix(b""));
     while let Some(range) = rest {
-        let job = Job::from_fn(Vec::new(), Vec::new(), move |txn| Box::pin(delete_page(txn, range.clone())));
+        let job = Job::from_fn(Vec::new(), Vec::new(), move |txn| Box::pin(delete_page(txn, range.clone(), timers)));
         rest = store.run_one(session, job).await?.output;
     }
     // Clients may have popped from a list before the flush reached it.
@@ -66,10 +69,13 @@ async fn empty(store: &Arc<Store>, session: &Session) -> drover_adapter::node::R
 }
 
 /// Deletes one page of keys, and returns the rest of the range.
-async fn delete_page(txn: &mut Txn, range: Interval) -> drover_adapter::node::Result<Option<Interval>> {
+async fn delete_page(txn: &mut Txn, range: Interval, timers: Option<Timers>) -> node::Result<Option<Interval>> {
     let rows = PAGE_ROWS.min(txn.limits().txn_mutations);
     let (names, rest) = Db::new(txn, &Context::default()).names(range.clone(), rows).await?;
     names.iter().try_for_each(|name| txn.delete(plain_key(name)))?;
+    if let Some(timers) = timers {
+        timers.cancel(txn, &names).await.map_err(native)?;
+    }
     if !names.is_empty() {
         let end = rest.as_ref().map_or(End::Unbounded, |rest| End::Key(rest.start().clone()));
         txn.discard(Interval::new(range.start().clone(), end).expect("the page has a row"));

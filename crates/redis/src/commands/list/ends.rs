@@ -10,6 +10,9 @@ use crate::commands::collection::{End, Pop, pop_count};
 use crate::{Args, Db, Error, Reply, Result};
 
 const ENDS: [&str; 2] = ["left", "right"];
+/// The events of each end.
+const PUSHES: [&str; 2] = ["lpush", "rpush"];
+const POPS: [&str; 2] = ["lpop", "rpop"];
 
 pub(crate) async fn lpush(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
     push(db, args, End::Front).await
@@ -102,6 +105,7 @@ async fn take(db: &mut Db<'_>, name: &[u8], end: End, count: usize) -> Result<Ve
         Box::pin(db.record_pop(claim, name, end.is_back(), &values)).await?;
     }
     list.save(db).await?;
+    db.note_if(!values.is_empty(), 'l', POPS[end as usize], name);
     Ok(values)
 }
 
@@ -149,6 +153,8 @@ impl<'a> Move<'a> {
         }
         list.push(db, self.to, std::slice::from_ref(&value)).await?;
         list.save(db).await?;
+        db.note('l', PUSHES[self.to as usize], self.target);
+        db.note('l', POPS[self.from as usize], self.source);
         Ok(Some(value))
     }
 

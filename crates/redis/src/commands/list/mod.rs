@@ -90,6 +90,7 @@ pub(crate) async fn lrem(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
 pub(crate) async fn ltrim(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let (name, first, last) = (args.next()?, args.integer()?, args.integer()?);
     let mut list = List::open(db, name).await?;
+    db.note_if(!list.is_empty(), 'l', "ltrim", name);
     list.trim(db, indexes(first, last, list.len())).await?;
     list.save(db).await.and(Ok(Reply::OK))
 }

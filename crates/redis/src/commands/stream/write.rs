@@ -29,7 +29,8 @@ pub(crate) async fn xadd(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let id = wanted.choose(stream.last, db.now_ms().unsigned_abs())?;
     stream.map.insert(db, id.encode(), entry::encode(args.rest())).await?;
     (stream.last, stream.added) = (id, stream.added.saturating_add(1));
-    trim.apply(db, &mut stream).await?;
+    let has_trimmed = trim.apply(db, &mut stream).await? > 0;
+    db.note_if(has_trimmed, 't', "xtrim", name);
     stream.save(db).await?;
     Ok(id.into())
 }
@@ -93,5 +94,6 @@ pub(crate) async fn xsetid(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply>
         stream.max_deleted = max_deleted;
     }
     stream.save(db).await?;
+    db.note('t', "xsetid", name);
     Ok(Reply::OK)
 }

@@ -67,6 +67,11 @@ pub(crate) async fn getex(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> 
     if expire_at != before {
         db.store_expiry(name, meta, expire_at).await?;
     }
+    match options.expiry {
+        Some(Expiry::Time(..)) if expire_at > Some(db.now_ms().unsigned_abs()) => db.note('g', "expire", name),
+        Some(Expiry::Never) if before.is_some() => db.note('g', "persist", name),
+        _ => {}
+    }
     Ok(value.into())
 }
 
@@ -83,6 +88,7 @@ pub(crate) async fn set(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
         false => applies.then_some(Reply::OK).into(),
     };
     if applies {
+        db.note_if(expire_at > Some(db.now_ms().unsigned_abs()), 'g', "expire", name);
         let expire_at = if keeps_expiry { old.and_then(|old| old.expire_at) } else { expire_at };
         db.store(name, &KeyMeta::of_string(value, expire_at)).await?;
     }
@@ -123,6 +129,7 @@ pub(crate) async fn psetex(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
 async fn set_expiring(db: &mut Db<'_>, args: Args<'_>, unit: Unit, command: &str) -> Result<Reply> {
     let expire_at = Expiry::Time(unit, &args[1]).resolve(db.now_ms(), command)?;
     db.store(&args[0], &KeyMeta::of_string(&args[2], expire_at)).await?;
+    db.note('g', "expire", &args[0]);
     Ok(Reply::OK)
 }
 

@@ -97,6 +97,7 @@ async fn add(db: &mut Db<'_>, mut args: Args<'_>, flags: Flags) -> Result<Reply>
         }
     }
     set.save(db).await?;
+    db.note_if(!written.is_empty(), 'z', if flags.incr { "zincr" } else { "zadd" }, name);
     Ok(if flags.incr { new.into() } else { Reply::Integer(count) })
 }
 

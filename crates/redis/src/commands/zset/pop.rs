@@ -54,6 +54,7 @@ async fn take(db: &mut Db<'_>, name: &[u8], end: End, count: usize) -> Result<Ve
     let entries = set.ranked(db, 0..set.len().min(count as u64), end).await?;
     set.delete(db, &entries).await?;
     set.save(db).await?;
+    db.note_if(!entries.is_empty(), 'z', if end.is_back() { "zpopmax" } else { "zpopmin" }, name);
     Ok(entries)
 }
 

@@ -93,9 +93,10 @@ fn take_tally(context: &Context) -> Tally {
 }
 
 /// Counts a write command that has changed rows towards the running unit.
-pub(super) fn record(context: &Context, name: &'static str, command: &[Bytes], reply_bytes: usize) {
+pub(super) fn record(context: &Context, name: &'static str, command: &[Bytes], reply_bytes: usize, event_bytes: usize) {
     if let Some(session) = &context.session {
         account(session).tally.add(name, command, reply_bytes);
+        account(session).tally.event_bytes += event_bytes;
     }
 }
 
@@ -214,7 +215,7 @@ impl Unit<'_> {
     async fn settle(&self, txn: &mut Txn) -> Result<bool> {
         let Self { node, session, keyspace, tally, .. } = *self;
         let (growth, adds) = (shared::observe(node, session, keyspace), tally.added_bytes > 0);
-        let bytes = if adds || tally.pops { txn.grown_bytes().await? } else { 0 };
+        let bytes = if adds || tally.pops { txn.grown_bytes().await?.saturating_sub(tally.event_bytes) } else { 0 };
         // A script may complete one job and take the next. It stops last, and not at all if it frees what it adds.
         let stops_at = if adds && !tally.removes { Growth::Excessive } else { Growth::Runaway };
         if tally.pops && growth >= stops_at && !(adds && tally.removes && bytes == 0) {

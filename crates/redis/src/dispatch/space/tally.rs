@@ -62,6 +62,8 @@ pub(super) struct Tally {
     pub unscheduled: Option<Bytes>,
     pub removed_bytes: usize,
     pub added_bytes: usize,
+    /// The rows of keyspace notifications. They are free, because they expire in a second and no credit allows for them.
+    pub event_bytes: usize,
     /// The name, key and longest argument of the first commands.
     pub commands: Vec<(&'static str, Bytes, Bytes)>,
     /// The added keys and values that may contain a job's id.

@@ -129,6 +129,7 @@ async fn no_node_asks_another_below_cluster_version_0_5() {
     assert_eq!(next(subscriber).await, "[message, c, m]");
     assert!(text(asker, "XGROUP CREATE s g $ MKSTREAM").await.contains("need cluster version 0.5"));
     assert_eq!(pipeline(asker, "SPUBLISH c m; SENTINEL MASTERS").await.matches("needs cluster version 0.5").count(), 2);
+    assert!(text(asker, "CONFIG SET notify-keyspace-events Ex").await.contains("need cluster version 0.6"));
     native.compat(CompatAction::Unfreeze, "").await.unwrap();
     wait_receivers(asker, "c", "1").await;
     super::sentinel::agreed(&redis, &[1, 2]).await;

@@ -64,7 +64,7 @@ async fn a_library_can_set_up_its_connection_but_is_promised_nothing_that_drover
         CONFIG SET maxmemory-policy allkeys-lru => never evicts
         CONFIG SET maxmemory 1gb => never evicts
         CONFIG SET requirepass secret => TLS and tokens
-        CONFIG SET notify-keyspace-events KEA => no keyspace notifications
+        CONFIG SET notify-keyspace-events KEm => does not support key-miss
         CONFIG SET min-replicas-to-write 2 => does not support
         INFO => maxmemory_policy:noeviction";
     expect(&mut client, script).await;

@@ -18,6 +18,7 @@ mod idle;
 mod import;
 mod large;
 mod names;
+mod notifications;
 mod outage;
 mod overwrites;
 mod programs;

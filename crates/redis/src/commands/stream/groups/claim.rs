@@ -72,7 +72,8 @@ impl Claim {
 }
 
 pub(crate) async fn xclaim(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let ((stream, mut group), now_ms) = (open(db, args.next()?, args.next()?, "").await?, db.now_ms());
+    let (key, now_ms) = (args.next()?, db.now_ms());
+    let (stream, mut group) = open(db, key, args.next()?, "").await?;
     let mut claim = Claim::parse(&mut args, "XCLAIM", now_ms)?;
     let ids: Vec<_> = args.iter().map_while(|id| Id::parse(id).ok()).collect();
     args.take(ids.len())?;
@@ -96,7 +97,7 @@ pub(crate) async fn xclaim(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply>
     for ids in ids.chunks(CHUNK_ENTRIES) {
         claim.take(db, &stream, &mut pending, ids).await?;
     }
-    pending.save(db).await?;
+    pending.save(db, key).await?;
     Ok(Reply::Array(claim.claimed))
 }
 
@@ -132,7 +133,7 @@ pub(crate) async fn xautoclaim(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Re
         }
         claim.take(db, &stream, &mut pending, &ids).await?;
     }
-    pending.save(db).await?;
+    pending.save(db, key).await?;
     let next = listed.get(examined).map_or(Id::MIN, |(id, _)| *id);
     Ok(Reply::array([next.into(), Reply::Array(claim.claimed), Reply::array(claim.deleted)]))
 }

@@ -38,7 +38,7 @@ pub(crate) async fn xgroup(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply>
                 _ if pending.group.consumer(db, consumer).await?.is_some() => 0,
                 _ => pending.touch_consumer(db, consumer).await.map(|()| 1)?,
             };
-            pending.save(db).await.map(|()| count.into())
+            pending.save(db, key).await.map(|()| count.into())
         }
         ("help", []) => Ok(Reply::array(HELP.map(Reply::simple))),
         (known @ ("create" | "setid" | "destroy" | "createconsumer" | "delconsumer" | "help"), _) => {

@@ -36,12 +36,13 @@ impl Pending {
         Ok(Self { group, by_id, by_time, changed: BTreeMap::new() })
     }
 
-    pub async fn save(self, db: &mut Db<'_>) -> Result<()> {
+    pub async fn save(self, db: &mut Db<'_>, key: &[u8]) -> Result<()> {
         let Self { mut group, by_id, by_time, changed } = self;
         group.pending = by_id.len();
         let mut maps = vec![by_id, by_time];
         for (name, (consumer, ids)) in changed {
-            group.map.put(db, name, Consumer { pending: ids.len(), ..consumer }.encode()).await?;
+            let is_new = group.map.put(db, name, Consumer { pending: ids.len(), ..consumer }.encode()).await?;
+            db.note_if(is_new, 't', "xgroup-createconsumer", key);
             maps.push(ids);
         }
         for map in maps {

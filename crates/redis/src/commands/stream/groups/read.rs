@@ -26,8 +26,8 @@ pub(crate) async fn xreadgroup(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply>
         let (stream, group) = open(db, key, name, " in XREADGROUP with GROUP option").await?;
         let entries = match &id[..] {
             b"$" => return Err(LAST_ID),
-            b">" => read_new(db, &stream, group, consumer, &options).await?,
-            id => Some(read_again(db, &stream, group, consumer, Id::parse(id)?, options.count).await?),
+            b">" => read_new(db, key, &stream, group, consumer, &options).await?,
+            id => Some(read_again(db, key, &stream, group, consumer, Id::parse(id)?, options.count).await?),
         };
         found.extend(entries.map(|entries| (Reply::Bulk(key.clone()), Reply::Array(entries))));
     }
@@ -40,6 +40,7 @@ pub(crate) async fn xreadgroup(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply>
 /// Delivers the entries that the group has not read yet. Writes nothing if there are none.
 async fn read_new(
     db: &mut Db<'_>,
+    key: &[u8],
     stream: &Stream,
     mut group: Group,
     consumer: &Bytes,
@@ -60,7 +61,7 @@ async fn read_new(
             pending.replace(db, *id, old.as_ref(), Some(&delivery)).await?;
         }
     }
-    pending.save(db).await?;
+    pending.save(db, key).await?;
     ids.into_iter().zip(entries).map(|(id, (_, value))| entry::reply(db, id, value).map(Some)).collect()
 }
 
@@ -82,6 +83,7 @@ async fn entries_after(db: &mut Db<'_>, stream: &Stream, id: Id, options: &Optio
 /// Delivers the consumer's own pending entries once more.
 async fn read_again(
     db: &mut Db<'_>,
+    key: &[u8],
     stream: &Stream,
     group: Group,
     consumer: &Bytes,
@@ -101,12 +103,13 @@ async fn read_again(
         entries.push(entry::reply(db, id, value)?);
     }
     pending.touch_consumer(db, consumer).await?;
-    pending.save(db).await?;
+    pending.save(db, key).await?;
     Ok(entries)
 }
 
 pub(crate) async fn xack(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let mut stream = Stream::open(db, args.next()?).await?;
+    let key = args.next()?;
+    let mut stream = Stream::open(db, key).await?;
     let Some(group) = Group::find(db, &mut stream, args.next()?).await? else { return Ok(Reply::Integer(0)) };
     let ids = Id::parse_distinct(&args)?;
     let mut pending = Pending::open(db, group).await?;
@@ -114,6 +117,6 @@ pub(crate) async fn xack(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     for (id, old) in ids.into_iter().zip(&deliveries) {
         pending.replace(db, id, old.as_ref(), None).await?;
     }
-    pending.save(db).await?;
+    pending.save(db, key).await?;
     Ok(deliveries.iter().flatten().count().into())
 }

@@ -33,6 +33,19 @@ async fn random_commands_get_the_same_replies_as_from_valkey() {
     servers.finish().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn random_commands_cause_the_same_notifications_as_in_valkey() {
+    for (rule, pipelines) in [("$command", 1_500), ("$group-command", 300), ("$string-mix", 300)] {
+        let drover = Redis::single().await;
+        let (mut servers, mut generator) = (Servers::start(&drover).await, Generator::new(seed()));
+        generator.rule = rule;
+        servers.subscribe(&drover).await;
+        servers.run(&mut generator, pipelines).await;
+        servers.finish().await;
+    }
+}
+
 async fn compare_rule(rule: &'static str) {
     let drover = Redis::single().await;
     let (mut servers, mut generator) = (Servers::start(&drover).await, Generator::new(seed()));

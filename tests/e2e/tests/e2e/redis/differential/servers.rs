@@ -11,15 +11,18 @@ use rand::RngExt;
 
 use super::equal::equal;
 use super::generate::{Command, Generator, padding};
+use crate::redis::notifications::drain;
 use crate::redis::{Redis, call, show};
 
 pub struct Servers {
     /// Connections to Drover, Valkey and Redis, for each node in RESP2 and then in RESP3.
     connections: Vec<[Client; 3]>,
     current: usize,
+    /// One for each server, if notifications are compared too.
+    subscribers: Vec<Client>,
     /// The shortest example for each command.
     differences: BTreeMap<String, String>,
-    _references: [ReferenceValkey; 2],
+    references: [ReferenceValkey; 2],
 }
 
 impl Servers {
@@ -40,7 +43,51 @@ impl Servers {
                 connections.push([connect(drover).await, connect(valkey).await, connect(redis).await]);
             }
         }
-        Self { connections, current: 0, differences: BTreeMap::new(), _references: [valkey, redis] }
+        Self {
+            connections,
+            current: 0,
+            subscribers: Vec::new(),
+            differences: BTreeMap::new(),
+            references: [valkey, redis],
+        }
+    }
+
+    pub async fn subscribe(&mut self, drover: &Redis) {
+        for address in [drover.address(1), self.references[0].address(), self.references[1].address()] {
+            let mut client = Client::connect(address).await.unwrap();
+            assert_eq!(call(&mut client, "CONFIG SET notify-keyspace-events EAn").await, Reply::OK);
+            call(&mut client, "PSUBSCRIBE *").await;
+            self.subscribers.push(client);
+        }
+    }
+
+    /// Each server's notifications since the previous call.
+    async fn notifications(&mut self) -> Vec<Vec<String>> {
+        let mut all = Vec::new();
+        for (publisher, subscriber) in self.connections[0].iter_mut().zip(&mut self.subscribers) {
+            all.push(drain(publisher, subscriber).await);
+        }
+        all
+    }
+
+    /// The references also differ from each other, so each key's events must equal those of either.
+    async fn compare_notifications(&mut self, pipeline: &[Command]) {
+        let all = self.notifications().await;
+        let [drover, valkey, redis] = &all[..] else { return };
+        let matches = |event: &String| {
+            let key = &event[event.find(' ').unwrap()..];
+            let [own, rest @ ..] =
+                [drover, valkey, redis].map(|all| Vec::from_iter(all.iter().filter(|one| one.ends_with(key))));
+            rest.contains(&own)
+        };
+        if (valkey == redis && drover != valkey) || !all.iter().flatten().all(matches) {
+            let [drover, valkey, redis] =
+                [drover, valkey, redis].map(|all| all.join("; ").replace("__keyevent@0__:", ""));
+            let line = describe(pipeline);
+            let example =
+                format!("{line:.900}\n  Drover: {drover:.600}\n  Valkey: {valkey:.600}\n  Redis:  {redis:.600}");
+            self.differences.insert(line, example);
+        }
     }
 
     pub async fn run(&mut self, generator: &mut Generator, pipelines: usize) {
@@ -49,12 +96,14 @@ impl Servers {
             let pipeline = generator.pipeline();
             let replies = self.send(&pipeline).await;
             let is_explained = self.compare(&replies, &pipeline);
+            self.compare_notifications(&pipeline).await;
             let mut keys = BTreeSet::new();
             for command in &pipeline {
                 let get_keys = [&["COMMAND".into(), "GETKEYS".into()], &command.words[..]].concat();
                 keys.extend(strings(self.valkey().call(get_keys).await.unwrap()));
             }
             self.compare_values(keys, (!is_explained).then_some(&pipeline)).await;
+            self.notifications().await;
         }
     }
 
