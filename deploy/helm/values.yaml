@@ -68,6 +68,7 @@ priorityClassName: ""
 serviceAccount: {create: false, name: "", annotations: {}}
 # Each field replaces the chart's, which pass the `restricted` level, and "" removes it. runAsUser is 10001, and
 # runAsGroup and fsGroup follow it. Where the platform assigns all three, as OpenShift does, set {runAsUser: ""}.
+# A new runAsUser gets the existing files only if fsGroup changes with it.
 podSecurityContext: {}
 # The same for the containers.
 securityContext: {}

@@ -83,7 +83,7 @@ pub struct Summary {
     pub ca_above_issuer: Option<String>,
     /// A fingerprint of the revoked certificates, or empty if there are none.
     pub revocations_id: String,
-    /// Why the revocation lists may be incomplete. Each continues a sentence about their file.
+    /// Why a revoked certificate may still pass. Each continues a sentence about the file of lists.
     pub revocation_warnings: Vec<String>,
     /// Why files on disk are not in use.
     pub problems: Vec<FileError>,

@@ -50,12 +50,11 @@ impl Revocations {
             None if self.lists.is_empty() => Vec::new(),
             None => return (self.clone(), Some(FileError::new(path, "is missing; restore it before a restart"))),
         };
-        // The file was cut between two lists, or has arrived before the bundle that retires a CA.
-        let is_lost =
-            |old: &&RevocationList| old.is_from(authorities) && lists.iter().all(|new| new.issuer != old.issuer);
+        // The file is an old copy, was cut between two lists, or has arrived before the bundle that retires a CA.
+        let is_lost = |old: &&RevocationList| old.is_from(authorities) && !lists.iter().any(|new| new.replaces(old));
         let lost: Vec<_> = self.lists.iter().filter(is_lost).cloned().collect();
         let problem = lost.first().map(|list| {
-            FileError::new(path, format!("has lost the list of {}; restore it before a restart", list.issuer))
+            FileError::new(path, format!("lacks the latest list of {}; restore it before a restart", list.issuer))
         });
         lists.extend(lost);
         (Self::new(lists), problem)
@@ -67,7 +66,7 @@ impl Revocations {
             .any(|list| list.issuer == certificate.issuer && list.revoked.contains_key(&certificate.serial))
     }
 
-    /// Why the lists may lack a revocation. Each continues a sentence about the file.
+    /// Why a revoked certificate may still pass. Each continues a sentence about the file.
     pub fn warnings(&self, authorities: &[Certificate], now: SystemTime) -> Vec<String> {
         let warning = |list: &RevocationList| {
             let issuer = &list.issuer;
@@ -77,6 +76,9 @@ impl Revocations {
             let due = format_rfc3339_seconds(list.next_update.filter(|due| *due < now)?);
             Some(format!("has a list of {issuer} that was due for an update at {due}; renew it"))
         };
-        self.lists.iter().filter_map(warning).collect()
+        let revoked = authorities.iter().filter(|ca| self.contains(ca));
+        let revoked =
+            revoked.map(|ca| format!("revokes {}, which ca.crt still trusts; remove it", ca.distinguished_name));
+        self.lists.iter().filter_map(warning).chain(revoked).collect()
     }
 }

@@ -58,10 +58,13 @@ async fn a_revocation_closes_and_refuses_only_that_certificate_on_either_side() 
 #[tokio::test]
 async fn a_broken_file_takes_back_no_revocation_and_is_not_overwritten() {
     let dir = Dir::new();
+    dir.ca().revoke(&[]).unwrap();
+    dir.bash("cp ca.crl older");
     dir.revoke("root");
     dir.bash("cp ca.crl good");
     let (node, root) = (dir.load("node"), dir.load("root"));
     for (script, fault) in [
+        ("cp older ca.crl", "lacks the latest list"),
         ("rm ca.crl", "is missing"),
         ("head -c 99 good >ca.crl", "is incomplete"),
         (": >ca.crl", "has no revocation list"),
@@ -71,7 +74,7 @@ async fn a_broken_file_takes_back_no_revocation_and_is_not_overwritten() {
         node.refresh(SystemTime::now());
         assert!(node.summary().problems[0].to_string().contains(fault), "{script}");
         assert_revoked(&root, &node).await;
-        if fault != "is missing" {
+        if !matches!(fault, "lacks the latest list" | "is missing") {
             assert!(Certificates::for_node(dir.files("node")).unwrap_err().to_string().contains(fault));
             assert!(dir.ca().revoke(&[dir.path("node.crt")]).unwrap_err().to_string().contains(fault));
         }
@@ -114,7 +117,7 @@ async fn each_ca_keeps_its_list_until_it_is_retired() {
     dir.ca().retire().unwrap();
     dir.bash("cp ca.crl host");
     node.refresh(SystemTime::now());
-    assert!(node.summary().problems[0].to_string().contains("has lost the list"));
+    assert!(node.summary().problems[0].to_string().contains("lacks the latest list"));
     assert_revoked(&root, &node).await;
     dir.bash("cp ca.crt host");
     node.refresh(SystemTime::now());
@@ -192,4 +195,6 @@ async fn an_intermediate_can_revoke_and_be_revoked() {
     dir.bash("rm ca.crl");
     dir.ca().revoke(&[dir.path("middle.crt")]).unwrap();
     assert_revoked(&dir.load("root"), &dir.load("node")).await;
+    dir.bash("cat middle.crt >>ca.crt");
+    assert!(dir.load("node").summary().revocation_warnings[0].contains("revokes CN=middle"));
 }
