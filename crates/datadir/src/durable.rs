@@ -35,19 +35,23 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Durably creates a directory and its parents, to which only their owner has access.
+/// Durably creates a directory to which only its owner has access. Missing parents get the default mode.
 ///
 /// # Errors
 /// If a file system operation fails.
 pub fn create_dir_all(dir: &Path) -> io::Result<()> {
+    create_with_mode(dir, 0o700)
+}
+
+fn create_with_mode(dir: &Path, mode: u32) -> io::Result<()> {
     if dir.is_dir() {
         return Ok(());
     }
     let parent = dir.parent().unwrap_or(Path::new("."));
     if !parent.as_os_str().is_empty() {
-        create_dir_all(parent)?;
+        create_with_mode(parent, 0o777)?;
     }
-    match fs::DirBuilder::new().mode(0o700).create(dir) {
+    match fs::DirBuilder::new().mode(mode).create(dir) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }

@@ -50,8 +50,8 @@ impl LocalEvents {
     pub(crate) fn record(&self, event: LocalEvent) {
         let Batch { events, lost } = &mut *self.0.lock();
         let rivals = events.iter().filter(|(other, ..)| other.action == event.action);
-        let has_space = rivals.clone().count() < MAX_PER_ACTION
-            && rivals.filter(|(other, ..)| other.address == event.address).count() < MAX_PER_ADDRESS;
+        let neighbours = rivals.clone().filter(|(other, ..)| other.address.is_some() && other.address == event.address);
+        let has_space = rivals.count() < MAX_PER_ACTION && neighbours.count() < MAX_PER_ADDRESS;
         match events.iter_mut().find(|(other, ..)| *other == event) {
             Some((.., count)) => *count += 1,
             None if has_space => events.push((event, SystemTime::now(), 1)),

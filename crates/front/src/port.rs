@@ -102,8 +102,7 @@ impl Connection {
     /// As [`Connection::log_in_for`].
     pub async fn authorize_scrape(&self, credentials: Credentials<'_>, operation: Operation) -> Result<(), Error> {
         self.client().address.get_or_init(|| credentials.remote);
-        let allowed = self.authority().require_last_known(credentials, operation).await;
-        allowed.inspect_err(|error| self.note(credentials, error))?;
+        self.authority().require_last_known(credentials, operation).await.inspect_err(|e| self.note(credentials, e))?;
         trace::identify_as(&self.memory, credentials.claimed_name().as_deref());
         self.slot.keep_as_client()
     }

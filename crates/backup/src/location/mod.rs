@@ -87,22 +87,16 @@ impl Location {
         self.directory().is_some_and(|path| path.metadata().is_ok_and(|dir| dir.permissions().mode() & OTHERS != 0))
     }
 
-    /// Opens the store. With `create`, makes a missing directory, which only its owner can read, and closes
-    /// an empty one to other users.
+    /// Opens the store. With `create`, makes a missing directory, and closes it or an empty one to other users.
     pub(crate) fn store(&self, create: bool) -> Result<Store> {
         let failed = |error: &(dyn std::error::Error + 'static)| Error::store(&format!("open {self}"), error);
         match &self.0 {
-            Kind::Directory(path) if create && !path.exists() => {
+            Kind::Directory(path) if create && path.read_dir().map_or(!path.exists(), |all| all.count() == 0) => {
+                let mode = path.metadata().map_or(0o700, |empty| empty.permissions().mode() & !OTHERS);
                 let store = Store::create_directory(path).map_err(|error| failed(&error))?;
-                std::fs::set_permissions(path, Permissions::from_mode(0o700)).map_err(|error| failed(&error))?;
-                Ok(store)
-            }
-            Kind::Directory(path) if create && path.read_dir().is_ok_and(|mut files| files.next().is_none()) => {
                 // Only the owner can do this. Otherwise the repository stays exposed, and its user is warned.
-                let close =
-                    |old: Permissions| std::fs::set_permissions(path, Permissions::from_mode(old.mode() & !OTHERS));
-                let _ = path.metadata().and_then(|old| close(old.permissions()));
-                Store::directory(path).map_err(|error| failed(&error))
+                let _ = std::fs::set_permissions(path, Permissions::from_mode(mode));
+                Ok(store)
             }
             Kind::Directory(path) if matches!(path.try_exists(), Ok(false)) => {
                 Err(Error::Store(format!("{self} does not exist; a full backup creates it")))

@@ -20,7 +20,6 @@ impl Evaluator<'_> {
         let mut plan = self.plan(PendingReply::Ready(CatalogReply::Done { changed: true }), None);
         let (seq, actor) = (plan.meta.next_audit, self.actor.to_owned());
         (plan.meta.next_audit, plan.visible) = (seq + 1, false);
-        let event = AuditEvent { seq, at: self.now, actor, action, subject, details };
-        plan.put(CatalogRow::Audit(Arc::new(event))).decided()
+        plan.put(CatalogRow::Audit(AuditEvent { seq, at: self.now, actor, action, subject, details }.into())).decided()
     }
 }

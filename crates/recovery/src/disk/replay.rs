@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use drover_catalog::Catalog;
+use drover_datadir::durable::create_dir_all;
 use drover_datadir::offline::{self, GROUPS, RAFTLOG, REVERTED};
 use drover_datadir::untrusted::{Cause, Untrusted};
 use drover_fsm::node::{DecodedEntry, apply_batch};
@@ -69,7 +70,7 @@ impl Replayer {
     /// Empties the scratch directory of the locked `root`, and opens a copy of the log there.
     pub fn open(root: &Path) -> io::Result<Self> {
         files::remove(&root.join(SCRATCH))?;
-        drover_datadir::durable::create_dir_all(&root.join(SCRATCH).join(GROUPS))?;
+        [root.join(SCRATCH), root.join(SCRATCH).join(GROUPS)].iter().try_for_each(|dir| create_dir_all(dir))?;
         let env = StoreEnv::new(StoreEnvOptions::default()).map_err(io::Error::other)?;
         let runtime = tokio::runtime::Builder::new_current_thread().build()?;
         let (untrusted, replicas) = (Untrusted::open(root)?, BTreeMap::new());

@@ -137,7 +137,8 @@ impl Connection {
             info.subject = None;
         }
         let Some(operation) = operation else { return preflight(&head, progress) };
-        let link = if info.enforces { Link::parse(&head, SystemTime::now())? } else { None };
+        let audit = |_: &_| self.slot.record_failed_login(info.remote, None, "the link is malformed or has expired");
+        let link = if info.enforces { Link::parse(&head, SystemTime::now()).inspect_err(audit)? } else { None };
         let link = link.as_ref().map(|link| link as &dyn signature::Version2);
         let Authenticated { session, payload, chunks, .. } =
             signature::authenticate(&head.parts, link, &self.slot, &info).await?;

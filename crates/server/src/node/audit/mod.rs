@@ -28,8 +28,6 @@ use crate::services::read_audit;
 const CURSOR: &str = "audit-cursor";
 const INTERVAL: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-/// A read asks for this many events more than it lacks, because others may arrive meanwhile.
-const READ_MARGIN: u64 = 64;
 /// How long a stopping node waits for the last write.
 pub const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -58,10 +56,12 @@ impl Exporter {
         while !is_last {
             is_last = tokio::time::timeout(INTERVAL, stop.cancelled()).await.is_ok();
             let is_retry = !self.unwritten.is_empty();
-            if !is_retry {
-                // If the catalog is unavailable, a later round finds its events.
-                if let Some(Ok(events)) = stop.run_until_cancelled(read_after(&coordinator, self.cursor)).await {
-                    events.into_iter().for_each(|event| self.add_cluster_event(event));
+            if !is_retry || is_last {
+                match stop.run_until_cancelled(read_after(&coordinator, self.cursor)).await {
+                    Some(Ok(events)) => events.into_iter().for_each(|event| self.add_cluster_event(event)),
+                    Some(Err(error)) if !error.is_transient() => tracing::warn!(%error, "cannot read the audit log"),
+                    // A later round or the next start finds the events.
+                    _ => {}
                 }
                 self.add_local_events(local.take());
             }
@@ -128,6 +128,7 @@ async fn read_after(coordinator: &Coordinator, cursor: u64) -> Result<Vec<AuditE
             events.retain(|event| event.seq > cursor);
             return Ok(events);
         }
-        limit = u32::try_from(missing + READ_MARGIN).unwrap_or(u32::MAX);
+        // Ask for more, because events may arrive meanwhile.
+        limit = u32::try_from(2 * missing).unwrap_or(u32::MAX);
     }
 }

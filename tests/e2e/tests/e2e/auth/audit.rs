@@ -142,7 +142,7 @@ async fn a_stuck_collector_stops_no_request_and_learns_what_it_lost() {
     let dir = tempfile::tempdir().unwrap();
     let (path, pipe) = (dir.path().join("audit.json"), dir.path().join("pipe"));
     assert!(std::process::Command::new("mkfifo").arg(&path).status().unwrap().success());
-    let redis = Redis::of(logging_to(&path).redis().with_tls().start_alone(None).await.unwrap());
+    let mut redis = Redis::of(logging_to(&path).redis().with_tls().start_alone(None).await.unwrap());
     redis.wait_serving().await;
     let (root, dialer) = (as_user(&redis.cluster, 1, "root").await, redis.cluster.dialer());
     // More events than the catalog keeps, even if the first write took some.
@@ -168,6 +168,10 @@ async fn a_stuck_collector_stops_no_request_and_learns_what_it_lost() {
     let (gap, all) =
         (lines.iter().find(|line| line["action"] == "gap" && line["subject"] == "cluster"), numbers(&lines));
     assert_eq!(gap.unwrap()["count"], all[all.len() - 1] - all.len() as u64);
+
+    // A new node reads the whole log from the leader.
+    redis.cluster.add_node(None).await.unwrap();
+    wait_line(&path, json!({"node": 2, "seq": all[all.len() - 9_000]})).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
