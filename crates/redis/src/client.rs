@@ -18,7 +18,7 @@ use crate::outage::Pipeline;
 use crate::pubsub::Subscriptions;
 use crate::redeliver::Deliveries;
 use crate::registry::Entry;
-use crate::{Context, Error, Node, Reply, Result};
+use crate::{Context, Error, Node, Reply, Result, tracking};
 
 const TOO_MANY_CLIENTS: Error = Error::fixed("ERR max number of clients reached");
 /// The user of a connection without credentials, and the one that libraries send when they have only a password.
@@ -32,6 +32,7 @@ pub(crate) struct Client {
     pub reply_mode: ReplyMode,
     pub multi: Multi,
     pub subscriptions: Subscriptions,
+    pub tracking: tracking::Settings,
     pub deliveries: Arc<Deliveries>,
     /// Whether its first command after logging in was `SENTINEL`. StackExchange.Redis then checks the mode in `INFO`.
     pub is_sentinel: Option<bool>,
@@ -95,6 +96,7 @@ impl Client {
             reply_mode,
             multi,
             subscriptions,
+            tracking: tracking::Settings::default(),
             deliveries: Arc::default(),
             is_sentinel: None,
             has_pinged: false,
@@ -122,6 +124,7 @@ impl Client {
             database: Some(self.db),
             resp3,
             claim: None,
+            observer: self.tracking.observer.clone(),
         }
     }
 
@@ -142,8 +145,20 @@ impl Client {
     }
 
     pub fn set_session(&mut self, session: Option<Session>) {
-        self.entry.status.lock().user = session.as_ref().and_then(|session| session.caller().name()).map(Into::into);
+        let user = session.as_ref().and_then(|session| session.caller().name()).map(String::from);
+        let previous = std::mem::replace(&mut self.entry.status.lock().user, user.clone());
+        // A redirection stays within one user, and the client must notice that it has ended.
+        if previous != user && (self.entry.status.lock().is_target || self.tracking.target() > Some(0)) {
+            self.stop_tracking();
+            self.killed.cancel();
+        }
         self.session = session;
+        self.update_tracker();
+    }
+
+    /// The protocol in which the connection takes invalidations. RESP2 has them only as messages for a subscriber.
+    pub fn invalidation_protocol(&self) -> Option<Protocol> {
+        (self.protocol == Protocol::Resp3 || self.subscriptions.count() > 0).then_some(self.protocol)
     }
 
     /// Copies the connection's state to the registry.
@@ -151,6 +166,7 @@ impl Client {
         let mut status = self.entry.status.lock();
         (status.db, status.protocol, status.queued) = (self.db, self.protocol, self.multi.queued());
         [status.channels, status.shard_channels, status.patterns] = self.subscriptions.counts();
+        status.redirect = self.tracking.target();
         status.holding_since = self.multi.holds_memory().then(|| status.holding_since.unwrap_or_else(Instant::now));
     }
 
@@ -165,6 +181,7 @@ impl Client {
 impl Drop for Client {
     fn drop(&mut self) {
         self.killed.cancel();
+        self.stop_tracking();
         self.node.clients.remove(self.entry.id);
     }
 }

@@ -10,6 +10,7 @@ use drover_front::Session;
 use crate::commands::stream::Read;
 use crate::notify::Event;
 use crate::redeliver::Claim;
+use crate::tracking::Observer;
 use crate::{Node, Reply, Result};
 
 /// What a data command may know of its connection.
@@ -24,6 +25,8 @@ pub(crate) struct Context {
     pub resp3: bool,
     /// Set if the command is a pop that records its elements.
     pub claim: Option<Arc<Claim>>,
+    /// Set if the client may cache keys.
+    pub observer: Option<Arc<Observer>>,
 }
 
 impl Context {

@@ -11,6 +11,7 @@
 //! `table` lists every command, `rows` gives the stored layout, and `error` maps failures to the wire. `peers` asks the
 //! other nodes about their connections, and `sentinel` tells clients which node is the master. `redeliver` returns
 //! popped elements that did not reach their client. `notify` publishes keyspace notifications.
+//! `tracking` invalidates the clients' caches.
 //!
 //! # Invariants
 //!
@@ -51,6 +52,7 @@ mod statistics;
 mod table;
 #[cfg(test)]
 mod testing;
+mod tracking;
 mod view;
 
 use args::Args;

@@ -24,6 +24,7 @@ use crate::script::Scripts;
 use crate::sentinel::{self, Sentinel};
 use crate::server::KeyCounts;
 use crate::statistics::Statistics;
+use crate::tracking::{self, Tracking};
 
 /// What the port needs from the node that hosts it.
 pub trait Host: Send + Sync {
@@ -76,6 +77,7 @@ pub(crate) struct Node {
     pub space: Space,
     pub key_counts: KeyCounts,
     pub clients: Registry,
+    pub tracking: Tracking,
     pub statistics: Statistics,
     pub config: Config,
     pub host: Box<dyn Host>,
@@ -98,6 +100,7 @@ impl Node {
             space: Space::default(),
             key_counts: KeyCounts::default(),
             clients: Registry::new(config.node.id),
+            tracking: Tracking::default(),
             statistics: Statistics::new(metrics),
             config: config.clone(),
             host,
@@ -115,6 +118,7 @@ impl Node {
         tokio::join!(
             closing,
             sentinel::run(&self),
+            tracking::run(&self),
             self.key_counts.run(&self),
             Box::pin(self.notifications.run(&self)),
             self.contact.run(&self),

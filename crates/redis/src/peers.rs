@@ -12,7 +12,7 @@ use drover_kv::node::Error;
 use prost::{Message, Oneof};
 
 use crate::dispatch::Claim;
-use crate::{Node, pubsub, script, sentinel};
+use crate::{Node, pubsub, script, sentinel, tracking};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -46,6 +46,9 @@ pub(crate) enum Question {
     /// The answer is whether the node has read `notify-keyspace-events` again. Needs cluster version 0.6.
     #[prost(message, tag = "9")]
     ReloadNotifications(()),
+    /// The answer is whether the target exists. Needs cluster version 0.6.
+    #[prost(message, tag = "10")]
+    Invalidate(tracking::Delivery),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -64,7 +67,7 @@ pub(crate) struct Unblock {
 
 #[derive(Clone, PartialEq, Message)]
 struct Request {
-    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     question: Option<Question>,
 }
 
@@ -85,6 +88,7 @@ pub(crate) async fn answer(node: &Node, from: NodeId, request: Bytes) -> Result<
         Question::Clients(Ids { ids }) => node.clients.list(&ids).encode_to_vec(),
         Question::Kill(Ids { ids }) => node.clients.kill(&ids).encode_to_vec(),
         Question::Unblock(Unblock { id, with_error }) => node.clients.unblock(id, with_error).encode_to_vec(),
+        Question::Invalidate(delivery) => tracking::receive(node, delivery).encode_to_vec(),
         Question::KillScript(()) => script::kill::here().encode_to_vec(),
         Question::Sentinel(report) => sentinel::answer(node, &report).encode_to_vec(),
         Question::Claim(claim) => node.space.answer(&claim).encode_to_vec(),
@@ -107,11 +111,14 @@ mod tests {
 
     #[test]
     fn the_messages_have_these_bytes() {
+        let (user, names) = (Some("u".into()), vec!["k".into()]);
+        let delivery = tracking::Delivery { target: 1, user, lease: 2, renews: true, names, flushes: true };
         for (question, bytes) in [
             (Question::Subscriptions(7), &b"\x08\x07"[..]),
             (Question::Clients(Ids { ids: vec![] }), b"\x12\0"),
             (Question::Kill(Ids { ids: vec![1, 2] }), b"\x1a\x04\x0a\x02\x01\x02"),
             (Question::Unblock(Unblock { id: 3, with_error: true }), b"\x22\x04\x08\x03\x10\x01"),
+            (Question::Invalidate(delivery), b"\x52\x0e\x08\x01\x12\x01u\x18\x02\x20\x01\x2a\x01k\x30\x01"),
             (Question::KillScript(()), b"\x2a\0"),
             (Question::Sentinel(sentinel::Report::default()), b"\x32\0"),
             (Question::ReloadNotifications(()), b"\x4a\0"),

@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::client::DEFAULT_USER;
 use crate::port::SLOW_CLIENT;
+use crate::tracking::Mailbox;
 use crate::{Error, Reply};
 
 /// The size of each node's range of client ids. A node starts at a random id in its range, so that an id from before a
@@ -39,6 +40,7 @@ pub(crate) struct Entry {
     pub slot: Arc<Connection>,
     pub killed: CancellationToken,
     pub status: Mutex<Status>,
+    pub mailbox: Arc<Mailbox>,
     opened: Instant,
 }
 
@@ -53,6 +55,10 @@ pub(crate) struct Status {
     pub channels: usize,
     pub shard_channels: usize,
     pub patterns: usize,
+    /// See [`Settings::target`](crate::tracking::Settings::target).
+    pub redirect: Option<i64>,
+    /// Whether a connection has redirected its invalidations here.
+    pub is_target: bool,
     /// The number of commands since `MULTI`.
     pub queued: Option<usize>,
     /// Since when `MULTI` or `WATCH` has kept request memory.
@@ -107,8 +113,8 @@ impl Registry {
     ) -> Arc<Entry> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let (remote, local) = (remote.map(|remote| remote.to_string()).unwrap_or_default(), local.to_string());
-        let entry =
-            Arc::new(Entry { id, remote, local, slot, killed, status: Mutex::default(), opened: Instant::now() });
+        let (status, mailbox) = Default::default();
+        let entry = Arc::new(Entry { id, remote, local, slot, killed, status, mailbox, opened: Instant::now() });
         self.entries.lock().insert(id, Arc::clone(&entry));
         entry
     }
@@ -155,7 +161,7 @@ impl Registry {
         unblock.is_some_and(|unblock| unblock.send(with_error.then(|| UNBLOCKED.into())).is_ok())
     }
 
-    fn find(&self, ids: &[i64]) -> Vec<Arc<Entry>> {
+    pub fn find(&self, ids: &[i64]) -> Vec<Arc<Entry>> {
         let entries = self.entries.lock();
         ids.iter().filter_map(|id| entries.get(id)).filter(|entry| !entry.killed.is_cancelled()).cloned().collect()
     }
@@ -191,24 +197,27 @@ impl fmt::Display for Entry {
             shard_channels,
             patterns,
             queued,
+            redirect,
             command,
             unblock,
             ..
         } = &*self.status.lock();
         let flags =
             [('P', channels + shard_channels + patterns > 0), ('x', queued.is_some()), ('b', unblock.is_some())];
-        let flags: String = flags.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)).collect();
+        let flags = flags.into_iter().chain([('t', redirect.is_some())]);
+        let flags: String = flags.filter_map(|(flag, is_set)| is_set.then_some(flag)).collect();
         let (command, active) = command.unwrap_or(("NULL", *opened));
         writeln!(
             f,
             "id={id} addr={remote} laddr={local} name={name} age={} idle={} flags={} db={db} sub={channels} \
-             psub={patterns} ssub={shard_channels} multi={} cmd={command} user={} redir=-1 resp={} lib-name={library} \
+             psub={patterns} ssub={shard_channels} multi={} cmd={command} user={} redir={} resp={} lib-name={library} \
              lib-ver={library_version}",
             opened.elapsed().as_secs(),
             active.elapsed().as_secs(),
             if flags.is_empty() { "N" } else { &flags },
             queued.map_or(-1, usize::cast_signed),
             user.as_deref().unwrap_or(DEFAULT_USER),
+            redirect.unwrap_or(-1),
             *protocol as u8,
         )
     }

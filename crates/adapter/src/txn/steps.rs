@@ -60,7 +60,13 @@ impl Txn {
         self.snapshot.as_ref().is_some_and(Snapshot::has_sent_requests)
     }
 
-    pub(crate) fn written_since(&self, savepoint: &Savepoint) -> impl Iterator<Item = &Bytes> {
+    /// Whether an earlier job of the batch has written a row that the running job has written too.
+    pub fn was_written_before_job(&self, key: &Bytes) -> bool {
+        self.writes.before_job(key).is_some()
+    }
+
+    /// The rows that were written or deleted since the savepoint.
+    pub fn written_since(&self, savepoint: &Savepoint) -> impl Iterator<Item = &Bytes> {
         self.writes.since(savepoint.depth)
     }
 

@@ -30,6 +30,12 @@ pub(crate) fn call<'a>(db: &'a mut Db<'_>, command: &'a [Bytes]) -> BoxFuture<'a
             let published = Box::pin(observation.end(db, spec, command, has_written)).await;
             result = published.map(|bytes| event_bytes = bytes).and(result);
         }
+        // Clients also cache errors, such as `WRONGTYPE`.
+        if let Some(observer) = &db.context.observer
+            && (result.is_ok() || !spec.is_write() && !matches!(result, Err(Error::Cluster(_))))
+        {
+            result = Box::pin(observer.note(db, spec, command, &savepoint)).await.and(result);
+        }
         // Redis stops its clock during a command. One that only reads gets the same from its snapshot.
         if db.txn.has_writes() || (spec.is_write() && !spec.has(Flag::Script)) {
             db.txn.postpone_expiries();

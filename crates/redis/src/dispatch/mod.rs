@@ -47,8 +47,13 @@ pub(crate) async fn step(
     let followers = match &client.held_command {
         Some(held) if *held != command && !space::is_retry(&command) => return Err(Close("outage")),
         Some(_) => &VecDeque::new(),
+        // `CLIENT CACHING` applies to one command.
+        None if client.tracking.is_caching => &VecDeque::new(),
         None => &*queue,
     };
+    if client.tracking.target().is_some() {
+        Box::pin(crate::tracking::begin(client, &command)).await;
+    }
     let (mut traced, db) = (Command::start(memory, PROTOCOL, ""), client.db);
     let may_close = crate::outage::closes(&command);
     let may_be_retry = ["lpush", "rpush", "zadd"].iter().any(|name| command[0].eq_ignore_ascii_case(name.as_bytes()));

@@ -77,12 +77,15 @@ pub(super) async fn run(
             return Ok(vec![Box::pin(work::run(client, None, first)).await]);
         };
         let followers = if spec.has(Flag::Scans) { Vec::new() } else { followers(client, queue).await };
+        let is_observed = [&first].into_iter().chain(&followers).any(|single| work::is_observed(client, single));
         if followers.is_empty()
+            && !is_observed
             && let Some(reply) = get_natively(client, &store, &first).await?
         {
             return Ok(vec![Ok(reply)]);
         }
         if let Some(rows) = overwrites(&first, &followers)
+            && !is_observed
             && client.node.notifications.active(&client.node).await.is_none()
             && let Some(results) = overwrite(client, &store, &first, &rows).await?
         {
@@ -93,7 +96,11 @@ pub(super) async fn run(
             let claim = redeliver::claim(client, &store, &single.command).await?;
             jobs.push(work::job(client, single, claim));
         }
+        let submitted = jobs.len();
         let (results, longest) = store.run_timed(client.session()?, jobs).await;
+        if let Some(observer) = &client.tracking.observer {
+            observer.step.lock().is_uncertain = results.len() < submitted;
+        }
         if let Some(command) = longest.checked_sub(1).and_then(|index| queue.get(index))
             && let Ok(spec) = table::resolve(command)
         {

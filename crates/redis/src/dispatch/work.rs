@@ -74,11 +74,12 @@ struct InContext<W> {
     context: Context,
     admission: Admission,
     abandonment: Abandonment,
+    is_observed: bool,
 }
 
 impl<W: Work> Command<Reply> for InContext<W> {
     fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::node::Result<Reply>> {
-        let Self { work, context, admission, abandonment } = self;
+        let Self { work, context, admission, abandonment, .. } = self;
         Box::pin(async move {
             // A large command runs even if it is abandoned. Otherwise it would never finish for a client that times out
             // and resends it.
@@ -93,7 +94,7 @@ impl<W: Work> Command<Reply> for InContext<W> {
     }
 
     fn forwardable(&self) -> Option<&dyn Forwardable> {
-        self.work.is_forwardable().then_some(self)
+        (self.work.is_forwardable() && !self.is_observed).then_some(self)
     }
 
     fn read_output(&self, output: Bytes) -> Option<Reply> {
@@ -119,6 +120,11 @@ impl<W: Work> Forwardable for InContext<W> {
     }
 }
 
+/// See [`Observer::needs`](crate::tracking::Observer::needs).
+pub(super) fn is_observed(client: &Client, work: &impl Work) -> bool {
+    client.tracking.observer.as_ref().is_some_and(|observer| observer.needs(work.rows(), work.has(Flag::Script)))
+}
+
 pub(super) fn job(client: &Client, work: impl Work, claim: Option<Arc<Claim>>) -> Job<Reply> {
     let (mut reads, writes) = work.rows();
     reads.extend(claim.iter().flat_map(|claim| claim.reads()));
@@ -126,7 +132,8 @@ pub(super) fn job(client: &Client, work: impl Work, claim: Option<Arc<Claim>>) -
         reads.extend(writes.iter().map(|row| timers.key_row(row)));
     }
     let (context, abandonment) = (Context { claim, ..client.context() }, Abandonment::of(client));
-    Job::new(reads, writes, InContext { work, context, admission: Admission::default(), abandonment })
+    let is_observed = is_observed(client, &work);
+    Job::new(reads, writes, InContext { work, context, admission: Admission::default(), abandonment, is_observed })
 }
 
 /// Runs `work` in `store`, which is the result of [`Databases::existing`](crate::databases::Databases::existing).

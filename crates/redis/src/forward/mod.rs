@@ -70,7 +70,8 @@ fn open(node: &Arc<Node>, user: &Session, input: Bytes) -> Option<ForwardedComma
         }
     };
     let claim = recording.map(|recording| Arc::new(Claim::new(recording)));
-    let context = Context { node: Some(Arc::clone(node)), session: Some(user.clone()), database: None, resp3, claim };
+    let context =
+        Context { node: Some(Arc::clone(node)), session: Some(user.clone()), resp3, claim, ..Context::default() };
     Some(ForwardedCommand::new(user.clone(), Forwarded { task, context }))
 }
 

@@ -42,6 +42,7 @@ pub(crate) async fn exec(client: &mut Client, _: Args<'_>) -> Result<Reply> {
     if let (true, [(_, first), (_, second)]) = (client.node.redelivery.is_on(), &queue[..]) {
         client.node.redelivery.stored_tags.note(first, second);
     }
+    let has_data = committed.len() > 0;
     // Connection commands run after the commit, because a conflict would run them twice. Those that can be queued
     // change no data.
     let (mut replies, mut connection_bytes) = (Vec::with_capacity(queue.len()), 0);
@@ -53,6 +54,10 @@ pub(crate) async fn exec(client: &mut Client, _: Args<'_>) -> Result<Reply> {
             }
             Function::Connection(function) => {
                 let reply = function(client, Args(&command[1..])).await.or_else(after_commit)?;
+                // The transaction's reads have run before their tracking began.
+                if spec.name == "client" && command[1].eq_ignore_ascii_case(b"tracking") && has_data {
+                    client.flush_cache();
+                }
                 connection_bytes += reply.memory_bytes();
                 reply
             }

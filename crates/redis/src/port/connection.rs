@@ -16,7 +16,7 @@ use super::socket::Socket;
 use super::{End, Limits};
 use crate::registry::Entry;
 use crate::statistics::Call;
-use crate::{Client, Reply, Result, dispatch, table};
+use crate::{Client, Reply, Result, dispatch, table, tracking};
 
 /// The capacity to which the command queues shrink when they are empty.
 const KEPT_COMMANDS: usize = 16;
@@ -54,15 +54,18 @@ impl<'a> Connection<'a> {
     async fn serve(&mut self, limit: Limit) -> Result<(), End> {
         let mut killed = pin!(self.client.killed.clone().cancelled_owned());
         while self.client.session().is_err() == (limit == Limit::Unauthenticated) {
-            let is_subscriber = self.client.subscriptions.count() > 0;
+            let (is_subscriber, protocol) =
+                (self.client.subscriptions.count() > 0, self.client.invalidation_protocol());
             tokio::select! {
                 biased;
                 () = &mut killed => return Err(End::Closed),
                 received = self.socket.input.receive(&mut self.commands, limit) => received?,
                 message = self.client.subscriptions.next(), if is_subscriber => self.deliver(message)?,
+                message = self.entry.mailbox.next(protocol) => self.deliver(Ok(message))?,
             }
             self.client.deliveries.confirm(self.socket.input.command_offset());
             self.client.pipeline.receive();
+            let reads = self.client.node.tracking.table.lock().mark_reads(self.client.db, &self.commands);
             self.run_commands().await?;
             // Add the pending pub/sub messages to the same write, so that a stream of commands cannot starve them.
             while self.client.subscriptions.count() > 0 && !self.socket.output.is_full() {
@@ -70,6 +73,9 @@ impl<'a> Connection<'a> {
                 self.deliver(message)?;
             }
             self.flush().await?;
+            if !reads.is_empty() {
+                self.client.node.tracking.table.lock().repeat_overtaking(reads);
+            }
             // Release the input's charge only after the flush, because a reply may share the memory of its command.
             self.socket.input.release();
         }
@@ -117,13 +123,13 @@ impl<'a> Connection<'a> {
 
     /// Runs some commands, and queues the replies.
     async fn step(&mut self) -> Result<(), End> {
-        let is_plain = self.client.multi.queued().is_none();
+        let (is_plain, protocol) = (self.client.multi.queued().is_none(), self.client.invalidation_protocol());
         let (replies, io_result) = {
             let mut running = pin!(dispatch::step(&mut self.client, self.entry.slot.memory(), &mut self.commands));
             tokio::select! {
                 biased;
                 replies = &mut running => (replies, Ok(())),
-                Err(end) = self.socket.drive_io(&self.entry, &self.left) => {
+                Err(end) = self.socket.drive_io(&self.entry, &self.left, protocol) => {
                     self.entry.killed.cancel();
                     (running.await, Err(end))
                 }
@@ -131,6 +137,7 @@ impl<'a> Connection<'a> {
         };
         let replies = replies.map_err(|dispatch::Close(cause)| End::Cut(cause))?;
         assert_eq!(replies.len() + self.commands.len(), self.calls.len(), "each command has one reply");
+        tracking::end(&mut self.client, self.calls[0].name, &replies);
         self.client.publish();
         self.client.deliveries.settle();
         let has_input = self.socket.input.has_more();
@@ -149,6 +156,9 @@ impl<'a> Connection<'a> {
             if self.client.reply_mode.passes(&reply) && self.client.held_command.is_none() {
                 self.socket.output.push(reply, self.client.protocol);
             }
+        }
+        if let Some(message) = self.entry.mailbox.next(self.client.invalidation_protocol()).now_or_never() {
+            self.deliver(Ok(message))?;
         }
         io_result
     }

@@ -59,9 +59,23 @@ impl Socket {
         }
     }
 
-    /// While a command runs, writes the earlier replies, and cancels `left` if the client leaves.
-    pub async fn drive_io(&mut self, entry: &Entry, left: &CancellationToken) -> Result<Infallible, End> {
-        self.flush(entry, left).await?;
+    /// While a command runs, writes the earlier replies and new invalidations, and cancels `left` if the client leaves.
+    pub async fn drive_io(
+        &mut self,
+        entry: &Entry,
+        left: &CancellationToken,
+        protocol: Option<Protocol>,
+    ) -> Result<Infallible, End> {
+        loop {
+            self.flush(entry, left).await?;
+            tokio::select! {
+                message = entry.mailbox.next(protocol) => self.output.push(message, protocol.unwrap_or_default()),
+                failed = self.watch(entry, left) => return failed,
+            }
+        }
+    }
+
+    async fn watch(&mut self, entry: &Entry, left: &CancellationToken) -> Result<Infallible, End> {
         self.input.watch(left).await;
         loop {
             sleep(STALL).await;

@@ -55,6 +55,7 @@ impl Topic {
     /// Whether any user may subscribe. The messages of other clients, and notifications, still need a grant.
     pub fn is_public(&self) -> bool {
         self.mode == Mode::Channel && SENTINEL_CHANNELS.iter().any(|name| self.name == *name)
+            || self.mode == Mode::Channel && self.name == crate::tracking::CHANNEL
             || self.mode != Mode::Shard && self.name.starts_with(b"__key")
     }
 

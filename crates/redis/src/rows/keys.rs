@@ -35,6 +35,11 @@ pub(super) fn decode(row: Row) -> Result<KeyMeta> {
     KeyMeta::decode(row.value, row.expire_at.map(|at| at.physical().unix_ms()))
 }
 
+/// Whether a metadata row has its key's whole value.
+pub(crate) fn is_inline(row: &Row) -> bool {
+    decode(row.clone()).is_ok_and(|meta| !meta.is_large())
+}
+
 /// The expiry of a row whose key expires at this Unix time.
 pub(crate) fn expiry(unix_ms: u64) -> Timestamp {
     Timestamp::new(Timestamp::ZERO.physical().saturating_add_ms(unix_ms.min(LAST_EXPIRY_MS)), 0)

@@ -46,6 +46,10 @@ pub(crate) fn is_long(name: &[u8]) -> bool {
     2 * name.len() + 2 > PLAIN_BYTES && plain_key(name).len() > PLAIN_BYTES
 }
 
+pub(crate) fn is_short_form(name: &[u8]) -> bool {
+    name.len() == KEPT_BYTES + MARK.len() + SHA256_OUTPUT_LEN && name[KEPT_BYTES..].starts_with(MARK)
+}
+
 /// The key of a name's metadata row, for queueing jobs and checking grants. A long name from before 0.5 is stored
 /// elsewhere, so use [`Db::locate`] to read or write.
 pub(crate) fn meta_key(name: &[u8]) -> Bytes {
@@ -123,7 +127,7 @@ impl Db<'_> {
 
     /// The name of a key that [`Db::names`] has listed.
     pub async fn whole_name(&mut self, listed: Bytes) -> Result<Bytes> {
-        if listed.len() != KEPT_BYTES + MARK.len() + SHA256_OUTPUT_LEN || !listed[KEPT_BYTES..].starts_with(MARK) {
+        if !is_short_form(&listed) {
             return Ok(listed);
         }
         let savepoint = self.txn.savepoint();

@@ -13,15 +13,16 @@ use crate::args::{parse_integer, quoted};
 use crate::client::{DEFAULT_USER, ReplyMode};
 use crate::peers::{self, Ids, Question, Unblock};
 use crate::registry::{Entry, Listed, Listing, may_have};
-use crate::{Args, Client, Error, Node, Reply, Result};
+use crate::{Args, Client, Error, Node, Reply, Result, tracking};
 
 /// Connections, each with its node.
 type Found = Vec<(NodeId, Listed)>;
 
 const MAX_LABEL_BYTES: usize = 1 << 10;
 const INTERRUPT: Operation = Operation::new("CLIENT KILL or UNBLOCK for another user", &[Privilege::Operate]);
-const HELP: [&str; 11] = [
+const HELP: [&str; 14] = [
     "CLIENT <subcommand> [<arg> ...]. Subcommands are:",
+    "CACHING YES|NO",
     "GETNAME",
     "GETREDIR",
     "ID",
@@ -31,6 +32,8 @@ const HELP: [&str; 11] = [
     "REPLY ON|OFF|SKIP",
     "SETINFO LIB-NAME|LIB-VER <value>",
     "SETNAME <name>",
+    "TRACKING ON|OFF [REDIRECT <id>] [BCAST] [PREFIX <prefix> ...] [OPTIN] [OPTOUT] [NOLOOP]",
+    "TRACKINGINFO",
     "UNBLOCK <id> [TIMEOUT|ERROR]",
 ];
 
@@ -40,7 +43,7 @@ pub(crate) async fn client(client: &mut Client, mut args: Args<'_>) -> Result<Re
         ("getname", 0) => {
             Ok(Some(entry.status.lock().name.clone()).filter(|name| !name.is_empty()).map(Reply::bulk).into())
         }
-        ("getredir", 0) => Ok(Reply::Integer(-1)),
+        ("getredir", 0) => Ok(Reply::Integer(client.tracking.target().unwrap_or(-1))),
         ("help", 0) => Ok(Reply::array(HELP.map(Reply::simple))),
         ("id", 0) => Ok(entry.id.into()),
         ("info", 0) => Ok(Reply::Verbatim(entry.to_string().into())),
@@ -53,16 +56,17 @@ pub(crate) async fn client(client: &mut Client, mut args: Args<'_>) -> Result<Re
             entry.status.lock().name = label("Client names", &args[0])?;
             Ok(Reply::OK)
         }
+        ("caching", 1) => tracking::caching(&mut client.tracking, args),
+        ("tracking", 1..) => tracking::tracking(client, args).await,
+        ("trackinginfo", 0) => Ok(tracking::info(&client.tracking)),
         ("unblock", 1 | 2) => unblock(client, args).await,
-        ("getname" | "getredir" | "help" | "id" | "info" | "kill" | "reply" | "setinfo" | "setname" | "unblock", _) => {
-            Err(Error::arity(&format!("client|{subcommand}")))
-        }
-        // Drover has no `maxmemory-clients`, no access times, no tracking and no pause.
+        ("getname" | "getredir" | "help" | "id" | "info" | "kill" | "reply" | "setinfo" | "setname" | "unblock", _)
+        | ("caching" | "tracking" | "trackinginfo", _) => Err(Error::arity(&format!("client|{subcommand}"))),
+        // Drover has no `maxmemory-clients`, no access times and no pause.
         ("no-evict" | "no-touch", 1) if args.flag("on") || args.flag("off") => Ok(Reply::OK),
         ("no-evict" | "no-touch", _) => Err(Error::SYNTAX),
-        ("tracking", 1) if args.flag("off") => Ok(Reply::OK),
         ("unpause", 0) => Ok(Reply::OK),
-        ("caching" | "pause" | "tracking" | "trackinginfo", _) => Err(unsupported("CLIENT", &subcommand)),
+        ("pause", _) => Err(unsupported("CLIENT", &subcommand)),
         _ => Err(unknown_subcommand("CLIENT", &given[0])),
     }
 }
@@ -116,7 +120,7 @@ async fn find(node: &Node, ids: &[i64]) -> Result<Found> {
 
 /// Finds the connection with this id. Fails if it is ambiguous, which can happen only between nodes whose own ids are
 /// thousands apart.
-async fn find_one(node: &Node, id: i64) -> Result<Found> {
+pub(crate) async fn find_one(node: &Node, id: i64) -> Result<Found> {
     match find(node, &[id]).await? {
         found if found.len() > 1 => Err(Error::new("several nodes have this client id; nothing was changed; use ADDR")),
         found => Ok(found),

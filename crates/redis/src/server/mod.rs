@@ -14,7 +14,7 @@ mod slow;
 use drover_front::Operation;
 
 use crate::{Args, Client, Db, Error, Reply, Result};
-pub(crate) use clients::client;
+pub(crate) use clients::{client, find_one};
 pub(crate) use key_counts::KeyCounts;
 pub(crate) use parameters::config;
 pub(crate) use probes::{acl, latency, module, readonly, readonly as readwrite};

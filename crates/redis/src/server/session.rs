@@ -89,7 +89,9 @@ pub(crate) async fn select(client: &mut Client, mut args: Args<'_>) -> Result<Re
 
 /// Returns to the state of a new connection, which has the rights of its certificate.
 pub(crate) async fn reset(client: &mut Client, _: Args<'_>) -> Result<Reply> {
-    client.set_session(client.authenticate(None).await?);
+    let session = client.authenticate(None).await?;
+    client.stop_tracking();
+    client.set_session(session);
     (client.db, client.protocol, client.reply_mode, client.multi, client.subscriptions) = Default::default();
     client.entry.status.lock().name.clear();
     Ok(Reply::simple("RESET"))

@@ -53,6 +53,7 @@ async fn flush(client: &mut Client, mut args: Args<'_>, indexes: std::ops::Range
             if error.is_temporary() { partial } else { error }
         })?;
     }
+    client.flush_cache();
     Ok(Reply::OK)
 }
 
