@@ -23,7 +23,7 @@ pub(crate) struct Observer {
     db: u8,
     epoch: Option<Timestamp>,
     tracks_reads: bool,
-    /// Whether the feed must skip the connection's writes: for `NOLOOP`, or because `BCAST` would report them twice.
+    /// Whether the feed must skip the connection's writes: for `NOLOOP`, or because [`end`] reports them.
     skips_writes: bool,
     pub step: Mutex<Step>,
 }
@@ -44,6 +44,7 @@ struct Note {
     /// The key's name, and the snapshot.
     read: Option<(Bytes, Timestamp)>,
     is_written: bool,
+    is_written_after_read: bool,
     expire_at: Option<Timestamp>,
 }
 
@@ -74,6 +75,7 @@ impl Observer {
             let (row, key, mut step) = (row?, meta_key(name), self.step.lock());
             step.bytes += if step.notes.contains_key(&key) { 0 } else { weight(name) };
             let note = step.notes.entry(key.clone()).or_default();
+            note.is_written_after_read |= is_written && note.read.is_some();
             note.read = is_read.then(|| (Bytes::copy_from_slice(name), snapshot)).or(note.read.take());
             (note.is_written, note.expire_at) =
                 (note.is_written || is_written, row.as_ref().and_then(|row| row.expire_at));
@@ -96,7 +98,7 @@ pub(crate) async fn begin(client: &mut Client, command: &[Bytes]) {
     // `EXEC` runs `CLIENT CACHING` after the reads that it is meant for.
     settings.is_caching |= is_queued && settings.mode == Some(Mode::OptIn) && is(0, "client") && is(1, "caching");
     let tracks_reads = (settings.mode == Some(Mode::OptIn)) == settings.is_caching;
-    let skips_writes = settings.is_noloop || settings.mode == Some(Mode::Broadcast);
+    let skips_writes = settings.is_noloop || tracks_reads;
     if tracks_reads && !settings.is_active {
         activate(client, Vec::new()).await;
     }
@@ -123,8 +125,10 @@ pub(crate) fn end(client: &mut Client, first: &str, results: &[Result<Reply>]) {
     if bytes > MAX_BYTES || bytes > 0 && (table.epoch.is_none() || table.epoch != observer.epoch) {
         return table.flush(id);
     }
-    for (row, Note { read, is_written, expire_at }) in notes {
-        let (key, mut is_stale) = ((observer.db, row), is_written && (is_uncertain || !settings.is_noloop));
+    for (row, Note { read, is_written, is_written_after_read, expire_at }) in notes {
+        let key = (observer.db, row);
+        let was_cached = is_written_after_read || table.has(id, key.clone());
+        let mut is_stale = is_written && (is_uncertain || was_cached && !settings.is_noloop);
         if let Some((name, snapshot)) = read {
             table.add_read(id, &key, &name, snapshot);
             table.add_expiry(&key, expire_at);

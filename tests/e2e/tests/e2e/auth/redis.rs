@@ -268,3 +268,19 @@ async fn the_patterns_of_sort_need_the_read_grant_also_when_it_is_forwarded() {
     }
     assert_eq!(text(&mut redis.client(1).await, "LRANGE w 0 -1").await, "[5]");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn invalidations_name_only_readable_keys_and_stay_within_one_user() {
+    let (redis, root) = start().await;
+    let [writer, source] = &mut [open(&redis, Some("root")).await, open(&redis, Some("scripter")).await];
+    let target = &mut open(&redis, Some("scripter")).await;
+    let redirect = format!("CLIENT TRACKING ON BCAST REDIRECT {}", text(target, "CLIENT ID").await);
+    assert!(text(writer, &redirect).await.ends_with("does not exist"));
+    assert_eq!(text(source, &redirect).await, "OK");
+    text(target, "SUBSCRIBE __redis__:invalidate").await;
+    let mut next = async || crate::redis::show(&target.receive().await.unwrap());
+    pipeline(writer, "MSET w1 1 secret 1; PING; SET r1 1").await;
+    assert_eq!(next().await, "[message, __redis__:invalidate, [r1]]");
+    root.revoke_roles("scripter", &["plain"]).await.unwrap();
+    assert_eq!(next().await, "[message, __redis__:invalidate, nil]");
+}

@@ -41,7 +41,7 @@ async fn a_library_can_set_up_its_connection_but_is_promised_nothing_that_drover
         HELLO 3 AUTH default any SETNAME worker => {server: redis, version: 7.0.15, proto: 3
         AUTH secret => without any password configured
         CLIENT SETINFO LIB-NAME test => OK
-        CLIENT TRACKING ON => Drover does not support it
+        CLIENT PAUSE 1 => Drover does not support it
         SELECT 16 => out of range
         SELECT 15 => OK
         CLIENT INFO => flags=N db=15

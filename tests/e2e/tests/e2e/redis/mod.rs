@@ -30,6 +30,7 @@ mod scripts;
 pub mod sentinel;
 mod sizes;
 mod sort;
+mod tracking;
 mod transactions;
 
 use std::error::Error;

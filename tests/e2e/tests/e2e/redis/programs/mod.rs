@@ -2,6 +2,7 @@
 //! scripts and expected results.
 
 mod backlog;
+mod caches;
 mod consumer_groups;
 mod sentinel;
 mod suites;
