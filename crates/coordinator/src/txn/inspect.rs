@@ -10,7 +10,7 @@ use drover_fsm::{RemoteLocks, UnfinishedTxn};
 use drover_hlc::Timestamp;
 use drover_keys::{End, GroupId, Interval};
 use drover_kv::node::{Error, ReadOp, ReadReply};
-use drover_kv::{Attempt, LockInfo, Reason, TxnId, TxnRef, TxnStatus};
+use drover_kv::{Attempt, LockInfo, Reason, TxnId, TxnStatus};
 use drover_raftgroup::Group;
 use drover_seams::blocking;
 use drover_wire::node::{GroupOp, GroupReply};
@@ -54,22 +54,6 @@ type TxnName = (TxnId, Attempt);
 pub struct LockSweep {
     locks: Bytes,
     records: Option<DueRecords>,
-    /// One lock of each attempt, and how many it held at the end of the last round.
-    holders: Vec<(LockInfo, u64)>,
-}
-
-impl LockSweep {
-    /// The attempts that have gained or lost a page of locks since the last round. Their coordinators are at work, and
-    /// the sweep would only resolve the same pages a second time.
-    fn active_attempts(&self, group: &Group) -> Vec<TxnRef> {
-        let holders = group.fsm().lock_holders().unwrap_or_default();
-        let active = self.holders.iter().filter(|(old, before)| {
-            holders
-                .iter()
-                .any(|(new, count)| new.txn == old.txn && count.abs_diff(*before) >= u64::from(LOCKS_PER_READ))
-        });
-        active.map(|(lock, _)| lock.txn).collect()
-    }
 }
 
 /// Maximum number of locks read by one request and resolved by one log entry.
@@ -265,8 +249,8 @@ impl Coordinator {
         deadline: Instant,
     ) -> Result<(), Error> {
         let now = self.next_timestamp(deadline).await?;
-        let (mut ended, active) = (Ok(()), sweep.active_attempts(group));
-        let mut has_more = self.may_have_abandoned_locks(group, &active, now, deadline).await;
+        let mut ended = Ok(());
+        let mut has_more = self.may_have_abandoned_locks(group, now, deadline).await;
         while has_more {
             let mut expired = Held::by_attempt(self.expired_locks(group, &mut sweep.locks, now));
             expired.shuffle(&mut rand::rng());
@@ -287,30 +271,22 @@ impl Coordinator {
                 break;
             }
             // The replica reports its own storage errors.
-            let Ok(mut page) = blocking::here(|| records.next_unfinished(group.fsm(), old)) else {
+            let Ok(page) = blocking::here(|| records.next_unfinished(group.fsm(), old)) else {
                 records.rescan();
                 break;
             };
-            page.retain(|committed| !active.contains(&committed.txn));
             ended = self.finish_page(page, deadline).await.and(ended);
         }
-        sweep.holders = group.fsm().lock_holders().unwrap_or_default();
         ended
     }
 
     /// Whether the sweep must read the group's locks. Heartbeats renew only a primary lock, so the others of a large
     /// transaction look expired while it runs. One read of its status spares reading them all.
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
-    async fn may_have_abandoned_locks(
-        &self,
-        group: &Group,
-        active: &[TxnRef],
-        now: Timestamp,
-        deadline: Instant,
-    ) -> bool {
+    async fn may_have_abandoned_locks(&self, group: &Group, now: Timestamp, deadline: Instant) -> bool {
         let Some(holders) = group.fsm().lock_holders() else { return true };
         for (lock, count) in holders {
-            if now < lock.expire_at || active.contains(&lock.txn) {
+            if now < lock.expire_at {
                 continue;
             }
             if count <= u64::from(LOCKS_PER_READ) {

@@ -6,7 +6,7 @@ use drover_coordinator::keyspace::Sender;
 use drover_coordinator::txn::LockSweep;
 use drover_hlc::Timestamp;
 use drover_keys::KeyspaceId;
-use drover_kv::{Error, Limits, Mutation, Reason, TxnDecide, TxnPrepare, TxnWrite, Update, WriteKind};
+use drover_kv::{Error, Limits, Mutation, Reason, TxnDecide, TxnWrite, Update, WriteKind};
 use drover_raftgroup::GroupOptions;
 use drover_wire::Released;
 
@@ -66,24 +66,4 @@ async fn the_sweep_finishes_a_large_commit_that_lost_its_coordinator() {
     fixture.coordinator.sweep_locks(&fixture.group("a"), &mut LockSweep::default(), soon()).await.unwrap();
     assert_eq!(fixture.locks_and_entries().0, 0);
     assert_eq!(fixture.value_at("y", commit_ts).await, Ok(Some("prepared".into())));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_sweep_leaves_a_large_commit_to_its_coordinator_while_that_makes_progress() {
-    let fixture = Fixture::new().await;
-    let (start_ts, group, mut sweep) = (fixture.now().await, fixture.group("a"), LockSweep::default());
-    let txn = fixture.prepare(7, start_ts, &["a"]).await;
-    fixture.coordinator.sweep_locks(&group, &mut sweep, soon()).await.unwrap();
-    let mutations = (0..1_500).map(|n| Mutation { key: format!("b{n:04}").into(), update: Update::Delete }).collect();
-    let chunk =
-        TxnPrepare { txn, start_ts, primary: "a".into(), fingerprint: 0, ttl_ms: 100, supersedes: false, mutations };
-    write(&group, WriteKind::Txn(Box::new(TxnWrite::Prepare(chunk)))).await.unwrap();
-    let (commit_ts, remote) = (fixture.now().await, ["a", "a", "c"].map(Bytes::from).to_vec());
-    let decide = TxnDecide { txn, start_ts, commit_ts, fingerprint: 0, keys: vec!["a".into()], remote };
-    write(&group, WriteKind::Txn(Box::new(TxnWrite::Decide(decide)))).await.unwrap();
-    fixture.clock.advance(TTL * 2);
-    for locks in [1_500, 0] {
-        fixture.coordinator.sweep_locks(&group, &mut sweep, soon()).await.unwrap();
-        assert_eq!(fixture.locks_and_entries().0, locks);
-    }
 }
