@@ -89,7 +89,8 @@ impl Notifications {
 
     /// The setting, unless notifications are off. A node that has just started reads the row first.
     pub async fn active(&self, node: &Node) -> Option<Setting> {
-        let read = || Box::pin(async { drop(timeout(FIRST_READ_TIMEOUT, self.reload(node)).await) });
+        let log = |_| tracing::info!("cannot read notify-keyspace-events yet; writes send no events until then");
+        let read = || Box::pin(async { timeout(FIRST_READ_TIMEOUT, self.reload(node)).await.map_or_else(log, drop) });
         self.first_read.get_or_init(read).await;
         Some(self.cached()).filter(|setting| setting.flags.are_active())
     }
@@ -115,8 +116,7 @@ impl Notifications {
         }
         server::require(client, Operation::new("CONFIG SET notify-keyspace-events", &[Privilege::Operate])).await?;
         if !store.attachment().has_version(SINCE_0_6).await? {
-            let message = "keyspace notifications need cluster version 0.6; nothing was changed; finish the upgrade";
-            return Err(Error::fatal(message));
+            return Err(Error::fatal("events need cluster version 0.6; nothing was changed; finish the upgrade"));
         }
         let job = Job::from_fn(Vec::new(), vec![ROW], move |txn| Box::pin(write(txn, flags)));
         store.run_one(&store.attachment().background(), job).await?;
