@@ -65,7 +65,8 @@ impl<'a> Connection<'a> {
             }
             self.client.deliveries.confirm(self.socket.input.command_offset());
             self.client.pipeline.receive();
-            let reads = self.client.node.tracking.table.lock().mark_reads(self.client.db, &self.commands);
+            let tracking = Some(&self.client.node.tracking).filter(|tracking| *tracking.is_running.borrow());
+            let reads = tracking.map(|tracking| tracking.table.lock().mark_reads(self.client.db, &self.commands));
             self.run_commands().await?;
             // Add the pending pub/sub messages to the same write, so that a stream of commands cannot starve them.
             while self.client.subscriptions.count() > 0 && !self.socket.output.is_full() {
@@ -73,7 +74,7 @@ impl<'a> Connection<'a> {
                 self.deliver(message)?;
             }
             self.flush().await?;
-            if !reads.is_empty() {
+            if let Some(reads) = reads.filter(|reads| !reads.is_empty()) {
                 self.client.node.tracking.table.lock().repeat_overtaking(reads);
             }
             // Release the input's charge only after the flush, because a reply may share the memory of its command.

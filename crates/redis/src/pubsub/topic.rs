@@ -54,8 +54,8 @@ impl Topic {
 
     /// Whether any user may subscribe. The messages of other clients, and notifications, still need a grant.
     pub fn is_public(&self) -> bool {
-        self.mode == Mode::Channel && SENTINEL_CHANNELS.iter().any(|name| self.name == *name)
-            || self.mode == Mode::Channel && self.name == crate::tracking::CHANNEL
+        let mut channels = SENTINEL_CHANNELS.into_iter().chain([crate::tracking::CHANNEL]);
+        self.mode == Mode::Channel && channels.any(|name| self.name == name)
             || self.mode != Mode::Shard && self.name.starts_with(b"__key")
     }
 

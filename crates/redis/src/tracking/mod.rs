@@ -41,6 +41,6 @@ pub(crate) struct Tracking {
     /// Wakes the feed for a new tracker.
     wanted: Notify,
     /// Whether the feed has started, or has tried to.
-    is_running: watch::Sender<bool>,
+    pub is_running: watch::Sender<bool>,
     leases: redirect::Leases,
 }
