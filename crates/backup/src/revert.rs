@@ -19,8 +19,8 @@ use crate::{Cluster, Connection, Existing, Outcome, Progress, Read, Result, Tall
 
 const BATCH_KEYS: usize = 1_024;
 const PARALLEL: usize = 4;
-/// How many of the newest audit events are searched for the creation of a keyspace.
-const AUDIT_EVENTS: u32 = 1_000;
+/// How many of the newest audit events are searched for the creation of a keyspace. Deletions can take 5,000.
+const AUDIT_EVENTS: u32 = 6_000;
 
 /// Undoes the changes to a range in `(to, until]`, except on keys that have changed again since.
 ///

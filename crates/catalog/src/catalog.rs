@@ -263,7 +263,7 @@ impl Contents {
                 RowKey::Route(_) => {}
                 RowKey::Node(node) => drop(self.nodes.remove(node)),
                 RowKey::Delta(_) => drop(self.deltas.pop_front()),
-                RowKey::Audit(_) => drop(self.audit.pop_front()),
+                RowKey::Audit(seq) => drop(self.audit.remove(self.audit.partition_point(|event| event.seq < *seq))),
                 RowKey::Request(_) => {
                     if let Some(record) = self.requests.pop_front() {
                         self.request_ids.remove(&record.id);

@@ -8,7 +8,7 @@ use crate::access::Access;
 use crate::catalog::{Catalog, Contents};
 use crate::hold::Holds;
 use crate::keyspace::KeyspaceRows;
-use crate::node::Row;
+use crate::node::{Audit, Row};
 use crate::node_entry::{check_addresses, check_capabilities};
 use crate::placement::Placement;
 use crate::row::CatalogRow;
@@ -216,7 +216,12 @@ impl Contents {
         let versions: VecDeque<u64> = self.deltas.iter().map(|delta| delta.version.0).collect();
         check_log("route changes", &versions, CatalogVersion::FIRST.0, meta.version.0, meta.settings.delta_log)?;
         let audit: VecDeque<u64> = self.audit.iter().map(|event| event.seq).collect();
-        check_log("audit events", &audit, 0, meta.next_audit.saturating_sub(1), meta.settings.audit_log)?;
+        let (end, bound) = (meta.next_audit.saturating_sub(1), meta.settings.audit_log);
+        // Once clients' events fill half of the log, they displace each other and leave holes.
+        let may_have_holes = self.at_least(Audit::SINCE) && (bound / 2..=bound).contains(&(audit.len() as u32));
+        if !may_have_holes || audit.back() != Some(&end) {
+            check_log("audit events", &audit, 0, end, bound)?;
+        }
         let requests: VecDeque<u64> = self.requests.iter().map(|record| record.seq).collect();
         check_log("replies", &requests, 0, meta.next_request.saturating_sub(1), meta.settings.request_log)?;
         let ids: BTreeSet<_> = self.requests.iter().map(|record| record.id).collect();

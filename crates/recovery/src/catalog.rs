@@ -69,7 +69,9 @@ fn carry_over(mut row: CatalogRow, old: &Catalog, plan: &Plan, meta: &Meta) -> O
         CatalogRow::LastBackup(_) => true,
         CatalogRow::Access(_) | CatalogRow::Policy(_) | CatalogRow::RemovedGroup(_) => true,
         CatalogRow::RemovedNode(removed) => plan.survivors.iter().all(|survivor| survivor.node != removed.id),
-        CatalogRow::Audit(event) => event.seq + u64::from(meta.settings.audit_log) >= meta.next_audit,
+        CatalogRow::Audit(event) => {
+            old.audit().next() != Some(&**event) || old.audit().count() < meta.settings.audit_log as usize
+        }
         CatalogRow::Boundary(key) => {
             ranges_from(&plan.ranges, key)[0].routes.iter().any(|route| route.interval.start() == &*key)
         }

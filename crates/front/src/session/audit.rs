@@ -17,7 +17,7 @@ impl Session {
     pub fn audit_deletion(&self, action: &'static str, subject: String) -> BoxFuture<'_, Result<(), Error>> {
         let record = async move {
             let (front, to) = (self.front()?, self.next_timestamp(None).await?);
-            let (actor, details) = (self.caller.name().unwrap_or("unnamed").to_owned(), format!("after {to}"));
+            let (actor, details) = (self.caller.name().unwrap_or("unnamed").to_owned(), format!("at {to}"));
             tracing::info!(user = actor, action, subject, %to, "a client deletes data; see `drover revert --to`");
             if !front.has_version(Audit::SINCE).await? {
                 self.memory.ingress().events().record(LocalEvent { address: None, action, actor, subject, details });

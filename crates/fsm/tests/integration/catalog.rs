@@ -93,6 +93,29 @@ fn an_audit_command_keeps_its_bytes_needs_version_0_6_and_applies_once() {
 }
 
 #[test]
+fn the_events_of_clients_displace_only_each_other_and_leave_the_revision() {
+    use drover_catalog::node::{self, Audit, Operation};
+    use drover_catalog::{Catalog, Version};
+
+    let CatalogCommandKind::Bootstrap(mut bootstrap) = create() else { unreachable!() };
+    bootstrap.settings.audit_log = 4;
+    let mut catalog = Catalog::default();
+    let mut run = |n: u8, kind: Operation| {
+        let (request_id, now) = (RequestId([n; 16]), PhysicalMs::new(1).unwrap());
+        catalog.run(&node::Command { request_id, actor: "u".into(), now, kind }).unwrap();
+        assert_eq!(Catalog::load(catalog.all_rows()).unwrap(), catalog);
+        (catalog.revision(), Vec::from_iter(catalog.audit().map(|event| event.seq)))
+    };
+    let (revision, _) = run(1, CatalogCommandKind::Found { bootstrap, version: Version::new(0, 6) }.into());
+    let audit = |n: u8| Operation::Audit(Audit { action: "a".into(), subject: "s".into(), details: n.to_string() });
+    (2..9).for_each(|n| drop(run(n, audit(n))));
+    assert_eq!(run(9, audit(9)), (revision, vec![1, 8, 9]));
+    assert_eq!(run(10, CatalogCommandKind::ReadCompat.into()).1, [1, 8, 9, 10]);
+    assert_eq!(run(11, audit(11)).1, [1, 9, 10, 11]);
+    assert_eq!(run(12, CatalogCommandKind::ReadCompat.into()).1, [9, 10, 11, 12]);
+}
+
+#[test]
 fn a_planned_command_of_an_earlier_term_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let mut replica = Replica::open_group(&env(), &dir.path().join("store"), GroupId::DEFAULT);

@@ -117,6 +117,7 @@ fn dead_letters_are_in_exactly_one_queue_and_do_not_hide_other_messages() {
         let source = std::mem::replace(&mut q.queue, target);
         let letter = &q.expect(3, "a b c")[0];
         assert_eq!(letter["MessageId"], ids[0]);
+        assert_eq!(letter["Attributes"]["ApproximateReceiveCount"], "2");
         assert_eq!(
             letter["Attributes"]["DeadLetterQueueSourceArn"],
             format!("arn:aws:sqs:us-east-1:123456789012:{source}")
@@ -129,21 +130,6 @@ fn dead_letters_are_in_exactly_one_queue_and_do_not_hide_other_messages() {
         q.queue = source;
         q.sqs.advance(30_000);
         q.expect(1, "z");
-    }
-}
-
-#[test]
-fn the_receive_count_continues_in_each_dead_letter_queue() {
-    for (mut q, targets) in both().into_iter().zip([["d", "e", "f"], ["d.fifo", "e.fifo", "f.fifo"]]) {
-        q.send("a");
-        for (target, count) in targets.into_iter().zip(["1", "2", "3"]) {
-            q.create(target, json!({}));
-            q.redrive(target, 1).unwrap();
-            assert_eq!(q.expect(1, "a")[0]["Attributes"]["ApproximateReceiveCount"], count);
-            q.sqs.advance(30_000);
-            q.expect(1, "");
-            q.queue = target;
-        }
     }
 }
 

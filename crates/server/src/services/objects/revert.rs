@@ -15,8 +15,8 @@ use super::{ObjectsService, refuse};
 use crate::services::versions::Row;
 
 const WRITES_SINCE: Version = Version::new(0, 5);
-/// How many of the newest audit events are searched for the creation of a keyspace.
-const AUDIT_EVENTS: u32 = 1_000;
+/// How many of the newest audit events are searched for the creation of a keyspace. Deletions can take 5,000.
+const AUDIT_EVENTS: u32 = 6_000;
 
 impl ObjectsService {
     pub async fn revert(&self, session: &Session, request: RevertObjectsRequest) -> Result<RevertObjectsResponse> {

@@ -77,7 +77,7 @@ async fn deletions_and_failed_logins_of_every_port_reach_the_file() {
         "delete-table table orders, purge-queue queue jobs, delete-queue queue jobs, delete-bucket bucket files, \
          flush database 0, flush all databases"
     );
-    let to = events[4].details.strip_prefix("after ").unwrap();
+    let to = events[4].details.strip_prefix("requested at ").unwrap();
     Cli::of(&cluster).text(&format!("revert --keyspace redis --all --to {to} --yes")).await;
     assert_eq!(text(&mut redis, "GET k").await, "v");
     wait_line(&path, json!({"actor": "ada", "action": "delete-table", "seq": events[0].seq})).await;
@@ -148,11 +148,12 @@ async fn a_stuck_collector_stops_no_request_and_learns_what_it_lost() {
     // More events than the catalog keeps, even if the first write took some.
     let flush = async |_| {
         let mut client = dial(&dialer, &redis.address(1)).await;
-        for _ in 0..500 {
+        for _ in 0..300 {
             assert_eq!(text(&mut client, "FLUSHDB").await, "OK");
         }
     };
     futures::future::join_all((0..32).map(flush)).await;
+    assert_eq!(root.audit_events(10_000).await.unwrap()[0].seq, 1, "the other events stay");
     root.create_user("ada", &["monitor"]).await.unwrap();
     let (token, mut client) =
         (root.create_token("ada", DAY).await.unwrap().token, dial(&dialer, &redis.address(1)).await);
@@ -165,13 +166,13 @@ async fn a_stuck_collector_stops_no_request_and_learns_what_it_lost() {
     wait_line(&path, json!({"action": "login-failed", "count": 50})).await;
     wait_line(&path, json!({"action": "gap", "subject": "node", "count": 41})).await;
     let lines = [first, wait_line(&path, json!({"action": "gap", "subject": "cluster"})).await].concat();
-    let (gap, all) =
-        (lines.iter().find(|line| line["action"] == "gap" && line["subject"] == "cluster"), numbers(&lines));
-    assert_eq!(gap.unwrap()["count"], all[all.len() - 1] - all.len() as u64);
+    let gaps = lines.iter().filter(|line| line["action"] == "gap" && line["subject"] == "cluster");
+    let (lost, all) = (gaps.map(|gap| gap["count"].as_u64().unwrap()).sum::<u64>(), numbers(&lines));
+    assert_eq!(lost + all.len() as u64, all[all.len() - 1]);
 
     // A new node reads the whole log from the leader.
     redis.cluster.add_node(None).await.unwrap();
-    wait_line(&path, json!({"node": 2, "seq": all[all.len() - 9_000]})).await;
+    wait_line(&path, json!({"node": 2, "seq": all[all.len() - 4_000]})).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -200,3 +200,21 @@ async fn a_longer_retention_period_reaches_a_whole_backlog() {
         assert_eq!(queue.visible().await, "997");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_receive_count_continues_along_a_chain_of_dead_letter_queues() {
+    let aws = Aws::of(Cluster::builder().aws().start_alone(None).await.unwrap());
+    aws.wait_serving().await;
+    let client = aws.client(1);
+    for (queue, dead) in [("a", "b"), ("b", "c"), ("c", "d")] {
+        move_tasks::link(&client, queue, dead).await;
+    }
+    sqs(&client, "SendMessage", json!({"QueueUrl": "a", "MessageBody": "m"})).await;
+    for (queue, count) in [("a", "1"), ("b", "2"), ("c", "3")] {
+        let input = json!({"QueueUrl": queue, "VisibilityTimeout": 0, "WaitTimeSeconds": 1, "AttributeNames": ["All"]});
+        let reply = sqs(&client, "ReceiveMessage", input.clone()).await;
+        assert_eq!(reply["Messages"][0]["Attributes"]["ApproximateReceiveCount"], count);
+        assert!(sqs(&client, "ReceiveMessage", input).await["Messages"][0].is_null());
+    }
+}
