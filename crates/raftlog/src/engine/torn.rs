@@ -12,8 +12,12 @@
 //!   the end are preallocated space;
 //! - batch: `length << 8 | compression` (8 bytes, big-endian), offset of the items (8 bytes, big-endian), any entries
 //!   with their CRC-32 (little-endian), then the items with their CRC-32 XORed with the file number.
+//!
+//! Format 1 has no alignment and no XOR. raft-engine falls back to it when it replaces a torn file header, so this module
+//! replaces such a header first. Releases up to 0.5 did not, and their logs may have files of format 1.
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use super::files::{SUFFIXES, numbered_files};
@@ -21,14 +25,15 @@ use crate::error::{LogError, Place};
 
 const MAGIC: &[u8] = b"RAFT-LOG-FILE-HEADER-9986AB3E47F320B394C8E84916EB0ED5";
 const FILE_HEADER_LEN: usize = MAGIC.len() + 16;
+const FORMAT_1_HEADER_LEN: usize = MAGIC.len() + 8;
 const FORMAT_VERSION: u64 = 2;
 const BATCH_HEADER_LEN: usize = 16;
 const CHECKSUM_LEN: usize = 4;
 
-/// Checks the newest file of each kind in `dir`, which need not exist.
+/// Checks the newest file of each kind in `dir`, which need not exist, and completes its header if that is torn.
 ///
 /// # Errors
-/// If a file is damaged before its last batch, or cannot be read.
+/// If a file is damaged before its last batch, or cannot be read or written.
 pub fn check_newest_files(dir: &Path) -> Result<(), LogError> {
     for suffix in SUFFIXES {
         let Some((number, path)) = numbered_files(dir, suffix)?.pop() else { continue };
@@ -38,6 +43,10 @@ pub fn check_newest_files(dir: &Path) -> Result<(), LogError> {
             let detail = format!("invalid data is followed by an intact batch at byte {}", damage.next_intact);
             LogError::corrupt(Place::at(&path, damage.offset as u64), detail)
         })?;
+        if header_len(&bytes).is_none() {
+            let written = fs::File::options().write(true).open(&path).and_then(|file| file.write_all_at(&header(), 0));
+            written.map_err(|e| LogError::io(Place::file(&path), "write", e))?;
+        }
     }
     Ok(())
 }
@@ -62,7 +71,8 @@ pub fn first_damage(dir: &Path) -> Option<Place> {
 pub fn newest_end(dir: &Path, suffix: &str) -> Result<Option<(u64, PathBuf, u64)>, LogError> {
     let Some((number, path)) = numbered_files(dir, suffix)?.pop() else { return Ok(None) };
     let bytes = fs::read(&path).map_err(|e| LogError::io(Place::file(&path), "read", e))?;
-    let end = intact_len(&bytes, number as u32);
+    // Release 0.5 finds no batch in format 1, and would refuse a log whose mark is beyond that.
+    let end = if header_len(&bytes) == Some(FORMAT_1_HEADER_LEN) { 0 } else { intact_len(&bytes, number as u32) };
     Ok(Some((number, path, end as u64)))
 }
 
@@ -74,10 +84,8 @@ pub(crate) fn first_invalid_offset(file: &[u8], signature: u32) -> Option<usize>
 
 /// Returns the length of the file's valid prefix: the header and the intact batches that follow it.
 pub(super) fn intact_len(file: &[u8], signature: u32) -> usize {
-    if !header_is_intact(file) {
-        return 0;
-    }
-    let mut offset = FILE_HEADER_LEN;
+    let Some(mut offset) = header_len(file) else { return 0 };
+    let signature = if offset == FORMAT_1_HEADER_LEN { 0 } else { signature };
     while let Some(len) = intact_batch(&file[offset..], signature) {
         offset += len;
     }
@@ -94,25 +102,26 @@ pub(crate) struct Damage {
 
 /// Checks a file's contents. `signature` is the low 32 bits of the file number.
 pub(crate) fn check(file: &[u8], signature: u32) -> Result<(), Damage> {
-    let mut offset = if header_is_intact(file) { FILE_HEADER_LEN } else { 0 };
-    while offset > 0 && offset < file.len() {
-        match intact_batch(&file[offset..], signature) {
-            Some(len) => offset += len,
-            None => break,
-        }
-    }
-    let following = (offset + 1)..file.len().saturating_sub(BATCH_HEADER_LEN);
-    match following.into_iter().find(|at| intact_batch(&file[*at..], signature).is_some()) {
+    let offset = intact_len(file, signature);
+    // A damaged header may belong to either format.
+    let signatures = if header_len(file) == Some(FILE_HEADER_LEN) { &[signature][..] } else { &[signature, 0] };
+    let mut following = (offset + 1)..file.len().saturating_sub(BATCH_HEADER_LEN);
+    match following.find(|at| signatures.iter().any(|signature| intact_batch(&file[*at..], *signature).is_some())) {
         Some(next_intact) => Err(Damage { offset, next_intact }),
         None => Ok(()),
     }
 }
 
-fn header_is_intact(file: &[u8]) -> bool {
-    file.len() >= FILE_HEADER_LEN
-        && file.starts_with(MAGIC)
-        && be_u64(&file[MAGIC.len()..]) == Some(FORMAT_VERSION)
-        && be_u64(&file[MAGIC.len() + 8..]) == Some(0)
+fn header() -> Vec<u8> {
+    [MAGIC, &FORMAT_VERSION.to_be_bytes(), &0_u64.to_be_bytes()].concat()
+}
+
+/// Returns the length of the file's header, if it is intact.
+fn header_len(file: &[u8]) -> Option<usize> {
+    match be_u64(file.strip_prefix(MAGIC)?)? {
+        1 => Some(FORMAT_1_HEADER_LEN),
+        _ => file.starts_with(&header()).then_some(FILE_HEADER_LEN),
+    }
 }
 
 /// Returns the length of the batch at the start of `bytes`, if it is intact.
@@ -153,7 +162,7 @@ fn has_valid_checksum(bytes: &[u8], signature: u32) -> bool {
 /// Builds a file that passes [`check`], with one batch per element of `contents`.
 #[cfg(feature = "fuzzing")]
 pub(crate) fn build_file(contents: &[&[u8]], signature: u32) -> Vec<u8> {
-    let mut file = [MAGIC, &FORMAT_VERSION.to_be_bytes(), &0_u64.to_be_bytes()].concat();
+    let mut file = header();
     for items in contents {
         let len = (BATCH_HEADER_LEN + items.len() + CHECKSUM_LEN) as u64;
         file.extend_from_slice(&(len << 8).to_be_bytes());

@@ -49,6 +49,34 @@ async fn damage_up_to_the_last_written_byte_is_found() {
     }
 }
 
+/// A full disk or a power failure can tear the header of a new file. Release 0.5 then continued it in format 1.
+#[tokio::test]
+async fn a_torn_file_header_neither_looks_like_damage_nor_hides_it() {
+    let format_1 = b"RAFT-LOG-FILE-HEADER-9986AB3E47F320B394C8E84916EB0ED5\0\0\0\0\0\0\0\x01";
+    for (start, version) in [(&[][..], 2), (&[0; 4096], 2), (&format_1[..20], 2), (format_1, 1)] {
+        let (dir, options) = (tempfile::tempdir().unwrap(), small(EngineKind::RaftEngine));
+        open(dir.path(), &options).unwrap().close().unwrap();
+        for kind in ["raftlog", "rewrite"] {
+            fs::write(dir.path().join(format!("log/0000000000000002.{kind}")), start).unwrap();
+        }
+        for index in 0..2 {
+            let node = open(dir.path(), &options).unwrap();
+            append(&mut node.group(GroupId(1)), vec![entry(1, index, 64)]).await;
+            assert_intact(&node);
+            node.close().unwrap();
+        }
+        let path = dir.path().join("log/0000000000000002.raftlog");
+        let bytes = fs::read(&path).unwrap();
+        assert_eq!(bytes[format_1.len() - 1], version);
+        for at in [0, 100] {
+            let mut flipped = bytes.clone();
+            flipped[at] ^= 1;
+            fs::write(&path, flipped).unwrap();
+            assert!(open(dir.path(), &options).unwrap_err().to_string().contains("followed by an intact batch"));
+        }
+    }
+}
+
 #[tokio::test]
 async fn reclaiming_space_neither_looks_like_damage_nor_hides_it() {
     let (dir, options) = (tempfile::tempdir().unwrap(), small(EngineKind::RaftEngine));
