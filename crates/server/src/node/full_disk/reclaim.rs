@@ -21,6 +21,8 @@ use tokio::sync::watch;
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The entries of all replicas may take the reserve divided by this, and so may their garbage.
 const RESERVE_DIVISOR: u64 = 16;
+/// The least free space in which the log frees files. Even without entries, it copies votes and may start a file.
+const MIN_FREE_BYTES: u64 = 256 << 10;
 /// The log is not kept for a follower that has been silent this long.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -47,8 +49,9 @@ async fn apply(directory: &GroupDirectory, log: &NodeLog, unmeasured: &BTreeMap<
     let replicas = directory.replicas();
     let share = disk.reserve_bytes / RESERVE_DIVISOR / replicas.len().max(1) as u64;
     let (garbage_bytes, free_bytes) = if disk.full { (share, disk.free_bytes / 4 * 3) } else { (u64::MAX, u64::MAX) };
-    // The log frees its files by copying the entries that remain, so there must be few.
-    let mut frees_files = disk.full;
+    // The log frees its files by copying the entries that remain, so they must fit. A failed copy stops the node.
+    let copied_bytes = (4 * share).min(free_bytes / replicas.len().max(1) as u64);
+    let mut frees_files = disk.full && free_bytes >= MIN_FREE_BYTES;
     for (id, _) in replicas {
         let Some(group) = directory.running(id) else {
             frees_files = false;
@@ -60,7 +63,7 @@ async fn apply(directory: &GroupDirectory, log: &NodeLog, unmeasured: &BTreeMap<
             let beyond = |bytes| entries.followed_by(bytes).max(unmeasured.get(&id).copied().unwrap_or(0));
             purge(&group, beyond(share)).await;
             let purged = index(group.raft().metrics().borrow_watched().purged);
-            frees_files &= beyond(4 * share) <= purged;
+            frees_files &= beyond(copied_bytes) <= purged;
         }
     }
     log.set_short_of_space(frees_files);
