@@ -106,6 +106,9 @@ impl Nemesis {
     /// Fails one I/O call. The node or the file's replica must stop and log why. After a failed read, failing the
     /// request is enough.
     pub(super) async fn failing_disk(&self, fault: Fault, rng: &mut StdRng) -> Result<Attempt> {
+        // A node reports only its last failed call, so these faults take turns.
+        static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+        let _turn = TURN.lock().await;
         let Some((target, nodes)) = self.running(rng).await else { return Ok(Attempt::skipped("no such node")) };
         let (call, only) = draw_call(fault, rng);
         let since = self.fail_once(&nodes, call, only).await?;
