@@ -97,9 +97,8 @@ const DISK_ERRORS: [(&str, &[Fault]); 15] = [
 
 /// Aftereffects of a disk fault, which may appear after healing: a torn log tail, or one component reporting that
 /// another has stopped. These lines give no cause.
-const AFTEREFFECTS: [(&str, &[Fault]); 10] = [
+const AFTEREFFECTS: [(&str, &[Fault]); 9] = [
     (TORN, &[]),
-    ("Truncating log file due to broken header", &[Fault::Power, Fault::SyncError]),
     // When the log is unwritable, Raft stops in every group on the node and each component logs that.
     ("channel closed", STOPS),
     ("error: raft stopped", STOPS),
