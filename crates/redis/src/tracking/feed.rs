@@ -34,10 +34,13 @@ pub(crate) async fn run(node: &Node) {
         loop {
             node.tracking.wanted.notified().await;
             while let Err(error) = Box::pin(follow(node)).await {
-                tracing::info!(?error, "flushing the caches of Redis clients");
+                let had_started = node.tracking.table.lock().epoch.is_some();
+                if had_started {
+                    tracing::info!(?error, "flushing the caches of Redis clients");
+                }
                 node.tracking.table.lock().interrupt();
                 node.tracking.is_running.send_replace(true);
-                sleep(PROGRESS).await;
+                sleep(if had_started { PROGRESS } else { CHECK_INTERVAL }).await;
             }
         }
     };
@@ -78,7 +81,8 @@ fn stop_if_unused(node: &Node) -> bool {
 }
 
 pub(super) async fn timestamp(node: &Node) -> Result<Timestamp> {
-    let store = node.databases.first().await?;
+    // Any database will do, and a restore may have detached the first.
+    let (_, store) = node.databases.known().pop().ok_or(REPLACED)?;
     Ok(store.attachment().background().next_timestamp(None).await?)
 }
 

@@ -99,11 +99,11 @@ impl Table {
     }
 
     pub(super) fn add_expiry(&mut self, (db, row): &Key, at: Option<Timestamp>) {
-        let share = MAX_BYTES / self.databases.len().max(1);
         let Some((Database { expiries, .. }, at)) = self.databases.get_mut(db).zip(at) else { return };
         expiries.add(row, at);
-        while expiries.bytes > share {
-            self.horizon = expiries.pop_latest().into_iter().chain(self.horizon).min();
+        while self.databases.values().map(|db| db.expiries.bytes).sum::<usize>() > MAX_BYTES {
+            let largest = self.databases.values_mut().max_by_key(|db| db.expiries.bytes).expect("one has expiries");
+            self.horizon = largest.expiries.pop_latest().into_iter().chain(self.horizon).min();
         }
     }
 

@@ -157,6 +157,14 @@ async fn expiries_flushes_reverts_and_drops_invalidate_and_own_writes_do_so_at_o
     assert_eq!([next(client).await, text(client, "GET a").await], [FLUSH, "nil"]);
     pipeline(writer, "SELECT 1; SET a 2").await;
     assert_eq!(next(client).await, FLUSH);
+
+    // Tracking resumes in the other databases while the first is detached.
+    assert_eq!(cli.run("keyspace detach redis --timeout 1m").await.code, 0);
+    let resumed = async || {
+        assert_eq!([text(client, "GET a").await, text(writer, "SET a 2").await], ["2", "OK"]);
+        Some(next(client).await).filter(|message| message == "[invalidate, [a]]").ok_or("a flush")
+    };
+    drover_testkit::wait::wait_until("an invalidation by name", TIMEOUT, resumed).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
