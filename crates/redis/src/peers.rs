@@ -93,7 +93,11 @@ pub(crate) async fn answer(node: &Node, from: NodeId, request: Bytes) -> Result<
         Question::Sentinel(report) => sentinel::answer(node, &report).encode_to_vec(),
         Question::Claim(claim) => node.space.answer(&claim).encode_to_vec(),
         Question::StoredTag(tag) => node.redelivery.stored_tags.age_us(&tag).encode_to_vec(),
-        Question::ReloadNotifications(()) => Box::pin(node.notifications.reload(node)).await.is_ok().encode_to_vec(),
+        Question::ReloadNotifications(()) => {
+            // The background task retries if this read fails or is cancelled.
+            node.notifications.may_be_stale.notify_one();
+            Box::pin(node.notifications.reload(node)).await.is_ok().encode_to_vec()
+        }
     }))
 }
 

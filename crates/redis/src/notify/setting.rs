@@ -9,9 +9,10 @@ use bytes::{Buf, Bytes};
 use drover_adapter::Purpose;
 use drover_adapter::node::{Job, Store, Txn};
 use drover_front::{Operation, Privilege};
-use futures::future::{OptionFuture, join_all};
-use tokio::sync::{Mutex, OnceCell, watch};
-use tokio::time::{sleep, timeout};
+use futures::FutureExt;
+use futures::future::join_all;
+use tokio::sync::{Mutex, Notify, OnceCell, watch};
+use tokio::time::timeout;
 
 use super::timers::{self, Timers};
 use crate::peers::{self, Question};
@@ -22,8 +23,8 @@ const ROW: Bytes = Bytes::from_static(b"\0\0n");
 /// The flags, from the lowest bit up. `A` stands for those in [`ALL`].
 const LETTERS: &str = "g$lshzxetdnKE";
 const ALL: u16 = (1 << 10) - 1;
-/// How often a node reads the row, in case it has missed a change.
-const POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// How often a node reads the row, in case it has missed a change. Each read wakes an idle group.
+const POLL_INTERVAL: Duration = Duration::from_secs(300);
 /// How long a node's first write waits for the row. Keys in other groups must stay writable while its group is down.
 const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -80,6 +81,8 @@ pub(crate) struct Notifications {
     /// Keeps an earlier read from overwriting a later one.
     reading: Mutex<()>,
     first_read: OnceCell<()>,
+    /// Causes a read, as after lost contact with a peer, which may have changed the setting.
+    pub may_be_stale: Notify,
 }
 
 impl Notifications {
@@ -130,17 +133,19 @@ impl Notifications {
     /// Polls the row. Never returns.
     pub async fn run(&self, node: &Node) {
         loop {
-            sleep(if self.reload(node).await.is_ok() { POLL_INTERVAL } else { timers::RETRY }).await;
+            let pause = if self.reload(node).await.is_ok() { POLL_INTERVAL } else { timers::RETRY };
+            let _ = timeout(pause, self.may_be_stale.notified()).await;
         }
     }
 
-    /// Runs the timers of one database while `expired` is on. Never returns.
+    /// Runs the timers of one database. Never returns.
     pub async fn serve(&self, store: &Arc<Store>) {
+        self.may_be_stale.notify_one();
         let mut settings = self.setting.subscribe();
         loop {
-            let timers = OptionFuture::from(settings.borrow_and_update().timers().map(|timers| timers.run(store)));
+            let setting = *settings.borrow_and_update();
             tokio::select! {
-                Some(()) = timers => {}
+                () = Timers(setting).run(store).then(|()| std::future::pending::<()>()), if setting.epoch > 0 => {}
                 _ = settings.changed() => {}
             }
         }

@@ -17,16 +17,18 @@ use bytes::{Buf, Bytes};
 use drover_adapter::Purpose;
 use drover_adapter::node::{Job, Store, Txn};
 use drover_keys::{End, Interval};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture, join};
 use ring::digest::{SHA256, digest};
 use tokio::time::{Instant, sleep};
 
 use super::{Event, Setting};
-use crate::rows::{expiry, meta_key, with_prefix};
+use crate::rows::{meta_key, with_prefix};
 use crate::view::native;
 use crate::{Context, Db, Result};
 
 const PREFIX: &[u8] = b"\0\0x";
+/// Has the epoch while `expired` is on. A revert runs outside the port, and cannot ask it.
+const EPOCH_ROW: Bytes = Bytes::from_static(b"\0\0y");
 const PAGE_ROWS: usize = 256;
 pub(super) const RETRY: Duration = Duration::from_secs(1);
 /// The mean time between a node's polls. It varies, so that the nodes rarely conflict.
@@ -36,8 +38,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const LOOKBACK_MS: u64 = 3000;
 const POLLS_PER_ROUND: usize = 120;
 const BACKFILL_PAUSE: Duration = Duration::from_secs(3600);
-/// The rows expire this long after their time, which removes those of earlier epochs.
-const LINGER_MS: u64 = 86_400_000;
 
 type Step = for<'a> fn(Timers, &'a mut Db<'_>, Interval) -> BoxFuture<'a, Result<Option<Interval>>>;
 
@@ -90,8 +90,8 @@ impl Timers {
             txn.delete(key_row.clone())?;
         }
         if let Some(at) = new.filter(|_| old != new) {
-            txn.put(time_row(at), name.clone(), Some(expiry(at + LINGER_MS)))?;
-            txn.put(key_row.clone(), at.to_be_bytes().to_vec().into(), Some(expiry(at + LINGER_MS)))?;
+            txn.put(time_row(at), name.clone(), None)?;
+            txn.put(key_row.clone(), at.to_be_bytes().to_vec().into(), None)?;
         }
         Ok(())
     }
@@ -107,6 +107,23 @@ impl Timers {
     pub async fn cancel(self, txn: &mut Txn, names: &[Bytes]) -> Result<()> {
         let times = self.times(txn, names, true).await?;
         names.iter().zip(times).try_for_each(|(name, old)| self.replace(txn, name, old, None))
+    }
+
+    /// Moves the timers of keys that a revert has written. It sends no events.
+    pub async fn follow_revert(db: &mut Db<'_>, names: &[Bytes]) -> Result<()> {
+        let row = db.txn.peek(&EPOCH_ROW).await?;
+        let Some(epoch) = row.and_then(|mut row| row.value.try_get_u64().ok()) else { return Ok(()) };
+        Self(Setting { epoch, ..Setting::default() }).settle(db, names).await
+    }
+
+    /// Records the epoch, and deletes a page of the rows of earlier ones. Returns the rest of `range`.
+    async fn purge(self, db: &mut Db<'_>, range: Interval) -> Result<Option<Interval>> {
+        let epoch = self.0.timers().map(|_| self.0.epoch.to_be_bytes().to_vec());
+        db.txn.put(EPOCH_ROW, epoch.unwrap_or_default().into(), None)?;
+        db.txn.admit_as(Purpose::Frees);
+        let (keys, rest) = db.txn.key_page(range, false, PAGE_ROWS).await?;
+        keys.into_iter().try_for_each(|key| db.txn.delete(key))?;
+        Ok(rest)
     }
 
     /// Makes the timers of these distinct keys match their expiries.
@@ -142,7 +159,7 @@ impl Timers {
         self.settle(db, &names).await.map(|()| rest)
     }
 
-    /// Fires and backfills the timers of one database. Never returns.
+    /// Purges the stale timers of one database. If `expired` is on, also fires and backfills, and never returns.
     pub(super) async fn run(self, store: &Arc<Store>) {
         let fire = async {
             let mut since_ms = 0;
@@ -159,7 +176,9 @@ impl Timers {
                 sleep(BACKFILL_PAUSE).await;
             }
         };
-        tokio::join!(fire, backfill);
+        let stale = Interval::new(PREFIX, End::Key(self.row(&[]))).expect("the end extends the prefix");
+        let purge = self.scan(store, stale, |this, db, range| Box::pin(this.purge(db, range)));
+        tokio::join!(purge, OptionFuture::from(self.0.timers().map(|_| join(fire, backfill))));
     }
 
     /// Runs `step` on each page of `range` until it succeeds, at a duty cycle of 50%. Returns the last snapshot's time.

@@ -113,7 +113,12 @@ async fn follow(node: Arc<Node>, peer: NodeId) {
     let (mut position, mut failures) = (0, 0);
     loop {
         let sent = Instant::now();
-        let pause = match peers::ask::<Page>(&node, peer, Question::Subscriptions(position)).await {
+        let answer = peers::ask::<Page>(&node, peer, Question::Subscriptions(position)).await;
+        // Contact was lost or regained.
+        if matches!(answer, Ok(Some(_))) == (failures > 0) {
+            node.notifications.may_be_stale.notify_one();
+        }
+        let pause = match answer {
             Ok(Some(page)) => {
                 (position, failures) = (page.position, 0);
                 update(&node, peer, |mirror| {

@@ -19,7 +19,7 @@
 //! | `00 00 j …` | the credit of a taken job; see `dispatch::space::ledger` |
 //! | `00 00 l` | the notice of a large transaction |
 //! | `00 00 m …` | a published message |
-//! | `00 00 n`, `00 00 x …` | the setting and the timers of keyspace notifications; see `notify` |
+//! | `00 00 n`, `00 00 x …`, `00 00 y` | the setting and the timers of keyspace notifications; see `notify` |
 //! | `00 00 o …`, `00 00 p …` | the leases and the index of popped elements |
 //! | `00 00 r` | the mark that ends a restore |
 //! | `00 00 s …` | a script |

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::{db, metas, native, open};
 use crate::Result;
+use crate::notify::Timers;
 use crate::rows::{Chunk, KEPT_BYTES, Position, damaged, meta_key, sweep_discarded};
 
 /// A step starts no further key or chunk after this time.
@@ -251,7 +252,7 @@ async fn write(
     batch: Arc<[Change]>,
 ) -> Result<(Vec<RevertedObject>, Option<Position>)> {
     txn.postpone_expiries();
-    let (mut results, mut next) = (Vec::new(), None);
+    let (mut results, mut written, mut next) = (Vec::new(), Vec::new(), None);
     for (Change { name, chunk, .. }, outcome) in batch.iter().zip(decide(txn, &revert, &batch).await?) {
         let new_name = revert.new_name(name);
         match chunk {
@@ -260,7 +261,9 @@ async fn write(
             None => db(txn).replace_key(&new_name, None).await?,
         }
         results.extend(next.is_none().then(|| result(name, outcome)));
+        written.extend(revert.writes(outcome).then_some(new_name));
     }
+    Timers::follow_revert(&mut db(txn), &written).await?;
     Ok((results, next))
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use drover_keys::{Interval, NodeId};
+use drover_keys::{End, Interval, NodeId};
 use drover_resp::Client;
 use drover_testkit::Cluster;
 use futures::future::join_all;
@@ -148,7 +148,10 @@ async fn timers_cover_older_keys_survive_a_crash_and_end_with_their_keys() {
 async fn the_rows_have_these_bytes_and_there_are_none_while_off() {
     let redis = Redis::single().await;
     let (client, native) = (&mut redis.client(1).await, redis.native().await);
-    let mut watch = native.watch(drover_client::WatchQuery::new(Interval::prefix(&b"\0\0"[..]))).await.unwrap();
+    let mut watch = native
+        .watch(drover_client::WatchQuery::new(Interval::new("", End::Key("\0\0y".into())).unwrap()))
+        .await
+        .unwrap();
     pipeline(client, &format!("SET a 1 EX 900; DEL a; {SET} K$x; SET k 1 PXAT {}", 1_u64 << 42)).await;
     let mut rows = Vec::new();
     while rows.len() < 4 {
@@ -160,4 +163,24 @@ async fn the_rows_have_these_bytes_and_there_are_none_while_off() {
     assert_eq!([&rows[0].0[..], flags, &rows[1].1], [&b"\0\0n"[..], b"\x08\x42", b"\x40\x03setk"]);
     assert_eq!(rows[2], ([&b"\0\0x"[..], epoch, b"k", &id].concat(), at.to_vec()));
     assert_eq!(rows[3], ([&b"\0\0x"[..], epoch, b"t", at, &id].concat(), b"k".to_vec()));
+    text(client, &format!("{SET} K")).await;
+    let mut deleted = Vec::<Vec<u8>>::new();
+    while deleted != [rows[2].0.clone(), rows[3].0.clone()] {
+        let batch = tokio::time::timeout(super::TIMEOUT, watch.next()).await.unwrap().unwrap();
+        deleted.extend(batch.events.iter().filter(|event| event.version.is_none()).map(|event| event.key.to_vec()));
+        deleted.truncate(2);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_revert_restores_and_cancels_expiries() {
+    let redis = Redis::single().await;
+    let (client, subscriber) = (&mut redis.client(1).await, &mut subscribe(&redis, 1).await);
+    pipeline(client, &format!("{SET} Ex; SETEX restored 20 1")).await;
+    let to = redis.native().await.now().await.unwrap();
+    pipeline(client, "FLUSHALL; SETEX undone 15 1").await;
+    let until = redis.native().await.now().await.unwrap();
+    Cli::of(&redis.cluster).text(&format!("revert --keyspace redis --yes --all --to {to} --until {until}")).await;
+    assert_eq!(message(subscriber).await, "__keyevent@0__:expired restored");
 }
