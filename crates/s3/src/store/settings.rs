@@ -12,8 +12,9 @@ use super::{Bucket, Error, Result, Storage, buckets, keys, load, save};
 /// The first cluster version that allows settings. An older release would drop them when it rewrites the row.
 const SINCE: Version = Version::new(0, 6);
 
-/// A new value for one of the [`Settings`].
+/// A new value for one or all of the [`Settings`].
 pub(crate) enum Change {
+    All(Settings),
     Tags(BTreeMap<String, String>),
     Cors(Vec<CorsRule>),
     /// The flags that are off. `None` deletes the block.
@@ -48,10 +49,11 @@ impl Storage {
 }
 
 impl Change {
-    pub(super) async fn apply(&self, txn: &mut Txn, name: &str) -> Result<()> {
+    pub async fn apply(&self, txn: &mut Txn, name: &str) -> Result<()> {
         let mut bucket: Bucket = load(txn, &keys::bucket(name)).await?.ok_or(Error::NoSuchBucket)?;
         let mut settings = bucket.settings.take().unwrap_or_default();
         match self {
+            Self::All(all) => settings.clone_from(all),
             Self::Tags(tags) => settings.tags.clone_from(tags),
             Self::Cors(rules) => settings.cors.clone_from(rules),
             Self::AccessBlock(off) => {

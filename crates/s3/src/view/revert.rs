@@ -18,8 +18,8 @@ use futures::future::try_join_all;
 use super::{fetch, past, valid_path};
 use crate::store::keys::{self, AREA_BYTES};
 use crate::store::reader::{Piece, pieces};
-use crate::store::records::GcMarker;
-use crate::store::{CHUNK_BYTES, Error, Object, Path, Result, Storage, buckets, garbage, load, objects};
+use crate::store::records::{Bucket, GcMarker};
+use crate::store::{CHUNK_BYTES, Change, Error, Object, Path, Result, Storage, buckets, garbage, load, objects};
 
 const PAGE_ROWS: usize = 128;
 /// The chunks that one step copies.
@@ -187,9 +187,20 @@ impl Unit {
             txn.delete(keys::marker(&area))?;
         }
         if txn.get(&keys::bucket(self.path.bucket())).await?.is_none() {
-            buckets::create(txn, self.path.bucket()).await?;
+            self.create_bucket(txn).await?;
         }
         objects::replace(txn, &self.path, present.as_ref(), new).map(|_| Progress::Done(verdict))
+    }
+
+    /// Creates the bucket with its old settings. One with another name gets none, since the CORS rules were not for it.
+    async fn create_bucket(&self, txn: &mut Txn) -> Result<()> {
+        let name = self.path.bucket();
+        buckets::create(txn, name).await?;
+        if valid_path(&self.name)?.bucket() != name {
+            return Ok(());
+        }
+        let old = load::<Bucket>(&mut past(&self.revert.old), &keys::bucket(name)).await?;
+        Change::All(old.and_then(|bucket| bucket.settings).unwrap_or_default()).apply(txn, name).await
     }
 
     async fn decide(&self, txn: &mut Txn, present: &Option<Object>) -> Result<Verdict> {

@@ -238,6 +238,7 @@ async fn a_revert_copies_swept_objects_from_the_history_or_from_a_backup() {
     let etag = client.ok("HEAD", "/box/large", &[], "").await.etag().to_owned();
     client.ok("PUT", "/box/medium", &[("x-amz-meta-owner", "ada")], &medium).await;
     client.put("/box/small", "old").await;
+    settings::put_all(&client).await;
     let repository = s3.cluster.dir().join("backups");
     cli.text(&format!("backup create {} --timeout 2m", repository.display())).await;
     let to = native.now().await.unwrap();
@@ -267,6 +268,8 @@ async fn a_revert_copies_swept_objects_from_the_history_or_from_a_backup() {
     assert_eq!(revert(&s3, "--all --from-keyspace old").await.len(), 3);
     assert_eq!(revert(&s3, &format!("--prefix box/m --as copy/m --to {to}")).await, ["box/medium created"]);
     assert_eq!(client.get("/").await.all("Name"), ["box", "copy"]);
+    settings::assert_all(&client).await;
+    assert_eq!(client.send("GET", "/copy?cors", &[], "").await.status, 404);
     client.ok("DELETE", "/box/medium", &[], "").await;
     wait_chunks(&s3, 39 + 2).await;
     for (url, data) in [("/box/large", &large[..]), ("/copy/medium", &medium), ("/box/small", b"old")] {
