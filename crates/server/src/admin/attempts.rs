@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use drover_catalog::node::Audit;
 use drover_catalog::{CatalogCommandKind, RequestId};
 use drover_kv::node::Error;
 use drover_wire::proto::v1::{AuditEvent, ListAuditEventsRequest};
@@ -77,9 +78,8 @@ impl Attempts {
     async fn flush(&self, services: &Services, in_flight: &mut Option<(RequestId, String)>) -> Result<(), Error> {
         for _ in 0..SHARE {
             if in_flight.is_none() && !self.0.lock().is_empty() {
-                let request = ListAuditEventsRequest { limit: WINDOW, timeout_ms: 0 };
-                let recent = services.cluster.audit_events(request).await?;
-                *in_flight = self.take(&recent.events).map(|text| (RequestId(rand::random()), text));
+                let recent = recent_events(services).await?;
+                *in_flight = self.take(&recent).map(|text| (RequestId(rand::random()), text));
             }
             let Some((id, text)) = in_flight.clone() else { break };
             let front = &services.nodes.view().front;
@@ -99,6 +99,17 @@ impl Attempts {
         let next = allowed.min_by_key(|(_, count)| **count)?.0.clone();
         counts.remove(&next).map(|count| next.encode(count))
     }
+}
+
+/// The newest [`WINDOW`] events, without clients' deletions, which would make way for any number of failures.
+async fn recent_events(services: &Services) -> Result<Vec<AuditEvent>, Error> {
+    let read = |limit| services.cluster.audit_events(ListAuditEventsRequest { limit, timeout_ms: 0 });
+    let is_deletion = |event: &AuditEvent| event.details.starts_with(Audit::MARK);
+    let mut events = read(WINDOW).await?.events;
+    if events.iter().any(is_deletion) {
+        events = read(u32::MAX).await?.events;
+    }
+    Ok(events.into_iter().rev().filter(|event| !is_deletion(event)).take(WINDOW as usize).collect())
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! The file that a collector reads. Every call may block.
 
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{FileExt, FileTypeExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, FileTypeExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 /// Checks that the file can be opened. A named pipe is exempt, because opening it waits for its reader.
@@ -17,7 +17,12 @@ pub fn append(path: &Path, lines: &str) -> io::Result<()> {
     if path == Path::new("-") {
         return io::stdout().write_all(lines.as_bytes());
     }
+    let is_new = !path.exists();
     let mut file = File::options().append(true).create(true).mode(0o640).open(path)?;
+    if is_new {
+        // The umask may have taken the access of the group, through which a collector reads.
+        file.set_permissions(Permissions::from_mode(0o640))?;
+    }
     let (metadata, mut last) = (file.metadata()?, [0]);
     // A crash or a full disk may have left part of a line, which must not spoil the next one.
     if metadata.len() > 0 && File::open(path)?.read_at(&mut last, metadata.len() - 1)? == 1 && last != *b"\n" {

@@ -177,6 +177,25 @@ async fn a_stuck_collector_stops_no_request_and_learns_what_it_lost() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
+async fn deletions_make_no_space_for_failed_http_calls() {
+    let redis = Redis::of(Cluster::builder().redis().with_tls().start_alone(None).await.unwrap());
+    redis.wait_serving().await;
+    let (cluster, address) = (&redis.cluster, redis.cluster.node(NodeId(1)).admin_address());
+    let (root, anonymous) =
+        (as_user(cluster, 1, "root").await, HttpClient::new(cluster.certs().dialer(None), &address));
+    let mut client = dial(&cluster.dialer(), &redis.address(1)).await;
+    for _ in 0..30 {
+        assert_eq!(anonymous.send("POST", "/_cluster_compat_version/freeze", &[], "").await.status, 401);
+        assert_eq!(pipeline(&mut client, &["FLUSHDB"; 10].join(";")).await, ["OK"; 10].join("; "));
+        tokio::time::sleep(Duration::from_millis(1100)).await;
+    }
+    let failures =
+        root.audit_events(1000).await.unwrap().iter().filter(|event| event.action == "freeze-failed").count();
+    assert!((1..=20).contains(&failures), "{failures}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn below_cluster_version_0_6_a_deletion_reaches_only_the_file() {
     let cluster = with_all_ports(logging_to(Path::new("-"))).prepare().unwrap();
     let node = cluster.node(NodeId(1));
