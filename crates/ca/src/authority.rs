@@ -10,6 +10,7 @@ use rcgen::{
     PublicKeyData,
 };
 
+use crate::revoke::keep_replaced;
 use crate::write::{Staged, commit, refuse_existing};
 use crate::{Existing, Holder};
 
@@ -107,6 +108,7 @@ impl Authority {
     }
 
     /// Writes a certificate and its key, and returns the certificate's path. It expires no later than the CA.
+    /// An unexpired certificate that it replaces is kept as `replaced.NAME.SERIAL.crt`.
     ///
     /// # Errors
     /// If the CA is unusable or has expired, or a file cannot be written.
@@ -123,6 +125,7 @@ impl Authority {
             (Issuer::from_ca_cert_der(&ca.der, ca_key).map_err(failed)?, KeyPair::generate().map_err(failed)?);
         let signed = named(holder.params(), holder.name(), validity).signed_by(&key, &issuer).map_err(failed)?;
         let staged = [Staged::key(&key_path, &key)?, Staged::certificates(&path, [&**signed.der()])?];
+        keep_replaced(&path, holder.name())?;
         commit(staged, existing)?;
         Ok(path)
     }

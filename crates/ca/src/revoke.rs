@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use drover_tls::pem::Pem;
@@ -79,6 +79,15 @@ impl Authority {
         let all = std::iter::once(&**signed.der()).chain(others.iter().map(|list| list.der.as_slice()));
         commit([Staged::sections(&path, "X509 CRL", all)?], Existing::Replace)
     }
+}
+
+/// Copies the certificate at `path` before it is replaced, because revoking it takes its file. A missing, damaged or
+/// expired one needs no copy.
+pub(crate) fn keep_replaced(path: &Path, name: &str) -> Result<(), FileError> {
+    let chain = Pem::read(path).and_then(|pem| pem.certificates()).unwrap_or_default();
+    let Some(old) = chain.first().filter(|old| old.validity.not_after > SystemTime::now()) else { return Ok(()) };
+    let copy = path.with_file_name(format!("replaced.{name}.{:X}.crt", BigUint::from_bytes_be(&old.serial)));
+    commit([Staged::certificates(&copy, [&*old.der])?], Existing::Replace)
 }
 
 fn entry((serial, time): (Vec<u8>, SystemTime)) -> RevokedCertParams {

@@ -62,7 +62,7 @@ pub enum Command {
 
 #[derive(Debug, Args)]
 pub struct IssueArgs {
-    /// Replace an existing certificate and key
+    /// Replace an existing certificate and key. The old certificate is kept for `cert revoke`
     #[arg(long)]
     overwrite: bool,
     /// How long the certificate is valid, at most until the CA expires: 12h, 90d, 1y
@@ -174,8 +174,8 @@ impl RevokeArgs {
         let node = leaf(&Files::pair_in(dir, "node").0);
         ensure!(
             self.force || node.is_none() || self.files.iter().all(|path| leaf(path) != node),
-            "revoking the current node.crt cuts off every node that uses it; nothing was changed. Keep a copy, give \
-             the nodes a new certificate, and then revoke the copy. Or pass --force"
+            "revoking the current node.crt cuts off every node that uses it; nothing was changed. Give the nodes a \
+             new certificate, and then revoke replaced.node.*.crt. Or pass --force"
         );
         let authority = Authority::new(dir, self.ca_key);
         let revoked = authority.revoke(&self.files)?.into_iter().map(|one| {

@@ -65,6 +65,7 @@ fn the_recipe_revokes_the_old_certificate_with_either_ca() {
         let temp = tempfile::tempdir().unwrap();
         let run = |script: &str, code| bash(temp.path(), script, code);
         run(&example(source), 0);
+        run("cp certs/client.root.crt leaked.crt", 0);
         let out = run(&example("Revoke"), 0);
         assert!(out.contains(run("openssl x509 -in leaked.crt -noout -serial | cut -d= -f2", 0).trim()), "{out}");
         let verify = "openssl verify -crl_check -CAfile certs/ca.crt -CRLfile certs/ca.crl";
