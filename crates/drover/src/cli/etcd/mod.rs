@@ -32,10 +32,9 @@ use mirror::{Mirror, Mismatch, Totals};
 use serde_json::json;
 use target::Target;
 
-use super::exit::{Exit, UsageError};
+use super::exit::{Exit, UsageError, exit_for};
 use super::failure::{Syntax, report_error};
 use super::importing::{self, retry, show_key};
-use super::interrupt::Signals;
 use super::output::Output;
 use super::{Global, notice};
 
@@ -58,22 +57,18 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> Resu
         let message = "the URL is this cluster's own etcd port; nothing was changed; pass the URL of the etcd to copy";
         return Err(UsageError(message.to_owned()).into());
     }
-    let (in_flight, mut signals) = Signals::listen()?;
     let mut has_begun = false;
-    in_flight.set();
     let work = async {
         let target = Target::claim(&client, name, source.cluster_id(), args.timestamp_step, global.actor()).await?;
         has_begun = true;
         let totals = import(global, &args, &source, &target, output).await?;
         Ok((totals, target.attach(totals.revision).await?))
     };
-    let done: Option<Result<_>> = signals.run_cancellable(Box::pin(work)).await;
-    in_flight.clear();
+    let done = importing::interruptible(Box::pin(work)).await;
     let (Totals { keys, leases, revision }, base) = match done {
-        Some(Ok(done)) => done,
-        Some(Err(error)) if !has_begun => return Err(error),
-        Some(Err(error)) => return fail(global, output, unfinished(name, error)),
-        None => return Err(unfinished(name, Error::unknown(Reason::TimeoutIndefinite, "interrupted").into())),
+        Ok(done) => done,
+        Err(error) if !has_begun && exit_for(&error) != Exit::Unknown => return Err(error),
+        Err(error) => return fail(global, output, unfinished(name, error)),
     };
     match global.json {
         true => output.json(&json!({

@@ -10,11 +10,11 @@ use super::args::ExportArgs;
 use super::endpoint::{Endpoint, Side};
 use super::inventory::{DATABASES, is_older};
 use super::pass::{Copier, Pass, is_temporary};
-use super::reply::{self, Result, refusal};
+use super::reply::{Result, refusal};
 use super::report::{Finding, Report};
 use super::server::Server;
 use super::writes::Writes;
-use super::{MAX_SKEW_MS, SKEWED, copy};
+use super::{MAX_SKEW_MS, SKEWED, copy, warn_of_notifications};
 use crate::cli::Global;
 use crate::cli::exit::Exit;
 use crate::cli::importing::{interruptible, retry, show_phase};
@@ -88,13 +88,14 @@ async fn prepare(global: &Global, source: Endpoint, target: Endpoint) -> anyhow:
     if let Some((_, server, why)) = faults.into_iter().find(|(is_fault, ..)| *is_fault) {
         return Err(refusal(format!("{} {why}", server.endpoint)).into());
     }
-    // Hosted servers hide `CONFIG`. A lower limit there fails the copy instead.
-    let limit = target.call(["CONFIG", "GET", "proto-max-bulk-len"]).await;
-    let value_bytes = limit.and_then(|limit| reply::number(&reply::pair(&limit)?[1])).unwrap_or(DEFAULT_VALUE_BYTES);
+    warn_of_notifications(&mut source, &mut target).await;
+    let limit = target.setting("proto-max-bulk-len").await;
+    let value_bytes = limit.and_then(|limit| limit.parse().ok()).unwrap_or(DEFAULT_VALUE_BYTES);
     // The watches start before the first key is read.
-    let writes = Writes::watch(cluster, from.remove("drover_keyspace")).await?;
+    let watch = async || Writes::watch(cluster.clone(), from.get("drover_keyspace").cloned()).await;
+    let writes = retry(is_temporary, watch).await?;
     let bar = ProgressBar::new(0).with_finish(ProgressFinish::AndClear);
-    let databases = list_databases(&mut source, &bar).await.context(advice)?;
+    let databases = list_databases(&mut source, &bar).await?;
     target.select(databases.last().copied().unwrap_or(0));
     target.now_ms().await.context("the target needs each database that has keys in Drover")?;
     // The copy passes each key once, and the comparison twice.

@@ -67,6 +67,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
     let advice = format!("{UNCHANGED}; check that --to is a node's --redis-listen address");
     let mut target = Server::connect(target, global.timeout).await.context(advice)?;
     let (info, skew_ms) = check_servers(global, &args, &mut source, &mut target).await.context(UNCHANGED)?;
+    warn_of_notifications(&mut source, &mut target).await;
     let limit = target.call(["CONFIG", "GET", "proto-max-bulk-len"]).await.context(UNCHANGED)?;
     let value_bytes = reply::number(&reply::pair(&limit)?[1])?;
     let Inventory { databases, keys, omitted } = Inventory::of(&info);
@@ -94,6 +95,15 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
     drop(import.bar);
     report.skipped.extend(import.skipped.into_iter().map(|place| Finding::from((place, "--skip-key names it".into()))));
     Ok(report.print(global, &args, output)?)
+}
+
+/// Settings are not copied, and without this one subscribers would silently get nothing.
+async fn warn_of_notifications(source: &mut Server, target: &mut Server) {
+    let name = "notify-keyspace-events";
+    let (wanted, found) = (source.setting(name).await, target.setting(name).await);
+    if let Some(events) = wanted.filter(|events| !events.is_empty() && Some(events) != found.as_ref()) {
+        super::notice(&format!("warning: settings are not copied; run `CONFIG SET {name} {events}` on the target"));
+    }
 }
 
 /// Returns whether the copy may start.

@@ -145,6 +145,11 @@ impl Server {
         parse_info(&self.call(["INFO", section]).await?)
     }
 
+    /// `None` if the server hides `CONFIG`, as hosted ones do.
+    pub async fn setting(&mut self, name: &str) -> Option<String> {
+        self.call(["CONFIG", "GET", name]).await.and_then(|found| reply::text(&reply::pair(&found)?[1])).ok()
+    }
+
     pub async fn now_ms(&mut self) -> Result<i64> {
         time_ms(&self.call(["TIME"]).await?)
     }

@@ -5,17 +5,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use drover_client::{Client, Error, Interval, Reason, Watch, WatchEvent, WatchQuery};
+use drover_client::{Client, Error, Interval, Reason, ScanQuery, Watch, WatchEvent, WatchQuery};
 use drover_protocols::REDIS;
+use futures::TryStreamExt;
 
 use super::inventory::DATABASES;
 use super::reply::{Result, refusal};
 use super::report::Finding;
-use crate::cli::importing::retry;
+use crate::cli::importing::{retry, show_key};
 
 /// The metadata row of a stream's consumer groups extends its parent's key by this mark and two integers.
 const NESTED_MARK: &[u8] = b"\0nested\0";
 const NESTED_BYTES: usize = NESTED_MARK.len() + 2 * size_of::<u64>();
+/// These rows name the lists with pops that `redis.redeliver` may undo. One outlasts its pops by up to 10 s.
+const POPS_PREFIX: &str = "\0\0p";
 
 pub struct Writes {
     cluster: Client,
@@ -25,12 +28,18 @@ pub struct Writes {
 }
 
 impl Writes {
+    /// Fails temporarily while a popped element may return, because no command shows it.
     pub async fn watch(cluster: Client, first: Option<String>) -> Result<Self> {
         let mut writes = Self { cluster, first, watches: BTreeMap::new() };
         for name in writes.keyspaces().await? {
             let query = WatchQuery::new(REDIS.rows(&Interval::all())).previous();
-            let watch = writes.cluster.keyspace(&name).await?.watch(query).await?;
-            writes.watches.insert(name, watch);
+            let client = writes.cluster.keyspace(&name).await?;
+            let start = writes.watches.entry(name).or_insert(client.watch(query).await?).start_ts();
+            let pops = client.scan(ScanQuery::new(Interval::prefix(POPS_PREFIX)).at(start).limit(1)).into_stream();
+            if let Some(list) = Box::pin(pops).try_next().await?.map(|row| show_key(&row.version.value)) {
+                let why = format!("a popped job may yet return to {list}; wait, or end its worker with CLIENT KILL");
+                return Err(Error::definite(Reason::Unavailable, why));
+            }
         }
         Ok(writes)
     }

@@ -128,6 +128,23 @@ async fn an_export_fails_for_any_one_write_but_not_for_expiries() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
+async fn an_export_waits_for_a_popped_job_that_may_return_and_names_the_setting_of_notifications() {
+    let drover = Redis::start(Cluster::builder().nodes(1).set("redis.redeliver", "jobs")).await;
+    let mut setup = Setup::of(drover, ReferenceValkey::start(&[]).await.unwrap()).await;
+    assert_eq!(pipeline(&mut setup.source, "CONFIG SET notify-keyspace-events xE; RPUSH jobs a b").await, "OK; 2");
+    let mut worker = setup.drover.client(1).await;
+    let id = text(&mut worker, "CLIENT ID").await;
+    assert_eq!(text(&mut worker, "LPOP jobs").await, "a");
+    assert_ends(setup.export(), 4, "may yet return to jobs").await;
+    call(&mut setup.source, &format!("CLIENT KILL ID {id}")).await;
+    // The node writes when it announces this expiry, but no client does.
+    call(&mut setup.source, "SET brief 1 EX 3").await;
+    assert_ends(setup.start_export("6s").await, 0, "CONFIG SET notify-keyspace-events xE").await;
+    assert_eq!(pipeline(&mut setup.target, "LRANGE jobs 0 -1; EXISTS brief").await, "[a, b]; 0");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn an_export_logs_in_to_both_sides_and_refuses_to_copy_a_part() {
     let (drover, port) = (Redis::start(Cluster::builder().nodes(1).with_tls()).await, Port::take().unwrap());
     let (dir, cli) = (drover.cluster.certs_dir().unwrap().display().to_string(), Cli::of(&drover.cluster));
