@@ -74,7 +74,24 @@ for name, each in pick(table, "foreach foreachi", {}) do
     end
 end
 
+-- Luau's own comparison is several times faster, but cannot be interrupted. It therefore gets only lists that it sorts
+-- in a fraction of a second: up to 16 MiB of numbers or of strings, at 64 more bytes for each.
+local function sorts_quickly(list)
+    local kind, bytes = type(rawget(list, 1)), 0
+    for index = 1, rawlen(list) do
+        local value = rawget(list, index)
+        bytes += type(value) == "string" and 64 + #value or 64
+        if type(value) ~= kind or bytes > 2 ^ 24 then
+            return false
+        end
+    end
+    return kind == "number" or kind == "string"
+end
+
 function globals.table.sort(list, less)
+    if not less and type(list) == "table" and sorts_quickly(list) then
+        return table.sort(list)
+    end
     table.sort(list, less and function(a, b) return less(a, b) end or function(a, b) return a < b end)
 end
 

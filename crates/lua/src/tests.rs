@@ -78,6 +78,7 @@ fn no_script_outlasts_its_cpu_time() {
             "for _ in type, 1 do end",
             "string.rep('a', 100):find(string.rep('a*', 50) .. 'b')",
             "local t, s = {}, ('a'):rep(1e6) local u = {s .. 1, s .. 2} for i = 1, 1e4 do t[i] = u[i % 2 + 1] end table.sort(t)",
+            "local t = {} for i = 1, 1e4 do t[i] = -i end while true do table.sort(t) end",
             "local t = {} for i = 1, 99 do t[i] = t end cmsgpack.pack(t)",
             "local t = {} for i = 1, 99 do t = {t, t} end cjson.encode(t)",
         ] {
