@@ -79,7 +79,7 @@ async fn read_ranks(db: &mut Db<'_>, map: &Map, span: &Span, len: u64, ranks: &[
     let reach = end.orient(low..high + 1, len).end;
     // A slice could keep its whole page in memory.
     let copy = |element: &Bytes, value: &Bytes| (Bytes::copy_from_slice(element), Bytes::copy_from_slice(value));
-    if reach < DENSE_DISTANCE * wanted.len() as u64 {
+    if wanted.len() > 1 && reach < DENSE_DISTANCE * wanted.len() as u64 {
         let mut scanned = 0..;
         let mut visit = |element: Bytes, value: &Bytes| {
             if scanned.next() != wanted.get(found.len()).copied() {

@@ -178,8 +178,16 @@ impl Map {
         if limit == 0 || skip >= self.len() {
             return Ok(Vec::new());
         }
-        let (span, mut skip) =
+        let (mut span, mut skip) =
             if skip > SHORT_SKIP { Box::pin(self.seek(db, span, reverse, skip)).await? } else { (span.clone(), skip) };
+        // These kinds can have large values, so it is worth a further request to skip by keys alone.
+        if let (Kind::List | Kind::Hash, Elements::Rows(tree), 1..) = (self.kind, &self.elements, skip)
+            && tree.width.is_none()
+        {
+            let last = Box::pin(tree.nth_in(db.txn, &self.location.key, (&span, reverse), skip - 1)).await?;
+            let Some(last) = last else { return Ok(Vec::new()) };
+            (span, skip) = (span.beyond(&last, reverse), 0);
+        }
         let (mut pairs, prefix_bytes, total) = (Vec::new(), self.prefix_bytes(), limit.saturating_add(skip as usize));
         let mut visit = |element: Bytes, value: &Bytes| {
             if skip > 0 {

@@ -139,19 +139,33 @@ impl Tree {
 
     /// The element at `index`, found from the nearer end without reading values. No element may be long.
     pub async fn nth(&self, txn: &mut Txn, meta_key: &[u8], index: u64) -> Result<Bytes> {
-        let (top, from_back) = (self.top(meta_key), self.extents.len() - 1 - index);
-        let (reverse, mut skip) = (from_back < index, from_back.min(index) as usize);
-        for part in directed(top.parts(txn, &self.extents, &Span::all()).into_iter(), reverse) {
-            let mut rest = Some(part.rows);
+        let from_back = self.extents.len() - 1 - index;
+        self.nth_in(txn, meta_key, (&Span::all(), from_back < index), from_back.min(index)).await?.ok_or_else(damaged)
+    }
+
+    /// The element at `index` in a scan of `span`, found without reading values. No element may be long.
+    pub async fn nth_in(
+        &self,
+        txn: &mut Txn,
+        meta_key: &[u8],
+        (span, reverse): (&Span, bool),
+        index: u64,
+    ) -> Result<Option<Bytes>> {
+        let (top, mut skip) = (self.top(meta_key), index as usize);
+        for part in directed(top.parts(txn, &self.extents, span).into_iter(), reverse) {
+            let (mut rest, before) = (Some(part.rows), skip);
             while let Some(rows) = rest {
                 let (keys, next) = txn.key_page(rows, reverse, PAGE_KEYS.min(skip + 1)).await?;
                 if let Some(key) = keys.get(skip) {
-                    return Ok(key.slice(top.prefix.len()..));
+                    return Ok(Some(key.slice(top.prefix.len()..)));
                 }
                 (rest, skip) = (next, skip - keys.len());
             }
+            if part.live.is_some_and(|live| live != (before - skip) as u64) {
+                return Err(damaged());
+            }
         }
-        Err(damaged())
+        Ok(None)
     }
 
     /// Whether a scan of the whole top level, including its tombstones, finishes within this many requests.

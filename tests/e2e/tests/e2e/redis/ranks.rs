@@ -14,6 +14,7 @@ use super::{Redis, call, head_key, pipeline, show, text};
 use crate::cli::Cli;
 use crate::recovery::{apply_and_start, layout, plan};
 use crate::upgrade::{cluster_version, replace};
+use crate::watch_service::metric;
 
 async fn rows(redis: &Redis, name: &str) -> BTreeSet<(Bytes, Bytes)> {
     let rows = redis.native().await.scan(ScanQuery::new(Interval::prefix(head_key(name)))).into_stream();
@@ -100,6 +101,28 @@ async fn a_change_in_the_middle_of_a_list_writes_one_element_at_any_size() {
             // The metadata row counts with its old and its new value.
             assert_eq!(rows(&redis, name).await.symmetric_difference(&before).count(), 2 + times);
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_index_into_a_list_with_gaps_reads_no_skipped_values() {
+    let redis = Redis::single().await;
+    let client = &mut redis.client(1).await;
+    let value = |number: usize| format!("{number:02}").repeat(50_000);
+    for number in 0..80 {
+        call(client, &format!("RPUSH l {}", value(number))).await;
+    }
+    assert_eq!(text(client, &format!("LREM l 1 {}", value(35))).await, "1");
+    let scans = async || metric(&redis.cluster, r#"drover_request_seconds_count{method="Scan"}"#).await;
+    for (command, expected) in [("LINDEX l 37", value(38)), ("LINDEX l 42", value(43)), ("LSET l 39 x", "OK".into())] {
+        // The skipped values would fill four pages. The sweeper scans too, but not all the time.
+        let skips_by_keys = async || {
+            let before = scans().await;
+            assert!(text(client, command).await == expected);
+            let requests = scans().await - before;
+            if (1.0..=2.0).contains(&requests) { Ok(()) } else { Err(requests) }
+        };
+        wait_until(command, TIMEOUT, skips_by_keys).await.unwrap();
     }
 }
 
