@@ -32,6 +32,7 @@ pub(crate) struct Observer {
 pub(crate) struct Step {
     /// Whether a noted write may not have committed.
     pub is_uncertain: bool,
+    has_script: bool,
     /// One for each run.
     snapshots: BTreeSet<Timestamp>,
     /// By metadata row.
@@ -60,6 +61,7 @@ impl Observer {
         let (snapshot, is_read) = (db.txn.now(), self.tracks_reads && !spec.is_write());
         self.step.lock().snapshots.insert(snapshot);
         if spec.has(Flag::Script) {
+            self.step.lock().has_script = true;
             return Ok(());
         }
         let written: BTreeSet<Bytes> = db.txn.written_since(start).cloned().collect();
@@ -114,7 +116,7 @@ pub(crate) fn end(client: &mut Client, first: &str, results: &[Result<Reply>]) {
     let settings = &mut client.tracking;
     settings.is_caching &= first == "client" || results.is_empty() || client.multi.queued().is_some();
     let Some(observer) = settings.observer.take() else { return };
-    let Step { is_uncertain, snapshots, notes, bytes } = std::mem::take(&mut *observer.step.lock());
+    let Step { is_uncertain, has_script, snapshots, notes, bytes } = std::mem::take(&mut *observer.step.lock());
     let has_failed = |result: &Result<Reply>| matches!(result, Err(_) | Ok(Reply::Error(_) | Reply::NullArray));
     let is_uncertain = is_uncertain || snapshots.len() > 1 || results.is_empty() || results.iter().any(has_failed);
     let (id, mut table) = (observer.id, client.node.tracking.table.lock());
@@ -125,10 +127,12 @@ pub(crate) fn end(client: &mut Client, first: &str, results: &[Result<Reply>]) {
     if bytes > MAX_BYTES || bytes > 0 && (table.epoch.is_none() || table.epoch != observer.epoch) {
         return table.flush(id);
     }
+    // As in Valkey, `BCAST` reports the writes of the connection's scripts even with `NOLOOP`.
+    let reports_writes = !settings.is_noloop || has_script && settings.mode == Some(Mode::Broadcast);
     for (row, Note { read, is_written, is_written_after_read, expire_at }) in notes {
         let key = (observer.db, row);
         let was_cached = is_written_after_read || table.has(id, key.clone());
-        let mut is_stale = is_written && (is_uncertain || was_cached && !settings.is_noloop);
+        let mut is_stale = is_written && (is_uncertain || was_cached && reports_writes);
         if let Some((name, snapshot)) = read {
             table.add_read(id, &key, &name, snapshot);
             table.add_expiry(&key, expire_at);
