@@ -8,7 +8,7 @@ use drover_testkit::Cluster;
 use futures::future::join_all;
 
 use super::blocking::{block, last, next};
-use super::{Redis, dial, forwarding, pipeline, text};
+use super::{Redis, dial, pipeline, text};
 use crate::cli::Cli;
 
 const SET: &str = "CONFIG SET notify-keyspace-events";
@@ -98,7 +98,7 @@ async fn spring_session_hears_of_its_own_sessions_only() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn each_expiry_is_reported_once_and_before_its_key_returns_while_ranges_move() {
-    let redis = forwarding::start(Cluster::builder()).await;
+    let redis = Redis::start(Cluster::builder().nodes(3).data_groups(2)).await;
     let mut subscribers = [subscribe(&redis, 1).await, subscribe(&redis, 2).await];
     assert_eq!(text(&mut redis.client(3).await, &format!("{SET} Exn")).await, "OK");
     let churning = redis.churn().await.start(&[b"\0\0n".to_vec(), b"\0\0y".to_vec()]);
@@ -181,6 +181,6 @@ async fn a_revert_restores_and_cancels_expiries() {
     let to = redis.native().await.now().await.unwrap();
     pipeline(client, "FLUSHALL; SETEX undone 15 1").await;
     let until = redis.native().await.now().await.unwrap();
-    Cli::of(&redis.cluster).text(&format!("revert --keyspace redis --yes --all --to {to} --until {until}")).await;
+    Cli::of(&redis.cluster).json(&format!("revert --keyspace redis --yes --all --to {to} --until {until}")).await;
     assert_eq!(message(subscriber).await, "__keyevent@0__:expired restored");
 }

@@ -65,7 +65,10 @@ impl Servers {
     async fn notifications(&mut self) -> Vec<Vec<String>> {
         let mut all = Vec::new();
         for (publisher, subscriber) in self.connections[0].iter_mut().zip(&mut self.subscribers) {
-            all.push(drain(publisher, subscriber).await);
+            let mut events = drain(publisher, subscriber).await;
+            // A `BITFIELD` that overflows still extends its string. Only Drover reports that as a change.
+            events.retain(|event| !event.ends_with(":setbit unwatched"));
+            all.push(events);
         }
         all
     }
