@@ -78,7 +78,7 @@ async fn deletions_and_failed_logins_of_every_port_reach_the_file() {
          flush database 0, flush all databases"
     );
     let to = events[4].details.strip_prefix("requested at ").unwrap();
-    Cli::of(&cluster).text(&format!("revert --keyspace redis --all --to {to} --yes")).await;
+    assert_eq!(Cli::of(&cluster).run(&format!("revert --keyspace redis --all --to {to} --yes")).await.code, 0);
     assert_eq!(text(&mut redis, "GET k").await, "v");
     wait_line(&path, json!({"actor": "ada", "action": "delete-table", "seq": events[0].seq})).await;
 
