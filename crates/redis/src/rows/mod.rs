@@ -27,8 +27,8 @@
 //!
 //! # Invariants
 //!
-//! - A transaction that changes an element reads and rewrites its metadata row. Reads and the sweeper put none, which
-//!   is how `drover redis export` tells a client's write from background work.
+//! - A transaction that changes an element reads and rewrites its metadata row. Apart from postponed expiries,
+//!   nothing else puts one, which is how `drover redis export` tells a client's write from background work.
 //! - A *generation* is a random id in the keys of a collection's elements. The transaction that writes its first row
 //!   also stores it in the metadata row or the draft. Once neither has it, it is never used again, and the sweeper
 //!   deletes its rows.

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use drover_client::{Client, Error, Interval, Reason, ScanQuery, Watch, WatchEvent, WatchQuery};
+use drover_client::{Client, Error, Interval, Reason, ScanQuery, Timestamp, Watch, WatchEvent, WatchQuery};
 use drover_protocols::REDIS;
 use futures::TryStreamExt;
 
@@ -19,6 +19,10 @@ const NESTED_MARK: &[u8] = b"\0nested\0";
 const NESTED_BYTES: usize = NESTED_MARK.len() + 2 * size_of::<u64>();
 /// These rows name the lists with pops that `redis.redeliver` may undo. One outlasts its pops by up to 10 s.
 const POPS_PREFIX: &str = "\0\0p";
+/// The stored form of a postponed expiry (`docs/internals/design/0039-postponed-expiries.md`).
+const POSTPONED_MS: u64 = 600_000;
+const POSTPONED: u16 = 0xde1a;
+const RESTORED: u16 = 1;
 
 pub struct Writes {
     cluster: Client,
@@ -97,5 +101,20 @@ fn written_key(event: &WatchEvent) -> Option<Vec<u8>> {
     let is_metadata =
         rest.chunks(NESTED_BYTES).all(|level| level.len() == NESTED_BYTES && level.starts_with(NESTED_MARK));
     let is_write = if event.version.is_some() { is_metadata } else { rest.is_empty() && event.previous.is_some() };
-    is_write.then_some(name)
+    (is_write && !is_postponement(event)).then_some(name)
+}
+
+/// Whether the node only postponed or restored an expiry, or deleted the row after it. The export's own `HSCAN` causes
+/// that if its key is about to expire, because it writes a cursor.
+fn is_postponement(event: &WatchEvent) -> bool {
+    let original =
+        |at: Timestamp| at.physical().saturating_sub_ms(if at.logical() == POSTPONED { POSTPONED_MS } else { 0 });
+    let Some((old, expiry)) = event.previous.as_ref().and_then(|old| Some((old, original(old.expire_at?)))) else {
+        return false;
+    };
+    let is_marked = |at: Timestamp| matches!(at.logical(), POSTPONED | RESTORED) && original(at) == expiry;
+    match &event.version {
+        Some(new) => new.value == old.value && new.expire_at.is_some_and(is_marked),
+        None => expiry <= event.timestamp.physical(),
+    }
 }
