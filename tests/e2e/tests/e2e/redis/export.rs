@@ -122,7 +122,13 @@ async fn an_export_fails_for_any_one_write_but_not_for_expiries() {
     setup
         .fill("for i = 1, 60 do for kind in ('hks'):gmatch('.') do c('pexpire', kind .. i, 3050 - 50 * i) end end")
         .await;
-    assert_ends(setup.start_export("4s").await, 0, "exported").await;
+    let export = setup.start_export("4s").await;
+    // These reads share transactions with the writes of their cursors, so the node postpones the keys' expiries.
+    let reads = Vec::from_iter((0..600).map(|n| format!("HSCAN h{0} 0; HLEN h{0}", n % 60))).join("; ");
+    while text(&mut setup.source, "EXISTS h1").await == "1" {
+        pipeline(&mut setup.source, &reads).await;
+    }
+    assert_ends(export, 0, "exported").await;
     assert_eq!(text(&mut setup.target, "KEYS *").await, "[stays]");
 }
 
