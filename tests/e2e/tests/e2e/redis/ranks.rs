@@ -193,8 +193,12 @@ async fn readers_rebuild_an_index_whose_root_a_recovery_has_lost() {
     let client = &mut redis.client(1).await;
     let has_root = async || rows(&redis, "z").await.iter().any(|row| row.0 == root);
     assert!(!has_root().await);
-    assert_eq!(text(client, &rank).await, "400");
-    wait_until("the builder", TIMEOUT, async || has_root().await.then_some(()).ok_or("no root")).await.unwrap();
+    // The catalog was lost too, and the builder ignores requests until the cluster version has risen again.
+    let is_rebuilt = async || {
+        assert_eq!(text(client, &rank).await, "400");
+        has_root().await.then_some(()).ok_or("no root")
+    };
+    wait_until("the builder", TIMEOUT, is_rebuilt).await.unwrap();
     assert_eq!(pipeline(client, &format!("ZREMRANGEBYRANK z 0 49; {rank}")).await, "50; 350");
 }
 
