@@ -49,24 +49,29 @@ async fn apply(directory: &GroupDirectory, log: &NodeLog, unmeasured: &BTreeMap<
     let replicas = directory.replicas();
     let share = disk.reserve_bytes / RESERVE_DIVISOR / replicas.len().max(1) as u64;
     let (garbage_bytes, free_bytes) = if disk.full { (share, disk.free_bytes / 4 * 3) } else { (u64::MAX, u64::MAX) };
-    // The log frees its files by copying the entries that remain, so they must fit. A failed copy stops the node.
-    let copied_bytes = (4 * share).min(free_bytes / replicas.len().max(1) as u64);
-    let mut frees_files = disk.full && free_bytes >= MIN_FREE_BYTES;
+    let copied_bytes = copy_limit(share, free_bytes, replicas.len());
+    let mut frees_files = disk.full && copied_bytes > 0;
     for (id, _) in replicas {
         let Some(group) = directory.running(id) else {
             frees_files = false;
             continue;
         };
         group.fsm().store().limit_space(garbage_bytes, free_bytes);
-        if disk.full {
+        if disk.full && copied_bytes > 0 {
             let entries = log.group(id).get_log_reader().await;
             let beyond = |bytes| entries.followed_by(bytes).max(unmeasured.get(&id).copied().unwrap_or(0));
-            purge(&group, beyond(share)).await;
+            purge(&group, beyond(copied_bytes / 4)).await;
             let purged = index(group.raft().metrics().borrow_watched().purged);
             frees_files &= beyond(copied_bytes) <= purged;
         }
     }
     log.set_short_of_space(frees_files);
+}
+
+/// How many bytes of each replica's entries may remain when the log frees its files. It copies them, and a failed copy
+/// stops the node.
+fn copy_limit(share: u64, free_bytes: u64, replicas: usize) -> u64 {
+    (4 * share).min(free_bytes.saturating_sub(MIN_FREE_BYTES) / replicas.max(1) as u64)
 }
 
 fn index(log_id: Option<LogId>) -> u64 {
@@ -93,5 +98,16 @@ async fn purge(group: &Group, wanted: u64) {
     }
     if group.raft().trigger().purge_log(through).await.is_ok() {
         let _ = group.raft().wait(Some(INTERVAL)).metrics(|now| index(now.purged) >= through, "a purge").await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_log_copies_only_what_fits() {
+        let limits = [0, MIN_FREE_BYTES, MIN_FREE_BYTES + 300, u64::MAX].map(|free| copy_limit(1000, free, 3));
+        assert_eq!(limits, [0, 0, 100, 4000]);
     }
 }
