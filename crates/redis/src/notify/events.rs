@@ -66,7 +66,9 @@ pub(super) fn of(
     }
     let own = |key: &Bytes| implied(verb, command, keys[key].after).map(|(class, name)| Event::new(class, name, key));
     let (mut all, mut seen) = (Vec::new(), BTreeSet::new());
-    let deletion = |key: &Bytes| (keys[key].before && !keys[key].after).then(|| generic("del", key));
+    // `SET` removes a key only with an expiry in the past.
+    let (class, name) = if verb == "set" { ('x', "expired") } else { ('g', "del") };
+    let deletion = |key: &Bytes| (keys[key].before && !keys[key].after).then(|| Event::new(class, name, key));
     for event in names.iter().filter_map(own).chain(noted) {
         let key = event.key.clone();
         let is_new = seen.insert(key.clone()) && !keys[&key].before;

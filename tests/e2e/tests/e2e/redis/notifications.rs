@@ -51,6 +51,7 @@ async fn every_path_of_a_write_notifies_if_it_commits() {
     for (commands, events) in [
         ("SET a 1; CONFIG SET notify-keyspace-events EA", ""),
         ("SET a 1", "set a"),
+        ("SET a 1 PXAT 1", "expired a"),
         ("SET a 1 EX 900; SET b 2", "set a; expire a; set b"),
         ("LPUSH a x; SET a 2 NX; DEL b none a b", "del b; del a"),
         ("RPUSH q x", "rpush q; rpush r; lpop q; del q"),
