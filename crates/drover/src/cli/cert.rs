@@ -54,7 +54,9 @@ pub enum Command {
         #[arg(long)]
         overwrite: bool,
     },
-    /// Add certificates to the revocation list, ca.crl, which you then copy to every node and client
+    /// Add certificates to the revocation list, ca.crl
+    ///
+    /// Then copy that file to every node and client.
     Revoke(RevokeArgs),
     /// Show and check the certificates; exit with 1 if one is unusable
     List,

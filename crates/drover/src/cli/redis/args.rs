@@ -12,7 +12,7 @@ use crate::cli::notation::parse_duration;
 pub enum Command {
     /// Copy and verify a Redis or Valkey, stopped or running
     Import(ImportArgs),
-    /// Copy Drover's Redis databases into an empty Redis or Valkey, and verify them
+    /// Copy the databases into an empty Redis or Valkey, and verify them
     #[command(after_help = "Stop the clients first. The target must be Redis 7.0 or later.")]
     Export(ExportArgs),
 }
