@@ -7,9 +7,9 @@ use super::absent::{self, Answer};
 use super::settings::{self, Setting};
 use super::{Call, buckets, copy, delete, listing, multipart, objects};
 use crate::error::{Error, Result};
-use crate::wire::head::{COPY_SOURCE, RequestHead, is_amz};
-use crate::wire::link;
+use crate::wire::head::{COPY_SOURCE, RequestHead};
 use crate::wire::reply::Reply;
+use crate::wire::{link, query};
 
 #[derive(PartialEq)]
 enum Target {
@@ -157,7 +157,7 @@ impl Operation {
 
 /// Whether any operation may have this parameter. `supported::check` validates those that matter.
 fn is_general(name: &str) -> bool {
-    is_amz(name) || matches!(name, "x-id" | "versionId") || link::PARAMETERS.contains(&name)
+    query::is_header(name) || matches!(name, "x-id" | "versionId") || link::PARAMETERS.contains(&name)
 }
 
 /// Whether a parameter of a read is an option instead of a subresource such as `?acl`. Subresources have no value, and

@@ -43,13 +43,25 @@ impl RequestHead {
         let key = if guards::on(Guard::ObjectKeysVerbatim) { key } else { key.replace("//", "/").replace('+', " ") };
         // Pages add parameters such as `?1699` to an object's URL to bypass caches, and S3 ignores them.
         let reads_object = parts.method.is_safe() && !key.is_empty();
-        let is_wanted = |name: &str| !reads_object || query::is_defined(name);
+        let is_wanted = |name: &str| query::is_defined(name) || !(reads_object || query::is_copied_header(name));
         let parameters = query::pairs(parts.uri.query().unwrap_or_default(), is_wanted)?;
         let mut head = Self { parts, bucket, is_hosted, key, parameters };
         if head.parameters.contains_key(link::KEY_ID) {
             head.adopt_link_parameters()?;
         }
+        head.complete_signed_headers()?;
         Ok(head)
+    }
+
+    /// A link of Version 4 may sign an `x-amz-*` header that the request has only as a parameter.
+    fn complete_signed_headers(&mut self) -> Result<()> {
+        let Some(signed) = self.parameters.get("X-Amz-SignedHeaders") else { return Ok(()) };
+        let is_signed = |name: &str| signed.split(';').any(|signed| signed.eq_ignore_ascii_case(name));
+        for (name, value) in self.parameters.iter().filter(|(name, _)| is_amz(name) && is_signed(name)) {
+            let (name, value) = header(name, value)?;
+            self.parts.headers.entry(name).or_insert(value);
+        }
+        Ok(())
     }
 
     /// Version 2 signs some parameters as headers, so they become headers before the signature is verified.
@@ -64,13 +76,13 @@ impl RequestHead {
         Ok(())
     }
 
-    /// Turns the `x-amz-*` query parameters of a presigned URL into headers. Call this once the signature is verified.
+    /// Turns the parameters that stand for headers in a presigned URL into those. Call this once the signature is verified.
     pub fn adopt_parameters(&mut self) -> Result<()> {
         // AWS's JavaScript SDK presigns an upload with the checksum of an empty body, which says nothing of the real one.
         if self.parameter(CRC32) == Some("AAAAAA==") {
             self.parameters.retain(|name, _| name != CRC32 && name != "x-amz-sdk-checksum-algorithm");
         }
-        for (name, value) in self.parameters.extract_if(.., |name, _| is_amz(name)) {
+        for (name, value) in self.parameters.extract_if(.., |name, _| query::is_header(name)) {
             let (name, value) = header(&name, &value)?;
             self.parts.headers.insert(name, value);
         }
@@ -162,4 +174,19 @@ fn split(path: &str) -> Result<(String, String)> {
 pub(super) fn decode(text: &str) -> Result<String> {
     let decoded = percent_decode_str(text).decode_utf8();
     decoded.map(String::from).map_err(|_| Error::bad("InvalidURI", "a name is not percent-encoded UTF-8"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_may_repeat_or_replace_headers_in_its_query() {
+        let url = "/b/k?Cache-Control=c&Content-Type=t&x-amz-meta-Ab=v&X-Amz-SignedHeaders=host%3Bx-amz-meta-ab";
+        let mut head = RequestHead::parse(hyper::Request::put(url).body(()).unwrap().into_parts().0, &[]).unwrap();
+        assert_eq!((head.header("x-amz-meta-ab"), head.parts.headers.len()), (Some("v"), 1));
+        head.adopt_parameters().unwrap();
+        assert_eq!((head.header("content-type"), head.header("cache-control")), (Some("t"), None));
+        assert!(head.parameters.is_empty());
+    }
 }

@@ -23,9 +23,15 @@ pub(super) fn is_defined(name: &str) -> bool {
         || DEFINED.split(' ').any(|defined| defined == name)
 }
 
-/// Whether a parameter stands for a header in a link of Signature Version 2.
-pub(super) fn is_header(name: &str) -> bool {
+/// Whether a parameter stands for a header in a link.
+pub(crate) fn is_header(name: &str) -> bool {
     is_amz(name) || link::HEADERS.iter().any(|header| header.eq_ignore_ascii_case(name))
+}
+
+/// Whether a parameter only repeats a header, as in the links of AWS's JavaScript SDK 2. Version 2 does not sign it, so it
+/// must have no effect.
+pub(super) fn is_copied_header(name: &str) -> bool {
+    CONTENT_HEADERS.iter().any(|header| header.eq_ignore_ascii_case(name))
 }
 
 /// Decodes the pairs whose names are wanted. A signature does not cover their order, so a name may occur only once.
