@@ -8,7 +8,7 @@ pub mod document;
 pub mod head;
 pub mod link;
 pub mod metadata;
-pub(crate) mod query;
+pub mod query;
 pub mod range;
 pub mod reply;
 pub mod supported;

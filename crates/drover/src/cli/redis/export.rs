@@ -49,7 +49,11 @@ pub async fn run(global: &Global, args: &ExportArgs, output: &mut Output) -> any
     drop(copier);
     report.different.extend(write);
     let (exit, state, summary) = if !report.different.is_empty() {
-        (Exit::No, "different", format!("the copy differs from Drover; stop the clients of both, {REPEAT}"))
+        (
+            Exit::No,
+            "different",
+            format!("the copy differs from Drover; stop the clients of both and any eviction, {REPEAT}"),
+        )
     } else if !report.omitted.is_empty() {
         (Exit::No, "partial", format!("the target refused what is listed; correct that, {REPEAT}"))
     } else {
