@@ -1,6 +1,6 @@
 //! Resources shared by a node's stores, and management of the stores' directories.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -115,19 +115,29 @@ impl EnvResources {
 }
 
 /// The directories of open stores.
-#[derive(Default)]
 struct OpenDirs {
-    dirs: Mutex<HashSet<PathBuf>>,
+    dirs: Mutex<BTreeSet<PathBuf>>,
     closed: Condvar,
 }
+
+/// Shared by all environments of the process. RocksDB's own lock is not enough: before it takes that lock, it rotates
+/// the store's info log, and fails if the current owner deletes the same files.
+static OPEN: OpenDirs = OpenDirs { dirs: Mutex::new(BTreeSet::new()), closed: Condvar::new() };
 
 /// Marks a directory as in use. The store holds it until it is completely closed.
 pub(crate) struct OpenDir {
     path: PathBuf,
-    registry: Arc<OpenDirs>,
 }
 
 impl OpenDir {
+    fn mark(dir: &Path) -> Result<Self, StoreError> {
+        let path = absolute(dir);
+        if !OPEN.dirs.lock().insert(path.clone()) {
+            return Err(StoreError::InUse { path });
+        }
+        Ok(Self { path })
+    }
+
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -135,8 +145,8 @@ impl OpenDir {
 
 impl Drop for OpenDir {
     fn drop(&mut self) {
-        self.registry.dirs.lock().remove(&self.path);
-        self.registry.closed.notify_all();
+        OPEN.dirs.lock().remove(&self.path);
+        OPEN.closed.notify_all();
     }
 }
 
@@ -144,7 +154,6 @@ impl Drop for OpenDir {
 #[derive(Clone)]
 pub struct StoreEnv {
     resources: Arc<EnvResources>,
-    open: Arc<OpenDirs>,
 }
 
 impl StoreEnv {
@@ -157,7 +166,7 @@ impl StoreEnv {
         let mut resources = EnvResources::new(options)?;
         resources.env.set_background_threads(threads);
         resources.env.set_high_priority_background_threads(threads);
-        Ok(Self { resources: Arc::new(resources), open: Arc::default() })
+        Ok(Self { resources: Arc::new(resources) })
     }
 
     /// Lets all stores keep the timestamp bounds of their rows on disk, which release 0.5 does not. Without them, a
@@ -181,7 +190,7 @@ impl StoreEnv {
     /// [`StoreError::InUse`] if the store is already open, [`StoreError::NewerFormat`], [`StoreError::NotAStore`],
     /// [`StoreError::Corruption`], or a disk error.
     pub fn open(&self, dir: &Path) -> Result<Arc<GroupStore>, StoreError> {
-        let mark = self.mark_open(dir)?;
+        let mark = OpenDir::mark(dir)?;
         install::recover(mark.path())?;
         GroupStore::open(mark, &self.resources)
     }
@@ -193,7 +202,7 @@ impl StoreEnv {
     /// [`StoreError::InUse`] if the store at `live_dir` is open, [`StoreError::NotAStore`] or
     /// [`StoreError::NewerFormat`] if the checkpoint is unusable, or a disk error.
     pub fn install(&self, checkpoint_dir: &Path, live_dir: &Path) -> Result<(), StoreError> {
-        let mark = self.mark_open(live_dir)?;
+        let mark = OpenDir::mark(live_dir)?;
         install::replace(checkpoint_dir, mark.path(), |_| Ok(()))
     }
 
@@ -202,7 +211,7 @@ impl StoreEnv {
     /// # Errors
     /// [`StoreError::InUse`] if the store is open, or a disk error.
     pub fn destroy(&self, dir: &Path) -> Result<(), StoreError> {
-        let mark = self.mark_open(dir)?;
+        let mark = OpenDir::mark(dir)?;
         install::remove(mark.path())
     }
 
@@ -211,21 +220,13 @@ impl StoreEnv {
     pub fn wait_closed(&self, dir: &Path, timeout: Duration) -> bool {
         let path = absolute(dir);
         let deadline = Instant::now() + timeout;
-        let mut dirs = self.open.dirs.lock();
+        let mut dirs = OPEN.dirs.lock();
         while dirs.iter().any(|open| open.starts_with(&path)) {
-            if self.open.closed.wait_until(&mut dirs, deadline).timed_out() {
+            if OPEN.closed.wait_until(&mut dirs, deadline).timed_out() {
                 return !dirs.iter().any(|open| open.starts_with(&path));
             }
         }
         true
-    }
-
-    fn mark_open(&self, dir: &Path) -> Result<OpenDir, StoreError> {
-        let path = absolute(dir);
-        if !self.open.dirs.lock().insert(path.clone()) {
-            return Err(StoreError::InUse { path });
-        }
-        Ok(OpenDir { path, registry: self.open.clone() })
     }
 }
 

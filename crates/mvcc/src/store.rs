@@ -452,8 +452,8 @@ impl GroupStore {
     }
 }
 
-/// Maps a refusal of RocksDB's lock to [`StoreError::InUse`]. Another process, or another environment in this
-/// process, holds the lock.
+/// Maps a refusal of RocksDB's lock to [`StoreError::InUse`]. Another process holds the lock, or this one does
+/// outside of an environment.
 fn locked_elsewhere(path: &Path, error: StoreError) -> StoreError {
     let refusals = ["/LOCK: Resource temporarily unavailable", "lock hold by current process"];
     match error {

@@ -1,5 +1,6 @@
 //! Tests crash durability and the creation and installation of checkpoints.
 
+use std::os::unix::fs::MetadataExt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -174,8 +175,12 @@ fn installing_a_checkpoint_requires_a_closed_store() {
 fn store_cannot_be_opened_twice_even_across_environments() {
     let fixture = Fixture::new();
     assert!(matches!(fixture.env.open(fixture.store.dir()), Err(StoreError::InUse { .. })));
+    let info_log = || std::fs::metadata(fixture.store.dir().join("LOG")).unwrap().ino();
+    let before = info_log();
     let other = env().open(fixture.store.dir());
     assert!(matches!(other, Err(StoreError::InUse { .. })), "{other:?}");
+    assert_eq!(info_log(), before, "the refused attempt rotated the open store's log");
+    assert!(matches!(env().destroy(fixture.store.dir()), Err(StoreError::InUse { .. })));
     apply(&fixture.store, 1, 0);
     assert_eq!(state(&fixture.store), Some(1), "the open store still works");
 }
