@@ -47,7 +47,7 @@ impl Audit {
     /// The cluster version that introduced the command.
     pub const SINCE: Version = Version::new(0, 6);
     /// Starts the stored details of such an event, and of no other.
-    pub(crate) const MARK: &str = "requested ";
+    pub const MARK: &str = "requested ";
 }
 
 /// Why the catalog refused a command. Nothing was changed.
