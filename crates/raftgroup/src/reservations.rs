@@ -20,7 +20,7 @@ use drover_seams::blocking;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, OnceCell, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -34,8 +34,10 @@ const MAX_RESERVATIONS: usize = 128;
 const MAX_ACTIVE: Duration = Duration::from_secs(300);
 /// Time for a refused write to come back. It exceeds a coordinator's longest backoff plus a slow round trip.
 const RETRY_WINDOW: Duration = Duration::from_millis(400);
-/// How often an active reservation checks whether earlier locks on its keys are gone.
+/// How often a reservation checks whether the locks on its keys are gone.
 const LOCK_POLL: Duration = Duration::from_millis(2);
+/// Time for a holder to resolve its locks after it has released its reservation.
+const CLEANUP_WINDOW: Duration = Duration::from_millis(400);
 
 /// The bytes of an auxiliary id that name its holder.
 const HOLDER_BYTES: usize = 12;
@@ -60,6 +62,8 @@ struct Slot {
     delayed: TaskTracker,
     /// Whether a write ran out of time waiting and will be sent again.
     refused: AtomicBool,
+    /// Set when the keys have no locks after the end. One delayed write polls for all.
+    unlocked: OnceCell<()>,
 }
 
 impl Slot {
@@ -160,6 +164,7 @@ impl Reservations {
             ended: CancellationToken::new(),
             delayed: TaskTracker::new(),
             refused: AtomicBool::new(false),
+            unlocked: OnceCell::new(),
         });
         state.queue.push(Arc::clone(&slot));
         Ok(slot)
@@ -249,16 +254,20 @@ impl Group {
                 for writes in activation.await.map_err(|_| ended_early())? {
                     writes.wait().await;
                 }
-                while self.has_locks(&slot.reservation, observed)? {
-                    tokio::time::sleep(LOCK_POLL).await;
-                }
-                Ok::<_, Error>(())
+                self.wait_unlocked(&slot.reservation, observed).await
             };
             leadership.wait(deadline, slot.ended.run_until_cancelled(drained)).await?.ok_or_else(ended_early)??;
             unless_granted.disarm();
             Ok(())
         }
         .boxed()
+    }
+
+    async fn wait_unlocked(&self, reservation: &Reservation, observed: Option<CatalogVersion>) -> Result<(), Error> {
+        while self.has_locks(reservation, observed)? {
+            tokio::time::sleep(LOCK_POLL).await;
+        }
+        Ok(())
     }
 
     fn has_locks(&self, reservation: &Reservation, observed: Option<CatalogVersion>) -> Result<bool, Error> {
@@ -302,8 +311,17 @@ impl Group {
             return Err(Error::naming_key(Reason::TxnConflict, &before, key, after));
         }
         // Leave time to respond, or the coordinator would have to treat the outcome as unknown.
-        let timeout = deadline.saturating_duration_since(Instant::now()) / 2;
-        leadership.wait(deadline, leadership.reservations.admit_after(&blockers, timeout)).await?
+        let timeout = || deadline.saturating_duration_since(Instant::now()) / 2;
+        let in_flight = leadership.wait(deadline, leadership.reservations.admit_after(&blockers, timeout())).await??;
+        // A holder resolves its locks after its release. If they refused this write, it would lose its turn to the next
+        // holder, and then meet that one's locks. The write's own checks report any lock or error that remains.
+        let observed = op.observed_version;
+        let mut cleanups = Vec::new();
+        for slot in &blockers {
+            cleanups.push(slot.unlocked.get_or_try_init(move || self.wait_unlocked(&slot.reservation, observed)));
+        }
+        let _ = tokio::time::timeout(timeout().min(CLEANUP_WINDOW), join_all(cleanups)).await;
+        Ok(in_flight)
     }
 
     /// Whether `prepare` repeats the primary's prepare of a committed transaction, whose outcome apply must return.

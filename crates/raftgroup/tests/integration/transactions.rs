@@ -6,8 +6,8 @@ use drover_fsm::{Command, TimedWrite, ValidationLimits};
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{End, Interval};
 use drover_kv::{
-    Attempt, Error, Mutation, Outcome, ReadOp, ReadReply, ReadSet, Reason, RefreshRequest, TxnCommit, TxnId, TxnRef,
-    TxnWrite, Update, WriteKind,
+    Attempt, Error, Mutation, Outcome, ReadOp, ReadReply, ReadSet, Reason, RefreshRequest, Reservation, TxnCommit,
+    TxnId, TxnPrepare, TxnRef, TxnResolve, TxnWrite, Update, Verdict, WriteKind,
 };
 use drover_raftgroup::GroupOptions;
 use futures::FutureExt;
@@ -255,5 +255,31 @@ async fn deleted_keys_in_a_range_that_was_read_do_not_count_as_rows() {
         assert_eq!(reason(&error), (Reason::BatchTooLarge, false));
         assert!(error.message.contains("more than 10 keys in one group, deleted and expired ones included"), "{error}");
     }
+    fixture.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_that_waited_for_a_reservation_is_not_refused_by_the_locks_of_its_holder() {
+    let dir = tempfile::tempdir().unwrap();
+    let fixture = Fixture::open(dir.path()).await;
+    let start_ts = fixture.put("a", "old").await.unwrap();
+    let txn = TxnRef { id: TxnId([1; 16]), attempt: Attempt { number: 1, coordinator: 0 } };
+    let step = |step| fixture.write(WriteKind::Txn(Box::new(step)), None);
+    let reserve = |lease| {
+        fixture.group.serve_reservation(Reservation::new(txn.id, vec![Interval::point("a")], lease), observed(), soon())
+    };
+    let (primary, mutations) = ("p".into(), vec![Mutation { key: "a".into(), update: Update::Delete }]);
+    let prepare = TxnPrepare { txn, start_ts, primary, fingerprint: 0, ttl_ms: 60_000, supersedes: false, mutations };
+    reserve(Reservation::MAX_LEASE).await.unwrap();
+    let mut write = Box::pin(fixture.put("a", "new"));
+    assert!(write.as_mut().now_or_never().is_none());
+    step(TxnWrite::Prepare(prepare)).await.unwrap();
+
+    reserve(Duration::ZERO).await.unwrap();
+    assert_eq!(write.as_mut().now_or_never(), None);
+    let resolve = TxnResolve { txn, start_ts, verdict: Verdict::RolledBack, keys: vec!["a".into()] };
+    step(TxnWrite::Resolve(resolve)).await.unwrap();
+    write.await.unwrap();
+    assert_eq!(fixture.get("a", None).await.unwrap().0.as_deref(), Some("new"));
     fixture.close().await;
 }
