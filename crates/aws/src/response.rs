@@ -74,7 +74,7 @@ fn message_member(name: &str) -> &'static str {
 
 fn finish(head: Builder, content_type: &'static str, request_id: String, body: Vec<u8>) -> Response<Vec<u8>> {
     head.header(CONTENT_TYPE, HeaderValue::from_static(content_type))
-        .header(HeaderName::from_static("x-amz-crc32"), crc_fast::crc32_iso_hdlc(&body))
+        .header(HeaderName::from_static("x-amz-crc32"), crc32fast::hash(&body))
         .header(HeaderName::from_static("x-amzn-requestid"), request_id)
         .body(body)
         .expect("no header has text from the client")

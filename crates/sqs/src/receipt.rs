@@ -23,7 +23,7 @@ impl Receipt {
     pub fn handle(&self, queue: &Name) -> String {
         // The sequence number comes first, so that no handle starts with a hyphen and looks like a flag.
         let mut bytes = [self.sequence.0.to_be_bytes(), self.generation.0, self.token.0].concat();
-        bytes.extend(crc_fast::crc32_iso_hdlc(&[queue.as_str().as_bytes(), &bytes].concat()).to_be_bytes());
+        bytes.extend(crc32fast::hash(&[queue.as_str().as_bytes(), &bytes].concat()).to_be_bytes());
         URL_SAFE_NO_PAD.encode(bytes)
     }
 

@@ -160,7 +160,7 @@ fn slot(kind: Kind, record: MarkRecord) -> [u8; SLOT_LEN] {
     slot[8..16].copy_from_slice(&record.number.to_le_bytes());
     slot[16..24].copy_from_slice(&record.values[0].to_le_bytes());
     slot[24..32].copy_from_slice(&record.values[1].to_le_bytes());
-    let checksum = crc_fast::crc32_iso_hdlc(&slot[..CHECKED_LEN]);
+    let checksum = crc32fast::hash(&slot[..CHECKED_LEN]);
     slot[CHECKED_LEN..CHECKED_LEN + 4].copy_from_slice(&checksum.to_le_bytes());
     slot
 }
@@ -221,7 +221,7 @@ mod tests {
         let slot = slot(Kind::Rewritten, MarkRecord { number: 2, values: [7, 4096] });
         let golden = b"\x01\x02\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\0\x10\0\0\0\0\0\0";
         assert_eq!(slot[..32], golden[..]);
-        assert_eq!(slot[32..36], crc_fast::crc32_iso_hdlc(golden).to_le_bytes());
+        assert_eq!(slot[32..36], crc32fast::hash(golden).to_le_bytes());
         assert_eq!(slot[36..], [0; 28]);
         assert_eq!(
             parse(&example()),

@@ -154,9 +154,9 @@ fn extent(bytes: &[u8]) -> Option<(usize, usize)> {
 
 /// Whether `bytes` ends with the checksum of the preceding bytes.
 fn has_valid_checksum(bytes: &[u8], signature: u32) -> bool {
-    bytes.split_last_chunk::<CHECKSUM_LEN>().is_some_and(|(content, checksum)| {
-        crc_fast::crc32_iso_hdlc(content) == u32::from_le_bytes(*checksum) ^ signature
-    })
+    bytes
+        .split_last_chunk::<CHECKSUM_LEN>()
+        .is_some_and(|(content, checksum)| crc32fast::hash(content) == u32::from_le_bytes(*checksum) ^ signature)
 }
 
 /// Builds a file that passes [`check`], with one batch per element of `contents`.
@@ -183,7 +183,7 @@ pub(crate) fn write_checksums(file: &mut [u8], signature: u32) {
         let (entries, items) = batch[BATCH_HEADER_LEN..].split_at_mut(items - BATCH_HEADER_LEN);
         for (part, signature) in [(entries, 0), (items, signature)] {
             if let Some((content, checksum)) = part.split_last_chunk_mut::<CHECKSUM_LEN>() {
-                *checksum = (crc_fast::crc32_iso_hdlc(content) ^ signature).to_le_bytes();
+                *checksum = (crc32fast::hash(content) ^ signature).to_le_bytes();
             }
         }
         rest = following;
