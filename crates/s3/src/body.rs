@@ -81,6 +81,7 @@ impl<'a> Body<'a> {
     /// publish what it has.
     pub async fn store(mut self, writer: &mut Writer) -> Result<Digests> {
         self.compute(Algorithm::of(writer.upload().and_then(|upload| upload.checksum.as_ref()))?)?;
+        self.algorithm.get_or_insert(Algorithm::DEFAULT);
         // Count the transfer as blocked time, because its duration depends on the size and the client, not on the
         // port's health.
         let _transfer = trace::span(Phase::Blocked);

@@ -51,9 +51,11 @@ pub(super) async fn list(Call { head, user, storage, .. }: Call<'_>) -> Result<R
     let mut xml = Xml::new("ListAllMyBucketsResult");
     xml.owner().open("Buckets");
     let has_options = LIST_OPTIONS.iter().any(|name| head.parameter(name).is_some());
+    // Every region has every bucket.
+    let region = head.parameter("bucket-region").filter(|region| !region.is_empty()).unwrap_or(REGION);
     for (name, created_ms) in buckets.iter().take(limit) {
         xml.open("Bucket").text("Name", name).time("CreationDate", *created_ms);
-        xml.optional("BucketRegion", has_options.then_some(REGION)).close();
+        xml.optional("BucketRegion", has_options.then_some(region)).close();
     }
     let next = (buckets.len() > limit).then(|| &buckets[limit - 1].0);
     Ok(xml.close().optional("ContinuationToken", next).optional("Prefix", head.parameter("prefix")).into())

@@ -39,8 +39,9 @@ pub(super) async fn object(call: Call<'_>) -> Result<Reply> {
     };
     let is_in_place = path.bucket() == head.bucket && path.key() == head.key;
     if is_in_place {
-        if !has_headers && requested.is_none() {
-            return Err(Error::request("a copy of an object onto itself must replace its metadata or checksum"));
+        if !has_headers && requested.is_none() && head.header("x-amz-storage-class").is_none_or(str::is_empty) {
+            let why = "a copy of an object onto itself must replace its metadata, checksum or storage class";
+            return Err(Error::request(why));
         }
         // Check the client's conditions now, and make the write conditional on the ETag that was read. Otherwise it
         // could bring back data that another client has replaced since.
@@ -48,6 +49,8 @@ pub(super) async fn object(call: Call<'_>) -> Result<Reply> {
             return Err(Error::precondition("If-None-Match".into()));
         }
         conditions.if_match = vec![old.digests.etag.clone()];
+        // The ETag does not cover the headers and tags. Only a copy that replaces just those stores no old ones.
+        conditions.metadata = (!has_headers || requested.is_some()).then(|| old.metadata.clone());
     }
     let written = if is_in_place && requested.is_none() {
         storage.set_metadata(user, &path, metadata, has_tags, conditions).await
@@ -111,7 +114,7 @@ async fn transfer(
     if range.end - range.start > SHORT_BYTES {
         call.accepted.notify_one();
     }
-    let (mut start, mut hasher) = (range.start, Hasher::new(algorithm));
+    let (mut start, mut hasher) = (range.start, Hasher::new(algorithm.or(Some(Algorithm::DEFAULT))));
     while start < range.end {
         // Read only what the writer has memory for. If a copy waited for that while it held a chunk of its source,
         // copies could deadlock.

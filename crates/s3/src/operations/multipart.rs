@@ -45,7 +45,8 @@ pub(super) async fn complete(call: Call<'_>) -> Result<Reply> {
     }
     let parts = document.children.iter().map(listed_part).collect::<Result<_>>()?;
     let combine = Box::new(move |upload: &Upload, parts: &[Part]| {
-        let digests = checksum::combine(upload.checksum.as_ref().or(given.as_ref()), parts)?;
+        let default = checksum::default_for(parts).filter(|_| given_type.is_none());
+        let digests = checksum::combine(upload.checksum.as_ref().or(given.as_ref()).or(default.as_ref()), parts)?;
         if size.is_some_and(|size| size != parts.iter().map(|part| part.blob.size).sum::<u64>()) {
             return Err(store::Error::WrongSize);
         }

@@ -81,12 +81,13 @@ impl drover_socket::Service for Router {
 impl Connection {
     async fn respond(self: Arc<Self>, request: Request<Incoming>) -> Response<Outbound> {
         let (expects_continue, progress) = (request.headers().contains_key(EXPECT), Arc::new(Progress::default()));
+        let url = request.uri().clone();
         let mut call = Box::pin(Arc::clone(&self).answer(request, Arc::clone(&progress)));
         let (mut reply, has_read) = tokio::select! {
             biased;
-            (result, has_read) = &mut call => (result.unwrap_or_else(Reply::from), has_read),
+            (result, has_read) = &mut call => (result.unwrap_or_else(|error| Reply::failure(&error, url.path())), has_read),
             () = progress.accepted.notified().then(|()| sleep(MAX_SILENCE)) => {
-                (Reply::pending(call.map(|(result, _)| result).boxed()), false)
+                (Reply::pending(call.map(|(result, _)| result).boxed(), url.path().to_owned()), false)
             }
         };
         if let Some(headers) = progress.cors.get() {
@@ -96,7 +97,7 @@ impl Connection {
         }
         // Close the connection if the body was never requested. Without a `100 Continue`, the client's next bytes could
         // be either the body or another request.
-        self.send(if expects_continue && !has_read { reply.header("connection", "close") } else { reply })
+        self.send(if expects_continue && !has_read { reply.header("connection", "close") } else { reply }, url.path())
     }
 
     /// Runs and records a request. Also returns whether it read any of the body.
@@ -176,12 +177,13 @@ impl Connection {
         Ok(cors::evaluate(&rules, head).unwrap_or_default())
     }
 
-    fn send(&self, Reply { mut head, content }: Reply) -> Response<Outbound> {
+    fn send(&self, Reply { mut head, content }: Reply, resource: &str) -> Response<Outbound> {
         if guards::on(Guard::PagesConfined) {
             head = head.header(X_CONTENT_TYPE_OPTIONS, "nosniff").header(CONTENT_SECURITY_POLICY, "sandbox");
         }
         head.body(self.charge(content)).unwrap_or_else(|error| {
-            self.send(Error::new(500, "InternalError", &format!("a stored header is invalid: {error}")).into())
+            let error = Error::new(500, "InternalError", &format!("a stored header is invalid: {error}"));
+            self.send(Reply::failure(&error, resource), resource)
         })
     }
 

@@ -18,6 +18,8 @@ const DELETIONS: usize = 100;
 pub(crate) struct Conditions {
     pub if_match: Vec<String>,
     pub if_none_match: Vec<String>,
+    /// The metadata that the object must still have, because the write stores it again.
+    pub metadata: Option<Metadata>,
     /// A digest that identifies one put or copy across the SDK's retries. Empty if the client sent no invocation id.
     pub request: Vec<u8>,
     /// Whether an earlier attempt of `request` may have committed.
@@ -33,6 +35,9 @@ impl Conditions {
         let differs = !self.if_match.is_empty() && !matches(&self.if_match);
         if (differs || matches(&self.if_none_match)) && guards::on(Guard::ObjectConditionsHold) {
             return Err(Error::PreconditionFailed(if differs { "If-Match" } else { "If-None-Match" }));
+        }
+        if self.metadata.as_ref().is_some_and(|metadata| *metadata != present.metadata) {
+            return Err(Error::Collected);
         }
         Ok(())
     }

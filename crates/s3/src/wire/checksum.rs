@@ -33,12 +33,16 @@ enum Function {
 static ALL: [Algorithm; 5] = [
     Algorithm::new("CRC32", "x-amz-checksum-crc32", 4, Function::Crc(CrcAlgorithm::Crc32IsoHdlc)),
     Algorithm::new("CRC32C", "x-amz-checksum-crc32c", 4, Function::Crc(CrcAlgorithm::Crc32Iscsi)),
-    Algorithm::new("CRC64NVME", "x-amz-checksum-crc64nvme", 8, Function::Crc(CrcAlgorithm::Crc64Nvme)),
+    Algorithm::DEFAULT,
     Algorithm::new("SHA1", "x-amz-checksum-sha1", 20, Function::Sha(&SHA1_FOR_LEGACY_USE_ONLY)),
     Algorithm::new("SHA256", "x-amz-checksum-sha256", 32, Function::Sha(&SHA256)),
 ];
 
 impl Algorithm {
+    /// The algorithm for data whose writer names none.
+    pub const DEFAULT: Self =
+        Self::new("CRC64NVME", "x-amz-checksum-crc64nvme", 8, Function::Crc(CrcAlgorithm::Crc64Nvme));
+
     const fn new(name: &'static str, header: &'static str, bytes: usize, function: Function) -> Self {
         Self { name, header, bytes, function }
     }
@@ -124,6 +128,13 @@ pub(crate) fn given_etag(head: &RequestHead) -> Result<Option<String>> {
 
 fn etag(md5: [u8; 16]) -> String {
     format!("{:032x}", u128::from_be_bytes(md5))
+}
+
+/// The default algorithm and type, if every part has such a checksum.
+pub(crate) fn default_for(parts: &[Part]) -> Option<Checksum> {
+    let has_it =
+        |part: &Part| part.digests.checksum.as_ref().is_some_and(|one| one.algorithm == Algorithm::DEFAULT.name);
+    parts.iter().all(has_it).then(|| Algorithm::DEFAULT.checksum(Vec::new()))
 }
 
 /// The digests of an object that consists of `parts`. Its checksum has the algorithm and type of `kind`.

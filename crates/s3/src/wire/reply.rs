@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, StreamExt};
 use hyper::http::response::Builder;
 use tokio::time::timeout;
@@ -32,12 +32,19 @@ impl Reply {
         Self::with_id(status, &request_id())
     }
 
+    /// An error response. `resource` is the path of the request.
+    pub fn failure(error: &Error, resource: &str) -> Self {
+        let id = request_id();
+        Self::with_id(error.status, &id).xml(Xml::failure(error, resource, &id))
+    }
+
     /// Sends 200 at once, white space while `call` runs, and then its XML or its error.
-    pub fn pending(call: BoxFuture<'static, Result<Self>>) -> Self {
-        let rest = stream::try_unfold(Some(call), |call| async move {
+    pub fn pending(call: BoxFuture<'static, Result<Self>>, resource: String) -> Self {
+        let late = move |error: Error| error.late().map(|late| Self::failure(&late, &resource)).ok_or(error);
+        let rest = stream::try_unfold(Some(call.map(|result| result.or_else(late))), |call| async move {
             let Some(mut call) = call else { return Ok(None) };
             let Ok(result) = timeout(KEEP_ALIVE, &mut call).await else { return Ok(Some((" ".into(), Some(call)))) };
-            match result.or_else(|error| error.late().map(Self::from).ok_or(error))?.content {
+            match result?.content {
                 Content::Text(xml) => Ok(Some((Bytes::from(xml).slice(DECLARATION.len()..), None))),
                 Content::Data(_) => unreachable!("a long call returns XML"),
             }
@@ -85,13 +92,6 @@ impl Reply {
 impl From<&mut Xml> for Reply {
     fn from(xml: &mut Xml) -> Self {
         Self::new(200).xml(xml.finish())
-    }
-}
-
-impl From<Error> for Reply {
-    fn from(error: Error) -> Self {
-        let id = request_id();
-        Self::with_id(error.status, &id).xml(Xml::failure(&error, &id))
     }
 }
 

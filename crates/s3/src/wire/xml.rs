@@ -23,11 +23,12 @@ impl Xml {
     }
 
     /// An error document. It has no namespace, because SDKs would not recognize it with one.
-    pub fn failure(error: &Error, request_id: &str) -> String {
+    pub fn failure(error: &Error, resource: &str, request_id: &str) -> String {
         let mut xml = Self { out: DECLARATION.to_owned(), open: Vec::new() };
         xml.open("Error")
             .error(error)
             .optional("Condition", error.condition.as_ref())
+            .text("Resource", resource)
             .text("RequestId", request_id)
             .finish()
     }

@@ -42,6 +42,8 @@ TOLERATED: dict[str, Rule] = {
     r"PutObject 400 Code": values("BadDigest", "XAmzContentChecksumMismatch"),
     # MinIO predates checksum types.
     r".* x-amz-checksum-type": only_drover,
+    # MinIO predates S3's default checksum.
+    r".* (x-amz-checksum-crc64nvme|(.*/)?ChecksumCRC64NVME)|CompleteMultipartUpload 200 ChecksumType": only_drover,
     # S3's listings name each object's kind of checksum.
     r"ListObjects.* 200 Contents.*/Checksum(Algorithm|Type)": only_drover,
     # MinIO's copies lose the checksum and `Expires`, which S3's keep.

@@ -31,6 +31,7 @@ async fn a_bucket_goes_through_every_kind_of_operation() {
     assert_eq!(client.get("/state?max-keys=1").await.all("NextMarker"), [""; 0]);
     assert_eq!(client.get("/state?max-keys=1&delimiter=/").await.all("NextMarker"), ["big"]);
     assert_eq!(client.get("/?prefix=s").await.all("BucketRegion"), ["us-east-1"]);
+    assert_eq!(client.get("/?bucket-region=eu-west-1").await.all("BucketRegion"), ["eu-west-1"]);
     let token = first.all("NextContinuationToken")[0];
     let second = client.get(&format!("/state?list-type=2&delimiter=/&continuation-token={token}")).await;
     assert_eq!((second.all("Key"), second.all("IsTruncated")), (vec!["whole"], vec!["false"]));
@@ -92,15 +93,21 @@ async fn read_and_copy(client: &Client) {
         );
         match status {
             ..400 => assert_eq!(reply.header("cache-control"), "a, b"),
-            _ => assert_eq!(reply.all("RequestId"), [reply.header("x-amz-request-id")]),
+            _ => assert_eq!(
+                [reply.all("Resource"), reply.all("RequestId")],
+                [["/state/dir/a"], [reply.header("x-amz-request-id")]]
+            ),
         }
     }
     let copy = [(SOURCE, "state%2Fdir%2Fa"), ("if-none-match", "*")];
-    client.ok("PUT", "/state/dir/b", &copy, "").await;
+    assert_eq!(client.ok("PUT", "/state/dir/b", &copy, "").await.all("ChecksumCRC64NVME"), ["rosUhgp5mIg="]);
     let onto_itself = [(SOURCE, "/state/dir/b"), ("x-amz-metadata-directive", "REPLACE"), ("if-match", "old")];
     for headers in [&copy[..], &[copy[0], ("x-amz-copy-source-if-match", "old")], &onto_itself] {
         assert_eq!(client.send("PUT", "/state/dir/b", headers, "").await.status, 412, "{headers:?}");
     }
+    assert_eq!(client.send("PUT", "/state/dir/b", &onto_itself[..1], "").await.code(), "InvalidRequest");
+    client.ok("PUT", "/state/dir/b", &[onto_itself[0], ("x-amz-storage-class", "STANDARD")], "").await;
+    assert_eq!(client.get("/state/dir/b").await.header("cache-control"), "a, b");
     client.ok("PUT", "/state/dir/b", &onto_itself[..2], "").await;
     let read = client.get("/state/dir/b?1699&v=%ff&v&response-content-type=a/b").await;
     assert_eq!([read.text(), read.header("cache-control"), read.header("content-type")], ["123456789", "", "a/b"]);
@@ -130,10 +137,30 @@ async fn upload_in_parts(client: &Client) {
     let part = client.ok("GET", "/state/big?partNumber=2", &[WITH_CHECKSUM], "").await;
     assert_eq!((&part.body[..], part.header("x-amz-mp-parts-count"), part.header(crc)), (&data[5 << 20..], "2", ""));
 
+    let upload = client.start_upload("/state/big", &[]).await;
+    let parts = completion(&[client.put(&format!("{upload}&partNumber=1"), "123456789").await]);
+    assert_eq!(client.ok("POST", &upload, &[], &parts).await.all("ChecksumCRC64NVME"), ["rosUhgp5mIg="]);
+
     let upload = client.start_upload("/state/big", &[("x-amz-checksum-algorithm", "CRC32")]).await;
     let parts = completion(&[client.put(&format!("{upload}&partNumber=1"), "123456789").await]);
     assert_eq!(client.send("POST", &upload, &[("if-none-match", "*")], &parts).await.status, 412);
     assert_eq!(client.ok("POST", &upload, &[], &parts).await.all("ChecksumCRC32"), ["7kxlUA==-1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_copy_onto_itself_undoes_no_concurrent_change_of_tags() {
+    let s3 = S3::start(Cluster::builder().nodes(1).data_groups(1)).await;
+    let client = &s3.client(1);
+    client.put("/state", "").await;
+    client.put("/state/k", content(1, 400_000)).await;
+    for round in 0..30 {
+        let tags = format!("<Tagging><TagSet><Tag><Key>round</Key><Value>{round}</Value></Tag></TagSet></Tagging>");
+        let copy = client.send("PUT", "/state/k", &[(SOURCE, "state/k"), ("x-amz-checksum-algorithm", "SHA256")], "");
+        let (copy, _) = tokio::join!(copy, client.ok("PUT", "/state/k?tagging", &[], tags));
+        assert!(matches!(copy.status, 200 | 503), "{copy:?}");
+        assert_eq!(client.get("/state/k?tagging").await.all("Value"), [round.to_string()]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
