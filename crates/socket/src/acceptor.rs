@@ -86,17 +86,19 @@ impl Acceptor {
         tcp.peek(&mut first).await?;
         let stream = match (&self.certificates, first) {
             // Boxed, or the task of every connection would keep the space for a handshake.
-            (Some(certificates), [HANDSHAKE_RECORD]) => match Box::pin(certificates.accept(tcp, protocol)).await {
-                Ok(stream) => {
-                    (info.is_tls, info.subject) = (true, stream.subject().cloned());
-                    stream
+            (Some(certificates), [HANDSHAKE_RECORD]) => {
+                match Box::pin(certificates.accept_or_identify(tcp, protocol)).await {
+                    Ok(stream) => {
+                        (info.is_tls, info.subject) = (true, stream.subject().cloned());
+                        stream
+                    }
+                    Err((HandshakeError::Io(error), _)) => return Err(error),
+                    Err((error, claimed)) => {
+                        self.record_refusal(&info, claimed.as_ref().map_or("", Subject::name), &error.to_string());
+                        return Err(io::Error::other(error));
+                    }
                 }
-                Err(HandshakeError::Io(error)) => return Err(error),
-                Err(error) => {
-                    self.record_refusal(&info, &error.to_string());
-                    return Err(io::Error::other(error));
-                }
-            },
+            }
             // A node without certificates answers a TLS handshake in plaintext, from which the client can tell what is
             // wrong.
             _ => tcp.into(),
@@ -110,17 +112,17 @@ impl Acceptor {
             return Ok(());
         }
         let cause = "this node requires TLS, but the connection is plaintext";
-        self.record_refusal(info, cause);
+        self.record_refusal(info, "", cause);
         Err(Error::definite(
             Reason::FailedPrecondition,
             format!("{cause}; nothing was changed. Connect with TLS ({how})"),
         ))
     }
 
-    fn record_refusal(&self, info: &ConnectionInfo, cause: &str) {
+    fn record_refusal(&self, info: &ConnectionInfo, claimed: &str, cause: &str) {
         self.refusals.fetch_add(1, Ordering::Relaxed);
         if let Some(events) = self.events.get() {
-            events.failed_login("tls", info.remote, "", cause);
+            events.failed_login("tls", info.remote, claimed, cause);
         }
         let remote = info.remote.map(|remote| remote.ip().to_string()).unwrap_or_default();
         if self.throttle.allows(format!("{remote} {cause}"), Instant::now()) {

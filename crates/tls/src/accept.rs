@@ -10,7 +10,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
 use crate::certificates::Current;
-use crate::{Certificates, HandshakeError, Protocol, Stream};
+use crate::trust::ClientVerifier;
+use crate::{Certificates, HandshakeError, Protocol, Stream, Subject};
 
 /// How long a refused client has to read the alert.
 const LINGER: Duration = Duration::from_secs(1);
@@ -22,12 +23,24 @@ impl Certificates {
     /// # Errors
     /// If either side refuses the other, or the connection fails.
     pub async fn accept(self: &Arc<Self>, tcp: TcpStream, protocol: Protocol) -> Result<Stream, HandshakeError> {
+        self.accept_or_identify(tcp, protocol).await.map_err(|(error, _)| error)
+    }
+
+    /// Like [`Certificates::accept`], but an error also has the subject of a refused certificate. That is only a claim.
+    pub async fn accept_or_identify(
+        self: &Arc<Self>,
+        tcp: TcpStream,
+        protocol: Protocol,
+    ) -> Result<Stream, (HandshakeError, Option<Subject>)> {
         let Current { trust, identity, .. } = self.current();
-        let identity = identity.ok_or_else(|| HandshakeError::Refused("a server needs a certificate".to_owned()))?;
+        let Some(identity) = identity else {
+            return Err((HandshakeError::Refused("a server needs a certificate".to_owned()), None));
+        };
+        let verifier = ClientVerifier::new(&trust);
         let mut config = ServerConfig::builder_with_provider(Arc::clone(&trust.provider))
             .with_safe_default_protocol_versions()
             .expect("ring supports the default versions")
-            .with_client_cert_verifier(trust.clone())
+            .with_client_cert_verifier(verifier.clone())
             .with_cert_resolver(identity.resolver());
         config.alpn_protocols = protocol.alpn();
         config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -41,7 +54,8 @@ impl Certificates {
                     tokio::io::copy(&mut tcp, &mut tokio::io::sink()).await
                 };
                 let _ = tokio::time::timeout(LINGER, linger).await;
-                Err(HandshakeError::explain(error, "client", Some(identity.validity())))
+                let error = HandshakeError::explain(error, "client", Some(identity.validity()));
+                Err((error, verifier.refused.get().cloned()))
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Verifies certificates: webpki checks the chain, and this module the subject and the revocations.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
@@ -135,7 +135,22 @@ impl ServerCertVerifier for Trust {
     verify_signatures!(verify_tls12_signature, verify_tls13_signature);
 }
 
-impl ClientCertVerifier for Trust {
+/// Verifies the client of one handshake.
+#[derive(Debug)]
+pub(crate) struct ClientVerifier {
+    trust: Arc<Trust>,
+    webpki: Arc<dyn ClientCertVerifier>,
+    /// The subject of a refused certificate, which rustls's error does not carry.
+    pub refused: OnceLock<Subject>,
+}
+
+impl ClientVerifier {
+    pub fn new(trust: &Arc<Trust>) -> Arc<Self> {
+        Arc::new(Self { trust: Arc::clone(trust), webpki: Arc::clone(&trust.webpki), refused: OnceLock::new() })
+    }
+}
+
+impl ClientCertVerifier for ClientVerifier {
     /// Probes and the holders of tokens have no certificate.
     fn client_auth_mandatory(&self) -> bool {
         false
@@ -151,7 +166,13 @@ impl ClientCertVerifier for Trust {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.verify(Side::Client, leaf, intermediates, now).map(|()| ClientCertVerified::assertion())
+        let verified = self.trust.verify(Side::Client, leaf, intermediates, now);
+        if verified.is_err()
+            && let Ok(subject) = Certificate::parse(leaf).and_then(|leaf| leaf.subject)
+        {
+            self.refused.get_or_init(|| subject);
+        }
+        verified.map(|()| ClientCertVerified::assertion())
     }
 
     verify_signatures!(verify_tls12_signature, verify_tls13_signature);

@@ -1,4 +1,4 @@
-//! Audits the deletion of a whole table, queue, bucket or database.
+//! Audits what a port's client does to a whole table, queue, bucket or database, or to a setting of the cluster.
 
 use drover_catalog::RequestId;
 use drover_catalog::node::{Audit, Operation};
@@ -15,10 +15,19 @@ impl Session {
     /// # Errors
     /// If the catalog is unavailable. Definite, and the deletion must not start.
     pub fn audit_deletion(&self, action: &'static str, subject: String) -> BoxFuture<'_, Result<(), Error>> {
+        self.audit(action, subject, "a client deletes data; see `drover revert --to`")
+    }
+
+    /// Like [`Session::audit_deletion`], for a change of a setting. `subject` names the setting and its new value.
+    pub fn audit_setting(&self, action: &'static str, subject: String) -> BoxFuture<'_, Result<(), Error>> {
+        self.audit(action, subject, "a client changes a setting")
+    }
+
+    fn audit(&self, action: &'static str, subject: String, message: &'static str) -> BoxFuture<'_, Result<(), Error>> {
         let record = async move {
             let (front, to) = (self.front()?, self.next_timestamp(None).await?);
             let (actor, details) = (self.caller.name().unwrap_or("unnamed").to_owned(), format!("at {to}"));
-            tracing::info!(user = actor, action, subject, %to, "a client deletes data; see `drover revert --to`");
+            tracing::info!(user = actor, action, subject, %to, "{message}");
             if !front.has_version(Audit::SINCE).await? {
                 self.memory.ingress().events().record(LocalEvent { address: None, action, actor, subject, details });
                 return Ok(());

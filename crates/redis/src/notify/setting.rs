@@ -121,9 +121,9 @@ impl Notifications {
         if !store.attachment().has_version(SINCE_0_6).await? {
             return Err(Error::fatal("events need cluster version 0.6; nothing was changed; finish the upgrade"));
         }
+        client.session()?.audit_setting("config-set", format!("notify-keyspace-events {:?}", flags.text())).await?;
         let job = Job::from_fn(Vec::new(), vec![ROW], move |txn| Box::pin(write(txn, flags)));
         store.run_one(&store.attachment().background(), job).await?;
-        tracing::info!(user = client.session()?.caller().name(), flags = flags.text(), "set notify-keyspace-events");
         let nodes = node.host.peers().into_iter().chain([node.config.node.id]);
         let asked: Vec<_> = nodes.map(|id| peers::ask::<bool>(node, id, Question::ReloadNotifications(()))).collect();
         join_all(asked).await;

@@ -70,12 +70,15 @@ async fn deletions_and_failed_logins_of_every_port_reach_the_file() {
     assert_eq!(s3.send("DELETE", "/files", &[], "").await.status, 404);
     let mut redis = dial(&ada, &node.redis_address()).await;
     assert_eq!(pipeline(&mut redis, "SET k v; FLUSHDB; FLUSHALL").await, "OK; OK; OK");
+    for _ in 0..2 {
+        assert_eq!(text(&mut redis, "CONFIG SET notify-keyspace-events El").await, "OK");
+    }
     let mut events = root.audit_events(1000).await.unwrap();
     events.retain(|event| event.actor == "ada" || event.actor == "eve");
     assert_eq!(
         Vec::from_iter(events.iter().map(|event| format!("{} {}", event.action, event.subject))).join(", "),
         "delete-table table orders, purge-queue queue jobs, delete-queue queue jobs, delete-bucket bucket files, \
-         flush database 0, flush all databases"
+         flush database 0, flush all databases, config-set notify-keyspace-events \"lE\""
     );
     let to = events[4].details.strip_prefix("requested at ").unwrap();
     assert_eq!(Cli::of(&cluster).run(&format!("revert --keyspace redis --all --to {to} --yes")).await.code, 0);
@@ -105,6 +108,18 @@ async fn deletions_and_failed_logins_of_every_port_reach_the_file() {
         wait_line(&path, json!({"action": "login-failed", "subject": port, "actor": actor, "address": "127.0.0.1"}))
             .await;
     }
+    let leaked = cluster.certs().dialer(Some("eve"));
+    Cli::of(&cluster).text(&format!("cert revoke {}/client.eve.crt", cluster.certs().dir().display())).await;
+    let is_refused = async || {
+        let reply = AwsClient::new(leaked.clone(), &node.aws_address()).sqs("ListQueues", json!({})).await;
+        let lines = parse(&fs::read_to_string(&path).unwrap());
+        lines
+            .iter()
+            .any(|line| line["subject"] == "tls" && line["actor"] == "eve")
+            .then_some(())
+            .ok_or(format!("{reply:?}"))
+    };
+    wait_until("the name of a revoked certificate", TIMEOUT, is_refused).await.unwrap();
     assert!(!fs::read_to_string(&path).unwrap().contains(token.rsplit('_').nth(1).unwrap()));
 }
 
