@@ -47,7 +47,7 @@ pub use error::{ConfigError, Origin, Problem};
 pub use etcd::EtcdVersion;
 pub use hosts::HostNames;
 pub use patterns::KeyPatterns;
-pub use ports::{KeyspaceName, KeyspaceSpec, MasterName, PORTS, PortSpec};
+pub use ports::{KeyspaceName, KeyspaceSpec, MasterName, PORTS, PortSpec, RedisVersion};
 pub use read::Sources;
 #[doc(hidden)]
 pub use released::*;

@@ -162,6 +162,28 @@ impl SettingValue for MasterName {
     }
 }
 
+/// The value of `redis.version`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RedisVersion(String);
+
+impl RedisVersion {
+    /// The version as text.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl SettingValue for RedisVersion {
+    const KIND: Kind = Kind::Text("version");
+
+    fn from_text(text: &str) -> Result<Self, String> {
+        match text.split('.').map(str::parse::<u8>).collect::<Vec<_>>()[..] {
+            [Ok(major), Ok(minor), Ok(patch)] => Ok(Self(format!("{major}.{minor}.{patch}"))),
+            _ => Err(format!("{text:?} is not a version of Redis: write three numbers, such as 7.4.0")),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

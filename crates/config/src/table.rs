@@ -13,7 +13,7 @@ use super::bootstrap::{BootstrapGroup, BootstrapNode, RouteSpec};
 use super::etcd::EtcdVersion;
 use super::hosts::HostNames;
 use super::patterns::KeyPatterns;
-use super::ports::{KeyspaceName, MasterName};
+use super::ports::{KeyspaceName, MasterName, RedisVersion};
 use super::preset::PRESET;
 use super::read::Reader;
 use super::sizing::{Explicit, Memory};
@@ -530,6 +530,8 @@ group = 3
         "advertise" => advertise: Option<Address>;
         /// The master's name in Sentinel mode. Use the same one on all nodes.
         "sentinel_name" => sentinel_name: MasterName, default "mymaster";
+        /// The version that `INFO` and `HELLO` report. A higher one adds no command, but redis-py's cache needs 7.4.0.
+        "version" => version: RedisVersion, default "7.0.15";
         /// Keyspace of database 0; database N uses this name with `-N`. Defaults to `redis`.
         "keyspace" => keyspace: Option<KeyspaceName>;
         /// Lists whose popped elements return if their delivery fails, such as `celery*,queue:*`. Set it on all nodes.

@@ -22,9 +22,6 @@ pub(crate) use report::{info, report};
 pub(crate) use session::{auth, hello, quit, reset, select};
 pub(crate) use slow::slowlog;
 
-/// The release whose commands and replies the port follows.
-const REDIS_VERSION: &str = "7.0.15";
-
 pub(crate) async fn ping(_: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
     match args.rest() {
         [] => Ok(Reply::simple("PONG")),

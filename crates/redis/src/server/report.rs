@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use drover_front::Session;
 
-use super::{REDIS_VERSION, key_counts};
+use super::key_counts;
 use crate::{Args, Client, Node, Reply, Result};
 
 /// Returns the lines of a section, given whether the connection is in Sentinel mode.
@@ -40,13 +40,14 @@ pub(crate) async fn report(node: &Node, session: &Session, is_sentinel: bool, ar
 }
 
 fn server(node: &Node, is_sentinel: bool) -> String {
+    let redis_version = node.config.redis.version.as_str();
     let mode = if is_sentinel { "sentinel" } else { "standalone" };
     let (version, cluster, uptime) =
         (env!("CARGO_PKG_VERSION"), node.config.cluster.id, node.started.elapsed().as_secs());
     let (id, bits, port, days) = (node.config.node.id, usize::BITS, node.port(), uptime / 86_400);
     let keyspace = node.config.redis.keyspace.as_ref().map_or(drover_protocols::REDIS.name, |name| name.as_str());
     format!(
-        "redis_version:{REDIS_VERSION}\nredis_mode:{mode}\nserver_name:drover\ndrover_version:{version}\n\
+        "redis_version:{redis_version}\nredis_mode:{mode}\nserver_name:drover\ndrover_version:{version}\n\
          drover_cluster:{cluster}\ndrover_node:{id}\ndrover_keyspace:{keyspace}\narch_bits:{bits}\ntcp_port:{port}\n\
          uptime_in_seconds:{uptime}\nuptime_in_days:{days}\n"
     )

@@ -2,7 +2,6 @@
 
 use drover_resp::Protocol;
 
-use super::REDIS_VERSION;
 use super::clients::label;
 use crate::args::quoted;
 use crate::client::DEFAULT_USER;
@@ -71,7 +70,7 @@ pub(crate) async fn hello(client: &mut Client, mut args: Args<'_>) -> Result<Rep
     client.protocol = protocol;
     let fields = [
         ("server", Reply::bulk("redis")),
-        ("version", Reply::bulk(REDIS_VERSION)),
+        ("version", Reply::bulk(client.node.config.redis.version.as_str().to_owned())),
         ("proto", Reply::Integer(protocol as i64)),
         ("id", Reply::Integer(client.entry.id)),
         ("mode", Reply::bulk("standalone")),
