@@ -16,6 +16,8 @@ use super::import::{assert_ends, signal};
 use super::restore::{all, assert_continues_after, attached_keys, delete, grant, put_leased, revision};
 use super::{Etcd, dial, put, range};
 use crate::cli::Cli;
+use crate::port::with_all_ports;
+use crate::upgrade::mixed::{self, NEW, OLD};
 
 pub struct Target<'a> {
     drover: &'a Etcd,
@@ -208,4 +210,26 @@ async fn an_export_copies_20_000_keys_and_values_of_200_kb_during_moves() {
     churn.finish().await;
     assert_ends(export, 0, "").await;
     target.assert_exported().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn an_export_reads_from_the_last_release_and_notices_a_write_whichever_release_leads() {
+    let drover = Etcd::of(mixed::start(with_all_ports(Cluster::builder()).data_groups(1)).await.0);
+    let (source, target) = (drover.client(OLD.0), Target::prepare(&drover, &[], "").await);
+    grant(&source, 1, 3_600).await;
+    put_leased(&source, "first", 1).await;
+    target.assert_export("", 0, "verified 1 key").await;
+    target.assert_exported().await;
+    assert_eq!(attached_keys(&target.client, 1).await, attached_keys(&source, 1).await);
+    for leader in [OLD, NEW] {
+        for group in drover.cluster.groups() {
+            drover.cluster.lead(group, leader, TIMEOUT).await.unwrap();
+        }
+        let export = target.start_export("4s").await;
+        signal(&export, Signal::STOP);
+        source.call(put("late", "")).await.unwrap();
+        signal(&export, Signal::CONT);
+        assert_ends(export, 1, "which changed the key late").await;
+    }
 }

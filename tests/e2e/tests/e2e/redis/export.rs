@@ -13,6 +13,8 @@ use tokio::process::Child;
 use super::import::{EVERY_TYPE, EVERY_TYPE_READS, assert_same};
 use super::{Redis, call, pipeline, text};
 use crate::cli::Cli;
+use crate::port::with_all_ports;
+use crate::upgrade::mixed::{self, NEW, OLD};
 
 struct Setup {
     drover: Redis,
@@ -59,25 +61,26 @@ async fn assert_ends(export: Child, code: i32, part: &str) {
     assert!(!printed.contains("secret"), "{printed}");
 }
 
-async fn export_every_type(reference: ReferenceValkey) {
-    let mut setup = Setup::of(Redis::single().await, reference).await;
+async fn export_every_type(drover: Redis, reference: ReferenceValkey) -> Setup {
+    let mut setup = Setup::of(drover, reference).await;
     setup.fill(EVERY_TYPE).await;
     pipeline(&mut setup.source, "SELECT 15; SET far 1 EX 3600; PFADD log a b; SETBIT bits 9000000 1; SELECT 0").await;
     assert_ends(setup.export(), 0, "verified 262 keys").await;
     let reads = format!("{EVERY_TYPE_READS},PFCOUNT log,BITPOS bits 1");
     assert_same(&mut setup.source, &mut setup.target, &reads).await;
     assert_ends(setup.export(), 4, "is not empty").await;
+    setup
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_export_copies_every_type_with_its_expiry_and_consumer_groups() {
-    export_every_type(ReferenceValkey::start(&[]).await.unwrap()).await;
+    export_every_type(Redis::single().await, ReferenceValkey::start(&[]).await.unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn an_export_works_with_redis_7_0() {
-    export_every_type(ReferenceValkey::start_redis(&[]).await.unwrap()).await;
+    export_every_type(Redis::single().await, ReferenceValkey::start_redis(&[]).await.unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -217,4 +220,19 @@ async fn an_export_copies_collections_of_100_000_and_values_of_200_kb_during_mov
     let reads = "LRANGE list 0 -1,SCARD set,HLEN hash,ZRANGE zset 0 -1,XLEN stream,XPENDING stream g,XINFO GROUPS stream,\
                  GET value199,LINDEX jobs 199";
     assert_same(&mut setup.source, &mut setup.target, reads).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn an_export_reads_from_the_last_release_and_notices_a_write_whichever_release_leads() {
+    let drover = Redis::of(mixed::start(with_all_ports(Cluster::builder()).data_groups(1)).await.0);
+    let mut setup = export_every_type(drover, ReferenceValkey::start(&[]).await.unwrap()).await;
+    for leader in [OLD, NEW] {
+        for group in setup.drover.cluster.groups() {
+            setup.drover.cluster.lead(group, leader, TIMEOUT).await.unwrap();
+        }
+        let export = setup.start_export("60s").await;
+        text(&mut setup.source, "INCR late").await;
+        assert_ends(export, 1, "a client wrote to keyspace redis").await;
+    }
 }

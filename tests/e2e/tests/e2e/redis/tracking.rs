@@ -12,6 +12,8 @@ use tokio::time::timeout;
 use super::blocking::{last, next, send};
 use super::{Redis, head_key, pipeline, show, text};
 use crate::cli::Cli;
+use crate::port::with_all_ports;
+use crate::upgrade::mixed::{self, NEW, OLD};
 
 const FLUSH: &str = "[invalidate, nil]";
 /// What rueidis 1.0.76 sends when it connects, and for a cached read. valkey-go is its fork.
@@ -243,4 +245,26 @@ async fn a_cut_off_node_flushes_its_clients_and_their_targets_on_other_nodes_clo
     redis.cluster.heal();
     redis.wait_serving().await;
     tokio::join!(converge(client, 2), text(writer, "INCR k"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn writes_through_the_last_release_invalidate_whichever_release_leads() {
+    let redis = Redis::of(mixed::start(with_all_ports(Cluster::builder()).data_groups(1)).await.0);
+    let (writer, target) = (&mut redis.client(OLD.0).await, &mut redis.client(OLD.0).await);
+    let refusal = text(&mut redis.client(NEW.0).await, &format!("CLIENT TRACKING ON {}", listen(target).await)).await;
+    assert!(refusal.contains("needs cluster version 0.6"), "{refusal}");
+    for leader in [OLD, NEW] {
+        for group in redis.cluster.groups() {
+            redis.cluster.lead(group, leader, TIMEOUT).await.unwrap();
+        }
+        let [client, broadcast] = &mut [tracker(&redis, NEW.0, "").await, tracker(&redis, NEW.0, "BCAST").await];
+        for write in ["SET k 1", "INCR k", "DEL k", "HSET k field 1", "PEXPIRE k 3000"] {
+            text(client, "EXISTS k").await;
+            text(writer, write).await;
+            assert_eq!([next(client).await, next(broadcast).await], ["[invalidate, [k]]"; 2], "{write}");
+        }
+        assert_eq!(text(client, "EXISTS k").await, "1");
+        assert_eq!([next(client).await, next(broadcast).await], ["[invalidate, [k]]"; 2]);
+    }
 }

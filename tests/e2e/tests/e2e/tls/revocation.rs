@@ -16,6 +16,7 @@ use tokio::task::JoinHandle;
 use super::shows;
 use crate::cli::Cli;
 use crate::port::{wait_all_serving, with_all_ports};
+use crate::upgrade::mixed::{self, NEW, OLD};
 
 /// Copies the current certificates to a directory that gets no updates.
 fn copy_certificates(cluster: &Cluster, name: &str) -> PathBuf {
@@ -116,4 +117,18 @@ async fn peers_cut_off_a_revoked_leader_until_it_has_a_new_certificate_and_healt
     shows(&cli, "health", 0, "ca.crl has no revocation list").await;
     node.restart().unwrap();
     assert_eq!(node.wait_exit(TIMEOUT).await.unwrap().code(), Some(5));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn health_names_a_node_of_the_last_release_which_ignores_the_list() {
+    let (cluster, _) = mixed::start(Cluster::builder().data_groups(1).with_tls()).await;
+    let (cli, old) = (Cli::of(&cluster), copy_certificates(&cluster, "old"));
+    cli.text("cert client root --overwrite").await;
+    cli.text(&format!("cert revoke {}/client.root.crt", old.display())).await;
+    let put = |node| format!("put k v --certs-dir {} --endpoints {}", old.display(), cluster.node(node).grpc_address());
+    shows(&cli, &put(NEW), 4, "has been revoked").await;
+    shows(&cli, &put(OLD), 0, "done").await;
+    let health = format!("health --endpoints {}", cluster.node(NEW).grpc_address());
+    shows(&cli, &health, 0, "ca.crl differs (missing on node 1;").await;
 }

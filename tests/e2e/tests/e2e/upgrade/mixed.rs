@@ -11,11 +11,11 @@ use crate::port::wait_all_serving;
 use crate::redis::forwarding::forwarded;
 use crate::{etcd, redis, s3};
 
-const OLD: NodeId = NodeId(1);
-const NEW: NodeId = NodeId(2);
+pub const OLD: NodeId = NodeId(1);
+pub const NEW: NodeId = NodeId(2);
 const HOUR: Duration = Duration::from_secs(3600);
 
-async fn start(builder: ClusterBuilder) -> (Cluster, Client) {
+pub async fn start(builder: ClusterBuilder) -> (Cluster, Client) {
     let cluster = builder.nodes(2).prepare().unwrap();
     cluster.node(OLD).set_binary(Some(released_binary()));
     cluster.start_all(TIMEOUT).await.unwrap();

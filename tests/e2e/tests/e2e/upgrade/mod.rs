@@ -1,7 +1,7 @@
 //! A new version is rolled out, rolled back and rolled out again, under traffic.
 
 mod late_node;
-mod mixed;
+pub mod mixed;
 mod ports;
 
 use std::path::PathBuf;
