@@ -41,6 +41,18 @@ async fn produce(client: &mut Client, numbers: Range<u64>) -> u64 {
     numbers.end
 }
 
+/// Waits until the only node has flushed what it has applied so far.
+async fn wait_flushed(cluster: &Cluster) {
+    let replicas = async || cluster.node_status(NodeId(1)).await.unwrap().replicas;
+    let before = replicas().await;
+    let poll = async || {
+        let now = replicas().await;
+        let is_flushed = now.iter().zip(&before).all(|(now, before)| now.flushed_index >= before.applied_index);
+        if is_flushed { Ok(()) } else { Err(format!("{now:?}")) }
+    };
+    wait_until("a flush", TIMEOUT, poll).await.unwrap();
+}
+
 /// Takes and acknowledges each job, which also writes a copy of it. Calls `on_refusal` whenever the disk is too full.
 async fn consume(client: &mut Client, numbers: Range<u64>, mut on_refusal: impl AsyncFnMut()) {
     for number in numbers {
@@ -81,7 +93,8 @@ async fn consumers_resume_after_using_up_their_part_of_the_reserve_as_root() {
     let small = start(1, RESERVE_MEGABYTES).await;
     let mut client = small.redis(1).await;
     assert_eq!(produce(&mut client, 0..600).await, 600);
-    // The log's 30 MB come back first, although nothing was deleted.
+    // The log's 30 MB come back first, although nothing was deleted. A later flush would take too much of them.
+    wait_flushed(&small.cluster).await;
     small.leave_free(1, 60).await;
     small.wait_reply(1, "SET k v", "OK").await;
     small.leave_free(1, 56).await;
