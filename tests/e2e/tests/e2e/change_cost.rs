@@ -21,7 +21,9 @@ const FLUSH_MS: u32 = 500;
 pub const SPAN_LIMIT_BYTES: u64 = 10_000_000;
 
 pub fn builder(nodes: u64) -> ClusterBuilder {
-    Cluster::builder().nodes(nodes).data_groups(1).with_preload().set("storage.flush_interval_ms", FLUSH_MS)
+    let builder = Cluster::builder().nodes(nodes).data_groups(1).with_preload();
+    // A sweep of cached rows reads no file, so at the default rate one could outlast `settled_reads`.
+    builder.set("storage.flush_interval_ms", FLUSH_MS).set("storage.gc_bytes_per_second", 1 << 30)
 }
 
 /// A tenth of a megabyte that does not compress.
