@@ -130,9 +130,12 @@ async fn unread_replies_that_needed_no_read_stay_within_the_budget() {
     let mut stalled = Vec::new();
     loop {
         let mut stream = sent(&redis.address(1), b"EVAL 'return string.rep(1, 12e6)' 0\r\n").await;
-        if stream.read_u8().await.unwrap() == b'-' {
+        let mut first = [0];
+        // A script that is refused for the time being loses its connection.
+        if stream.read(&mut first).await.unwrap() == 0 {
             break;
         }
+        assert_eq!(&first, b"$");
         stalled.push(stream);
         assert!(stalled.len() < 8);
     }
