@@ -134,12 +134,25 @@ fn two_since_one_version(spans: &[Span], changes: &[Change], problems: &mut Vec<
             .iter()
             .any(|change| (change.group, change.index) == (span.group, span.from) && change.step == "join-intervals")
     };
+    let spans: Vec<&Span> = spans.iter().filter(|span| !is_fenced_throughout(span, changes)).collect();
     for (n, one) in spans.iter().enumerate() {
         let same =
             |other: &&Span| other.version == one.version && overlap((&one.start, &one.end), (&other.start, &other.end));
-        let others = spans[n + 1..].iter().filter(same).filter(|other| other.group != one.group || !is_joined(other));
+        let others = spans[n + 1..].iter().copied().filter(same);
+        let others = others.filter(|other| other.group != one.group || !is_joined(other));
         problems.extend(others.map(|other| format!("two owners at one version: {one:?} and {other:?}")));
     }
+}
+
+/// Whether a span began behind the read fence that ended with its release, and so served nothing. An adoption can raise
+/// a source's version to that of the cutover.
+fn is_fenced_throughout(span: &Span, changes: &[Change]) -> bool {
+    let of_group = || changes.iter().filter(|change| change.group == span.group);
+    let release = of_group().find(|change| change.step == "release-range" && Some(change.index) == span.until);
+    release.is_some_and(|release| {
+        let fence = of_group().rfind(|change| change.job == release.job && change.step == "arm-read-fence");
+        fence.is_some_and(|fence| fence.index < span.from)
+    })
 }
 
 /// Checks that the source fenced an activated range first and held the same rows.
@@ -270,6 +283,18 @@ pub(super) mod tests {
         };
         assert_eq!(required(8), [""; 0]);
         assert!(required(1)[0].contains("requires 1") && required(10)[0].contains("the source had version 10"));
+    }
+
+    #[test]
+    fn a_source_may_reach_the_cutovers_version_only_behind_its_read_fence() {
+        let required_at = |index| {
+            let mut all = moved();
+            all[6].version = 9;
+            all.push(Change { job: 0, ..change(2, index, "require-version", ("c", "f"), 9) });
+            problems(all)
+        };
+        assert_eq!(required_at(25), [""; 0]);
+        assert!(required_at(10)[0].contains("two owners at one version"));
     }
 
     #[test]
