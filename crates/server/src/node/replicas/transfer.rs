@@ -62,7 +62,9 @@ impl Replicas {
         while group.is_leader() {
             let Some(to) = self.successor(&group, wanted, &tried) else {
                 // Raft's metrics show a leader change before `is_leader` does.
-                if group.raft().metrics().borrow_watched().replication.is_some() {
+                let leads = group.raft().metrics().borrow_watched().replication.is_some();
+                // A node with a full disk asks again every few seconds, and its log may be on that disk.
+                if leads && matches!(wanted, Successors::Staying(_)) {
                     tracing::info!(group = %id, "no successor is available for leadership transfer");
                 }
                 return;
