@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use drover_keys::{End, Interval, NodeId};
+use drover_keys::{End, GroupId, Interval, NodeId};
 use drover_resp::Client;
 use drover_testkit::Cluster;
+use drover_testkit::wait::wait_until;
 use futures::future::join_all;
 
 use super::blocking::{block, last, next};
-use super::{Redis, dial, pipeline, text};
+use super::{Redis, TIMEOUT, dial, head_key, pipeline, text};
 use crate::cli::Cli;
+use crate::recovery::{apply_and_start, layout, plan};
 
 const SET: &str = "CONFIG SET notify-keyspace-events";
 
@@ -167,7 +169,7 @@ async fn the_rows_have_these_bytes_and_there_are_none_while_off() {
     text(client, &format!("{SET} K")).await;
     let mut deleted = Vec::<Vec<u8>>::new();
     while deleted != [rows[2].0.clone(), rows[3].0.clone()] {
-        let batch = tokio::time::timeout(super::TIMEOUT, watch.next()).await.unwrap().unwrap();
+        let batch = tokio::time::timeout(TIMEOUT, watch.next()).await.unwrap().unwrap();
         deleted.extend(batch.events.iter().filter(|event| event.version.is_none()).map(|event| event.key.to_vec()));
         deleted.truncate(2);
     }
@@ -184,4 +186,53 @@ async fn a_revert_restores_and_cancels_expiries() {
     let until = redis.native().await.now().await.unwrap();
     Cli::of(&redis.cluster).json(&format!("revert --keyspace redis --yes --all --to {to} --until {until}")).await;
     assert_eq!(message(subscriber).await, "__keyevent@0__:expired restored");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_setting_is_restored_and_dropped_with_database_0() {
+    let (source, target) = tokio::join!(Redis::single(), Redis::start(Cluster::builder().nodes(2).data_groups(1)));
+    pipeline(&mut source.client(1).await, &format!("{SET} E$x; SETEX restored 40 1")).await;
+    let repository = source.cluster.dir().join("backups");
+    for (redis, verb) in [(&source, "backup create"), (&target, "restore")] {
+        Cli::of(&redis.cluster).text(&format!("{verb} {} --timeout 60s", repository.display())).await;
+    }
+    target.wait_serving().await;
+    let (client, subscriber) = (&mut target.client(2).await, &mut subscribe(&target, 1).await);
+    expect(client, subscriber, "SET a 1", "set a").await;
+    assert_eq!(message(subscriber).await, "__keyevent@0__:expired restored");
+
+    let native = target.cluster.client().await.unwrap();
+    native.detach_keyspace("redis", "test").await.unwrap();
+    native.drop_keyspace("redis", "test").await.unwrap();
+    for node in [1, 2] {
+        let is_empty = async || match text(&mut target.client(node).await, "EXISTS a").await {
+            found if found == "0" => Ok(()),
+            found => Err(found),
+        };
+        wait_until("a new database 0", TIMEOUT, is_empty).await.unwrap();
+    }
+    let (client, subscriber) = (&mut target.client(2).await, &mut subscribe(&target, 1).await);
+    expect(client, subscriber, "SET a 1", "").await;
+    expect(client, subscriber, &format!("{SET} E$x; SET b 1"), "set b").await;
+    let events = native.audit_events(1000).await.unwrap();
+    assert_eq!(events.iter().filter(|event| event.action == "config-set").count(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_key_expires_with_an_event_after_a_recovery_that_loses_its_timer() {
+    let redis = Redis::start(layout([&[1], &[2], &[1]])).await;
+    let churn = redis.churn().await;
+    assert_eq!(churn.split(&head_key("a")).await.unwrap(), GroupId(3));
+    for key in [b"\0\0x", b"\0\0y"] {
+        churn.split(key).await.unwrap();
+    }
+    churn.place(b"\0\0x", GroupId(2)).await.unwrap();
+    assert_eq!(pipeline(&mut redis.client(1).await, &format!("{SET} Ex; SETEX kept 40 1")).await, "OK; OK");
+    redis.cluster.wait_unlocked(TIMEOUT).await.unwrap();
+    redis.cluster.kill_all().unwrap();
+    apply_and_start(&redis.cluster, &plan(&redis.cluster, &[1]).await).await;
+    redis.wait_serving().await;
+    assert_eq!(message(&mut subscribe(&redis, 1).await).await, "__keyevent@0__:expired kept");
 }

@@ -10,7 +10,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 use super::bad_http::{expect, send_head};
-use super::storage::{CHUNK, LONG, assert_data, open, upload, wait_chunks};
+use super::storage::{CHUNK, LONG, assert_data, assert_verified, open, upload, wait_chunks};
 use super::{S3, completion, content};
 use crate::disk_full::SmallDisk;
 use crate::recovery::{apply_and_start, layout, plan};
@@ -201,7 +201,7 @@ async fn after_a_recovery_an_object_is_whole_or_fails_and_the_sweeper_spares_it(
     };
     wait_until("the sweeper", LONG, is_swept).await.unwrap();
     for (url, data) in [("/box/late", &data[..]), ("/box/completed", &data), ("/box/old/small", &data[..4096])] {
-        assert_data(&client, url, data).await;
+        assert_verified(&client, url, data).await;
     }
     assert!(client.ok("GET", "/box/torn?partNumber=1", &[], "").await.body == data.repeat(5));
     assert!(client.try_send("GET", "/box/torn", &[], "").await.is_err());

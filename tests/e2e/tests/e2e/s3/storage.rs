@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
+use crc_fast::CrcAlgorithm;
 use drover_client::{Grant, Interval, NodeId, ScanQuery};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
@@ -42,6 +44,19 @@ pub(super) async fn wait_chunks(s3: &S3, count: u64) {
 
 pub(super) async fn assert_data(client: &Client, url: &str, data: impl AsRef<[u8]>) {
     assert!(client.get(url).await.body == data.as_ref(), "{url} has other data");
+}
+
+/// Checks the data and its default checksum, as an SDK does, before and after a copy of the object onto itself.
+pub(super) async fn assert_verified(client: &Client, url: &str, data: &[u8]) {
+    let checksum = BASE64_STANDARD.encode(crc_fast::checksum(CrcAlgorithm::Crc64Nvme, data).to_be_bytes());
+    let verify = async || {
+        let reply = client.ok("GET", url, &[("x-amz-checksum-mode", "ENABLED")], "").await;
+        assert!(reply.body == data, "{url} has other data");
+        assert_eq!(reply.header("x-amz-checksum-crc64nvme"), checksum, "{url}");
+    };
+    verify().await;
+    client.ok("PUT", url, &[("x-amz-copy-source", url), ("x-amz-storage-class", "STANDARD")], "").await;
+    verify().await;
 }
 
 /// Returns the upload's URL and the body that completes it.
@@ -133,7 +148,7 @@ async fn an_object_in_two_groups_survives_a_move_a_merge_and_a_restore() {
         settings::assert_all(&client).await;
         client.ok("POST", &url, &[], &parts).await;
         for path in ["/box/big", "/box/open"] {
-            assert_data(&client, path, &data).await;
+            assert_verified(&client, path, &data).await;
             client.ok("DELETE", path, &[], "").await;
         }
         wait_chunks(s3, 0).await;
