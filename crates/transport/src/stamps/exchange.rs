@@ -23,8 +23,8 @@ const MIN_INTERVAL: Duration = Duration::from_millis(50);
 const PEERS_PER_ROUND: usize = 8;
 
 impl PeerPool {
-    /// Exchanges stamps until `stop`. A node that has never sent one waits for `allowed`. If the node was restored,
-    /// `distrust` gets the evidence; if it runs twice, [`PeerPool::replaced`] does.
+    /// Exchanges stamps until `stop`. A node that has never sent one only saves its peers' until `allowed`. If the node
+    /// was restored, `distrust` gets the evidence; if it runs twice, [`PeerPool::replaced`] does.
     pub async fn exchange_stamps(
         self: Arc<Self>,
         allowed: impl Future<Output = ()>,
@@ -35,9 +35,12 @@ impl PeerPool {
         let (mut verdict, has_sent) = (stamps.verdict.subscribe(), !stamps.state.lock().record.told.is_empty());
         let rounds = async {
             if !has_sent {
-                allowed.await;
+                tokio::select! {
+                    () = allowed => {}
+                    () = self.run_rounds(&stamps, false) => {}
+                }
             }
-            self.send_stamps(&stamps).await;
+            self.run_rounds(&stamps, true).await;
         };
         tokio::select! {
             _ = verdict.wait_for(Option::is_some) => self.close(),
@@ -53,12 +56,13 @@ impl PeerPool {
         }
     }
 
-    async fn send_stamps(self: &Arc<Self>, stamps: &Arc<Stamps>) {
+    /// Each round saves what this node has heard. With `sends`, it also raises and sends the node's own stamps.
+    async fn run_rounds(self: &Arc<Self>, stamps: &Arc<Stamps>, sends: bool) {
         let (mut last_turns, mut has_failed) = (BTreeMap::new(), false);
         for round in 0_u64.. {
             let new = std::mem::take(&mut stamps.state.lock().new);
             last_turns.retain(|peer, _| !new.contains(peer));
-            let mut peers = self.nodes();
+            let mut peers = if sends { self.nodes() } else { Vec::new() };
             peers.retain(|peer| self.is_connected(*peer) || !guards::on(Guard::StampRisesWhenConnected));
             peers.sort_by_key(|peer| last_turns.get(peer).copied());
             peers.truncate(PEERS_PER_ROUND.max(new.len()));

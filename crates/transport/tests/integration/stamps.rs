@@ -26,12 +26,16 @@ struct Running {
 
 impl Running {
     async fn start(id: u64, log: &Path) -> Self {
+        Self::start_with(id, log, async {}).await
+    }
+
+    async fn start_with(id: u64, log: &Path, allowed: impl Future<Output = ()> + Send + 'static) -> Self {
         let stamps = Stamps::open(log, rand::random()).unwrap();
         let node = TestNode::start_stamped(options(id, 1, id as u8, tuning()), Some(stamps)).await;
         let (evidence, stop) = (Arc::new(OnceLock::new()), CancellationToken::new());
         let reported = Arc::clone(&evidence);
         let distrust = move |why: String| reported.set(why).unwrap();
-        let task = tokio::spawn(Arc::clone(&node.pool).exchange_stamps(async {}, distrust, stop.clone()));
+        let task = tokio::spawn(Arc::clone(&node.pool).exchange_stamps(allowed, distrust, stop.clone()));
         Self { node, evidence, stop, task }
     }
 
@@ -107,6 +111,18 @@ async fn only_an_older_image_is_exposed_whichever_side_connects() {
         assert_eq!((node.stop().await, peer.stop().await), (true, false));
     }
     assert!(meets(&image, 2, &peer_image).await, "the whole cluster was restored");
+}
+
+#[tokio::test]
+async fn a_node_that_may_not_send_stamps_yet_is_a_witness_after_a_crash() {
+    let [log, image, peer_log] = dirs();
+    let peer = Running::start_with(2, peer_log.path(), std::future::pending()).await;
+    let node = Running::start(1, log.path()).await;
+    assert!(node.reaches(&peer).await);
+    eventually("the stamp is saved", || peer_log.path().join(Stamps::FILE).exists()).await;
+    let crashed = image_of(&peer_log);
+    assert_eq!((node.stop().await, peer.stop().await), (false, false));
+    assert!(!meets(&image, 2, &crashed).await);
 }
 
 #[tokio::test]

@@ -48,6 +48,8 @@ async fn restore_while_the_leader_is_down(volume: &str) {
         cluster.lead(group, leader.id(), TIMEOUT).await.unwrap();
     }
     wait_stamp(lagging, restored.id()).await;
+    // A node saves what it has heard together with its next stamp.
+    wait_stamp(leader, lagging.id()).await;
     lagging.kill().unwrap();
     client.put("k", "acknowledged").await.unwrap();
 
