@@ -9,6 +9,7 @@
 //! raftlog/        the Raft log of all groups
 //! groups/<id>/    the store of one replica
 //! groups/untrusted/  the marks and files of replicas that failed (see `untrusted.rs`)
+//! raftlog/OWNER, groups/OWNER  the identity again, since either may be a volume of its own (see `owner.rs`)
 //! snapshots/      snapshots in transit
 //! peers           the store ids of known peers
 //! nodes           the last known node addresses, one per line
@@ -26,6 +27,7 @@
 //! # Invariants
 //!
 //! - A process locks the directory before reading anything, and holds the lock until it drops the [`DataDir`].
+//! - A server makes the directory its working directory. No mount or rename can then redirect a write or a deletion.
 //! - The identity precedes all data and only a recovery changes it. Opening refuses, without modifying it, a
 //!   directory that belongs to another node or cluster, has a newer format, or has data but no identity.
 //! - `identity.new` becomes `identity` once the log and the `replicas` file exist. If either is missing after that, the
@@ -37,6 +39,7 @@ mod error;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
+mod home;
 mod identity;
 mod inspect;
 pub mod keyspaces;
@@ -45,6 +48,7 @@ mod lock;
 pub mod log_reset;
 mod modes;
 pub mod offline;
+mod owner;
 mod pending;
 mod ports;
 mod record;
@@ -58,6 +62,9 @@ use std::path::{Path, PathBuf};
 
 use drover_keys::{ClusterId, GroupId, NodeId, ReplicaId, StoreId};
 use drover_raftlog::LogDir;
+use drover_seams::files::Anchor;
+
+use home::Home;
 
 pub use error::DataDirError;
 pub use identity::{DIRECTORY_FORMAT, Identity, IdentityError};
@@ -84,9 +91,8 @@ const ASSUMED_PROMISE_MS: u64 = 3_000;
 /// An empty, locked directory for a node that has no id yet.
 #[derive(Debug)]
 pub struct NewDataDir {
-    root: PathBuf,
+    home: Home,
     store: StoreId,
-    lock: DirLock,
 }
 
 impl NewDataDir {
@@ -95,17 +101,12 @@ impl NewDataDir {
     /// # Errors
     /// See [`DataDirError`]. Existing contents are unchanged.
     pub fn prepare(root: &Path) -> Result<Self, DataDirError> {
-        durable::create_dir_all(root).map_err(|source| DataDirError::Io {
-            doing: "create",
-            path: root.to_owned(),
-            source,
-        })?;
-        let lock = DirLock::acquire(root)?;
+        let home = Home::open(root)?;
         if read_identity(root)?.is_some() {
             return Err(DataDirError::Taken { root: root.to_owned() });
         }
         refuse_foreign(root, &[])?;
-        Ok(Self { root: root.to_owned(), store: StoreId(rand::random()), lock })
+        Ok(Self { home, store: StoreId(rand::random()) })
     }
 
     /// The random id of the directory.
@@ -118,18 +119,18 @@ impl NewDataDir {
     /// # Errors
     /// If the identity cannot be written. The directory is then unchanged.
     pub fn claim(self, cluster: ClusterId, node: NodeId) -> Result<(), DataDirError> {
-        write_identity(&self.root, cluster, node, self.store).map(drop)
+        self.check_unclaimed()?;
+        write_identity(self.root(), cluster, node, self.store).map(drop)
     }
 }
 
 /// This node's data directory, locked by this process.
 #[derive(Debug)]
 pub struct DataDir {
-    root: PathBuf,
+    home: Home,
     identity: Identity,
     created: bool,
     may_be_new: bool,
-    _lock: DirLock,
 }
 
 impl DataDir {
@@ -139,10 +140,7 @@ impl DataDir {
     /// # Errors
     /// See [`DataDirError`]. Existing contents are unchanged.
     pub fn open(root: &Path, cluster: ClusterId, node: NodeId, may_be_new: bool) -> Result<Self, DataDirError> {
-        let failed =
-            |doing: &'static str| move |source: io::Error| DataDirError::Io { doing, path: root.to_owned(), source };
-        durable::create_dir_all(root).map_err(failed("create"))?;
-        let lock = DirLock::acquire(root)?;
+        let home = Home::open(root)?;
         let (identity, created) = match read_identity(root)? {
             Some(identity) => (identity, false),
             None => {
@@ -150,17 +148,19 @@ impl DataDir {
                 if !may_be_new {
                     return Err(DataDirError::NothingToGoOnWith { root: root.to_owned() });
                 }
+                home.check_root()?;
                 (create_identity(root, cluster, node)?, true)
             }
         };
         identity.check_owner(cluster, node).map_err(|error| DataDirError::identity(root, error))?;
-        Self { root: root.to_owned(), identity, created, may_be_new, _lock: lock }.with_layout()
+        Self { home, identity, created, may_be_new }.with_layout()
     }
 
     /// Creates the missing subdirectories.
     fn with_layout(self) -> Result<Self, DataDirError> {
-        let root = &self.root;
-        let failed = |doing| move |source| DataDirError::Io { doing, path: root.clone(), source };
+        let root = self.root();
+        let failed = |doing| move |source| DataDirError::Io { doing, path: root.to_owned(), source };
+        self.check_ownership()?;
         if !root.join(GROUPS).exists() {
             // The operator may have made the empty directory. The warning below covers a failure that matters.
             let _ = modes::close(root);
@@ -169,16 +169,30 @@ impl DataDir {
             durable::create_dir_all(&root.join(dir)).map_err(failed("create subdirectories in"))?;
         }
         if modes::is_open(root) {
-            tracing::warn!("other users have access to the data directory; run `chmod -R o-rwx {}`", root.display());
+            let path = self.anchor().path().display();
+            tracing::warn!("other users have access to the data directory; run `chmod -R o-rwx {path}`");
         }
         // A killed process may have created or renamed an entry without syncing it.
         durable::sync_dir(root).map_err(failed("sync"))?;
         Ok(self)
     }
 
-    /// The path of the directory.
+    /// The path of the directory, which is `.` after [`DataDir::enter`].
     pub fn root(&self) -> &Path {
-        &self.root
+        &self.home.root
+    }
+
+    /// Makes this the working directory of the process, so that its files stay in reach if it is moved or covered.
+    ///
+    /// # Errors
+    /// If the path has come to lead elsewhere since it was opened.
+    pub fn enter(&mut self) -> Result<(), DataDirError> {
+        self.home.enter()
+    }
+
+    /// The directory, with the absolute path that the next start will follow.
+    pub fn anchor(&self) -> &Anchor {
+        &self.home.anchor
     }
 
     /// The identity of the directory and its owner.
@@ -203,17 +217,17 @@ impl DataDir {
 
     /// The Raft log of all groups.
     pub fn raftlog(&self) -> PathBuf {
-        self.root.join(RAFTLOG)
+        self.root().join(RAFTLOG)
     }
 
     /// The directory that holds the stores.
     pub fn stores(&self) -> PathBuf {
-        self.root.join(GROUPS)
+        self.root().join(GROUPS)
     }
 
     /// The store of one replica.
     pub fn group(&self, group: GroupId) -> PathBuf {
-        self.root.join(GROUPS).join(group.to_string())
+        self.root().join(GROUPS).join(group.to_string())
     }
 
     /// The groups that have a store here, in ascending order.
@@ -221,12 +235,12 @@ impl DataDir {
     /// # Errors
     /// If the directory cannot be listed, or holds something that is not the store of a group.
     pub fn groups(&self) -> Result<Vec<GroupId>, DataDirError> {
-        let path = self.root.join(GROUPS);
+        let path = self.root().join(GROUPS);
         let failed = |source| DataDirError::Io { doing: "list", path: path.clone(), source };
         let mut groups = Vec::new();
         for entry in fs::read_dir(&path).map_err(failed)? {
             let name = entry.map_err(failed)?.file_name();
-            if name == "untrusted" {
+            if name == "untrusted" || name.to_string_lossy().starts_with(owner::FILE) {
                 continue;
             }
             let group = name.to_str().and_then(|name| name.parse().ok().filter(|id: &GroupId| id.to_string() == name));
@@ -238,7 +252,7 @@ impl DataDir {
 
     /// The directory for snapshots in transit.
     pub fn snapshots(&self) -> PathBuf {
-        self.root.join(SNAPSHOTS)
+        self.root().join(SNAPSHOTS)
     }
 
     /// Checks that the Raft log has not been lost. A replica without its log could vote twice, and would count toward
@@ -248,7 +262,7 @@ impl DataDir {
     /// # Errors
     /// [`DataDirError::LogLost`].
     pub fn expect_log(&self, log: LogDir) -> Result<(), DataDirError> {
-        let path = self.root.join(REPLICAS);
+        let path = self.root().join(REPLICAS);
         let recorded = path.try_exists().map_err(|source| DataDirError::Io { doing: "look for", path, source })?;
         match log {
             LogDir::Nothing if recorded || self.is_initialized()? => {
@@ -270,19 +284,19 @@ impl DataDir {
     ) -> Result<ReplicaRecords, DataDirError> {
         let is_initialized = self.is_initialized()?;
         let used = is_initialized || log == LogDir::Used || !self.groups()?.is_empty();
-        let path = self.root.join(REPLICAS);
+        let path = self.root().join(REPLICAS);
         let mut founding = founding.into_iter().peekable();
         if !self.may_be_new && !used && founding.peek().is_some() {
             let recorded = path.try_exists();
             if !recorded.map_err(|source| DataDirError::Io { doing: "look for", path: path.clone(), source })? {
-                return Err(DataDirError::NothingToGoOnWith { root: self.root.clone() });
+                return Err(DataDirError::NothingToGoOnWith { root: self.anchor().path().to_owned() });
             }
         }
         let records = ReplicaRecords::open(path, founding, used)?;
         if !is_initialized {
-            let path = self.root.join(IDENTITY);
-            fs::rename(self.root.join(NEW_IDENTITY), &path)
-                .and_then(|()| durable::sync_dir(&self.root))
+            let path = self.root().join(IDENTITY);
+            fs::rename(self.root().join(NEW_IDENTITY), &path)
+                .and_then(|()| durable::sync_dir(self.root()))
                 .map_err(|source| DataDirError::Io { doing: "write", path, source })?;
         }
         Ok(records)
@@ -290,13 +304,13 @@ impl DataDir {
 
     /// Whether a first start has created the log and recorded the replicas.
     fn is_initialized(&self) -> Result<bool, DataDirError> {
-        let path = self.root.join(IDENTITY);
+        let path = self.root().join(IDENTITY);
         path.try_exists().map_err(|source| DataDirError::Io { doing: "look for", path, source })
     }
 
     /// The last saved node addresses. They are only hints, so an unreadable file yields none.
     pub fn known_nodes(&self) -> Vec<String> {
-        parse_nodes(&fs::read(self.root.join(NODES)).unwrap_or_default())
+        parse_nodes(&fs::read(self.root().join(NODES)).unwrap_or_default())
     }
 
     /// Saves the addresses of the cluster's nodes.
@@ -309,7 +323,7 @@ impl DataDir {
 
     /// The names of the optional ports of the last start. They are only hints, so an unreadable file yields none.
     pub fn known_ports(&self) -> Vec<String> {
-        fs::read_to_string(self.root.join(PORTS)).unwrap_or_default().lines().map(str::to_owned).collect()
+        fs::read_to_string(self.root().join(PORTS)).unwrap_or_default().lines().map(str::to_owned).collect()
     }
 
     /// Saves the names of the optional ports that are on.
@@ -326,7 +340,7 @@ impl DataDir {
     /// # Errors
     /// If the file cannot be read or written.
     pub fn promised_ms(&self, present_ms: u64) -> Result<u64, DataDirError> {
-        let recorded = read_promise(&self.root)?;
+        let recorded = read_promise(self.root())?;
         if recorded < present_ms {
             self.save_promise(present_ms)?;
         }
@@ -342,7 +356,7 @@ impl DataDir {
     }
 
     fn write_file(&self, name: &str, contents: &[u8]) -> Result<(), DataDirError> {
-        let path = self.root.join(name);
+        let path = self.root().join(name);
         durable::write(&path, contents).map_err(|source| DataDirError::Io { doing: "write", path, source })
     }
 
@@ -351,20 +365,21 @@ impl DataDir {
     /// # Errors
     /// If a file system operation fails. Some files may remain.
     pub fn remove_group(&self, group: GroupId) -> Result<(), DataDirError> {
+        self.check_ownership()?;
         for path in [self.group(group), self.snapshots().join(group.to_string())] {
             let failed = |source| DataDirError::Io { doing: "remove", path: path.clone(), source };
             match fs::remove_dir_all(&path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
                 Ok(()) | Err(_) => {}
             }
-            durable::sync_dir(path.parent().unwrap_or(&self.root)).map_err(failed)?;
+            durable::sync_dir(path.parent().unwrap_or(self.root())).map_err(failed)?;
         }
         Ok(())
     }
 
     /// The file that holds the store ids of known peers.
     pub fn peers(&self) -> PathBuf {
-        self.root.join(PEERS)
+        self.root().join(PEERS)
     }
 }
 
@@ -390,6 +405,11 @@ pub(crate) fn parse_nodes(bytes: &[u8]) -> Vec<String> {
 /// The content of a `nodes` file.
 pub(crate) fn render_nodes(addresses: &[String]) -> String {
     addresses.iter().map(|address| format!("{address}\n")).collect()
+}
+
+/// The identity in the directory that `root` leads to now, if it has a valid one.
+pub fn identity_at(root: &Path) -> Option<Identity> {
+    read_first_identity(root, &[IDENTITY, NEW_IDENTITY]).ok().flatten()
 }
 
 fn read_identity(root: &Path) -> Result<Option<Identity>, DataDirError> {

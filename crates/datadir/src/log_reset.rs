@@ -14,9 +14,11 @@ use drover_guards::{Place, crash_point};
 use drover_keys::{ClusterId, GroupId, ReplicaId};
 
 use crate::offline::REVERTED;
-use crate::{RAFTLOG, REPLICAS, RecordState, ReplicaRecord, durable, replicas};
+use crate::{RAFTLOG, REPLICAS, RecordState, ReplicaRecord, durable, owner, replicas};
 
 const OLD_LOGS: &str = "untrusted";
+/// Starts the name of a directory with a copy of the log, which a start could otherwise take for the new log.
+const REWRITES: &str = "rewrite.";
 const LOG_ID: &str = "log-id";
 
 /// Durably records why no replica in `root` may open.
@@ -34,7 +36,10 @@ pub fn set_aside(root: &Path, cluster: ClusterId, fences: &BTreeMap<GroupId, Rep
     durable::create_dir_all(&aside)?;
     for entry in fs::read_dir(&log)?.collect::<io::Result<Vec<_>>>()? {
         // The transport's stamps stay, because they can still expose other nodes.
-        if !entry.file_type()?.is_dir() && entry.file_name() != "STAMPS" {
+        if (!entry.file_type()?.is_dir() || entry.file_name().to_string_lossy().starts_with(REWRITES))
+            && entry.file_name() != "STAMPS"
+            && entry.file_name() != owner::FILE
+        {
             fs::rename(entry.path(), aside.join(entry.file_name()))?;
         }
     }
@@ -52,9 +57,13 @@ pub fn finish(root: &Path) -> io::Result<()> {
 }
 
 /// Whether the log in `root` is one that the node has already replaced.
-pub fn is_superseded(root: &Path, cluster: ClusterId) -> bool {
-    let expected = fs::read(root.join(LOG_ID)).ok().filter(|line| line.starts_with(cluster.to_string().as_bytes()));
-    expected.is_some() && expected != fs::read(root.join(RAFTLOG).join(LOG_ID)).ok()
+pub fn is_superseded(root: &Path, cluster: ClusterId) -> io::Result<bool> {
+    let read = |path| match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some),
+    };
+    let expected = read(root.join(LOG_ID))?.filter(|line| line.starts_with(cluster.to_string().as_bytes()));
+    Ok(expected.is_some() && expected != read(root.join(RAFTLOG).join(LOG_ID))?)
 }
 
 /// Deletes the logs that were set aside, if there are any.

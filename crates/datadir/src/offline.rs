@@ -89,6 +89,6 @@ pub fn write(
 impl DataDir {
     /// Whether a recovery changed the cluster id. The configured peers may then all be members of the old cluster.
     pub fn was_recovered(&self) -> bool {
-        self.root.join(RECOVERED).exists()
+        self.root().join(RECOVERED).exists()
     }
 }

@@ -9,10 +9,11 @@ use std::{fs, io};
 use drover_keys::{ClusterId, NodeId, StoreId};
 
 use super::{
-    DIRECTORY_FORMAT, DataDir, DataDirError, DirLock, Identity, NewDataDir, read_first_identity, read_identity,
-    refuse_foreign, write_identity,
+    DIRECTORY_FORMAT, DataDir, DataDirError, Identity, NewDataDir, read_first_identity, read_identity, refuse_foreign,
+    write_identity,
 };
 use crate::durable;
+use crate::home::Home;
 
 const PENDING: &str = "identity.pending";
 /// What a directory may hold while it waits for a cluster.
@@ -40,30 +41,49 @@ impl Opened {
     /// Creates `root` if necessary and locks it.
     pub fn open(root: &Path) -> Result<Self, DataDirError> {
         let failed = |doing| move |source| DataDirError::Io { doing, path: root.to_owned(), source };
-        durable::create_dir_all(root).map_err(failed("create"))?;
-        let lock = DirLock::acquire(root)?;
+        let home = Home::open(root)?;
         if let Some(identity) = read_identity(root)? {
-            return owned(root, identity, false, lock).map(Self::Owned);
+            return owned(home, identity, false).map(Self::Owned);
         }
         refuse_foreign(root, &FILES)?;
         let store = read_first_identity(root, &[PENDING])?.map_or_else(|| StoreId(rand::random()), |found| found.store);
         let pending = Identity { format: DIRECTORY_FORMAT, cluster: ClusterId([0; 16]), node: NodeId(0), store };
+        home.check_root()?;
         // Write it again even if it exists, because a killed process may not have synced it.
         durable::write(&root.join(PENDING), &pending.encode()).map_err(failed("write to"))?;
-        Ok(Self::Empty(NewDataDir { root: root.to_owned(), store, lock }))
+        Ok(Self::Empty(NewDataDir { home, store }))
     }
 }
 
 impl NewDataDir {
+    /// The path of the directory, which is `.` after [`NewDataDir::enter`].
+    pub fn root(&self) -> &Path {
+        &self.home.root
+    }
+
+    /// See [`DataDir::enter`].
+    pub fn enter(&mut self) -> Result<(), DataDirError> {
+        self.home.enter()
+    }
+
+    /// Checks that the given path still leads to this directory, and that it is still empty. A volume that is mounted
+    /// late has the node's real files.
+    pub fn check_unclaimed(&self) -> Result<(), DataDirError> {
+        self.home.anchor.check().map_err(|displaced| self.home.unusable(displaced.into()))?;
+        refuse_foreign(self.root(), &FILES)
+    }
+
     /// Like [`NewDataDir::claim`], but keeps the lock.
     pub fn into_owned(self, cluster: ClusterId, node: NodeId) -> Result<DataDir, DataDirError> {
-        let identity = write_identity(&self.root, cluster, node, self.store)?;
-        owned(&self.root, identity, true, self.lock)
+        self.check_unclaimed()?;
+        let identity = write_identity(self.root(), cluster, node, self.store)?;
+        owned(self.home, identity, true)
     }
 }
 
-fn owned(root: &Path, identity: Identity, created: bool, lock: DirLock) -> Result<DataDir, DataDirError> {
-    let data = DataDir { root: root.to_owned(), identity, created, may_be_new: true, _lock: lock }.with_layout()?;
+fn owned(home: Home, identity: Identity, created: bool) -> Result<DataDir, DataDirError> {
+    let data = DataDir { home, identity, created, may_be_new: true }.with_layout()?;
+    let root = data.root();
     // Otherwise a directory that loses its other files would return as the same node, without its votes.
     let path = root.join(PENDING);
     match fs::remove_file(&path).and_then(|()| durable::sync_dir(root)) {

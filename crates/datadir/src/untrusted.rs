@@ -140,14 +140,18 @@ impl Untrusted {
     /// The replicas whose files are set aside, in ascending order.
     pub fn kept(&self) -> Vec<(GroupId, ReplicaId)> {
         let mut marked: Vec<_> = self.marks.lock().keys().copied().collect();
-        marked.retain(|(group, replica)| self.files(*group, *replica).exists());
+        // Files that cannot be examined may still be there.
+        marked.retain(|(group, replica)| self.files(*group, *replica).try_exists().unwrap_or(true));
         marked
     }
 
     /// Moves the closed store of a replica out of `groups/`, if the replica is marked.
     pub fn set_aside(&self, group: GroupId, replica: ReplicaId) -> io::Result<()> {
         let (from, to) = (self.root.join(GROUPS).join(group.to_string()), self.files(group, replica));
-        let Some(mark) = self.get(group, replica).filter(|_| from.exists() && !to.exists()) else { return Ok(()) };
+        let Some(mark) = self.get(group, replica) else { return Ok(()) };
+        if !from.try_exists()? || to.try_exists()? {
+            return Ok(());
+        }
         // Only a durable mark leads to the files, and the first attempt to write it may have failed.
         self.mark(group, replica, mark.cause, &mark.why)?;
         fs::rename(from, to)?;

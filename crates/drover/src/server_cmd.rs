@@ -13,7 +13,7 @@ use drover_config::node::Startup;
 use drover_config::{SHORT_FLAGS, Setting, ShortFlag, Sources};
 use drover_keys::ClusterId;
 use drover_server::lifecycle::{Shutdown, abort_on_panic, finish_log, raise_open_files, start_logging};
-use drover_server::node::{self, Stopped};
+use drover_server::node::{self, Resume, Stopped};
 use drover_server::start::{self, StartError, StartOptions};
 use futures::FutureExt;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
@@ -31,6 +31,10 @@ const FEW_OPEN_FILES: u64 = 4096;
 /// Each replica's apply and duties may wait for the disk at once. A worker that is handed off needs a thread of the same
 /// pool, so tokio's default of 512 is too few. Threads start on demand.
 const BLOCKING_THREADS: usize = 4096;
+
+/// Tells the next program in this process which directory to wait for: a store id, or `any`. A flag would stop an older
+/// release that has replaced the binary meanwhile.
+const RESUME_VARIABLE: &str = "RESUME_DROVER_STORE";
 
 const CHECK: &str = "check";
 const CONFIG: &str = "config";
@@ -201,6 +205,10 @@ fn serve(args: ServerArgs, expect_cluster: Option<ClusterId>) -> anyhow::Result<
     };
     let mut options = StartOptions::default();
     (options.found, options.expect_cluster) = (args.found, expect_cluster);
+    options.enters_directory = true;
+    options.resume =
+        std::env::var(RESUME_VARIABLE).ok().map(|id| id.parse().map_or(Resume::AnyIdentity, Resume::Store));
+    let directory = std::env::current_dir().ok();
     if args.check {
         sources.warnings().iter().for_each(|warning| notice(&format!("warning: {warning}")));
         return check(startup, options);
@@ -236,7 +244,7 @@ fn serve(args: ServerArgs, expect_cluster: Option<ClusterId>) -> anyhow::Result<
             Err(StartError::Node(error)) if error.wants_restart() && stop_requested.now_or_never().is_none() => {
                 tracing::error!("{error}");
                 finish_log(None);
-                Err(restart()).context("cannot restart; start the node again")
+                Err(restart(directory, error.resume())).context("cannot restart; start the node again")
             }
             ended => anyhow::Ok(ended?),
         }
@@ -250,12 +258,22 @@ fn serve(args: ServerArgs, expect_cluster: Option<ClusterId>) -> anyhow::Result<
 }
 
 /// Runs the same command again in this process, so that the node needs no supervisor. Returns only if that fails.
-fn restart() -> std::io::Error {
+fn restart(directory: Option<PathBuf>, resume: Option<Resume>) -> std::io::Error {
     // The path gives the process its name, but an upgrade may have replaced that file.
     let program = std::env::current_exe().ok().filter(|path| path.exists());
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_default();
-    Command::new(program.unwrap_or_else(|| "/proc/self/exe".into())).arg0(name).args(args).exec()
+    let mut command = Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()));
+    match resume {
+        Some(Resume::Store(id)) => command.env(RESUME_VARIABLE, id.to_string()),
+        Some(_) => command.env(RESUME_VARIABLE, "any"),
+        None => command.env_remove(RESUME_VARIABLE),
+    };
+    // The node has entered its data directory, and the arguments may be relative to the first one.
+    if let Some(directory) = directory {
+        command.current_dir(directory);
+    }
+    command.arg0(name).args(args).exec()
 }
 
 fn check(startup: Startup, options: StartOptions) -> anyhow::Result<ExitCode> {

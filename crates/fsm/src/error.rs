@@ -2,6 +2,7 @@
 
 use std::io;
 
+use drover_healing::Grade;
 use drover_kv::{Error, Reason, Refusal};
 use drover_mvcc::StoreError;
 
@@ -56,8 +57,8 @@ impl From<ApplyError> for io::Error {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Severity {
-    /// Some files are unreadable. Whatever the replica can still read is right.
-    Damage,
+    /// Some files have failed, with evidence of this grade. Whatever the replica can still read is right.
+    Files(Grade),
     /// The replica stops until its disk has space again.
     NoSpace,
     /// The replica stops until the next start, and its disk is not blamed: the same cause may stop a whole group. For
@@ -70,20 +71,42 @@ impl Severity {
     pub fn of(error: &(dyn std::error::Error + 'static)) -> Self {
         if let Some(error) = error.downcast_ref::<io::Error>() {
             let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
-            return if is_full { Self::NoSpace } else { error.get_ref().map_or(Self::Damage, |inner| Self::of(inner)) };
+            let inner = error.get_ref().filter(|inner| inner.is::<ApplyError>() || inner.is::<StoreError>());
+            return match inner {
+                _ if is_full => Self::NoSpace,
+                Some(inner) => Self::of(inner),
+                None => Self::Files(Grade::of(error)),
+            };
         }
         match (error.downcast_ref::<ApplyError>(), error.downcast_ref::<StoreError>()) {
             (Some(ApplyError::Store(inner)), _) => Self::of(inner),
             (_, Some(StoreError::NoSpace { .. })) => Self::NoSpace,
             (Some(_), _) | (_, Some(StoreError::NewerFormat { .. })) => Self::Fatal,
             (_, Some(error)) if error.is_bad_row() => Self::Fatal,
-            _ => Self::Damage,
+            (_, store) => {
+                let is_corrupt = matches!(store, Some(StoreError::Corruption { .. } | StoreError::NotAStore { .. }));
+                Self::Files(Grade::of_message(&error.to_string(), is_corrupt))
+            }
+        }
+    }
+
+    /// The strength of the evidence against the replica.
+    pub fn grade(self) -> Grade {
+        match self {
+            Self::Files(grade) => grade,
+            Self::NoSpace => Grade::Shortage,
+            Self::Fatal => Grade::Proof,
         }
     }
 }
 
-/// Starts the message of a fatal [`ReadError`], which is released and so has no field for a [`Severity`].
-const FATAL: &str = "the replica must stop: ";
+/// One of these starts the message of a [`ReadError`], which is released and so has no field for a [`Severity`].
+const PREFIXES: [(&str, Severity); 4] = [
+    ("the replica must stop: ", Severity::Fatal),
+    ("the node is short of resources: ", Severity::Files(Grade::Shortage)),
+    ("the replica cannot read a file: ", Severity::Files(Grade::Suspicion)),
+    ("", Severity::Files(Grade::Proof)),
+];
 
 /// The reason a read failed. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,7 +121,7 @@ impl ReadError {
     /// Returns the store's failure, if that is why the read failed.
     pub(crate) fn failure(&self) -> Option<(Severity, &str)> {
         let Self::Failed(Error { reason: Reason::ReplicaStopped, message, .. }) = self else { return None };
-        Some(message.strip_prefix(FATAL).map_or((Severity::Damage, message.as_str()), |why| (Severity::Fatal, why)))
+        PREFIXES.iter().find_map(|(prefix, severity)| Some((*severity, message.strip_prefix(prefix)?)))
     }
 }
 
@@ -116,7 +139,12 @@ impl From<StoreError> for ReadError {
 
 impl From<ApplyError> for ReadError {
     fn from(error: ApplyError) -> Self {
-        let prefix = if Severity::of(&error) == Severity::Fatal { FATAL } else { "" };
+        // A read writes nothing, so a full disk does not stop its replica.
+        let severity = match Severity::of(&error) {
+            Severity::NoSpace => Severity::Files(Grade::Shortage),
+            other => other,
+        };
+        let prefix = PREFIXES.iter().find(|(_, one)| *one == severity).map_or("", |(prefix, _)| prefix);
         let message = format!("{prefix}{error}; nothing was changed, try another replica");
         ReadError::Failed(Error::definite(Reason::ReplicaStopped, message))
     }

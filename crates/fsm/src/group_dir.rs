@@ -96,7 +96,7 @@ impl GroupDir {
         let dir = Self { env, root: root.to_owned(), next_snapshot: AtomicU64::new(1) };
         let rebuild = format!("nothing was changed; {REPLACE_REPLICA}");
         let number = match dir.active()? {
-            Some(number) if number == NONE || dir.store_path(number).is_dir() => number,
+            Some(number) if number == NONE || dir.store_path(number).try_exists()? => number,
             Some(number) => {
                 let why = format!("{} is missing; {rebuild}", dir.store_path(number).display());
                 return Err(io::Error::new(io::ErrorKind::NotFound, why));

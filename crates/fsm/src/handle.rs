@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use drover_catalog::Catalog;
 use drover_guards::{self as guards, Guard};
+use drover_healing::Grade;
 use drover_hlc::Step;
 use drover_keys::{GroupId, Interval, JobId, ShardId};
 use drover_kv::{Error, Reason};
@@ -44,9 +45,11 @@ pub(crate) struct Shared {
     pub(crate) catalog: watch::Sender<Arc<Catalog>>,
     pub(crate) applied: watch::Sender<Option<LogId>>,
     pub(crate) flushed: watch::Sender<Option<LogId>>,
-    /// The first reported failure, after which the store can no longer be trusted.
+    /// The reason for `grade`, if a failure has been reported.
     pub(crate) failure: watch::Sender<Option<String>>,
-    /// The worst failure beyond [`Severity::Damage`].
+    /// The strongest evidence among the failures since `failure` was last cleared.
+    pub(crate) grade: Mutex<Grade>,
+    /// The worst failure beyond [`Severity::Files`].
     pub(crate) fatal: watch::Sender<Option<(Severity, String)>>,
     /// The evidence that the store's rows differ from those of a majority.
     pub(crate) divergence: watch::Sender<Option<String>>,
@@ -160,19 +163,25 @@ impl FsmHandle {
         Ok((expected, strays))
     }
 
-    /// Watches for a store or apply failure. If a read or a digest detects the failure, the caller must have the
-    /// replica replaced. An apply failure stops Raft by itself, but Raft may not report the cause.
+    /// Watches for a store or apply failure. If a read or a digest detects the failure, the caller must check the
+    /// store, or have the replica replaced. An apply failure stops Raft by itself, but Raft may not report the cause.
     pub fn failure(&self) -> watch::Receiver<Option<String>> {
         self.shared.failure.subscribe()
     }
 
-    /// Watches for a failure beyond [`Severity::Damage`]. The caller must then stop the replica.
+    /// Watches for a failure beyond [`Severity::Files`]. The caller must then stop the replica.
     pub fn fatal_failure(&self) -> watch::Receiver<Option<(Severity, String)>> {
         self.shared.fatal.subscribe()
     }
 
+    /// The strongest evidence among the reported failures.
+    pub fn failure_grade(&self) -> Grade {
+        *self.shared.grade.lock()
+    }
+
     /// Forgets the reported failure, because the store has been verified since.
     pub fn clear_failure(&self) {
+        *self.shared.grade.lock() = Grade::Shortage;
         self.shared.failure.send_replace(None);
     }
 
@@ -181,9 +190,9 @@ impl FsmHandle {
         self.shared.divergence.subscribe()
     }
 
-    /// Reports that the store is damaged. Only the first reason is kept.
-    pub fn report_failure(&self, why: &str) {
-        self.shared.report_failure(Severity::Damage, why);
+    /// Reports that a file of the store has failed. The first reason of the highest grade is kept.
+    pub fn report_failure(&self, grade: Grade, why: &str) {
+        self.shared.report_failure(Severity::Files(grade), why);
     }
 
     /// Reports the store's failure, if that is why a read failed.
@@ -302,13 +311,22 @@ impl Shared {
     pub(crate) fn report_failure(&self, severity: Severity, why: &str) {
         // In this order, no watcher takes a fatal failure for damage.
         self.fatal.send_if_modified(|known| {
-            let is_worse = severity > known.as_ref().map_or(Severity::Damage, |(worst, _)| *worst);
+            let is_worse = severity > known.as_ref().map_or(Severity::Files(Grade::Proof), |(worst, _)| *worst);
             if is_worse {
                 *known = Some((severity, why.to_owned()));
             }
             is_worse
         });
-        self.failure.send_if_modified(|known| known.is_none() && known.replace(why.to_owned()).is_none());
+        let mut grade = self.grade.lock();
+        let is_stronger = severity.grade() > *grade;
+        *grade = severity.grade().max(*grade);
+        self.failure.send_if_modified(|known| {
+            let replaces = known.is_none() || is_stronger;
+            if replaces {
+                *known = Some(why.to_owned());
+            }
+            replaces
+        });
     }
 
     /// Publishes the catalog to watchers if it has changed.

@@ -75,6 +75,7 @@ impl FsmStateMachine {
             applied: watch::Sender::new(current.applied.log_id),
             flushed: watch::Sender::new(current.applied.log_id),
             failure: watch::Sender::new(None),
+            grade: Default::default(),
             fatal: watch::Sender::new(None),
             divergence: watch::Sender::new(None),
             cell: StateCell::new(current),

@@ -262,6 +262,12 @@ guards! {
     /// H103: a restored node would open, empty, a replica that it got after the image and that may have voted.
     RejoinFencesNumbers:
         "drover-e2e::e2e" "untrusted_log::a_replica_that_the_disk_does_not_know_is_never_opened";
+    /// H106: a node would write to, and delete from, whichever directory has the path of its own.
+    DirectoryEntered:
+        "drover-e2e::e2e" "passing_faults::directories::a_sole_node_goes_on_with_its_directory_while_another_has_the_path";
+    /// H107: an error that passes would cost a node its replicas or its log, on all nodes at once.
+    SuspicionRetried:
+        "drover-healing" "decide::tests::only_proof_or_a_persistent_suspicion_leads_to_an_action";
     /// H43: a node that rejoins with an empty disk under its old id would vote a second time in a term.
     WipedPeerRefused:
         "drover-transport::integration" "handshake::a_peer_whose_data_directory_was_replaced_is_refused_when_it_calls_and_when_it_is_called";

@@ -231,5 +231,9 @@ impl StoreEnv {
 }
 
 fn absolute(dir: &Path) -> PathBuf {
+    // A node names its stores from its working directory, so that they stay in reach if its volume is moved or covered.
+    if dir.starts_with(".") {
+        return dir.to_owned();
+    }
     std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned())
 }

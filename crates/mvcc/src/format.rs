@@ -34,7 +34,7 @@ pub(crate) enum Contents {
 /// Checks a directory without opening the database.
 pub(crate) fn check(dir: &Path) -> Result<Contents, StoreError> {
     let not_a_store = |message: &str| StoreError::NotAStore { path: dir.to_owned(), message: message.to_owned() };
-    let has_database = dir.join(DATABASE_MARK).exists();
+    let has_database = dir.join(DATABASE_MARK).try_exists().map_err(|e| StoreError::io("reading", dir, &e))?;
     let file = dir.join(FILE);
     match fs::read(&file) {
         Ok(bytes) => {

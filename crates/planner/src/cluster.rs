@@ -12,6 +12,7 @@ use drover_catalog::{
 use drover_keys::{GroupId, NodeId, escape};
 use drover_protocols::Protocol;
 use drover_wire::proto::v1;
+use drover_wire::proto::v1::replica_status::Suspicion;
 
 use crate::Observations;
 use crate::cpu::Cpu;
@@ -322,6 +323,21 @@ impl Group<'_> {
         match self.leader.filter(|leader| self.record.damaged.contains(leader)) {
             Some(leader) => Err(format!("the leader's replica, on node {leader}, is damaged and cannot be copied")),
             None => Ok(()),
+        }
+    }
+
+    /// Refuses while the fault of the replica on `node` is a suspicion that may pass, or that half of the voters share.
+    /// The cause is then likely to be outside their disks, where a new replica would meet it too.
+    pub fn check_evidence(&self, node: NodeId) -> Result<(), String> {
+        let suspected = &self.record.suspected;
+        let is_minority =
+            2 * self.voters().filter(|voter| suspected.contains_key(voter)).count() < self.voters().count();
+        match suspected.get(&node) {
+            Some(Suspicion::Retrying) if !self.failed.contains(&node) => {
+                Err(format!("node {node} is still checking whether the fault passes"))
+            }
+            Some(_) if !is_minority => Err("the disks of most voters return errors; repair them".to_owned()),
+            Some(_) | None => Ok(()),
         }
     }
 

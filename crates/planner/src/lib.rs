@@ -30,6 +30,7 @@ mod explain;
 mod figures;
 mod forecast;
 mod observations;
+mod quorum;
 mod round;
 mod rules;
 mod targets;
@@ -43,6 +44,7 @@ pub use checks::{check_decommission, check_retire, place_group};
 pub use explain::explain;
 pub use forecast::forecast;
 pub use observations::Observations;
+pub use quorum::Quorum;
 
 /// Plans one round under `policy`, which may differ from the catalog's for a dry run. Ignores `paused`.
 pub fn plan(catalog: &Catalog, policy: &Policy, observations: &Observations, now: Duration) -> Plan {

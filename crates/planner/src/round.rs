@@ -119,7 +119,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Proposes to remove a voter, if a live majority remains. An undamaged replica outlasts the damaged ones.
+    /// Proposes to remove a voter, if the others can commit without it. An undamaged replica outlasts the damaged ones.
     pub fn removal(&self, group: &Group, node: NodeId) -> Proposal {
         group.check_source()?;
         if group.descriptor.in_change().is_some() {
@@ -136,6 +136,7 @@ impl<'a> Round<'a> {
         if is_live && !damaged.contains(&node) && !damaged.is_empty() {
             return Err(format!("the replica on node {node} stays while another one is damaged"));
         }
+        group.record.quorum.check_removal(&Vec::from_iter(group.voters()), node)?;
         Ok(Step::RemoveReplica { group: group.id, node })
     }
 

@@ -19,9 +19,9 @@ use drover_kv::{Error, Reason};
 use drover_rafttypes::{LogId, Node, StoredMembership, TypeConfig};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::Precondition;
+use openraft::{ChangeMembers, RaftMetrics};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -43,6 +43,8 @@ pub trait ReplicaPlan: Send + Sync + 'static {
 
 /// Timeout for one step. A voter change that takes longer continues in Raft, where a later step observes it.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How far the voters that remain after a change may be behind the leader.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause after a failed step, and between two polls of a learner.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -197,6 +199,7 @@ impl Group {
             }
             MembershipStep::ChangeVoters(voters) => {
                 self.check_live_quorum(&voters)?;
+                self.check_appending_quorum(&voters).await?;
                 let voters = voters.into_iter().map(|node| node.0).collect();
                 self.change_members(leadership, ChangeMembers::ReplaceAllVoters(voters), since, deadline).await?;
             }
@@ -230,6 +233,27 @@ impl Group {
             self.id
         );
         Err(Error::definite(Reason::Unavailable, message))
+    }
+
+    /// Refuses a voter set unless a majority of it soon has the whole log as it is now. A voter that waits for a snapshot,
+    /// or has no space for entries, still answers heartbeats.
+    async fn check_appending_quorum(&self, voters: &BTreeSet<NodeId>) -> Result<(), Error> {
+        let last = self.raft.metrics().borrow_watched().last_log_index;
+        let has_quorum = |metrics: &RaftMetrics<TypeConfig>| {
+            let matched = |node: &NodeId| Some(metrics.replication.as_ref()?.get(&node.0)?.as_ref()?.index);
+            voters.iter().filter(|node| **node == self.node || matched(node) >= last).count() > voters.len() / 2
+        };
+        if !guards::on(Guard::QuorumStays) {
+            return Ok(());
+        }
+        let caught_up = self.raft.wait(Some(CATCH_UP_TIMEOUT)).metrics(has_quorum, "the new voters have the log").await;
+        caught_up.map(drop).map_err(|_| {
+            let message = format!(
+                "most of the proposed voters of group {} lack entries of its log; nothing was changed",
+                self.id
+            );
+            Error::definite(Reason::Unavailable, message)
+        })
     }
 
     /// Ensures that an empty replica receives a snapshot instead of replaying the whole log: a snapshot holds each row

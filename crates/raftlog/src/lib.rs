@@ -15,6 +15,7 @@
 //!   written log then contains it. After a crash, the committed id therefore never refers to a missing entry.
 //! - A failed write stops the store permanently: it writes nothing more, and every later call returns the cause. Writes
 //!   that were acknowledged as durable are recovered when the node restarts.
+//! - [`NodeLog::rewrite`] replaces all files of an open log, which removes damage to entries that have been purged.
 //!
 //! # Formats
 //!

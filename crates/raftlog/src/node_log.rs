@@ -7,11 +7,12 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
 use drover_keys::GroupId;
+use drover_seams::files::{Anchor, Displaced};
 use parking_lot::{Condvar, Mutex, RwLock};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
 use crate::engine::mark::Mark;
-use crate::engine::{self, LogEngine, LogFile, MemoryDisk, Recovered};
+use crate::engine::{self, LogEngine, LogFile, MemoryDisk, Recovered, rewrite};
 use crate::error::{LogError, Place};
 use crate::group_log::GroupLog;
 use crate::group_state::{GroupCell, GroupState};
@@ -27,6 +28,8 @@ use crate::writer::{Pace, Writer};
 pub struct NodeLog {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
+    /// `None` if the log has no files.
+    dir: Option<Anchor>,
 }
 
 /// The state of a log directory.
@@ -46,8 +49,15 @@ impl NodeLog {
     /// # Errors
     /// [`LogError::Corrupt`] if files are corrupt, or another error if they are unreadable or open in another process.
     pub fn open(dir: &Path, options: LogOptions) -> Result<Self, LogError> {
-        let engine = engine::open(dir, &options)?;
-        Self::with_engine(engine, options)
+        let failed = |error| LogError::io(Place::file(dir), "open", error);
+        engine::create_dir(dir)?;
+        let anchor = Anchor::open(dir).map_err(failed)?;
+        let opened = engine::open(dir, &options).and_then(|engine| Self::with_engine(engine, options));
+        // If the directory changed meanwhile, even an error says nothing about the log.
+        anchor.check().map_err(|displaced| failed(displaced.into()))?;
+        let mut log = opened?;
+        log.dir = Some(anchor);
+        Ok(log)
     }
 
     /// Returns the state of the log in `dir` without opening the log.
@@ -56,6 +66,7 @@ impl NodeLog {
     /// If the `DURABLE` file is corrupt or unreadable.
     pub fn inspect(dir: &Path) -> Result<LogDir, LogError> {
         Ok(match Mark::open(dir)? {
+            None if rewrite::is_staged(dir)? => LogDir::Used,
             None => LogDir::Nothing,
             Some(mark) if mark.batch() == 0 => LogDir::Unused,
             Some(_) => LogDir::Used,
@@ -70,7 +81,7 @@ impl NodeLog {
     pub fn in_memory(disk: &MemoryDisk, options: LogOptions, pace: Pace) -> Result<Self, LogError> {
         let (shared, writer) = Self::parts(Box::new(disk.open()?), options, Queue::for_task())?;
         tokio::spawn(writer.run_paced(pace));
-        Ok(Self { shared, threads: Vec::new() })
+        Ok(Self { shared, threads: Vec::new(), dir: None })
     }
 
     pub(crate) fn with_engine(engine: Box<dyn LogEngine>, options: LogOptions) -> Result<Self, LogError> {
@@ -80,7 +91,7 @@ impl NodeLog {
             spawn("raftlog-write", move || writer.run())?,
             spawn("raftlog-reclaim", move || reclaimer.reclaim_until_closed())?,
         ];
-        Ok(Self { shared, threads })
+        Ok(Self { shared, threads, dir: None })
     }
 
     fn parts(engine: Box<dyn LogEngine>, options: LogOptions, queue: Queue) -> Result<(Arc<Shared>, Writer), LogError> {
@@ -100,7 +111,8 @@ impl NodeLog {
             cells: Mutex::new(cells),
             counters: Counters::default(),
             cause: OnceLock::new(),
-            damage: OnceLock::new(),
+            damage: Mutex::default(),
+            rewrites: AtomicU64::new(0),
             writes: AtomicU64::new(0),
             reclaim: Reclaim::default(),
         });
@@ -155,6 +167,48 @@ impl NodeLog {
         self.shared.with_engine(|engine| Ok(engine.files())).unwrap_or_default()
     }
 
+    /// Checks that the log's path still leads to the directory that was opened. Blocks.
+    pub fn check_directory(&self) -> Result<(), Displaced> {
+        self.dir.as_ref().map_or(Ok(()), Anchor::check)
+    }
+
+    /// Durably copies every vote, window and entry into new files, and deletes the old ones. That removes any damage
+    /// to purged entries. Blocks, and other reads and writes wait meanwhile, so the caller should purge first.
+    ///
+    /// # Errors
+    /// If the copy fails, nothing has changed. A failure after that stops the store, and the next start finishes the work.
+    pub fn rewrite(&self) -> Result<(), LogError> {
+        let Some(anchor) = &self.dir else { return Ok(()) };
+        let (dir, options) = (anchor.path(), &self.shared.options);
+        let check = || anchor.check().map_err(|displaced| LogError::io(Place::file(dir), "rewrite", displaced.into()));
+        let mut engine = self.shared.engine.write();
+        self.shared.check()?;
+        check()?;
+        rewrite::copy(engine.as_deref().ok_or(LogError::Closed)?, dir, options)?;
+        check()?;
+        self.shared.rewrites.fetch_add(1, Ordering::Relaxed);
+        let committed = rewrite::commit(dir);
+        if committed.is_err() && rewrite::abandon(dir) {
+            return committed;
+        }
+        // A start may now choose the copy, so the old engine must acknowledge nothing more.
+        *engine = None;
+        let reopened = committed.and_then(|()| engine::open(dir, options));
+        *engine = Some(reopened.map_err(|error| self.shared.stop(error))?);
+        *self.shared.damage.lock() = None;
+        Ok(())
+    }
+
+    /// Counts the calls of [`NodeLog::rewrite`] that replaced the files. The new files reuse the old names.
+    pub fn rewrites(&self) -> u64 {
+        self.shared.rewrites.load(Ordering::Relaxed)
+    }
+
+    /// Whether the store has stopped for good, because a write failed.
+    pub fn has_stopped(&self) -> bool {
+        self.shared.cause.get().is_some()
+    }
+
     /// Returns the store's cumulative statistics.
     pub fn stats(&self) -> LogStats {
         self.shared.counters.snapshot()
@@ -172,7 +226,7 @@ impl NodeLog {
 
     /// Returns the error that stopped the store, or else any corruption that a read has met.
     pub fn failure(&self) -> Option<Arc<LogError>> {
-        self.shared.cause.get().or(self.shared.damage.get()).cloned()
+        self.shared.cause.get().cloned().or_else(|| self.shared.damage.lock().clone())
     }
 
     /// Rejects new requests, writes the queued ones and closes the files, even if group handles still exist. Blocks
@@ -259,8 +313,9 @@ pub struct Shared {
     capacity: Arc<Semaphore>,
     cells: Mutex<HashMap<GroupId, Arc<GroupCell>>>,
     cause: OnceLock<Arc<LogError>>,
-    /// The first corruption that a read met. The other groups keep running, so that the node can flush their stores.
-    pub damage: OnceLock<Arc<LogError>>,
+    /// The first corruption that a read met. The other groups keep running, so that the node can rewrite the log.
+    pub damage: Mutex<Option<Arc<LogError>>>,
+    rewrites: AtomicU64,
     writes: AtomicU64,
     reclaim: Reclaim,
 }
@@ -364,6 +419,10 @@ impl Shared {
             }
             (state.written_bytes, state.removed_bytes, state.running) = (0, 0, true);
             drop(state);
+            // After a failed round, only a rewrite of the whole log may delete files.
+            if self.damage.lock().is_some() {
+                continue;
+            }
             match self.with_engine(|engine| engine.reclaim()) {
                 Ok(blocking_groups) => {
                     let cells = self.cells.lock();
@@ -372,6 +431,7 @@ impl Shared {
                         .filter_map(|id| cells.get(id))
                         .for_each(|cell| cell.blocks_reclaim.notify_one());
                 }
+                Err(error @ LogError::Corrupt { .. }) => _ = self.damage.lock().get_or_insert(Arc::new(error)),
                 Err(error) => {
                     self.stop(error);
                     return;

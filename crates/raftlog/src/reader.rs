@@ -102,7 +102,7 @@ impl GroupLogReader {
                             continue 'again;
                         }
                         if let Err(error @ LogError::Corrupt { .. }) = &read {
-                            self.shared.damage.get_or_init(|| Arc::new(error.clone()));
+                            self.shared.damage.lock().get_or_insert_with(|| Arc::new(error.clone()));
                         }
                         for entry in read? {
                             bytes += crate::record::weight(&entry);

@@ -1,4 +1,4 @@
-//! Reads past the page cache, and tells damage from other errors.
+//! Reads past the page cache.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -7,19 +7,11 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
 use rustix::fs::{Advice, OFlags, fadvise};
-use rustix::io::Errno;
 
 /// The alignment of a direct read's address, offset and length.
 const ALIGNMENT: usize = 4 << 10;
 /// The size of one read, which other requests to the disk may have to wait for.
 pub const READ_BYTES: usize = 1 << 20;
-
-/// Whether an error shows that a file is corrupt, truncated, missing or unreadable. A lack of descriptors, memory, space
-/// or permissions says nothing about the file.
-pub fn is_damage(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::NotFound)
-        || matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN | Errno::NODATA))
-}
 
 pub(crate) fn damage(what: impl Into<String>) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, what.into())

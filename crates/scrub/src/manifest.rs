@@ -19,7 +19,7 @@ const UNREADABLE: [&str; 2] = ["No such file or directory", "While reading file 
 
 /// Verifies the store through a checkpoint in `scratch`, which it deletes before and afterwards.
 pub fn verify(store: &GroupStore, scratch: &Path) -> io::Result<()> {
-    let remove = || if scratch.exists() { fs::remove_dir_all(scratch).map_err(io::Error::other) } else { Ok(()) };
+    let remove = || if scratch.try_exists()? { fs::remove_dir_all(scratch).map_err(io::Error::other) } else { Ok(()) };
     remove()?;
     scratch.parent().map_or(Ok(()), fs::create_dir_all).map_err(io::Error::other)?;
     compare(store, scratch).and(remove())
@@ -40,8 +40,9 @@ fn compare(store: &GroupStore, copy: &Path) -> io::Result<()> {
     // The store may have begun another manifest since the checkpoint.
     let current = String::from_utf8_lossy(&read("CURRENT")?).into_owned();
     let named = current.strip_suffix('\n').filter(|name| name.starts_with("MANIFEST-"));
-    if !named.is_some_and(|name| store.dir().join(name).exists()) {
-        return Err(damage("CURRENT names no manifest"));
+    let named = named.ok_or_else(|| damage("CURRENT names no manifest"))?;
+    if !store.dir().join(named).try_exists()? {
+        return Err(damage("the manifest that CURRENT names is missing"));
     }
     let name = fs::read_to_string(copy.join("CURRENT"))?;
     match first_invalid_record(&fs::read(copy.join(name.trim_end()))?) {

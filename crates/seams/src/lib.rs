@@ -11,9 +11,12 @@
 //! provides the wall clock, the log and the ports. The simulator replaces the monotonic clock and randomness below the
 //! standard library (`tests/sim/src/machine.rs`).
 //!
+//! [`files`] has the checks of directories and of the page cache that the log, the transport and the data directory share.
+//!
 //! This crate knows nothing about the data that is computed, sent or stored.
 
 pub mod blocking;
+pub mod files;
 pub mod net;
 
 use std::sync::{Arc, OnceLock};

@@ -76,7 +76,7 @@ const EXPECTED: [(&str, &[Fault]); 16] = [
 
 /// Like [`EXPECTED`], but only on a node with a disk fault, and only until it is healed. On any other node these lines
 /// indicate a real problem.
-const DISK_ERRORS: [(&str, &[Fault]); 15] = [
+const DISK_ERRORS: [(&str, &[Fault]); 17] = [
     FAILED,
     ("the replica has stopped", STOPS),
     ("the replica is damaged", STOPS),
@@ -91,6 +91,8 @@ const DISK_ERRORS: [(&str, &[Fault]); 15] = [
     ("store is corrupt", &[Fault::Damage]),
     ("Corruption", &[Fault::Damage]),
     ("cannot trust its Raft log", &[Fault::Damage]),
+    ("the Raft log is damaged", &[Fault::Damage]),
+    ("the Raft log cannot be read", &[Fault::Damage]),
     ("waiting to rejoin", &[Fault::Damage]),
     ("gave up its replicas", &[Fault::Damage]),
 ];

@@ -27,6 +27,7 @@ pub mod client;
 pub mod expiry;
 pub mod ghost;
 pub mod group;
+pub mod healing;
 pub mod history;
 pub mod identity;
 pub mod latest;

@@ -211,6 +211,12 @@ named! {
         LogVoted: "log.voted";
         /// A log truncation is durable but not acknowledged.
         LogTruncated: "log.truncated";
+        /// A rewrite of the log has made its copy durable, but has not committed it.
+        LogRewriteCopied: "log.rewrite.copied";
+        /// It has deleted the old files.
+        LogRewriteCleared: "log.rewrite.cleared";
+        /// It has moved all new files into place, except `DURABLE`.
+        LogRewriteMoved: "log.rewrite.moved";
         /// A snapshot's files are received and verified but not installed.
         SnapshotReceived: "snapshot.received";
         /// A move's table file is written but not durable.

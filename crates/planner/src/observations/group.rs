@@ -7,13 +7,12 @@ use std::time::Duration;
 use drover_catalog::{GroupDescriptor, Replica, ReplicaState, Route};
 use drover_keys::{NodeId, ReplicaId};
 use drover_wire::proto::v1;
-use drover_wire::proto::v1::replica_status::Role;
+use drover_wire::proto::v1::replica_status::{Role, Suspicion};
 
 use super::apply::ApplyShare;
 use crate::figures::Figures;
+use crate::quorum::{MAX_FOLLOWER_SILENCE_MS, Quorum};
 
-/// A follower that has not responded to its leader for this long does not count towards a majority.
-const MAX_FOLLOWER_SILENCE_MS: u64 = 5_000;
 /// Other replicas also fill a joining node's disk, so its growth counts as progress only up to this many times the
 /// size of the group.
 const MAX_SNAPSHOT_GROWTH: u64 = 4;
@@ -32,6 +31,10 @@ pub(crate) struct GroupRecord {
     pub running: Vec<ReplicaId>,
     /// The nodes whose replicas run, but cannot read all of their stores.
     pub damaged: Vec<NodeId>,
+    /// The nodes whose replicas have stopped or are damaged, without proof that their files are at fault.
+    pub suspected: BTreeMap<NodeId, Suspicion>,
+    /// Which replicas can help to commit an entry.
+    pub quorum: Quorum,
     /// The replicas that do not work although their nodes answer.
     pub faults: BTreeMap<ReplicaId, Fault>,
     change: Option<Change>,
@@ -84,6 +87,9 @@ impl GroupRecord {
         self.state_bytes = None;
         self.running.clear();
         self.damaged.clear();
+        let suspicions = reports.iter().map(|(node, report)| (*node, report.suspicion()));
+        self.suspected = suspicions.filter(|(_, suspicion)| *suspicion != Suspicion::Unspecified).collect();
+        self.quorum = Quorum::of_reports(descriptor.id, reports.iter().map(|(node, report)| (answers[node], *report)));
         let faults = mem::take(&mut self.faults);
         for (node, replica) in &descriptor.replicas {
             // A node that shuts down stops its replicas.
@@ -92,7 +98,8 @@ impl GroupRecord {
             let is_active = replica.state == ReplicaState::Active;
             let has_stopped = report.is_some_and(|report| report.role() == Role::Stopped);
             if has_stopped || status.disk_stalled || (is_active && report.is_none()) {
-                let is_permanent = has_stopped && is_active && !status.disk_full;
+                let may_resume = status.disk_full || self.suspected.get(node) == Some(&Suspicion::Retrying);
+                let is_permanent = has_stopped && is_active && !may_resume;
                 let age = faults.get(&replica.id).map_or(Duration::ZERO, |fault| fault.age + elapsed);
                 self.faults.insert(replica.id, Fault { is_permanent, age });
             } else if let Some(report) = report.filter(|report| report.role() != Role::Unspecified) {

@@ -102,7 +102,12 @@ impl Observations {
         let elapsed = self.polled.lap(now, interval);
         let answers = statuses.iter().filter(|status| status.error.is_empty());
         let answers: BTreeMap<NodeId, _> = answers.map(|status| (NodeId(status.node_id), status)).collect();
+        let answering = catalog.nodes().filter(|entry| answers.contains_key(&entry.id));
+        let taken: BTreeSet<&str> = answering.map(|entry| entry.address.as_str()).collect();
         for (id, node) in &mut self.nodes {
+            // The catalog gives an address to a second node only after the first one's registration has expired.
+            node.is_superseded =
+                !answers.contains_key(id) && catalog.node(*id).is_some_and(|entry| taken.contains(&*entry.address));
             node.observe_poll(answers.get(id).copied());
             node.observe_cpu(catalog.policy(), elapsed);
         }

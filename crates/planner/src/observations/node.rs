@@ -24,6 +24,8 @@ pub(crate) struct NodeRecord {
     pub last_status: Option<v1::NodeStatus>,
     /// The time since the last heartbeat, answer to a poll or response to a leader.
     pub silence: Duration,
+    /// Whether the node's registration has expired, and another node answers at its address. Its disk was then wiped.
+    pub is_superseded: bool,
     /// Whether the node's uptime dates from a restart rather than from joining the cluster.
     pub has_restarted: bool,
     /// The time for which the node was short of CPU, less the time for which it was not, since it last shed load.
@@ -82,10 +84,13 @@ impl NodeRecord {
 
     /// The time until the node is dead, if it stays silent.
     pub fn dead_in(&self, dead_after: Duration, interval: Duration) -> Duration {
+        if self.is_superseded {
+            return Duration::ZERO;
+        }
         dead_after.saturating_sub(self.silence).max(interval * MIN_MISSED_POLLS.saturating_sub(self.missed_polls))
     }
 
     pub fn is_dead(&self, dead_after: Duration) -> bool {
-        self.missed_polls >= MIN_MISSED_POLLS && self.silence >= dead_after
+        self.is_superseded || (self.missed_polls >= MIN_MISSED_POLLS && self.silence >= dead_after)
     }
 }

@@ -64,7 +64,7 @@ fn finish_replacement(round: &mut Round, group: &Group, new: NodeId, old: NodeId
         group.failed.contains(node) || (round.cluster.node(*node).is_decommissioning && !group.live.contains(node))
     };
     let candidates = || [old].into_iter().chain(group.voters());
-    let damaged = candidates().find(|node| group.record.damaged.contains(node));
+    let damaged = candidates().find(|node| group.record.damaged.contains(node) && group.check_evidence(*node).is_ok());
     let (node, need) = match candidates().find(is_gone).or(damaged) {
         Some(gone) if gone != old => {
             (gone, format!("the replica on node {gone} has failed, so the one on node {old} stays"))

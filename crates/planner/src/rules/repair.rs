@@ -18,7 +18,7 @@ pub(super) fn replace_failed(round: &mut Round) {
         let failed = group.voters().filter(|node| group.failed.contains(node)).map(|node| cluster.node(node));
         // A damaged replica comes last, because it still votes.
         let damaged = group.voters().filter(|node| group.record.damaged.contains(node)).map(|node| cluster.node(node));
-        let damaged = damaged.min_by_key(|node| node.unfit.is_some());
+        let damaged = damaged.min_by_key(|node| (group.check_evidence(node.id).is_err(), node.unfit.is_some()));
         let Some(node) = failed.min_by_key(|node| node.unfit.is_some()).or(damaged) else { continue };
         let cause = match node.is_dead {
             true => format!("node {} is dead", node.id),
@@ -26,6 +26,10 @@ pub(super) fn replace_failed(round: &mut Round) {
             false => format!("the replica on node {} is stopped, lost or stalled", node.id),
         };
         let need = format!("{cause}, and {} of {} voters are live", group.live_voters(), group.voters().count());
+        if let Err(why) = group.check_evidence(node.id) {
+            round.propose(Rule::Repair, Subject::Group(group.id), need, Err(why));
+            continue;
+        }
         let lacks_spare = round.choose_node(group, &group.members, Some(node.id), Rule::Repair).is_err();
         let missing = group.replica_bytes().ok().and_then(|bytes| round.missing_bytes(node, bytes)).map(ByteSize);
         let proposal = replacement(round, group, node.id, Rule::Repair).map_err(|why| match (node.status, missing) {
@@ -40,7 +44,7 @@ pub(super) fn replace_failed(round: &mut Round) {
             && lacks_spare
             && group.replica_bytes().is_ok_and(|bytes| round.check_node(node, bytes, Rule::Rebuild).is_ok());
         match round.removal(group, node.id) {
-            Ok(step) if must_rebuild => round.propose(Rule::Rebuild, Subject::Group(group.id), need, Ok(step)),
+            removal if must_rebuild => round.propose(Rule::Rebuild, Subject::Group(group.id), need, removal),
             _ => round.propose(Rule::Repair, Subject::Group(group.id), need, proposal),
         };
     }

@@ -31,6 +31,16 @@ fn damage(world: &mut World, node: u64) {
     });
 }
 
+/// Like [`damage`], without proof.
+fn suspect<const SUSPICION: i32>(world: &mut World, node: u64) {
+    world.elect(GroupId(2), NodeId(1));
+    world.machine(node).edit = Some(|status| {
+        for replica in status.replicas.iter_mut().skip(1) {
+            (replica.damage, replica.suspicion) = ("an I/O error".to_owned(), SUSPICION);
+        }
+    });
+}
+
 #[test]
 #[rustfmt::skip]
 fn failed_replicas_are_replaced() {
@@ -54,6 +64,9 @@ fn failed_replicas_are_replaced() {
         ("two damaged", 5, |w| { damage(w, 2); damage(w, 3) }, "123 145", ""),
         ("damaged leader", 4, |w| damage(w, 1), "123 123", "damaged and cannot be copied"),
         ("damaged, and needed", 3, |w| { w.kill(2); damage(w, 3) }, "123 123", "too few nodes"),
+        ("error that may pass", 4, |w| suspect::<1>(w, 3), "123 123", "still checking whether the fault passes"),
+        ("error that lasts", 4, |w| suspect::<2>(w, 3), "123 124", ""),
+        ("errors on most disks", 4, |w| { suspect::<2>(w, 2); suspect::<2>(w, 3) }, "123 123", "most voters return errors"),
         ("no majority", 4, |w| { w.stop_replica(2, 2); w.stop_replica(2, 3) }, "123 123", "no live majority"),
     ]);
 }

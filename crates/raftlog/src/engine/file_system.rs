@@ -7,25 +7,100 @@
 //! distinct kind. `errno` is still set when the call returns, so the wrapper adds it to the error.
 //!
 //! During recovery, raft-engine treats any unreadable part of the newest file as a torn tail and truncates it. The
-//! wrapper refuses to truncate a file after a read error, so durable data survives a transient disk failure.
+//! wrapper refuses to truncate a file after a read error, so durable data survives a transient disk failure. It also
+//! skips a file that it cannot `stat`, and then deletes or overwrites others. The wrapper refuses both.
+//!
+//! A failure to create or delete a file stops the log. So these wait out a short lack of descriptors, and a directory that
+//! is briefly away. They never touch another directory that has taken its path.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
+use drover_healing::{Grade, TOLERANCE};
+use drover_seams::files::Anchor;
 use raft_engine::env::{DefaultFileSystem, FileSystem, Handle, Permission, WriteExt};
 
+use super::files::{SUFFIXES, numbered_files};
 use super::written::{LogFile, WrittenFiles};
+use crate::error::{LogError, Place};
 
 type DefaultHandle = <DefaultFileSystem as FileSystem>::Handle;
 type DefaultReader = <DefaultFileSystem as FileSystem>::Reader;
 type DefaultWriter = <DefaultFileSystem as FileSystem>::Writer;
 
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
 /// Wraps raft-engine's default file system.
-#[derive(Default)]
-pub struct CheckedFileSystem(pub WrittenFiles);
+pub struct CheckedFileSystem {
+    pub written: WrittenFiles,
+    dir: Anchor,
+    /// The files that recovery must open.
+    found: Vec<PathBuf>,
+    is_recovered: AtomicBool,
+    /// Whether a read of any file has failed.
+    read_failed: Arc<AtomicBool>,
+}
+
+impl CheckedFileSystem {
+    pub fn new(dir: &Path) -> Result<Self, LogError> {
+        let anchor = Anchor::open(dir).map_err(|error| LogError::io(Place::file(dir), "open", error))?;
+        let mut found = Vec::new();
+        for suffix in SUFFIXES {
+            found.extend(numbered_files(dir, suffix)?.into_iter().map(|(_, path)| path));
+        }
+        let (written, is_recovered, read_failed) = Default::default();
+        Ok(Self { written, dir: anchor, found, is_recovered, read_failed })
+    }
+
+    pub fn has_failed_read(&self) -> bool {
+        self.read_failed.load(Ordering::Relaxed)
+    }
+
+    /// Checks that recovery has seen the whole log.
+    pub fn finish_recovery(&self) -> io::Result<()> {
+        self.check_none_skipped()?;
+        self.dir.check()?;
+        self.is_recovered.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn check_none_skipped(&self) -> io::Result<()> {
+        let written = self.written.lock();
+        match self.found.iter().find(|path| !written.contains_key(*path)) {
+            Some(path) => Err(io::Error::other(format!("cannot examine {}", path.display()))),
+            None => Ok(()),
+        }
+    }
+
+    /// Runs a step that adds or removes a name in the directory.
+    fn change_directory<T>(&self, step: impl Fn() -> io::Result<T>) -> io::Result<T> {
+        if !self.is_recovered.load(Ordering::Relaxed) {
+            self.check_none_skipped()?;
+        }
+        let began = Instant::now();
+        loop {
+            let error = match self.dir.check().map(|()| step()) {
+                Ok(Err(error)) if lacks_descriptors_or_memory(&error) => error,
+                Ok(done) => return done,
+                Err(displaced) => displaced.into(),
+            };
+            if began.elapsed() >= TOLERANCE {
+                return Err(error);
+            }
+            std::thread::sleep(RETRY_DELAY);
+        }
+    }
+}
+
+/// A full disk is left out: it does not pass while the log waits.
+fn lacks_descriptors_or_memory(error: &io::Error) -> bool {
+    let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+    Grade::of(error) == Grade::Shortage && !is_full
+}
 
 /// A file writer that preserves OS errors and syncs each write to a rewrite file.
 pub struct CheckedWriter {
@@ -39,7 +114,6 @@ pub struct CheckedFile {
     is_rewrite: bool,
     path: PathBuf,
     written: WrittenFiles,
-    /// Whether any read of this file has failed.
     read_failed: Arc<AtomicBool>,
 }
 
@@ -66,18 +140,22 @@ impl FileSystem for CheckedFileSystem {
     type Writer = CheckedWriter;
 
     fn create<P: AsRef<Path>>(&self, path: P) -> io::Result<Self::Handle> {
-        with_os_error(DefaultFileSystem.create(&path)).and_then(|file| CheckedFile::new(file, path.as_ref(), &self.0))
+        let create = || with_os_error(DefaultFileSystem.create(&path));
+        // raft-engine next opens the directory to sync it, and panics if it gets no descriptor.
+        let file = self.change_directory(|| File::open(self.dir.path()).and_then(|_spare| create()))?;
+        CheckedFile::new(file, path.as_ref(), self)
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> io::Result<Self::Handle> {
         with_os_error(DefaultFileSystem.open(&path, permission))
-            .and_then(|file| CheckedFile::new(file, path.as_ref(), &self.0))
+            .and_then(|file| CheckedFile::new(file, path.as_ref(), self))
     }
 
     fn delete<P: AsRef<Path>>(&self, path: P) -> io::Result<()> {
-        self.0.lock().remove(path.as_ref());
+        let dir = self.change_directory(|| File::open(self.dir.path()))?;
+        self.written.lock().remove(path.as_ref());
         DefaultFileSystem.delete(&path)?;
-        File::open(path.as_ref().with_file_name("."))?.sync_all()
+        dir.sync_all()
     }
 
     fn rename<P: AsRef<Path>>(&self, from: P, to: P) -> io::Result<()> {
@@ -95,12 +173,12 @@ impl FileSystem for CheckedFileSystem {
 }
 
 impl CheckedFile {
-    fn new(file: DefaultHandle, path: &Path, written: &WrittenFiles) -> io::Result<Self> {
+    fn new(file: DefaultHandle, path: &Path, all: &CheckedFileSystem) -> io::Result<Self> {
         let found = LogFile::of(path)?;
-        written.lock().insert(path.to_owned(), found);
+        all.written.lock().insert(path.to_owned(), found);
         let is_rewrite = path.extension().is_some_and(|kind| kind == "rewrite");
-        let (path, written) = (path.to_owned(), Arc::clone(written));
-        Ok(Self { file: Arc::new(file), is_rewrite, path, written, read_failed: Arc::default() })
+        let (path, written) = (path.to_owned(), Arc::clone(&all.written));
+        Ok(Self { file: Arc::new(file), is_rewrite, path, written, read_failed: Arc::clone(&all.read_failed) })
     }
 
     fn record_end(&self, offset: usize) {
@@ -113,13 +191,13 @@ impl CheckedFile {
 impl Handle for CheckedFile {
     fn truncate(&self, offset: usize) -> io::Result<()> {
         match self.read_failed.load(Ordering::Relaxed) {
-            true => Err(io::Error::other("part of the file could not be read; the file was not truncated")),
+            true => Err(io::Error::other("part of the log could not be read; the file was not truncated")),
             false => with_os_error(self.file.truncate(offset)).map(|()| self.record_end(offset)),
         }
     }
 
     fn file_size(&self) -> io::Result<usize> {
-        with_os_error(self.file.file_size())
+        with_os_error(self.file.file_size()).inspect_err(|_| self.read_failed.store(true, Ordering::Relaxed))
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -135,7 +213,7 @@ impl Read for CheckedReader {
 
 impl Seek for CheckedReader {
     fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
-        with_os_error(self.reader.seek(to))
+        with_os_error(self.reader.seek(to)).inspect_err(|_| self.read_failed.store(true, Ordering::Relaxed))
     }
 }
 
@@ -177,27 +255,42 @@ impl WriteExt for CheckedWriter {
 mod tests {
     use super::*;
 
+    fn file_system() -> CheckedFileSystem {
+        CheckedFileSystem::new(Path::new(env!("CARGO_MANIFEST_DIR"))).unwrap()
+    }
+
+    #[test]
+    fn nothing_is_created_or_deleted_after_recovery_has_skipped_a_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("0000000000000001.raftlog");
+        std::fs::write(&path, "batches").unwrap();
+        let files = CheckedFileSystem::new(dir.path()).unwrap();
+        assert!(files.create(&path).is_err() && files.delete(&path).is_err() && files.finish_recovery().is_err());
+        files.open(&path, Permission::ReadWrite).unwrap();
+        files.finish_recovery().unwrap();
+    }
+
     fn write(path: &Path, permission: Permission) -> io::Error {
-        let handle = Arc::new(CheckedFileSystem::default().open(path, permission).unwrap());
-        CheckedFileSystem::default().new_writer(handle).unwrap().write_all(b"x").unwrap_err()
+        let handle = Arc::new(file_system().open(path, permission).unwrap());
+        file_system().new_writer(handle).unwrap().write_all(b"x").unwrap_err()
     }
 
     #[test]
     fn failed_call_includes_the_os_error() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let missing = file.path().with_extension("missing");
-        let handle = CheckedFileSystem::default().open(Path::new("/dev/null"), Permission::ReadWrite).unwrap();
+        let handle = file_system().open(Path::new("/dev/null"), Permission::ReadWrite).unwrap();
         let table = [
             // This error number has no distinct kind.
             (write(file.path(), Permission::ReadOnly), "pwrite: Bad file descriptor (os error 9)"),
             // raft-engine checks the first word to decide whether to try another file.
             (write(Path::new("/dev/full"), Permission::ReadWrite), "nospace: No space left on device (os error 28)"),
             (
-                CheckedFileSystem::default().open(&missing, Permission::ReadOnly).err().unwrap(),
+                file_system().open(&missing, Permission::ReadOnly).err().unwrap(),
                 "open: No such file or directory (os error 2)",
             ),
             (handle.truncate(1).unwrap_err(), "ftruncate: Invalid argument (os error 22)"),
-            (CheckedFileSystem::default().delete(&missing).unwrap_err(), "No such file or directory (os error 2)"),
+            (file_system().delete(&missing).unwrap_err(), "No such file or directory (os error 2)"),
         ];
         for (error, text) in table {
             assert_eq!(error.to_string(), text);
@@ -213,8 +306,8 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         for (path, readable) in [(dir.path(), false), (file.path(), true)] {
             let permission = if readable { Permission::ReadWrite } else { Permission::ReadOnly };
-            let handle = Arc::new(CheckedFileSystem::default().open(path, permission).unwrap());
-            let read = CheckedFileSystem::default().new_reader(Arc::clone(&handle)).unwrap().read(&mut [0; 8]);
+            let handle = Arc::new(file_system().open(path, permission).unwrap());
+            let read = file_system().new_reader(Arc::clone(&handle)).unwrap().read(&mut [0; 8]);
             assert_eq!(read.is_ok(), readable);
             let truncated = handle.truncate(0).map_err(|error| error.to_string());
             assert_eq!(truncated.is_ok(), readable, "{truncated:?}");

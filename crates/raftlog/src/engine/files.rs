@@ -3,6 +3,8 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
+use drover_seams::files::sync_and_evict;
+
 use crate::error::{LogError, Place};
 
 /// Suffixes of the append files and the rewrite files. Each kind has its own numbers.
@@ -28,8 +30,10 @@ pub fn check_consecutive(dir: &Path) -> Result<(), LogError> {
     Ok(())
 }
 
-/// Syncs the newest file of each kind and the directory entries that lead to them. A killed process may have left its
-/// last batch in the page cache only, and Raft treats everything that is recovered as durable.
+/// Syncs the newest file of each kind and the directory entries that lead to them, and drops them from the page cache.
+///
+/// Raft treats everything that is recovered as durable. A killed process may have left its last batch in the cache only,
+/// and a batch whose sync failed stays there although it will never be written.
 ///
 /// # Errors
 /// If the file system fails.
@@ -41,16 +45,16 @@ pub fn sync_newest(dir: &Path) -> Result<(), LogError> {
     paths.push(dir.to_owned());
     paths.extend(dir.parent().map(|parent| Path::new(".").join(parent)));
     paths.iter().try_for_each(|path| {
-        File::open(path).and_then(|file| file.sync_all()).map_err(|e| LogError::io(Place::file(path), "sync", e))
+        File::open(path).and_then(|file| sync_and_evict(&file)).map_err(|e| LogError::io(Place::file(path), "sync", e))
     })
 }
 
 /// Lists the files of one kind with their numbers, oldest first. `dir` need not exist.
 pub fn numbered_files(dir: &Path, suffix: &str) -> Result<Vec<(u64, PathBuf)>, LogError> {
-    if !dir.exists() {
+    let failed = |e| LogError::io(Place::file(dir), "list", e);
+    if !dir.try_exists().map_err(failed)? {
         return Ok(Vec::new());
     }
-    let failed = |e| LogError::io(Place::file(dir), "list", e);
     let mut found = Vec::new();
     for item in fs::read_dir(dir).map_err(failed)? {
         let path = item.map_err(failed)?.path();

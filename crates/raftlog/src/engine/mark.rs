@@ -32,7 +32,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::error::{LogError, Place};
 
-const NAME: &str = "DURABLE";
+pub(super) const NAME: &str = "DURABLE";
 const FORMAT: u8 = 1;
 const SLOT_LEN: usize = 64;
 const CHECKED_LEN: usize = 32;

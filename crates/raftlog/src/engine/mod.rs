@@ -17,6 +17,7 @@ pub(crate) mod mark;
 mod marked;
 mod memory;
 mod raft_engine;
+pub(crate) mod rewrite;
 mod rocks;
 pub(crate) mod torn;
 mod written;
@@ -101,9 +102,22 @@ pub trait LogEngine: Send + Sync {
 /// If files are damaged or cannot be read, or another process has the directory open.
 pub fn open(dir: &Path, options: &LogOptions) -> Result<Box<dyn LogEngine>, LogError> {
     Ok(match options.engine {
-        EngineKind::RaftEngine => Box::new(MarkedEngine::open(dir, || RaftEngineLog::open(dir, options))?),
+        EngineKind::RaftEngine => {
+            create_dir(dir)?;
+            rewrite::finish(dir)?;
+            files::sync_newest(dir)?;
+            Box::new(MarkedEngine::open(dir, || RaftEngineLog::open(dir, options))?)
+        }
         EngineKind::RocksDb => Box::new(MarkedEngine::open(dir, || RocksLog::open(dir))?),
     })
+}
+
+/// Creates `dir` unless it exists.
+pub(crate) fn create_dir(dir: &Path) -> Result<(), LogError> {
+    match std::fs::create_dir(dir) {
+        Err(error) if !dir.is_dir() => Err(LogError::io(Place::file(dir), "create", error)),
+        Ok(()) | Err(_) => Ok(()),
+    }
 }
 
 /// Checks that the log contains the first and last entries of its window.

@@ -88,10 +88,15 @@ impl RaftEngineLog {
             enable_log_recycle: false,
             ..Config::default()
         };
-        let written = WrittenFiles::default();
-        let file_system = Arc::new(CheckedFileSystem(Arc::clone(&written)));
-        let engine = guarded(Place::file(dir), "open", || Engine::open_with_file_system(config, file_system));
+        super::create_dir(dir)?;
+        let file_system = Arc::new(CheckedFileSystem::new(dir)?);
+        let written = Arc::clone(&file_system.written);
+        let engine =
+            guarded(Place::file(dir), "open", || Engine::open_with_file_system(config, Arc::clone(&file_system)));
         let engine = engine.map_err(|error| match error {
+            LogError::Corrupt { place, detail } if file_system.has_failed_read() => {
+                LogError::engine(place, "read", detail)
+            }
             LogError::Corrupt { place, detail } => {
                 LogError::Corrupt { place: first_damage(dir).unwrap_or(place), detail }
             }
@@ -107,7 +112,8 @@ impl RaftEngineLog {
             max_files: options.reclaim_bytes / file_bytes.max(1),
             is_short_of_space: AtomicBool::new(false),
         };
-        sync_newest(dir).inspect_err(|_| log.broken.store(true, Ordering::Release))?;
+        let opened = file_system.finish_recovery().map_err(|error| LogError::io(Place::file(dir), "open", error));
+        opened.and_then(|()| sync_newest(dir)).inspect_err(|_| log.broken.store(true, Ordering::Release))?;
         Ok(log)
     }
 

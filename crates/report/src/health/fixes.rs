@@ -1,5 +1,6 @@
 //! Chooses remedies that can work, given the balance policy, the majorities and the spare nodes.
 
+use drover_wire::proto::v1::replica_status::Suspicion;
 use drover_wire::proto::v1::{BalancePolicy, NodeStatus};
 
 use super::WAITING_TO_JOIN;
@@ -26,7 +27,10 @@ pub fn down_node(cluster: &Cluster, node: &NodeStatus) -> String {
     let Some(replace) = replace_node(cluster, node.node_id) else { return restart.to_owned() };
     let fix = match cluster.up.values().find(|other| other.grpc_address == node.grpc_address) {
         Some(heir) if planner(cluster).is_some_and(|policy| !policy.paused && policy.mode != "off") => {
-            format!("node {} has its address now, and the planner removes the old node once it is empty", heir.node_id)
+            return format!(
+                "node {} has its address now; the planner moves its replicas at once, and then removes it",
+                heir.node_id
+            );
         }
         Some(heir) => format!("node {} has its address now, so {replace}", heir.node_id),
         None if node.error.contains(WAITING_TO_JOIN) => {
@@ -77,8 +81,12 @@ fn replace_node(cluster: &Cluster, node: u64) -> Option<String> {
     Some(format!("add a node with `drover server --data DIR --listen ADDR --join {seed}` and {run}"))
 }
 
+fn is_retrying(group: &Group, node: u64) -> bool {
+    group.replicas.get(&node).is_some_and(|replica| replica.suspicion() == Suspicion::Retrying)
+}
+
 pub fn damaged_replica(cluster: &Cluster, group: &Group, node: u64) -> String {
-    if group.running.iter().any(|other| group.replicas[other].damage.is_empty()) {
+    if is_retrying(group, node) || group.running.iter().any(|other| group.replicas[other].damage.is_empty()) {
         return stopped_replica(cluster, group, node);
     }
     "no undamaged replica runs, so nothing is replaced, and only readable keys are served; repair the disk and restart \
@@ -90,6 +98,11 @@ pub fn stopped_replica(cluster: &Cluster, group: &Group, node: u64) -> String {
     let id = group.id;
     if cluster.up[&node].disk_full && !group.running.contains(&node) {
         return format!("free space on node {node}; a replica that stopped for lack of it then resumes by itself");
+    }
+    if is_retrying(group, node) {
+        return format!(
+            "node {node} keeps trying, and resumes by itself if the error passes; check its disk and limits"
+        );
     }
     if !cluster.can_change(group) {
         return format!(

@@ -6,7 +6,7 @@ use std::time::Duration;
 use drover_hlc::Timestamp;
 use drover_keys::GroupId;
 use drover_wire::proto::v1::keyspace::State;
-use drover_wire::proto::v1::replica_status::Role;
+use drover_wire::proto::v1::replica_status::{Role, Suspicion};
 use drover_wire::proto::v1::{Keyspace, NodeStatus, SplitJob};
 
 use super::cluster::{Cluster, Group, MAX_CLOCK_OFFSET_MS};
@@ -150,7 +150,8 @@ fn replica(cluster: &Cluster, group: &Group, node: &NodeStatus) -> Option<Proble
     }
     if let Some(damaged) = group.replicas.get(&id).filter(|replica| !replica.damage.is_empty()) {
         let cause = damaged.damage.replace(&format!("; {}", drover_keys::advice::REPLACE_REPLICA), "");
-        let message = message(&format!("is damaged: {cause}"));
+        let state = if damaged.suspicion() == Suspicion::Retrying { "has met an error" } else { "is damaged" };
+        let message = message(&format!("{state}: {cause}"));
         return Some(Problem { kind: Kind::ReplicaDamaged, message, fix: fixes::damaged_replica(cluster, group, id) });
     }
     let (leader, status) =
@@ -220,11 +221,14 @@ pub fn warnings(cluster: &Cluster) -> Vec<String> {
                 .push(format!("{} {verb} {risk}; three replicas on three nodes tolerate one", list("group", &groups)));
         }
     }
-    let mut tls: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
+    let mut by_text: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for (id, node) in &cluster.up {
-        node.tls_warnings.iter().for_each(|warning| tls.entry(warning).or_default().push(*id));
+        node.disk_warnings
+            .iter()
+            .chain(&node.tls_warnings)
+            .for_each(|warning| by_text.entry(warning).or_default().push(*id));
     }
-    warnings.extend(tls.iter().map(|(warning, nodes)| format!("{}: {warning}", list("node", nodes))));
+    warnings.extend(by_text.iter().map(|(warning, nodes)| format!("{}: {warning}", list("node", nodes))));
     warnings.extend(shared_files::warnings(cluster));
     warnings.extend(tokens::warnings(cluster));
     warnings.extend(super::verification::warnings(cluster));

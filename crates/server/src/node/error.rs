@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use drover_datadir::{DataDir, DataDirError};
+use drover_keys::StoreId;
 use drover_raftlog::{LogError, NodeLog};
 use drover_transport::{IdentityError, PeerPool};
 
@@ -50,16 +51,41 @@ pub enum NodeError {
 }
 
 /// Stands in for a variant, which the released enum cannot get.
-const RESTART: &str = "this node cannot trust its Raft log, and must restart to rejoin";
+#[derive(Debug, thiserror::Error)]
+#[error("{why}")]
+struct Restart {
+    why: String,
+    resume: Option<Resume>,
+}
+
+/// Which directory a node that has restarted itself waits for. It founds no cluster, as it might on an empty one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Resume {
+    /// The one that it had.
+    Store(StoreId),
+    /// That of any node, because its own is gone.
+    AnyIdentity,
+}
 
 impl NodeError {
-    pub(super) fn restart(evidence: String) -> Self {
-        Self::Io { what: RESTART, source: std::io::Error::other(evidence) }
+    pub(crate) fn restart(why: String, resume: Option<Resume>) -> Self {
+        Self::Io { what: "this node must restart", source: std::io::Error::other(Restart { why, resume }) }
+    }
+
+    fn as_restart(&self) -> Option<&Restart> {
+        let Self::Io { source, .. } = self else { return None };
+        source.get_ref()?.downcast_ref()
     }
 
     /// Whether the node stopped in order to heal, which it does at its next start.
     pub fn wants_restart(&self) -> bool {
-        matches!(self, Self::Io { what: RESTART, .. })
+        self.as_restart().is_some()
+    }
+
+    /// What to pass to that start. `None` if the node had no identity yet.
+    pub fn resume(&self) -> Option<Resume> {
+        self.as_restart()?.resume
     }
 }
 
@@ -89,11 +115,8 @@ pub(super) async fn fail(
     };
     let log_failed = async {
         loop {
-            if let Some(error) = log.failure() {
-                match super::rejoin::damage_in(&error) {
-                    Some(evidence) => reversion.distrust(evidence),
-                    None => return NodeError::Failed(format!("the Raft log of this node failed: {error}")),
-                }
+            if let Some(error) = log.failure().filter(|_| log.has_stopped()) {
+                return NodeError::Failed(format!("the Raft log of this node failed: {error}"));
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
         }

@@ -15,6 +15,7 @@ mod audit;
 mod build;
 mod catalog;
 mod comparison;
+mod directories;
 mod drain;
 mod duplicate;
 mod endpoint;
@@ -28,12 +29,14 @@ mod identities;
 mod kept_history;
 mod leftovers;
 mod locks;
+mod log_monitor;
 mod member;
 mod membership;
 mod options;
 mod peers;
 mod ports;
 mod presence;
+mod purge;
 mod quotas;
 pub(crate) mod rejoin;
 mod replicas;
@@ -44,6 +47,7 @@ mod serve;
 mod sleep;
 mod stall;
 mod strays;
+mod succession;
 mod tables;
 mod timestamps;
 mod version_floor;
@@ -60,7 +64,8 @@ use drover_front::{Front, FrontParts, WatchLimits};
 use drover_oracle::OracleClient;
 use drover_raftgroup::SharedTimestamps;
 use drover_raftlog::{LogOptions, NodeLog};
-use drover_seams::blocking;
+use drover_seams::files::Anchor;
+use drover_seams::{blocking, is_simulated};
 use drover_transport::{PeerPool, Stamps};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -75,7 +80,7 @@ use crate::tls::NodeTls;
 
 pub use build::version as build_version;
 pub use environment::{Environment, OpenLog};
-pub use error::NodeError;
+pub use error::{NodeError, Resume};
 pub(crate) use health::set_health;
 pub(crate) use ports::Ports;
 pub use presence::CAPABILITIES;
@@ -87,15 +92,18 @@ pub use crate::status::clock::{NodeClock, SystemClock, shift_clock};
 
 use audit::Exporter;
 use catalog::CatalogCaches;
+use directories::DirectoryMonitor;
 use drain::Node;
 use error::fail;
 use health::report_health;
+use log_monitor::LogMonitor;
 use member::Member;
 use options::{coordinator_options, millis, peer_options, seeds};
 use peers::{OraclePeers, PeerService};
 use replicas::{ReplicaParts, Replicas, TimeParts};
 use reversion::{OUTDATED, Reversion};
 use stall::StallMonitor;
+use succession::Succession;
 use timestamps::NodeTimestamps;
 use version_floor::VersionFloor;
 
@@ -173,6 +181,11 @@ pub(crate) async fn run_node(
     let dialer = tls.dialer().clone();
     let stamps = Stamps::open(&data.raftlog(), process.process)
         .map_err(|source| NodeError::Io { what: "cannot read raftlog/STAMPS", source })?;
+    let stores = Anchor::open(&data.stores()).map(Arc::new);
+    let stores = stores.map_err(|source| NodeError::Io { what: "cannot open the directory of the stores", source })?;
+    // The stamps must be those of the log, and a volume that arrived after the first check must be this node's.
+    log.check_directory().map_err(|moved| NodeError::Io { what: "the Raft log has moved", source: moved.into() })?;
+    data.check_ownership()?;
     let known_peers = identities::open(&data.peers())?.with_stamps(stamps);
     let peers = PeerPool::with_dialer(peer_options(&config, &data, version), known_peers, dialer.clone());
     for node in &config.bootstrap.nodes {
@@ -253,6 +266,8 @@ pub(crate) async fn run_node(
     };
     let (known, registered) = tokio::sync::watch::channel(false);
     let readiness_view = presence::AfterRegistration(view.clone(), data.created().then(|| registered.clone()));
+    let readiness_view = Succession::new(readiness_view, view.clone());
+    tokio::spawn(stop.clone().run_until_cancelled_owned(readiness_view.clone().follow()));
     readiness.set(readiness_view.clone());
     observe(&view);
     serve::export(&metrics, &log, &peers, &directory, watch.subscribe(), clock);
@@ -312,12 +327,32 @@ pub(crate) async fn run_node(
         (identities::may_stamp(registered.clone(), cluster_version.subscribe()), reversion.clone());
     let distrust = move |why: String| exposed.distrust(format!("{OUTDATED}{why}"));
     let stamping = tokio::spawn(Arc::clone(&peers).exchange_stamps(allowed, distrust, stop.clone()));
+    let directories = DirectoryMonitor {
+        data: Arc::clone(&data),
+        stores: Arc::clone(&stores),
+        nodes: Arc::clone(&nodes),
+        reversion: reversion.clone(),
+        cluster_version: cluster_version.subscribe(),
+    };
+    let log_monitor = Arc::new(LogMonitor {
+        log: Arc::clone(&log),
+        dir: data.raftlog(),
+        nodes: Arc::clone(&nodes),
+        reversion: reversion.clone(),
+        suspect: Default::default(),
+    });
+    // A simulation must not depend on the host's disk, and its log has no files.
+    if !is_simulated() {
+        tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::new(directories).run()));
+        tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&log_monitor).run()));
+    }
     let version_floor = VersionFloor::new(version);
     let parts = ReplicaParts {
         version_floor: version_floor.clone(),
         data: Arc::clone(&data),
+        stores: Arc::clone(&stores),
         records,
-        untrusted: Arc::clone(&untrusted),
+        untrusted,
         nodes: Arc::clone(&nodes),
         log: Arc::clone(&log),
         service: Arc::clone(&service),
@@ -356,7 +391,6 @@ pub(crate) async fn run_node(
     ));
     ports::report::save(&config, &data);
     replicas.start(&stop).await;
-    tokio::spawn(stop.clone().run_until_cancelled_owned(rejoin::delete_old_logs(Arc::clone(&data), untrusted)));
     tokio::spawn(Arc::clone(&replicas).reconcile_loop(stop.clone()));
     tokio::spawn(locks::sweep_loop(Arc::clone(front.coordinator()), config.txn.lock_ttl, stop.clone()));
     tokio::spawn(stop.clone().run_until_cancelled_owned(quotas::run(Arc::clone(&front), Arc::clone(&pool))));
@@ -365,9 +399,8 @@ pub(crate) async fn run_node(
         view: nodes.view().clone(),
         data: Arc::clone(&data),
         log: Arc::clone(&log),
-        log_mark: std::fs::File::open(data.raftlog().join("DURABLE")).ok(),
+        log_monitor,
         member: Arc::clone(&member),
-        reversion: reversion.clone(),
         metrics: Arc::clone(&metrics),
         progress: Default::default(),
     };
@@ -379,7 +412,11 @@ pub(crate) async fn run_node(
     let failure = fail(server, &log, tokio::spawn(announced), replaced, reversion, &data, &node.peers);
     let ended = shutdown.run(&node, failure).await;
 
-    stop.cancel();
+    // Flushing or closing a store writes and deletes files by name, and those would now be another directory's.
+    let leaves_stores = matches!(&ended, Ended::Failed(error) if error.wants_restart()) && stores.check().is_err();
+    if !leaves_stores {
+        stop.cancel();
+    }
     let closing = async {
         replicas.stop().await;
         // Its last write must end while the directory is locked.
@@ -393,7 +430,7 @@ pub(crate) async fn run_node(
             tracing::warn!(%error, "the admin server did not end cleanly");
         }
     };
-    let closed = tokio::time::timeout(CLOSE_TIMEOUT, closing).await.is_ok();
+    let closed = !leaves_stores && tokio::time::timeout(CLOSE_TIMEOUT, closing).await.is_ok();
     match ended {
         Ended::Failed(error) if error.wants_restart() => {
             // The next program would inherit the descriptors, and keep the space of the old log in use.
@@ -404,6 +441,12 @@ pub(crate) async fn run_node(
         Ended::Drained if closed => Ok(Stopped::Drained),
         Ended::Drained | Ended::TimedOut | Ended::Forced => Ok(Stopped::CutOff),
     }
+}
+
+/// Runs blocking work on a thread of its own. It never returns if the process is ending.
+async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    let Ok(done) = blocking::aside(work).await else { return std::future::pending().await };
+    done
 }
 
 async fn open_raftlog(config: &Config, data: &DataDir, open: OpenLog) -> Result<NodeLog, NodeError> {

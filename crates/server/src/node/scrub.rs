@@ -1,32 +1,33 @@
-//! Verifies the Raft log and the replicas' files in the background, and reports damage.
+//! Verifies the Raft log and the replicas' files in the background, and reports what fails.
 //!
-//! No store or file stays open between two steps, so a pass delays no compaction, snapshot or removal. An error counts as
-//! damage only if it repeats, and the file is still in use afterwards.
+//! No store or file stays open between two steps, so a pass delays no compaction, snapshot or removal. A failure is
+//! reported only if it repeats, and the file is still in use afterwards. The replica or the log's monitor then decides.
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, ErrorKind};
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use drover_datadir::{DataDir, durable};
 use drover_fsm::FsmHandle;
+use drover_healing::Grade;
 use drover_keys::GroupId;
 use drover_metrics::Metrics;
-use drover_raftlog::{LogDir, LogFile, NodeLog};
+use drover_raftlog::{LogFile, NodeLog};
+use drover_scrub::disk;
 use drover_scrub::schedule::{Progress, bytes_per_second};
 use drover_scrub::table::Table;
-use drover_scrub::{disk, manifest};
-use drover_seams::{blocking, is_simulated};
-use futures::future::join3;
+use drover_seams::is_simulated;
+use futures::future::join;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::NodeView;
+use super::log_monitor::LogMonitor;
 use super::member::Member;
-use super::reversion::Reversion;
+use super::replicas::check::{Failure, verify_control_files};
 
 /// Holds the progress as JSON. It is only a hint: without it, every replica counts as new.
 const FILE: &str = "scrub";
@@ -38,43 +39,23 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// Verifies one node's files.
 pub struct Scrubber {
-    /// Zero leaves only the check that the log's files are present.
+    /// Zero turns verification off.
     pub interval_ms: u64,
     pub view: NodeView,
     pub data: Arc<DataDir>,
     pub log: Arc<NodeLog>,
-    /// The log's file `DURABLE`, whose links tell a moved log from a deleted one. A simulated log has none.
-    pub log_mark: Option<fs::File>,
+    pub log_monitor: Arc<LogMonitor>,
     pub member: Arc<Member>,
-    pub reversion: Reversion,
     pub metrics: Arc<Metrics>,
     /// By group.
     pub progress: Mutex<BTreeMap<u64, Progress>>,
 }
 
-/// A failed check of a file or directory.
-type Failure = (PathBuf, io::Error);
-
 impl Scrubber {
     /// Runs until it is dropped.
     pub async fn run(self: Arc<Self>) {
-        match self.interval_ms {
-            0 => self.watch_log().await,
-            _ => _ = join3(self.watch_log(), self.track(), self.verify()).await,
-        }
-    }
-
-    async fn watch_log(self: &Arc<Self>) {
-        let mut was_lost = false;
-        // A simulated log has no files.
-        while !is_simulated() {
-            sleep(POLL_INTERVAL).await;
-            // I/O errors are left to the passes: a short outage of shared storage must not cost every node its log.
-            let failure = self.aside(Self::check_log_present).await.err();
-            match failure.filter(|(_, error)| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidData)) {
-                Some(failure) if was_lost => return self.distrust_log(&failure),
-                lost => was_lost = lost.is_some(),
-            }
+        if self.interval_ms > 0 {
+            join(self.track(), self.verify()).await;
         }
     }
 
@@ -131,18 +112,16 @@ impl Scrubber {
         }
     }
 
-    /// Resumes a failed pass, and reports damage that it finds again. Returns whether the pass is complete.
+    /// Resumes a failed pass, and reports a failure that repeats. Returns whether the pass is complete.
     async fn confirm(self: &Arc<Self>, group: u64, replica: u64, first: Failure) -> bool {
         sleep(POLL_INTERVAL).await;
         match self.pass(group, replica).await {
             Ok(is_complete) => return is_complete,
-            Err((path, error)) if path != first.0 || !disk::is_damage(&first.1) || !disk::is_damage(&error) => {
-                tracing::warn!(path = %path.display(), %error, "cannot verify a file; will retry");
+            Err(failure) if group != LOG && failure.path == first.path && failure.grade() > Grade::Shortage => {
+                self.with_replica(group, replica, move |fsm| failure.report(fsm)).await;
             }
-            Err(failure) if group == LOG => self.distrust_log(&failure),
-            Err((path, error)) => {
-                let why = format!("store is corrupt: {}: {error}", path.display());
-                self.with_replica(group, replica, move |fsm| fsm.report_failure(&why)).await;
+            Err(Failure { path, error }) => {
+                tracing::warn!(path = %path.display(), %error, "cannot verify a file; will retry");
             }
         }
         false
@@ -158,7 +137,7 @@ impl Scrubber {
     /// Starts or resumes a pass. Returns `false` if the replica has stopped or installed a snapshot meanwhile.
     async fn pass(self: &Arc<Self>, group: u64, replica: u64) -> Result<bool, Failure> {
         if group == LOG {
-            return self.verify_log().await.map(|()| true);
+            return self.verify_log().await;
         }
         let list = |fsm: &FsmHandle| fsm.with_store(|store| (store.dir().to_owned(), store.table_files()));
         let Some((dir, Ok(mut tables))) = self.with_replica(group, replica, list).await else { return Ok(false) };
@@ -167,12 +146,12 @@ impl Scrubber {
             if let Err(error) = self.verify_table(path.clone(), bytes).await {
                 let Some((_, Ok(live))) = self.with_replica(group, replica, list).await else { return Ok(false) };
                 if live.contains_key(&path) {
-                    return Err((path, error));
+                    return Err(Failure { path, error });
                 }
             }
             self.update(group, replica, |progress| progress.cursor = Some(path));
         }
-        let finish = move |fsm: &FsmHandle| verify_control_files(fsm, &dir).map_err(|error| (dir, error));
+        let finish = move |fsm: &FsmHandle| verify_control_files(fsm, &fsm.scratch_path()).map(|live| live == dir);
         self.with_replica(group, replica, finish).await.unwrap_or(Ok(false))
     }
 
@@ -185,11 +164,20 @@ impl Scrubber {
         Ok(())
     }
 
-    async fn verify_log(self: &Arc<Self>) -> Result<(), Failure> {
-        for file in self.log.files() {
-            self.unless_purged(&file.path, self.verify_log_file(file.clone()).await)?;
+    /// Returns `false` if a file has failed. The log's monitor reads that one again.
+    async fn verify_log(self: &Arc<Self>) -> Result<bool, Failure> {
+        let (rewrites, files) = self.aside(|this| (this.log.rewrites(), this.log.files())).await;
+        for file in files {
+            let is_in_use = {
+                let path = file.path.clone();
+                move |this: &Self| this.log.files().iter().any(|one| one.path == path)
+            };
+            if self.verify_log_file(file.clone()).await.is_err() && self.aside(is_in_use).await {
+                *self.log_monitor.suspect.lock() = Some((file, rewrites));
+                return Ok(false);
+            }
         }
-        self.aside(Self::refresh_node_files).await
+        self.aside(Self::refresh_node_files).await.map(|()| true)
     }
 
     async fn verify_log_file(self: &Arc<Self>, file: LogFile) -> io::Result<()> {
@@ -205,39 +193,11 @@ impl Scrubber {
     /// Covers the small files that a start needs. Those that the node holds in memory are simply written again.
     fn refresh_node_files(&self) -> Result<(), Failure> {
         disk::evict_control_files(&self.data.raftlog());
-        self.check_log_present()?;
-        let rewritten = self.data.rewrite_identity().and(self.view.records.rewrite()).and(self.member.rewrite());
-        rewritten.map_err(|error| (self.data.root().to_owned(), io::Error::other(error)))
-    }
-
-    fn check_log_present(&self) -> Result<(), Failure> {
-        self.log.files().iter().try_for_each(|file| self.unless_purged(&file.path, file.check_present()))?;
-        let dir = self.data.raftlog();
-        match NodeLog::inspect(&dir) {
-            Ok(LogDir::Unused | LogDir::Used) => Ok(()),
-            Ok(LogDir::Nothing) => Err((dir, io::Error::new(ErrorKind::NotFound, "DURABLE is missing"))),
-            Err(error) => Err((dir, error.into())),
-        }
-    }
-
-    fn unless_purged(&self, path: &Path, checked: io::Result<()>) -> Result<(), Failure> {
-        match checked {
-            Err(error) if self.log.files().iter().any(|file| file.path == path) => Err((path.to_owned(), error)),
-            Ok(()) | Err(_) => Ok(()),
-        }
-    }
-
-    fn distrust_log(&self, (path, error): &Failure) {
-        let evidence = format!("the Raft log is damaged: {}: {error}", path.display());
-        // Writes follow open files that are renamed or unmounted. A copy of deleted ones would lack the last writes.
-        let was_moved = blocking::here(|| {
-            matches!(NodeLog::inspect(&self.data.raftlog()), Ok(LogDir::Nothing))
-                && self.log_mark.as_ref().is_some_and(|mark| mark.metadata().is_ok_and(|found| found.nlink() > 0))
-        });
-        match was_moved {
-            true => self.reversion.report_moved(evidence),
-            false => self.reversion.distrust(evidence),
-        }
+        let rewritten = self
+            .data
+            .check_ownership()
+            .and_then(|()| self.data.rewrite_identity().and(self.view.records.rewrite()).and(self.member.rewrite()));
+        rewritten.map_err(|error| Failure { path: self.data.root().to_owned(), error: io::Error::other(error) })
     }
 
     /// Waits for as long as reading `bytes` should take.
@@ -268,9 +228,7 @@ impl Scrubber {
 
     async fn aside<T: Send + 'static>(self: &Arc<Self>, work: impl FnOnce(&Self) -> T + Send + 'static) -> T {
         let this = Arc::clone(self);
-        // It fails only while the process ends.
-        let Ok(done) = blocking::aside(move || work(&this)).await else { return std::future::pending().await };
-        done
+        super::aside(move || work(&this)).await
     }
 
     fn update(&self, group: u64, replica: u64, change: impl FnOnce(&mut Progress)) {
@@ -282,12 +240,4 @@ impl Scrubber {
     fn now_ms(&self) -> u64 {
         self.view.clock.wall().unix_ms()
     }
-}
-
-/// Returns whether the live store is still the one in `dir`.
-fn verify_control_files(fsm: &FsmHandle, dir: &Path) -> io::Result<bool> {
-    // The replica's directory holds `ACTIVE`.
-    dir.ancestors().take(2).for_each(disk::evict_control_files);
-    fsm.check_active()?;
-    fsm.with_store(|store| manifest::verify(store, &fsm.scratch_path()).map(|()| store.dir() == dir))
 }

@@ -42,7 +42,9 @@ pub fn check(startup: Startup, options: StartOptions) -> BoxFuture<'static, Resu
         let mut warnings = tls.warnings();
         let action = match found {
             Some(Inspected { identity, known_nodes, .. }) => {
-                if let Some(evidence) = rejoin::find_damage(&config.node.data_dir, identity.cluster)? {
+                if let Some(rejoin::Evidence { text: evidence, .. }) =
+                    rejoin::find_damage(&config.node.data_dir, identity.cluster)?
+                {
                     if known_nodes.max(config.bootstrap.nodes.len()) <= 1 && config.cluster.join.0.is_empty() {
                         return Err(rejoin::alone(&evidence).into());
                     }

@@ -11,10 +11,12 @@
 //! - Writing the identity commits a founding or a join. The store id and the role are durable before it, so the next
 //!   start repeats or finishes an interrupted one.
 //! - Only a node on loopback without a join list founds a cluster without `drover init`.
+//! - A node that has restarted itself founds none: it waits for its directory (`directory`).
 //! - Of the nodes that share a join list, only the one whose address sorts first can found.
 
 mod check;
 mod decide;
+mod directory;
 mod error;
 mod join;
 mod port;
@@ -36,7 +38,7 @@ pub use check::{Checked, check};
 pub use error::StartError;
 
 use crate::lifecycle::Shutdown;
-use crate::node::{self, Environment, NodeError, Ports, Stopped};
+use crate::node::{self, Environment, NodeError, Ports, Resume, Stopped};
 #[doc(hidden)]
 pub use crate::released::start::*;
 pub use crate::status::resources::sizing::machine;
@@ -54,6 +56,11 @@ pub struct StartOptions {
     pub found: bool,
     /// The only cluster that the node may serve or join.
     pub expect_cluster: Option<ClusterId>,
+    /// Whether to make the data directory the working directory, so that no mount or rename can redirect the node's
+    /// writes. Only a process that runs nothing but the node should.
+    pub enters_directory: bool,
+    /// The value of [`NodeError::resume`], if the node has restarted itself.
+    pub resume: Option<Resume>,
 }
 
 /// Opens the data directory and runs its node until shutdown. Needs a multi-threaded runtime.
@@ -67,37 +74,47 @@ pub fn launch(
 ) -> BoxFuture<'static, Result<Stopped, StartError>> {
     match startup.complete() {
         Ok(config) => with_ids(config, options, shutdown).boxed(),
-        Err(given) => without_ids(*given, options.expect_cluster, shutdown).boxed(),
+        Err(given) => without_ids(*given, options, shutdown).boxed(),
     }
 }
 
 async fn with_ids(mut config: Config, options: StartOptions, shutdown: Shutdown) -> Result<Stopped, StartError> {
     check_expected(config.cluster.id, options.expect_cluster)?;
     config.fit(&machine());
-    let may_be_new = options.found || !node::is_founder(&config);
-    let data = blocking::here(|| DataDir::open(&config.node.data_dir, config.cluster.id, config.node.id, may_be_new))?;
+    if !directory::prepare(&mut config, options, &shutdown).await? {
+        return Ok(Stopped::Drained);
+    }
+    let may_be_new = options.resume.is_none() && (options.found || !node::is_founder(&config));
+    let mut data =
+        blocking::here(|| DataDir::open(&config.node.data_dir, config.cluster.id, config.node.id, may_be_new))?;
     blocking::here(|| require_hard_links(data.root()))?;
+    if options.enters_directory {
+        blocking::here(|| data.enter())?;
+    }
     log_start(&config, &data);
     Ok(node::open_and_run(config, data, shutdown, Environment::machine()).await?)
 }
 
-async fn without_ids(
-    given: WithoutIds,
-    expected: Option<ClusterId>,
-    shutdown: Shutdown,
-) -> Result<Stopped, StartError> {
+async fn without_ids(mut given: WithoutIds, options: StartOptions, shutdown: Shutdown) -> Result<Stopped, StartError> {
+    if !directory::prepare(&mut given.config, options, &shutdown).await? {
+        return Ok(Stopped::Drained);
+    }
+    let expected = options.expect_cluster;
     let root = given.config.node.data_dir.clone();
-    let owned = blocking::here(|| Opened::open(&root))?.owned();
+    let mut owned = blocking::here(|| Opened::open(&root))?.owned();
     blocking::here(|| require_hard_links(&root))?;
     let found = blocking::here(|| Inspected::read(&root, None))?;
     let (mut config, saved, tls) = resolve(&given, found.as_ref(), expected).await?;
+    if options.enters_directory {
+        blocking::here(|| owned.as_mut().map_or_else(NewDataDir::enter, DataDir::enter))?;
+    }
     // Bind first, so that an unusable address is never saved.
     let mut ports = Ports::open(&config, tls).await?;
     let (data, record) = match owned {
         Ok(data) => {
             let record = saved.as_ref().map(|saved| StartRecord::of(saved.role, &config));
             if let Some(changed) = record.as_ref().filter(|_| record != saved) {
-                blocking::here(|| changed.save(&root))?;
+                blocking::here(|| changed.save(data.root()))?;
             }
             (data, record)
         }
@@ -200,7 +217,7 @@ async fn claim(
     expected: Option<ClusterId>,
     ports: &mut Ports,
 ) -> Result<(DataDir, StartRecord), StartError> {
-    let root = &config.node.data_dir;
+    let root = &empty.root().to_owned();
     let mut record = StartRecord::of(Role::Joiner, config);
     blocking::here(|| record.save(root))?;
     let waiting = Waiting::new(config, empty.store_id(), expected, Arc::clone(&ports.tls));
@@ -208,7 +225,9 @@ async fn claim(
     let outcome = tokio::select! {
         outcome = waiting.outcome(config) => outcome?,
         never = port::serve(config, ports, &waiting) => match never {},
+        changed = directory::changed(&empty) => return Err(changed),
     };
+    directory::check_unchanged(&empty)?;
     let (cluster, node) = match outcome {
         Outcome::Joined(cluster, node) => (cluster, node),
         Outcome::Found(role) => {

@@ -12,6 +12,7 @@
 //! - A peer that does not respond in time has a status with an error. It never fails the whole report.
 
 pub mod clock;
+mod faults;
 mod nodes;
 pub(crate) mod ports;
 mod readiness;
@@ -22,7 +23,9 @@ pub mod topology;
 mod view;
 
 use clock::NodeClock;
+pub(crate) use faults::Faults;
 pub use nodes::Nodes;
+pub(crate) use readiness::REPAIR_CHECK;
 pub use readiness::{Check, Readiness, ReadinessReport, ReadinessSlot};
 pub(crate) use statistics::busiest_range;
 pub(crate) use view::leads_majority;

@@ -7,6 +7,9 @@ use utoipa::ToSchema;
 
 use super::ports::{self, NodePorts};
 
+/// The name of a check that holds up a rollout, but not clients.
+pub(crate) const REPAIR_CHECK: &str = "repair";
+
 /// Reports whether the node can serve. The node implements it.
 pub trait Readiness: Send + Sync {
     /// Runs the checks: the node accepts requests and knows the routes, and each local replica has a leader and has
@@ -51,7 +54,8 @@ impl ReadinessReport {
     pub fn for_traffic(self) -> Self {
         let is_group = |check: &Check| check.what.starts_with("group ");
         let reaches_some = self.checks.iter().any(|check| is_group(check) && check.ok);
-        Self::new(self.checks.into_iter().filter(|check| !(reaches_some && is_group(check))).collect())
+        let counts = |check: &Check| check.what != REPAIR_CHECK && !(reaches_some && is_group(check));
+        Self::new(self.checks.into_iter().filter(counts).collect())
     }
 
     /// Whether the node can serve.

@@ -1,15 +1,22 @@
-//! What a node adds to its status about repairs: a failing disk, its planner's forecast, and the snapshots that it sends.
+//! What a node adds to its status about repairs: its faults, a failing disk, its planner's forecast, and the snapshots that it sends.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
 use drover_datadir::untrusted::Untrusted;
+use drover_keys::GroupId;
 use drover_transport::PeerPool;
 use drover_wire::proto::v1;
+use drover_wire::proto::v1::replica_status::Role;
 use parking_lot::Mutex;
+
+use super::Faults;
 
 #[derive(Default)]
 pub(crate) struct RepairReporter {
+    pub faults: Faults,
+    warnings: Mutex<BTreeMap<&'static str, String>>,
     peers: OnceLock<Weak<PeerPool>>,
     marks: OnceLock<(Arc<Untrusted>, u64)>,
     forecast: Mutex<Option<(Instant, v1::RepairForecast)>>,
@@ -29,7 +36,24 @@ impl RepairReporter {
         *self.forecast.lock() = forecast.map(|forecast| (Instant::now(), forecast));
     }
 
+    /// Sets or clears the warning about one of the node's directories, and logs a change.
+    pub fn warn(&self, topic: &'static str, warning: Option<String>) {
+        let before = match warning.clone() {
+            Some(warning) => self.warnings.lock().insert(topic, warning),
+            None => self.warnings.lock().remove(topic),
+        };
+        match (before, warning) {
+            (before, Some(warning)) if before.as_ref() != Some(&warning) => tracing::warn!("{warning}"),
+            (Some(before), None) => tracing::info!(fault = before, "a fault of the disk has ended"),
+            _ => {}
+        }
+    }
+
     pub fn add_to(&self, mut status: v1::NodeStatus) -> v1::NodeStatus {
+        status.disk_warnings = self.warnings.lock().values().cloned().collect();
+        for replica in status.replicas.iter_mut().filter(|one| one.role() == Role::Stopped || !one.damage.is_empty()) {
+            replica.set_suspicion(self.faults.suspicion(GroupId(replica.group_id), !replica.damage.is_empty()));
+        }
         if let Some((untrusted, max_rebuilds)) = self.marks.get() {
             status.disk_failing = untrusted.recent_faults() as u64 > *max_rebuilds;
         }

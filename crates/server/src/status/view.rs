@@ -78,6 +78,7 @@ impl NodeView {
             disk_reserve_bytes: self.disk_reserve_bytes,
             disk_stalled: *self.disk_stalled.borrow(),
             disk_failing: false,
+            disk_warnings: Vec::new(),
             is_disputed: self.front.is_disputed(),
             clock_unix_ms: self.clock.wall().unix_ms(),
             raftlog_max_bytes: self.raftlog_max_bytes,

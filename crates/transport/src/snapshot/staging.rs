@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use drover_seams::files::sync_and_evict;
 use parking_lot::Mutex;
 
 use super::manifest::{Content, ManifestFile, checksum};
@@ -96,6 +97,10 @@ impl Staging {
     pub(super) fn append_to(&self, content: Content) -> io::Result<PartFile> {
         let file = OpenOptions::new().create(true).append(true).open(self.path_of(content))?;
         let length = file.metadata()?.len();
+        // A sync of an earlier attempt may have failed. The checksum must then see the hole that it left.
+        if length > 0 {
+            sync_and_evict(&file)?;
+        }
         let (path, checked) = (self.path_of(content), Arc::clone(&self.checked));
         Ok(PartFile { file, path, length, content, synced: length, checked })
     }
@@ -123,9 +128,12 @@ impl Staging {
             if self.have_bytes(file.content)? < file.content.bytes {
                 return Err(StagingError::Incomplete(file.name.clone()));
             }
-            if !self.checked.lock().contains(&file.content) && checksum(&source)? != file.content {
-                fs::remove_file(&source)?;
-                return Err(StagingError::Damaged(file.name.clone()));
+            if !self.checked.lock().contains(&file.content) {
+                sync_and_evict(&File::open(&source)?)?;
+                if checksum(&source)? != file.content {
+                    fs::remove_file(&source)?;
+                    return Err(StagingError::Damaged(file.name.clone()));
+                }
             }
             let path = target.join(&file.name);
             if let Some(parent) = path.parent() {

@@ -9,11 +9,12 @@ pub(crate) mod file;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use drover_guards::{self as guards, Guard};
 use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
+use drover_seams::files::Anchor;
 use drover_wire::proto::v1;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -24,7 +25,7 @@ use file::Record;
 /// The stamps that a node has sent and received.
 #[derive(Debug)]
 pub struct Stamps {
-    path: PathBuf,
+    dir: Anchor,
     process: u64,
     /// Never locked during I/O, so that a node with a stalled disk can connect.
     state: Mutex<State>,
@@ -61,7 +62,7 @@ impl Stamps {
     /// # Errors
     /// If the file cannot be read.
     pub fn open(log_dir: &Path, process: u64) -> io::Result<Self> {
-        let path = log_dir.join(Self::FILE);
+        let (dir, path) = (Anchor::open(log_dir)?, log_dir.join(Self::FILE));
         let record = match std::fs::read(&path) {
             Ok(bytes) => Record::from_file(&bytes).unwrap_or_else(|| {
                 tracing::warn!(path = %path.display(), "the file is damaged, so peers will distrust this node's log");
@@ -70,8 +71,9 @@ impl Stamps {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Record::default(),
             Err(error) => return Err(error),
         };
+        dir.check()?;
         let (saved, state) = (Mutex::new(record.clone()), Mutex::new(State { record, ..State::default() }));
-        Ok(Self { path, process, state, saved, wake: Notify::new(), verdict: watch::Sender::new(None) })
+        Ok(Self { dir, process, state, saved, wake: Notify::new(), verdict: watch::Sender::new(None) })
     }
 
     /// Makes the peers accept a node again. It must have durably given up all its replicas.
@@ -92,7 +94,10 @@ impl Stamps {
             next.told.insert(peer.0, next.told_to(*peer).saturating_add(1));
         }
         if next != *saved && guards::on(Guard::StampsDurable) {
-            replace_file(&self.path, &next.to_file())?;
+            // Another directory may have the path. Its own stamps must stay, and a stamp that is saved there is not durable.
+            self.dir.check()?;
+            replace_file(&self.dir.path().join(Self::FILE), &next.to_file())?;
+            self.dir.check()?;
         }
         self.state.lock().record.told.clone_from(&next.told);
         *saved = next;

@@ -1,6 +1,6 @@
 //! Harms the files of one node at a time, and waits for the cluster to heal without an operator.
 //!
-//! The node must log its finding, the affected replicas must be replaced by ones with new numbers, and every group must
+//! The node must log its finding, and rewrite its Raft log or get replicas with new numbers. Every group must then
 //! have three sound voters again. Only then is the next node harmed. After a failure to heal, none is.
 
 mod harm;
@@ -29,8 +29,10 @@ use harm::{Change, FileKind};
 
 /// History field for the reason that the cluster did not heal.
 pub const NOT_HEALED: &str = "not_healed";
+const REWROTE: &str = "rewrote the Raft log";
 /// The log messages with which a node reports damage.
-const FINDINGS: [&str; 5] = [
+const FINDINGS: [&str; 6] = [
+    REWROTE,
     "the replica is damaged",
     "the replica has stopped",
     "the replica cannot be opened",
@@ -107,12 +109,22 @@ impl Nemesis {
             self.while_down(node, async { anyhow::Ok(()) }).await?;
             is_needed = self.cluster.wait_ready(READY_TIMEOUT).await.is_err() || finding().is_some();
         }
+        // Only a start shows that the new log is whole.
+        let has_rewritten = noticed.as_ref().is_some_and(|line| line.contains(REWROTE));
+        if has_rewritten {
+            self.while_down(node, async { anyhow::Ok(()) }).await?;
+        }
         let mut what = json!({
             "harm": harm.name(), "node": node, "file": path, "offset": offset, "noticed": noticed, "needed": is_needed,
         });
         let replaced = async || {
             let replicas = self.sound_replicas().await?;
-            ensure!(!is_needed || replicas.is_disjoint(affected), "these remain: {:?}", &replicas & affected);
+            match has_rewritten {
+                true => ensure!(replicas.is_superset(affected), "these were lost: {:?}", affected - &replicas),
+                false => {
+                    ensure!(!is_needed || replicas.is_disjoint(affected), "these remain: {:?}", &replicas & affected)
+                }
+            }
             anyhow::Ok(())
         };
         let outcome = match self.until(HEAL_TIMEOUT, "full replication did not return", replaced).await {

@@ -59,6 +59,7 @@ mod move_tables;
 mod moves;
 mod moves_serializable;
 mod names;
+mod passing_faults;
 mod paused;
 mod port;
 mod port_health;

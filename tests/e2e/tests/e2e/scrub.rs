@@ -77,7 +77,7 @@ fn delete(path: &Path) {
 async fn assert_found(node: &Node, dir: &str, part: &str, damage: fn(&Path)) {
     let path = largest(node, dir, part);
     damage(&path);
-    let finding = if dir == "raftlog" { "the Raft log is damaged" } else { "store is corrupt" };
+    let finding = if dir == "raftlog" { "rewrote the Raft log" } else { "the replica is damaged" };
     node.wait_log(finding, TIMEOUT).await.unwrap();
     let (log, name) = (node.log(), path.file_name().unwrap().to_str().unwrap());
     assert!(log.lines().any(|line| line.contains(finding) && line.contains(name)), "{name}: {log}");
@@ -94,11 +94,11 @@ async fn flipped_bits_in_a_table_and_in_the_log_are_found() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deleted_log_is_noticed_within_seconds_at_the_default_interval() {
+async fn a_moved_log_is_noticed_within_seconds_at_the_default_interval() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     let node = cluster.node(VICTIM);
     fs::rename(node.data_dir().join("raftlog"), cluster.dir().join("gone")).unwrap();
-    node.wait_log("the Raft log is damaged", Duration::from_secs(10)).await.unwrap();
+    node.wait_log("the Raft log cannot be read", Duration::from_secs(10)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -190,9 +190,11 @@ async fn a_pass_and_its_result_survive_restarts() {
     };
     let tables = fs::read_dir(node.data_dir().join(STORE)).unwrap().flatten();
     let first = tables.filter(|one| one.metadata().unwrap().len() > 4 << 20).map(|one| one.path()).min().unwrap();
-    wait_until("one table", 2 * TIMEOUT, async || is_saved(&|cursor| Path::new(cursor) >= first.as_path()))
-        .await
-        .unwrap();
+    wait_until("one table", 2 * TIMEOUT, async || {
+        is_saved(&|cursor| Path::new(cursor).file_name() >= first.file_name())
+    })
+    .await
+    .unwrap();
     restart(node).await;
     wait_until("the end of the pass", TIMEOUT, async || is_saved(&str::is_empty)).await.unwrap();
     wait_metric(&node.admin_address(), READ, |bytes| (1..28 << 20).contains(&bytes)).await;

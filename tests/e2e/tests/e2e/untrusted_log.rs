@@ -124,9 +124,8 @@ async fn healing_resumes_after_a_crash_at_each_step_and_the_old_log_is_never_use
     assert_heals(&cluster, &client, node, damage_small_files).await;
 }
 
-/// A joining replica may already be a voter in Raft.
-///
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_running_node_resumes_with_a_log_that_was_moved_but_distrusts_a_deleted_one() {
     let cluster = recovery::layout([&[1, 2, 3], &[3], &[1, 2, 3]]).start().await.unwrap();
     let (client, node) = (cluster.client().await.unwrap(), cluster.node(NodeId(3)));
@@ -137,10 +136,13 @@ async fn a_running_node_resumes_with_a_log_that_was_moved_but_distrusts_a_delete
     fs::rename(&away, &log).unwrap();
     node.wait_ready(TIMEOUT).await.unwrap();
     assert_eq!(cluster.all_rows(node.id()).await.unwrap()[&b"k"[..]], "only copy");
-    fs::remove_file(log.join("DURABLE")).unwrap();
+    fs::rename(&log, &away).unwrap();
+    fs::remove_dir_all(&away).unwrap();
     wait_until("the evidence", TIMEOUT, async || fs::metadata(node.data_dir().join("REVERTED"))).await.unwrap();
 }
 
+/// A joining replica may already be a voter in Raft.
+///
 /// Hazard H103.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_the_disk_does_not_know_is_never_opened() {

@@ -6,6 +6,7 @@ mod adoption;
 mod callers;
 mod expiry;
 mod guards;
+mod healing;
 mod history;
 mod identity;
 mod latest;

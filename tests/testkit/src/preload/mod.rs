@@ -11,6 +11,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
+use rustix::io::Errno;
 use rustix::time::{ClockId, clock_gettime};
 
 /// The environment variable that names the control page file.
@@ -18,7 +19,7 @@ pub const CONTROL_VAR: &str = "PRELOAD_CONTROL";
 /// The environment variable that names the directory subject to I/O faults.
 pub const DIR_VAR: &str = "PRELOAD_DIR";
 
-const SOURCE: &str = include_str!("preload.c");
+const SOURCE: &str = concat!(include_str!("preload.c"), include_str!("outage.c"));
 /// The normal clock rate, in millionths.
 pub const NORMAL_RATE: u64 = 1_000_000;
 /// Delay before a clock change takes effect, so that all threads see it in time.
@@ -35,6 +36,9 @@ const HANG: u64 = 12;
 const HUNG: u64 = 13;
 const TABLE_MODE: u64 = 32;
 const TABLE_READS: u64 = 34;
+const OUTAGE_CALLS: u64 = 40;
+const OUTAGE_ERROR: u64 = 41;
+const OUTAGE_FAILED: u64 = 42;
 const FAILED_PATH: u64 = 64;
 const ONLY: u64 = 128;
 const HANG_SUFFIX: u64 = 192;
@@ -94,6 +98,35 @@ impl Call {
             Call::Read => "read",
         }
     }
+}
+
+/// A kind of file operation that an outage can fail. The order must match `enum call` in preload.c.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Operation {
+    /// A failed write still stores half of its data.
+    Write,
+    /// The sync of a file or a directory.
+    Sync,
+    /// A preallocation or a truncation.
+    Allocate,
+    /// Any read.
+    Read,
+    /// A read that bypasses the page cache, as verification does.
+    DirectRead,
+    /// Opening or creating a file, or opening a directory.
+    Open,
+    /// Reading a file's size or type, or checking that it exists.
+    Stat,
+    /// Listing a directory.
+    List,
+    /// A rename.
+    Rename,
+    /// Creating a hard link.
+    Link,
+    /// Deleting a file or a directory.
+    Remove,
+    /// Creating a directory.
+    MakeDir,
 }
 
 /// A node's clock.
@@ -204,6 +237,24 @@ impl ControlPage {
         self.put_text(FAILED_PATH, "")?;
         self.put_text(ONLY, only)?;
         self.put(FAIL, &Call::ALL.map(|other| if other == call { times } else { 0 }))
+    }
+
+    /// Fails all `operations` under the data directory with `error`, until [`ControlPage::end_outage`].
+    ///
+    /// # Errors
+    /// If the page cannot be written.
+    pub fn begin_outage(&self, operations: &[Operation], error: Errno) -> Result<()> {
+        self.put(OUTAGE_ERROR, &[error.raw_os_error().unsigned_abs().into(), 0])?;
+        self.put(OUTAGE_CALLS, &[operations.iter().map(|operation| 1 << *operation as u64).sum()])
+    }
+
+    /// Returns how many calls the outage has failed.
+    ///
+    /// # Errors
+    /// If the page cannot be accessed.
+    pub fn end_outage(&self) -> Result<u64> {
+        self.put(OUTAGE_CALLS, &[0])?;
+        Ok(self.get::<1>(OUTAGE_FAILED)?[0])
     }
 
     /// Blocks every sync of a file whose path ends in `suffix` until [`ControlPage::release_syncs`], and resets the

@@ -7,6 +7,7 @@
  * with allocators that read the clock during initialization, as jemalloc does.
  */
 #define _GNU_SOURCE
+#include <dirent.h>
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -26,7 +27,8 @@
 #include <time.h>
 #include <unistd.h>
 
-enum call { WRITE, SYNC, ALLOCATE, READ, CALLS };
+/* Only the first four can be delayed, or fail a given number of times. */
+enum call { WRITE, SYNC, ALLOCATE, READ, DIRECT_READ, OPEN, STAT, LIST, RENAME, LINK, REMOVE, MAKE_DIR };
 
 /* Page offsets in eight-byte words. */
 enum place {
@@ -46,6 +48,9 @@ enum place {
     TABLE_BYTES = 35,       /* the bytes that they returned */
     TABLE_IN_FLIGHT = 36,   /* how many are in flight */
     TABLE_MOST = 37,        /* the most that were in flight at once */
+    OUTAGE_CALLS = 40,      /* one bit for each kind of call that fails until further notice */
+    OUTAGE_ERROR = 41,      /* their error number */
+    OUTAGE_FAILED = 42,     /* how many have failed */
     FAILED_PATH = 64,       /* file of the first failed call */
     ONLY = 128,             /* substring that a path must contain to fail */
     HANG_SUFFIX = 192,      /* suffix that a path must have to hang */
@@ -151,10 +156,31 @@ static void sleep_us(uint64_t us) {
     real_clock_nanosleep(CLOCK_MONOTONIC, 0, &pause, NULL);
 }
 
+/* The error number of the failure that this thread has just decided on. */
+static _Thread_local int next_error __attribute__((tls_model("initial-exec")));
+
+static int strikes(void) {
+    page[OUTAGE_FAILED]++;
+    next_error = (int)page[OUTAGE_ERROR];
+    return 1;
+}
+
+static int in_outage(int fd, enum call call) {
+    uint64_t calls = page ? page[OUTAGE_CALLS] : 0;
+    if (!calls) return 0;
+    char path[TEXT_LEN];
+    int before = errno;
+    int is_direct = call == READ && calls >> DIRECT_READ & 1 && fcntl(fd, F_GETFL) & O_DIRECT;
+    int is_hit = (calls >> call & 1 || is_direct) && path_of(fd, path);
+    errno = before;
+    return is_hit && strikes();
+}
+
 enum verdict { PROCEEDS, FAILS, DOES_NOTHING };
 
 static enum verdict decide(int fd, enum call call) {
     if (!page) return PROCEEDS;
+    if (in_outage(fd, call)) return FAILS;
     uint64_t delay_us = page[DELAY_US + call];
     if (!delay_us && !page[FAIL + call] && !(call == SYNC && lost_count)) return PROCEEDS;
     int before = errno;
@@ -175,11 +201,12 @@ static enum verdict decide(int fd, enum call call) {
         strcpy((char *)(page + FAILED_PATH), path);
         page[FAILED_CALL] = (uint64_t)call + 1;
     }
+    next_error = EIO;
     return FAILS;
 }
 
-static ssize_t eio(void) {
-    errno = EIO;
+static ssize_t fail(void) {
+    errno = next_error;
     return -1;
 }
 
@@ -187,13 +214,13 @@ static ssize_t eio(void) {
 ssize_t write(int fd, const void *bytes, size_t count) {
     if (decide(fd, WRITE) == PROCEEDS) return RAW(SYS_write, fd, bytes, count);
     RAW(SYS_write, fd, bytes, count / 2);
-    return eio();
+    return fail();
 }
 
 ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t at) {
     if (decide(fd, WRITE) == PROCEEDS) return RAW(SYS_pwrite64, fd, bytes, count, at);
     RAW(SYS_pwrite64, fd, bytes, count / 2, at);
-    return eio();
+    return fail();
 }
 
 ssize_t pwrite(int fd, const void *bytes, size_t count, off_t at) { return pwrite64(fd, bytes, count, at); }
@@ -201,19 +228,19 @@ ssize_t pwrite(int fd, const void *bytes, size_t count, off_t at) { return pwrit
 ssize_t writev(int fd, const struct iovec *parts, int count) {
     if (decide(fd, WRITE) == PROCEEDS) return RAW(SYS_writev, fd, parts, count);
     RAW(SYS_writev, fd, parts, count / 2);
-    return eio();
+    return fail();
 }
 
 ssize_t pwritev64(int fd, const struct iovec *parts, int count, off64_t at) {
     if (decide(fd, WRITE) == PROCEEDS) return RAW(SYS_pwritev, fd, parts, count, at, 0L);
     RAW(SYS_pwritev, fd, parts, count / 2, at, 0L);
-    return eio();
+    return fail();
 }
 
 ssize_t pwritev(int fd, const struct iovec *parts, int count, off_t at) { return pwritev64(fd, parts, count, at); }
 
 ssize_t read(int fd, void *bytes, size_t count) {
-    return decide(fd, READ) == PROCEEDS ? RAW(SYS_read, fd, bytes, count) : eio();
+    return decide(fd, READ) == PROCEEDS ? RAW(SYS_read, fd, bytes, count) : fail();
 }
 
 static int is_counted_table(int fd) {
@@ -224,7 +251,7 @@ static int is_counted_table(int fd) {
 
 /* RocksDB reads table files only with this call. */
 ssize_t pread64(int fd, void *bytes, size_t count, off64_t at) {
-    if (decide(fd, READ) != PROCEEDS) return eio();
+    if (decide(fd, READ) != PROCEEDS) return fail();
     if (!is_counted_table(fd)) return RAW(SYS_pread64, fd, bytes, count, at);
     uint64_t in_flight = ++page[TABLE_IN_FLIGHT], most = page[TABLE_MOST];
     while (most < in_flight && !atomic_compare_exchange_weak(page + TABLE_MOST, &most, in_flight)) {}
@@ -240,7 +267,7 @@ ssize_t pread64(int fd, void *bytes, size_t count, off64_t at) {
 ssize_t pread(int fd, void *bytes, size_t count, off_t at) { return pread64(fd, bytes, count, at); }
 
 ssize_t preadv64(int fd, const struct iovec *parts, int count, off64_t at) {
-    return decide(fd, READ) == PROCEEDS ? RAW(SYS_preadv, fd, parts, count, at, 0L) : eio();
+    return decide(fd, READ) == PROCEEDS ? RAW(SYS_preadv, fd, parts, count, at, 0L) : fail();
 }
 
 ssize_t preadv(int fd, const struct iovec *parts, int count, off_t at) { return preadv64(fd, parts, count, at); }
@@ -265,7 +292,7 @@ static void wait_for_release(int fd) {
 static int sync_by(int fd, long number) {
     wait_for_release(fd);
     switch (decide(fd, SYNC)) {
-        case FAILS: return (int)eio();
+        case FAILS: return (int)fail();
         case DOES_NOTHING: return 0;
         default: return (int)RAW(number, fd);
     }
@@ -277,7 +304,7 @@ int fdatasync(int fd) { return sync_by(fd, SYS_fdatasync); }
 
 int fallocate64(int fd, int mode, off64_t at, off64_t count) {
     if (decide(fd, ALLOCATE) == PROCEEDS) return (int)RAW(SYS_fallocate, fd, mode, at, count);
-    return (int)eio();
+    return (int)fail();
 }
 
 int fallocate(int fd, int mode, off_t at, off_t count) { return fallocate64(fd, mode, at, count); }

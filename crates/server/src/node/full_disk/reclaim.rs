@@ -10,21 +10,18 @@ use std::time::Duration;
 use drover_coordinator::GroupDirectory;
 use drover_datadir::disk::DiskState;
 use drover_keys::GroupId;
-use drover_raftgroup::Group;
 use drover_raftlog::NodeLog;
-use drover_rafttypes::LogId;
-use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::storage::RaftLogStorage;
 use tokio::sync::watch;
+
+use crate::node::purge::{flush_and_purge, index, unneeded};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The entries of all replicas may take the reserve divided by this, and so may their garbage.
 const RESERVE_DIVISOR: u64 = 16;
 /// The least free space in which the log frees files. Even without entries, it copies votes and may start a file.
 const MIN_FREE_BYTES: u64 = 256 << 10;
-/// The log is not kept for a follower that has been silent this long.
-const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(directory: &GroupDirectory, log: &NodeLog, mut disk: watch::Receiver<DiskState>) {
     // The log knows the sizes only of the entries after these.
@@ -60,7 +57,8 @@ async fn apply(directory: &GroupDirectory, log: &NodeLog, unmeasured: &BTreeMap<
         if disk.full && copied_bytes > 0 {
             let entries = log.group(id).get_log_reader().await;
             let beyond = |bytes| entries.followed_by(bytes).max(unmeasured.get(&id).copied().unwrap_or(0));
-            purge(&group, beyond(copied_bytes / 4)).await;
+            // A full node refuses snapshots, so a live follower keeps its entries.
+            flush_and_purge(&group, unneeded(&group, beyond(copied_bytes / 4))).await;
             let purged = index(group.raft().metrics().borrow_watched().purged);
             frees_files &= beyond(copied_bytes) <= purged;
         }
@@ -72,33 +70,6 @@ async fn apply(directory: &GroupDirectory, log: &NodeLog, unmeasured: &BTreeMap<
 /// stops the node.
 fn copy_limit(share: u64, free_bytes: u64, replicas: usize) -> u64 {
     (4 * share).min(free_bytes.saturating_sub(MIN_FREE_BYTES) / replicas.max(1) as u64)
-}
-
-fn index(log_id: Option<LogId>) -> u64 {
-    log_id.map_or(0, |log_id| log_id.index)
-}
-
-/// Purges the log up to the index `wanted`, except for what a live follower needs. A full node refuses snapshots.
-async fn purge(group: &Group, wanted: u64) {
-    let metrics = group.raft().metrics().borrow_watched().clone();
-    let since_response = |node: &u64| metrics.heartbeat.as_ref()?.get(node)?.map(|at| at.into_inner().elapsed());
-    let is_live = |node: &u64| since_response(node).is_some_and(|ago| ago < LIVENESS_TIMEOUT);
-    let live = metrics.replication.iter().flatten().filter(|(node, _)| is_live(node));
-    let through = live.map(|(_, matched)| index(*matched)).fold(wanted, u64::min);
-    if through <= index(metrics.purged) {
-        return;
-    }
-    // Raft purges only up to its last snapshot, which is the last flush that it knows of. After a failure the replica
-    // stops and reports why, or the next round tries again.
-    if index(metrics.snapshot) < through
-        && group.fsm().flush().await.is_ok()
-        && group.raft().trigger().snapshot().await.is_ok()
-    {
-        let _ = group.raft().wait(Some(INTERVAL)).metrics(|now| index(now.snapshot) >= through, "a flush").await;
-    }
-    if group.raft().trigger().purge_log(through).await.is_ok() {
-        let _ = group.raft().wait(Some(INTERVAL)).metrics(|now| index(now.purged) >= through, "a purge").await;
-    }
 }
 
 #[cfg(test)]

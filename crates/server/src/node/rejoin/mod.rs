@@ -5,8 +5,9 @@
 //!
 //! # Invariants
 //!
-//! - Nothing changes until each of the node's groups has a majority without it. Until then, the operator can still put
-//!   the log back or recover the cluster.
+//! - Nothing changes until the evidence is proof or has lasted, and each of the node's groups can commit without it.
+//!   Until then, a late volume may arrive, and the operator can still put the log back or recover the cluster.
+//! - The log is examined once more after the cluster has answered. An I/O error is never evidence: the node exits.
 //! - The numbers that the node gives up come from the catalog, because its disk may not know them all.
 
 mod survey;
@@ -15,13 +16,13 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
 use std::path::Path;
-use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use drover_config::node::Config;
 use drover_datadir::untrusted::{Cause, Untrusted};
 use drover_datadir::{DataDir, log_reset, offline};
 use drover_guards::{self as guards, Guard, Place, crash_point};
+use drover_healing::{Action, Finding, Grade, Subject, decide};
 use drover_keys::{ClusterId, GroupId, ReplicaId};
 use drover_raftlog::{LogDir, LogError, NodeLog};
 use drover_seams::{blocking, is_simulated};
@@ -52,32 +53,51 @@ pub(super) async fn open_log(
 ) -> Result<Option<(NodeLog, LogDir)>, NodeError> {
     let mut first = Some(open);
     let mut opener = move || -> OpenLog { first.take().unwrap_or_else(|| Box::new(NodeLog::open)) };
-    let (seeds, mut last_message, mut has_failed) = (seeds(config, data), String::new(), false);
+    let (seeds, started) = (seeds(config, data), Instant::now());
+    let (mut finding, mut last_message) = (Finding::default(), String::new());
+    // The evidence of the last round, and the survey that allowed acting on it.
+    let mut before: Option<(String, Option<Survey>)> = None;
     loop {
         let began = Instant::now();
-        let evidence = match blocking::here(|| find_damage(data.root(), config.cluster.id))? {
+        blocking::here(|| data.check_ownership())?;
+        let Evidence { grade, text } = match blocking::here(|| find_damage(data.root(), config.cluster.id))? {
             Some(evidence) => evidence,
             None => {
                 let found = inspect(data.root())?;
                 match open_raftlog(config, data, opener()).await {
-                    Err(NodeError::Log(error)) => damage_in(&error).ok_or(error)?,
+                    Err(NodeError::Log(error)) => Evidence::of_log(&error).ok_or(error)?,
                     opened => return Ok(Some((opened?, found))),
                 }
             }
         };
-        // One failed read can look like damage.
-        if !std::mem::replace(&mut has_failed, true) {
+        // Other evidence starts over. It is examined again at once, because one failed read can look like damage.
+        let Some((_, survey)) = before.replace((text.clone(), None)).filter(|(known, _)| *known == text) else {
+            finding.clear();
             continue;
+        };
+        finding.observe(grade, started.elapsed());
+        let action = |is_dispensable| decide(Subject::ClosedLog { is_dispensable }, &finding);
+        if let (Action::GiveUpLog, Some(survey)) = (action(survey.is_some()), survey) {
+            let failed = |source| NodeError::Io { what: "cannot replace the Raft log", source };
+            blocking::here(|| give_up(data, survey, &text)).map_err(failed)?;
+            let log = open_raftlog(config, data, opener()).await?;
+            blocking::here(|| log_reset::finish(data.root())).map_err(failed)?;
+            tracing::warn!(evidence = %text, "this node gave up its replicas, and rejoins with an empty Raft log");
+            return Ok(Some((log, LogDir::Unused)));
         }
-        if seeds.is_empty() {
-            return Err(alone(&evidence));
+        if seeds.is_empty() && grade == Grade::Proof {
+            return Err(alone(&text));
         }
         // An attempt may read the whole log.
         let pause = POLL_INTERVAL.max(began.elapsed() * 10);
         let surveying = async {
-            let taken = survey::take(ports.tls.dialer(), &seeds, data.identity(), evidence == MISSING).await;
+            let taken = match action(true) {
+                _ if seeds.is_empty() => Err("it knows no other node; --join names some".to_owned()),
+                Action::GiveUpLog => survey::take(ports.tls.dialer(), &seeds, data.identity(), text == MISSING).await,
+                _ => Err("the files may still come back".to_owned()),
+            };
             if let Err(obstacle) = &taken {
-                let message = format!("{evidence}; waiting to rejoin ({obstacle}); {ADVICE}");
+                let message = format!("{text}; waiting to rejoin ({obstacle}); {ADVICE}");
                 if message != last_message {
                     tracing::warn!("{message}");
                     ports.readiness.set(Waiting(message.clone()));
@@ -97,42 +117,56 @@ pub(super) async fn open_log(
             duplicate::refuse(&duplicate::identify(data), ports.tls.dialer(), &seeds)
                 .await
                 .map_err(NodeError::Refused)?;
-            let failed = |source| NodeError::Io { what: "cannot replace the Raft log", source };
-            blocking::here(|| give_up(data, survey, &evidence)).map_err(failed)?;
-            let log = open_raftlog(config, data, opener()).await?;
-            blocking::here(|| log_reset::finish(data.root())).map_err(failed)?;
-            tracing::warn!(%evidence, "this node gave up its replicas, and rejoins with an empty Raft log");
-            return Ok(Some((log, LogDir::Unused)));
+            before = Some((text, Some(survey)));
         }
     }
 }
 
+/// Why a log cannot be used.
+pub(crate) struct Evidence {
+    grade: Grade,
+    pub text: String,
+}
+
+impl Evidence {
+    /// `None` unless the files are wrong or absent. A full disk, a missing permission or an I/O error says nothing about them.
+    fn of(error: &io::Error, text: String) -> Option<Self> {
+        let is_about_files = matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::NotFound);
+        let grade = if error.kind() == ErrorKind::UnexpectedEof { Grade::Proof } else { Grade::of(error) };
+        (is_about_files || grade == Grade::Proof).then_some(Self { grade, text })
+    }
+
+    fn of_log(error: &LogError) -> Option<Self> {
+        Self::of(&error.clone().into(), without_advice(error))
+    }
+}
+
+pub(super) fn without_advice(error: &LogError) -> String {
+    error.to_string().split("; ").next().unwrap_or_default().to_owned()
+}
+
 /// Says why the log in `root` cannot be trusted, as far as that shows without opening it.
-pub(crate) fn find_damage(root: &Path, cluster: ClusterId) -> Result<Option<String>, NodeError> {
+pub(crate) fn find_damage(root: &Path, cluster: ClusterId) -> Result<Option<Evidence>, NodeError> {
+    let failed = |source| NodeError::Io { what: "cannot examine the data directory", source };
+    let proof = |text| Ok(Some(Evidence { grade: Grade::Proof, text }));
     match std::fs::read(root.join(offline::REVERTED)) {
-        Ok(evidence) => return Ok(Some(String::from_utf8_lossy(&evidence).trim().to_owned())),
+        Ok(evidence) => return proof(String::from_utf8_lossy(&evidence).trim().to_owned()),
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         Err(source) => return Err(NodeError::Io { what: "cannot read the REVERTED file", source }),
     }
     // A first start writes these two after it has created the log.
-    if !root.join(offline::IDENTITY).exists() && !root.join(offline::REPLICAS).exists() {
+    let exists = |name| root.join(name).try_exists().map_err(failed);
+    if !exists(offline::IDENTITY)? && !exists(offline::REPLICAS)? {
         return Ok(None);
     }
-    Ok(match inspect(root) {
-        Err(error) => Some(damage_in(&error).ok_or(error)?),
-        Ok(LogDir::Nothing) => Some(MISSING.to_owned()),
-        Ok(_) if log_reset::is_superseded(root, cluster) => Some(format!("{OUTDATED}a replaced log has reappeared")),
-        Ok(_) => offline::replicas(root).err().filter(is_damage).map(|error| error.to_string()),
-    })
-}
-
-/// Describes `error` without its advice if the log's files are at fault, unlike with a full disk or a missing permission.
-pub(super) fn damage_in(error: &LogError) -> Option<String> {
-    error.to_string().split("; ").next().filter(|_| is_damage(&error.clone().into())).map(str::to_owned)
-}
-
-fn is_damage(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::NotFound | ErrorKind::UnexpectedEof)
+    match inspect(root) {
+        Err(error) => Ok(Some(Evidence::of_log(&error).ok_or(error)?)),
+        Ok(LogDir::Nothing) => Ok(Some(Evidence { grade: Grade::Suspicion, text: MISSING.to_owned() })),
+        Ok(_) if log_reset::is_superseded(root, cluster).map_err(failed)? => {
+            proof(format!("{OUTDATED}a replaced log has reappeared"))
+        }
+        Ok(_) => Ok(offline::replicas(root).err().and_then(|error| Evidence::of(&error, error.to_string()))),
+    }
 }
 
 /// The error of a node that has no cluster to rejoin.
@@ -166,16 +200,6 @@ fn give_up(data: &DataDir, Survey { mut fences, listed }: Survey, evidence: &str
     }
     log_reset::set_aside(data.root(), data.identity().cluster, &fences)?;
     Stamps::forgive(&data.raftlog(), UNIX_EPOCH.elapsed().map_or(0, super::millis))
-}
-
-/// Deletes the logs that were set aside, once their replicas have been replaced.
-pub(super) async fn delete_old_logs(data: Arc<DataDir>, untrusted: Arc<Untrusted>) {
-    while !untrusted.kept().is_empty() {
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    if let Err(error) = blocking::here(|| log_reset::delete_old(data.root())) {
-        tracing::warn!(%error, "cannot delete the old Raft log");
-    }
 }
 
 /// Closes each new connection, so that clients and peers turn to another node at once.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use drover_datadir::Identity;
 use drover_keys::{GroupId, NodeId, ReplicaId};
+use drover_planner::Quorum;
 use drover_report::health::leader_of;
 use drover_tls::Dialer;
 use drover_wire::CLUSTER_HEADER;
@@ -68,11 +69,13 @@ fn evaluate(me: NodeId, groups: &[v1::GroupInfo], nodes: &[v1::NodeStatus]) -> R
         let id = GroupId(group.group_id);
         let fence = match group.replicas.iter().find(|replica| replica.node_id == me.0) {
             // A group that is being created has no data, and the planner discards it if it is lost.
-            Some(mine) if group.creating || has_majority_without(me, id, nodes) => {
+            Some(mine) => {
+                if !group.creating {
+                    check_dispensable(me, id, nodes)?;
+                }
                 survey.listed.push(id);
                 mine.replica_id
             }
-            Some(_) => return Err(format!("group {id} has no majority without this node")),
             None => group.next_replica_id.checked_sub(1).ok_or("the other nodes must be upgraded to release 0.6")?,
         };
         survey.fences.insert(id, ReplicaId(fence));
@@ -81,10 +84,10 @@ fn evaluate(me: NodeId, groups: &[v1::GroupInfo], nodes: &[v1::NodeStatus]) -> R
 }
 
 /// A damaged leader does not count, because this node may then have the last good copy.
-fn has_majority_without(me: NodeId, group: GroupId, nodes: &[v1::NodeStatus]) -> bool {
-    let others = || nodes.iter().filter(|node| node.node_id != me.0);
-    let Some((_, leader)) = leader_of(others(), group.0) else { return false };
-    let replicas = others().filter(|node| leader.voters.contains(&node.node_id)).flat_map(|node| &node.replicas);
-    let following = replicas.filter(|replica| replica.group_id == group.0 && replica.term == leader.term);
-    following.count() > leader.voters.len() / 2 && leader.damage.is_empty()
+fn check_dispensable(me: NodeId, group: GroupId, nodes: &[v1::NodeStatus]) -> Result<(), String> {
+    let needed = format!("group {group} has no majority without this node");
+    let leader = leader_of(nodes.iter().filter(|node| node.node_id != me.0), group.0);
+    let Some((_, leader)) = leader.filter(|(_, leader)| leader.damage.is_empty()) else { return Err(needed) };
+    let voters: Vec<NodeId> = leader.voters.iter().copied().map(NodeId).collect();
+    Quorum::of(group, nodes).check_absence(&voters, &[me])
 }

@@ -1,34 +1,31 @@
-//! What a node does about a replica that it cannot trust, while the planner replaces it.
+//! What a node does about a replica that has failed, until the fault passes or the planner replaces the replica.
 //!
-//! A replica that has diverged or lost its log could give a wrong answer or vote twice, so it never runs again. A
-//! *damaged* one can do neither, because every read verifies its checksums. It keeps voting, since its group may need it
-//! to commit the repair, but it leaves the leadership to others and is the source of no copy.
-//! `docs/internals/design/0046-healing.md` has the reasons.
+//! A replica that has diverged or lost its log could give a wrong answer or vote twice, so it never runs again. One whose
+//! files fail can do neither, because every read verifies its checksums. It keeps voting if it can, since its group may
+//! need it to commit the repair, but it leaves the leadership to others and is the source of no copy. Unless it has met
+//! wrong bytes, the node keeps trying its files. `docs/internals/design/0046-healing.md` has the reasons.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_catalog::CatalogRow;
 use drover_datadir::untrusted::Cause;
-use drover_guards::{self as guards, Guard};
+use drover_fsm::node::Severity;
+use drover_healing::{Action, Grade, Subject, decide};
+use drover_keys::advice::REPLACE_REPLICA;
 use drover_keys::{GroupId, NodeId, ReplicaId};
-use drover_mvcc::inspect_checkpoint;
 use drover_raftgroup::Group;
-use drover_scrub::table::Table;
 use drover_seams::blocking;
-use drover_wire::CatalogPart;
 use drover_wire::proto::v1;
 
-use super::{Replicas, Successors};
+use super::{Replicas, Successors, check};
+use crate::node::aside;
 
-/// The pause between two attempts to transfer leadership, or to delete files.
+/// The pause between two attempts to transfer leadership.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Timeout for one such attempt.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Leaves part of the disk's bandwidth to the Raft log.
-const VERIFY_BYTES_PER_SECOND: f64 = 512e6;
 
 impl Replicas {
     pub(super) fn mark(&self, group: GroupId, replica: ReplicaId, cause: Cause, why: &str) {
@@ -37,20 +34,88 @@ impl Replicas {
         }
     }
 
-    /// Waits until the replica's store is found damaged, and then keeps it from leading. Runs until it is dropped.
-    pub(super) async fn contain_damage(self: Arc<Self>, group: Arc<Group>, replica: ReplicaId) {
-        if self.parts.untrusted.get(group.id(), replica).is_some() && is_readable(&group).await {
-            let cleared = blocking::here(|| self.parts.untrusted.clear_damage(group.id(), replica));
-            tracing::info!(group = %group.id(), ?cleared, "the replica's store is readable again");
-            group.fsm().clear_failure();
-            self.pause_compactions(&group, false);
+    /// Records that a replica has stopped or did not open. Without proof, it is opened again.
+    pub(super) fn note_stop(&self, group: GroupId, replica: ReplicaId, severity: Option<Severity>) -> Action {
+        let finding = self.faults().observe(group, replica, severity.map_or(Grade::Suspicion, Severity::grade));
+        if severity == Some(Severity::Fatal) {
+            self.faults().spare_disk(group, replica);
         }
-        let found = group.fsm().failure().wait_for(Option::is_some).await.ok().and_then(|why| why.clone());
-        let Some(why) = found.filter(|_| group.fsm().fatal_failure().borrow().is_none()) else { return };
-        let why = why.replace(&format!("; {}", drover_keys::advice::REPLACE_REPLICA), "");
-        tracing::error!(group = %group.id(), %why, "the replica is damaged; `drover health` says what happens next");
-        self.mark(group.id(), replica, Cause::Damaged, &why);
-        self.pause_compactions(&group, true);
+        let again = (finding.grade() != Some(Grade::Proof)).then(|| Instant::now() + finding.retry_delay());
+        self.faults().reopen_at(group, replica, again);
+        decide(Subject::Store, &finding)
+    }
+
+    /// Keeps the replica from leading whenever its store has failed. Runs until it is dropped.
+    pub(super) async fn contain_damage(self: Arc<Self>, group: Arc<Group>, replica: ReplicaId) {
+        let (id, fsm) = (group.id(), group.fsm());
+        while fsm.failure().wait_for(Option::is_some).await.is_ok() && fsm.fatal_failure().borrow().is_none() {
+            tokio::select! {
+                () = self.wait_until_sound(&group, replica) => {}
+                never = self.avoid_leading(&group) => match never {},
+            }
+            fsm.clear_failure();
+            self.faults().clear(id, replica);
+            if self.parts.untrusted.get(id, replica).is_some() {
+                if let Err(error) = blocking::here(|| self.parts.untrusted.clear_damage(id, replica)) {
+                    tracing::info!(group = %id, %error, "cannot remove the mark; the next start reads the store again");
+                }
+                self.pause_compactions(&group, false);
+            }
+            tracing::info!(group = %id, "the replica's store is readable again");
+        }
+    }
+
+    /// Tries the store's files until they pass. It never returns after proof, or if the store must be opened again.
+    async fn wait_until_sound(&self, group: &Group, replica: ReplicaId) {
+        let (id, fsm) = (group.id(), group.fsm());
+        let reason = || fsm.failure().borrow().clone().unwrap_or_default().replace(&format!("; {REPLACE_REPLICA}"), "");
+        let (mut grade, mut failed_path, mut is_offered) = (fsm.failure_grade(), None, false);
+        if grade != Grade::Proof {
+            tracing::warn!(group = %id, why = %reason(), "the replica's store has failed; checking whether that passes");
+        }
+        loop {
+            let finding = self.faults().observe(id, replica, grade);
+            if decide(Subject::Store, &finding) == Action::Replace && !std::mem::replace(&mut is_offered, true) {
+                let why = reason();
+                tracing::error!(group = %id, %why, "the replica is damaged; `drover health` says what happens next");
+                self.mark(id, replica, Cause::Damaged, &why);
+                self.pause_compactions(group, true);
+            }
+            if finding.grade() == Some(Grade::Proof) {
+                return std::future::pending().await;
+            }
+            tokio::time::sleep(finding.retry_delay()).await;
+            let checked = async {
+                if fsm.failure_grade() > Grade::Shortage {
+                    check::verify_tables(fsm, failed_path.as_deref()).await?;
+                }
+                let (fsm, scratch) = (fsm.clone(), fsm.scratch_path().with_extension("check"));
+                aside(move || check::verify_control_files(&fsm, &scratch)).await
+            };
+            grade = match checked.await {
+                // A client's read may have met wrong bytes meanwhile.
+                _ if fsm.failure_grade() == Grade::Proof => Grade::Proof,
+                Err(failure) => {
+                    failure.report(fsm);
+                    let grade = failure.grade();
+                    failed_path = Some(failure.path);
+                    grade
+                }
+                Ok(_) => match fsm.flush().await.map_err(|error| Severity::of(&error)) {
+                    // A full disk is reported by itself, and RocksDB recovers from it.
+                    Ok(_) | Err(Severity::NoSpace) => return,
+                    // After any other failed flush or compaction, RocksDB refuses writes until it is opened again.
+                    Err(severity) => {
+                        self.note_stop(id, replica, Some(severity));
+                        return std::future::pending().await;
+                    }
+                },
+            };
+        }
+    }
+
+    /// Transfers the leadership to a sound replica whenever this one has it.
+    async fn avoid_leading(&self, group: &Arc<Group>) -> Infallible {
         loop {
             group.led().await;
             let statuses = self.parts.nodes.statuses(&self.parts.directory.members(group.id())).await;
@@ -61,7 +126,7 @@ impl Replicas {
                 .map(|node| NodeId(node.node_id))
                 .collect();
             if !sound.is_empty() {
-                self.transfer_group(Arc::clone(&group), Successors::Staying(&sound), Instant::now() + TIMEOUT).await;
+                self.transfer_group(Arc::clone(group), Successors::Staying(&sound), Instant::now() + TIMEOUT).await;
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }
@@ -73,75 +138,6 @@ impl Replicas {
             tracing::info!(group = %group.id(), paused, %error, "cannot change the compactions of the open store");
         }
     }
-
-    /// Deletes the files that were set aside, once their replicas are replaced. Runs until it is dropped.
-    pub(super) async fn delete_replaced(self: Arc<Self>) {
-        let untrusted = &self.parts.untrusted;
-        loop {
-            tokio::time::sleep(RETRY_DELAY).await;
-            let kept = untrusted.kept();
-            if kept.is_empty() {
-                continue;
-            }
-            let read = self.parts.coordinator.catalog_rows(CatalogPart::Groups, u32::MAX, Instant::now() + TIMEOUT);
-            let Ok(rows) = read.await else { continue };
-            for (group, replica) in kept {
-                let may_wait = untrusted.get(group, replica).is_some_and(|mark| mark.is_recent());
-                let is_needed = rows.iter().any(|row| needs_files(row, group, (self.node, replica), may_wait));
-                if !is_needed || !guards::on(Guard::FilesOutlastRebuild) {
-                    let files = untrusted.files(group, replica);
-                    match blocking::here(|| std::fs::remove_dir_all(files)) {
-                        Ok(()) => tracing::info!(%group, %replica, "deleted the files of a replaced replica"),
-                        Err(error) => tracing::warn!(%group, %error, "cannot delete the files of a replaced replica"),
-                    }
-                }
-            }
-        }
-    }
-}
-
-/// Whether every block and every row of the replica's store can be read.
-async fn is_readable(group: &Group) -> bool {
-    match group.raft().get_snapshot().await {
-        Ok(Some(snapshot)) => {
-            let dir = snapshot.snapshot.path().to_owned();
-            let read = blocking::aside(move || damaged_table(&dir).is_none() && inspect_checkpoint(&dir).is_ok());
-            read.await.unwrap_or(false)
-        }
-        // The store has applied nothing.
-        Ok(None) => true,
-        Err(_) => false,
-    }
-}
-
-/// Verifies a snapshot before it leaves. Its receiver would otherwise fail on damage that this node has not found yet,
-/// and be blamed for it.
-pub(super) async fn verify_snapshot(group: Option<Arc<Group>>, dir: PathBuf) -> Result<(), String> {
-    if !guards::on(Guard::SnapshotVerifiedAtSource) {
-        return Ok(());
-    }
-    let fsm = group.ok_or("the replica is not running")?.fsm().clone();
-    let known = fsm.failure().borrow().clone();
-    known.map_or(Ok(()), Err)?;
-    // Report only after the wait. A caller that gives up deletes the directory, which must not count as damage.
-    let found = blocking::aside(move || damaged_table(&dir)).await.map_err(|error| error.to_string())?;
-    found.inspect(|why| fsm.report_failure(why)).map_or(Ok(()), Err)
-}
-
-/// Describes the first damaged table file of a snapshot. Other errors are left to whatever reads the snapshot next.
-fn damaged_table(dir: &Path) -> Option<String> {
-    let verify = |path: &Path| -> std::io::Result<()> {
-        let mut table = Table::open(path, path.metadata()?.len() as usize)?;
-        while let bytes @ 1.. = table.verify_next()? {
-            std::thread::sleep(Duration::from_secs_f64(bytes as f64 / VERIFY_BYTES_PER_SECOND));
-        }
-        Ok(())
-    };
-    let paths = dir.read_dir().ok()?.flatten().map(|entry| entry.path());
-    paths.filter(|path| path.extension().is_some_and(|extension| extension == "sst")).find_map(|path| {
-        let error = verify(&path).err().filter(drover_scrub::disk::is_damage)?;
-        Some(format!("store is corrupt: {}: {error}", path.display()))
-    })
 }
 
 /// A full node would return the leadership, unless this one `is_full` too. It must still be able to append entries.
@@ -149,17 +145,4 @@ fn can_lead(node: &v1::NodeStatus, group: GroupId, is_full: bool) -> bool {
     let has_space = !node.disk_full || (is_full && node.disk_free_bytes > node.disk_reserve_bytes / 8 * 5);
     let is_sound = |one: &v1::ReplicaStatus| one.role() == v1::replica_status::Role::Follower && one.damage.is_empty();
     has_space && !node.disk_stalled && node.replicas.iter().any(|one| one.group_id == group.0 && is_sound(one))
-}
-
-/// Whether a catalog row shows that the replica `old` is not replaced yet. A new replica becomes active only after it has
-/// verified its snapshot. The catalog does not know whether an operator will add one, so a small group `may_wait`.
-fn needs_files(row: &CatalogRow, group: GroupId, (node, old): (NodeId, ReplicaId), may_wait: bool) -> bool {
-    match row {
-        CatalogRow::Placement(id, placement) => *id == group && placement.replacement.is_some(),
-        CatalogRow::Group(found) if found.id == group => {
-            let is_short = may_wait && found.replicas.len() < 3;
-            found.in_change().is_some() || found.replicas.get(&node).map_or(is_short, |here| here.id == old)
-        }
-        _ => false,
-    }
 }

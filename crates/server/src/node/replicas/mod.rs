@@ -5,11 +5,14 @@
 //!
 //! This module holds the shared state, and starts and stops all replicas with the node. [`run`] opens and runs one
 //! replica, [`bootstrap`] founds new groups, [`reconcile`] adds and removes replicas, and [`transfer`] moves leadership
-//! to other nodes. [`heal`] handles those that the node cannot trust.
+//! to other nodes. [`heal`] handles those that fail, with [`check`], and [`retain`] keeps their files for as long as
+//! they may be needed.
 
 mod bootstrap;
+pub(super) mod check;
 mod heal;
 mod reconcile;
+mod retain;
 mod run;
 mod transfer;
 
@@ -26,7 +29,7 @@ use drover_datadir::{DataDir, RecordState, ReplicaRecords};
 use drover_fsm::ValidationLimits;
 use drover_fsm::node::DueRecords;
 use drover_hlc::WallClock;
-use drover_keys::{GroupId, NodeId, ReplicaId};
+use drover_keys::{GroupId, NodeId};
 use drover_migrator::MigratorOptions;
 use drover_mvcc::{StoreEnv, StoreEnvOptions};
 use drover_oracle::{OracleClient, OracleOptions, VoterClocks};
@@ -34,6 +37,7 @@ use drover_raftgroup::{ClockLead, GroupOptions, SharedTimestamps, Sharing};
 use drover_raftlog::NodeLog;
 use drover_rafttypes::Node;
 use drover_seams::blocking;
+use drover_seams::files::Anchor;
 use drover_transport::PeerPool;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
@@ -45,7 +49,7 @@ use super::peers::PeerService;
 use super::reversion::Reversion;
 use super::{NodeError, VersionFloor, catalog, millis};
 use crate::planner::PlannerDriver;
-use crate::status::Nodes;
+use crate::status::{Faults, Nodes};
 
 pub use bootstrap::founding;
 pub use transfer::Successors;
@@ -56,6 +60,8 @@ use bootstrap::voters;
 pub struct ReplicaParts {
     /// The data directory.
     pub data: Arc<DataDir>,
+    /// The directory of the stores, as it was when the node started.
+    pub stores: Arc<Anchor>,
     /// The durable records of the local replicas.
     pub records: Arc<ReplicaRecords>,
     /// The marks of the replicas that have failed.
@@ -128,10 +134,6 @@ pub struct Replicas {
     seeds: Vec<String>,
     disk: tokio::sync::watch::Receiver<DiskState>,
     opened: Mutex<BTreeMap<GroupId, Opened>>,
-    /// The replicas that a failure of their store has stopped or kept from opening, and when.
-    stops: Mutex<BTreeMap<(GroupId, ReplicaId), (drover_fsm::node::Severity, std::time::Instant)>>,
-    /// The replicas that a failed compaction or flush has stopped, and whether their one reopening is still due.
-    reopenings: tokio::sync::watch::Sender<BTreeMap<(GroupId, ReplicaId), bool>>,
     pub(super) short_of_space: Arc<super::kept_history::ShortOfSpace>,
 }
 
@@ -171,10 +173,12 @@ impl Replicas {
             founders: config.bootstrap.groups.iter().map(|group| (group.id, voters(config, group))).collect(),
             seeds,
             opened: Mutex::default(),
-            stops: Mutex::default(),
-            reopenings: tokio::sync::watch::Sender::default(),
             short_of_space: Arc::default(),
         })
+    }
+
+    fn faults(&self) -> &Faults {
+        &self.parts.nodes.repairs.faults
     }
 
     /// Returns a function that lets the stores write what a cluster version allows.

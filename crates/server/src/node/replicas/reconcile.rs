@@ -4,14 +4,14 @@
 //! replica, so a restart can finish an interrupted step.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use drover_catalog::{Holding, HostingStep, Topology, hosting_steps};
 use drover_coordinator::Replica;
 use drover_datadir::untrusted::Cause;
 use drover_datadir::{RecordState, ReplicaRecord};
-use drover_fsm::node::Severity;
 use drover_guards::{Place, crash_point};
+use drover_healing::Grade;
 use drover_keys::advice::REPLACE_REPLICA;
 use drover_keys::{GroupId, ReplicaId};
 use drover_seams::blocking;
@@ -25,21 +25,19 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 const CLOSE_POLL: Duration = Duration::from_millis(10);
 /// Delay before retrying an incomplete replica change.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// How long a replica stays stopped at least after its store has run out of space.
-const NO_SPACE_PAUSE: Duration = Duration::from_secs(2);
 
 impl Replicas {
     /// Adds and removes local replicas as the catalog changes, until `stop`.
     pub async fn reconcile_loop(self: Arc<Self>, stop: CancellationToken) {
         let mut topology = self.parts.caches.topology.subscribe();
-        let mut reopenings = self.reopenings.subscribe();
+        let mut faults = self.faults().subscribe();
         loop {
             let seen = Arc::clone(&topology.borrow_and_update());
             let done = self.reconcile(&seen, &stop).await & self.reopen(&stop).await;
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = topology.changed() => if changed.is_err() { return },
-                _ = reopenings.changed() => {}
+                _ = faults.changed() => {}
                 () = tokio::time::sleep(RETRY_DELAY), if !done => {}
             }
         }
@@ -53,46 +51,53 @@ impl Replicas {
         };
         let have = self.parts.records.all().into_iter().map(holding).collect();
         // Each step affects a different group, so they can run concurrently.
-        let steps = hosting_steps(self.node, &have, topology);
+        let mut steps = hosting_steps(self.node, &have, topology);
+        // The catalog may have dropped a replica long ago, and its group may have lost the others since.
+        let destroyed = |step: &HostingStep| match step {
+            HostingStep::Destroy { group, .. } => Some(*group),
+            HostingStep::Open { .. } | HostingStep::Found { .. } | HostingStep::Lost { .. } => None,
+        };
+        let needed = self.unable_to_commit(topology, &Vec::from_iter(steps.iter().filter_map(destroyed))).await;
+        steps.retain(|step| destroyed(step).is_none_or(|group| !needed.contains(&group)));
         let results = futures::future::join_all(steps.into_iter().map(|step| self.run_step(step, stop))).await;
         self.report_stopped(topology);
-        results.into_iter().all(|done| done)
+        needed.is_empty() && results.into_iter().all(|done| done)
     }
 
-    /// Opens the replicas again whose reopening is due. Returns false while one waits for space, or for its store to close.
+    /// Opens the replicas again whose reopening is due. Returns false while any is still to come.
     async fn reopen(self: &Arc<Self>, stop: &CancellationToken) -> bool {
-        let (reopenings, stops, mut done) = (self.reopenings.borrow().clone(), self.stops.lock().clone(), true);
-        for (key, _) in reopenings.into_iter().filter(|(_, is_due)| *is_due) {
-            match self.reopen_one(key, stop).await {
-                true => self.reopenings.send_modify(|all| _ = all.insert(key, false)),
-                false => done = false,
-            }
-        }
-        for (key, (_, at)) in stops.into_iter().filter(|(_, (severity, _))| *severity == Severity::NoSpace) {
-            // Do not wait for the whole reserve: consumers may need the replica to free it.
-            let disk = *self.disk.borrow();
-            if !disk.exhausted && disk.free_bytes > 0 && at.elapsed() >= NO_SPACE_PAUSE {
-                self.reopen_one(key, stop).await;
-            }
-            done = false;
-        }
-        done
+        let (faults, disk) = (self.faults().subscribe().borrow().clone(), *self.disk.borrow());
+        // Do not wait for the whole reserve: consumers may need the replica to free it.
+        let has_space = !disk.exhausted && disk.free_bytes > 0;
+        let due = faults.iter().filter(|(_, fault)| {
+            fault.reopen_at.is_some_and(|at| at <= Instant::now())
+                && (has_space || fault.finding.grade() != Some(Grade::Shortage))
+        });
+        futures::future::join_all(due.map(|(group, fault)| self.reopen_one(*group, fault.replica, stop))).await;
+        faults.values().all(|fault| fault.reopen_at.is_none())
     }
 
-    /// Returns false if the store has not closed yet.
-    async fn reopen_one(self: &Arc<Self>, (group, id): (GroupId, ReplicaId), stop: &CancellationToken) -> bool {
+    /// Leaves the reopening due if the store has not closed yet.
+    async fn reopen_one(self: &Arc<Self>, group: GroupId, id: ReplicaId, stop: &CancellationToken) {
         let record = self.parts.records.here().remove(&group);
-        if let Some(record) = record.filter(|record| record.id == id && record.state != RecordState::Removing) {
-            if self.close(group).await.is_err() || self.wait_closed(group).await.is_err() {
-                return false;
-            }
-            tracing::info!(%group, "opening the stopped replica again");
-            // `open` logs a failure and reports it in the node's status.
-            drop(self.open(group, record, stop).await);
-        } else {
-            self.stops.lock().remove(&(group, id));
+        let Some(record) = record.filter(|record| record.id == id && record.state != RecordState::Removing) else {
+            return self.faults().remove(group);
+        };
+        // Closing a store deletes files by name.
+        if blocking::here(|| self.parts.stores.check()).is_err() {
+            return;
         }
-        true
+        let closed = self.close(group).await;
+        if self.parts.directory.replica(group).is_none() {
+            self.parts.directory.set(group, Replica::Starting);
+        }
+        if closed.is_ok() && self.wait_closed(group).await.is_ok() {
+            self.faults().reopen_at(group, id, None);
+            // `open` logs a failure and reports it in the node's status.
+            if self.open(group, record, stop).await.is_ok() {
+                tracing::info!(%group, "opened the stopped replica again");
+            }
+        }
     }
 
     /// Runs one step. Returns false if the group needs another pass.
@@ -167,7 +172,8 @@ impl Replicas {
 
     /// Stops a replica if it is running and deletes its data. Safe to repeat after a crash at any point.
     pub(super) async fn remove(&self, group: GroupId, id: ReplicaId) -> Result<(), String> {
-        let is_damaged = matches!(self.stops.lock().remove(&(group, id)), Some((Severity::Damage, _)));
+        blocking::here(|| self.check_own_files()).map_err(|error| error.to_string())?;
+        let is_damaged = self.faults().blames_files(group, id);
         if let Some(Replica::Stopped(why)) = self.parts.directory.replica(group)
             && self.parts.untrusted.get(group, id).is_none()
         {
@@ -178,6 +184,7 @@ impl Replicas {
         crash_point(Place::ReplicaRemoveRecorded);
         self.close(group).await?;
         self.parts.directory.remove(group);
+        self.faults().remove(group);
         self.clear(group).await?;
         crash_point(Place::ReplicaRemoveCleared);
         let record = ReplicaRecord { id, state: RecordState::Gone };
@@ -222,6 +229,7 @@ impl Replicas {
     /// Waits for a group's store to close, then deletes the store and the log. An untrusted store is set aside instead.
     async fn clear(&self, group: GroupId) -> Result<(), String> {
         self.wait_closed(group).await?;
+        blocking::here(|| self.check_own_files()).map_err(|error| error.to_string())?;
         if let Some(record) = self.parts.records.all().get(&group) {
             blocking::here(|| self.parts.untrusted.set_aside(group, record.id)).map_err(|error| error.to_string())?;
         }

@@ -3,8 +3,8 @@
 //! The replica receives peer messages only after [`Group::run`] returns. After a restart, that call waits out any lease
 //! that the replica may have granted.
 
+use std::io;
 use std::sync::Arc;
-use std::time::Instant;
 
 use drover_coordinator::Replica;
 use drover_datadir::untrusted::Cause;
@@ -12,6 +12,7 @@ use drover_datadir::{RecordState, ReplicaRecord};
 use drover_fsm::node::Severity;
 use drover_fsm::{FsmHandle, FsmStateMachine};
 use drover_guards::{self as guards, Guard};
+use drover_healing::{Action, Grade};
 use drover_keys::{GroupId, ReplicaId};
 use drover_migrator::{Cluster, ClusterParts, Migrator};
 use drover_oracle::Oracle;
@@ -20,12 +21,13 @@ use drover_seams::blocking;
 use drover_transport::NodeService;
 use futures::FutureExt;
 use openraft::async_runtime::WatchReceiver;
+use openraft::storage::RaftLogStorage;
 use tokio_util::sync::CancellationToken;
 
-use super::{Opened, Replicas, heal};
+use super::{Opened, Replicas, check};
 use crate::node::endpoint::{GuardedRaft, RpcTracker};
 use crate::node::membership::CatalogPlan;
-use crate::node::{catalog, gc_floor, kept_history};
+use crate::node::{aside, catalog, gc_floor, kept_history};
 
 impl Replicas {
     pub(super) async fn open(
@@ -34,18 +36,24 @@ impl Replicas {
         record: ReplicaRecord,
         stop: &CancellationToken,
     ) -> Result<(), String> {
-        self.parts.directory.set(group, Replica::Starting);
-        self.stops.lock().remove(&(group, record.id));
+        // A replica that is tried again counts as stopped until it opens.
+        let before = self.parts.directory.replica(group);
+        if !matches!(before, Some(Replica::Stopped(_))) {
+            self.parts.directory.set(group, Replica::Starting);
+        }
         let stop = stop.child_token();
         match self.try_open(group, record.id).await {
             Ok(running) => {
+                self.parts.directory.set(group, Replica::Starting);
                 let rpcs = RpcTracker::new(stop.clone());
                 let tasks = tokio::spawn(Arc::clone(self).run_replica(running, record, stop.clone(), rpcs.clone()));
                 self.opened.lock().insert(group, Opened { stop, rpcs, tasks });
                 Ok(())
             }
             Err(why) => {
-                tracing::error!(%group, %why, "the replica cannot be opened and stays out of its group");
+                if !matches!(&before, Some(Replica::Stopped(known)) if *known == why) {
+                    tracing::error!(%group, %why, "the replica cannot be opened and stays out of its group");
+                }
                 self.parts.directory.set(group, Replica::Stopped(why.clone()));
                 Err(why)
             }
@@ -58,19 +66,28 @@ impl Replicas {
             Some(mark) if mark.cause != Cause::Damaged && guards::on(Guard::UntrustedStaysOut) => return Err(mark.why),
             mark => mark.map(|mark| mark.why),
         };
-        env.pause_compactions(&dir, damage.is_some());
-        let opened = blocking::aside(move || FsmStateMachine::open(env, &dir, id)).await;
-        let (state_machine, fsm) = opened.map_err(|error| error.to_string())?.map_err(|error| {
-            self.note_stop(id, replica, Some(Severity::of(&error)));
+        let failed = |severity, error: &dyn std::fmt::Display| {
+            self.note_stop(id, replica, severity);
             error.to_string()
-        })?;
+        };
+        self.check_location(id, replica).await.map_err(|error| failed(Some(Severity::of(&error)), &error))?;
+        env.pause_compactions(&dir, damage.is_some());
+        let opened = aside(move || FsmStateMachine::open(env, &dir, id)).await;
+        let (state_machine, fsm) = opened.map_err(|error| failed(Some(Severity::of(&error)), &error))?;
+        // The replica may have stopped at a damaged entry that it no longer needs. The log can be rewritten without it.
+        let flushed = *fsm.flushed_log_id().borrow();
+        if let Some(flushed) = flushed.filter(|_| self.parts.log.failure().is_some()) {
+            self.parts.log.group(id).purge(flushed).await.map_err(|error| failed(None, &error))?;
+        }
         let network = self.parts.peers.raft_network(id).with_version_floor(self.parts.version_floor.of(id, &fsm));
         if let Some(why) = damage {
-            fsm.report_failure(&why);
+            // A mark does not say how strong its evidence was. The store is read again to find that out.
+            fsm.report_failure(Grade::Suspicion, &why);
         }
         // Raft's replication tasks can outlive the replica, so the network must not keep its store open.
         let directory = Arc::clone(&self.parts.directory);
-        let network = network.with_snapshot_check(move |dir| heal::verify_snapshot(directory.running(id), dir).boxed());
+        let network =
+            network.with_snapshot_check(move |dir| check::verify_snapshot(directory.running(id), dir).boxed());
         let parts = GroupParts {
             group: id,
             node: self.node,
@@ -82,15 +99,25 @@ impl Replicas {
             clock_lead: Arc::clone(&self.parts.time.clock_lead),
             options: self.options.clone(),
         };
-        Group::open_sharing(parts, Arc::clone(&self.sharing)).await.map_err(|error| {
-            self.note_stop(id, replica, severity(&fsm));
-            error.to_string()
-        })
+        let opened = Group::open_sharing(parts, Arc::clone(&self.sharing)).await;
+        let group = opened.map_err(|error| failed(severity(&fsm), &error))?;
+        if fsm.failure().borrow().is_none() {
+            self.faults().clear(id, replica);
+        }
+        Ok(group)
     }
 
-    /// Records why a replica does not run.
-    fn note_stop(&self, group: GroupId, replica: ReplicaId, severity: Option<Severity>) {
-        self.stops.lock().extend(severity.map(|severity| ((group, replica), (severity, Instant::now()))));
+    /// Refuses to open a store in the wrong place. Opening creates a missing one, and its volume may only be late.
+    async fn check_location(&self, id: GroupId, replica: ReplicaId) -> io::Result<()> {
+        let has_entries = self.parts.log.group(id).get_log_state().await?.last_log_id.is_some();
+        let (is_patient, dir) = (!self.faults().finding(id, replica).is_persistent(), self.parts.data.group(id));
+        blocking::here(|| {
+            self.parts.stores.check()?;
+            match has_entries && is_patient && !dir.try_exists()? {
+                true => Err(io::Error::new(io::ErrorKind::NotFound, format!("{} is missing", dir.display()))),
+                false => Ok(()),
+            }
+        })
     }
 
     /// Runs a replica and its background tasks until `stop` or a failure.
@@ -199,21 +226,25 @@ impl Replicas {
             if divergence.borrow().is_some() {
                 self.mark(group.id(), replica, Cause::Diverged, &why);
             }
-            self.note_stop(group.id(), replica, severity(group.fsm()));
             if !stop.is_cancelled() {
+                let worst = if divergence.borrow().is_some() { Some(Severity::Fatal) } else { severity(group.fsm()) };
+                let action = self.note_stop(group.id(), replica, worst);
                 tracing::error!(group = %group.id(), %why, "the replica has stopped");
                 self.parts.service.withdraw(group.id());
                 self.parts.directory.set(group.id(), Replica::Stopped(why.clone()));
                 group.shutdown().await;
                 // Stop the replica's background tasks.
                 stop.cancel();
-                if group.fsm().store().stats().background_errors > 0 && fatal.borrow().is_none() {
+                let has_failed_compaction = group.fsm().store().stats().background_errors > 0;
+                if action == Action::Replace && has_failed_compaction && worst != Some(Severity::Fatal) {
                     // Its group may need its vote, and the store may work without compactions.
                     self.mark(group.id(), replica, Cause::Damaged, &why);
-                    self.reopenings.send_modify(|all| _ = all.entry((group.id(), replica)).or_insert(true));
+                    self.faults().reopen_once(group.id(), replica);
                 }
-                // Wake the task that waits for space on its behalf.
-                self.reopenings.send_modify(|_| ());
+                // The log has failed, and not the store. Whatever the store has flushed, the log no longer needs.
+                if worst.is_none() {
+                    drop(group.fsm().flush().await);
+                }
             }
             return;
         }
@@ -222,6 +253,7 @@ impl Replicas {
 
 /// The store's worst failure so far.
 fn severity(fsm: &FsmHandle) -> Option<Severity> {
-    let damage = fsm.failure().borrow().is_some().then_some(Severity::Damage);
-    fsm.fatal_failure().borrow().as_ref().map(|(severity, _)| *severity).or(damage)
+    let has_failed = fsm.failure().borrow().is_some();
+    let fatal = fsm.fatal_failure().borrow().as_ref().map(|(severity, _)| *severity);
+    fatal.or(has_failed.then(|| Severity::Files(fsm.failure_grade())))
 }

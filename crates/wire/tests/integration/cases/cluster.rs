@@ -94,6 +94,7 @@ fn statistics() -> Vec<Case> {
         ),
         case("ReplicaStatus/statistics", leader),
         case("ReplicaStatus/compared", ReplicaStatus { compared_unix_ms: 7, is_disputed: true, ..Default::default() }),
+        case("ReplicaStatus/suspected", ReplicaStatus { suspicion: 2, ..ReplicaStatus::default() }),
         case("ReplicaStatus/apply", ReplicaStatus { apply_ms: 7, ..ReplicaStatus::default() }),
         case(
             "RouteStatistics/quantiles",
@@ -118,6 +119,7 @@ fn status() -> Vec<Case> {
         case("NodeStatus/stopped", with(Role::Stopped)),
         case("NodeStatus/stalled", NodeStatus { disk_stalled: true, clock_unix_ms: 300, ..NodeStatus::default() }),
         case("NodeStatus/failing", NodeStatus { disk_failing: true, ..NodeStatus::default() }),
+        case("NodeStatus/warned", NodeStatus { disk_warnings: vec!["w".to_owned()], ..NodeStatus::default() }),
         case("NodeStatus/disputed", NodeStatus { is_disputed: true, ..NodeStatus::default() }),
         case("ReplicaStatus/damage", ReplicaStatus { damage: "d".into(), ..ReplicaStatus::default() }),
         case("NodeStatus/log", NodeStatus { raftlog_max_bytes: 300, ..NodeStatus::default() }),

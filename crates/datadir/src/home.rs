@@ -1,0 +1,54 @@
+//! The directory that a process has locked, as opposed to whatever its path leads to later.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use drover_guards::{self as guards, Guard};
+use drover_seams::files::{Anchor, Displaced};
+
+use crate::{DataDirError, DirLock, durable};
+
+/// A locked directory.
+#[derive(Debug)]
+pub(crate) struct Home {
+    /// The path through which files are opened: the given one, or `.` after [`Home::enter`].
+    pub root: PathBuf,
+    /// Has the absolute form of the given path.
+    pub anchor: Anchor,
+    is_entered: bool,
+    _lock: DirLock,
+}
+
+impl Home {
+    /// Creates `root` if necessary and locks it.
+    pub fn open(root: &Path) -> Result<Self, DataDirError> {
+        let failed = |doing| move |source| DataDirError::Io { doing, path: root.to_owned(), source };
+        durable::create_dir_all(root).map_err(failed("create"))?;
+        let anchor = std::path::absolute(root).and_then(|path| Anchor::open(&path)).map_err(failed("open"))?;
+        Ok(Self { root: root.to_owned(), anchor, is_entered: false, _lock: DirLock::acquire(root)? })
+    }
+
+    /// Makes it the working directory, and opens its files by relative paths from now on.
+    pub fn enter(&mut self) -> Result<(), DataDirError> {
+        // All that was read so far must have come from this directory.
+        self.check_root()?;
+        if !guards::on(Guard::DirectoryEntered) {
+            return Ok(());
+        }
+        self.anchor.enter().map_err(|source| self.unusable(source))?;
+        (self.root, self.is_entered) = (PathBuf::from("."), true);
+        Ok(())
+    }
+
+    /// Checks that [`Home::root`] leads to the locked directory.
+    pub fn check_root(&self) -> Result<(), DataDirError> {
+        match self.anchor.check() {
+            Err(Displaced::Replaced | Displaced::Unreachable(_)) if self.is_entered => Ok(()),
+            checked => checked.map_err(|displaced| self.unusable(displaced.into())),
+        }
+    }
+
+    pub fn unusable(&self, source: io::Error) -> DataDirError {
+        DataDirError::Io { doing: "use", path: self.anchor.path().to_owned(), source }
+    }
+}

@@ -1,0 +1,105 @@
+//! Reads a store's files from the disk, to settle a suspicion or before a snapshot leaves.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_fsm::FsmHandle;
+use drover_guards::{self as guards, Guard};
+use drover_healing::Grade;
+use drover_raftgroup::Group;
+use drover_scrub::table::Table;
+use drover_scrub::{disk, manifest};
+
+use crate::node::aside;
+
+/// Leaves part of the disk's bandwidth to the Raft log.
+const BYTES_PER_SECOND: f64 = 512e6;
+
+/// A failed check of a file or directory.
+pub(in crate::node) struct Failure {
+    pub path: PathBuf,
+    pub error: io::Error,
+}
+
+impl Failure {
+    pub fn grade(&self) -> Grade {
+        Grade::of(&self.error)
+    }
+
+    /// Reports it as a failure of the store.
+    pub fn report(&self, fsm: &FsmHandle) -> String {
+        let state = if self.grade() == Grade::Proof { "store is corrupt" } else { "store cannot be read" };
+        let why = format!("{state}: {}: {}", self.path.display(), self.error);
+        fsm.report_failure(self.grade(), &why);
+        why
+    }
+}
+
+/// Verifies every table that is in use, starting with `first`, which has failed before.
+pub(super) async fn verify_tables(fsm: &FsmHandle, first: Option<&Path>) -> Result<(), Failure> {
+    // No thread keeps the store open for long, because that would delay the replica's removal.
+    let list = || {
+        let fsm = fsm.clone();
+        aside(move || {
+            fsm.with_store(|store| {
+                let failed = |error| Failure { path: store.dir().to_owned(), error: io::Error::other(error) };
+                store.table_files().map_err(failed)
+            })
+        })
+    };
+    let mut tables = Vec::from_iter(list().await?);
+    tables.sort_by_key(|(path, _)| Some(path.as_path()) != first);
+    for (path, bytes) in tables {
+        let file = path.clone();
+        if let Err(error) = aside(move || verify_table(&file, bytes)).await
+            && list().await?.contains_key(&path)
+        {
+            return Err(Failure { path, error });
+        }
+    }
+    Ok(())
+}
+
+/// Verifies the live store's small files through a checkpoint in `scratch`, and returns its directory. Blocks.
+pub(in crate::node) fn verify_control_files(fsm: &FsmHandle, scratch: &Path) -> Result<PathBuf, Failure> {
+    fsm.with_store(|store| {
+        let path = store.dir().to_owned();
+        // The replica's directory holds `ACTIVE`.
+        path.ancestors().take(2).for_each(disk::evict_control_files);
+        match fsm.check_active().and_then(|()| manifest::verify(store, scratch)) {
+            Ok(()) => Ok(path),
+            Err(error) => Err(Failure { path, error }),
+        }
+    })
+}
+
+/// Verifies a snapshot before it leaves. Its receiver would otherwise fail on damage that this node has not found yet,
+/// and be blamed for it.
+pub(super) async fn verify_snapshot(group: Option<Arc<Group>>, dir: PathBuf) -> Result<(), String> {
+    if !guards::on(Guard::SnapshotVerifiedAtSource) {
+        return Ok(());
+    }
+    let fsm = group.ok_or("the replica is not running")?.fsm().clone();
+    let known = fsm.failure().borrow().clone();
+    known.map_or(Ok(()), Err)?;
+    let verify = move || {
+        let entries = dir.read_dir().and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        let paths = entries.map_err(|error| Failure { path: dir, error })?.into_iter().map(|entry| entry.path());
+        paths.filter(|path| path.extension().is_some_and(|extension| extension == "sst")).try_for_each(|path| {
+            let verified = path.metadata().and_then(|found| verify_table(&path, found.len() as usize));
+            verified.map_err(|error| Failure { path, error })
+        })
+    };
+    // Report only after the wait. A caller that gives up deletes the directory, which must not count as a failure.
+    aside(verify).await.map_err(|failure| failure.report(&fsm))
+}
+
+fn verify_table(path: &Path, bytes: usize) -> io::Result<()> {
+    let mut table = Table::open(path, bytes)?;
+    while let bytes @ 1.. = table.verify_next()? {
+        std::thread::sleep(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND));
+    }
+    Ok(())
+}

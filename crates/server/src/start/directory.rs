@@ -1,0 +1,67 @@
+//! Makes sure that a starting node uses the directory that is meant for it, although its volume may be late or away.
+
+use std::time::{Duration, Instant};
+
+use drover_config::node::Config;
+use drover_datadir::{NewDataDir, identity_at};
+use drover_healing::TOLERANCE;
+use drover_seams::blocking;
+
+use super::{StartError, StartOptions};
+use crate::lifecycle::Shutdown;
+use crate::node::{NodeError, Resume};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Prepares `config` for another working directory, and waits for the directory of a node that has restarted itself.
+/// Returns `false` if shutdown was requested meanwhile.
+pub(super) async fn prepare(
+    config: &mut Config,
+    options: StartOptions,
+    shutdown: &Shutdown,
+) -> Result<bool, NodeError> {
+    if options.enters_directory {
+        for path in [&mut config.tls.certs_dir, &mut config.log.audit_file].into_iter().flatten() {
+            let failed = |source| NodeError::Io { what: "cannot find the working directory", source };
+            *path = std::path::absolute(&path).map_err(failed)?;
+        }
+    }
+    let Some(resume) = options.resume else { return Ok(true) };
+    let (root, began, mut has_warned) = (&config.node.data_dir, Instant::now(), false);
+    loop {
+        let has_arrived = match blocking::here(|| identity_at(root)) {
+            Some(found) => resume == Resume::AnyIdentity || resume == Resume::Store(found.store),
+            // With a join list, an empty directory leads to a new node of the same cluster, never to a new cluster.
+            None => !config.cluster.join.0.is_empty() && began.elapsed() >= TOLERANCE,
+        };
+        if has_arrived {
+            return Ok(true);
+        }
+        if !std::mem::replace(&mut has_warned, true) {
+            tracing::warn!(
+                "waiting for this node's data directory to return to {}; nothing was changed. To use what is there now, \
+                 stop the node and start it again",
+                root.display()
+            );
+        }
+        if tokio::time::timeout(POLL_INTERVAL, shutdown.requested()).await.is_ok() {
+            return Ok(false);
+        }
+    }
+}
+
+/// Asks for a restart if the directory is no longer the empty one that the node opened.
+pub(super) fn check_unchanged(empty: &NewDataDir) -> Result<(), StartError> {
+    let changed = |error| format!("its data directory has changed before it got an identity: {error}");
+    Ok(blocking::here(|| empty.check_unclaimed()).map_err(|error| NodeError::restart(changed(error), None))?)
+}
+
+/// Completes when [`check_unchanged`] fails.
+pub(super) async fn changed(empty: &NewDataDir) -> StartError {
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if let Err(error) = check_unchanged(empty) {
+            return error;
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! The evidence against this node's replicas, and when to open the stopped ones again.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use drover_healing::{Action, Finding, Grade, Subject, decide};
+use drover_keys::{GroupId, ReplicaId};
+use drover_wire::proto::v1::replica_status::Suspicion;
+use tokio::sync::watch;
+
+/// Holds what is known about each group's local replica. It is lost in a restart, after which every file is tried again.
+pub(crate) struct Faults {
+    started: Instant,
+    all: watch::Sender<BTreeMap<GroupId, Fault>>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Fault {
+    pub replica: ReplicaId,
+    pub finding: Finding,
+    /// Whether it has stopped for a reason that says nothing about the disk, such as a row that does not decode.
+    spares_disk: bool,
+    /// Whether it has been opened again in spite of proof.
+    has_reopened: bool,
+    /// When to close the replica, if it is open, and open it again.
+    pub reopen_at: Option<Instant>,
+}
+
+impl Default for Faults {
+    fn default() -> Self {
+        Self { started: Instant::now(), all: watch::Sender::default() }
+    }
+}
+
+impl Faults {
+    /// Adds a failure of a replica, and returns the finding.
+    pub fn observe(&self, group: GroupId, replica: ReplicaId, grade: Grade) -> Finding {
+        self.update(group, replica, |fault| fault.finding.observe(grade, self.started.elapsed())).finding
+    }
+
+    /// Records that the replica's files have passed a check.
+    pub fn clear(&self, group: GroupId, replica: ReplicaId) {
+        self.update(group, replica, |fault| fault.finding.clear());
+    }
+
+    pub fn reopen_at(&self, group: GroupId, replica: ReplicaId, at: Option<Instant>) {
+        self.update(group, replica, |fault| fault.reopen_at = at);
+    }
+
+    /// Opens the replica again whatever the evidence, but only the first time.
+    pub fn reopen_once(&self, group: GroupId, replica: ReplicaId) {
+        self.update(group, replica, |fault| {
+            if !std::mem::replace(&mut fault.has_reopened, true) {
+                fault.reopen_at = Some(Instant::now());
+            }
+        });
+    }
+
+    pub fn finding(&self, group: GroupId, replica: ReplicaId) -> Finding {
+        let known = self.all.borrow().get(&group).copied();
+        known.filter(|fault| fault.replica == replica).map(|fault| fault.finding).unwrap_or_default()
+    }
+
+    pub fn spare_disk(&self, group: GroupId, replica: ReplicaId) {
+        self.update(group, replica, |fault| fault.spares_disk = true);
+    }
+
+    /// Whether the replica's fault counts against the disk.
+    pub fn blames_files(&self, group: GroupId, replica: ReplicaId) -> bool {
+        let known = self.all.borrow().get(&group).copied().filter(|fault| fault.replica == replica);
+        known.is_some_and(|fault| !fault.spares_disk && decide(Subject::Store, &fault.finding) == Action::Replace)
+    }
+
+    /// Forgets a replica that is gone.
+    pub fn remove(&self, group: GroupId) {
+        self.all.send_if_modified(|all| all.remove(&group).is_some());
+    }
+
+    pub fn subscribe(&self) -> watch::Receiver<BTreeMap<GroupId, Fault>> {
+        self.all.subscribe()
+    }
+
+    /// Tells the planner how far to trust the report that a replica has stopped, or `is_damaged`.
+    pub fn suspicion(&self, group: GroupId, is_damaged: bool) -> Suspicion {
+        let finding = self.all.borrow().get(&group).map(|fault| fault.finding).unwrap_or_default();
+        match finding.grade() {
+            Some(Grade::Proof) => Suspicion::Unspecified,
+            Some(_) if finding.is_persistent() => Suspicion::Persistent,
+            Some(_) => Suspicion::Retrying,
+            // The store has only just reported the failure.
+            None if is_damaged => Suspicion::Retrying,
+            None => Suspicion::Unspecified,
+        }
+    }
+
+    /// Wakes the subscribers only if the time of reopening changes.
+    fn update(&self, group: GroupId, replica: ReplicaId, change: impl FnOnce(&mut Fault)) -> Fault {
+        let mut result =
+            Fault { replica, finding: Finding::default(), spares_disk: false, has_reopened: false, reopen_at: None };
+        self.all.send_if_modified(|all| {
+            result = all.get(&group).copied().filter(|fault| fault.replica == replica).unwrap_or(result);
+            let before = result.reopen_at;
+            change(&mut result);
+            all.insert(group, result);
+            result.reopen_at != before
+        });
+        result
+    }
+}
