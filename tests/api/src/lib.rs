@@ -92,3 +92,10 @@ release! {
     front fsm hlc journal keys kv lua metrics migrator mvcc oracle planner raftgroup raftlog rafttypes records recovery
     redis report resp seams server socket sqs tls transport txn wire
 }
+
+release! {
+    "0.6":
+    adapter aws awsclient backup bench ca catalog client config coordinator datadir dynamodb dynamotypes etcd etcdtypes
+    front fsm hlc journal keys kv lua metrics migrator mvcc oracle planner raftgroup raftlog rafttypes records recovery
+    redis report resp seams server socket sqs tls transport txn wire
+}
