@@ -46,7 +46,7 @@ def describe():
             yield from (describe_class if inspect.isclass(value) else describe_function)(prefix + name, value)
 
 
-@pytest.mark.parametrize("release", ["0.3", "0.4", "0.5"])
+@pytest.mark.parametrize("release", ["0.3", "0.4", "0.5", "0.6"])
 def test_released_names_parameters_and_defaults_still_exist(release):
     released = set((RECORDED / f"release-{release}/python.txt").read_text().splitlines())
     assert released

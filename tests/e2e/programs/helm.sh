@@ -179,6 +179,9 @@ upgrade_from_the_released_chart() {
     before="$("${list[@]}")"
     helm upgrade drover deploy/helm "${values[@]}"
     helm rollback drover 1
+    helm upgrade drover "$(dirname "$0")/../release-0.6/chart.tar.gz" "${values[@]}"
+    helm upgrade drover deploy/helm --reuse-values
+    helm rollback drover 1
     helm upgrade drover deploy/helm --reuse-values
     holds '.spec.template.spec | .securityContext.fsGroup == 10001 and (.volumes | tostring | contains("drover-root"))' statefulset drover
     helm upgrade drover deploy/helm --reuse-values --values "$(dirname "$0")/helm-platform.yaml"
@@ -191,14 +194,16 @@ upgrade_from_the_released_chart() {
 }
 
 upgrade_from_the_released_manifest() {
-    local list=(kubectl get 'statefulsets,services,poddisruptionbudgets' -o 'custom-columns=:metadata.name,:metadata.uid') before
+    local list=(kubectl get 'statefulsets,services,poddisruptionbudgets' -o 'custom-columns=:metadata.name,:metadata.uid') before release
     kubectl config set-context test --namespace old
     kubectl apply -f "$(dirname "$0")/../release-0.4/kubernetes.yaml"
     before="$("${list[@]}")"
     # As its TTL does.
     kubectl delete job drover-init
-    kubectl apply -f "$(dirname "$0")/../release-0.5/kubernetes.yaml"
-    kubectl delete job drover-init
+    for release in 0.5 0.6; do
+        kubectl apply -f "$(dirname "$0")/../release-$release/kubernetes.yaml"
+        kubectl delete job drover-init
+    done
     eval "$(block $PAGE '## Without Helm' sh)"
     diff <("${list[@]}") - <<<"$before"
 

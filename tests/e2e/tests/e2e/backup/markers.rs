@@ -2,6 +2,8 @@
 
 use drover_client::ChangesQuery;
 use drover_keys::NodeId;
+use drover_kv::revert_marker::{Form, RevertMarker};
+use drover_testkit::cluster::build_with_version;
 
 use super::*;
 use crate::compat::released_binary;
@@ -36,11 +38,11 @@ impl<'a> Mistake<'a> {
         self.site.expect(&self.line(action, suffix), 0, "").await;
     }
 
-    async fn run_released(&self, action: &str, suffix: &str) -> Result<(), String> {
+    async fn run_released(&self, action: &str, suffix: &str) {
         let mut command = Command::new(released_binary());
         command.args(self.line(action, suffix).split(' '));
         let output = command.env("DROVER_ENDPOINTS", self.site.cluster.endpoints().join(",")).output().await.unwrap();
-        if output.status.success() { Ok(()) } else { Err(String::from_utf8(output.stderr).unwrap()) }
+        assert!(output.status.success(), "{command:?}: {output:?}");
     }
 
     async fn values(&self) -> Vec<Bytes> {
@@ -69,36 +71,48 @@ async fn the_changes_of_a_revert_are_only_its_writes() {
     assert_eq!(mistake.values().await, ["bad"; 3]);
 }
 
+/// Release 0.5 would take the writes of such a revert for a client's.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn both_releases_undo_a_revert_of_release_0_5_which_is_refused_a_newer_one() {
+async fn a_search_as_release_0_5_makes_it_is_refused_for_a_revert_with_hidden_markers() {
     let site = Site::start(one_node()).await;
-    for (prefix, released_undoes) in [("a", true), ("b", false)] {
-        let mistake = Mistake::make(&site, prefix).await;
-        mistake.run_released("resume", "1").await.unwrap();
-        mistake.run("resume", "").await;
-        assert_eq!(mistake.values().await, ["old"; 3]);
-        match released_undoes {
-            true => mistake.run_released("undo", "").await.unwrap(),
-            false => mistake.run("undo", "").await,
-        }
-        assert_eq!(mistake.values().await, ["bad"; 3]);
-    }
-
-    let mistake = Mistake::make(&site, "c").await;
+    let mistake = Mistake::make(&site, "k").await;
     mistake.run("resume", "1").await;
-    for action in ["resume", "undo"] {
-        let error = mistake.run_released(action, "").await.unwrap_err();
-        assert!(error.contains("with drover 0.6"), "{error}");
-    }
-    assert_eq!(mistake.values().await, ["old", "bad", "bad"]);
+    let query = ChangesQuery::new(Interval::prefix("k"), mistake.id, site.client.now().await.unwrap());
+    let mut with_markers = query.clone();
+    with_markers.with_revert_markers = true;
+    let changes = site.client.changes(with_markers).next_page().await.unwrap().unwrap().changes;
+    let job = changes.iter().find_map(|change| RevertMarker::parse(&change.key)).unwrap().hash;
+
+    let mut search = query;
+    search.interval = Interval::point("k1").hull(&Interval::point(RevertMarker::key(b"k3", Form::Listed, job)));
+    let error = site.client.changes(search).next_page().await.unwrap_err();
+    assert!(error.message.contains("with drover 0.6"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn release_0_5_undoes_any_revert_from_before_the_cluster_version_rose() {
+async fn each_release_resumes_and_undoes_a_revert_that_the_other_began() {
+    let site = Site::start(one_node()).await;
+    for (prefix, released_begins) in [("a", true), ("b", false)] {
+        let mistake = Mistake::make(&site, prefix).await;
+        let run = async |is_released: bool, action: &str, suffix: &str| match is_released {
+            true => mistake.run_released(action, suffix).await,
+            false => mistake.run(action, suffix).await,
+        };
+        run(released_begins, "resume", "1").await;
+        run(!released_begins, "resume", "").await;
+        assert_eq!(mistake.values().await, ["old"; 3]);
+        run(!released_begins, "undo", "").await;
+        assert_eq!(mistake.values().await, ["bad"; 3]);
+    }
+}
+
+/// Release 0.5 can undo only a revert whose markers are all listed.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_revert_that_began_below_cluster_version_0_6_lists_all_its_markers() {
     let cluster = one_node().prepare().unwrap();
-    cluster.node(NodeId(1)).set_binary(Some(released_binary()));
+    cluster.node(NodeId(1)).set_binary(Some(build_with_version("0.5", cluster.dir()).unwrap()));
     cluster.start_all(TIMEOUT).await.unwrap();
     let site = Site::of(cluster).await;
     cluster_version(&site.client, "0.5").await;
@@ -111,6 +125,9 @@ async fn release_0_5_undoes_any_revert_from_before_the_cluster_version_rose() {
     cluster_version(&site.client, OWN_VERSION).await;
     mistake.run("resume", "").await;
     assert_eq!(mistake.values().await, ["old"; 3]);
-    mistake.run_released("undo", "").await.unwrap();
+    let changes = mistake.changes().await;
+    let marked = changes.iter().filter_map(|key| RevertMarker::parse(key)).map(|marker| marker.start);
+    assert_eq!(Vec::from_iter(marked), [b"k1", b"k2", b"k3"]);
+    mistake.run_released("undo", "").await;
     assert_eq!(mistake.values().await, ["bad"; 3]);
 }

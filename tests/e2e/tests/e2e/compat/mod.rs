@@ -18,8 +18,8 @@ use drover_testkit::Cluster;
 use drover_testkit::cluster::drover_binary;
 
 /// The version of [`released_binary`].
-pub const LAST_RELEASE: &str = "0.5";
-const RELEASES: [&str; 4] = ["0.2", "0.3", "0.4", LAST_RELEASE];
+pub const LAST_RELEASE: &str = "0.6";
+const RELEASES: [&str; 5] = ["0.2", "0.3", "0.4", "0.5", LAST_RELEASE];
 
 /// Returns the path of a recorded file. Tests run in their package's directory.
 fn recorded(release: &str, name: &str) -> PathBuf {

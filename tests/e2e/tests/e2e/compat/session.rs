@@ -130,7 +130,7 @@ fn the_last_sessions_include_those_of_earlier_releases() {
         let facts = steps.flat_map(|(line, facts)| facts.split_whitespace().map(move |fact| format!("{line}: {fact}")));
         Vec::from_iter(facts.chain(recorded_lines(release, &format!("{prefix}metrics.txt"))))
     };
-    for (release, prefix) in [("0.3", ""), ("0.4", ""), ("0.4", "ports-")] {
+    for (release, prefix) in [("0.3", ""), ("0.4", ""), ("0.4", "ports-"), ("0.5", ""), ("0.5", "ports-")] {
         assert_kept(release, &facts(release, prefix), &facts(LAST_RELEASE, prefix));
     }
 }

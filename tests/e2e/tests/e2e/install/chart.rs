@@ -39,28 +39,31 @@ fn the_manifest_is_up_to_date() {
 }
 
 #[test]
-fn the_values_of_release_0_5_still_give_its_objects() {
-    let values = ["values.yaml", "helm-values.yaml"].map(|name| format!("--values=release-0.5/{name}"));
-    let objects = documents(&run(template().args(values)));
-    for released in read("release-0.5/helm-objects.txt").lines() {
-        let (kind, name) = released.split_once(' ').unwrap();
-        assert!(
-            objects.iter().any(|object| object["kind"] == kind && object["metadata"]["name"] == name),
-            "{released}"
-        );
+fn the_values_of_each_release_still_give_its_objects() {
+    for (release, files) in [("0.5", "values helm-values"), ("0.6", "values helm-values helm-platform")] {
+        let values = files.split(' ').map(|name| format!("--values=release-{release}/{name}.yaml"));
+        let objects = documents(&run(template().args(values)));
+        for released in read(format!("release-{release}/helm-objects.txt")).lines() {
+            let (kind, name) = released.split_once(' ').unwrap();
+            assert!(
+                objects.iter().any(|object| object["kind"] == kind && object["metadata"]["name"] == name),
+                "{release}: {released}"
+            );
+        }
     }
 }
 
 /// `helm upgrade --reuse-values` renders the new templates with the old chart's defaults.
 #[test]
-fn the_defaults_of_release_0_5_give_the_same_objects() {
+fn the_defaults_of_each_release_give_the_same_objects() {
     let dir = tempfile::tempdir().unwrap();
     run(Command::new("cp").arg("-RLT").arg(in_checkout("deploy/helm")).arg(dir.path()));
-    fs::copy("release-0.5/values.yaml", dir.path().join("values.yaml")).unwrap();
-    for values in
-        ["--values=release-0.5/helm-values.yaml", "--set=networkPolicy.enabled=true,serviceAccount.create=true"]
-    {
-        assert_eq!(run(template_of(dir.path()).arg(values)), run(template().arg(values)));
+    for release in ["0.5", "0.6"] {
+        fs::copy(format!("release-{release}/values.yaml"), dir.path().join("values.yaml")).unwrap();
+        let released = format!("--values=release-{release}/helm-values.yaml");
+        for values in [released.as_str(), "--set=networkPolicy.enabled=true,serviceAccount.create=true"] {
+            assert_eq!(run(template_of(dir.path()).arg(values)), run(template().arg(values)), "{release}");
+        }
     }
 }
 

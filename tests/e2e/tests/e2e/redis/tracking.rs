@@ -5,7 +5,7 @@ use std::time::Duration;
 use drover_keys::{GroupId, NodeId};
 use drover_resp::{Client, Reply};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::TIMEOUT;
+use drover_testkit::cluster::{TIMEOUT, build_with_version};
 use drover_testkit::valkey::ReferenceValkey;
 use tokio::time::timeout;
 
@@ -249,11 +249,27 @@ async fn a_cut_off_node_flushes_its_clients_and_their_targets_on_other_nodes_clo
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn writes_through_the_last_release_invalidate_whichever_release_leads() {
-    let redis = Redis::of(mixed::start(with_all_ports(Cluster::builder()).data_groups(1)).await.0);
-    let (writer, target) = (&mut redis.client(OLD.0).await, &mut redis.client(OLD.0).await);
+async fn a_redirect_to_another_node_waits_for_cluster_version_0_6() {
+    let redis = Redis::of(Cluster::builder().nodes(2).data_groups(1).redis().prepare().unwrap());
+    redis.cluster.node(OLD).set_binary(Some(build_with_version("0.5", redis.cluster.dir()).unwrap()));
+    redis.cluster.start_all(TIMEOUT).await.unwrap();
+    redis.wait_serving().await;
+    let target = &mut redis.client(OLD.0).await;
     let refusal = text(&mut redis.client(NEW.0).await, &format!("CLIENT TRACKING ON {}", listen(target).await)).await;
     assert!(refusal.contains("needs cluster version 0.6"), "{refusal}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn writes_through_the_last_release_invalidate_whichever_release_leads() {
+    let redis = Redis::of(mixed::start(with_all_ports(Cluster::builder()).data_groups(1)).await.0);
+    let writer = &mut redis.client(OLD.0).await;
+    for (from, to) in [(OLD, NEW), (NEW, OLD)] {
+        let target = &mut redis.client(to.0).await;
+        let _source = tracker(&redis, from.0, &format!("BCAST {}", listen(target).await)).await;
+        text(writer, "INCR redirected").await;
+        assert_eq!(next(target).await, "[message, __redis__:invalidate, [redirected]]");
+    }
     for leader in [OLD, NEW] {
         for group in redis.cluster.groups() {
             redis.cluster.lead(group, leader, TIMEOUT).await.unwrap();

@@ -121,14 +121,20 @@ async fn peers_cut_off_a_revoked_leader_until_it_has_a_new_certificate_and_healt
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn health_names_a_node_of_the_last_release_which_ignores_the_list() {
+async fn both_releases_enforce_a_list_that_this_one_wrote_and_report_it_alike() {
     let (cluster, _) = mixed::start(Cluster::builder().data_groups(1).with_tls()).await;
     let (cli, old) = (Cli::of(&cluster), copy_certificates(&cluster, "old"));
     cli.text("cert client root --overwrite").await;
     cli.text(&format!("cert revoke {}/client.root.crt", old.display())).await;
     let put = |node| format!("put k v --certs-dir {} --endpoints {}", old.display(), cluster.node(node).grpc_address());
-    shows(&cli, &put(NEW), 4, "has been revoked").await;
-    shows(&cli, &put(OLD), 0, "done").await;
-    let health = format!("health --endpoints {}", cluster.node(NEW).grpc_address());
-    shows(&cli, &health, 0, "ca.crl differs (missing on node 1;").await;
+    for node in [NEW, OLD] {
+        shows(&cli, &put(node), 4, "has been revoked").await;
+    }
+    for node in cluster.nodes() {
+        let agree = async || {
+            let health = cli.run(&format!("health --endpoints {}", node.grpc_address())).await;
+            (health.code == 0 && !health.out.contains("ca.crl")).then_some(()).ok_or(health.out)
+        };
+        wait_until("the lists to agree", TIMEOUT, agree).await.unwrap();
+    }
 }

@@ -149,7 +149,7 @@ impl Round<'_> {
         }
     }
 
-    /// Both command lines undo a revert of the released one, and this build's also undoes its own.
+    /// Each command line undoes its own revert and that of the other.
     async fn revert_and_undo(&self) {
         let revert = async |binary: &PathBuf, options: String| {
             let mut command = tokio::process::Command::new(binary);
@@ -163,7 +163,7 @@ impl Round<'_> {
             (value, serde_json::from_slice::<Value>(&output.stdout).unwrap())
         };
         let (old, new) = (released_binary(), drover_binary().unwrap());
-        for (reverts, undoes) in [(&old, &old), (&old, &new), (&new, &new)] {
+        for (reverts, undoes) in [(&old, &old), (&old, &new), (&new, &old), (&new, &new)] {
             let to = self.client.put("undo/k", "before").await.unwrap();
             self.client.put("undo/k", "after").await.unwrap();
             let (value, job) = revert(reverts, format!("--to {to}")).await;

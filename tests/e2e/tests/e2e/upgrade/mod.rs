@@ -149,6 +149,7 @@ async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Bu
             use_released_features(&cluster, &format!("app{job}")).await;
             if is_deep {
                 ports::use_redis_formats(cluster.node(node), job.0).await;
+                ports::use_formats_of_0_6(cluster.node(node), job.0).await;
             }
             cluster.assert_replicas_equal().await.unwrap();
         }

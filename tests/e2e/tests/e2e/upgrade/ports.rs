@@ -43,6 +43,28 @@ pub async fn use_redis_formats(node: &Node, round: u64) {
     assert!(replies.ends_with(&format!("; [{round}, 1-0, {round}-0, [[c, {round}]]]")), "{replies}");
 }
 
+/// Changes a list with gaps, a sorted set with an index, a paged string and a bucket's tags, which the other release wrote
+/// in the previous `round`.
+pub async fn use_formats_of_0_6(node: &Node, round: u64) {
+    let client = &mut redis::dial(&Default::default(), &node.redis_address()).await;
+    if round == 1 {
+        let members = String::from_iter((0..2_000).map(|number| format!(" {number} m{number}")));
+        let commands = format!("RPUSH gaps {members}; ZADD ranks {members}; SETRANGE paged 99999 x");
+        assert_eq!(redis::pipeline(client, &commands).await, "4000; 2000; 100000");
+    }
+    let commands = format!("LREM gaps 1 m{}; LINSERT gaps AFTER m999 new; LINDEX gaps {}", 500 + round, 2_000 - round);
+    assert_eq!(redis::pipeline(client, &commands).await, "1; 4000; new");
+    let commands = format!("ZREM ranks m{round}; ZRANK ranks m1000; APPEND paged {round}; GETRANGE paged 99999 100000");
+    assert_eq!(redis::pipeline(client, &commands).await, format!("1; {}; {}; x1", 1_000 - round, 100_000 + round));
+
+    let (client, url) = (s3_client(node), "/numbers?tagging");
+    if round > 1 {
+        assert_eq!(client.get(url).await.all("Value"), [(round - 1).to_string()]);
+    }
+    let tag = format!("<Tag><Key>round</Key><Value>{round}</Value></Tag>");
+    client.put(url, format!("<Tagging><TagSet>{tag}</TagSet></Tagging>")).await;
+}
+
 /// Returns which of the five protocols acknowledged the number.
 async fn write(node: &Node, number: &str) -> [bool; 5] {
     let (dialer, client) = (Default::default(), aws_client(node));

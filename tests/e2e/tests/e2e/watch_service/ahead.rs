@@ -1,6 +1,7 @@
 //! A remote leader sends events with its hints.
 
 use drover_client::CompatAction;
+use drover_testkit::cluster::build_with_version;
 
 use super::*;
 use crate::compat::{LAST_RELEASE, released_binary};
@@ -47,12 +48,32 @@ async fn events_from_a_remote_leader_need_no_read_and_match_the_history() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn watches_get_hints_from_either_release_and_read_ahead_once_the_upgrade_ends() {
+async fn each_release_reads_ahead_for_a_watch_on_the_other() {
+    for old in [FIRST, NodeId(2)] {
+        let cluster = builder(2).prepare().unwrap();
+        cluster.node(old).set_binary(Some(released_binary()));
+        cluster.start_all(TIMEOUT).await.unwrap();
+        let client = cluster.client_of(FIRST).await.unwrap().with_deadline(TIMEOUT);
+        cluster_version(&client, LAST_RELEASE).await;
+        cluster.lead(GroupId(2), NodeId(2), TIMEOUT).await.unwrap();
+        let create = v1::WatchCreate { previous: true, ..prefix("a") };
+        let mut watch = One::open(connect(&cluster, FIRST), create.clone()).await.unwrap();
+        let replay = v1::WatchCreate { after_ts: watch.resolved_ts, ..create };
+        put_until_read_ahead(&cluster, &client, &mut watch).await;
+        let end = commit(&client, &["a0", "a1", "z"], "end").await;
+        let mut history = One::open(connect(&cluster, NodeId(2)), replay).await.unwrap();
+        assert_eq!(watch.until(end).await.unwrap(), history.until(end).await.unwrap());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn watches_get_hints_below_cluster_version_0_6_and_read_ahead_once_the_upgrade_ends() {
     let (cluster, old, group) = (builder(3).prepare().unwrap(), NodeId(2), GroupId(2));
-    cluster.node(old).set_binary(Some(released_binary()));
+    cluster.node(old).set_binary(Some(build_with_version("0.5", cluster.dir()).unwrap()));
     cluster.start_all(TIMEOUT).await.unwrap();
     let client = cluster.client_of(FIRST).await.unwrap().with_deadline(TIMEOUT);
-    cluster_version(&client, LAST_RELEASE).await;
+    cluster_version(&client, "0.5").await;
     client.compat(CompatAction::Freeze, "test").await.unwrap();
     let create = v1::WatchCreate { previous: true, ..prefix("a") };
     let open = async |node, after_ts| {
@@ -74,7 +95,7 @@ async fn watches_get_hints_from_either_release_and_read_ahead_once_the_upgrade_e
         }
     }
 
-    let [mut watch, released] = watches;
+    let [mut watch, earlier] = watches;
     replace(&cluster, old, &None).await;
     client.compat(CompatAction::Unfreeze, "test").await.unwrap();
     cluster_version(&client, OWN_VERSION).await;
@@ -82,5 +103,5 @@ async fn watches_get_hints_from_either_release_and_read_ahead_once_the_upgrade_e
     put_until_read_ahead(&cluster, &client, &mut watch).await;
     let end = client.put("a", "end").await.unwrap();
     assert_eq!(watch.until(end).await.unwrap(), open(old, after_ts).await.until(end).await.unwrap());
-    assert!(watch.events.starts_with(&released.events));
+    assert!(watch.events.starts_with(&earlier.events));
 }

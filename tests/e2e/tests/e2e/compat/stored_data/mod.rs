@@ -4,6 +4,7 @@
 //! of the kill, so that no expiry or retention depends on today's date. Up to release 0.4, `e/` is moving to group 3.
 
 mod keyspaces;
+mod nodes;
 mod ports;
 mod transactions;
 
@@ -31,12 +32,17 @@ fn unpack<T: DeserializeOwned>(archive: &Path, cluster: &Cluster) -> T {
     serde_json::from_slice(&std::fs::read(cluster.dir().join("expected.json")).unwrap()).unwrap()
 }
 
-/// Starts the nodes with their clocks at `unix_ms`.
-async fn start_at(cluster: &Cluster, unix_ms: i64) -> Client {
+/// Makes the nodes' next starts continue from their files, with their clocks at `unix_ms`.
+fn resume_at(cluster: &Cluster, unix_ms: i64) {
     for node in cluster.nodes() {
         node.shift_clock(unix_ms - now_ms());
         node.set_found(false);
     }
+}
+
+/// Starts the nodes with their clocks at `unix_ms`.
+async fn start_at(cluster: &Cluster, unix_ms: i64) -> Client {
+    resume_at(cluster, unix_ms);
     cluster.start_all(TIMEOUT).await.unwrap();
     cluster.client().await.unwrap()
 }
