@@ -119,7 +119,10 @@ impl NewDataDir {
     /// # Errors
     /// If the identity cannot be written. The directory is then unchanged.
     pub fn claim(self, cluster: ClusterId, node: NodeId) -> Result<(), DataDirError> {
-        self.check_unclaimed()?;
+        self.home.check_root()?;
+        if read_identity(self.root())?.is_some() {
+            return Err(DataDirError::Taken { root: self.root().to_owned() });
+        }
         write_identity(self.root(), cluster, node, self.store).map(drop)
     }
 }

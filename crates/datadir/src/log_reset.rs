@@ -49,6 +49,17 @@ pub fn set_aside(root: &Path, cluster: ClusterId, fences: &BTreeMap<GroupId, Rep
     durable::write(&root.join(LOG_ID), line.as_bytes())
 }
 
+/// Gives the open log a new id, so that no copy of it counts as the log from now on. `log` leads to its directory,
+/// which is no longer at its usual path.
+pub fn outdate_copies(root: &Path, cluster: ClusterId, log: &Path) -> io::Result<()> {
+    let line = format!("{cluster} {}\n", rand::random::<u64>());
+    // Until both files have the new line, the log has the old one too.
+    let old = read_id(root)?.unwrap_or_default();
+    durable::write(&log.join(LOG_ID), &[&old, line.as_bytes()].concat())?;
+    durable::write(&root.join(LOG_ID), line.as_bytes())?;
+    durable::write(&log.join(LOG_ID), line.as_bytes())
+}
+
 /// Allows new replicas. The new log must exist.
 pub fn finish(root: &Path) -> io::Result<()> {
     crash_point(Place::RejoinOpened);
@@ -56,14 +67,20 @@ pub fn finish(root: &Path) -> io::Result<()> {
     durable::sync_dir(root)
 }
 
-/// Whether the log in `root` is one that the node has already replaced.
+/// Whether the log in `root` is one that the node has already replaced, or an outdated copy.
 pub fn is_superseded(root: &Path, cluster: ClusterId) -> io::Result<bool> {
-    let read = |path| match fs::read(path) {
+    let Some(expected) = read_id(root)?.filter(|line| line.starts_with(cluster.to_string().as_bytes())) else {
+        return Ok(false);
+    };
+    let found = read_id(&root.join(RAFTLOG))?.unwrap_or_default();
+    Ok(!found.split_inclusive(|byte| *byte == b'\n').any(|line| line == expected))
+}
+
+fn read_id(dir: &Path) -> io::Result<Option<Vec<u8>>> {
+    match fs::read(dir.join(LOG_ID)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         read => read.map(Some),
-    };
-    let expected = read(root.join(LOG_ID))?.filter(|line| line.starts_with(cluster.to_string().as_bytes()));
-    Ok(expected.is_some() && expected != read(root.join(RAFTLOG).join(LOG_ID))?)
+    }
 }
 
 /// Deletes the logs that were set aside, if there are any.

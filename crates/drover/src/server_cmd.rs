@@ -269,9 +269,10 @@ fn restart(directory: Option<PathBuf>, resume: Option<Resume>) -> std::io::Error
         Some(_) => command.env(RESUME_VARIABLE, "any"),
         None => command.env_remove(RESUME_VARIABLE),
     };
-    // The node has entered its data directory, and the arguments may be relative to the first one.
-    if let Some(directory) = directory {
-        command.current_dir(directory);
+    // The node has entered its data directory, and the arguments may be relative to the first one. If that is out of
+    // reach, no relative argument could have worked.
+    if directory.is_none_or(|directory| std::env::set_current_dir(directory).is_err()) {
+        command.current_dir("/");
     }
     command.arg0(name).args(args).exec()
 }

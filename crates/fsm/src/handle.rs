@@ -190,8 +190,13 @@ impl FsmHandle {
         self.shared.divergence.subscribe()
     }
 
+    /// Reports proof that the store is damaged.
+    pub fn report_failure(&self, why: &str) {
+        self.report_evidence(Grade::Proof, why);
+    }
+
     /// Reports that a file of the store has failed. The first reason of the highest grade is kept.
-    pub fn report_failure(&self, grade: Grade, why: &str) {
+    pub fn report_evidence(&self, grade: Grade, why: &str) {
         self.shared.report_failure(Severity::Files(grade), why);
     }
 

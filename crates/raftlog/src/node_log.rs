@@ -129,7 +129,8 @@ impl NodeLog {
     /// Sets whether the log frees the files of purged entries even within [`LogOptions::reclaim_bytes`]. Each call with
     /// `true` starts one round. After a few, the log copies the entries that remain in old files, which takes space.
     pub fn set_short_of_space(&self, is_short: bool) {
-        if let Some(engine) = &*self.shared.engine.read() {
+        // A rewrite holds the lock for as long as it copies. The caller repeats this call anyway.
+        if let Some(Some(engine)) = self.shared.engine.try_read().as_deref() {
             engine.set_short_of_space(is_short);
         }
         if is_short {

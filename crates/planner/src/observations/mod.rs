@@ -103,11 +103,13 @@ impl Observations {
         let answers = statuses.iter().filter(|status| status.error.is_empty());
         let answers: BTreeMap<NodeId, _> = answers.map(|status| (NodeId(status.node_id), status)).collect();
         let answering = catalog.nodes().filter(|entry| answers.contains_key(&entry.id));
-        let taken: BTreeSet<&str> = answering.map(|entry| entry.address.as_str()).collect();
+        let taken: BTreeMap<&str, NodeId> = answering.map(|entry| (entry.address.as_str(), entry.id)).collect();
         for (id, node) in &mut self.nodes {
             // The catalog gives an address to a second node only after the first one's registration has expired.
-            node.is_superseded =
-                !answers.contains_key(id) && catalog.node(*id).is_some_and(|entry| taken.contains(&*entry.address));
+            let heir = catalog.node(*id).and_then(|entry| taken.get(&*entry.address));
+            let heir = heir.filter(|heir| *heir > id && !answers.contains_key(id));
+            node.is_superseded = heir.is_some();
+            node.was_wiped = heir.is_some_and(|heir| node.was_wiped || answers[heir].replicas.is_empty());
             node.observe_poll(answers.get(id).copied());
             node.observe_cpu(catalog.policy(), elapsed);
         }

@@ -24,8 +24,10 @@ pub(crate) struct NodeRecord {
     pub last_status: Option<v1::NodeStatus>,
     /// The time since the last heartbeat, answer to a poll or response to a leader.
     pub silence: Duration,
-    /// Whether the node's registration has expired, and another node answers at its address. Its disk was then wiped.
+    /// Whether the node's registration has expired, and a newer node answers at its address.
     pub is_superseded: bool,
+    /// Whether that node was seen without replicas. Otherwise it may be an older member that has got a reused address.
+    pub was_wiped: bool,
     /// Whether the node's uptime dates from a restart rather than from joining the cluster.
     pub has_restarted: bool,
     /// The time for which the node was short of CPU, less the time for which it was not, since it last shed load.

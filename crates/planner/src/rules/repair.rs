@@ -1,6 +1,7 @@
 //! Replaces replicas that have failed or whose nodes are leaving, and removes the emptied nodes.
 
 use bytesize::ByteSize;
+use drover_catalog::PolicySetting;
 use drover_keys::{GroupId, NodeId};
 
 use crate::cluster::Group;
@@ -53,7 +54,12 @@ pub(super) fn replace_failed(round: &mut Round) {
 /// A wiped node returns under a new id, and its old id can never come back.
 pub(super) fn remove_superseded_nodes(round: &mut Round) {
     let nodes = &round.cluster.nodes;
-    for node in nodes.iter().filter(|node| node.is_dead && node.groups.is_empty() && !node.is_decommissioning) {
+    let dead_after = round.cluster.policy.duration(PolicySetting::DeadAfter);
+    // A removed node can never come back, so a reused address alone is not enough.
+    let is_gone =
+        |id| round.cluster.observations.nodes.get(&id).is_some_and(|it| it.was_wiped || it.silence >= dead_after);
+    let emptied = nodes.iter().filter(|node| node.is_dead && node.groups.is_empty() && !node.is_decommissioning);
+    for node in Vec::from_iter(emptied.filter(|node| is_gone(node.id))) {
         if let Some(successor) =
             nodes.iter().find(|other| other.status.is_some() && other.entry.address == node.entry.address)
         {

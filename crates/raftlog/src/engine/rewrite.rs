@@ -45,7 +45,7 @@ fn copy_groups(old: &dyn LogEngine, new: &dyn LogEngine) -> Result<(), LogError>
         let end = state.window.last.filter(|_| !state.window.is_empty()).map_or(0, |last| last.index + 1);
         let mut next = state.window.first;
         while next < end {
-            let entries = old.read(group, next..end, BATCH_BYTES)?;
+            let entries = old.read(group, next..end, BATCH_BYTES).map_err(|error| error.with_group(group))?;
             let records = Records::encode(&entries);
             next += entries.len() as u64;
             bytes += records.bytes();

@@ -3,13 +3,19 @@
 //! A running node has its votes in memory, and its stores have the effects of most entries. So it can usually replace
 //! the files without leaving any group. It gives the log up only if an entry that it still needs is unreadable.
 
+use std::collections::BTreeSet;
+use std::fs::File;
 use std::io::{self, ErrorKind};
+use std::os::fd::AsRawFd;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_coordinator::Replica;
+use drover_datadir::{DataDir, log_reset};
 use drover_healing::{Action, Finding, Grade, Subject, decide};
-use drover_raftlog::{LogDir, LogFile, NodeLog};
+use drover_keys::GroupId;
+use drover_raftlog::{LogDir, LogError, LogFile, NodeLog};
 use drover_scrub::disk;
 use drover_seams::files::Displaced;
 use parking_lot::Mutex;
@@ -22,7 +28,7 @@ use crate::status::Nodes;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a rewrite that has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// How many rewrites must meet an unreadable entry. Meanwhile a replica that stopped at that entry opens again and purges it.
+/// How many rewrites in a row must meet an unreadable entry that is not applied. Once it is, a purge removes it.
 const REWRITE_ATTEMPTS: u32 = 5;
 /// The key of the warning in the node's status.
 const TOPIC: &str = "log";
@@ -30,7 +36,9 @@ const TOPIC: &str = "log";
 /// Watches one node's log.
 pub struct LogMonitor {
     pub log: Arc<NodeLog>,
-    pub dir: std::path::PathBuf,
+    pub data: Arc<DataDir>,
+    /// The directory of the log, wherever it goes.
+    pub held: File,
     pub nodes: Arc<Nodes>,
     pub reversion: Reversion,
     /// A file that has failed its verification, and [`NodeLog::rewrites`] when it was listed.
@@ -41,20 +49,24 @@ impl LogMonitor {
     /// Runs until the node must stop, or until it is dropped.
     pub async fn run(self: Arc<Self>) {
         let (started, mut directory, mut files) = (Instant::now(), Finding::default(), Finding::default());
+        let mut has_outdated_copies = false;
         loop {
             sleep(POLL_INTERVAL).await;
             if let Err(displaced) = self.aside(|this| this.log.check_directory()).await {
                 let grade = if matches!(displaced, Displaced::Deleted) { Grade::Proof } else { Grade::Suspicion };
+                // Writes follow the open files, and no stamp rises meanwhile. A copy at the path would lack them unnoticed.
+                has_outdated_copies = has_outdated_copies || self.aside(Self::outdate_copies).await.is_ok();
                 directory.observe(grade, started.elapsed());
-                let why = describe(&self.dir, &displaced.into(), grade);
+                let why = describe(&self.data.raftlog(), &displaced.into(), grade);
                 match decide(Subject::LogDirectory, &directory) {
                     Action::DistrustLog => return self.reversion.distrust(why),
-                    Action::Restart => return self.reversion.restart(why, Cause::LogMoved),
+                    Action::Restart if has_outdated_copies => return self.reversion.restart(why, Cause::LogMoved),
                     _ => self.nodes.repairs.warn(TOPIC, Some(why)),
                 }
                 continue;
             }
             directory.clear();
+            has_outdated_copies = false;
             let Err((grade, why)) = self.aside(Self::check_files).await else {
                 files.clear();
                 self.nodes.repairs.warn(TOPIC, None);
@@ -71,22 +83,30 @@ impl LogMonitor {
         }
     }
 
+    fn outdate_copies(&self) -> io::Result<()> {
+        let held = PathBuf::from(format!("/proc/self/fd/{}", self.held.as_raw_fd()));
+        log_reset::outdate_copies(self.data.root(), self.data.identity().cluster, &held)
+    }
+
     /// Purges and rewrites the log until that succeeds, or until a suspicion is disproved.
     async fn rewrite(self: &Arc<Self>, why: &str, grade: Grade) -> Action {
-        let (started, mut entries, mut unreadable) = (Instant::now(), Finding::default(), 0);
+        let (started, mut entries, mut attempts) = (Instant::now(), Finding::default(), 0);
+        let mut unreadable = BTreeSet::new();
         loop {
-            // A follower that is behind keeps its entries, unless they may be the damaged ones.
-            let is_purged = self.purge_all(unreadable > 0).await;
+            let is_purged = self.purge_all(&unreadable).await;
             let error = match self.aside(|this| this.log.rewrite()).await {
                 Ok(()) => {
                     tracing::warn!(%why, "rewrote the Raft log into new files; check the disk");
                     return Action::RewriteLog;
                 }
-                Err(error) => io::Error::from(error),
+                Err(error) => error,
             };
-            let failure = Grade::of(&error);
-            unreadable += u32::from(failure != Grade::Shortage);
-            let is_final = is_purged && unreadable >= REWRITE_ATTEMPTS;
+            let failure = Grade::of(&error.clone().into());
+            if let LogError::Corrupt { place, .. } | LogError::Io { place, .. } = &error {
+                unreadable.extend(place.group.filter(|_| failure != Grade::Shortage));
+            }
+            attempts = if is_purged { attempts + 1 } else { 0 };
+            let is_final = attempts >= REWRITE_ATTEMPTS;
             entries.observe(if is_final { failure } else { failure.min(Grade::Suspicion) }, started.elapsed());
             self.nodes.repairs.warn(TOPIC, Some(format!("{why}; it cannot be rewritten yet: {error}")));
             let action = decide(Subject::LiveEntries, &entries);
@@ -100,32 +120,35 @@ impl LogMonitor {
         }
     }
 
-    /// Flushes and purges every running replica. Returns whether that has removed all that can be removed.
-    async fn purge_all(&self, leaves_followers: bool) -> bool {
-        let mut is_complete = true;
-        for (_, replica) in self.nodes.view().directory.replicas() {
-            is_complete &= match replica {
-                Replica::Running(group) => {
-                    let applied = group.fsm().applied_log_id().borrow().map_or(0, |id| id.index);
-                    let through = if leaves_followers { applied } else { purge::unneeded(&group, applied) };
-                    purge::flush_and_purge(&group, through).await && through == applied
-                }
-                Replica::Starting => false,
-                Replica::Stopped(_) => true,
-            };
+    /// Flushes and purges every running replica. A follower that is behind keeps its entries, unless some of its group's
+    /// are `unreadable`. Returns whether those groups now have only entries that they have not applied.
+    async fn purge_all(&self, unreadable: &BTreeSet<GroupId>) -> bool {
+        let sending = self.nodes.local(false).await.snapshots;
+        let mut is_complete = !unreadable.is_empty();
+        for (id, replica) in self.nodes.view().directory.replicas() {
+            // A stopped replica purges when it opens again, and its entries go when it is replaced.
+            let mut is_purged = false;
+            if let Replica::Running(group) = replica {
+                let applied = purge::index(*group.fsm().applied_log_id().borrow());
+                // A purge would make the receiver of a snapshot need another.
+                let leaves_followers = unreadable.contains(&id) && sending.iter().all(|one| one.group_id != id.0);
+                let through = if leaves_followers { applied } else { purge::unneeded(&group, applied) };
+                is_purged = purge::flush_and_purge(&group, through).await && through == applied;
+            }
+            is_complete &= is_purged || !unreadable.contains(&id);
         }
         is_complete
     }
 
     /// Checks that every file is present, and reads the suspect again. Blocks.
     fn check_files(&self) -> Result<(), (Grade, String)> {
-        let failed = |path: &std::path::Path, error: io::Error| {
+        let failed = |path: &Path, error: io::Error| {
             let grade = Grade::of(&error);
             (grade, describe(path, &error, grade))
         };
         if let Some(error) = self.log.failure().filter(|_| !self.log.has_stopped()) {
             let found = super::rejoin::without_advice(&error);
-            return Err(failed(&self.dir, io::Error::new(ErrorKind::InvalidData, found)));
+            return Err(failed(&self.data.raftlog(), io::Error::new(ErrorKind::InvalidData, found)));
         }
         // The log stops listing a file before it deletes it.
         let unless_purged = |file: &LogFile, checked: io::Result<()>| match checked {
@@ -138,8 +161,8 @@ impl LogMonitor {
             *self.suspect.lock() = None;
         }
         self.log.files().iter().try_for_each(|file| unless_purged(file, file.check_present()))?;
-        let mark = self.dir.join("DURABLE");
-        match NodeLog::inspect(&self.dir) {
+        let mark = self.data.raftlog().join("DURABLE");
+        match NodeLog::inspect(&self.data.raftlog()) {
             Ok(LogDir::Unused | LogDir::Used) => Ok(()),
             Ok(LogDir::Nothing) => Err(failed(&mark, ErrorKind::NotFound.into())),
             Err(error) => Err(failed(&mark, error.into())),
@@ -152,7 +175,7 @@ impl LogMonitor {
     }
 }
 
-fn describe(path: &std::path::Path, error: &io::Error, grade: Grade) -> String {
+fn describe(path: &Path, error: &io::Error, grade: Grade) -> String {
     let state = if grade == Grade::Proof { "is damaged" } else { "cannot be read" };
     format!("the Raft log {state}: {}: {error}", path.display())
 }

@@ -183,6 +183,8 @@ pub(crate) async fn run_node(
         .map_err(|source| NodeError::Io { what: "cannot read raftlog/STAMPS", source })?;
     let stores = Anchor::open(&data.stores()).map(Arc::new);
     let stores = stores.map_err(|source| NodeError::Io { what: "cannot open the directory of the stores", source })?;
+    let log_directory = std::fs::File::open(data.raftlog())
+        .map_err(|source| NodeError::Io { what: "cannot open the directory of the Raft log", source })?;
     // The stamps must be those of the log, and a volume that arrived after the first check must be this node's.
     log.check_directory().map_err(|moved| NodeError::Io { what: "the Raft log has moved", source: moved.into() })?;
     data.check_ownership()?;
@@ -336,7 +338,8 @@ pub(crate) async fn run_node(
     };
     let log_monitor = Arc::new(LogMonitor {
         log: Arc::clone(&log),
-        dir: data.raftlog(),
+        data: Arc::clone(&data),
+        held: log_directory,
         nodes: Arc::clone(&nodes),
         reversion: reversion.clone(),
         suspect: Default::default(),

@@ -3,19 +3,20 @@
 //! A node whose disk was wiped joins under a new id, at its old address. It has no replicas, so it would be ready at
 //! once. A rollout would then stop the next node, while every group still lacks the first.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use drover_catalog::{BalanceMode, CatalogRow, GroupDescriptor, PolicySetting, Topology};
 use drover_keys::NodeId;
 use drover_wire::CatalogPart;
-use tokio_util::sync::CancellationToken;
 
 use super::NodeView;
 use crate::status::{Check, REPAIR_CHECK, Readiness};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(5);
-/// The planner counts as unable to repair once it has changed none of the groups for this long, and three of its rounds.
+/// The planner counts as unable to repair once no group has changed its replicas for this long, and three of its rounds.
 const MAX_IDLE: Duration = Duration::from_secs(15);
 
 /// Adds the check to the others of a node.
@@ -23,31 +24,36 @@ const MAX_IDLE: Duration = Duration::from_secs(15);
 pub(super) struct Succession<R> {
     checks: R,
     view: NodeView,
-    /// Cancelled once the planner is found unable to repair. `drover health` says why.
-    given_up: CancellationToken,
+    /// Whether the planner is unable to repair. `drover health` says why.
+    is_stuck: Arc<AtomicBool>,
 }
 
 impl<R> Succession<R> {
     pub fn new(checks: R, view: NodeView) -> Self {
-        Self { checks, view, given_up: CancellationToken::new() }
+        Self { checks, view, is_stuck: Arc::default() }
     }
 
-    /// Follows the repair. Runs until it is dropped, or the planner cannot repair.
+    /// Follows the repair. Runs until it is dropped.
     pub async fn follow(self) {
-        let (mut topology, mut idle) = (self.view.topology.subscribe(), Duration::ZERO);
+        let (mut topology, mut idle, mut before) = (self.view.topology.subscribe(), Duration::ZERO, Arc::default());
         while topology.wait_for(|known| inherited(known, &self.view).next().is_some()).await.is_ok() {
-            let deadline = Instant::now() + CATALOG_TIMEOUT;
+            let read = self.view.front.coordinator().catalog_rows(
+                CatalogPart::Meta,
+                u32::MAX,
+                Instant::now() + CATALOG_TIMEOUT,
+            );
             // Without the catalog, the cluster can spare no further node anyway.
-            if let Ok(rows) = self.view.front.coordinator().catalog_rows(CatalogPart::Meta, u32::MAX, deadline).await {
+            if let Ok(rows) = read.await {
                 let stored = |row| if let CatalogRow::Policy(policy) = row { Some(policy) } else { None };
                 let policy = rows.into_iter().find_map(stored).unwrap_or_default();
-                let is_changing =
-                    inherited(&topology.borrow(), &self.view).any(|(_, group)| group.in_change().is_some());
-                idle = if is_changing { Duration::ZERO } else { idle + POLL_INTERVAL };
+                // Any group counts, because its change may hold the slot that this repair waits for.
+                let known = self.view.topology.current();
+                let has_changed = known.groups != std::mem::replace(&mut before, Arc::clone(&known)).groups;
+                let is_busy = has_changed || known.groups.values().any(|group| group.in_change().is_some());
+                idle = if is_busy { Duration::ZERO } else { idle + POLL_INTERVAL };
                 let max_idle = MAX_IDLE + 3 * policy.duration(PolicySetting::Interval);
-                if policy.mode() == BalanceMode::Off || policy.is_paused() || idle > max_idle {
-                    return self.given_up.cancel();
-                }
+                let is_stuck = policy.mode() == BalanceMode::Off || policy.is_paused() || idle > max_idle;
+                self.is_stuck.store(is_stuck, Ordering::Relaxed);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -58,7 +64,7 @@ impl<R: Readiness> Readiness for Succession<R> {
     fn checks(&self) -> Vec<Check> {
         let (mut checks, topology) = (self.checks.checks(), self.view.topology.current());
         let left: Vec<_> = inherited(&topology, &self.view).collect();
-        if let Some((old, _)) = left.first().filter(|_| !self.given_up.is_cancelled()) {
+        if let Some((old, _)) = left.first().filter(|_| !self.is_stuck.load(Ordering::Relaxed)) {
             let detail =
                 format!("node {old} had this address, and {} of its replicas are not replaced yet", left.len());
             checks.push(Check::new(REPAIR_CHECK, false, detail));
@@ -69,9 +75,9 @@ impl<R: Readiness> Readiness for Succession<R> {
     }
 }
 
-/// The groups that list another node with this node's address.
+/// The groups that list an older node with this node's address.
 fn inherited<'a>(topology: &'a Topology, me: &'a NodeView) -> impl Iterator<Item = (NodeId, &'a GroupDescriptor)> {
-    let others = topology.nodes.iter().filter(|(id, node)| **id != me.node && node.address == me.grpc_address);
+    let others = topology.nodes.iter().filter(|(id, node)| **id < me.node && node.address == me.grpc_address);
     others.flat_map(|(id, _)| {
         topology.groups.values().filter(|group| group.replicas.contains_key(id)).map(|group| (*id, group))
     })

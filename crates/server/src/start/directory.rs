@@ -21,7 +21,9 @@ pub(super) async fn prepare(
     shutdown: &Shutdown,
 ) -> Result<bool, NodeError> {
     if options.enters_directory {
-        for path in [&mut config.tls.certs_dir, &mut config.log.audit_file].into_iter().flatten() {
+        // That name stands for standard output.
+        let audit_file = config.log.audit_file.as_mut().filter(|path| path.as_os_str() != "-");
+        for path in config.tls.certs_dir.iter_mut().chain(audit_file) {
             let failed = |source| NodeError::Io { what: "cannot find the working directory", source };
             *path = std::path::absolute(&path).map_err(failed)?;
         }

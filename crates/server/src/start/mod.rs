@@ -124,7 +124,7 @@ async fn without_ids(mut given: WithoutIds, options: StartOptions, shutdown: Shu
                 ports.stop.cancel();
                 return Ok(Stopped::Drained);
             }
-            claimed = claim(&config, empty, expected, &mut ports) => claimed.map(|(data, record)| (data, Some(record)))?,
+            claimed = claim(&config, empty, options, &mut ports) => claimed.map(|(data, record)| (data, Some(record)))?,
         },
     };
     (config.cluster.id, config.node.id) = (data.identity().cluster, data.identity().node);
@@ -214,9 +214,12 @@ fn check_empty(given: &WithoutIds, saved: Option<&StartRecord>, expected: Option
 async fn claim(
     config: &Config,
     empty: NewDataDir,
-    expected: Option<ClusterId>,
+    StartOptions { expect_cluster: expected, resume, .. }: StartOptions,
     ports: &mut Ports,
 ) -> Result<(DataDir, StartRecord), StartError> {
+    if resume.is_some() && config.cluster.join.0.is_empty() {
+        return Err(NodeError::restart("its data directory is away again".to_owned(), resume).into());
+    }
     let root = &empty.root().to_owned();
     let mut record = StartRecord::of(Role::Joiner, config);
     blocking::here(|| record.save(root))?;

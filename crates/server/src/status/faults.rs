@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use drover_fsm::node::Severity;
 use drover_healing::{Action, Finding, Grade, Subject, decide};
 use drover_keys::{GroupId, ReplicaId};
 use drover_wire::proto::v1::replica_status::Suspicion;
@@ -18,8 +19,8 @@ pub(crate) struct Faults {
 pub(crate) struct Fault {
     pub replica: ReplicaId,
     pub finding: Finding,
-    /// Whether it has stopped for a reason that says nothing about the disk, such as a row that does not decode.
-    spares_disk: bool,
+    /// The store's worst failure when the replica last stopped.
+    pub severity: Option<Severity>,
     /// Whether it has been opened again in spite of proof.
     has_reopened: bool,
     /// When to close the replica, if it is open, and open it again.
@@ -43,8 +44,13 @@ impl Faults {
         self.update(group, replica, |fault| fault.finding.clear());
     }
 
-    pub fn reopen_at(&self, group: GroupId, replica: ReplicaId, at: Option<Instant>) {
-        self.update(group, replica, |fault| fault.reopen_at = at);
+    /// Records why the replica has stopped, and when to open it again.
+    pub fn stopped(&self, group: GroupId, replica: ReplicaId, severity: Option<Severity>, again: Option<Instant>) {
+        self.update(group, replica, |fault| (fault.severity, fault.reopen_at) = (severity, again));
+    }
+
+    pub fn begin_reopening(&self, group: GroupId, replica: ReplicaId) {
+        self.update(group, replica, |fault| fault.reopen_at = None);
     }
 
     /// Opens the replica again whatever the evidence, but only the first time.
@@ -56,19 +62,12 @@ impl Faults {
         });
     }
 
-    pub fn finding(&self, group: GroupId, replica: ReplicaId) -> Finding {
-        let known = self.all.borrow().get(&group).copied();
-        known.filter(|fault| fault.replica == replica).map(|fault| fault.finding).unwrap_or_default()
-    }
-
-    pub fn spare_disk(&self, group: GroupId, replica: ReplicaId) {
-        self.update(group, replica, |fault| fault.spares_disk = true);
-    }
-
-    /// Whether the replica's fault counts against the disk.
+    /// Whether the replica's fault counts against the disk. A fatal one, such as a row that does not decode, does not.
     pub fn blames_files(&self, group: GroupId, replica: ReplicaId) -> bool {
         let known = self.all.borrow().get(&group).copied().filter(|fault| fault.replica == replica);
-        known.is_some_and(|fault| !fault.spares_disk && decide(Subject::Store, &fault.finding) == Action::Replace)
+        known.is_some_and(|fault| {
+            fault.severity != Some(Severity::Fatal) && decide(Subject::Store, &fault.finding) == Action::Replace
+        })
     }
 
     /// Forgets a replica that is gone.
@@ -96,7 +95,7 @@ impl Faults {
     /// Wakes the subscribers only if the time of reopening changes.
     fn update(&self, group: GroupId, replica: ReplicaId, change: impl FnOnce(&mut Fault)) -> Fault {
         let mut result =
-            Fault { replica, finding: Finding::default(), spares_disk: false, has_reopened: false, reopen_at: None };
+            Fault { replica, finding: Finding::default(), severity: None, has_reopened: false, reopen_at: None };
         self.all.send_if_modified(|all| {
             result = all.get(&group).copied().filter(|fault| fault.replica == replica).unwrap_or(result);
             let before = result.reopen_at;

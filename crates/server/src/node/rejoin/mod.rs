@@ -163,7 +163,7 @@ pub(crate) fn find_damage(root: &Path, cluster: ClusterId) -> Result<Option<Evid
         Err(error) => Ok(Some(Evidence::of_log(&error).ok_or(error)?)),
         Ok(LogDir::Nothing) => Ok(Some(Evidence { grade: Grade::Suspicion, text: MISSING.to_owned() })),
         Ok(_) if log_reset::is_superseded(root, cluster).map_err(failed)? => {
-            proof(format!("{OUTDATED}a replaced log has reappeared"))
+            proof(format!("{OUTDATED}a replaced log has reappeared, or a copy has taken its place"))
         }
         Ok(_) => Ok(offline::replicas(root).err().and_then(|error| Evidence::of(&error, error.to_string()))),
     }

@@ -32,13 +32,13 @@ impl Failure {
     pub fn report(&self, fsm: &FsmHandle) -> String {
         let state = if self.grade() == Grade::Proof { "store is corrupt" } else { "store cannot be read" };
         let why = format!("{state}: {}: {}", self.path.display(), self.error);
-        fsm.report_failure(self.grade(), &why);
+        fsm.report_evidence(self.grade(), &why);
         why
     }
 }
 
-/// Verifies every table that is in use, starting with `first`, which has failed before.
-pub(super) async fn verify_tables(fsm: &FsmHandle, first: Option<&Path>) -> Result<(), Failure> {
+/// Verifies the tables in use that the message `why` names, and then all others if `reads_all`.
+pub(super) async fn verify_tables(fsm: &FsmHandle, why: &str, reads_all: bool) -> Result<(), Failure> {
     // No thread keeps the store open for long, because that would delay the replica's removal.
     let list = || {
         let fsm = fsm.clone();
@@ -50,7 +50,9 @@ pub(super) async fn verify_tables(fsm: &FsmHandle, first: Option<&Path>) -> Resu
         })
     };
     let mut tables = Vec::from_iter(list().await?);
-    tables.sort_by_key(|(path, _)| Some(path.as_path()) != first);
+    let is_named = |path: &Path| path.file_name().is_some_and(|name| why.contains(&*name.to_string_lossy()));
+    tables.retain(|(path, _)| reads_all || is_named(path));
+    tables.sort_by_key(|(path, _)| !is_named(path));
     for (path, bytes) in tables {
         let file = path.clone();
         if let Err(error) = aside(move || verify_table(&file, bytes)).await

@@ -36,12 +36,11 @@ impl Replicas {
 
     /// Records that a replica has stopped or did not open. Without proof, it is opened again.
     pub(super) fn note_stop(&self, group: GroupId, replica: ReplicaId, severity: Option<Severity>) -> Action {
-        let finding = self.faults().observe(group, replica, severity.map_or(Grade::Suspicion, Severity::grade));
-        if severity == Some(Severity::Fatal) {
-            self.faults().spare_disk(group, replica);
-        }
-        let again = (finding.grade() != Some(Grade::Proof)).then(|| Instant::now() + finding.retry_delay());
-        self.faults().reopen_at(group, replica, again);
+        let grade = severity.map_or(Grade::Suspicion, Severity::grade);
+        let finding = self.faults().observe(group, replica, grade);
+        // Earlier proof does not count here. A damaged replica still votes, and resumes after a full disk like any other.
+        let again = (grade != Grade::Proof).then(|| Instant::now() + finding.retry_delay());
+        self.faults().stopped(group, replica, severity, again);
         decide(Subject::Store, &finding)
     }
 
@@ -69,7 +68,7 @@ impl Replicas {
     async fn wait_until_sound(&self, group: &Group, replica: ReplicaId) {
         let (id, fsm) = (group.id(), group.fsm());
         let reason = || fsm.failure().borrow().clone().unwrap_or_default().replace(&format!("; {REPLACE_REPLICA}"), "");
-        let (mut grade, mut failed_path, mut is_offered) = (fsm.failure_grade(), None, false);
+        let (mut grade, mut latest, mut is_offered) = (fsm.failure_grade(), String::new(), false);
         if grade != Grade::Proof {
             tracing::warn!(group = %id, why = %reason(), "the replica's store has failed; checking whether that passes");
         }
@@ -86,9 +85,9 @@ impl Replicas {
             }
             tokio::time::sleep(finding.retry_delay()).await;
             let checked = async {
-                if fsm.failure_grade() > Grade::Shortage {
-                    check::verify_tables(fsm, failed_path.as_deref()).await?;
-                }
+                // One error may hit every store of the node, so only a marked one is read whole.
+                let is_marked = self.parts.untrusted.get(id, replica).is_some();
+                check::verify_tables(fsm, &format!("{} {latest}", reason()), is_marked).await?;
                 let (fsm, scratch) = (fsm.clone(), fsm.scratch_path().with_extension("check"));
                 aside(move || check::verify_control_files(&fsm, &scratch)).await
             };
@@ -96,10 +95,8 @@ impl Replicas {
                 // A client's read may have met wrong bytes meanwhile.
                 _ if fsm.failure_grade() == Grade::Proof => Grade::Proof,
                 Err(failure) => {
-                    failure.report(fsm);
-                    let grade = failure.grade();
-                    failed_path = Some(failure.path);
-                    grade
+                    latest = failure.report(fsm);
+                    failure.grade()
                 }
                 Ok(_) => match fsm.flush().await.map_err(|error| Severity::of(&error)) {
                     // A full disk is reported by itself, and RocksDB recovers from it.

@@ -10,8 +10,8 @@ use drover_catalog::{Holding, HostingStep, Topology, hosting_steps};
 use drover_coordinator::Replica;
 use drover_datadir::untrusted::Cause;
 use drover_datadir::{RecordState, ReplicaRecord};
+use drover_fsm::node::Severity;
 use drover_guards::{Place, crash_point};
-use drover_healing::Grade;
 use drover_keys::advice::REPLACE_REPLICA;
 use drover_keys::{GroupId, ReplicaId};
 use drover_seams::blocking;
@@ -71,7 +71,7 @@ impl Replicas {
         let has_space = !disk.exhausted && disk.free_bytes > 0;
         let due = faults.iter().filter(|(_, fault)| {
             fault.reopen_at.is_some_and(|at| at <= Instant::now())
-                && (has_space || fault.finding.grade() != Some(Grade::Shortage))
+                && (has_space || fault.severity != Some(Severity::NoSpace))
         });
         futures::future::join_all(due.map(|(group, fault)| self.reopen_one(*group, fault.replica, stop))).await;
         faults.values().all(|fault| fault.reopen_at.is_none())
@@ -92,7 +92,7 @@ impl Replicas {
             self.parts.directory.set(group, Replica::Starting);
         }
         if closed.is_ok() && self.wait_closed(group).await.is_ok() {
-            self.faults().reopen_at(group, id, None);
+            self.faults().begin_reopening(group, id);
             // `open` logs a failure and reports it in the node's status.
             if self.open(group, record, stop).await.is_ok() {
                 tracing::info!(%group, "opened the stopped replica again");

@@ -70,7 +70,7 @@ impl Replicas {
             self.note_stop(id, replica, severity);
             error.to_string()
         };
-        self.check_location(id, replica).await.map_err(|error| failed(Some(Severity::of(&error)), &error))?;
+        self.check_location(id).await.map_err(|error| failed(Some(Severity::of(&error)), &error))?;
         env.pause_compactions(&dir, damage.is_some());
         let opened = aside(move || FsmStateMachine::open(env, &dir, id)).await;
         let (state_machine, fsm) = opened.map_err(|error| failed(Some(Severity::of(&error)), &error))?;
@@ -82,7 +82,7 @@ impl Replicas {
         let network = self.parts.peers.raft_network(id).with_version_floor(self.parts.version_floor.of(id, &fsm));
         if let Some(why) = damage {
             // A mark does not say how strong its evidence was. The store is read again to find that out.
-            fsm.report_failure(Grade::Suspicion, &why);
+            fsm.report_evidence(Grade::Suspicion, &why);
         }
         // Raft's replication tasks can outlive the replica, so the network must not keep its store open.
         let directory = Arc::clone(&self.parts.directory);
@@ -108,12 +108,12 @@ impl Replicas {
     }
 
     /// Refuses to open a store in the wrong place. Opening creates a missing one, and its volume may only be late.
-    async fn check_location(&self, id: GroupId, replica: ReplicaId) -> io::Result<()> {
+    async fn check_location(&self, id: GroupId) -> io::Result<()> {
         let has_entries = self.parts.log.group(id).get_log_state().await?.last_log_id.is_some();
-        let (is_patient, dir) = (!self.faults().finding(id, replica).is_persistent(), self.parts.data.group(id));
+        let dir = self.parts.data.group(id);
         blocking::here(|| {
             self.parts.stores.check()?;
-            match has_entries && is_patient && !dir.try_exists()? {
+            match has_entries && !dir.try_exists()? {
                 true => Err(io::Error::new(io::ErrorKind::NotFound, format!("{} is missing", dir.display()))),
                 false => Ok(()),
             }
@@ -236,7 +236,10 @@ impl Replicas {
                 // Stop the replica's background tasks.
                 stop.cancel();
                 let has_failed_compaction = group.fsm().store().stats().background_errors > 0;
-                if action == Action::Replace && has_failed_compaction && worst != Some(Severity::Fatal) {
+                if action == Action::Replace
+                    && has_failed_compaction
+                    && matches!(worst, None | Some(Severity::Files(_)))
+                {
                     // Its group may need its vote, and the store may work without compactions.
                     self.mark(group.id(), replica, Cause::Damaged, &why);
                     self.faults().reopen_once(group.id(), replica);

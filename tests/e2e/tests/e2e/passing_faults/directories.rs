@@ -1,5 +1,6 @@
 //! Directories that are away, replaced or mounted late.
 
+use std::path::Path;
 use std::time::Duration;
 
 use drover_client::NodeId;
@@ -85,7 +86,8 @@ async fn a_new_node_is_not_ready_until_it_has_replaced_its_predecessor_and_leave
     let node = cluster.node(NodeId(3));
     node.kill().unwrap();
     let volume = Away::unmounted(&cluster, node.data_dir());
-    let contents = |dir| files(dir).into_iter().map(|path| std::fs::read(path).unwrap()).collect::<Vec<_>>();
+    let contents =
+        |dir: &Path| -> Vec<Vec<u8>> { files(dir).into_iter().map(|path| std::fs::read(path).unwrap()).collect() };
     let stored = contents(&volume.moved);
     node.start().unwrap();
     let held = wait_until("the repair", 2 * TIMEOUT, async || {
@@ -146,4 +148,20 @@ async fn a_node_refuses_the_log_and_the_stores_of_another() {
         one.start().unwrap();
     }
     assert_unharmed(&cluster, &client, &before).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_copy_that_takes_the_place_of_an_open_log_is_never_used() {
+    let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
+    let (client, node) = (repairing(&cluster).await, cluster.node(NodeId(3)));
+    let _original = Away::copied(&cluster, &node.data_dir().join("raftlog"));
+    client.put("only in the original", "v").await.unwrap();
+    wait_until("the new id", TIMEOUT, async || node.data_dir().join("log-id").metadata()).await.unwrap();
+    node.restart().unwrap();
+    node.wait_log("a copy has taken its place", TIMEOUT).await.unwrap();
+    converged(&client, "new replicas", |groups| {
+        groups.iter().all(|one| one.replicas.iter().any(|it| it.replica_id > 3))
+    })
+    .await;
 }

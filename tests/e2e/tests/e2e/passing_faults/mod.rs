@@ -99,6 +99,15 @@ impl Away {
         Self { path: path.to_owned(), moved }
     }
 
+    /// Leaves a copy at the path.
+    fn copied(cluster: &Cluster, path: &Path) -> Self {
+        let moved = cluster.dir().join(format!("away-{}", rand::random::<u64>()));
+        // Files come and go meanwhile, so the copy may be incomplete.
+        std::process::Command::new("cp").arg("-a").args([path, &moved]).output().unwrap();
+        renameat_with(CWD, path, CWD, &moved, RenameFlags::EXCHANGE).unwrap();
+        Self { path: path.to_owned(), moved }
+    }
+
     /// Puts it back in one step, and hides whatever is at the path, as a mount does.
     fn restore(self) {
         let rename = |flags| renameat_with(CWD, &self.moved, CWD, &self.path, flags);

@@ -42,6 +42,8 @@ enum Fault {
     Away(&'static str),
     /// The path leads to an empty directory. At a start, this is a volume that is mounted late.
     Replaced(&'static str),
+    /// The path leads to a copy. A node that starts there cannot tell, so no node starts in these cases.
+    Copied(&'static str),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,6 +72,7 @@ impl Case {
         match fault {
             Fault::Error(operation, error, _) => format!("{operation:?}/{error}/{phase:?}/{scope:?}"),
             Fault::Away(dir) => format!("Away/{dir}/{phase:?}/{scope:?}"),
+            Fault::Copied(dir) => format!("Copied/{dir}/{phase:?}/{scope:?}"),
             Fault::Replaced(dir) => format!("Replaced/{dir}/{phase:?}/{scope:?}"),
         }
     }
@@ -91,7 +94,7 @@ fn faults() -> Vec<Fault> {
     let errors = errors.iter().flat_map(|(name, errno, all)| all.iter().map(|one| Fault::Error(*one, name, *errno)));
     let directories =
         ["data", "raftlog", "groups"].into_iter().flat_map(|dir| [Fault::Away(dir), Fault::Replaced(dir)]);
-    directories.chain(errors).collect()
+    directories.chain(["data", "raftlog"].map(Fault::Copied)).chain(errors).collect()
 }
 
 /// The cases to run, in one list for each fault. A list shares a cluster.
@@ -99,6 +102,7 @@ fn selected(rng: &mut StdRng) -> Vec<Vec<Case>> {
     use Phase::*;
     let cases_of = |fault| {
         let phases = [Start, Load, Verification, Snapshot, Move, Healing].into_iter();
+        let phases = phases.filter(|phase| !matches!((fault, phase), (Fault::Copied(_), Start | Healing)));
         phases.flat_map(|phase| [Scope::One, Scope::All].map(|scope| Case(fault, phase, scope))).collect()
     };
     let mut lists: Vec<Vec<Case>> = faults().into_iter().map(cases_of).collect();
@@ -128,7 +132,10 @@ async fn the_cluster_recovers_from_every_short_fault_by_itself() {
     let seed = number("PROPTEST_RNG_SEED", 1);
     let lists = selected(&mut StdRng::seed_from_u64(seed));
     assert!(!lists.is_empty(), "DISK_SWEEP matches no case");
-    let runs = lists.into_iter().zip(0..).map(|(cases, n)| tokio::spawn(run_all(cases, seed * 1_000 + n)));
+    let runs = lists.into_iter().zip(0..).map(|(cases, n)| {
+        let runtime = tokio::runtime::Handle::current();
+        tokio::task::spawn_blocking(move || runtime.block_on(run_all(cases, seed * 1_000 + n)))
+    });
     let results = futures::stream::iter(runs).buffer_unordered(number("DISK_SWEEP_CLUSTERS", 2) as usize);
     let failed: Vec<String> = results.map(Result::unwrap).concat().await;
     assert!(failed.is_empty(), "these cases failed: {failed:#?}");
@@ -228,6 +235,7 @@ impl World {
                 node.faults().begin_outage(&[operation], errno).map(|()| None).unwrap()
             }
             Fault::Away(dir) => Some(Away::moved(cluster, &path(node, dir))),
+            Fault::Copied(dir) => Some(Away::copied(cluster, &path(node, dir))),
             Fault::Replaced(dir) => Some(Away::unmounted(cluster, &path(node, dir))),
         };
         let directories: Vec<Away> = targets.iter().filter_map(begin).collect();
