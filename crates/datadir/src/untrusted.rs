@@ -74,14 +74,15 @@ impl Mark {
 pub struct Untrusted {
     root: PathBuf,
     marks: Mutex<BTreeMap<(GroupId, ReplicaId), Mark>>,
-    /// Held while a mark is written, because two writers of one mark would share its temporary file.
-    writing: Mutex<()>,
+    /// The replicas whose marks are not durable yet. It is locked while a mark is written, because two writers of one mark
+    /// would share its temporary file.
+    unsaved: Mutex<BTreeSet<(GroupId, ReplicaId)>>,
 }
 
 impl Untrusted {
     /// Reads the marks in the data directory `root`.
     pub fn open(root: &Path) -> io::Result<Self> {
-        let this = Self { root: root.to_owned(), marks: Mutex::default(), writing: Mutex::default() };
+        let this = Self { root: root.to_owned(), marks: Mutex::default(), unsaved: Mutex::default() };
         if root.join(DIR).try_exists()? {
             for entry in fs::read_dir(root.join(DIR))? {
                 let entry = entry?;
@@ -95,10 +96,32 @@ impl Untrusted {
 
     /// Durably marks a replica. If that fails, the mark still holds for this process.
     pub fn mark(&self, group: GroupId, replica: ReplicaId, cause: Cause, why: &str) -> io::Result<()> {
+        self.mark_in_memory(group, replica, cause, why);
+        self.save()
+    }
+
+    /// Marks a replica for this process, and for later ones after [`Untrusted::save`].
+    pub fn mark_in_memory(&self, group: GroupId, replica: ReplicaId, cause: Cause, why: &str) {
         self.insert(group, replica, Mark { cause, why: why.to_owned(), at: SystemTime::now() });
-        let _writing = self.writing.lock();
-        durable::create_dir_all(&self.root.join(DIR))?;
-        durable::write(&self.files(group, replica).with_extension(cause.extension()), why.as_bytes())
+        self.unsaved.lock().insert((group, replica));
+    }
+
+    /// Whether [`Untrusted::save`] has work to do.
+    pub fn has_unsaved(&self) -> bool {
+        !self.unsaved.lock().is_empty()
+    }
+
+    /// Writes the marks that are not durable yet.
+    pub fn save(&self) -> io::Result<()> {
+        let mut unsaved = self.unsaved.lock();
+        while let Some(&(group, replica)) = unsaved.first() {
+            if let Some(Mark { cause, why, .. }) = self.get(group, replica) {
+                durable::create_dir_all(&self.root.join(DIR))?;
+                durable::write(&self.files(group, replica).with_extension(cause.extension()), why.as_bytes())?;
+            }
+            unsaved.remove(&(group, replica));
+        }
+        Ok(())
     }
 
     fn insert(&self, group: GroupId, replica: ReplicaId, mark: Mark) {

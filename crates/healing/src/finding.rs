@@ -8,8 +8,8 @@ use crate::Grade;
 pub const TOLERANCE: Duration = Duration::from_secs(15);
 /// The most that one failure adds. Two short faults with a slow check between them must not look like a long one.
 const MAX_STEP: Duration = Duration::from_secs(5);
-/// What a failure adds if it follows a success, so that a disk that keeps failing briefly is replaced in the end.
-const RECURRENCE: Duration = Duration::from_secs(1);
+/// A fault that returns this often persists too, so that a replica that keeps stopping is replaced in the end.
+const MAX_EPISODES: u8 = 15;
 /// How long a disproved suspicion is remembered.
 const MEMORY: Duration = Duration::from_secs(60);
 
@@ -18,8 +18,10 @@ const MEMORY: Duration = Duration::from_secs(60);
 pub struct Finding {
     /// `None` before the first failure, and after a success.
     grade: Option<Grade>,
-    /// For how long the failures have been suspicions.
+    /// For how long the failures since the last success have been suspicions.
     lasted: Duration,
+    /// How often a suspicion has begun within [`MEMORY`] of the failure before it.
+    episodes: u8,
     /// When the last failure was.
     last: Duration,
 }
@@ -28,15 +30,13 @@ impl Finding {
     /// Adds a failure. Proof stays until [`Finding::clear`], and otherwise the latest grade counts.
     pub fn observe(&mut self, grade: Grade, now: Duration) {
         let gap = now.saturating_sub(self.last);
-        let step = match self.grade {
-            Some(Grade::Suspicion) => gap.min(MAX_STEP),
-            Some(Grade::Shortage | Grade::Proof) | None => RECURRENCE,
-        };
         if self.grade.is_none() && gap > MEMORY {
-            self.lasted = Duration::ZERO;
+            self.episodes = 0;
         }
-        if grade == Grade::Suspicion {
-            self.lasted = TOLERANCE.min(self.lasted + step);
+        match (self.grade, grade) {
+            (Some(Grade::Suspicion), Grade::Suspicion) => self.lasted += gap.min(MAX_STEP),
+            (None, Grade::Suspicion) => self.episodes = self.episodes.saturating_add(1),
+            _ => {}
         }
         self.grade = if self.grade == Some(Grade::Proof) { self.grade } else { Some(grade) };
         self.last = now;
@@ -44,7 +44,7 @@ impl Finding {
 
     /// Records that a check of the same files has succeeded. Time alone clears nothing.
     pub fn clear(&mut self) {
-        self.grade = None;
+        (self.grade, self.lasted) = (None, Duration::ZERO);
     }
 
     /// The current grade, or `None` if nothing is wrong.
@@ -52,18 +52,15 @@ impl Finding {
         self.grade
     }
 
-    /// Whether this is a suspicion that has lasted for [`TOLERANCE`].
+    /// Whether this is a suspicion that has lasted for [`TOLERANCE`], or keeps returning.
     pub fn is_persistent(&self) -> bool {
-        self.grade == Some(Grade::Suspicion) && self.lasted >= TOLERANCE
+        self.grade == Some(Grade::Suspicion) && (self.lasted >= TOLERANCE || self.episodes >= MAX_EPISODES)
     }
 
     /// How long to wait before trying the files again.
     pub fn retry_delay(&self) -> Duration {
-        match self.grade {
-            Some(Grade::Shortage) => Duration::from_secs(2),
-            _ if self.is_persistent() => MAX_STEP,
-            _ => Duration::from_secs(1),
-        }
+        let is_long = self.grade == Some(Grade::Shortage) || self.is_persistent();
+        Duration::from_secs(if is_long { 2 } else { 1 })
     }
 }
 
@@ -80,7 +77,7 @@ mod tests {
         let mut finding = Finding::default();
         fail(&mut finding, Grade::Suspicion, [0, 3_600]);
         assert!(!finding.is_persistent());
-        fail(&mut finding, Grade::Suspicion, 3_601..3_610);
+        fail(&mut finding, Grade::Suspicion, 3_601..=3_610);
         assert!(finding.is_persistent());
         finding.clear();
         fail(&mut finding, Grade::Suspicion, 4_000..4_010);
@@ -100,7 +97,7 @@ mod tests {
         let mut finding = Finding::default();
         for round in 0..15 {
             finding.clear();
-            fail(&mut finding, Grade::Suspicion, [round * 10]);
+            fail(&mut finding, Grade::Suspicion, round * 10..round * 10 + 4);
             assert_eq!(finding.is_persistent(), round == 14);
         }
     }

@@ -23,8 +23,8 @@ pub enum StoreError {
         /// The message from RocksDB or the operating system, including the file name.
         message: String,
     },
-    /// The disk or file system failed, and a failed write may not be durable. Restart the replica.
-    #[error("I/O error: {message}; a failed write may not be durable; check the disk and restart")]
+    /// The disk or file system failed, and a failed write may not be durable. Open the store again.
+    #[error("I/O error: {message}; a failed write may not be durable; check the disk")]
     Io {
         /// The message from RocksDB or the operating system, including the file name.
         message: String,

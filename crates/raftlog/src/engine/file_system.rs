@@ -17,7 +17,7 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use drover_healing::{Grade, TOLERANCE};
@@ -114,6 +114,9 @@ pub struct CheckedFile {
     is_rewrite: bool,
     path: PathBuf,
     written: WrittenFiles,
+    /// The end of the last batch that was written, and of the last that was synced.
+    end: AtomicUsize,
+    synced_end: AtomicUsize,
     read_failed: Arc<AtomicBool>,
 }
 
@@ -175,13 +178,24 @@ impl FileSystem for CheckedFileSystem {
 impl CheckedFile {
     fn new(file: DefaultHandle, path: &Path, all: &CheckedFileSystem) -> io::Result<Self> {
         let found = LogFile::of(path)?;
+        let [end, synced_end] = [found.bytes; 2].map(AtomicUsize::new);
         all.written.lock().insert(path.to_owned(), found);
         let is_rewrite = path.extension().is_some_and(|kind| kind == "rewrite");
         let (path, written) = (path.to_owned(), Arc::clone(&all.written));
-        Ok(Self { file: Arc::new(file), is_rewrite, path, written, read_failed: Arc::clone(&all.read_failed) })
+        Ok(Self {
+            file: Arc::new(file),
+            is_rewrite,
+            path,
+            written,
+            end,
+            synced_end,
+            read_failed: Arc::clone(&all.read_failed),
+        })
     }
 
     fn record_end(&self, offset: usize) {
+        self.end.store(offset, Ordering::Relaxed);
+        self.synced_end.fetch_min(offset, Ordering::Relaxed);
         if let Some(file) = self.written.lock().get_mut(&self.path) {
             file.bytes = offset;
         }
@@ -201,7 +215,14 @@ impl Handle for CheckedFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        with_os_error(self.file.sync())
+        let end = self.end.load(Ordering::Relaxed);
+        with_os_error(self.file.sync()).inspect_err(|_| {
+            // The batch was never acknowledged. Until a remount, ext4 may refuse to read the blocks that it failed to
+            // write, and the next start could not tell them from durable ones. If this fails too, that start reports it.
+            let _ = self.file.truncate(self.synced_end.load(Ordering::Relaxed));
+        })?;
+        self.synced_end.fetch_max(end, Ordering::Relaxed);
+        Ok(())
     }
 }
 

@@ -157,7 +157,11 @@ impl<E: RawEngine> LogEngine for MarkedEngine<E> {
         let blocking_groups = self.engine.reclaim()?;
         // Damage shortens the intact part of a file. A mark that followed it would hide the loss from the next start.
         let mut rewritten = self.rewritten.lock();
-        *rewritten = E::rewritten_end(&self.dir)?.max(*rewritten);
+        match E::rewritten_end(&self.dir) {
+            Ok(end) => *rewritten = end.max(*rewritten),
+            // A mark that lags only detects less, which is no reason to stop the log. The next round catches up.
+            Err(error) => tracing::warn!(%error, "cannot find the end of the rewritten entries"),
+        }
         self.mark.record_rewritten(*rewritten)?;
         Ok(blocking_groups)
     }

@@ -29,9 +29,21 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Replicas {
     pub(super) fn mark(&self, group: GroupId, replica: ReplicaId, cause: Cause, why: &str) {
-        if let Err(error) = blocking::here(|| self.parts.untrusted.mark(group, replica, cause, why)) {
-            tracing::warn!(%group, %error, "cannot record that the replica is untrusted");
+        blocking::here(|| self.parts.untrusted.mark_in_memory(group, replica, cause, why));
+        if let Err(error) = self.save_marks() {
+            tracing::warn!(%group, %error, "cannot record that the replica is untrusted; will retry");
         }
+    }
+
+    /// Makes the marks durable, so that proof survives a restart.
+    pub(super) fn save_marks(&self) -> std::io::Result<()> {
+        blocking::here(|| {
+            if self.parts.untrusted.has_unsaved() {
+                self.parts.stores.check()?;
+                self.parts.untrusted.save()?;
+            }
+            Ok(())
+        })
     }
 
     /// Records that a replica has stopped or did not open. Without proof, it is opened again.

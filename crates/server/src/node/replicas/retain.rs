@@ -48,6 +48,8 @@ impl Replicas {
         let mut has_old_logs = true;
         loop {
             tokio::time::sleep(RETRY_DELAY).await;
+            // The first failure was logged.
+            drop(self.save_marks());
             let kept = blocking::here(|| self.parts.untrusted.kept());
             if !kept.is_empty() {
                 self.delete_stores(kept).await;

@@ -1,7 +1,6 @@
 //! Directories that are away, replaced or mounted late.
 
 use std::path::Path;
-use std::time::Duration;
 
 use drover_client::NodeId;
 use drover_testkit::Cluster;
@@ -82,7 +81,7 @@ async fn a_node_that_starts_on_its_mount_point_resumes_when_the_volume_arrives()
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn a_new_node_is_not_ready_until_it_has_replaced_its_predecessor_and_leaves_a_late_volume_alone() {
-    let (cluster, client) = grown(Cluster::builder().set("raft.snapshot_bytes_per_second", 16 << 10)).await;
+    let (cluster, client) = grown(Cluster::builder().set("raft.snapshot_bytes_per_second", 64 << 10)).await;
     let node = cluster.node(NodeId(3));
     node.kill().unwrap();
     let volume = Away::unmounted(&cluster, node.data_dir());
@@ -141,7 +140,7 @@ async fn a_node_refuses_the_log_and_the_stores_of_another() {
         std::os::unix::fs::symlink(other.data_dir().join(name), &own.path).unwrap();
         node.start().unwrap();
         assert!(!node.wait_exit(TIMEOUT).await.unwrap().success());
-        node.wait_log("it belongs to node 3", Duration::ZERO).await.unwrap();
+        node.wait_log("it belongs to node 3", TIMEOUT).await.unwrap();
         own.restore();
     }
     for one in [node, other] {

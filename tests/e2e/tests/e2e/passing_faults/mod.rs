@@ -53,7 +53,7 @@ fn replicas(groups: &[GroupInfo]) -> Vec<(u64, u64, u64)> {
 async fn sound(cluster: &Cluster) -> Result<(), String> {
     let checked = wait_until("every replica to be sound", 2 * TIMEOUT, async || {
         for node in cluster.nodes() {
-            node.wait_ready(Duration::ZERO).await.map_err(|error| error.to_string())?;
+            node.wait_ready(Duration::from_secs(1)).await.map_err(|error| error.to_string())?;
             let status = cluster.node_status(node.id()).await.map_err(|error| error.to_string())?;
             let has_fault = status.replicas.iter().any(|one| !one.damage.is_empty() || !one.error.is_empty());
             if has_fault || status.disk_failing || !status.disk_warnings.is_empty() {

@@ -8,6 +8,7 @@
 
 use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use drover_client::{Client, GroupId, Interval, JobId, JobPhase, NodeId, ScanQuery};
@@ -184,7 +185,7 @@ impl World {
         let builder = builder.set("raft.log_retention_entries", 5).set("raft.purge_batch_entries", 1);
         let builder = builder.set("storage.raftlog_file_bytes", 1 << 20).set("storage.raftlog_max_bytes", 2 << 20);
         let (cluster, client) = grown(builder).await;
-        Cli::of(&cluster).text("group create --timeout 1m").await;
+        assert_eq!(Cli::of(&cluster).run("group create --timeout 1m").await.code, 0);
         converged(&client, "the third group", |groups| groups.len() == 3 && groups[2].replicas.len() == 3).await;
         let world = Self { cluster, client, ledger: Ledger::new(), supervisor: Mutex::new(()) };
         for _ in 0..8 {
@@ -220,13 +221,13 @@ impl World {
         let (cluster, node) = (&self.cluster, self.cluster.node(victim));
         let targets = if scope == Scope::All { cluster.nodes() } else { std::slice::from_ref(node) };
         let before = self.client.groups().await.unwrap();
-        let (held, mut job) = (self.supervisor.lock().await, None);
+        let (held, mut job, mut damaged) = (self.supervisor.lock().await, None, None);
         match phase {
             Phase::Start => targets.iter().for_each(|node| node.kill().unwrap()),
             Phase::Load | Phase::Verification => {}
             Phase::Snapshot => self.begin_snapshot(node).await,
             Phase::Move => job = Some(self.begin_move().await),
-            Phase::Healing => self.begin_healing(node, variant).await,
+            Phase::Healing => damaged = self.begin_healing(node, variant).await,
         }
         let path =
             |node: &Node, dir| if dir == "data" { node.data_dir().to_owned() } else { node.data_dir().join(dir) };
@@ -258,6 +259,9 @@ impl World {
             calls = end => calls,
             () = load, if phase != Phase::Verification => unreachable!("the load has no end"),
         };
+        // The node may have to find the damage again.
+        let is_gone = async || damaged.as_ref().filter(|path| path.exists()).map_or(Ok(()), |_| Err("it is in use"));
+        wait_until("the damaged table to go", 2 * TIMEOUT, is_gone).await.unwrap();
         self.check(job).await;
         if phase != Phase::Healing {
             assert_eq!(replicas(&self.client.groups().await.unwrap()), replicas(&before), "a replica was replaced");
@@ -300,18 +304,15 @@ impl World {
         self.shuttle().begin(pace).await.unwrap()
     }
 
-    /// Makes the node rewrite its log, replace a replica, or give up all of them.
-    async fn begin_healing(&self, node: &Node, variant: u8) {
+    /// Makes the node rewrite its log, replace a replica, or give up all of them. Returns any table that it has damaged.
+    async fn begin_healing(&self, node: &Node, variant: u8) -> Option<PathBuf> {
         let since = node.log().len();
         let finding = match variant {
             0 => {
                 log::flip(node);
                 "the Raft log is damaged"
             }
-            1 => {
-                // A compaction may have removed the table before anything read it, so this repeats below.
-                "the replica is damaged"
-            }
+            1 => "the replica is damaged",
             _ => {
                 node.kill().unwrap();
                 std::fs::write(node.data_dir().join("REVERTED"), "outdated Raft log: a test").unwrap();
@@ -322,12 +323,14 @@ impl World {
         let group = self.shuttle().direction().await.unwrap().0;
         let mut flipped = None;
         let found = wait_until(finding, TIMEOUT, async || {
-            if variant == 1 && flipped.as_ref().is_none_or(|path: &std::path::PathBuf| !path.exists()) {
+            // A compaction may remove the table before anything has read the damage.
+            if variant == 1 && flipped.as_ref().is_none_or(|path: &PathBuf| !path.exists()) {
                 flip(flipped.insert(table(node, group)), 50);
             }
             node.log()[since..].contains(finding).then_some(()).ok_or("not yet")
         });
         found.await.unwrap();
+        flipped
     }
 
     async fn check(&self, job: Option<JobId>) {
