@@ -647,6 +647,9 @@ mod tests {
         Guard::SilentAfterRestart,
         // No probe restores an image while a replica joins.
         Guard::RejoinFencesNumbers,
+        // No fault moves a data directory, or fails the calls of every node at once. The sweep of disk faults does.
+        Guard::DirectoryEntered,
+        Guard::SuspicionRetried,
         // No mutant restores a disk while its leader is down, or runs a node twice.
         Guard::StampChecked,
         Guard::StampsDurable,

@@ -66,6 +66,7 @@ mod tests {
     use super::Action::*;
     use super::*;
 
+    /// Hazard H107.
     #[test]
     fn only_proof_or_a_persistent_suspicion_leads_to_an_action() {
         for (subject, after_proof, after_persistence) in [

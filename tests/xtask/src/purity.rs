@@ -9,6 +9,7 @@ use crate::root;
 const PURE: &[(&str, &[&str])] = &[
     ("drover-hlc", &["drover-guards", "thiserror"]),
     ("drover-keys", &["bytes", "drover-guards", "memchr", "serde", "thiserror"]),
+    ("drover-healing", &["drover-guards"]),
     ("drover-kv", &["bytes", "drover-hlc", "drover-keys", "thiserror"]),
     ("drover-catalog", &["bytes", "drover-guards", "drover-hlc", "drover-keys", "thiserror", "xxhash-rust"]),
     (
@@ -25,6 +26,7 @@ const FSM: (&str, &[&str]) = (
         "bytes",
         "drover-catalog",
         "drover-guards",
+        "drover-healing",
         "drover-hlc",
         "drover-keys",
         "drover-kv",

@@ -15,11 +15,11 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use drover_guards::{Place as CrashPlace, crash_point};
+use drover_guards::{Place, crash_point};
 
 use super::files::{SUFFIXES, numbered_files};
 use super::{Change, LogEngine, mark, open};
-use crate::error::{LogError, Place};
+use crate::error::{self, LogError};
 use crate::options::LogOptions;
 use crate::record::Records;
 
@@ -66,7 +66,7 @@ pub fn commit(dir: &Path) -> Result<(), LogError> {
     let steps = || {
         fs::rename(dir.join(PARTIAL), dir.join(COMPLETE))?;
         sync(dir)?;
-        crash_point(CrashPlace::LogRewriteCopied);
+        crash_point(Place::LogRewriteCopied);
         absent_is_ok(fs::remove_file(dir.join(mark::NAME)))?;
         sync(dir)
     };
@@ -103,14 +103,14 @@ pub fn finish(dir: &Path) -> Result<(), LogError> {
         if complete.try_exists()? {
             for_each_file(dir, |path| fs::remove_file(path))?;
             sync(dir)?;
-            crash_point(CrashPlace::LogRewriteCleared);
+            crash_point(Place::LogRewriteCleared);
             fs::rename(&complete, &moving)?;
             sync(dir)?;
         }
         if moving.try_exists()? {
             for_each_file(&moving, |path| fs::rename(path, dir.join(path.file_name().unwrap_or_default())))?;
             sync(dir)?;
-            crash_point(CrashPlace::LogRewriteMoved);
+            crash_point(Place::LogRewriteMoved);
             fs::rename(moving.join(mark::NAME), dir.join(mark::NAME))?;
             sync(dir)?;
             remove_tree(&moving)?;
@@ -137,5 +137,5 @@ fn sync(dir: &Path) -> io::Result<()> {
 }
 
 fn failed(dir: &Path) -> impl Fn(io::Error) -> LogError {
-    move |error| LogError::io(Place::file(dir), "rewrite", error)
+    move |error| LogError::io(error::Place::file(dir), "rewrite", error)
 }

@@ -3,10 +3,17 @@ use std::panic::PanicHookInfo;
 
 use super::finish_log;
 
+/// A task that was blocking while the runtime shut down panics with this at its next timer. The node has stopped by then,
+/// and must exit with its own status and message.
+const RUNTIME_ENDED: &str = "context was found, but it is being shutdown";
+
 /// Installs a hook that logs a panic in any thread or task and aborts the process. Otherwise a node could keep serving
 /// with a dead component, such as a group's Raft task. Aborting lets the other nodes take over.
 pub fn abort_on_panic() {
     std::panic::set_hook(Box::new(|info| {
+        if info.payload_as_str().is_some_and(|message| message.contains(RUNTIME_ENDED)) {
+            return;
+        }
         report(info);
         std::process::abort();
     }));

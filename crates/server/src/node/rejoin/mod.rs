@@ -85,14 +85,13 @@ pub(super) async fn open_log(
             tracing::warn!(evidence = %text, "this node gave up its replicas, and rejoins with an empty Raft log");
             return Ok(Some((log, LogDir::Unused)));
         }
-        if seeds.is_empty() && grade == Grade::Proof {
+        if seeds.is_empty() && action(true) == Action::GiveUpLog {
             return Err(alone(&text));
         }
         // An attempt may read the whole log.
         let pause = POLL_INTERVAL.max(began.elapsed() * 10);
         let surveying = async {
             let taken = match action(true) {
-                _ if seeds.is_empty() => Err("it knows no other node; --join names some".to_owned()),
                 Action::GiveUpLog => survey::take(ports.tls.dialer(), &seeds, data.identity(), text == MISSING).await,
                 _ => Err("the files may still come back".to_owned()),
             };

@@ -29,21 +29,22 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Replicas {
     pub(super) fn mark(&self, group: GroupId, replica: ReplicaId, cause: Cause, why: &str) {
-        blocking::here(|| self.parts.untrusted.mark_in_memory(group, replica, cause, why));
-        if let Err(error) = self.save_marks() {
+        let saved = blocking::here(|| {
+            self.parts.untrusted.mark_in_memory(group, replica, cause, why);
+            self.save_marks()
+        });
+        if let Err(error) = saved {
             tracing::warn!(%group, %error, "cannot record that the replica is untrusted; will retry");
         }
     }
 
-    /// Makes the marks durable, so that proof survives a restart.
+    /// Makes the marks durable, so that proof survives a restart. Blocks.
     pub(super) fn save_marks(&self) -> std::io::Result<()> {
-        blocking::here(|| {
-            if self.parts.untrusted.has_unsaved() {
-                self.parts.stores.check()?;
-                self.parts.untrusted.save()?;
-            }
-            Ok(())
-        })
+        if self.parts.untrusted.has_unsaved() {
+            self.parts.stores.check()?;
+            self.parts.untrusted.save()?;
+        }
+        Ok(())
     }
 
     /// Records that a replica has stopped or did not open. Without proof, it is opened again.

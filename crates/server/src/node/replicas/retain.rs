@@ -17,6 +17,7 @@ use drover_seams::blocking;
 use drover_wire::CatalogPart;
 
 use super::Replicas;
+use crate::node::aside;
 
 /// The pause between two attempts to delete files.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -48,9 +49,13 @@ impl Replicas {
         let mut has_old_logs = true;
         loop {
             tokio::time::sleep(RETRY_DELAY).await;
-            // The first failure was logged.
-            drop(self.save_marks());
-            let kept = blocking::here(|| self.parts.untrusted.kept());
+            let this = Arc::clone(&self);
+            let kept = aside(move || {
+                // The first failure was logged.
+                drop(this.save_marks());
+                this.parts.untrusted.kept()
+            });
+            let kept = kept.await;
             if !kept.is_empty() {
                 self.delete_stores(kept).await;
             } else if has_old_logs && blocking::here(|| self.check_own_files()).is_ok() {

@@ -94,6 +94,7 @@ fn statistics() -> Vec<Case> {
         ),
         case("ReplicaStatus/statistics", leader),
         case("ReplicaStatus/compared", ReplicaStatus { compared_unix_ms: 7, is_disputed: true, ..Default::default() }),
+        case("ReplicaStatus/retrying", ReplicaStatus { suspicion: 1, ..ReplicaStatus::default() }),
         case("ReplicaStatus/suspected", ReplicaStatus { suspicion: 2, ..ReplicaStatus::default() }),
         case("ReplicaStatus/apply", ReplicaStatus { apply_ms: 7, ..ReplicaStatus::default() }),
         case(
