@@ -24,7 +24,7 @@ pub enum StoreError {
         message: String,
     },
     /// The disk or file system failed, and a failed write may not be durable. Open the store again.
-    #[error("I/O error: {message}; a failed write may not be durable; check the disk")]
+    #[error("I/O error: {message}; a failed write may not be durable")]
     Io {
         /// The message from RocksDB or the operating system, including the file name.
         message: String,

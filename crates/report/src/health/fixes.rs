@@ -23,7 +23,8 @@ pub fn down_node(cluster: &Cluster, node: &NodeStatus) -> String {
     if node.error.contains("TLS failed") {
         return "correct its certificates; `drover cert list` checks them, and the node reloads them".to_owned();
     }
-    let restart = "start it again with its usual `drover server` command, unless its log says \"waiting to rejoin\"";
+    let restart =
+        "start it again with its usual `drover server` command, unless it runs and its log says what it is waiting for";
     let Some(replace) = replace_node(cluster, node.node_id) else { return restart.to_owned() };
     let fix = match cluster.up.values().find(|other| other.grpc_address == node.grpc_address) {
         Some(heir) if planner(cluster).is_some_and(|policy| !policy.paused && policy.mode != "off") => {
@@ -34,10 +35,14 @@ pub fn down_node(cluster: &Cluster, node: &NodeStatus) -> String {
         }
         Some(heir) => format!("node {} has its address now, so {replace}", heir.node_id),
         None if node.error.contains(WAITING_TO_JOIN) => {
-            format!(
-                "it has an empty data directory, and joins as a new node within 30 s; then run `drover node decommission {}`",
-                node.node_id
-            )
+            let then = match planner(cluster).filter(|policy| !policy.paused && policy.mode != "off") {
+                Some(_) => "the planner then gives it the old node's replicas".to_owned(),
+                None => format!("then run `drover node decommission {}`", node.node_id),
+            };
+            return format!(
+                "its data directory is empty, so mount its volume now if it has one. Otherwise it joins as a new node \
+                 within 30 s; {then}"
+            );
         }
         None => format!("{restart}; if it is gone for good, {replace}"),
     };

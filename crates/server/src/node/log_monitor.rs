@@ -61,7 +61,10 @@ impl LogMonitor {
                 match decide(Subject::LogDirectory, &directory) {
                     Action::DistrustLog => return self.reversion.distrust(why),
                     Action::Restart if has_outdated_copies => return self.reversion.restart(why, Cause::LogMoved),
-                    _ => self.nodes.repairs.warn(TOPIC, Some(why)),
+                    _ => self
+                        .nodes
+                        .repairs
+                        .warn(TOPIC, Some(format!("{why}; put it back, or the node stops in seconds"))),
                 }
                 continue;
             }

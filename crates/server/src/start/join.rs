@@ -59,7 +59,8 @@ pub(super) async fn run(
                         Ok(node) => return Ok((cluster, node)),
                         Err(error) if is_permanent(&error) => return Err(NodeError::Refused(error)),
                         Err(error) if error.reason == Reason::WrongNode => report(format!(
-                            "{WAITING_TO_JOIN} {cluster}: {}. If this node replaces that one, it joins within 30 s",
+                            "{WAITING_TO_JOIN} {cluster}: {}. If this is that node, mount its volume. If it replaces that \
+                             node, it joins within 30 s",
                             error.message
                         )),
                         Err(error) => report(format!("{WAITING_TO_JOIN} {cluster}: {}", error.message)),

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use drover_client::NodeId;
@@ -19,19 +19,20 @@ fn builder() -> ClusterBuilder {
     Cluster::builder().data_groups(1).set("storage.scrub_interval_ms", 300)
 }
 
-/// Flips a bit in the middle of what the oldest file of the log holds.
-pub(super) fn flip(node: &Node) {
+/// Flips a bit in the middle of what the oldest file of the log holds, and returns that file.
+pub(super) fn flip(node: &Node) -> PathBuf {
     let paths = node.data_dir().join("raftlog").read_dir().unwrap().map(|entry| entry.unwrap().path());
     let path = paths.filter(|path| path.extension().is_some_and(|kind| kind == "raftlog")).min().unwrap();
     let bytes = fs::read(&path).unwrap();
     let middle = bytes.iter().rposition(|byte| *byte != 0).unwrap() / 2;
-    File::options().write(true).open(path).unwrap().write_all_at(&[bytes[middle] ^ 1], middle as u64).unwrap();
+    File::options().write(true).open(&path).unwrap().write_all_at(&[bytes[middle] ^ 1], middle as u64).unwrap();
+    path
 }
 
 async fn assert_rewritten(cluster: &Cluster, damaged: &[Node]) {
     let client = repairing(cluster).await;
     let before = client.groups().await.unwrap();
-    damaged.iter().for_each(flip);
+    damaged.iter().for_each(|node| drop(flip(node)));
     for node in damaged {
         node.wait_log(REWROTE, TIMEOUT).await.unwrap();
     }

@@ -308,10 +308,7 @@ impl World {
     async fn begin_healing(&self, node: &Node, variant: u8) -> Option<PathBuf> {
         let since = node.log().len();
         let finding = match variant {
-            0 => {
-                log::flip(node);
-                "the Raft log is damaged"
-            }
+            0 => "the Raft log is damaged",
             1 => "the replica is damaged",
             _ => {
                 node.kill().unwrap();
@@ -323,14 +320,19 @@ impl World {
         let group = self.shuttle().direction().await.unwrap().0;
         let mut flipped = None;
         let found = wait_until(finding, TIMEOUT, async || {
-            // A compaction may remove the table before anything has read the damage.
-            if variant == 1 && flipped.as_ref().is_none_or(|path: &PathBuf| !path.exists()) {
-                flip(flipped.insert(table(node, group)), 50);
+            let is_found = node.log()[since..].contains(finding);
+            // A purge or a compaction may remove the file before anything has read the damage.
+            if !is_found && flipped.as_ref().is_none_or(|path: &PathBuf| !path.exists()) {
+                match variant {
+                    0 => flipped = Some(log::flip(node)),
+                    1 => flip(flipped.insert(table(node, group)), 50),
+                    _ => {}
+                }
             }
-            node.log()[since..].contains(finding).then_some(()).ok_or("not yet")
+            is_found.then_some(()).ok_or("not yet")
         });
         found.await.unwrap();
-        flipped
+        flipped.filter(|_| variant == 1)
     }
 
     async fn check(&self, job: Option<JobId>) {
