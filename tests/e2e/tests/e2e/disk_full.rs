@@ -40,7 +40,7 @@ impl SmallDisk {
     }
 
     /// Writes a ballast file that takes every free block, and returns its path.
-    fn fill(&self) -> PathBuf {
+    pub fn fill(&self) -> PathBuf {
         let ballast = self.0.join("ballast");
         let mut file = std::fs::File::create(&ballast).unwrap();
         loop {

@@ -133,7 +133,7 @@ async fn a_batch_whose_sync_failed_is_not_recovered_from_the_page_cache_as_root(
     cluster.start_all(TIMEOUT).await.unwrap();
     let client = repairing(&cluster).await;
 
-    let ballast = pool.leave_free(0);
+    let ballast = pool.fill();
     let impatient = client.clone().with_deadline(std::time::Duration::from_secs(2));
     impatient.put("lost", Vec::from_iter(rand::random_iter::<u8>().take(200 << 10))).await.unwrap_err();
     node.wait_exit(TIMEOUT).await.unwrap();

@@ -152,11 +152,11 @@ async fn run_all(cases: Vec<Case>, seed: u64) -> Vec<String> {
                 let (began, victim, variant) =
                     (Instant::now(), NodeId(rng.random_range(1..=3)), rng.random_range(0..3));
                 match AssertUnwindSafe(world.run(case, victim, variant)).catch_unwind().await {
-                    Ok(calls) => println!("passed {}: {calls} calls failed, {:.0?}", case.name(), began.elapsed()),
+                    Ok(calls) => eprintln!("passed {}: {calls} calls failed, {:.0?}", case.name(), began.elapsed()),
                     Err(_) => {
                         world.cluster.mark_failed();
                         let name = format!("{} on node {victim}, in {}", case.name(), world.cluster.dir().display());
-                        println!("FAILED {name}");
+                        eprintln!("FAILED {name}");
                         return failed.push(name);
                     }
                 }
@@ -242,7 +242,7 @@ impl World {
         let directories: Vec<Away> = targets.iter().filter_map(begin).collect();
         drop(held);
         let load = async {
-            while phase != Phase::Verification {
+            loop {
                 self.write(if phase == Phase::Load { 40 << 10 } else { 0 }).await;
                 sleep(Duration::from_millis(100)).await;
             }
