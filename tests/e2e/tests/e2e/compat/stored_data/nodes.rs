@@ -53,10 +53,15 @@ async fn the_nodes_of_release_0_6_keep_their_findings_and_repair_their_marked_re
     for (name, (id, status)) in &expected.transactions {
         assert_eq!(&cli.json(&format!("txn status {id} z/{name} --timeout 1m")).await["status"], status);
     }
-    let replicas = cluster.node_status(NodeId(1)).await.unwrap().replicas;
-    let checked =
-        replicas.iter().map(|one| (one.group_id, [one.verified_unix_ms / 1_000, one.compared_unix_ms / 1_000]));
-    assert_eq!(BTreeMap::from_iter(checked), expected.checked);
+    // Verification publishes its saved progress at the first poll after a replica has opened.
+    let shows_checks = async || {
+        let replicas = cluster.node_status(NodeId(1)).await.map_err(|error| error.to_string())?.replicas;
+        let times =
+            replicas.iter().map(|one| (one.group_id, [one.verified_unix_ms / 1_000, one.compared_unix_ms / 1_000]));
+        let checked = BTreeMap::from_iter(times);
+        (checked == expected.checked).then_some(()).ok_or(format!("{checked:?}"))
+    };
+    wait_until("node 1 to report its last checks", TIMEOUT, shows_checks).await.unwrap();
     let shows_mark = async || {
         let replicas = cluster.node_status(NodeId(2)).await.map_err(|error| error.to_string())?.replicas;
         let stopped = replicas.iter().filter(|one| one.error.contains(&expected.evidence)).map(|one| one.group_id);
