@@ -96,11 +96,28 @@ impl Group {
     }
 
     /// Returns the term and the hints. They only trigger reads, so they need no proof of leadership.
+    ///
+    /// A response without hints tells the node that nothing has changed. So the poll fails as soon as the voters have
+    /// been silent for long enough to elect a successor, and the node then looks for that one.
     async fn poll_hints(&self, node: NodeId, term: u64, deadline: Instant) -> Result<(u64, Hints), Error> {
         let leadership = self.leadership()?;
         let wait = if term == leadership.term { WATCH_POLL_WAIT } else { Duration::ZERO };
-        let hints = tokio::time::timeout(wait, self.fsm.watch_index().hints(node));
-        Ok((leadership.term, leadership.wait(deadline, hints).await?.unwrap_or_default()))
+        let hints = async {
+            tokio::select! {
+                biased;
+                () = self.until_cut_off() => Err(self.not_leader()),
+                hints = tokio::time::timeout(wait, self.fsm.watch_index().hints(node)) => Ok(hints.unwrap_or_default()),
+            }
+        };
+        Ok((leadership.term, leadership.wait(deadline, hints).await??))
+    }
+
+    /// Waits until a quorum has been silent for as long as a follower waits at least before it campaigns.
+    async fn until_cut_off(&self) {
+        let limit = Duration::from_millis(self.options.election_max_ms + self.options.election_min_ms);
+        while let Some(rest) = limit.checked_sub(self.last_contact().unwrap_or_default()) {
+            tokio::time::sleep(rest).await;
+        }
     }
 
     /// Answers a poll with its hints, and with the results of the reads that they would trigger. A read that fails is

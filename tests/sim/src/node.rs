@@ -33,6 +33,8 @@ pub const DATA_GROUPS: u64 = 2;
 pub const LOG_QUEUE_BYTES: usize = 1 << 20;
 /// The boundary between the two initial routes.
 const SPLIT_KEY: &str = "m";
+/// The routes of the watched range, which alternate between the data groups.
+pub const WATCHED_PARTS: usize = 10;
 /// How long a stopping node may take to drain in-flight work.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -215,12 +217,23 @@ impl Machine {
                 "",
             ),
         };
+        let part = |part: usize| {
+            let end = if part + 1 < WATCHED_PARTS { format!("end = '~{}'\n", part + 1) } else { String::new() };
+            format!("[[bootstrap.routes]]\nstart = '~{part}'\n{end}group = {}\n", 2 + part % 2)
+        };
+        let watched = match self.scenario.watches(self.seed) {
+            true => format!(
+                "end = '~0'\n{}[watch]\nindex_bytes = '64KiB'\n",
+                String::from_iter((0..WATCHED_PARTS).map(part))
+            ),
+            false => String::new(),
+        };
         let text = format!(
             "[node]\nid = {}\ndata_dir = {:?}\ngrpc_listen = \"0.0.0.0:{PORT}\"\nadmin_listen = \"0.0.0.0:7401\"\n\
              [cluster]\nid = \"6e1f0a5c3b7d4d0f9a2c8e4b71d35f60\"\n\
              {nodes}{groups}\
              [[bootstrap.routes]]\nstart = ''\nend = '{SPLIT_KEY}'\ngroup = 2\n\
-             [[bootstrap.routes]]\nstart = '{SPLIT_KEY}'\ngroup = 3\n\
+             [[bootstrap.routes]]\nstart = '{SPLIT_KEY}'\ngroup = 3\n{watched}\
              [raft]\nlog_retention_entries = 200\nidle_after_ms = 1000\n\
              [limits]\n{limits}default_deadline_ms = \"4s\"\n\
              [txn]\nmax_age_ms = \"4s\"\nlock_ttl_ms = \"2s\"\n\

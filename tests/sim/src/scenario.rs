@@ -41,6 +41,11 @@ impl Scenario {
         matches!(self, Scenario::Random) && seed.is_multiple_of(7)
     }
 
+    /// Whether a client watches a range of many parts, on nodes with the smallest watch index.
+    pub fn watches(&self, seed: u64) -> bool {
+        matches!(self, Scenario::Random) && seed % 6 == 1
+    }
+
     /// Returns the time by which all faults have ended.
     pub fn healed(&self) -> Duration {
         match self {

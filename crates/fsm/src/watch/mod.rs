@@ -14,6 +14,7 @@
 
 mod span_table;
 mod spans;
+mod walked;
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};

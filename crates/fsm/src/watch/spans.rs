@@ -1,5 +1,5 @@
-//! The contents of the index. Half of its memory is for new positions and half for the results of walks, and each half
-//! evicts its oldest first.
+//! The contents of the index. Half of its memory is for new positions, of which the oldest are evicted first. The other
+//! half is for the results of walks.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,6 +11,7 @@ use drover_kv::watch::{EVENT_OVERHEAD_BYTES, Position, SpanRead, Topic};
 use drover_kv::{Error, Reason};
 
 use super::span_table::{SpanId, SpanTable};
+use super::walked::Walked;
 
 /// The number of sweeps that a subscription survives without a read.
 pub const LEASE_SWEEPS: u32 = 4;
@@ -54,7 +55,14 @@ impl Segment {
         Self { from, end, positions }
     }
 
-    fn bytes(&self) -> usize {
+    /// Keeps the first `len` positions, which must be fewer than it has.
+    pub(super) fn truncate(&mut self, len: usize) {
+        self.end = self.positions[len].clone();
+        self.positions.truncate(len);
+        self.positions.shrink_to_fit();
+    }
+
+    pub(super) fn bytes(&self) -> usize {
         self.positions.iter().chain([&self.from, &self.end]).map(position_bytes).sum()
     }
 }
@@ -84,8 +92,6 @@ struct Span {
     /// `recent` lists every version above this timestamp.
     complete_after: Timestamp,
     recent: BTreeSet<Position>,
-    /// Oldest first.
-    walked: VecDeque<Segment>,
     is_walking: bool,
     subscribers: Vec<Subscriber>,
     own_bytes: usize,
@@ -97,12 +103,12 @@ impl Span {
         self.recent.last().map_or(self.complete_after, |last| last.ts.max(self.complete_after))
     }
 
-    fn list(&self, read: &SpanRead) -> Listing {
+    fn list(&self, read: &SpanRead, walked: Option<&Segment>) -> Listing {
         let (from, end) = (&read.from, Position::after(read.through));
         if *from >= end || from.ts > self.complete_after || !guards::on(Guard::WatchIndexComplete) {
             return Listing::Known(Segment::cut(read, self.recent.range(from..), end));
         }
-        match self.walked.iter().find(|segment| (&segment.from..&segment.end).contains(&from)) {
+        match walked {
             Some(Segment { positions, end: walked_to, .. }) => {
                 let rest = &positions[positions.partition_point(|position| position < from)..];
                 Listing::Known(Segment::cut(read, rest.iter(), end.min(walked_to.clone())))
@@ -122,33 +128,16 @@ struct Inbox {
     last_poll: u64,
 }
 
-/// The spans of the items of one kind, in order of insertion.
-#[derive(Default)]
-struct EvictionQueue {
-    owners: VecDeque<SpanId>,
-    bytes: usize,
-}
-
-impl EvictionQueue {
-    fn push(&mut self, owner: SpanId, bytes: usize) {
-        self.owners.push_back(owner);
-        self.bytes += bytes;
-    }
-
-    fn retain(&mut self, keep: impl Fn(&SpanId) -> bool) {
-        self.owners.retain(keep);
-        self.owners.shrink_to_fit();
-    }
-}
-
 #[derive(Default)]
 pub(super) struct Spans {
     table: SpanTable,
     spans: BTreeMap<SpanId, Span>,
     last_id: u64,
     span_bytes: usize,
-    recent: EvictionQueue,
-    walked: EvictionQueue,
+    /// The span of each new position, in order of insertion.
+    recent_owners: VecDeque<SpanId>,
+    recent_bytes: usize,
+    walked: Walked,
     limit_bytes: usize,
     inboxes: BTreeMap<NodeId, Inbox>,
 }
@@ -166,17 +155,14 @@ impl Spans {
         let span = self.spans.get_mut(&id).expect("the table lists only existing spans");
         if span.acquired.replace(acquired) != Some(acquired) {
             span.complete_after = span.complete_after.max(start);
-            if !span.walked.is_empty() {
-                self.walked.bytes -= span.walked.drain(..).map(|segment| segment.bytes()).sum::<usize>();
-                self.walked.retain(|owner| *owner != id);
-            }
+            self.walked.remove(id);
         }
         if let Some(node) = node {
             let SpanRead { topic, observed, previous, .. } = *read;
             span.subscribers.retain(|subscriber| (subscriber.node, subscriber.topic) != (node, topic));
             span.subscribers.push(Subscriber { node, topic, observed, previous, age: 0 });
         }
-        Ok((span.list(read), span.newest()))
+        Ok((span.list(read, self.walked.read(id, &read.from)), span.newest()))
     }
 
     fn insert(&mut self, interval: &Interval) -> Result<SpanId, Error> {
@@ -189,8 +175,8 @@ impl Spans {
         self.last_id += 1;
         let (id, interval) = (SpanId(self.last_id), interval.detached());
         self.table.insert(interval.clone(), id);
-        let (acquired, complete_after, recent, walked, is_walking, subscribers) = Default::default();
-        let span = Span { interval, acquired, complete_after, recent, walked, is_walking, subscribers, own_bytes };
+        let (acquired, complete_after, recent, is_walking, subscribers) = Default::default();
+        let span = Span { interval, acquired, complete_after, recent, is_walking, subscribers, own_bytes };
         self.spans.insert(id, span);
         Ok(id)
     }
@@ -206,7 +192,8 @@ impl Spans {
             let position = recorded.get_or_insert_with(|| Position { ts, key: Bytes::copy_from_slice(key) });
             let before = span.newest();
             if span.recent.insert(position.clone()) {
-                self.recent.push(id, position_bytes(position));
+                self.recent_owners.push_back(id);
+                self.recent_bytes += position_bytes(position);
             }
             for Subscriber { node, topic, .. } in &span.subscribers {
                 let inbox = self.inboxes.entry(*node).or_default();
@@ -231,21 +218,14 @@ impl Spans {
     }
 
     fn evict(&mut self) {
-        while self.recent.bytes > self.limit_bytes / 2
-            && let Some(span) = self.recent.owners.pop_front().and_then(|id| self.spans.get_mut(&id))
+        while self.recent_bytes > self.limit_bytes / 2
+            && let Some(span) = self.recent_owners.pop_front().and_then(|id| self.spans.get_mut(&id))
             && let Some(oldest) = span.recent.pop_first()
         {
             span.complete_after = span.complete_after.max(oldest.ts);
-            self.recent.bytes -= position_bytes(&oldest);
+            self.recent_bytes -= position_bytes(&oldest);
         }
-        // The last walk stays whatever the limit, or its reader would never advance.
-        while self.walked.bytes > self.limit_bytes / 2
-            && self.walked.owners.len() > 1
-            && let Some(span) = self.walked.owners.pop_front().and_then(|id| self.spans.get_mut(&id))
-            && let Some(oldest) = span.walked.pop_front()
-        {
-            self.walked.bytes -= oldest.bytes();
-        }
+        self.walked.shrink_to(self.limit_bytes / 2);
     }
 
     pub(super) fn contains(&self, interval: &Interval) -> bool {
@@ -262,8 +242,7 @@ impl Spans {
         let span = self.spans.get_mut(&id).expect("the table lists only existing spans");
         span.is_walking = false;
         if let Some(segment) = segment {
-            self.walked.push(id, segment.bytes());
-            span.walked.push_back(segment);
+            self.walked.insert(id, segment);
             self.evict();
         }
     }
@@ -301,21 +280,22 @@ impl Spans {
     /// Returns whether any span is left.
     pub(super) fn sweep(&mut self) -> bool {
         let before = self.spans.len();
-        self.spans.retain(|_, span| {
+        self.walked.sweep();
+        self.spans.retain(|id, span| {
             span.subscribers.iter_mut().for_each(|subscriber| subscriber.age += 1);
             span.subscribers.retain(|subscriber| subscriber.age <= LEASE_SWEEPS);
             if span.subscribers.is_empty() {
                 self.span_bytes -= span.own_bytes;
-                self.recent.bytes -= span.recent.iter().map(position_bytes).sum::<usize>();
-                self.walked.bytes -= span.walked.iter().map(Segment::bytes).sum::<usize>();
+                self.recent_bytes -= span.recent.iter().map(position_bytes).sum::<usize>();
+                self.walked.remove(*id);
             }
             !span.subscribers.is_empty()
         });
         if self.spans.len() < before {
             let exists = |id: &SpanId| self.spans.contains_key(id);
             self.table.retain(exists);
-            self.recent.retain(exists);
-            self.walked.retain(exists);
+            self.recent_owners.retain(exists);
+            self.recent_owners.shrink_to_fit();
         }
         if self.spans.is_empty() {
             self.inboxes.clear();
@@ -324,6 +304,6 @@ impl Spans {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.span_bytes + self.recent.bytes + self.walked.bytes
+        self.span_bytes + self.recent_bytes + self.walked.bytes()
     }
 }

@@ -151,6 +151,41 @@ async fn garbage_collection_ends_a_watch_only_if_it_may_hide_an_event() {
 }
 
 #[tokio::test]
+async fn all_parts_of_a_watch_become_readable_at_once_in_an_index_of_any_size() {
+    for limit in [0, WALK_BYTES, 4 * WALK_BYTES] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+        let fsm = machine.handle.clone();
+        fill(&mut machine, 1..1_201).await;
+        forget_recent_writes(&fsm);
+        fsm.watch_index().set_limit(limit);
+        let mut parts = [("a", "c"), ("k", "m"), ("n", "o")].map(|(start, end)| span(start, end, 0, 1_200));
+        let (mut events, mut walks) = (0, 0);
+        // A second watch of the same parts stays at its start, and must not starve the first.
+        let behind = parts.clone();
+        while parts[0].from.ts <= ts(if limit == 0 { 50 } else { 1_200 }) {
+            for part in parts.iter().chain(&behind) {
+                if let SpanOutcome::NeedWalk(mut walk) = read(&fsm, part).unwrap() {
+                    let segment = std::iter::repeat_with(|| walk.step(&fsm).unwrap()).flatten().next();
+                    fsm.watch_index().end_walk(walk.interval(), segment);
+                    walks += 1;
+                }
+            }
+            let pages = parts.each_ref().map(|part| match read(&fsm, part).unwrap() {
+                SpanOutcome::Page(page) => page,
+                other => panic!("in {limit} bytes, a part needs another walk: {other:?}"),
+            });
+            let next = pages.iter().map(|page| page.next.clone()).min().unwrap();
+            assert!(next > parts[0].from);
+            events += pages.iter().flat_map(|page| &page.events).filter(|event| event.position < next).count();
+            parts.iter_mut().for_each(|part| part.from = next.clone());
+            assert!(fsm.watch_index().bytes() < limit / 2 + 5_000);
+        }
+        assert!(limit == 0 || events == 1_200 && walks < 1_500_000 / limit, "{events} events in {walks} walks");
+    }
+}
+
+#[tokio::test]
 async fn hints_coalesce_and_an_unrenewed_subscription_leaves_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = Machine::bootstrapped(&env(), dir.path()).await;

@@ -41,6 +41,25 @@ async fn a_watch_waits_for_a_pending_write() {
     fixture.close().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_is_cut_off_stops_answering_polls() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::found(dir.path(), 3, GroupOptions::default()).await;
+    let [old, a, b] = cluster.roles();
+    cluster.cut(old, a);
+    cluster.cut(old, b);
+    let (mut term, deadline) = (0, soon());
+    let error = loop {
+        assert!(Instant::now() < deadline, "the polls keep reporting that nothing has changed");
+        match cluster.group(old).read(ReadOp::Watch(WatchOp::Poll { node: NodeId(9), term }), None, soon()).await {
+            Ok(ReadReply::Watch(WatchReply::Hints { term: current, .. })) => term = current,
+            other => break other.unwrap_err(),
+        }
+    };
+    assert_eq!(error.reason, drover_kv::Reason::NotLeader);
+    cluster.close().await;
+}
+
 /// Hazard H67.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]

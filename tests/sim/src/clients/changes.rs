@@ -25,8 +25,9 @@ impl Worker {
             let end = route.end.clone().map_or(End::Unbounded, End::Key);
             let whole = Interval::new(route.start.clone(), end)?;
             let letter = char::from(b'a' + self.random.random_range(0..26)).to_string();
+            let route_count = routes.routes.iter().filter(|route| !route.start.starts_with(b"~")).count();
             let what = match whole.contains(letter.as_bytes()) && letter.as_bytes() != &route.start[..] {
-                true if routes.routes.len() < 8 => MoveWhat::From(letter.into()),
+                true if route_count < 8 => MoveWhat::From(letter.into()),
                 _ => MoveWhat::Range(whole),
             };
             let request = MoveRequest {

@@ -11,6 +11,7 @@ mod liveness;
 mod numbers;
 mod queue;
 mod verify;
+mod watcher;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -86,6 +87,9 @@ pub fn all(shared: &Shared) -> Vec<(String, futures::future::LocalBoxFuture<'sta
             clients.push(worker(shared, "mover".to_owned(), Worker::move_ranges));
             if shared.scenario.loses_log(shared.seed) {
                 clients.push(worker(shared, "policy".to_owned(), Worker::start_repairs));
+            }
+            if shared.scenario.watches(shared.seed) {
+                clients.push(worker(shared, "watcher".to_owned(), Worker::watch_parts));
             }
             if shared.seed % 4 == 3 {
                 clients.push(worker(shared, "stepper".to_owned(), Worker::set_step));

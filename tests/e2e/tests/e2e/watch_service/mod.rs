@@ -4,6 +4,7 @@ mod ahead;
 mod handover;
 mod keyspaces;
 mod limits;
+mod progress;
 mod protocol;
 
 use std::time::Duration;
