@@ -74,7 +74,7 @@ async fn run(server: &Server, tcp: TcpStream, slot: &Arc<Slot>) {
     };
     drop(socket);
     if let Some(tcp) = stream.into_inner().and_then(drover_tls::Stream::into_tcp)
-        && close_cleanly(tcp).await
+        && close_cleanly(tcp, server.listener.stopping()).await
         && let Some(node) = server.node.get()
     {
         Box::pin(deliveries.confirm_by_close(node)).await;

@@ -1,5 +1,9 @@
 //! Pops from the lists of `redis.redeliver`.
 
+use std::io::Write;
+use std::net::{Shutdown, TcpStream};
+use std::time::Duration;
+
 use drover_client::Grant;
 use drover_guards::{CrashPoint, Moment, TxnEntry};
 use drover_keys::{GroupId, Interval, NodeId};
@@ -86,6 +90,22 @@ async fn an_element_returns_unless_its_client_confirms_it() {
         assert_eq!(text(admin, "DBSIZE").await, "0", "{commands}");
     }
     redis.cluster.assert_no_warnings(&[]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unread_element_returns_if_its_client_closes_in_two_steps() {
+    let redis = Redis::start(builder().nodes(1)).await;
+    let admin = &mut redis.client(1).await;
+    text(admin, "RPUSH jobs a").await;
+    for (how, pause_ms) in [(Shutdown::Write, 100), (Shutdown::Both, 500)] {
+        let mut worker = TcpStream::connect(redis.address(1)).unwrap();
+        worker.write_all(b"LPOP jobs\r\n").unwrap();
+        worker.peek(&mut [0]).unwrap();
+        worker.shutdown(how).unwrap();
+        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+        drop(worker);
+        wait_reply(admin, "LRANGE jobs 0 -1", "[a]").await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
