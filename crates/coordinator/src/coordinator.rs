@@ -299,7 +299,15 @@ impl Coordinator {
     /// # Errors
     /// All errors are definite.
     pub async fn next_timestamp(&self, deadline: Instant) -> Result<Timestamp, Error> {
-        let at = self.timestamps.timestamps(1, deadline).await;
+        self.next_timestamps(1, deadline).await
+    }
+
+    /// Like [`Coordinator::next_timestamp`], but reserves `count` consecutive timestamps and returns the first.
+    ///
+    /// # Errors
+    /// All errors are definite.
+    pub async fn next_timestamps(&self, count: u32, deadline: Instant) -> Result<Timestamp, Error> {
+        let at = self.timestamps.timestamps(count, deadline).await;
         let at = at.map_err(|error| self.dispatcher().explain(GroupId::DEFAULT, error.into()))?;
         self.note_issued(at);
         Ok(at)

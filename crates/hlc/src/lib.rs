@@ -13,6 +13,7 @@
 //! - This crate never reads the system clock. Callers inject time through [`WallClock`].
 
 mod clock;
+mod micros;
 mod step;
 mod timestamp;
 

@@ -1,13 +1,15 @@
 //! Random choices for `RANDOMKEY`, and for `SPOP` without an index, at a cost that does not grow with the candidates.
 //!
 //! A fair choice must scan all candidates. Each scan therefore also caches one in [`SPARE_RATIO`] of them as *spare
-//! draws*. Later commands use those, after checking that they still exist. A scan that runs out of time is resumed by
+//! draws*. Before a later command uses those, it gives the candidates that were added since the same chance, and it
+//! checks that its choice still exists. It thus draws from its own snapshot. A scan that runs out of time is resumed by
 //! the next one, so none are passed over.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use drover_hlc::Timestamp;
 use drover_keys::KeyspaceId;
 use parking_lot::Mutex;
 use rand::seq::SliceRandom;
@@ -16,7 +18,7 @@ use crate::Db;
 
 const SPARE_RATIO: usize = 128;
 const SCAN_TIME: Duration = Duration::from_secs(1);
-/// How long spare draws are kept. A newly added candidate cannot be chosen until they are used up or expire.
+/// How long spare draws are kept, so that the next part of a resumed scan gets its turn.
 const MAX_AGE: Duration = Duration::from_secs(10);
 /// The memory of a node's spare draws, and of one draw besides its bytes.
 const CACHE_BYTES: usize = 16 << 20;
@@ -37,13 +39,19 @@ pub(crate) struct SpareDraws(Mutex<(HashMap<Source, Draws>, usize)>);
 #[derive(Default)]
 pub(crate) struct Draws {
     items: Vec<Bytes>,
+    /// The chance of each candidate to be among `items`.
+    share: f64,
+    /// The snapshot whose candidates have had that chance.
+    pub at: Timestamp,
     scanned: Option<Instant>,
+    /// Where the scan started.
+    start: Bytes,
     /// Where the next scan starts. Empty for the first candidate.
     pub resume: Bytes,
 }
 
 impl Draws {
-    /// Takes what an earlier command has [kept](Draws::keep).
+    /// Takes what an earlier command has [kept](Draws::keep). The caller must [update](Draws::update) it.
     pub fn spare(db: &Db<'_>, source: Option<Source>) -> Self {
         let Some((node, source)) = db.context.node.as_ref().zip(source) else { return Self::default() };
         let (all, bytes) = &mut *node.draws.0.lock();
@@ -52,6 +60,20 @@ impl Draws {
             draws.items.clear();
         }
         draws
+    }
+
+    /// Draws again for the candidates that were `added` up to the snapshot `at`, some of which may have existed before.
+    /// If they are unknown, it drops all draws.
+    pub fn update(&mut self, added: Option<Vec<Bytes>>, at: Timestamp) {
+        let Some(added) = added else { return self.items.clear() };
+        let is_scanned = |one: &Bytes| *one >= self.start && (self.resume.is_empty() || *one < self.resume);
+        let added: HashSet<_> = added.into_iter().filter(is_scanned).collect();
+        if !added.is_empty() {
+            self.items.retain(|item| !added.contains(item));
+            self.items.extend(added.into_iter().filter(|_| rand::random_bool(self.share)));
+            self.items.shuffle(&mut rand::rng());
+        }
+        self.at = self.at.max(at);
     }
 
     pub fn keep(self, db: &Db<'_>, source: Option<Source>) {
@@ -70,11 +92,14 @@ impl Draws {
     }
 
     pub fn take(&mut self, count: usize) -> Vec<Bytes> {
-        self.items.split_off(self.items.len().saturating_sub(count))
+        let left = self.items.len().saturating_sub(count);
+        self.share *= left as f64 / self.items.len().max(1) as f64;
+        self.items.split_off(left)
     }
 
     fn bytes(&self) -> usize {
-        (self.items.capacity() + 2) * ITEM_BYTES + self.resume.len() + self.items.iter().map(Bytes::len).sum::<usize>()
+        let keys = self.items.iter().chain([&self.start, &self.resume]);
+        (self.items.capacity() + 2) * ITEM_BYTES + keys.map(Bytes::len).sum::<usize>()
     }
 }
 
@@ -114,10 +139,12 @@ impl Sampler {
         0
     }
 
-    pub fn finish(self, resume: &[u8]) -> Draws {
+    /// Ends a scan of the snapshot `at`, which has offered the candidates from `start` up to `resume`.
+    pub fn finish(self, at: Timestamp, start: Bytes, resume: &[u8]) -> Draws {
         let mut items = if self.items.is_empty() { Vec::from_iter(self.reservoir) } else { self.items };
         items.shuffle(&mut rand::rng());
         items.truncate(self.wanted + self.seen / SPARE_RATIO);
-        Draws { items, scanned: Some(Instant::now()), resume: Bytes::copy_from_slice(resume) }
+        let share = items.len() as f64 / self.seen.max(1) as f64;
+        Draws { items, share, at, scanned: Some(Instant::now()), start, resume: Bytes::copy_from_slice(resume) }
     }
 }

@@ -23,12 +23,13 @@ mod steps;
 mod writes;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use cache::Cache;
-use drover_front::{Large, Received};
+use drover_front::{Large, Received, Session};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
 use drover_kv::node::Error;
@@ -96,6 +97,7 @@ pub struct Savepoint {
     depth: usize,
     held: usize,
     discarded: usize,
+    growth: isize,
 }
 
 /// One snapshot and the writes on top of it. All errors are definite.
@@ -111,6 +113,8 @@ pub struct Txn {
     large: Option<Arc<Large>>,
     id: [u8; 16],
     issued_ids: u32,
+    /// What is left of the last reservation of [`Txn::unique_time_us`].
+    microseconds: Range<u64>,
     /// A scan fetches at least this many rows, because the next jobs probably want the next rows.
     read_ahead: usize,
     cache: Cache,
@@ -127,6 +131,8 @@ pub struct Txn {
     discarded: Vec<Interval>,
     /// How many of those ranges the jobs before the running one have discarded.
     discarded_before: usize,
+    /// See [`Txn::growth_since`].
+    growth: isize,
     /// Why the running job writes, if it has called [`Txn::admit_as`].
     purpose: Option<Purpose>,
     expiring: Expiring,
@@ -163,7 +169,7 @@ impl Txn {
         *self = later;
     }
 
-    /// The timestamp of the snapshot. It is the only clock that a command may use.
+    /// The timestamp of the snapshot. All jobs of a batch share it, and rows expire by it.
     pub fn now(&self) -> Timestamp {
         self.now
     }
@@ -233,6 +239,19 @@ impl Txn {
         id
     }
 
+    /// Returns a time in Unix microseconds that no other job in the cluster gets. The times of one transaction ascend.
+    ///
+    /// The oracle reserves them after the snapshot and before the commit. A job's time therefore follows those of all
+    /// jobs whose writes it reads or replaces, on any node.
+    pub async fn unique_time_us(&mut self, session: &Session) -> Result<u64> {
+        if self.microseconds.is_empty() {
+            // The batch's other jobs probably want a time too.
+            let count = u8::try_from(self.read_ahead.max(1)).unwrap_or(u8::MAX);
+            self.microseconds = session.reserve_microseconds(count).await?;
+        }
+        Ok(self.microseconds.next().expect("a reservation is not empty"))
+    }
+
     /// Checks that the job's user has a read grant on `reads` and a write grant on `writes`.
     pub async fn check(&self, reads: &[Interval], writes: &[Interval]) -> Result<()> {
         let Some(snapshot) = &self.snapshot else { return Ok(()) };
@@ -264,6 +283,7 @@ impl Txn {
 
     fn write(&mut self, key: Bytes, row: Option<Row>) -> Result<()> {
         self.limits.check_key(&key)?;
+        self.count_write(&key, row.as_ref());
         self.writes.write(key, row);
         self.expiring.has_written = true;
         self.expect_writes(0)?;
@@ -273,6 +293,7 @@ impl Txn {
 
     /// Tells the sweeper, after the commit, to visit the generations in `range`.
     pub fn discard(&mut self, range: Interval) {
+        self.count_discard(&range);
         self.discarded.push(range);
     }
 
@@ -315,7 +336,7 @@ impl Txn {
 
     /// Starts a savepoint.
     pub fn savepoint(&mut self) -> Savepoint {
-        Savepoint { depth: self.writes.begin(), held: self.held, discarded: self.discarded.len() }
+        Savepoint { depth: self.writes.begin(), held: self.held, discarded: self.discarded.len(), growth: self.growth }
     }
 
     /// Keeps the writes since `savepoint`, and frees the memory held since then. [`Txn::hold`] what is still in use.
@@ -328,7 +349,7 @@ impl Txn {
     pub fn rollback(&mut self, savepoint: Savepoint) {
         self.writes.rollback(savepoint.depth);
         self.discarded.truncate(savepoint.discarded);
-        self.held = savepoint.held;
+        (self.held, self.growth) = (savepoint.held, savepoint.growth);
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {

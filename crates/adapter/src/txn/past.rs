@@ -1,15 +1,21 @@
-//! Reads of old snapshots and of write times, for the tools that list and revert objects.
+//! Reads of old snapshots and of write times.
 
 use bytes::Bytes;
 use drover_front::{Attachment, Session};
 use drover_hlc::Timestamp;
+use drover_keys::Interval;
+use drover_kv::{ChangesQuery, Reason};
 use futures::future::{BoxFuture, try_join_all};
 
+use super::cache::bounds;
 use super::{Row, Snapshot, Txn};
 use crate::node::{Result, Store};
 
 /// How many absent rows are looked up at once.
 const PARALLEL: usize = 16;
+/// [`Txn::put_after`] gives up beyond this many versions, or this many requests.
+const MAX_CHANGES: usize = 4_096;
+const MAX_CHANGE_PAGES: usize = 64;
 
 /// A row, and whether it was written or deleted after some time.
 type Dated = (Option<Row>, bool);
@@ -39,6 +45,30 @@ impl Txn {
             let written = self.are_written_after(keys, &rows, since).await?;
             Ok(rows.into_iter().zip(written).collect())
         })
+    }
+
+    /// The keys in `range` that were put after `since`, also by this transaction. They may repeat, may have been deleted
+    /// again, and are not added to the read set. `None` if there are many, or the store no longer knows.
+    pub async fn put_after(&self, range: &Interval, since: Timestamp) -> Result<Option<Vec<Bytes>>> {
+        let own = self.writes.rows().range::<Bytes, _>(bounds(range)).filter(|(_, row)| row.is_some());
+        let mut keys: Vec<_> = own.map(|(key, _)| key.clone()).collect();
+        let Some(snapshot) = self.snapshot.as_ref().filter(|_| since < self.now) else { return Ok(Some(keys)) };
+        let mut query = ChangesQuery::new(range.clone(), since, self.now);
+        for _ in 0..MAX_CHANGE_PAGES {
+            let page = match snapshot.changes(query.clone()).await {
+                Err(error) if error.reason == Reason::SnapshotTooOld => break,
+                page => page?,
+            };
+            // A slice would keep the values of its whole page in memory.
+            let puts = page.changes.iter().filter(|change| change.value.is_some());
+            keys.extend(puts.map(|change| Bytes::copy_from_slice(&change.key)));
+            match page.cursor {
+                None => return Ok(Some(keys)),
+                Some(_) if keys.len() > MAX_CHANGES => break,
+                Some(cursor) => query = query.resume(cursor),
+            }
+        }
+        Ok(None)
     }
 
     async fn are_written_after(&self, keys: &[Bytes], rows: &[Option<Row>], since: Timestamp) -> Result<Vec<bool>> {

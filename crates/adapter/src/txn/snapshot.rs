@@ -11,7 +11,7 @@ use drover_front::{Reader, Session};
 use drover_hlc::Timestamp;
 use drover_keys::{End, Interval};
 use drover_kv::node::Error;
-use drover_kv::{Entry, Reason, ScanLimits, Versioned};
+use drover_kv::{ChangesPage, ChangesQuery, Entry, Reason, ScanLimits, Versioned};
 use drover_wire::ReadOptions;
 use drover_wire::node::ScanPageRequest;
 use parking_lot::Mutex;
@@ -105,6 +105,16 @@ impl Snapshot {
         let _timer = self.time_read();
         match self.store.execute(&self.store.background, request, None).await? {
             Answer::LatestCommitTs(at) => Ok(at),
+            _ => Err(unexpected()),
+        }
+    }
+
+    pub async fn changes(&self, query: ChangesQuery) -> Result<ChangesPage> {
+        self.count_request()?;
+        let request = Request::Changes { query: query.page(PAGE_ROWS as u64, PAGE_BYTES), timeout_ms: None };
+        let _timer = self.time_read();
+        match self.store.execute(&self.store.background, request, None).await? {
+            Answer::Changes(page) => Ok(page),
             _ => Err(unexpected()),
         }
     }

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use drover_keys::Interval;
 
-use super::{ROW_BYTES, Row, Txn, payload_bytes};
+use super::cache::bounds;
+use super::{ROW_BYTES, Row, Savepoint, Txn, payload_bytes};
 use crate::node::Result;
 
 /// What a quota counts for a row besides its key and value.
@@ -72,6 +74,24 @@ impl Txn {
             self.walk(self.discarded[index].clone(), false, DISCARDED_ROWS, visit).await?;
         }
         Ok(added.saturating_sub(removed))
+    }
+
+    /// The most by which the live rows have grown since `savepoint`, or minus the least by which they have shrunk. It
+    /// reads nothing, so a row counts as removed only if the transaction had read it.
+    pub fn growth_since(&self, savepoint: &Savepoint) -> isize {
+        self.growth - savepoint.growth
+    }
+
+    pub(super) fn count_write(&mut self, key: &Bytes, row: Option<&Row>) {
+        let old = self.writes.rows().get(key).map(Option::as_ref).or_else(|| self.cache.get(key)).flatten();
+        self.growth += live_bytes(key, row).cast_signed() - live_bytes(key, old).cast_signed();
+    }
+
+    pub(super) fn count_discard(&mut self, range: &Interval) {
+        let written = self.writes.rows();
+        let read = self.cache.rows().range::<Bytes, _>(bounds(range)).filter(|(key, _)| !written.contains_key(*key));
+        let rows = read.chain(written.range::<Bytes, _>(bounds(range)));
+        self.growth -= rows.map(|(key, row)| live_bytes(key, row.as_ref())).sum::<usize>().cast_signed();
     }
 
     pub(super) fn admit_job(&self) -> Result<()> {

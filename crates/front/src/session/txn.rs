@@ -1,5 +1,6 @@
 //! The steps of a transaction besides its reads and its commit, which are requests.
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -24,6 +25,17 @@ impl Session {
         let (front, deadline) = self.authorize(Footprint::Nothing, timeout).await?;
         let _span = trace::span(Phase::Reads);
         self.redact(front.coordinator().next_timestamp(deadline).await)
+    }
+
+    /// Reserves at least `count` Unix microseconds. No other caller in the cluster gets them, and they follow those of
+    /// every call that has returned.
+    ///
+    /// # Errors
+    /// As [`Session::next_timestamp`].
+    pub async fn reserve_microseconds(&self, count: u8) -> Result<Range<u64>, Error> {
+        let (front, deadline) = self.authorize(Footprint::Nothing, None).await?;
+        let (_span, count) = (trace::span(Phase::Reads), u32::from(count) * Timestamp::PER_MICROSECOND);
+        Ok(self.redact(front.coordinator().next_timestamps(count, deadline).await)?.microseconds(count))
     }
 
     /// Returns the newest issued timestamp, which readers share. It is at or above every acknowledged write, and below

@@ -64,6 +64,9 @@ pub(crate) async fn spop(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let mut set = open(db, name).await?;
     let (wanted, source) = (count.unwrap_or(1).min(set.len() as usize), set.generation().map(Source::Members));
     let (mut draws, mut members) = (Draws::spare(db, source), Vec::new());
+    if !draws.is_empty() {
+        draws.update(Box::pin(set.added_after(db, draws.at)).await?, db.txn.now());
+    }
     if draws.is_empty() && Box::pin(set.has_fast_ranks(db)).await? {
         let drawn = Box::pin(Sample::distinct(wanted).draw(db, &set, &Span::all(), set.len())).await?;
         for (member, _) in drawn {
@@ -100,8 +103,8 @@ async fn draw(db: &mut Db<'_>, set: &Map, start: Bytes, wanted: usize) -> Result
         }
         ControlFlow::Continue(sampler.offer(&member))
     };
-    set.walk(db, &Span { start, end: None }, false, usize::MAX, &mut visit).await?;
-    Ok(sampler.finish(&resume))
+    set.walk(db, &Span { start: start.clone(), end: None }, false, usize::MAX, &mut visit).await?;
+    Ok(sampler.finish(db.txn.now(), start, &resume))
 }
 
 pub(crate) async fn scard(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {

@@ -26,6 +26,7 @@ pub(crate) fn call<'a>(db: &'a mut Db<'_>, command: &'a [Bytes]) -> BoxFuture<'a
         let savepoint = db.txn.savepoint();
         let mut result = function(db, Args(&command[1..])).await;
         let (has_written, mut event_bytes) = (db.txn.has_written_since(&savepoint), 0);
+        let growth = db.txn.growth_since(&savepoint);
         if let Some(observation) = observation.filter(|_| result.is_ok()) {
             let published = Box::pin(observation.end(db, spec, command, has_written)).await;
             result = published.map(|bytes| event_bytes = bytes).and(result);
@@ -45,7 +46,10 @@ pub(crate) fn call<'a>(db: &'a mut Db<'_>, command: &'a [Bytes]) -> BoxFuture<'a
                 // Record the write for admission on a full disk. A script is skipped, because each of its commands
                 // passes through here.
                 if spec.is_write() && !spec.has(Flag::Script) && has_written {
-                    super::space::record(db.context, spec.name, command, reply.memory_bytes(), event_bytes);
+                    // The records of a pop keep its elements, but only until the client has them.
+                    let is_recorded = db.context.claim.as_ref().is_some_and(|claim| !claim.written.lock().is_empty());
+                    let growth = if is_recorded { -reply.memory_bytes().cast_signed() } else { growth };
+                    super::space::record(db.context, spec.name, command, growth, event_bytes);
                 }
                 db.txn.release(savepoint);
                 db.txn.hold(reply.memory_bytes())?;

@@ -54,6 +54,11 @@ pub(crate) fn next_meta_key(next: &Bytes) -> Option<Bytes> {
     }
 }
 
+/// The stored name of the key whose metadata row this is. `None` for any other row.
+pub(crate) fn name_of(row: &[u8]) -> Option<Bytes> {
+    memcomparable::decode(row).ok().filter(|(_, used)| *used == row.len()).map(|(name, _)| name.into())
+}
+
 impl Db<'_> {
     pub async fn meta(&mut self, name: &[u8]) -> Result<Option<KeyMeta>> {
         let key = self.locate(name).await?.key;
@@ -134,9 +139,7 @@ impl Db<'_> {
     ) -> drover_adapter::node::Result<(Vec<Bytes>, Option<Interval>)> {
         let (keys, rest) = self.txn.key_page(range.clone(), false, rows).await?;
         let next = rest.as_ref().map(Interval::start).and_then(next_meta_key);
-        let metas =
-            keys.iter().filter_map(|key| memcomparable::decode(key).ok().filter(|(_, used)| *used == key.len()));
-        let names = metas.map(|(name, _)| name.into()).collect();
+        let names = keys.iter().filter_map(|key| name_of(key)).collect();
         Ok((names, next.and_then(|next| Interval::new(next, range.end().clone()).ok())))
     }
 }

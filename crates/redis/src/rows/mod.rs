@@ -54,7 +54,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use drover_adapter::Version;
 use drover_keys::{End, Interval, memcomparable};
-pub(crate) use keys::{expiry, is_inline, next_meta_key};
+pub(crate) use keys::{expiry, is_inline, name_of, next_meta_key};
 pub(crate) use map::{Chunk, HAS_GAPS, Map, PAGE_BYTES, Pages, Position, StoredString};
 pub(crate) use meta::{KeyMeta, Kind, decode_string, encode_string};
 pub(crate) use name::{KEPT_BYTES, is_long, is_short_form, meta_key, meta_keys, plain_key};

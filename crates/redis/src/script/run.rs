@@ -70,7 +70,7 @@ async fn run(db: &mut Db<'_>, args: Args<'_>, read_only: bool) -> Result<Reply> 
     let dropped = CancellationToken::new();
     let _guard = dropped.clone().drop_guard();
     let work = worker.run(move |sandbox| {
-        let (started, mut commands, mut failure) = (Instant::now(), 0, None);
+        let (started, mut commands, mut failure, mut time) = (Instant::now(), 0, None, None);
         let mut host = |command: &[Bytes], resp3| {
             let (mut txn, now) = (txn.blocking_lock(), Instant::now());
             let mut db = Db::new(&mut txn, &context);
@@ -80,7 +80,7 @@ async fn run(db: &mut Db<'_>, args: Args<'_>, read_only: bool) -> Result<Reply> 
             } else if large_cpu.is_none() && commands > MANY_COMMANDS && now - started > LONG_RUN {
                 Err(outgrown())
             } else {
-                runtime.block_on(dropped.run_until_cancelled(call(&mut db, command, read_only)))?
+                runtime.block_on(dropped.run_until_cancelled(call(&mut db, command, read_only, &mut time)))?
             };
             result.or_else(Error::into_reply).map_err(|error| failure = Some(error)).ok()
         };
@@ -104,8 +104,13 @@ async fn run(db: &mut Db<'_>, args: Args<'_>, read_only: bool) -> Result<Reply> 
     reply
 }
 
-async fn call(db: &mut Db<'_>, command: &[Bytes], read_only: bool) -> Result<Reply> {
+/// Runs one of a script's commands. `time` keeps the reply of its first `TIME`, because the clock stops during a script.
+async fn call(db: &mut Db<'_>, command: &[Bytes], read_only: bool, time: &mut Option<Reply>) -> Result<Reply> {
     match (check(command, read_only)?, &db.context.node) {
+        ("time", _) => {
+            let reply = if let Some(reply) = time.take() { reply } else { server::time(db, Args(&[])).await? };
+            return Ok(time.insert(reply).clone());
+        }
         ("info", Some(node)) => return server::report(node, db.context.user(), false, Args(&command[1..])).await,
         ("select", Some(node)) => {
             let current = db.context.database.or_else(|| node.databases.index_of(db.txn.keyspace()?));

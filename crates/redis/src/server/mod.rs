@@ -34,10 +34,14 @@ pub(crate) async fn echo(_: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     Ok(args.next()?.clone().into())
 }
 
-/// Returns the snapshot's time, which is also the clock by which keys expire.
+/// Never repeats a time. Redis runs one command at a time, so programs use its microseconds as unique ids: a
+/// sliding-window limiter counts the requests of one microsecond as one.
 pub(crate) async fn time(db: &mut Db<'_>, _: Args<'_>) -> Result<Reply> {
-    let now_ms = db.now_ms();
-    Ok(Reply::array([now_ms / 1000, now_ms % 1000 * 1000].map(|part| Reply::bulk(part.to_string()))))
+    let now_us = match &db.context.session {
+        Some(session) => db.txn.unique_time_us(session).await?,
+        None => db.now_ms().unsigned_abs() * 1_000,
+    };
+    Ok(Reply::array([now_us / 1_000_000, now_us % 1_000_000].map(|part| Reply::bulk(part.to_string()))))
 }
 
 /// Never waits: a majority has every acknowledged write, and nothing tracks the other replicas for a client.

@@ -47,6 +47,10 @@ pub(crate) async fn keys(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
 pub(crate) async fn randomkey(db: &mut Db<'_>, _: Args<'_>) -> Result<Reply> {
     let (all, source) = (readable(db, Pattern::ALL).await?, db.txn.keyspace().map(Source::Keys));
     let mut draws = Draws::spare(db, source);
+    if !draws.is_empty() {
+        let rows = db.txn.put_after(&all, draws.at).await?;
+        draws.update(rows.map(|rows| rows.iter().filter_map(|row| rows::name_of(row)).collect()), db.txn.now());
+    }
     loop {
         if let Some(name) = draws.take(1).pop() {
             if db.txn.peek(&rows::plain_key(&name)).await?.is_some() {
@@ -55,8 +59,7 @@ pub(crate) async fn randomkey(db: &mut Db<'_>, _: Args<'_>) -> Result<Reply> {
             }
         } else {
             let is_whole = draws.resume.is_empty();
-            let rest = Interval::new(draws.resume.max(all.start().clone()), all.end().clone()).ok();
-            draws = draw(db, rest).await?;
+            draws = draw(db, &all, draws.resume).await?;
             if is_whole && draws.is_empty() {
                 return Ok(Reply::Null);
             }
@@ -64,14 +67,23 @@ pub(crate) async fn randomkey(db: &mut Db<'_>, _: Args<'_>) -> Result<Reply> {
     }
 }
 
-async fn draw(db: &mut Db<'_>, mut rest: Option<Interval>) -> Result<Draws> {
-    let mut sampler = Sampler::new(1, None);
-    while let Some(range) = rest.take_if(|_| !sampler.is_done()) {
-        let names;
+/// Scans the names in `all` from `start` on.
+async fn draw(db: &mut Db<'_>, all: &Interval, start: Bytes) -> Result<Draws> {
+    let first_row = if start.is_empty() { all.start().clone() } else { rows::plain_key(&start) };
+    let (mut sampler, mut rest) = (Sampler::new(1, None), Interval::new(first_row, all.end().clone()).ok());
+    let mut resume = Bytes::new();
+    while let Some(range) = rest {
+        let mut names;
         (names, rest) = db.names(range, PAGE_ROWS).await?;
+        if rest.is_some()
+            && sampler.is_done()
+            && let Some(last) = names.pop()
+        {
+            (resume, rest) = (last, None);
+        }
         db.txn.hold(names.iter().map(|name| sampler.offer(name)).sum())?;
     }
-    Ok(sampler.finish(rest.as_ref().map_or(&[], |rest| rest.start())))
+    Ok(sampler.finish(db.txn.now(), start, &resume))
 }
 
 /// Adds no scanned key to the read set, because `SCAN` only promises to return the keys that exist throughout the

@@ -1,24 +1,28 @@
 //! The credit of one connection. It serves the workers whose writes contain no recognizable id.
 
 use super::taken::fingerprint;
-use super::tally::Tally;
+use super::tally::{COMMAND_BYTES, Tally};
 
 /// Caps the credit that small removals accumulate.
 const MAX_BYTES: usize = 1 << 20;
 /// What a connection keeps of its earlier credit while there is space. Most of those jobs have ended.
 const KEPT_BYTES: usize = 16 << 10;
-/// The credit that a pop earns beyond its own size, because a job grows when it is requeued.
+/// The credit that a job earns beyond its own size, because it grows when it is requeued.
 const SLACK_BYTES: usize = 512;
-/// What a pop earns for the job's lock, progress and result.
+/// What a pop earns for the job's lock, progress and result, even if it frees nothing.
 const BOOKKEEPING_BYTES: usize = 4 << 10;
+/// Caps what those pops accumulate.
+const MAX_BOOKKEEPING_BYTES: usize = 64 << 10;
 
 /// What a connection may still add to a full database.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Balance {
-    /// Earned by pops and `ZREM`, and pays for any write.
+    /// Pays for any write.
     store_bytes: usize,
-    /// Earned by pops, and pays for all but plain stores.
+    /// Pays for all but plain stores.
     update_bytes: usize,
+    /// Whether it has popped. The removals by which it then completes its jobs earn credit too.
+    pub is_worker: bool,
     /// Whether it has tried to store more than it removed.
     is_producer: bool,
     /// The fingerprint of its last refused element. A producer of equal jobs must not spend the credit of those taken.
@@ -27,13 +31,16 @@ pub(super) struct Balance {
 
 impl Balance {
     pub fn earn(&mut self, tally: &Tally) {
-        let plus = |credit: usize, earned: usize| credit.max((credit + earned).min(MAX_BYTES)).max(earned);
+        let plus = |credit: usize, earned: usize, max: usize| credit.max((credit + earned).min(max)).max(earned);
+        let freed_bytes = tally.freed_bytes();
+        self.is_worker |= tally.pops;
         if tally.pops {
-            self.update_bytes = plus(self.update_bytes, tally.removed_bytes + BOOKKEEPING_BYTES);
+            let max = if freed_bytes > 0 { MAX_BYTES } else { MAX_BOOKKEEPING_BYTES };
+            self.update_bytes = plus(self.update_bytes, freed_bytes + BOOKKEEPING_BYTES, max);
         }
-        if tally.removed_bytes > tally.added_bytes && (tally.pops && !self.is_producer || tally.unschedules) {
-            let slack = if tally.pops { SLACK_BYTES } else { 0 };
-            self.store_bytes = plus(self.store_bytes, tally.removed_bytes - tally.added_bytes + slack);
+        if freed_bytes > 0 && (self.is_worker && !self.is_producer || tally.unschedules) {
+            let slack = if tally.pops { SLACK_BYTES } else { COMMAND_BYTES };
+            self.store_bytes = plus(self.store_bytes, freed_bytes + slack, MAX_BYTES);
         }
     }
 
@@ -43,24 +50,28 @@ impl Balance {
         if tally.pops || tally.unschedules {
             (self.store_bytes, self.update_bytes) = (self.store_bytes.min(KEPT_BYTES), 0);
             self.earn(tally);
+        } else if self.is_worker && tally.freed_bytes() > 0 {
+            self.store_bytes = self.store_bytes.max(tally.freed_bytes() + COMMAND_BYTES);
         }
     }
 
     /// Returns whether the credit covers `bytes`, and spends it if so.
     pub fn pay(&mut self, tally: &Tally, bytes: usize) -> bool {
+        let is_covered = bytes <= self.store_bytes + if tally.only_stores() { 0 } else { self.update_bytes };
+        self.spend(tally, if is_covered { bytes } else { 0 });
+        is_covered
+    }
+
+    /// Spends up to `bytes`.
+    pub fn spend(&mut self, tally: &Tally, bytes: usize) {
         let as_update = if tally.only_stores() { 0 } else { bytes.min(self.update_bytes) };
-        let Some(rest) = self.store_bytes.checked_sub(bytes - as_update) else { return false };
-        (self.store_bytes, self.update_bytes) = (rest, self.update_bytes - as_update);
-        true
+        self.update_bytes -= as_update;
+        self.store_bytes = self.store_bytes.saturating_sub(bytes - as_update);
     }
 
     /// Notes a refused store. Its pops then earn no stores, so a client that pops and pushes drains its queue.
     pub fn mark_producer(&mut self, tally: &Tally) {
         self.refused = tally.elements.first().map(|element| fingerprint(element));
         (self.store_bytes, self.is_producer) = (0, true);
-    }
-
-    pub fn is_worker(&self) -> bool {
-        self.update_bytes > 0
     }
 }

@@ -15,7 +15,7 @@
 //! [`Purpose::Adds`]. A worker writes on any connection of its pool and through any node, so these pay in turn:
 //!
 //! 1. the credit of the `taken` jobs whose ids it contains, on this node;
-//! 2. the `balance` that its connection has earned by taking jobs;
+//! 2. the `balance` that its connection has earned by taking jobs out of the database;
 //! 3. the credit of those jobs on the other nodes, or its copy in the `ledger`;
 //! 4. a pool of the `allowance`. *Updates*, such as `HSET`, have one that is open to every client. *Stores*, such as
 //!    pushes, do not.
@@ -48,6 +48,7 @@ pub(super) use libraries::is_retry;
 use parking_lot::{Mutex, MutexGuard};
 pub(crate) use shared::{Space, admit_script};
 pub(crate) use taken::Claim;
+use taken::Take;
 use tally::{COMMAND_BYTES, Tally};
 pub(crate) use wait::Wait;
 
@@ -78,12 +79,6 @@ pub(crate) fn end_step(client: &Client, has_failed: bool) -> Option<Wait> {
     account.wait.take()
 }
 
-/// How many levels of a pop's reply can hold jobs without an id. `LMPOP` has three. A stream keeps its entries, which
-/// lie deeper, and so does a script that also adds.
-fn job_levels(added_bytes: usize) -> u8 {
-    if added_bytes == 0 { 3 } else { 0 }
-}
-
 fn account(session: &Session) -> MutexGuard<'_, Account> {
     session.state::<Mutex<Account>>().lock()
 }
@@ -93,17 +88,18 @@ fn take_tally(context: &Context) -> Tally {
 }
 
 /// Counts a write command that has changed rows towards the running unit.
-pub(super) fn record(context: &Context, name: &'static str, command: &[Bytes], reply_bytes: usize, event_bytes: usize) {
+pub(super) fn record(context: &Context, name: &'static str, command: &[Bytes], growth: isize, event_bytes: usize) {
     if let Some(session) = &context.session {
-        account(session).tally.add(name, command, reply_bytes);
+        account(session).tally.add(name, command, growth);
         account(session).tally.event_bytes += event_bytes;
     }
 }
 
 /// Takes the changes of a forwarded unit on its executor, to send them to the origin.
 pub(crate) fn take_changes(context: &Context) -> Changes {
-    let Tally { pops, unschedules, removed_bytes, added_bytes, .. } = take_tally(context);
-    Changes { pops, unschedules, removed_bytes: removed_bytes as u64, added_bytes: added_bytes as u64 }
+    let tally @ Tally { pops, unschedules, added_bytes, .. } = take_tally(context);
+    let removed_bytes = (added_bytes + tally.freed_bytes()) as u64;
+    Changes { pops, unschedules, removed_bytes, added_bytes: added_bytes as u64 }
 }
 
 /// Decides the [`Purpose`] of one unit. The unit earns or spends credit only once, even if it runs again after a
@@ -133,7 +129,7 @@ impl Admission {
     async fn admit(&self, context: &Context, txn: &mut Txn, reply: Option<&Reply>) -> Result<()> {
         let tally = take_tally(context);
         let purpose = match tally.added_bytes {
-            added if tally.pops || tally.removed_bytes > 0 && added > BULK_BYTES => Purpose::Takes,
+            added if tally.pops || tally.removes && added > BULK_BYTES => Purpose::Takes,
             0 => Purpose::Frees,
             // Not `Adds` even while there is space: if the disk fills before the adapter checks it, the unit would be
             // refused without having tried its credit.
@@ -168,7 +164,7 @@ impl Admission {
         }
         // Remember popped jobs even while there is space, because the database may fill before the worker finishes.
         let ids = if let Some(reply) = reply.filter(|_| tally.pops) {
-            node.space.taken.lock().remember(context.database, reply, is_full, job_levels(tally.added_bytes))
+            node.space.taken.lock().remember(context.database, reply, Take::of(&tally, is_full))
         } else if let Some(job) = tally.unscheduled.filter(|_| is_full && purpose == Purpose::Frees) {
             node.space.taken.lock().remember_unscheduled(context.database, &job)
         } else {
@@ -184,11 +180,13 @@ impl Admission {
     pub fn end_forwarded(&self, context: &Context, changes: &Changes, reply: &Reply) {
         let (Some(node), Some(session)) = (&context.node, &context.session) else { return };
         let Changes { pops, unschedules, .. } = *changes;
-        let (removed_bytes, added_bytes) = (changes.removed_bytes as usize, changes.added_bytes as usize);
-        account(session).balance.renew(&Tally { pops, unschedules, removed_bytes, added_bytes, ..Tally::default() });
+        let (added_bytes, growth) =
+            (changes.added_bytes as usize, changes.added_bytes as isize - changes.removed_bytes as isize);
+        let tally = Tally { pops, unschedules, growth, added_bytes, ..Tally::default() };
+        account(session).balance.renew(&tally);
         if pops {
             let mut taken = node.space.taken.lock();
-            let ids = taken.remember(context.database, reply, false, job_levels(added_bytes));
+            let ids = taken.remember(context.database, reply, Take::of(&tally, false));
             taken.add_latest(context.database, &ids, false);
         }
     }
@@ -235,14 +233,13 @@ impl Unit<'_> {
             return Ok(false);
         }
         account(session).balance = balance;
-        let removed_bytes = if adds { 0 } else { tally.removed_bytes.saturating_sub(bytes) };
-        node.space.allowance(keyspace, |allowance| allowance.record(bytes, removed_bytes));
+        node.space.allowance(keyspace, |allowance| allowance.record(bytes, tally.freed_bytes()));
         Ok(true)
     }
 
     async fn pay(&self, txn: &mut Txn, balance: &mut Balance, grown_bytes: usize, growth: Growth) -> Result<bool> {
         let Self { node, session, keyspace, database, tally, .. } = *self;
-        let may_be_free = tally.removed_bytes > 0 || !tally.stores && tally.added_bytes <= OVERWRITE_BYTES;
+        let may_be_free = !tally.only_adds() || !tally.stores && tally.added_bytes <= OVERWRITE_BYTES;
         let bytes = if may_be_free { grown_bytes } else { grown_bytes.max(COMMAND_BYTES) };
         let mut claim = Claim::new(keyspace.0, &tally.words, bytes, tally.only_stores());
         claim.database = session.exceeded_quota(keyspace).and(database).map(u32::from);
@@ -253,6 +250,8 @@ impl Unit<'_> {
         self.claim.lock().clone_from(&claim);
         let stored_bytes = ledger::pay(txn, &claim).await?;
         let mut owed = bytes - node.space.pay(&claim);
+        // A pop earns both kinds of credit, but its bytes may return only once.
+        balance.spend(tally, bytes - owed);
         if balance.pay(tally, owed) {
             return Ok(true);
         }
@@ -272,7 +271,7 @@ impl Unit<'_> {
         if owed > tally.added_bytes && balance.pay(tally, tally.added_bytes) {
             owed -= tally.added_bytes;
         }
-        let is_worker = owed < bytes || balance.is_worker() && !tally.only_stores();
+        let is_worker = owed < bytes || balance.is_worker && !tally.only_stores();
         let owed = if is_worker || may_be_free { owed } else { owed.max(tally.added_bytes) };
         // Sidekiq pushes a job that is due exactly as a new one. Only its credit tells them apart.
         let is_covered = tally.only_stores() && !tally.elements.is_empty() && owed + tally.added_bytes <= bytes;

@@ -9,6 +9,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use bytes::Bytes;
 
 use super::libraries;
+use super::tally::Tally;
 use crate::Reply;
 
 /// How much of each end of a job is searched for ids. Libraries put their own fields before or after the arguments.
@@ -88,6 +89,23 @@ impl Claim {
     }
 }
 
+/// The circumstances of a pop.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Take {
+    is_full: bool,
+    /// The bytes that have left the database. A job that only moves to another list can be taken any number of times.
+    freed_bytes: usize,
+    /// How many levels of its reply can hold jobs without an id. `LMPOP` has three. A stream keeps its entries, which
+    /// lie deeper, and so does a script that also adds.
+    levels: u8,
+}
+
+impl Take {
+    pub fn of(tally: &Tally, is_full: bool) -> Self {
+        Self { is_full, freed_bytes: tally.freed_bytes(), levels: if tally.added_bytes == 0 { 3 } else { 0 } }
+    }
+}
+
 /// The credit of recently popped jobs, by the hash of their ids. When the young generation is full, the old one is
 /// dropped.
 #[derive(Default)]
@@ -100,16 +118,21 @@ pub(super) struct TakenJobs {
 
 impl TakenJobs {
     /// Remembers the jobs in the reply of a pop, and returns their ids. Each may add twice its size, because a sorted
-    /// set stores its members twice, and some libraries keep a copy of a running job. Only the first `levels` of the
-    /// reply can hold jobs without an id.
-    pub fn remember(&mut self, database: Option<u8>, reply: &Reply, is_full: bool, levels: u8) -> Vec<u64> {
-        let mut descend = |item: &Reply| self.remember(database, item, is_full, levels.saturating_sub(1));
+    /// set stores its members twice, and some libraries keep a copy of a running job.
+    pub fn remember(&mut self, database: Option<u8>, reply: &Reply, take: Take) -> Vec<u64> {
+        let Take { is_full, freed_bytes, levels } = take;
+        let mut descend =
+            |item: &Reply| self.remember(database, item, Take { levels: levels.saturating_sub(1), ..take });
         match reply {
             Reply::Array(items) | Reply::Set(items) => items.iter().flat_map(descend).collect(),
             Reply::Map(pairs) => pairs.iter().flat_map(|(_, value)| descend(value)).collect(),
             Reply::Bulk(job) => {
                 let ids = self.grant(database, ids_of_job(job, is_full), 2 * job.len(), SLACK_BYTES);
-                if ids.is_empty() && levels > 0 { self.grant_unnamed(database, job, is_full) } else { ids }
+                if ids.is_empty() && levels > 0 {
+                    self.grant_unnamed(database, job, is_full && freed_bytes >= job.len())
+                } else {
+                    ids
+                }
             }
             _ => Vec::new(),
         }
@@ -138,13 +161,13 @@ impl TakenJobs {
         ids
     }
 
-    /// Lets one more job with these bytes return. Producers may repeat old jobs, so those that are taken while there is
-    /// space earn only slack, and only for a few copies.
-    fn grant_unnamed(&mut self, database: Option<u8>, job: &[u8], is_full: bool) -> Vec<u64> {
+    /// Lets one more job with these bytes return. Producers may repeat old jobs, so only a job that has
+    /// left a full database `is_owed` its size. Any other earns only slack, and only for a few copies.
+    fn grant_unnamed(&mut self, database: Option<u8>, job: &[u8], is_owed: bool) -> Vec<u64> {
         let (id, bytes) = (fingerprint(job), 2 * job.len() as u64 + OVERHEAD_BYTES);
         let credit = &mut self.entry(database, id).credit;
-        let stores = (credit.stores + 1).min(if is_full { u64::MAX } else { MAX_JOBS as u64 });
-        *credit = match is_full {
+        let stores = (credit.stores + 1).min(if is_owed { u64::MAX } else { MAX_JOBS as u64 });
+        *credit = match is_owed {
             true => Credit { stores, bytes: (credit.bytes + bytes).min(stores * bytes), ..*credit },
             false => Credit { stores, bytes: 0, slack_bytes: stores * bytes },
         };
@@ -247,8 +270,8 @@ mod tests {
     #[test]
     fn a_taken_job_pays_for_its_own_retry_but_for_no_new_job() {
         let mut taken = TakenJobs::default();
-        taken.remember(None, &Reply::array((0..100).map(|number| Reply::bulk(job(number)))), false, 0);
-        taken.remember(None, &Reply::bulk(r#"{"user":"fedcba9876543210","jid":"7"}"#), false, 0);
+        taken.remember(None, &Reply::array((0..100).map(|number| Reply::bulk(job(number)))), Take::default());
+        taken.remember(None, &Reply::bulk(r#"{"user":"fedcba9876543210","jid":"7"}"#), Take::default());
         let mut pay = |text: String, bytes| taken.pay(&Claim::new(1, &[text.into()], bytes, true), &mut (1 << 20));
         assert_eq!([100, 7, 7, 7].map(|number| pay(job(number), 9)), [0, 9, 9, 0]);
         assert_eq!(pay(job(8), 99_000), 2 * job(8).len() + SLACK_BYTES);
@@ -259,7 +282,7 @@ mod tests {
     #[test]
     fn a_job_pays_for_no_other_databases_quota_and_its_slack_can_run_out() {
         let mut taken = TakenJobs::default();
-        taken.remember(Some(0), &Reply::array((0..100).map(|number| Reply::bulk(job(number)))), false, 0);
+        taken.remember(Some(0), &Reply::array((0..100).map(|number| Reply::bulk(job(number)))), Take::default());
         let (own, mut slack_left) = (2 * job(0).len(), 10);
         let paid = [(1, Some(1)), (1, Some(0)), (2, None)].map(|(number, database)| {
             taken.pay(&Claim { database, ..Claim::new(1, &[job(number).into()], 99_000, true) }, &mut slack_left)

@@ -45,7 +45,7 @@ fn effect(name: &str, command: &[Bytes]) -> Effect {
     }
 }
 
-/// The changes of one unit. Its sizes are those of the arguments and replies.
+/// The changes of one unit.
 #[derive(Default)]
 pub(super) struct Tally {
     pub pops: bool,
@@ -60,7 +60,9 @@ pub(super) struct Tally {
     pub unschedules: bool,
     /// That member, if its command named no other.
     pub unscheduled: Option<Bytes>,
-    pub removed_bytes: usize,
+    /// By how much the stored rows have grown at most. It is negative if bytes have left the database.
+    pub growth: isize,
+    /// The size of the commands that add.
     pub added_bytes: usize,
     /// The rows of keyspace notifications. They are free, because they expire in a second and no credit allows for them.
     pub event_bytes: usize,
@@ -73,13 +75,14 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    pub fn add(&mut self, name: &'static str, command: &[Bytes], reply_bytes: usize) {
+    pub fn add(&mut self, name: &'static str, command: &[Bytes], growth: isize) {
+        self.growth += growth;
         let bytes = COMMAND_BYTES + command.iter().map(Bytes::len).sum::<usize>();
         let key = command.get(1).cloned().unwrap_or_default();
         match effect(name, command) {
             Effect::Expires => return,
             Effect::Pops => {
-                (self.pops, self.removed_bytes) = (true, self.removed_bytes + bytes + reply_bytes);
+                self.pops = true;
                 self.blocks |= name.starts_with('b') || name == "xreadgroup";
             }
             Effect::Removes => {
@@ -89,8 +92,6 @@ impl Tally {
                 if let ("zrem", [_, _, member]) = (name, command) {
                     self.unscheduled = Some(member.clone());
                 }
-                // Most of what it names may be absent, so count only the least that it has removed.
-                self.removed_bytes += COMMAND_BYTES + command.iter().skip(2).map(Bytes::len).min().unwrap_or(0);
             }
             effect @ (Effect::Updates | Effect::Stores) => {
                 self.stores |= effect == Effect::Stores;
@@ -113,9 +114,18 @@ impl Tally {
         }
     }
 
+    /// The bytes that have left the database. A job that only moves to another key frees nothing.
+    pub fn freed_bytes(&self) -> usize {
+        self.growth.min(0).unsigned_abs()
+    }
+
+    pub fn only_adds(&self) -> bool {
+        !self.pops && !self.removes
+    }
+
     /// Whether the unit stores without removing anything, as a producer does.
     pub fn only_stores(&self) -> bool {
-        self.stores && self.removed_bytes == 0
+        self.stores && self.only_adds()
     }
 
     /// The pool of the library whose worker seems to have sent this unit, which adds `bytes`.

@@ -104,8 +104,9 @@ impl Map {
 
     /// Deletes the map and those that are nested in it, in constant time.
     pub fn destroy(self, db: &mut Db<'_>) -> Result<()> {
-        db.txn.discard(Interval::prefix(self.location.key.clone()));
-        Ok(db.txn.delete(self.location.key)?)
+        db.txn.delete(self.location.key.clone())?;
+        db.txn.discard(Interval::prefix(self.location.key));
+        Ok(())
     }
 
     /// Makes [`Map::save`] write the metadata row, which wakes the clients that wait for it.

@@ -17,6 +17,7 @@ use bytes::Bytes;
 pub(crate) use chunk::{Chunk, Position};
 pub(super) use draft::draft_key;
 use drover_adapter::Row;
+use drover_hlc::Timestamp;
 pub(crate) use pages::{PAGE_BYTES, Pages, StoredString};
 pub(crate) use ranks::HAS_GAPS;
 
@@ -112,6 +113,12 @@ impl Map {
     /// The random id under which the elements are stored, or `None` if they are inline.
     pub fn generation(&self) -> Option<Generation> {
         if let Elements::Rows(tree) = &self.elements { Some(tree.generation) } else { None }
+    }
+
+    /// The elements of a large map that were written after `since`, or `None` if only a scan can tell.
+    pub async fn added_after(&self, db: &Db<'_>, since: Timestamp) -> Result<Option<Vec<Bytes>>> {
+        let Elements::Rows(tree) = &self.elements else { return Ok(None) };
+        tree.added_after(db.txn, &self.location.key, since).await
     }
 
     pub async fn get(&self, db: &mut Db<'_>, element: &[u8]) -> Result<Option<Bytes>> {

@@ -22,6 +22,7 @@ mod write;
 
 use bytes::Bytes;
 use drover_adapter::node::Txn;
+use drover_hlc::Timestamp;
 use drover_keys::Interval;
 pub(super) use node::Node;
 use node::{BranchId, Content};
@@ -99,6 +100,14 @@ impl Tree {
         let (Span { start, end }, prefix) = (extent.span(), self.top(meta_key).prefix);
         let sides = [Some(Span { end: Some(start), ..Span::all() }), end.map(|start| Span { start, end: None })];
         sides.into_iter().filter_map(|side| side?.rows(&prefix, key_bytes)).collect()
+    }
+
+    /// The elements that were written after `since`. `None` if there are many, or one is too long for its row's key.
+    pub async fn added_after(&self, txn: &Txn, meta_key: &[u8], since: Timestamp) -> Result<Option<Vec<Bytes>>> {
+        let Level { prefix, width } = self.top(meta_key);
+        let Some(rows) = Span::all().rows(&prefix, txn.limits().key_bytes) else { return Ok(None) };
+        let element = |row: Bytes| Some(row.slice(prefix.len()..)).filter(|element| element.len() < width);
+        Ok(txn.put_after(&rows, since).await?.and_then(|rows| rows.into_iter().map(element).collect()))
     }
 
     /// The row at which a lookup of `element` starts.

@@ -150,6 +150,36 @@ async fn a_taken_job_returns_through_any_node_after_producers_have_used_up_the_a
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_connection_earns_only_the_bytes_that_have_left_the_database() {
+    let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1)).await;
+    let (cluster, [job, other]) = (&redis.cluster, ["j", "o"].map(|byte| byte.repeat(JOB_BYTES)));
+    let lists = format!("RPUSH ring {job}; RPUSH q {job} {job} {job}");
+    expect(cluster, 1, &format!("{lists}; XGROUP CREATE s g 0 MKSTREAM; XADD s 1-1 job {job}"), "1; 3; OK; 1-1").await;
+    let mut early = redis.client(1).await;
+    text(&mut early, "RPOPLPUSH ring ring").await;
+    exceed_quota(cluster).await;
+    use_up_allowance(cluster).await;
+    assert!(text(&mut early, &format!("RPUSH new {other}")).await.starts_with("OOM"));
+    for (takes, is_paid) in [
+        ("RPOPLPUSH ring ring".to_owned(), false),
+        (vec!["RPOPLPUSH ring ring"; 60].join(";"), false),
+        ("EVAL redis.call('rpush','ring',redis.call('lpop','ring')) 0".to_owned(), false),
+        ("MULTI; COPY ring copy; LPOP ring; RENAME copy ring; EXEC".to_owned(), false),
+        (format!("LPOP ring; RPUSH ring {job}"), false),
+        ("XREADGROUP GROUP g c STREAMS s >".to_owned(), false),
+        // The last pop also removes its list.
+        ("LPOP q".to_owned(), true),
+        (format!("LMOVE q active LEFT LEFT; LREM active 1 {job}"), true),
+        ("LPOP q".to_owned(), true),
+    ] {
+        let mut client = redis.client(1).await;
+        assert!(!pipeline(&mut client, &takes).await.contains("OOM"), "{takes:.60}");
+        let reply = text(&mut client, &format!("RPUSH new {other}")).await;
+        assert_eq!(!reply.starts_with("OOM"), is_paid, "{takes:.60}: {reply}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn a_worker_that_grows_its_database_is_stopped_between_jobs() {
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1)).await;

@@ -93,6 +93,32 @@ async fn random_members_and_keys_come_from_everywhere_and_share_scans() {
     assert_eq!(pipeline(client, "SCARD s; FLUSHDB; RANDOMKEY").await, "4400; OK; nil");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn random_members_and_keys_include_those_added_since_the_last_draw() {
+    let redis = Redis::single().await;
+    let client = &mut redis.client(1).await;
+    // Members with a long common prefix get no index, and those of "old" leave a few dozen spare draws.
+    let prefix = "p".repeat(520);
+    for (add, suffix, draw) in [("MSET", " v", "RANDOMKEY"), ("SADD s", "", "SPOP s")] {
+        let add = |name: &str, count| {
+            format!("{add}{}", (0..count).map(|number| format!(" {prefix}{name}{number}{suffix}")).collect::<String>())
+        };
+        let draws = vec![draw; 30].join(";");
+        // The new ones come in an earlier transaction, in the same one, or in too great a number to list.
+        for (new, is_pipelined) in [(4_000, false), (4_000, true), (9_000, false)] {
+            pipeline(client, &format!("FLUSHDB; {}", add("old", 4_000))).await;
+            text(client, draw).await;
+            let drawn = if is_pipelined {
+                pipeline(client, &format!("MULTI; {}; {draws}; EXEC", add("new", new))).await
+            } else {
+                text(client, &add("new", new)).await;
+                pipeline(client, &draws).await
+            };
+            assert!(drawn.matches("new").count() > 2 && drawn.contains("old"), "{draw} {new} {is_pipelined}");
+        }
+    }
+}
+
 /// A request passes at most 50,000 rows.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]

@@ -5,6 +5,7 @@
 //! command. `PROPTEST_RNG_SEED` selects other commands.
 
 mod equal;
+mod fresh;
 mod generate;
 mod ranks;
 mod servers;

@@ -4,6 +4,7 @@
 mod backlog;
 mod caches;
 mod consumer_groups;
+mod limiter;
 mod sentinel;
 mod suites;
 mod tools;
