@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// The temporary file that [`write`] renames to `path`. A crash may leave it behind; it is safe to ignore.
@@ -18,8 +18,31 @@ pub fn temporary_name(path: &Path) -> PathBuf {
 /// # Errors
 /// If a file system operation fails.
 pub fn write(path: &Path, content: &[u8]) -> io::Result<()> {
+    replace(path, content, |temporary| File::create(temporary))
+}
+
+/// Like [`write`], for a file outside a data directory that only its owner may read.
+///
+/// # Errors
+/// If a file system operation fails.
+pub fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
+    replace(path, content, create_private)
+}
+
+/// Creates a file that only its owner can read. It deletes an existing one, which another user may have open.
+///
+/// # Errors
+/// If a file system operation fails.
+pub fn create_private(path: &Path) -> io::Result<File> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        Ok(()) | Err(_) => File::options().write(true).create_new(true).mode(0o600).open(path),
+    }
+}
+
+fn replace(path: &Path, content: &[u8], create: fn(&Path) -> io::Result<File>) -> io::Result<()> {
     let temporary = temporary_name(path);
-    let mut file = File::create(&temporary)?;
+    let mut file = create(&temporary)?;
     file.write_all(content)?;
     file.sync_all()?;
     fs::rename(&temporary, path)?;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use drover_client::{Client, Error, Interval, Reason, Scan, ScanQuery, Timestamp};
+use drover_datadir::durable;
 use drover_records::spreadsheet::is_formula;
 use indicatif::ProgressBar;
 
@@ -28,7 +29,7 @@ pub struct Args {
     /// Read as of this timestamp or RFC 3339 time
     #[arg(long, value_name = "TIMESTAMP", value_parser = parse_time)]
     at: Option<Timestamp>,
-    /// Write to a file
+    /// Write to a file that only you can read
     #[arg(long, short, value_name = "PATH")]
     output: Option<PathBuf>,
     /// Put an apostrophe before cells that a spreadsheet would run as formulas; CSV by default
@@ -68,7 +69,7 @@ impl<'a> Target<'a> {
 
     fn create(&self) -> anyhow::Result<File> {
         match &self.part {
-            Some(part) => File::create(part).with_context(|| format!("cannot create {}", part.display())),
+            Some(part) => durable::create_private(part).with_context(|| format!("cannot create {}", part.display())),
             None => {
                 let opened = File::options().write(true).open(self.path);
                 opened.with_context(|| format!("cannot write to {}", self.path.display()))
@@ -187,14 +188,17 @@ fn explain(error: Error, rows: u64) -> anyhow::Error {
 #[cfg(test)]
 mod tests {
     use std::io::Write;
+    use std::os::unix::fs::PermissionsExt;
 
     use super::*;
 
     #[test]
-    fn an_existing_file_survives_until_the_dump_completes() {
+    fn an_existing_file_survives_until_a_private_dump_replaces_it() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("keep.tsv");
         fs::write(&path, "the last dump").unwrap();
+        let leftover = File::create(dir.path().join("keep.tsv.part")).unwrap();
+        leftover.set_permissions(fs::Permissions::from_mode(0o666)).unwrap();
         let target = Target::of(&path);
         let mut file = target.create().unwrap();
         file.write_all(b"half").unwrap();
@@ -202,6 +206,10 @@ mod tests {
         drop(file);
         target.finish().unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "half");
+        assert_eq!(
+            (path.metadata().unwrap().permissions().mode() & 0o777, leftover.metadata().unwrap().len()),
+            (0o600, 0)
+        );
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
         let null = Target::of(Path::new("/dev/null"));
         null.create().unwrap().write_all(b"gone").unwrap();

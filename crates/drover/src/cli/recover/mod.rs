@@ -112,8 +112,9 @@ fn read<T>(path: &Path, decode: Decode<T>) -> anyhow::Result<T> {
     decode(&bytes).with_context(|| path.display().to_string())
 }
 
+/// The files contain the catalog, with its users and the keys that bound routes.
 fn write(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
-    durable::write(path, bytes).with_context(|| format!("cannot write {}; no data was changed", path.display()))
+    durable::write_private(path, bytes).with_context(|| format!("cannot write {}; no data was changed", path.display()))
 }
 
 /// Lets an output replace only an empty file or one of its own kind, so that a mistyped path destroys nothing.
@@ -149,7 +150,16 @@ fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
+
+    #[test]
+    fn only_its_owner_can_read_an_output() {
+        let dir = tempfile::tempdir().unwrap();
+        write(&dir.path().join("plan"), b"users").unwrap();
+        assert_eq!(dir.path().join("plan").metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    }
 
     #[test]
     fn a_time_is_a_timestamp_or_a_date_but_not_a_plain_unix_time() {
