@@ -13,7 +13,7 @@ const MAX_PER_ADDRESS: usize = 10;
 const MAX_TEXT_BYTES: usize = 256;
 
 /// An event that is not in the catalog. Its fields mean the same as those of the catalog's events.
-#[derive(Debug, PartialEq)]
+#[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct LocalEvent {
     pub address: Option<IpAddr>,
@@ -40,10 +40,7 @@ pub struct LocalEvents(Mutex<Batch>);
 impl LocalEvents {
     /// Records that `port` refused the credentials of a caller that claimed to be `user`. `why` must quote no secret.
     pub fn failed_login(&self, port: &str, remote: Option<SocketAddr>, user: &str, why: &str) {
-        let cut = |text: &str| text[..text.floor_char_boundary(MAX_TEXT_BYTES)].to_owned();
-        // The rest of an error message is advice for the caller.
-        let details = cut(why.split("; nothing was changed").next().unwrap_or(why));
-        let address = remote.map(|remote| remote.ip());
+        let (address, details) = (remote.map(|remote| remote.ip()), cause(why));
         self.record(LocalEvent { address, action: "login-failed", actor: cut(user), subject: port.into(), details });
     }
 
@@ -63,4 +60,13 @@ impl LocalEvents {
     pub fn take(&self) -> Batch {
         std::mem::take(&mut self.0.lock())
     }
+}
+
+/// The start of an error message. The rest is advice for the caller.
+pub(crate) fn cause(message: &str) -> String {
+    cut(message.split("; nothing was changed").next().unwrap_or(message))
+}
+
+fn cut(text: &str) -> String {
+    text[..text.floor_char_boundary(MAX_TEXT_BYTES)].to_owned()
 }

@@ -1,6 +1,6 @@
 //! The state that all ports of a node share.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use drover_kv::Reason;
@@ -32,7 +32,10 @@ impl Ingress {
     /// Creates the ingress of a node that may hold `inflight_bytes` of requests and responses.
     pub fn new(metrics: Arc<Metrics>, authority: Arc<Authority>, inflight_bytes: usize) -> Arc<Self> {
         let (front, activity, events, watches) = Default::default();
-        Arc::new(Self { metrics, budget: Budget::new(inflight_bytes), authority, front, activity, events, watches })
+        Arc::new_cyclic(|ingress| {
+            authority.audit_in(Weak::clone(ingress));
+            Self { metrics, budget: Budget::new(inflight_bytes), authority, front, activity, events, watches }
+        })
     }
 
     /// Starts to record the commands of the native API and of the `served` protocols, each given with its keyspace. The slow

@@ -34,6 +34,7 @@
 mod activity;
 #[doc(hidden)]
 pub mod audit;
+mod auditor;
 mod auth;
 pub mod budget;
 mod describe;

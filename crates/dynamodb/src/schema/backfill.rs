@@ -91,5 +91,5 @@ pub(super) fn completion(filled: Table) -> Change {
         table.ttl.is_changing = false;
         Ok(Effect::Schema)
     };
-    Change { name, edit: Arc::new(edit), waited: None }
+    Change { name, edit: Arc::new(edit), waited: None, audited: None }
 }

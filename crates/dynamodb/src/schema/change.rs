@@ -30,11 +30,15 @@ pub(super) struct Change {
     pub edit: Arc<Edit>,
     /// The id of the suspension that this change is waiting out, and a timestamp after all leases were granted.
     pub waited: Option<(u64, Timestamp)>,
+    /// What the audit log has recorded of this change.
+    pub audited: Option<String>,
 }
 
 pub(super) enum Attempt {
     Applied(Box<Table>, Effect),
     Suspended(u64),
+    /// Nothing was changed, because the audit log needs this description first.
+    Unaudited(String),
     Refused(Error),
 }
 
@@ -46,6 +50,11 @@ impl Change {
                 match db.store.run_one(session, job).await?.output {
                     Attempt::Applied(table, effect) => return Ok((*table, effect)),
                     Attempt::Refused(error) => return Err(error),
+                    Attempt::Unaudited(what) => {
+                        session.audit_setting("update-table", format!("table {}: {what}", self.name)).await?;
+                        self.audited = Some(what);
+                        continue;
+                    }
                     Attempt::Suspended(id) if self.waited.is_some_and(|(waited, _)| waited == id) => {}
                     Attempt::Suspended(id) => self.waited = Some((id, session.next_timestamp(None).await?)),
                 }
@@ -66,6 +75,9 @@ impl Change {
             Ok(effect) => effect,
             Err(error) => return Ok(Attempt::Refused(error)),
         };
+        if let Some(what) = changed_safeguards(&current, &table).filter(|what| self.audited.as_ref() != Some(what)) {
+            return Ok(Attempt::Unaudited(what));
+        }
         let has_waited = |(id, since)| current.suspension == Some(id) && lease::end_of(since) < txn.now();
         match effect {
             Effect::Settings => store(txn, &table).await?,
@@ -92,6 +104,21 @@ impl Command<Attempt> for Change {
     fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::node::Result<Attempt>> {
         Box::pin(self.attempt(txn))
     }
+}
+
+/// Describes the changes to the settings that protect a table's items or delete them.
+fn changed_safeguards(old: &Table, new: &Table) -> Option<String> {
+    let (before, after) = (&old.protections, &new.protections);
+    let settings = [
+        ("deletion protection", old.is_protected != new.is_protected, new.is_protected),
+        ("time to live", old.ttl.attribute != new.ttl.attribute, new.ttl.attribute.is_some()),
+        ("policy", before.policy != after.policy, after.policy.is_some()),
+        ("encryption", before.kms_key != after.kms_key, after.kms_key.is_some()),
+        ("point-in-time recovery", before.recovery_days != after.recovery_days, after.recovery_days.is_some()),
+    ];
+    let changed = settings.into_iter().filter(|(_, has_changed, _)| *has_changed);
+    let changed = changed.map(|(name, _, is_on)| format!("{name} {}", if is_on { "set" } else { "removed" }));
+    changed.reduce(|all, one| format!("{all}, {one}"))
 }
 
 async fn suspend(txn: &mut Txn, mut table: Table) -> drover_adapter::node::Result<Attempt> {

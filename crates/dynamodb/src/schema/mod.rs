@@ -51,7 +51,7 @@ pub(crate) async fn alter(
     name: &str,
     edit: impl Fn(&mut Table) -> Result<Effect> + Send + Sync + 'static,
 ) -> Result<Table> {
-    let mut change = Change { name: name.into(), edit: Arc::new(edit), waited: None };
+    let mut change = Change { name: name.into(), edit: Arc::new(edit), waited: None, audited: None };
     let (table, effect) = change.drive(db, &call.session).await?;
     if effect != Effect::Schema || !table.needs_backfill() {
         return Ok(table);

@@ -31,7 +31,7 @@ fn change(effect: Effect, edit: fn(&mut Table)) -> Change {
         edit(table);
         Ok(effect)
     };
-    Change { name: "tab".into(), edit: Arc::new(edit), waited: None }
+    Change { name: "tab".into(), edit: Arc::new(edit), waited: None, audited: None }
 }
 
 fn add_index(table: &mut Table) {
@@ -66,7 +66,14 @@ impl Keyspace {
 
     /// Makes one attempt, and returns whether the change was applied.
     fn attempt(&mut self, change: &mut Change) -> bool {
-        let Attempt::Suspended(id) = ready(change.run(&mut self.0)) else { return true };
+        let id = match ready(change.run(&mut self.0)) {
+            Attempt::Suspended(id) => id,
+            Attempt::Unaudited(what) => {
+                change.audited = Some(what);
+                return self.attempt(change);
+            }
+            Attempt::Applied(..) | Attempt::Refused(_) => return true,
+        };
         change.waited = change.waited.filter(|(waited, _)| *waited == id).or(Some((id, self.0.now())));
         false
     }

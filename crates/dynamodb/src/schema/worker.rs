@@ -102,7 +102,9 @@ async fn finish(db: &Database, name: &str) -> Result<()> {
         table.suspension = None;
         Ok(Effect::Settings)
     };
-    Change { name: name.into(), edit: Arc::new(resume_leases), waited: None }.drive(db, &session).await?;
+    Change { name: name.into(), edit: Arc::new(resume_leases), waited: None, audited: None }
+        .drive(db, &session)
+        .await?;
     let mut step = Step::first(name);
     loop {
         let started = Instant::now();

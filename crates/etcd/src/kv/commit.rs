@@ -48,8 +48,8 @@ pub(super) struct Evaluated<'a> {
 /// Txn again, because the compares may have seen the lease's keys.
 pub(super) struct ClosedLease(pub i64);
 
-/// Reads the keys that a Txn compares or writes, chooses its branches, and computes its mutations. Fails if a deleted
-/// range has more than `max_rows` keys.
+/// Reads the keys that a Txn compares or writes, chooses its branches, and computes its mutations. Audits a deleted
+/// range, or fails if it has more than `max_rows` keys.
 pub(super) async fn evaluate<'a>(
     view: View<'_>,
     request: &'a pb::TxnRequest,
@@ -89,6 +89,7 @@ pub(super) async fn evaluate<'a>(
             past.push(super::range::read(view.rewind(range.revision).await?, range, &[]).await?);
         }
     }
+    super::audit::range_deletes(view.call, access, &path, &rows).await?;
     Ok(Ok(Evaluated { plan: Plan { path, rows, past, writes: !mutations.is_empty() }, reads, mutations }))
 }
 

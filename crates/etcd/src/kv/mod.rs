@@ -9,6 +9,7 @@
 //! | check both branches, and collect the rights that they need | `validate` (pure) |
 //! | evaluate the compares, which selects the operations | `path` (pure) |
 //! | apply those to the rows that were read | `state` (pure) |
+//! | record the deletion of a range in the audit log | `audit` |
 //! | read and commit, again after a conflict | `commit`; `one_key` with a compare-and-set; `large` in chunks |
 //! | apply them again at the commit's revision, and read the ranges | `respond` |
 //!
@@ -25,6 +26,7 @@
 //! - An error after the commit is reported as an unknown outcome.
 
 mod atomic;
+mod audit;
 mod commit;
 mod compact;
 mod counts;

@@ -1,6 +1,7 @@
 //! Checks a request without reading anything, and finds the keys that any of its branches may touch.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use drover_etcdtypes::row::{stored_key, stored_range};
@@ -26,6 +27,8 @@ pub(super) struct Access {
     pub leases: Vec<i64>,
     pub compares_values: bool,
     pub deletes_range: bool,
+    /// Whether an attempt has recorded that deletion in the audit log.
+    pub is_audited: AtomicBool,
     /// Whether anything names a range or a past revision.
     is_wide: bool,
     operations: usize,

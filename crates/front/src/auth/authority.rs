@@ -1,7 +1,7 @@
 //! Keeps a node's policy current, and identifies callers.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use drover_coordinator::Coordinator;
@@ -22,6 +22,7 @@ use super::operation::Operation;
 use super::policy::{Policy, Principal, Proof};
 use super::source::{self, Reading};
 use super::usage::Usage;
+use crate::Ingress;
 
 /// The name that operators use in `log.filter`.
 pub(super) const LOG_TARGET: &str = "drover_server::auth::authority";
@@ -57,6 +58,11 @@ impl Authority {
     /// Whether every caller must authenticate.
     pub fn enforces(&self) -> bool {
         self.enforces
+    }
+
+    /// Audits each later denial.
+    pub(crate) fn audit_in(&self, ingress: Weak<Ingress>) {
+        self.denials.ingress.get_or_init(|| ingress);
     }
 
     /// Polls the catalog until `stop`, if the authority enforces.

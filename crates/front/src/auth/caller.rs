@@ -161,13 +161,13 @@ impl Caller {
         {
             return Err(unproven());
         }
-        self.check(footprint, |_| ()).inspect_err(|error| self.record(error))
+        self.check(footprint, |_| ()).inspect_err(|error| self.record(footprint, error))
     }
 
     /// Checks with the policy at hand that the caller may still do `footprint`.
     pub(crate) fn recheck(&self, footprint: Footprint<'_>) -> Result<(), Error> {
         let footprint = self.confine(footprint)?;
-        self.check(footprint, |_| ()).inspect_err(|error| self.record(error))
+        self.check(footprint, |_| ()).inspect_err(|error| self.record(footprint, error))
     }
 
     /// Counts the caller's token as in use for as long as the caller exists, even if its connection is idle.
@@ -177,10 +177,13 @@ impl Caller {
         }
     }
 
-    fn record(&self, error: &Error) {
+    fn record(&self, footprint: Footprint<'_>, error: &Error) {
         if let Some((known, authority)) = self.enforced() {
             authority.note_use(&known.principal);
             authority.denials.record(error, known.remote);
+            if error.is_permission_denied() {
+                authority.denials.audit(known.principal.name(), footprint, error, known.remote);
+            }
         }
     }
 

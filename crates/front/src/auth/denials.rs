@@ -1,13 +1,18 @@
-//! Counts denials, and logs them at a bounded rate.
+//! Counts denials, and logs and audits them at a bounded rate.
 
 use std::net::SocketAddr;
-use std::sync::OnceLock;
+use std::sync::{OnceLock, Weak};
 use std::time::Duration;
 
 use drover_kv::node::Error;
+use drover_tls::Throttle;
 use parking_lot::Mutex;
 use prometheus::IntCounterVec;
 use tokio::time::Instant;
+
+use super::footprint::Footprint;
+use crate::Ingress;
+use crate::audit::{LocalEvent, cause};
 
 /// The name that operators use in `log.filter`.
 const LOG_TARGET: &str = "drover_server::auth::denials";
@@ -20,6 +25,9 @@ pub(super) struct Denials {
     /// Each kind has its own limit, so that callers without credentials cannot hide the denials of users.
     unauthenticated: Mutex<RateLimit>,
     permission_denied: Mutex<RateLimit>,
+    pub ingress: OnceLock<Weak<Ingress>>,
+    /// Limits the denials in the cluster's audit log, where any user could otherwise displace other events.
+    audited: Throttle,
 }
 
 impl Denials {
@@ -38,6 +46,17 @@ impl Denials {
         let limit = if error.is_unauthenticated() { &self.unauthenticated } else { &self.permission_denied };
         let Some(skipped) = limit.lock().admit(Instant::now()) else { return };
         tracing::info!(target: LOG_TARGET, remote = remote.map(tracing::field::display), %error, skipped, "request denied");
+    }
+
+    /// Audits that `user` lacks the right to do `footprint`. An attempt to change who has access goes to the cluster's
+    /// audit log. Other denials, and those over the limit, go only to the node's audit file.
+    pub(super) fn audit(&self, user: &str, footprint: Footprint<'_>, error: &Error, remote: Option<SocketAddr>) {
+        let Some(ingress) = self.ingress.get().and_then(Weak::upgrade) else { return };
+        let (subject, address) = (cause(&error.message), remote.map(|remote| remote.ip()));
+        let is_logged = matches!(footprint, Footprint::Operation(operation) if operation.controls_access())
+            && self.audited.allows(subject.clone(), Instant::now().into_std());
+        let event = LocalEvent { address, action: "denied", actor: user.to_owned(), subject, details: String::new() };
+        if is_logged { ingress.audit_later(event) } else { ingress.events().record(event) }
     }
 }
 

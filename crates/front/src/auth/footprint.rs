@@ -97,9 +97,14 @@ impl Right<'_> {
         if self.sets.iter().any(|set| set.covers(interval)) || self.is_served && INTERNAL_ROWS.covers(interval) {
             return Ok(());
         }
-        let end = interval.end().as_key().map_or("the end".to_owned(), |end| quote(end));
-        Err(format!("{} every key from {} to {end}", self.verb, quote(interval.start())))
+        Err(format!("{} every key {}", self.verb, quote_range(interval)))
     }
+}
+
+/// Completes "the keys".
+pub(crate) fn quote_range(interval: &Interval) -> String {
+    let end = interval.end().as_key().map_or("the end".to_owned(), |end| quote(end));
+    format!("from {} to {end}", quote(interval.start()))
 }
 
 fn quote(key: &[u8]) -> String {

@@ -39,6 +39,6 @@ pub use authority::Authority;
 pub use caller::{Caller, Identity};
 pub use credentials::Credentials;
 pub(crate) use delegation::Delegation;
-pub(crate) use footprint::Footprint;
+pub(crate) use footprint::{Footprint, quote_range};
 pub use operation::{Operation, Privilege};
 pub use permissions::Permissions;

@@ -40,6 +40,11 @@ impl Operation {
         self.any_of.is_some()
     }
 
+    /// Whether only administrators or nodes, who decide who has access, may run it.
+    pub(super) fn controls_access(self) -> bool {
+        self.any_of.is_some_and(|any_of| any_of.iter().all(|one| matches!(one, Privilege::Admin | Privilege::Node)))
+    }
+
     /// The error completes "the user may not".
     pub(super) fn check(self, permissions: &Permissions) -> Result<(), String> {
         let lacking = self.any_of.filter(|any_of| !any_of.iter().any(|privilege| permissions.has(*privilege)));

@@ -1,12 +1,16 @@
-//! Audits what a port's client does to a whole table, queue, bucket or database, or to a setting of the cluster.
+//! Audits a client's request that changes data which it does not name key by key, or a setting that protects data.
 
-use drover_catalog::RequestId;
-use drover_catalog::node::{Audit, Operation};
+use std::time::Duration;
+
+use drover_keys::{Interval, KeyspaceId};
 use drover_kv::node::Error;
 use futures::future::BoxFuture;
 
 use super::Session;
 use crate::audit::LocalEvent;
+use crate::auth::quote_range;
+
+const DELETES: &str = "a client deletes data; see `drover revert --to`";
 
 impl Session {
     /// Records that the caller is about to delete `subject`. Call it after checking the request and before deleting
@@ -15,26 +19,46 @@ impl Session {
     /// # Errors
     /// If the catalog is unavailable. Definite, and the deletion must not start.
     pub fn audit_deletion(&self, action: &'static str, subject: String) -> BoxFuture<'_, Result<(), Error>> {
-        self.audit(action, subject, "a client deletes data; see `drover revert --to`")
+        Box::pin(self.audit(action, subject, DELETES, None))
+    }
+
+    /// Like [`Session::audit_deletion`], for a request that deletes or overwrites the range `keys`.
+    #[doc(hidden)]
+    pub fn audit_range<'a>(
+        &'a self,
+        action: &'static str,
+        keyspace: KeyspaceId,
+        keys: &'a Interval,
+        timeout: Option<Duration>,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let name = match self.front()?.coordinator().routes().current().keyspaces().get(keyspace.0) {
+                Some(found) => found.name.clone(),
+                None if keyspace == KeyspaceId::DEFAULT => "default".to_owned(),
+                None => keyspace.0.to_string(),
+            };
+            self.audit(action, format!("keyspace {name}: keys {}", quote_range(keys)), DELETES, timeout).await
+        })
     }
 
     /// Like [`Session::audit_deletion`], for a change of a setting. `subject` names the setting and its new value.
     pub fn audit_setting(&self, action: &'static str, subject: String) -> BoxFuture<'_, Result<(), Error>> {
-        self.audit(action, subject, "a client changes a setting")
+        Box::pin(self.audit(action, subject, "a client changes a setting", None))
     }
 
-    fn audit(&self, action: &'static str, subject: String, message: &'static str) -> BoxFuture<'_, Result<(), Error>> {
-        let record = async move {
-            let (front, to) = (self.front()?, self.next_timestamp(None).await?);
+    async fn audit(
+        &self,
+        action: &'static str,
+        subject: String,
+        message: &'static str,
+        timeout: Option<Duration>,
+    ) -> Result<(), Error> {
+        let record = async {
+            let (deadline, to) = (self.front()?.deadline(0, timeout), self.next_timestamp(timeout).await?);
             let (actor, details) = (self.caller.name().unwrap_or("unnamed").to_owned(), format!("at {to}"));
             tracing::info!(user = actor, action, subject, %to, "{message}");
-            if !front.has_version(Audit::SINCE).await? {
-                self.memory.ingress().events().record(LocalEvent { address: None, action, actor, subject, details });
-                return Ok(());
-            }
-            let audit = Operation::Audit(Audit { action: action.to_owned(), subject, details });
-            front.run_catalog(RequestId::default(), actor, audit, front.deadline(0, None)).await.map(drop)
+            self.memory.ingress().audit(LocalEvent { address: None, action, actor, subject, details }, deadline).await
         };
-        Box::pin(async move { record.await.map_err(|error: Error| self.caller.redact(error.for_read())) })
+        record.await.map_err(|error: Error| self.caller.redact(error.for_read()))
     }
 }

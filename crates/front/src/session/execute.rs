@@ -12,7 +12,7 @@ use super::Session;
 use crate::Received;
 use crate::auth::Footprint;
 use crate::budget::{Charge, Reservation, SMALL_BYTES};
-use crate::describe::{Description, describe};
+use crate::describe::{Description, Keys, describe};
 use crate::node::{Answer, Request};
 use crate::trace::{self, Phase};
 
@@ -77,6 +77,9 @@ impl Session {
         let front = self.front()?;
         let deadline = front.deadline_of(&request, timeout);
         let renewal = super::quota::renewal(&request);
+        // A protocol deletes a range only to free the rows of an object that is already gone.
+        let starts_range_delete =
+            matches!(request.inner(), Request::DeleteRange { cursor: None, .. }) && self.caller.binding().is_none();
         let Description { name, keyspace, keys, value_bytes, disk, response, id } = describe(&mut request)?;
         trace::request(name, keyspace, keys.first());
         let received = received.map_or_else(|| self.memory.receive(KEY_BYTES + keys.bytes() + value_bytes), Ok)?;
@@ -92,7 +95,13 @@ impl Session {
 
         let _span = trace::span(if disk == DiskUse::Negligible { Phase::Reads } else { Phase::Commit });
         let timer = front.metrics().requests.start(name);
-        let admitted = self.admit_to_groups(keyspace, keys, disk, is_renewal);
+        let admitted = match (self.admit_to_groups(keyspace, keys, disk, is_renewal), keys) {
+            (Ok(disk), Keys::ReadWriteRange(range)) if starts_range_delete => {
+                let timeout = deadline.saturating_duration_since(Instant::now());
+                self.audit_range("delete-range", keyspace, range, Some(timeout)).await.map(|()| disk)
+            }
+            (admitted, _) => admitted,
+        };
         let result = match (admitted.and_then(|disk| Ok((disk, self.charge_keys(keys.count(), &received)?))), response)
         {
             (Err(error), _) => Err(error),

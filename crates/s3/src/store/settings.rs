@@ -27,6 +27,10 @@ impl Storage {
     pub async fn change_settings(&self, user: &Session, name: &str, change: Change, frees: bool) -> Result<()> {
         keys::check_bucket(name)?;
         self.check(user, &[], &[keys::objects(name)]).await?;
+        if let Some(setting) = change.describe_access() {
+            self.head_bucket(user, name).await?;
+            user.audit_setting("update-bucket", format!("bucket {name}: {setting}")).await?;
+        }
         let (rows, arguments) = (vec![keys::bucket(name)], (name.to_owned(), change, frees));
         self.run(user, rows, arguments, |txn, (name, change, frees)| {
             if *frees {
@@ -49,6 +53,24 @@ impl Storage {
 }
 
 impl Change {
+    /// The new value for the audit log, if the setting concerns access to the bucket.
+    fn describe_access(&self) -> Option<String> {
+        Some(match self {
+            Self::Tags(_) => return None,
+            Self::All(_) => "all settings".to_owned(),
+            Self::Cors(rules) if rules.is_empty() => "no CORS rules".to_owned(),
+            Self::Cors(rules) => {
+                let rule = |rule: &CorsRule| format!("{} from {}", rule.methods.join(","), rule.origins.join(","));
+                format!("CORS allows {}", Vec::from_iter(rules.iter().map(rule)).join("; "))
+            }
+            Self::AccessBlock(None) => "no public access block".to_owned(),
+            Self::AccessBlock(Some(off)) if off.is_empty() => "public access block".to_owned(),
+            Self::AccessBlock(Some(off)) => format!("public access block without {}", off.join(", ")),
+            Self::OwnershipDeleted(true) => "no ownership controls".to_owned(),
+            Self::OwnershipDeleted(false) => "ownership controls".to_owned(),
+        })
+    }
+
     pub async fn apply(&self, txn: &mut Txn, name: &str) -> Result<()> {
         let mut bucket: Bucket = load(txn, &keys::bucket(name)).await?.ok_or(Error::NoSuchBucket)?;
         let mut settings = bucket.settings.take().unwrap_or_default();

@@ -119,17 +119,24 @@ impl Driver {
         Ok(Self { store: Arc::clone(store), request, queue, user, actor, stopping: CancellationToken::new() })
     }
 
-    /// Audits a deletion or a purge, unless it is refused.
+    /// Audits a deletion, a purge or a change of attributes, unless the user is denied or the queue is absent.
     async fn audit(&self) -> Result<()> {
         let (action, name) = match (self.request.operation.name, &self.queue) {
             ("DeleteQueue", Some(name)) => ("delete-queue", name),
             ("PurgeQueue", Some(name)) => ("purge-queue", name),
+            ("SetQueueAttributes", Some(name)) => ("update-queue", name),
             _ => return Ok(()),
         };
         self.authorize().await?;
         let node = self.store.attachment().background();
         Box::pin(self.store.get(&node, rows::meta_key(name))).await?.ok_or_else(crate::error::no_queue)?;
-        Ok(self.user.audit_deletion(action, format!("queue {}", name.as_str())).await?)
+        let subject = format!("queue {}", name.as_str());
+        if action != "update-queue" {
+            return Ok(self.user.audit_deletion(action, subject).await?);
+        }
+        let attributes = self.request.params().string_map("Attributes")?.unwrap_or_default();
+        let names = Vec::from_iter(attributes.iter().map(|(name, _)| *name)).join(", ");
+        Ok(self.user.audit_setting(action, format!("{subject}: {names}")).await?)
     }
 
     /// A receive that may have failed because of its dead-letter queue runs once more, without that queue.

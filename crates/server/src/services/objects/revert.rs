@@ -45,6 +45,9 @@ impl ObjectsService {
             let advice = "choose a later --to, as `drover history` shows one, or restore a backup under another name and pass --from-keyspace";
             return Err(refuse(format!("keyspace {from} {why} after {}", old.snapshot.at), advice));
         }
+        if !request.dry_run && request.cursor.is_empty() {
+            session.audit_range("revert", target.snapshot.attachment.id(), &new_names, None).await?;
+        }
         let revert = Revert::new(old.snapshot.clone(), target.snapshot.clone(), names, &request);
         let key = target.rows(&new_names)?.start().clone();
         let first = Row { session, keyspace: revert.target.attachment.id(), key };

@@ -1,0 +1,69 @@
+//! Adds the events that a node reports to the cluster's audit log.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use drover_catalog::RequestId;
+use drover_catalog::node::{Audit, Operation};
+use drover_kv::node::Error;
+
+use crate::audit::LocalEvent;
+use crate::{Front, Ingress};
+
+/// A subject can quote a request, and every replica of the catalog keeps thousands of them in memory.
+const MAX_SUBJECT_BYTES: usize = 384;
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+impl Ingress {
+    /// Adds `event` to the audit log, or only to this node's audit file if the cluster version is too low. Its details
+    /// must be unique.
+    pub(crate) async fn audit(&self, mut event: LocalEvent, deadline: Instant) -> Result<(), Error> {
+        event.subject.truncate(event.subject.floor_char_boundary(MAX_SUBJECT_BYTES));
+        let front = self.front()?;
+        if !front.has_version(Audit::SINCE).await? {
+            self.events().record(event);
+            return Ok(());
+        }
+        let LocalEvent { action, actor, subject, details, .. } = event;
+        let audit = Operation::Audit(Audit { action: action.to_owned(), subject, details });
+        front.run_catalog(RequestId::default(), actor, audit, deadline).await.map(drop)
+    }
+
+    /// Records a change that the node has found in its own files. It neither waits nor needs a quorum.
+    #[doc(hidden)]
+    pub fn audit_node_change(self: &Arc<Self>, action: &'static str, subject: String) {
+        tracing::info!(action, subject, "the node's security state has changed");
+        self.audit_later(LocalEvent { address: None, action, actor: "node".into(), subject, details: String::new() });
+    }
+
+    /// Adds `event` to the audit log in the background. The caller must bound how often it does that.
+    pub(crate) fn audit_later(self: &Arc<Self>, event: LocalEvent) {
+        let ingress = Arc::clone(self);
+        tokio::spawn(async move {
+            let front = ingress.front.wait().await;
+            let mut details = None;
+            let mut result = ingress.attempt(front, &event, &mut details).await;
+            // The node may stop before the catalog returns, so the audit file gets the event now.
+            if result.is_err() {
+                ingress.events().record(event.clone());
+            }
+            while result.is_err() && !front.is_draining() {
+                tokio::time::sleep(RETRY_DELAY).await;
+                result = ingress.attempt(front, &event, &mut details).await;
+            }
+        });
+    }
+
+    /// Keeps the `details` for the next attempt, because the catalog recognizes a retry by them.
+    async fn attempt(&self, front: &Front, event: &LocalEvent, details: &mut Option<String>) -> Result<(), Error> {
+        let deadline = front.deadline(0, None);
+        let details = match details {
+            Some(details) => details,
+            None => {
+                let from = event.address.map(|address| format!(" from {address}")).unwrap_or_default();
+                details.insert(format!("at {}{from}", front.coordinator().next_timestamp(deadline).await?))
+            }
+        };
+        self.audit(LocalEvent { details: details.clone(), ..event.clone() }, deadline).await
+    }
+}
