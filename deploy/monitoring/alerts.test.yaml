@@ -318,7 +318,7 @@ tests:
         eval_time: 20m
         exp_alerts:
           - exp_labels: {severity: warning, job: drover, instance: a}
-            exp_annotations: {summary: "a cannot use its certificate files and would not restart. See drover status."}
+            exp_annotations: {summary: "a cannot use its certificate files, or its ca.crl lacks a revocation. See drover status."}
 
   - interval: 1m
     input_series:

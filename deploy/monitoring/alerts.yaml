@@ -179,7 +179,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot use its certificate files and would not restart. See drover status."
+          summary: "{{ $labels.instance }} cannot use its certificate files, or its ca.crl lacks a revocation. See drover status."
 
       - alert: DroverPortDown
         expr: max by (job, protocol) (drover_port_ready) == 0

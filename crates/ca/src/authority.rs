@@ -92,7 +92,7 @@ impl Authority {
         let has_lists = !RevocationList::read(&self.revocations(), &retired)?.is_empty();
         retired.retain(|other| *other != ca);
         commit([Staged::certificates(&self.bundle, [&*ca.der])?], Existing::Replace)?;
-        if has_lists { self.write_list(&[], &retired) } else { Ok(()) }
+        if has_lists { self.write_list(&[], &[], &retired) } else { Ok(()) }
     }
 
     /// Whether the chain in the file at `path` names the signing CA as an issuer. Signatures are not checked.

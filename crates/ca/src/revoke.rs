@@ -1,4 +1,4 @@
-//! Maintains `ca.crl`. The file is the only record of what was revoked, so each new list extends the last one.
+//! Maintains `ca.crl`. The file is the CA's only record of what it has revoked, so each new list starts from the last one.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use drover_tls::pem::Pem;
-use drover_tls::{Certificate, FileError, Files, RevocationList};
+use drover_tls::{Certificate, FileError, Files, RevocationList, Serial};
 use rcgen::{CertificateRevocationListParams, Issuer, KeyIdMethod, RevokedCertParams};
 use x509_parser::num_bigint::BigUint;
 use x509_parser::prelude::{ParsedExtension, X509Certificate, parse_x509_certificate};
@@ -41,12 +41,34 @@ impl Authority {
             Err(FileError::new(path, problem))
         };
         let certificates = files.iter().map(issued).collect::<Result<Vec<_>, _>>()?;
-        self.write_list(&certificates, &[])?;
+        self.revoke_serials(&Vec::from_iter(certificates.iter().map(|one| Serial(one.serial.clone()))))?;
         Ok(certificates)
     }
 
-    /// Signs the CA's list again with the `added` certificates. The lists of other CAs stay, unless they are `retired`.
-    pub(crate) fn write_list(&self, added: &[Certificate], retired: &[Certificate]) -> Result<(), FileError> {
+    /// Adds serial numbers to the signing CA's list.
+    ///
+    /// # Errors
+    /// If a file is unusable or cannot be written. Nothing is revoked then.
+    pub fn revoke_serials(&self, serials: &[Serial]) -> Result<(), FileError> {
+        self.write_list(serials, &[], &[])
+    }
+
+    /// Removes serial numbers from the signing CA's list.
+    ///
+    /// # Errors
+    /// If the list lacks one, or a file is unusable or cannot be written. Nothing is changed then.
+    pub fn unrevoke(&self, serials: &[Serial]) -> Result<(), FileError> {
+        self.write_list(&[], serials, &[])
+    }
+
+    /// Signs the CA's list again, with the `added` certificates and without the `removed` ones. The lists of other CAs
+    /// stay, unless they are `retired`.
+    pub(crate) fn write_list(
+        &self,
+        added: &[Serial],
+        removed: &[Serial],
+        retired: &[Certificate],
+    ) -> Result<(), FileError> {
         // Of two concurrent commands, the later one would otherwise drop the other's entries.
         let _lock = File::open(&self.dir)
             .and_then(|dir| dir.lock().map(|()| dir))
@@ -59,8 +81,13 @@ impl Authority {
         others.retain(|list| !retired.iter().any(|old| is_of(list, old)));
 
         let number = own.iter().map(|list| BigUint::from_bytes_be(&list.number)).max().unwrap_or_default() + 1_u8;
-        let mut revoked: BTreeMap<_, _> = added.iter().map(|one| (one.serial.clone(), now)).collect();
+        let mut revoked: BTreeMap<_, _> = added.iter().map(|one| (one.0.clone(), now)).collect();
         revoked.extend(own.into_iter().flat_map(|list| list.revoked));
+        if let Some(serial) = removed.iter().find(|one| !revoked.contains_key(&one.0)) {
+            let advice = "nothing was changed. If another CA issued it, pass that CA's key with --ca-key";
+            return Err(FileError::new(&path, format!("does not list serial number {serial}; {advice}")));
+        }
+        revoked.retain(|serial, _| removed.iter().all(|one| one.0 != *serial));
         let validity = valid_for(ca.validity.not_after.duration_since(now).unwrap_or_default().max(MIN_LIFETIME));
         let params = CertificateRevocationListParams {
             this_update: validity.not_before.into(),

@@ -16,6 +16,7 @@
 //! keyspaces       the last known keyspaces, for a recovery (format in `keyspaces.rs`)
 //! scrub           the progress of background verification (see the server's `node/scrub.rs`)
 //! audit-cursor    the last event in the audit file (see the server's `node/audit/`)
+//! revocations, unrevoke.<serial>  the revoked certificates, and requests to withdraw one (see the server's `tls/record.rs`)
 //! ports           the optional ports of the last start, one name per line
 //! promise         the longest lease that local voters may have granted, in milliseconds
 //! replicas        the replicas that this node holds (format in `replicas.rs`)

@@ -31,7 +31,7 @@ impl TlsMetrics {
     }
 
     pub fn observe(&self, summary: &Summary) {
-        self.reload_failing.set((!summary.problems.is_empty()).into());
+        self.reload_failing.set((!summary.problems.is_empty() || !summary.unlisted.is_empty()).into());
         for (file, validity) in
             summary.chain.map(|chain| ("node.crt", chain)).into_iter().chain([("ca.crt", summary.ca)])
         {

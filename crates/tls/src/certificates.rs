@@ -3,19 +3,22 @@
 //! Polling compares contents, because times and inodes do not show every way to replace a file. The CAs, their
 //! revocation lists and the pair reload separately, so that one broken file cannot delay a change to another.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use rustls::pki_types::UnixTime;
+use tokio::sync::Notify;
 
 use crate::files::Contents;
 use crate::identity::{Identity, first_to_expire};
 use crate::pem::Pem;
+use crate::revocations::Revocations;
 use crate::stream::Peer;
 use crate::trust::{Side, Trust};
-use crate::{Certificate, ClusterKey, FileError, Files, Throttle, Validity};
+use crate::{Certificate, ClusterKey, FileError, Files, Revocation, Throttle, Validity};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long changed files must stay the same. A partly written bundle may look like one without its last CA.
@@ -28,6 +31,7 @@ pub struct Certificates {
     current: Mutex<Current>,
     /// The files as last seen. Locked throughout a reload.
     seen: Mutex<Contents>,
+    reloaded: Notify,
     /// The other sides of the open connections.
     pub(crate) peers: Mutex<Vec<Peer>>,
     pub(crate) dial_failures: Throttle,
@@ -54,8 +58,11 @@ impl Current {
         trust.revocations = revocations;
         self.problems.extend(problem);
         if trust.authorities != old.authorities || trust.revocations != old.revocations {
-            let revoked: usize = trust.revocations.lists.iter().map(|list| list.revoked.len()).sum();
+            let (revoked, unlisted) = (trust.revocations.count, trust.revocations.unlisted.len());
             tracing::info!(count = trust.authorities.len(), revoked, "reloaded the trusted CAs and their revocations");
+            if unlisted > 0 {
+                tracing::warn!(unlisted, "the revocation lists lack earlier revocations, which stay in force");
+            }
             self.trust = Arc::new(trust);
         }
     }
@@ -83,6 +90,13 @@ pub struct Summary {
     pub ca_above_issuer: Option<String>,
     /// A fingerprint of the revoked certificates, or empty if there are none.
     pub revocations_id: String,
+    /// The number of certificates in that fingerprint.
+    pub revocations: usize,
+    /// The revocations that are in force although the file of lists lacks them.
+    #[doc(hidden)]
+    pub unlisted: Vec<Revocation>,
+    /// The trusted CAs.
+    pub authorities: Vec<Certificate>,
     /// Why a revoked certificate may still pass. Each continues a sentence about the file of lists.
     pub revocation_warnings: Vec<String>,
     /// Why files on disk are not in use.
@@ -133,6 +147,7 @@ impl Certificates {
             is_node,
             current: Mutex::new(current),
             seen: Mutex::new(contents),
+            reloaded: Notify::new(),
             peers: Mutex::default(),
             dial_failures: Throttle::default(),
         });
@@ -149,6 +164,9 @@ impl Certificates {
             chain: identity.map(|identity| identity.validity()),
             ca: first_to_expire(&trust.authorities),
             revocations_id: trust.revocations.id.clone(),
+            revocations: trust.revocations.count,
+            unlisted: trust.revocations.unlisted.clone(),
+            authorities: trust.authorities.clone(),
             revocation_warnings: trust.revocations.warnings(&trust.authorities, SystemTime::now()),
             problems,
         }
@@ -167,6 +185,29 @@ impl Certificates {
     /// A node's cluster key, if it has one.
     pub fn cluster_key(&self) -> Option<Arc<ClusterKey>> {
         self.current.lock().cluster_key.clone()
+    }
+
+    /// Every certificate that is refused as revoked.
+    #[doc(hidden)]
+    pub fn revocations(&self) -> Arc<BTreeSet<Revocation>> {
+        Arc::clone(&self.current.lock().trust.revocations.all)
+    }
+
+    /// Adds or withdraws revocations. Those that the file of lists has stay in force. Blocks during a reload.
+    #[doc(hidden)]
+    pub fn change_revocations(&self, change: impl FnOnce(&mut BTreeSet<Revocation>)) {
+        let _seen = self.seen.lock();
+        let mut trust = Trust::clone(&self.current().trust);
+        let Revocations { lists, mut all, .. } = trust.revocations;
+        change(Arc::make_mut(&mut all));
+        trust.revocations = Revocations::new(lists, &all, &trust.authorities);
+        self.current.lock().trust = Arc::new(trust);
+    }
+
+    /// Completes once the files have been reloaded since it last did. Only one task may wait.
+    #[doc(hidden)]
+    pub async fn reloaded(&self) {
+        self.reloaded.notified().await;
     }
 
     pub(crate) fn current(&self) -> Current {
@@ -214,6 +255,7 @@ impl Certificates {
             tracing::warn!(%problem, "cannot reload a certificate file; its last usable version stays in use");
         }
         *self.current.lock() = next;
+        self.reloaded.notify_one();
     }
 }
 

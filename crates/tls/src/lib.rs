@@ -11,7 +11,7 @@
 //! - Only a node certificate passes as a server, whatever names and key usages a user's certificate has.
 //! - Every connection verifies the whole chain. Sessions are never resumed.
 //! - A stream fails once the other side's certificate has expired, lost its CA, or is in a [`RevocationList`].
-//! - A damaged or deleted file of such lists takes back no revocation while the process runs.
+//! - No change to the files takes back a revocation while the process runs. The server keeps them across restarts.
 //! - A dial succeeds only after the node has accepted the certificate, so a refusal proves that nothing was sent.
 //! - A dial tries every address of a name, so a dead or silent one only delays it.
 //! - No message contains any part of a key file. There is no process-wide state.
@@ -28,6 +28,7 @@ mod files;
 mod identity;
 pub mod pem;
 mod race;
+mod revocation;
 mod revocation_list;
 mod revocations;
 mod stream;
@@ -41,6 +42,8 @@ pub use dial::Dialer;
 pub use error::{FileError, HandshakeError};
 pub use files::Files;
 pub use race::race;
+#[doc(hidden)]
+pub use revocation::{Revocation, Serial};
 pub use revocation_list::RevocationList;
 pub use stream::{Protocol, Stream};
 pub use throttle::Throttle;

@@ -84,12 +84,6 @@ impl RevocationList {
         })
     }
 
-    /// Whether this is from the CA of `old`, and not known to be older.
-    pub(crate) fn replaces(&self, old: &Self) -> bool {
-        let is_older = !self.number.is_empty() && (self.number.len(), &self.number) < (old.number.len(), &old.number);
-        self.issuer == old.issuer && !is_older
-    }
-
     pub(crate) fn is_from(&self, authorities: &[Certificate]) -> bool {
         authorities.iter().any(|ca| ca.distinguished_name == self.issuer)
     }

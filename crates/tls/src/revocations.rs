@@ -1,69 +1,66 @@
-//! The revocation lists in force.
+//! The revocations in force.
 //!
-//! A certificate is revoked if any list has its issuer and serial number. webpki's own check is not used: it refuses
-//! the version 1 lists that OpenSSL writes by default, consults only the first list of a CA, and finds a bad signature
-//! only by failing every handshake.
+//! A certificate is revoked once any list has had its issuer and serial number. A later list takes nothing back,
+//! whatever its sequence number, because two copies of a CA number their lists independently.
+//!
+//! webpki's own check is not used: it refuses the version 1 lists that OpenSSL writes by default, consults only the
+//! first list of a CA, and finds a bad signature only by failing every handshake.
 //!
 //! The file is as trusted as the CAs beside it, and a list can only refuse. So a list also applies when it is overdue,
 //! or when its CA is an intermediate that only the other side knows.
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use humantime::format_rfc3339_seconds;
 use ring::digest::{Context, SHA256};
 
-use crate::{Certificate, FileError, RevocationList};
+use crate::{Certificate, FileError, Revocation, RevocationList, Serial};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Revocations {
+    /// The last usable contents of the file.
     pub lists: Vec<RevocationList>,
+    /// Every certificate that is refused.
+    pub all: Arc<BTreeSet<Revocation>>,
+    /// Those that the file lacks.
+    pub unlisted: Vec<Revocation>,
     /// A fingerprint of the revoked certificates, or empty if there are none.
     pub id: String,
+    /// The number of certificates in that fingerprint.
+    pub count: usize,
 }
 
 impl Revocations {
-    fn new(lists: Vec<RevocationList>) -> Self {
-        let entries: BTreeSet<_> =
-            lists.iter().flat_map(|list| list.revoked.keys().map(|serial| (&list.issuer, serial))).collect();
-        let mut digest = Context::new(&SHA256);
-        for part in entries.iter().flat_map(|(issuer, serial)| [issuer.as_bytes(), serial.as_slice()]) {
-            digest.update(&(part.len() as u64).to_be_bytes());
-            digest.update(part);
-        }
-        let id = u64::from_be_bytes(*digest.finish().as_ref().first_chunk().expect("a SHA-256 has 32 bytes"));
-        let id = if entries.is_empty() { String::new() } else { format!("{id:016x}") };
-        Self { lists, id }
+    /// Adds the entries of `lists` to the `earlier` revocations.
+    pub fn new(lists: Vec<RevocationList>, earlier: &BTreeSet<Revocation>, authorities: &[Certificate]) -> Self {
+        let entry = |issuer: &str, serial: &[u8]| Revocation { issuer: issuer.into(), serial: Serial(serial.into()) };
+        let listed: BTreeSet<_> =
+            lists.iter().flat_map(|list| list.revoked.keys().map(|serial| entry(&list.issuer, serial))).collect();
+        let all = earlier | &listed;
+        // A retired CA's revocations stay in force in case it returns, but no list or other node needs to have them.
+        let issuers = authorities.iter().map(|ca| &ca.distinguished_name).chain(lists.iter().map(|list| &list.issuer));
+        let current: Vec<_> = all.iter().filter(|one| issuers.clone().any(|issuer| *issuer == one.issuer)).collect();
+        let unlisted = current.iter().copied().filter(|one| !listed.contains(one)).cloned().collect();
+        Self { id: fingerprint(&current), count: current.len(), unlisted, all: Arc::new(all), lists }
     }
 
-    /// The lists that replace these, given the contents of the file at `path`, and what is wrong with that file.
+    /// The revocations that follow these, given the contents of the file at `path`, and what is wrong with that file.
     pub fn reload(
         &self,
         path: &Path,
         file: Option<Result<Vec<u8>, FileError>>,
         authorities: &[Certificate],
     ) -> (Self, Option<FileError>) {
-        let mut lists = match file.map(|bytes| RevocationList::parse_file(path, &bytes?, authorities)) {
-            Some(Ok(lists)) => lists,
-            Some(Err(problem)) => return (self.clone(), Some(problem)),
-            None if self.lists.is_empty() => Vec::new(),
-            None => return (self.clone(), Some(FileError::new(path, "is missing; restore it before a restart"))),
-        };
-        // The file is an old copy, was cut between two lists, or has arrived before the bundle that retires a CA.
-        let is_lost = |old: &&RevocationList| old.is_from(authorities) && !lists.iter().any(|new| new.replaces(old));
-        let lost: Vec<_> = self.lists.iter().filter(is_lost).cloned().collect();
-        let problem = lost.first().map(|list| {
-            FileError::new(path, format!("lacks the latest list of {}; restore it before a restart", list.issuer))
-        });
-        lists.extend(lost);
-        (Self::new(lists), problem)
+        let parsed = file.map_or(Ok(Vec::new()), |bytes| RevocationList::parse_file(path, &bytes?, authorities));
+        let problem = parsed.as_ref().err().cloned();
+        (Self::new(parsed.unwrap_or_else(|_| self.lists.clone()), &self.all, authorities), problem)
     }
 
-    pub fn contains(&self, certificate: &Certificate) -> bool {
-        self.lists
-            .iter()
-            .any(|list| list.issuer == certificate.issuer && list.revoked.contains_key(&certificate.serial))
+    pub fn contains(&self, Certificate { issuer, serial, .. }: &Certificate) -> bool {
+        self.all.contains(&Revocation { issuer: issuer.clone(), serial: Serial(serial.clone()) })
     }
 
     /// Why a revoked certificate may still pass. Each continues a sentence about the file.
@@ -81,4 +78,15 @@ impl Revocations {
             revoked.map(|ca| format!("revokes {}, which ca.crt still trusts; remove it", ca.distinguished_name));
         self.lists.iter().filter_map(warning).chain(revoked).collect()
     }
+}
+
+/// Nodes of different releases compare it, so it must not change.
+fn fingerprint(revoked: &[&Revocation]) -> String {
+    let mut digest = Context::new(&SHA256);
+    for part in revoked.iter().flat_map(|one| [one.issuer.as_bytes(), &one.serial.0]) {
+        digest.update(&(part.len() as u64).to_be_bytes());
+        digest.update(part);
+    }
+    let id = u64::from_be_bytes(*digest.finish().as_ref().first_chunk().expect("a SHA-256 has 32 bytes"));
+    if revoked.is_empty() { String::new() } else { format!("{id:016x}") }
 }

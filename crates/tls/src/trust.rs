@@ -82,7 +82,7 @@ impl Trust {
                 )?;
             }
         }
-        if !self.revocations.lists.is_empty() {
+        if !self.revocations.all.is_empty() {
             for der in intermediates.iter().map(|der| &**der).chain([&**leaf]) {
                 if self.revocations.contains(&Certificate::parse(der).map_err(invalid)?) {
                     return Err(CertificateError::Revoked.into());

@@ -6,8 +6,9 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use drover_ca::{Authority, Existing, Holder, valid_for};
+use drover_server::tls::{add_names_command, withdraw_revocations};
 use drover_tls::pem::Pem;
-use drover_tls::{Certificate, Certificates, Files};
+use drover_tls::{Certificate, Certificates, Files, RevocationList, Serial};
 use serde::Serialize;
 
 use super::Global;
@@ -38,6 +39,9 @@ pub enum Command {
         /// Every host name and IP address at which clients and peers reach the node
         #[arg(required = true, value_name = "NAME", value_delimiter = ',')]
         names: Vec<String>,
+        /// Replace node.crt and node.key as --overwrite does, but keep the names that node.crt has
+        #[arg(long)]
+        add: bool,
         #[command(flatten)]
         issue: IssueArgs,
     },
@@ -58,6 +62,11 @@ pub enum Command {
     ///
     /// Then copy that file to every node and client.
     Revoke(RevokeArgs),
+    /// Withdraw revocations from ca.crl, or with --data from a node
+    ///
+    /// A node refuses every certificate that it has seen revoked, whatever later lists say. So withdraw a revocation
+    /// from ca.crl, copy that file to every node and client, and then run this with --data on every node.
+    Unrevoke(UnrevokeArgs),
     /// Show and check the certificates; exit with 1 if one is unusable
     List,
 }
@@ -80,11 +89,27 @@ pub struct RevokeArgs {
     /// The certificates, such as certs/client.ada.crt
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
+    /// Name the certificates by their hexadecimal serial numbers, instead of their files
+    #[arg(long)]
+    serial: bool,
     /// Revoke even the current node.crt, which cuts off every node that uses it
     #[arg(long)]
     force: bool,
     /// The CA's key [default: ca.key in --certs-dir]
     #[arg(long, value_name = "FILE")]
+    ca_key: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub struct UnrevokeArgs {
+    /// The hexadecimal serial numbers of the certificates
+    #[arg(required = true, value_name = "SERIAL")]
+    serials: Vec<Serial>,
+    /// The data directory of a node, which may be running. It needs no quorum and no CA's key
+    #[arg(long, value_name = "DIR")]
+    data: Option<PathBuf>,
+    /// The CA's key [default: ca.key in --certs-dir]
+    #[arg(long, value_name = "FILE", conflicts_with = "data")]
     ca_key: Option<PathBuf>,
 }
 
@@ -113,7 +138,15 @@ pub fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Re
             }
             vec![authority.bundle().to_owned()]
         }
-        Command::Node { names, issue } => vec![issue.run(dir, &Holder::node(&names).map_err(UsageError)?)?],
+        Command::Node { mut names, add, mut issue } => {
+            if add {
+                let kept =
+                    node_certificate(dir).context("--add needs the current certificate; nothing was changed")?.names;
+                names.retain(|name| !kept.contains(name));
+                (names, issue.overwrite) = ([kept, names].concat(), true);
+            }
+            vec![issue.run(dir, &Holder::node(&names).map_err(UsageError)?)?]
+        }
         Command::Client { user, issue } => vec![issue.run(dir, &Holder::user(&user).map_err(UsageError)?)?],
         Command::ClusterKey { overwrite } => {
             let file = Authority::new(dir, None).create_cluster_key(existing(overwrite))?.display().to_string();
@@ -124,6 +157,7 @@ pub fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Re
             return Ok(Exit::Done);
         }
         Command::Revoke(revoke) => return revoke.run(global, dir, output),
+        Command::Unrevoke(unrevoke) => return unrevoke.run(global, dir, output),
         Command::List => certificate_files(dir).with_context(|| format!("cannot read {}", dir.display()))?,
     };
     let rows: Vec<Row> = files.iter().flat_map(|path| rows(dir, path)).collect();
@@ -156,12 +190,16 @@ fn retire_unused(dir: &Path, authority: &Authority) -> anyhow::Result<()> {
 
 /// Refuses to set up a node that no peer could dial.
 pub fn ensure_node_is_named(dir: &Path, address: &str) -> anyhow::Result<()> {
-    let chain = Pem::read(&Files::pair_in(dir, "node").0)?.certificates()?;
     ensure!(
-        chain.first().is_some_and(|own| own.covers(address)),
-        "node.crt lacks the host name of {address}; nothing was changed. Add it with `drover cert node NAME... --overwrite`"
+        node_certificate(dir)?.covers(address),
+        "node.crt lacks the host name of {address}; nothing was changed. Add it with {}",
+        add_names_command(dir, &[address])
     );
     Ok(())
+}
+
+fn node_certificate(dir: &Path) -> anyhow::Result<Certificate> {
+    Ok(Pem::read(&Files::pair_in(dir, "node").0)?.certificates()?.remove(0))
 }
 
 impl IssueArgs {
@@ -173,17 +211,26 @@ impl IssueArgs {
 impl RevokeArgs {
     fn run(self, global: &Global, dir: &Path, output: &mut Output) -> anyhow::Result<Exit> {
         let leaf = |path: &Path| Pem::read(path).and_then(|pem| pem.certificates()).ok()?.into_iter().next();
-        let node = leaf(&Files::pair_in(dir, "node").0);
+        let parse =
+            |word: &PathBuf| word.to_string_lossy().parse().map_err(|why| UsageError(format!("{word:?}: {why}")));
+        let serials: Vec<Serial> = self.files.iter().filter(|_| self.serial).map(parse).collect::<Result<_, _>>()?;
+        let is_named = |node: Certificate| {
+            self.files.iter().any(|path| leaf(path).as_ref() == Some(&node)) || serials.contains(&Serial(node.serial))
+        };
         ensure!(
-            self.force || node.is_none() || self.files.iter().all(|path| leaf(path) != node),
+            self.force || !node_certificate(dir).is_ok_and(is_named),
             "revoking the current node.crt cuts off every node that uses it; nothing was changed. Give the nodes a \
              new certificate, and then revoke replaced.node.*.crt. Or pass --force"
         );
         let authority = Authority::new(dir, self.ca_key);
-        let revoked = authority.revoke(&self.files)?.into_iter().map(|one| {
-            let serial = one.serial.iter().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>().concat();
-            (one.subject.ok().map(|subject| subject.to_string()), serial)
-        });
+        let revoked: Vec<_> = if self.serial {
+            authority.revoke_serials(&serials)?;
+            serials.into_iter().map(|serial| (None, serial)).collect()
+        } else {
+            let named = |one: Certificate| (one.subject.ok().map(|subject| subject.to_string()), Serial(one.serial));
+            authority.revoke(&self.files)?.into_iter().map(named).collect()
+        };
+        let revoked = revoked.into_iter().map(|(subject, serial)| (subject, serial.to_string()));
         let file = authority.revocations().display().to_string();
         if global.json {
             let revoked = revoked.map(|(subject, serial)| serde_json::json!({ "subject": subject, "serial": serial }));
@@ -191,10 +238,43 @@ impl RevokeArgs {
             return Ok(Exit::Done);
         }
         for (subject, serial) in revoked {
-            output.line(&format!("revoked {}, serial number {serial}", subject.as_deref().unwrap_or("-")))?;
+            output
+                .line(&format!("revoked {}, serial number {serial}", subject.as_deref().unwrap_or("a certificate")))?;
         }
         output.line(&format!("copy {file} to every node and client, beside ca.crt, and check `drover health`"))?;
         output.line("any users, tokens and access keys that the holder created still work; review them")?;
+        Ok(Exit::Done)
+    }
+}
+
+impl UnrevokeArgs {
+    fn run(self, global: &Global, dir: &Path, output: &mut Output) -> anyhow::Result<Exit> {
+        let authority = Authority::new(dir, self.ca_key);
+        let (file, serials) = (authority.revocations(), Vec::from_iter(self.serials.iter().map(Serial::to_string)));
+        let lines = if let Some(data) = &self.data {
+            let lists = RevocationList::read(&file, &[])?;
+            ensure!(
+                !lists.iter().any(|list| self.serials.iter().any(|serial| list.revoked.contains_key(&serial.0))),
+                "{} still has the revocation, so the node would keep it; nothing was changed. First run this command \
+                 without --data where the CA's key is, and copy ca.crl to every node",
+                file.display()
+            );
+            let withdrawn = withdraw_revocations(data, &self.serials)?.into_iter();
+            let lines = withdrawn.map(|one| format!("withdrew serial number {} of {}", one.serial, one.issuer));
+            lines
+                .chain(["the node accepts them within 2 s, or at its next start; repeat this on every node".into()])
+                .collect()
+        } else {
+            authority.unrevoke(&self.serials)?;
+            vec![
+                format!("removed serial number {} from {}", serials.join(", "), file.display()),
+                "copy it to every node and client, and then repeat this command with --data on every node".to_owned(),
+            ]
+        };
+        match global.json {
+            true => output.json(&serde_json::json!({ "unrevoked": serials }))?,
+            false => lines.iter().try_for_each(|line| output.line(line))?,
+        }
         Ok(Exit::Done)
     }
 }

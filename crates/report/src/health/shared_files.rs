@@ -12,12 +12,22 @@ pub fn warnings(cluster: &Cluster) -> Vec<String> {
         format!("cluster.key differs ({keys}), so an access key works on only some nodes; copy one file to all")
     });
     let lists = differences(cluster, |node| Some(node.revocations_id.as_str())).map(|lists| {
+        let nodes =
+            Vec::from_iter(cluster.up.iter().filter(|(_, node)| lacks_revocation(cluster, node)).map(|(id, _)| id));
+        let nodes = if nodes.is_empty() { "some nodes".to_owned() } else { list("node", nodes) };
         format!(
-            "ca.crl differs ({lists}), so some nodes accept a revoked certificate; copy one file to all, and upgrade \
-             any node below release 0.6"
+            "ca.crl differs ({lists}), so a revoked certificate still works on {nodes}; give all nodes one file with \
+             every revocation, and upgrade any node below release 0.6"
         )
     });
     keys.into_iter().chain(lists).collect()
+}
+
+/// Whether `node` certainly lacks a revocation, because a node with other ones has at least as many. Release 0.6 does
+/// not report how many it has.
+fn lacks_revocation(cluster: &Cluster, node: &NodeStatus) -> bool {
+    let mut others = cluster.up.values().filter(|other| other.revocations_id != node.revocations_id);
+    others.any(|other| node.revocations_id.is_empty() || (1..=other.revocations).contains(&node.revocations))
 }
 
 /// Says which nodes have which version of a file, unless they all agree.

@@ -335,3 +335,20 @@ fn an_overdue_verification_is_a_warning() {
     assert_eq!((health.verdict, health.warnings.len()), (Healthy, 1));
     assert!(health.warnings[0].starts_with("node 3 is overdue to verify group 2;"), "{health:?}");
 }
+
+#[test]
+fn the_nodes_that_lack_a_revocation_are_named() {
+    for (reports, lacking) in [
+        ([("a", 2), ("a", 2), ("b", 1)], "node 3"),
+        ([("a", 1), ("a", 1), ("b", 1)], "nodes 1, 2, 3"),
+        ([("", 0), ("a", 0), ("a", 1)], "node 1"),
+        ([("a", 0), ("b", 1), ("b", 1)], "some nodes"),
+    ] {
+        let mut observation = nodes(3);
+        for (node, (id, count)) in observation.nodes.iter_mut().zip(reports) {
+            (node.revocations_id, node.revocations) = (id.repeat(16), count);
+        }
+        let warnings = assess(&observation).warnings;
+        assert!(warnings[0].contains(&format!("still works on {lacking};")), "{warnings:?}");
+    }
+}

@@ -135,7 +135,7 @@ pub(crate) fn open_and_run(
     environment: Environment,
 ) -> BoxFuture<'static, Result<Stopped, NodeError>> {
     async move {
-        let ports = Ports::open(&config, NodeTls::new(&config).map_err(NodeError::Failed)?).await?;
+        let ports = Ports::open(&config, NodeTls::new(&config, data.root()).map_err(NodeError::Failed)?).await?;
         run_node(config, data, None, ports, shutdown, environment).await
     }
     .boxed()
@@ -152,6 +152,9 @@ pub(crate) async fn run_node(
 ) -> Result<Stopped, NodeError> {
     let Environment { wall, clock_lead, open_log, stores_in_step, observe } = environment;
     let (started, version) = (Instant::now(), build::version().map_err(NodeError::Failed)?);
+    let following =
+        Arc::clone(&ports.tls).follow_changes(config.node.id, data.root().into(), Arc::clone(&ports.ingress));
+    tokio::spawn(ports.stop.clone().run_until_cancelled_owned(following));
     let (process, addresses) = (duplicate::identify(&data), data.known_nodes());
     if !addresses.is_empty() && addresses.iter().all(|address| address != config.advertised_grpc().as_str()) {
         duplicate::refuse(&process, ports.tls.dialer(), &seeds(&config, &data)).await.map_err(NodeError::Refused)?;
@@ -246,8 +249,6 @@ pub(crate) async fn run_node(
     let watches = WatchLimits::new(config.watch.max_watchers, config.watch.buffer_bytes.0, config.watch.stall_timeout)
         .with_retention(config.storage.gc_retention);
     ingress.open(Arc::clone(&front), watches, stop.clone());
-    let (coordinator, events) = (Arc::clone(front.coordinator()), Arc::clone(ingress.events()));
-    let exporting = exporter.map(|exporter| tokio::spawn(exporter.run(coordinator, events, stop.clone())));
     let view = NodeView {
         authority: Arc::new(crate::released::auth::Authority(Arc::clone(ingress.authority()))),
         node: config.node.id,
@@ -295,6 +296,8 @@ pub(crate) async fn run_node(
     );
     let configured = config.bootstrap.nodes.iter().map(|node| (node.id, node.grpc.as_str().to_owned()));
     let nodes = Nodes::new(config.cluster.id, view, configured);
+    let events = Arc::clone(ingress.events());
+    let exporting = exporter.map(|exporter| tokio::spawn(exporter.run(Arc::clone(&nodes), events, stop.clone())));
     let untrusted = Untrusted::open(data.root()).map(Arc::new);
     let untrusted = untrusted.map_err(|source| NodeError::Io { what: "cannot list the untrusted replicas", source })?;
     nodes.repairs.follow_marks(&untrusted, config.disk.max_rebuilds);

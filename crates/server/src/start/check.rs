@@ -30,7 +30,8 @@ pub fn check(startup: Startup, options: StartOptions) -> BoxFuture<'static, Resu
     Box::pin(async move {
         let (found, (config, saved, tls)) = match startup.complete() {
             Ok(config) => {
-                let (found, tls) = (with_ids(&config, options)?, NodeTls::new(&config).map_err(NodeError::Failed)?);
+                let found = with_ids(&config, options)?;
+                let tls = NodeTls::new(&config, &config.node.data_dir).map_err(NodeError::Failed)?;
                 (found, (config, None, tls))
             }
             Err(given) => {

@@ -148,7 +148,7 @@ async fn resolve(
     }
     config.fit(&machine());
     check_security(&config)?;
-    let tls = NodeTls::new(&config).map_err(NodeError::Failed)?;
+    let tls = NodeTls::new(&config, &config.node.data_dir).map_err(NodeError::Failed)?;
     match found {
         Some(data) => check_owned(&tls, &given.config.cluster.join.0, data, saved.as_ref(), expected).await?,
         None => check_empty(given, saved.as_ref(), expected)?,

@@ -36,7 +36,7 @@ impl RepairReporter {
         *self.forecast.lock() = forecast.map(|forecast| (Instant::now(), forecast));
     }
 
-    /// Sets or clears the warning about one of the node's directories, and logs a change.
+    /// Sets or clears the warning about one of the node's directories or files, and logs a change.
     pub fn warn(&self, topic: &'static str, warning: Option<String>) {
         let before = match warning.clone() {
             Some(warning) => self.warnings.lock().insert(topic, warning),

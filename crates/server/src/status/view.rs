@@ -65,7 +65,7 @@ pub struct NodeView {
 impl NodeView {
     /// The current status of the node and its replicas.
     pub fn status(&self) -> v1::NodeStatus {
-        let disk = *self.disk.borrow();
+        let (disk, (revocations_id, revocations)) = (*self.disk.borrow(), self.tls.revocations());
         v1::NodeStatus {
             node_id: self.node.0,
             grpc_address: self.grpc_address.clone(),
@@ -89,7 +89,8 @@ impl NodeView {
             tls_stage: self.tls.stage_name().to_owned(),
             tls_warnings: self.tls.warnings().into_iter().chain(self.authority.0.access_key_warning()).collect(),
             cluster_key_id: self.authority.0.cluster_key_id(),
-            revocations_id: self.tls.revocations_id(),
+            revocations_id,
+            revocations,
             expiring_tokens: self.authority.0.expiring_tokens(),
             draining: self.front.is_draining(),
             replicas: self.directory.replicas().into_iter().map(|(id, replica)| replica_status(id, &replica)).collect(),

@@ -3,9 +3,17 @@
 //! The first byte of a connection shows whether it uses TLS, so one port serves both kinds. Every request carries its
 //! connection's [`ConnectionInfo`]. A node that requires TLS still reads plaintext requests: it serves health probes,
 //! and tells every other caller what is wrong.
+//!
+//! A node refuses every certificate that it has ever seen revoked. It loads its `record` of them before the first
+//! handshake, and `changes` keeps that current.
 
+mod advice;
+mod changes;
+mod record;
 mod report;
 
+use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 
 use drover_config::TlsStage;
@@ -14,9 +22,15 @@ use drover_kv::node::Error;
 use drover_seams::is_simulated;
 use drover_socket::Acceptor;
 pub use drover_socket::ConnectionInfo;
-use drover_tls::{Certificates, Dialer, Files};
+use drover_tls::{Certificates, Dialer, FileError, Files, Revocation, Serial};
+use parking_lot::Mutex;
+#[doc(hidden)]
+pub use record::withdraw_revocations;
 
 use crate::listen::probed_protocols;
+use advice::Advice;
+#[doc(hidden)]
+pub use advice::add_names_command;
 
 /// The paths that Kubernetes probes, which it does in plaintext.
 const PROBES: [&str; 5] =
@@ -31,15 +45,20 @@ pub struct NodeTls {
     is_exposed: bool,
     /// The gRPC address that peers dial.
     advertised: String,
+    advice: Advice,
+    /// The revocations that the data directory had at the start.
+    recorded: Arc<BTreeSet<Revocation>>,
+    /// Why that record is out of date.
+    save_failure: Mutex<Option<String>>,
     pub(crate) acceptor: Arc<Acceptor>,
 }
 
 impl NodeTls {
-    /// Loads the certificates, if the node has any.
-    pub(crate) fn new(config: &Config) -> Result<Arc<Self>, String> {
-        let stage = config.tls_stage();
-        let loaded = config.tls.certs_dir.as_ref().map(|dir| Certificates::for_node(Files::in_dir(dir, Some("node"))));
-        let certificates = loaded.transpose().map_err(|error| format!("{error}; the node has not started"))?;
+    /// Loads the certificates, if the node has any, and the revocations in `root`, its data directory. Writes nothing.
+    pub(crate) fn new(config: &Config, root: &Path) -> Result<Arc<Self>, String> {
+        let (stage, advice) = (config.tls_stage(), Advice::new(config, root));
+        let loaded = config.tls.certs_dir.as_ref().map(|dir| load(dir, root, &advice)).transpose();
+        let (certificates, recorded) = loaded.map_err(|error| format!("{error}; the node has not started"))?.unzip();
         Ok(Arc::new(Self {
             dialer: certificates
                 .clone()
@@ -51,6 +70,9 @@ impl NodeTls {
             stage,
             is_exposed: config.is_exposed() && !is_simulated(),
             advertised: config.advertised_grpc().into(),
+            advice,
+            recorded: Arc::new(recorded.unwrap_or_default()),
+            save_failure: Mutex::default(),
         }))
     }
 
@@ -72,4 +94,22 @@ impl NodeTls {
             false => Ok(self.acceptor.check_transport(info, "--certs-dir for drover, https:// for HTTP")?),
         }
     }
+}
+
+/// Returns the certificates, which also enforce the record in `root`, and the contents of that record.
+fn load(dir: &Path, root: &Path, advice: &Advice) -> Result<(Arc<Certificates>, BTreeSet<Revocation>), FileError> {
+    let (certificates, recorded) = (Certificates::for_node(Files::in_dir(dir, Some("node")))?, record::read(root)?);
+    if !recorded.is_empty() {
+        let unreadable = |error| FileError::new(root, format!("cannot be read: {error}"));
+        let withdrawn = record::withdrawals(root).map_err(unreadable)?;
+        let kept = recorded.iter().filter(|one| !withdrawn.contains(&one.serial));
+        certificates.change_revocations(|all| all.extend(kept.cloned()));
+        if certificates.check_as_client().is_err() {
+            let own = certificates.summary().certificate.map(|own| Serial(own.serial).to_string()).unwrap_or_default();
+            let why = "revokes node.crt or its issuer, although ca.crl does not";
+            let fix = format!("renew node.crt, or withdraw its revocation with {}", advice.withdrawal(&own));
+            return Err(FileError::new(&root.join(record::FILE), format!("{why}; {fix}")));
+        }
+    }
+    Ok((certificates, recorded))
 }

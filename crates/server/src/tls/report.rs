@@ -24,9 +24,10 @@ impl NodeTls {
         own.is_none_or(|own| own.covers(&self.advertised))
     }
 
-    /// A fingerprint of the revoked certificates, or empty if there are none.
-    pub(crate) fn revocations_id(&self) -> String {
-        self.certificates.as_ref().map(|certificates| certificates.summary().revocations_id).unwrap_or_default()
+    /// A fingerprint of the revoked certificates, which is empty if there are none, and their number.
+    pub(crate) fn revocations(&self) -> (String, u64) {
+        let summary = self.certificates.as_ref().map(|certificates| certificates.summary());
+        summary.map(|summary| (summary.revocations_id, summary.revocations as u64)).unwrap_or_default()
     }
 
     /// The risks that an operator should know of.
@@ -48,8 +49,17 @@ impl NodeTls {
             .map(str::to_owned),
         );
         if let Some(certificates) = &self.certificates {
-            warnings.extend(certificate_warnings(&certificates.summary(), &self.advertised, SystemTime::now()));
+            let summary = certificates.summary();
+            warnings.extend(certificate_warnings(&summary, SystemTime::now()));
+            warnings.extend(summary.certificate.as_ref().and_then(|own| self.advice.missing_names(own)));
+            warnings.extend(self.advice.unlisted(&summary.unlisted));
         }
+        warnings.extend(self.save_failure.lock().as_ref().map(|error| {
+            format!(
+                "cannot update the revocations in the data directory: {error}; a restart may forget one that ca.crl \
+                 lacks; correct that, and the node retries"
+            )
+        }));
         warnings
     }
 
@@ -74,8 +84,7 @@ impl NodeTls {
     }
 }
 
-fn certificate_warnings(summary: &Summary, advertised: &str, now: SystemTime) -> impl Iterator<Item = String> {
-    let uncovered = summary.certificate.as_ref().filter(|own| !own.covers(advertised));
+fn certificate_warnings(summary: &Summary, now: SystemTime) -> impl Iterator<Item = String> {
     let in_use = [
         summary.chain.and_then(|chain| chain.warning(now)).map(|when| format!("node.crt {when}; renew it")),
         summary.ca.warning(now).map(|when| format!("a CA in ca.crt {when}; rotate or remove it")),
@@ -85,7 +94,6 @@ fn certificate_warnings(summary: &Summary, advertised: &str, now: SystemTime) ->
                  and administrators; put only this cluster's issuer in ca.crt"
             )
         }),
-        uncovered.map(|_| format!("node.crt lacks the host name of the advertised address {advertised}; add it")),
     ];
     let on_disk = summary.problems.iter().map(|problem| format!("{problem}; its last usable version is in use"));
     let lists = summary.revocation_warnings.iter().map(|warning| format!("ca.crl {warning}"));

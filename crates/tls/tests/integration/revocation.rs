@@ -58,14 +58,10 @@ async fn a_revocation_closes_and_refuses_only_that_certificate_on_either_side() 
 #[tokio::test]
 async fn a_broken_file_takes_back_no_revocation_and_is_not_overwritten() {
     let dir = Dir::new();
-    dir.ca().revoke(&[]).unwrap();
-    dir.bash("cp ca.crl older");
     dir.revoke("root");
     dir.bash("cp ca.crl good");
     let (node, root) = (dir.load("node"), dir.load("root"));
     for (script, fault) in [
-        ("cp older ca.crl", "lacks the latest list"),
-        ("rm ca.crl", "is missing"),
         ("head -c 99 good >ca.crl", "is incomplete"),
         (": >ca.crl", "has no revocation list"),
         ("ln -sf nowhere ca.crl", "cannot be read"),
@@ -74,14 +70,34 @@ async fn a_broken_file_takes_back_no_revocation_and_is_not_overwritten() {
         node.refresh(SystemTime::now());
         assert!(node.summary().problems[0].to_string().contains(fault), "{script}");
         assert_revoked(&root, &node).await;
-        if !matches!(fault, "lacks the latest list" | "is missing") {
-            assert!(Certificates::for_node(dir.files("node")).unwrap_err().to_string().contains(fault));
-            assert!(dir.ca().revoke(&[dir.path("node.crt")]).unwrap_err().to_string().contains(fault));
-        }
+        assert!(Certificates::for_node(dir.files("node")).unwrap_err().to_string().contains(fault));
+        assert!(dir.ca().revoke(&[dir.path("node.crt")]).unwrap_err().to_string().contains(fault));
     }
     dir.bash("mv good ca.crl");
     node.refresh(SystemTime::now());
     assert_eq!(node.summary().problems, []);
+}
+
+#[tokio::test]
+async fn no_list_takes_back_a_revocation_and_only_an_unlisted_one_can_be_withdrawn() {
+    let dir = Dir::new();
+    dir.issue("ada", valid_for(DAY));
+    dir.revoke("ada");
+    dir.bash("cp ca.crl same_number");
+    dir.revoke("ada");
+    dir.bash("mv ca.crl higher_number");
+    dir.revoke("root");
+    let (node, root, ada) = (dir.load("node"), dir.load("root"), dir.load("ada"));
+    let of_root = Vec::from_iter(node.revocations().iter().cloned());
+    for script in ["rm ca.crl", "cp same_number ca.crl", "cp higher_number ca.crl"] {
+        dir.bash(script);
+        node.refresh(SystemTime::now());
+        assert_eq!(node.summary().unlisted, of_root, "{script}");
+        assert_revoked(&root, &node).await;
+    }
+    node.change_revocations(|all| all.clear());
+    connect(&root, &node).await.unwrap();
+    assert_revoked(&ada, &node).await;
 }
 
 #[test]
@@ -117,12 +133,13 @@ async fn each_ca_keeps_its_list_until_it_is_retired() {
     dir.ca().retire().unwrap();
     dir.bash("cp ca.crl host");
     node.refresh(SystemTime::now());
-    assert!(node.summary().problems[0].to_string().contains("lacks the latest list"));
+    assert_eq!(node.summary().unlisted.len(), 1);
     assert_revoked(&root, &node).await;
     dir.bash("cp ca.crt host");
     node.refresh(SystemTime::now());
     let summary = node.summary();
-    assert!(summary.problems.is_empty() && summary.revocation_warnings.is_empty(), "{summary:?}");
+    assert!(summary.unlisted.is_empty() && summary.revocation_warnings.is_empty(), "{summary:?}");
+    assert_eq!(summary.revocations_id, dir.load("node").summary().revocations_id, "a new node agrees");
     assert_revoked(&ada, &node).await;
 }
 

@@ -29,5 +29,5 @@ pub fn append(path: &Path, lines: &str) -> io::Result<()> {
         file.write_all(b"\n")?;
     }
     file.write_all(lines.as_bytes())?;
-    if metadata.is_file() { file.sync_data() } else { Ok(()) }
+    if metadata.is_file() && !lines.is_empty() { file.sync_data() } else { Ok(()) }
 }

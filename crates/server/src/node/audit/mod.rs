@@ -1,7 +1,7 @@
-//! Copies the catalog's audit events and the node's failed logins to `log.audit_file`, as lines of JSON.
+//! Copies the catalog's audit events and the node's own events to `log.audit_file`, as lines of JSON.
 //!
 //! No request waits for the file. While it is blocked, events collect in the catalog and in the node's [`LocalEvents`].
-//! Both are bounded, and a `gap` line counts what they have dropped.
+//! Both are bounded, and a `gap` line counts what they have dropped. The node's status has a warning meanwhile.
 //!
 //! The file `audit-cursor` in the data directory holds the cluster's id and the number of the last event that was copied.
 //! It is written after the lines, so a crash can repeat an event but not skip one.
@@ -9,6 +9,7 @@
 mod file;
 
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use std::{fs, io};
@@ -24,10 +25,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::NodeError;
 use crate::services::read_audit;
+use crate::status::Nodes;
 
 const CURSOR: &str = "audit-cursor";
 const INTERVAL: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a write may take before the node warns of it.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a stopping node waits for the last write.
 pub const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -51,13 +55,16 @@ impl Exporter {
     }
 
     /// Writes once per second, and once more after `stop`.
-    pub async fn run(mut self, coordinator: Arc<Coordinator>, local: Arc<LocalEvents>, stop: CancellationToken) {
-        let mut is_last = false;
+    pub async fn run(mut self, nodes: Arc<Nodes>, local: Arc<LocalEvents>, stop: CancellationToken) {
+        let (coordinator, mut is_last) = (nodes.view().front.coordinator(), false);
+        let warn = |why: Option<String>| {
+            let advice = "the node keeps a limited number of events, and writes them once you have corrected that";
+            nodes.repairs.warn("audit", why.map(|why| format!("cannot write log.audit_file: {why}; {advice}")));
+        };
         while !is_last {
             is_last = tokio::time::timeout(INTERVAL, stop.cancelled()).await.is_ok();
-            let is_retry = !self.unwritten.is_empty();
-            if !is_retry || is_last {
-                match stop.run_until_cancelled(read_after(&coordinator, self.cursor)).await {
+            if self.unwritten.is_empty() || is_last {
+                match stop.run_until_cancelled(read_after(coordinator, self.cursor)).await {
                     Some(Ok(events)) => events.into_iter().for_each(|event| self.add_cluster_event(event)),
                     Some(Err(error)) if !error.is_transient() => tracing::warn!(%error, "cannot read the audit log"),
                     // A later round or the next start finds the events.
@@ -65,15 +72,20 @@ impl Exporter {
                 }
                 self.add_local_events(local.take());
             }
-            if self.unwritten.is_empty() {
-                continue;
-            }
             let this = self.clone();
-            match blocking::aside(move || this.write()).await.unwrap_or_else(|error| Err(io::Error::other(error))) {
-                Ok(()) => self.unwritten = String::new(),
-                Err(_) if is_retry => {}
-                Err(error) => tracing::warn!(%error, "cannot write log.audit_file; retrying every second"),
+            let mut writing = pin!(blocking::aside(move || this.write()));
+            let written = match tokio::time::timeout(STALL_TIMEOUT, &mut writing).await {
+                Ok(written) => written,
+                Err(_) => {
+                    warn(Some("a write does not finish, so its reader or its disk has stalled".to_owned()));
+                    writing.await
+                }
+            };
+            let written = written.unwrap_or_else(|error| Err(io::Error::other(error)));
+            if written.is_ok() {
+                self.unwritten = String::new();
             }
+            warn(written.err().map(|error| error.to_string()));
         }
     }
 
@@ -108,7 +120,11 @@ impl Exporter {
         self.unwritten += &format!("{}\n", drover_keys::escape_json_controls(&line.to_string()));
     }
 
+    /// Without events it only checks the file, so that a fault shows before an event depends on it.
     fn write(&self) -> io::Result<()> {
+        if self.unwritten.is_empty() {
+            return file::check(&self.path);
+        }
         file::append(&self.path, &self.unwritten)?;
         let cursor = format!("{} {}\n", self.data.identity().cluster, self.cursor);
         if let Err(error) = durable::write(&self.data.root().join(CURSOR), cursor.as_bytes()) {

@@ -48,6 +48,7 @@ pub fn cases() -> Vec<Case> {
         case("CreateTokenResponse/all", CreateTokenResponse { token: "t".into(), info: Some(token.clone()) }),
         case("CreateAccessKeyResponse/all", CreateAccessKeyResponse { secret: "t".into(), info: Some(token.clone()) }),
         case("NodeStatus/cluster_key_id", NodeStatus { cluster_key_id: Some("k".into()), ..Default::default() }),
+        case("NodeStatus/revocations", NodeStatus { revocations: 2, ..Default::default() }),
         case("NodeStatus/revocations_id", NodeStatus { revocations_id: "r".into(), ..Default::default() }),
         case("ListTokensRequest/all", ListTokensRequest { timeout_ms: 5 }),
         case("ListTokensResponse/all", ListTokensResponse { tokens: vec![token] }),

@@ -1,10 +1,11 @@
-//! Audits deletions and failed logins, follows the audit file, and checks who can open the directories.
+//! Audits deletions, settings, denials and failed logins, follows the audit file, and checks who can open the directories.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use drover_awsclient::Client as AwsClient;
+use drover_etcdtypes::pb;
 use drover_testkit::cluster::{ClusterBuilder, build_with_version};
 use drover_tls::Dialer;
 use serde_json::{Value, json};
@@ -124,6 +125,115 @@ async fn deletions_and_failed_logins_of_every_port_reach_the_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn range_deletes_safeguards_denials_and_new_certificate_files_leave_events() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("audit.json");
+    let cluster = with_all_ports(logging_to(&path)).with_tls().start_alone(None).await.unwrap();
+    wait_all_serving(&cluster).await;
+    let (node, root, cli) = (cluster.node(NodeId(1)), as_user(&cluster, 1, "root").await, Cli::of(&cluster));
+    root.create_user("ada", &["admin"]).await.unwrap();
+    root.create_user("eve", &["operator"]).await.unwrap();
+    let [ada, eve] = ["ada", "eve"].map(|user| cluster.certs().dialer(Some(user)));
+
+    cli.text("put k v").await;
+    assert_eq!(cli.run("kv delete-range --all --user ada").await.code, 0);
+    let etcd = crate::etcd::dial(&ada, &node.etcd_address());
+    let delete = |key: &'static str, end: &'static str| pb::DeleteRangeRequest {
+        key: key.into(),
+        range_end: end.into(),
+        prev_kv: false,
+    };
+    for key in ["a", "b"] {
+        etcd.call(crate::etcd::put(key, "v")).await.unwrap();
+    }
+    // A single key, an empty range and a branch that does not run leave no event.
+    let not_taken = pb::TxnRequest { failure: vec![delete("a", "z").into()], ..Default::default() };
+    etcd.call(not_taken).await.unwrap();
+    for request in [delete("a", ""), delete("x", "y"), delete("\0", "\0")] {
+        etcd.call(request).await.unwrap();
+    }
+
+    let (aws, s3) = (AwsClient::new(ada.clone(), &node.aws_address()), HttpClient::new(ada, &node.s3_address()));
+    let cors = "<CORSConfiguration><CORSRule><AllowedOrigin>*</AllowedOrigin><AllowedMethod>GET</AllowedMethod>\
+                </CORSRule></CORSConfiguration>";
+    s3.put("/files", "").await;
+    s3.ok("PUT", "/files?cors", &[], cors).await;
+    for setting in ["tagging", "publicAccessBlock", "ownershipControls"] {
+        s3.ok("DELETE", &format!("/files?{setting}"), &[], "").await;
+    }
+    create_table(&aws, table("orders", &[("k", "S")])).await;
+    for is_on in [true, true, false] {
+        dynamodb(&aws, "UpdateTable", json!({"TableName": "orders", "DeletionProtectionEnabled": is_on})).await;
+    }
+    let mut queue = sqs(&aws, "CreateQueue", json!({"QueueName": "jobs"})).await;
+    queue["Attributes"] = json!({"MessageRetentionPeriod": "60"});
+    sqs(&aws, "SetQueueAttributes", queue).await;
+
+    let mut events = root.audit_events(1000).await.unwrap();
+    events.retain(|event| event.actor == "ada");
+    assert_eq!(
+        Vec::from_iter(events.iter().map(|event| format!("{} {}", event.action, event.subject))),
+        [
+            r#"delete-range keyspace default: keys from "" to the end"#,
+            r#"delete-range keyspace etcd: keys from "\x00" to the end"#,
+            "update-bucket bucket files: CORS allows GET from *",
+            "update-bucket bucket files: no public access block",
+            "update-bucket bucket files: no ownership controls",
+            "update-table table orders: deletion protection set",
+            "update-table table orders: deletion protection removed",
+            "update-queue queue jobs: MessageRetentionPeriod",
+        ]
+    );
+    let to = events[1].details.strip_prefix("requested at ").unwrap();
+    assert_eq!(cli.run(&format!("revert --keyspace etcd --all --to {to} --yes --user ada")).await.code, 0);
+    assert_eq!(etcd.call(crate::etcd::range_all()).await.unwrap().count, 1);
+
+    for _ in 0..3 {
+        assert_eq!(cli.run("user create mallory --role admin --user eve").await.code, 4);
+    }
+    let add_user = pb::AuthUserAddRequest { name: "mallory".into(), ..Default::default() };
+    crate::etcd::dial(&eve, &node.etcd_address()).call(add_user).await.unwrap_err();
+    assert_eq!(HttpClient::new(eve, &node.s3_address()).send("PUT", "/files?cors", &[], cors).await.status, 403);
+    cli.text("cert cluster-key --overwrite").await;
+    cli.text("cert ca --rotate").await;
+    // Only the audit log's events have a number.
+    let expected = [
+        ("revert", "ada", "keyspace etcd: keys from", true),
+        ("denied", "eve", "drover.v1.Auth/ChangeUser", true),
+        ("denied", "eve", "drover.v1.Auth/ChangeUser", false),
+        ("denied", "eve", "manages users", true),
+        ("denied", "eve", "in keyspace s3", false),
+        ("reload-tls", "node", "node 1: cluster.key is", true),
+        ("reload-tls", "node", "node 1: ca.crt has", true),
+    ];
+    let are_written = async || {
+        let text = fs::read_to_string(&path).unwrap();
+        let lines = parse(&text);
+        let is_written = |(action, actor, part, is_logged): &(&str, &str, &str, bool)| {
+            let mut own = lines.iter().filter(|line| line["action"] == *action && line["actor"] == *actor);
+            own.any(|line| line["subject"].as_str().unwrap().contains(part) && line["seq"].is_u64() == *is_logged)
+        };
+        expected.iter().all(is_written).then_some(()).ok_or(text)
+    };
+    wait_until("every event", TIMEOUT, are_written).await.unwrap();
+    assert_eq!(root.audit_events(1000).await.unwrap().iter().filter(|event| event.actor == "eve").count(), 2);
+
+    std::os::unix::fs::symlink(dir.path(), dir.path().join("link")).unwrap();
+    fs::rename(dir.path().join("link"), &path).unwrap();
+    wait_file_warning(&cli, true).await;
+    fs::remove_file(&path).unwrap();
+    wait_file_warning(&cli, false).await;
+}
+
+async fn wait_file_warning(cli: &Cli, is_expected: bool) {
+    let poll = async || {
+        let health = cli.run("health").await.out;
+        (health.contains("node 1: cannot write log.audit_file") == is_expected).then_some(()).ok_or(health)
+    };
+    wait_until("the state of the audit file", TIMEOUT, poll).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn the_file_continues_after_a_rotation_a_failure_and_a_restart() {
     let dir = tempfile::tempdir().unwrap();
@@ -176,6 +286,7 @@ async fn a_stuck_collector_stops_no_request_and_learns_what_it_lost() {
         text(&mut client, "AUTH wrong").await;
         text(&mut client, &format!("AUTH {}", unknown_token(&token, &format!("u{user}")))).await;
     }
+    wait_file_warning(&Cli::of(&redis.cluster), true).await;
     fs::rename(&path, &pipe).unwrap();
     let first = parse(&fs::read_to_string(pipe).unwrap());
     wait_line(&path, json!({"action": "login-failed", "count": 50})).await;

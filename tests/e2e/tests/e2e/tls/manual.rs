@@ -92,6 +92,8 @@ fn cert_commands_protect_their_files_and_rotate_the_ca() {
         ("revoke certs/client.root.crt certs/node.crt", 5, "--force"),
         ("revoke certs/client.root.crt certs/ca.crt", 5, "is a trusted CA"),
         ("revoke certs/client.root.key", 5, "has no certificate"),
+        ("revoke --serial certs/client.root.crt", 2, "hexadecimal"),
+        ("revoke --serial $(openssl x509 -in certs/node.crt -noout -serial | cut -d= -f2)", 5, "--force"),
         ("node a:7400", 2, "omit any scheme and port"),
         ("client Node", 2, "reserved"),
         ("client ../a", 2, "not a user name"),

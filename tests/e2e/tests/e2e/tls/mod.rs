@@ -1,6 +1,7 @@
 //! TLS on real nodes.
 
 mod manual;
+mod names;
 mod revocation;
 mod stages;
 
@@ -33,6 +34,21 @@ async fn shows(cli: &Cli, line: &str, code: i32, part: &str) {
         (result.code == code && text.contains(part)).then_some(()).ok_or(format!("{}: {text}", result.code))
     });
     shown.await.unwrap();
+}
+
+/// Waits until `health` succeeds without printing `part`.
+async fn health_omits(cli: &Cli, part: &str) {
+    let poll = async || {
+        let health = cli.run("health").await;
+        (health.code == 0 && !health.out.contains(part)).then_some(()).ok_or(health.out)
+    };
+    wait_until(&format!("health without {part}"), TIMEOUT, poll).await.unwrap();
+}
+
+/// The arguments of the first command that `text` advises, of those that start with `drover {start}`.
+fn advised<'a>(text: &'a str, start: &str) -> &'a str {
+    let mut commands = text.split('`').filter_map(|part| part.strip_prefix("drover "));
+    commands.find(|command| command.starts_with(start)).expect(text)
 }
 
 #[tokio::test(flavor = "multi_thread")]

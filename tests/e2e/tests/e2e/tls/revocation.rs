@@ -13,7 +13,7 @@ use drover_tls::{Certificates, Dialer, Files, Protocol};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinHandle;
 
-use super::shows;
+use super::{advised, health_omits, shows};
 use crate::cli::Cli;
 use crate::port::{wait_all_serving, with_all_ports};
 use crate::upgrade::mixed::{self, NEW, OLD};
@@ -81,6 +81,79 @@ async fn a_revoked_root_loses_its_connections_on_every_port_and_its_successor_ke
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_list_from_a_spare_ca_takes_back_no_revocation_even_after_a_restart() {
+    let cluster = Cluster::builder().nodes(1).data_groups(1).with_tls().start().await.unwrap();
+    let (node, cli, spare) = (cluster.node(NodeId(1)), Cli::of(&cluster), copy_certificates(&cluster, "spare"));
+    let (certs, from_spare) = (cluster.certs().dir(), format!("--certs-dir {}", spare.display()));
+    fs::copy(certs.join("ca.key"), spare.join("ca.key")).unwrap();
+    cli.text("cert client root --overwrite").await;
+    let revoked = cli.json(&format!("cert revoke {}/client.root.crt", spare.display())).await;
+    let serial = revoked["revoked"][0]["serial"].as_str().unwrap();
+    shows(&cli, "audit", 0, &format!("node 1: serial number {serial} of CN=Drover CA")).await;
+
+    cli.text(&format!("cert client ada {from_spare}")).await;
+    cli.text(&format!("cert revoke {}/client.ada.crt {from_spare}", spare.display())).await;
+    fs::copy(spare.join("ca.crl"), certs.join("ca.crl")).unwrap();
+    shows(&cli, "health", 0, "node 1: ca.crl lacks 1 revocation").await;
+    node.restart().unwrap();
+    shows(&cli, "health", 0, "node 1: ca.crl lacks 1 revocation").await;
+    shows(&cli, &format!("put k v {from_spare}"), 4, "has been revoked").await;
+
+    let health = cli.run("health").await.out;
+    let [repair, withdraw] = ["cert revoke", "cert unrevoke"].map(|start| advised(&health, start));
+    cli.text(repair).await;
+    health_omits(&cli, "ca.crl").await;
+    shows(&cli, withdraw, 5, "still has the revocation").await;
+    cli.text(&format!("cert unrevoke {serial}")).await;
+    cli.text(withdraw).await;
+    shows(&cli, &format!("put k v {from_spare}"), 0, "done").await;
+    health_omits(&cli, "ca.crl").await;
+    shows(&cli, "audit", 0, "unrevoke-certificate").await;
+    shows(&cli, withdraw, 5, "has no revocation of serial number").await;
+    shows(&cli, &format!("cert unrevoke {serial}"), 5, "does not list").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_node_without_a_quorum_keeps_and_withdraws_a_revocation_and_refuses_a_damaged_record() {
+    let cluster = Cluster::builder().data_groups(1).with_tls().start().await.unwrap();
+    let (node, cli, old) = (cluster.node(NodeId(1)), Cli::of(&cluster), copy_certificates(&cluster, "old"));
+    let (list, record) = (cluster.certs().dir().join("ca.crl"), node.data_dir().join("revocations"));
+    cluster.nodes()[1..].iter().for_each(|other| other.kill().unwrap());
+    cli.text("cert client root --overwrite").await;
+    let revoke = async |file: &Path| {
+        let revoked = cli.json(&format!("cert revoke --force {}", file.display())).await;
+        let serial = revoked["revoked"][0]["serial"].as_str().unwrap().to_owned();
+        node.wait_log(&format!("node 1: serial number {serial}"), TIMEOUT).await.unwrap();
+        fs::remove_file(&list).unwrap();
+        node.restart().unwrap();
+        serial
+    };
+    let serial = revoke(&old.join("client.root.crt")).await;
+    let leaked = Dialer::new(Certificates::for_client(Files::in_dir(&old, Some("root"))).unwrap());
+    let connect = async || leaked.open(&node.grpc_address(), Protocol::Grpc).await.map(drop).map_err(|e| e.to_string());
+    let refused = async || match connect().await {
+        Err(error) if error.contains("has been revoked") => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    wait_until("a refusal", TIMEOUT, refused).await.unwrap();
+    cli.text(&format!("cert unrevoke {serial} --data {}", node.data_dir().display())).await;
+    wait_until("a connection", TIMEOUT, connect).await.unwrap();
+
+    revoke(&cluster.certs().dir().join("node.crt")).await;
+    assert_eq!(node.wait_exit(TIMEOUT).await.unwrap().code(), Some(5));
+    cli.text(advised(node.log().lines().last().unwrap(), "cert unrevoke")).await;
+    let whole = fs::read(&record).unwrap();
+    fs::write(&record, &whole[1..]).unwrap();
+    node.start().unwrap();
+    node.wait_log("revocations is damaged", TIMEOUT).await.unwrap();
+    assert_eq!(node.wait_exit(TIMEOUT).await.unwrap().code(), Some(5));
+    fs::write(&record, whole).unwrap();
+    cluster.start_all(TIMEOUT).await.unwrap();
+    shows(&cli, "audit", 0, "unrevoke-certificate").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn peers_cut_off_a_revoked_leader_until_it_has_a_new_certificate_and_health_names_a_node_without_the_list() {
     let cluster = Cluster::builder().data_groups(1).with_tls().start().await.unwrap();
@@ -107,12 +180,9 @@ async fn peers_cut_off_a_revoked_leader_until_it_has_a_new_certificate_and_healt
     copy("node.key");
     shows(&cli, &read, 0, "written").await;
     shows(&cli, "health", 0, "ca.crl differs (missing on node 3;").await;
+    shows(&cli, "health", 0, "still works on node 3;").await;
     copy("ca.crl");
-    let agree = async || {
-        let health = cli.run("health").await;
-        (health.code == 0 && !health.out.contains("ca.crl")).then_some(()).ok_or(health.out)
-    };
-    wait_until("the lists to agree", TIMEOUT, agree).await.unwrap();
+    health_omits(&cli, "ca.crl").await;
     fs::write(own.join("ca.crl"), "").unwrap();
     shows(&cli, "health", 0, "ca.crl has no revocation list").await;
     node.restart().unwrap();
