@@ -65,7 +65,7 @@ pub(crate) fn is_wanted(head: &RequestHead, prefix: &str, object: &Object) -> Re
     let is_modified_since = |name| {
         let date = DateTime::parse_from_rfc2822(head.header(&format!("{prefix}{name}"))?);
         let date = date.map_err(|_| Error::argument(format!("{prefix}{name} is not an HTTP date")));
-        Some(date.map(|date| super::time(object.modified_ms).timestamp() > date.timestamp()))
+        Some(date.map(|date| super::time(object.modified_ms) > date))
     };
     if !matches(&if_match).unwrap_or(is_modified_since("if-unmodified-since").transpose()? != Some(true)) {
         let name = if if_match.is_empty() { "If-Unmodified-Since" } else { "If-Match" };

@@ -17,6 +17,8 @@ pub mod xml;
 /// The owner of every bucket, as on the AWS port.
 pub(crate) const ACCOUNT: &str = "123456789012";
 
+/// A stored time as clients see it: in whole seconds, as on AWS. A header has no fraction, and a program that syncs would
+/// take a listing's fraction for a change.
 fn time(ms: u64) -> chrono::DateTime<chrono::Utc> {
-    chrono::DateTime::from_timestamp_millis(ms.cast_signed()).unwrap_or(chrono::DateTime::<chrono::Utc>::MAX_UTC)
+    chrono::DateTime::from_timestamp((ms / 1_000).cast_signed(), 0).unwrap_or(chrono::DateTime::<chrono::Utc>::MAX_UTC)
 }

@@ -65,6 +65,29 @@ async fn take_a_lock(client: &Client) {
     assert_eq!(client.send("GET", "/state/lock", &[], "").await.code(), "NoSuchKey");
 }
 
+/// A header has whole seconds. A program that syncs takes any other time in a listing for a change.
+#[tokio::test(flavor = "multi_thread")]
+async fn every_response_gives_an_object_the_time_of_its_header() {
+    let s3 = S3::start(Cluster::builder().nodes(1).data_groups(1)).await;
+    let (client, copy) = (&s3.client(1), [(SOURCE, "box/source")]);
+    client.put("/box", "").await;
+    client.put("/box/source", "v").await;
+    let copied = client.ok("PUT", "/box/copy", &copy, "").await;
+    let head = client.ok("HEAD", "/box/copy", &[], "").await;
+    let time = copied.all("LastModified")[0];
+    assert!(head.header("last-modified").contains(&time[11..19]) && time.ends_with(".000Z"), "{time}");
+    for listing in ["", "&list-type=2", "&versions"] {
+        assert_eq!(client.get(&format!("/box?prefix=copy{listing}")).await.all("LastModified"), [time], "{listing}");
+    }
+    let upload = client.start_upload("/box/parts", &[]).await;
+    let part = client.ok("PUT", &format!("{upload}&partNumber=1"), &copy, "").await;
+    assert_eq!(client.get(&upload).await.all("LastModified"), part.all("LastModified"));
+    let (uploads, buckets) = (client.get("/box?uploads").await, client.get("/").await);
+    for time in [part.all("LastModified"), uploads.all("Initiated"), buckets.all("CreationDate")] {
+        assert!(time[0].ends_with(".000Z"), "{time:?}");
+    }
+}
+
 async fn read_and_copy(client: &Client) {
     let headers = [("host", "State.s3.test:1"), ("x-amz-tagging", "a=b+c"), ("cache-control", "a, b")];
     client.ok("PUT", "/dir/a?X-Amz-Meta-Owner=%C3%A9", &headers, "123456789").await;
