@@ -35,8 +35,11 @@ pub(super) fn quota(directory: &Path) -> Option<f64> {
 }
 
 /// The memory limit in bytes, if the cgroup has one.
+///
+/// `memory.high` counts too, because the kernel throttles a process above it almost to a halt. Version 1 has nothing
+/// like it: its soft limit is a reservation, which a process may exceed.
 pub(super) fn memory_limit(directory: &Path) -> Option<u64> {
-    number(directory, "memory.max", 0).or_else(|| number(directory, "memory.limit_in_bytes", 0))
+    ["memory.max", "memory.high", "memory.limit_in_bytes"].iter().filter_map(|file| number(directory, file, 0)).min()
 }
 
 /// One word of a file. `None` for `max` and `-1`, which mean unlimited.

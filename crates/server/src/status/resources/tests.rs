@@ -46,7 +46,8 @@ fn measure(base: &[File], files: &[File]) -> (u64, Option<u64>, u64) {
         }
         Reading::take(root.path(), Duration::from_secs(1) * (n + 1), Duration::from_millis(200) * n).unwrap()
     });
-    assert_eq!(memory_limit(root.path()).unwrap().1, base == V1, "only V1 limits the process's own cgroup");
+    let limits_own_cgroup = base == V1 || files.iter().any(|(path, _)| path.starts_with("cg/pod/node/memory"));
+    assert_eq!(memory_limit(root.path()).unwrap().1, limits_own_cgroup);
     let resources = second.since(Some(&first));
     assert_eq!(resources.cpu_used_millicores, resources.cpu_spare_millicores.and(Some(200)));
     (resources.cpu_limit_millicores, resources.cpu_spare_millicores, resources.memory_limit_bytes >> 20)
@@ -69,6 +70,17 @@ fn a_quota_is_shared_with_the_other_processes_below_it() {
     assert_eq!(measure(&V2, &pod), (1_500, Some(600), 2));
     assert_eq!(measure(&V1, &[]), (500, Some(300), 4));
     assert_eq!(measure(&V1, &[("cpu/cpuacct.usage", "[0|600000000]\n")]), (500, Some(0), 4));
+}
+
+#[test]
+fn the_lowest_threshold_for_throttling_is_a_memory_limit_but_a_reservation_is_not() {
+    let [own, pod] = [("cg/pod/node/memory.high", "3145728\n"), ("cg/pod/memory.high", "1048576\n")];
+    assert_eq!(measure(&V2, &[own]).2, 3);
+    assert_eq!(measure(&V2, &[own, ("cg/pod/node/memory.max", "5242880\n")]).2, 3);
+    assert_eq!(measure(&V2, &[own, ("cg/pod/node/memory.max", "2097152\n")]).2, 2);
+    assert_eq!(measure(&V2, &[own, pod]).2, 1);
+    assert_eq!(measure(&V2, &[("cg/pod/memory.high", "max\n"), ("cg/pod/memory.low", "1048576\n")]).2, 8);
+    assert_eq!(measure(&V1, &[("memory/memory.soft_limit_in_bytes", "1048576\n")]).2, 4);
 }
 
 #[test]
