@@ -79,7 +79,7 @@ impl Repository {
         if let Some(Damage { file, reason }) = catalog.damage(id).first() {
             return Ok(Some(Damage::new(
                 file,
-                format!("{reason} (if you have replaced it, run `drover backup verify`)"),
+                format!("{reason} (if you have replaced it, run `drover backup verify REPO`)"),
             )));
         }
         let checked = async {

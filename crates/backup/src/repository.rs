@@ -80,7 +80,7 @@ impl Repository {
             }
             if access != Access::Repair {
                 return Err(Error::Store(format!(
-                    "{name} has lost its {NAMESPACE}/; rebuild it with `drover backup repair`"
+                    "{name} has lost its {NAMESPACE}/; rebuild it with `drover backup repair REPO`"
                 )));
             }
         }
@@ -88,7 +88,7 @@ impl Repository {
         let journal = Journal::open(store, NAMESPACE, options.read_only(is_read_only)).await;
         let journal = journal.map_err(|error| match Error::store(&action, &error) {
             Error::Store(why) if why.contains("is damaged") => Error::Store(format!(
-                "{why}; or move {NAMESPACE}/ out of the repository, and rebuild it with `drover backup repair`"
+                "{why}; or move {NAMESPACE}/ out of the repository, and rebuild it with `drover backup repair REPO`"
             )),
             other => other,
         })?;

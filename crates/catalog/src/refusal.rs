@@ -65,7 +65,10 @@ pub enum CatalogRefusal {
     )]
     NotAdjacent { left: RouteId, right: RouteId },
     /// The routes of a merge do not share a shard yet.
-    #[error("routes {left} and {right} are in different shards; nothing was changed; use `drover route merge`")]
+    #[error(
+        "routes {left} and {right} are in different shards; nothing was changed; use `drover route merge {left} \
+         {right}`"
+    )]
     DifferentShards { left: RouteId, right: RouteId },
     /// The target group already serves the range.
     #[error("group {group} already serves the range; nothing was changed")]

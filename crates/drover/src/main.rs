@@ -7,6 +7,8 @@ mod cli;
 mod dev;
 mod http;
 mod server_cmd;
+#[cfg(test)]
+mod tests;
 
 use std::process::ExitCode;
 

@@ -140,8 +140,8 @@ impl From<drover_kv::node::Error> for Error {
 
 impl From<Malformed> for Error {
     fn from(error: Malformed) -> Self {
-        let advice =
-            "nothing was changed; run `drover keyspace detach`, and delete the rows that were written natively";
+        let advice = "nothing was changed; run `drover keyspace detach KEYSPACE`, delete the rows that were written \
+                      natively, and run `drover keyspace attach KEYSPACE`";
         Self::new(Code::DataLoss, format!("etcdserver: {error}; {advice}"))
     }
 }

@@ -53,7 +53,8 @@ impl Store {
     pub fn key_value(&self, stored: &Bytes, version: Versioned) -> Result<pb::KeyValue> {
         let Some((key, envelope)) = user_key(stored).zip(Envelope::decode(version.value).ok()) else {
             let message = format!(
-                "etcdserver: the row {} was not written through etcd's API; run `drover keyspace detach` and delete it",
+                "etcdserver: the row {} was not written through etcd's API; run `drover keyspace detach KEYSPACE`, \
+                 delete it, and run `drover keyspace attach KEYSPACE`",
                 escape(stored)
             );
             return Err(Error::new(Code::DataLoss, message));

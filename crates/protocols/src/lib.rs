@@ -37,6 +37,8 @@ pub struct Protocol {
     /// What its users put between the parts of a name.
     pub separator: &'static str,
     names: Names,
+    /// The prefixes of the internal rows that are a client's data by themselves, even in a keyspace without other rows.
+    internal_data: &'static [&'static [u8]],
     restore: Restore,
     damage: Damage,
 }
@@ -83,6 +85,12 @@ impl Protocol {
     /// Whether this release can restore its rows.
     pub fn is_restorable(&self) -> bool {
         self.restore != Restore::Refused
+    }
+
+    /// Whether `row` holds a client's data. A keyspace without such a row is empty, for a restore or an import, whatever
+    /// else the nodes keep in it.
+    pub fn is_data(&self, row: &[u8]) -> bool {
+        !row.starts_with(INTERNAL_PREFIX) || self.internal_data.iter().any(|prefix| row.starts_with(prefix))
     }
 
     /// Whether a restore copies `row` as it is.

@@ -16,6 +16,8 @@ protocols! {
         databases: 1,
         separator: "/",
         names: Names::LeadingZeroEscaped,
+        // Leases.
+        internal_data: &[b"\0\0l"],
         restore: Restore::Revisions,
         damage: Damage::Repaired,
     };
@@ -30,6 +32,7 @@ protocols! {
             json_field: "redis_key",
             hint: "this keyspace stores Redis keys under encoded names; read them with redis-cli or `drover objects`",
         },
+        internal_data: &[],
         // The setting of keyspace notifications, the index of pops in flight, and the scripts.
         restore: Restore::Rows { keep_internal: &[b"\0\0n", b"\0\0p", b"\0\0s"] },
         damage: Damage::Warn(
@@ -48,6 +51,7 @@ protocols! {
             json_field: "table",
             hint: "this keyspace stores tables as encoded rows; read them with a DynamoDB client or `drover objects`",
         },
+        internal_data: &[],
         // The progress of backfills.
         restore: Restore::Rows { keep_internal: &[b"\0\0t"] },
         damage: Damage::Detach("an index may disagree with its table"),
@@ -63,6 +67,7 @@ protocols! {
             json_field: "queue",
             hint: "this keyspace stores queues as encoded rows; read them with an SQS client or `drover objects`",
         },
+        internal_data: &[],
         // The list of running message move tasks.
         restore: Restore::Rows { keep_internal: &[b"\0\0m"] },
         damage: Damage::Detach("a queue may lose, repeat or block messages"),
@@ -74,6 +79,8 @@ protocols! {
         separator: "/",
         // No bucket's name starts with a zero byte, but a grant that does must not cover the chunks.
         names: Names::LeadingZeroEscaped,
+        // Buckets. Without one, the other rows are garbage.
+        internal_data: &[b"\0\0b"],
         // Buckets, data, markers and uploads.
         restore: Restore::Rows { keep_internal: &[b"\0\0b", b"\0\0d", b"\0\0m", b"\0\0u"] },
         damage: Damage::Warn(
@@ -91,6 +98,7 @@ pub(crate) static NATIVE: Protocol = Protocol {
     databases: 1,
     separator: "/",
     names: Names::Plain,
+    internal_data: &[b""],
     restore: Restore::Rows { keep_internal: &[b""] },
     damage: Damage::Repaired,
 };
@@ -102,6 +110,7 @@ pub(crate) static UNKNOWN: Protocol = Protocol {
     databases: 1,
     separator: "/",
     names: Names::Plain,
+    internal_data: &[b""],
     restore: Restore::Refused,
     damage: Damage::Detach("this release does not know how its rows depend on each other"),
 };

@@ -15,8 +15,8 @@ const UTF_32: &str = "the file is UTF-32; convert it with `iconv -f UTF-32 -t UT
 const SIGNATURES: [(&[u8], &str); 6] = [
     (b"\xff\xfe\0\0", UTF_32),
     (b"\0\0\xfe\xff", UTF_32),
-    (b"\x1f\x8b\x08", "the file is compressed; pipe `zcat FILE` into `drover load -`"),
-    (b"\x28\xb5\x2f\xfd", "the file is compressed; pipe `zstdcat FILE` into `drover load -`"),
+    (b"\x1f\x8b\x08", "the file is compressed; pipe `zcat FILE` into `drover load - --format FORMAT`"),
+    (b"\x28\xb5\x2f\xfd", "the file is compressed; pipe `zstdcat FILE` into `drover load - --format FORMAT`"),
     (b"PK\x03\x04", "the file is a workbook or a ZIP archive; save it as CSV, or unpack it"),
     (b"\xd0\xcf\x11\xe0", "the file is a workbook; save it as CSV"),
 ];

@@ -222,11 +222,11 @@ impl Runner {
     }
 
     async fn check_empty(&self, keyspace: Option<&str>, target: &Interval, found: &Keyspaces) -> Result<()> {
-        let Some(Row { key, .. }) = self.first_row(keyspace, target).await? else { return Ok(()) };
         let name = keyspace.unwrap_or(DEFAULT_KEYSPACE);
-        if found.get(name).is_some_and(|found| found.served.is_some()) {
-            return served::not_empty(name);
+        if let Some(served) = found.get(name).and_then(|found| found.served.as_ref()) {
+            return self.check_served_is_empty(name, served).await;
         }
+        let Some(Row { key, .. }) = self.first_row(keyspace, target).await? else { return Ok(()) };
         refuse!(
             "the target range {target} of keyspace {name} is not empty: it has the key {}; nothing was changed; pass \
              --missing-only or --overwrite, or restore elsewhere with --to-keyspace, or --prefix with --to-prefix",

@@ -19,7 +19,7 @@ use crate::cluster::{BACKOFF_MS, is_temporary};
 use crate::error::refuse;
 use crate::patch::Patcher;
 use crate::plan::batch::Batch;
-use crate::{Error, Id, Outcome, Read, Result, Row, Runner, Tally, WriteWindow};
+use crate::{Cluster, Error, Id, Outcome, Read, Result, Row, Runner, Tally, WriteWindow};
 
 /// The most batches that one lane has in flight, and what all lanes start with together.
 const DEFAULT_PARALLEL: usize = 16;
@@ -192,7 +192,8 @@ impl Target {
         let (mut pauses, mut is_retry) = (BACKOFF_MS.into_iter(), false);
         loop {
             let snapshot = self.snapshot(is_retry).await?;
-            let written = async { self.insert(snapshot, &self.missing(snapshot, batch).await?).await };
+            let written =
+                async { Ok(insert(&*self.runner.cluster, snapshot, &self.missing(snapshot, batch).await?).await?) };
             match (written.await, pauses.next()) {
                 (Ok(()), _) => return Ok(snapshot),
                 (Err(Error::Cluster(error)), Some(ms)) if is_temporary(&error) || is_stale(error.reason) => {
@@ -232,20 +233,20 @@ impl Target {
             .map(|(row, _)| row.clone())
             .collect())
     }
+}
 
-    /// Halves a transaction that exceeds the target's limits, which include the tombstones between its keys.
-    async fn insert(&self, snapshot: Timestamp, mut rows: &[Row]) -> Result<()> {
-        let mut limit = rows.len();
-        while !rows.is_empty() {
-            let (now, later) = rows.split_at(limit.min(rows.len()));
-            match self.runner.cluster.insert(snapshot, now).await {
-                Ok(()) => rows = later,
-                Err(error) if error.reason == Reason::BatchTooLarge && now.len() > 1 => limit = now.len() / 2,
-                Err(error) => return Err(error.into()),
-            }
+/// Halves a transaction that exceeds the target's limits, which include the tombstones between its keys.
+pub async fn insert(cluster: &dyn Cluster, snapshot: Timestamp, mut rows: &[Row]) -> Result<(), drover_client::Error> {
+    let mut limit = rows.len();
+    while !rows.is_empty() {
+        let (now, later) = rows.split_at(limit.min(rows.len()));
+        match cluster.insert(snapshot, now).await {
+            Ok(()) => rows = later,
+            Err(error) if error.reason == Reason::BatchTooLarge && now.len() > 1 => limit = now.len() / 2,
+            Err(error) => return Err(error),
         }
-        Ok(())
     }
+    Ok(())
 }
 
 impl Expected {

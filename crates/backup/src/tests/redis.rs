@@ -36,8 +36,13 @@ async fn a_database_opens_only_whole_and_a_resume_from_any_step_keeps_later_writ
         let world = World { source: world.source.clone(), store: Arc::new(world.store.fork()) };
         let target = Model::starting_at(LATER_MS);
         serve(&target).await;
+        // A node's lease, the epoch of its timers, a script that a waiting worker has loaded, and an old mark.
+        for key in ["\0\0owner", "\0\0r", "\0\0script", "\0\0y"] {
+            target.named("redis").put(key.into(), "own".into());
+        }
+        let own = target.named("redis").rows();
         let mut stopped = world.until(step, &target, async |runner| runner.restore(&only()).await).await;
-        let is_open = is_attached(&target) && !keys(&target).is_empty();
+        let is_open = is_attached(&target) && target.named("redis").rows() != own;
         if is_open {
             assert_eq!(keys(&target), RESTORED, "step {step}");
             target.named("redis").write("c", None, None);
@@ -52,6 +57,48 @@ async fn a_database_opens_only_whole_and_a_resume_from_any_step_keeps_later_writ
         assert!(is_attached(&target), "step {step}");
         if stopped.has_ended {
             break;
+        }
+    }
+}
+
+#[tokio::test]
+async fn only_a_clients_data_keeps_a_restore_out_of_a_served_keyspace() {
+    for (protocol, key, is_data) in
+        [("redis", "\0\0b", false), ("redis", "k", true), ("s3", "\0\0d", false), ("s3", "\0\0b", true)]
+    {
+        let (world, target) = (World::default(), Model::starting_at(LATER_MS));
+        for (cluster, key) in [(&world.source, "a"), (&target, key)] {
+            cluster.change_served(&keyspace_of(protocol), ServedChange::Attach).await.unwrap();
+            cluster.named(protocol).put(key.into(), "v".into());
+        }
+        world.backup(full()).await;
+        let restored = world.runner(&target).await.restore(&RestoreOptions::default()).await;
+        let keys = Vec::from_iter(target.named(protocol).rows().into_iter().map(|row| row.key));
+        assert_eq!(keys, if is_data { vec![key] } else { vec!["\0\0r", "a"] }, "{restored:?}");
+        if is_data {
+            assert_fails(restored, "is not empty");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_resume_does_not_take_the_mark_of_an_earlier_restore_for_its_own() {
+    let world = world().await;
+    for step in 0.. {
+        let world = World { source: world.source.clone(), store: Arc::new(world.store.fork()) };
+        let target = Model::starting_at(LATER_MS);
+        world.runner(&target).await.restore(&only()).await.unwrap();
+        let restored = keys(&target);
+        for key in ["a", "b", "c"] {
+            target.named("redis").write(key, None, None);
+        }
+        target.data().now_ms += 1_000;
+        if world.until(step, &target, async |runner| runner.restore(&only()).await).await.has_ended {
+            return assert_eq!(keys(&target), restored);
+        }
+        if world.catalog().await.open_restores().next().is_some() {
+            world.runner(&target).await.restore(&RestoreOptions { resume: true, ..only() }).await.unwrap();
+            assert_eq!(keys(&target), restored, "step {step}");
         }
     }
 }

@@ -17,7 +17,8 @@ impl Evaluator<'_> {
             None if backups.len() >= MAX_REPOSITORIES => {
                 let Some(oldest) = backups.values().filter(|old| old.period_ms == 0).min_by_key(|old| old.at) else {
                     let why = format!(
-                        "{MAX_REPOSITORIES} repositories have a schedule, which is the limit: run `drover backup retire`"
+                        "{MAX_REPOSITORIES} repositories have a schedule, which is the limit: run `drover backup \
+                         retire LABEL`"
                     );
                     return Err(CatalogRefusal::BadCommand { why });
                 };

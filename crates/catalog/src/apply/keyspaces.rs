@@ -309,7 +309,8 @@ fn check_complete(KeyspaceRecord { keyspace, .. }: &KeyspaceRecord, action: &str
     match keyspace.state {
         KeyspaceState::Complete => Ok(()),
         _ => refuse(format!(
-            "the state of keyspace {name:?} is {state}, and it must be complete to {action} (see `drover keyspace adopt`)"
+            "the state of keyspace {name:?} is {state}, and it must be complete to {action}; run `drover keyspace \
+             adopt {name} --wait` first"
         )),
     }
 }

@@ -82,7 +82,7 @@ impl Evaluator<'_> {
         } else if served.importing && !force {
             return refuse(format!(
                 "an import or a restore into keyspace {name:?} has not finished; complete it, or run `drover keyspace \
-                 drop {name}`"
+                 drop {name} --yes`"
             ));
         }
         self.put_served(registry, record, Served { attached: true, importing: false, ..served }, "attach-keyspace")

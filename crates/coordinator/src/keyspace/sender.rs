@@ -35,7 +35,8 @@ impl Sender {
 fn attached(Keyspace { name, .. }: &Keyspace, Served { protocol, .. }: &Served) -> Error {
     let message = format!(
         "keyspace {name:?} accepts writes only from {protocol} clients; nothing was changed; use such a client, \
-         work on a detached copy from `drover restore --to-keyspace`, or run `drover keyspace detach {name}`"
+         work on a detached copy from `drover restore REPO --keyspace {name} --to-keyspace COPY`, or run `drover \
+         keyspace detach {name}`"
     );
     Error::definite(Reason::FailedPrecondition, message)
 }

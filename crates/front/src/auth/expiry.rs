@@ -50,8 +50,8 @@ impl Authority {
         let to_log = self.usage.lock().advance(&policy.access.tokens, now);
         for ExpiringToken { id, user, remaining_ms } in to_log.into_iter().map(|token| describe(token, now)) {
             let what = match remaining_ms {
-                1.. if id.starts_with(PREFIX) => "expires soon; run `drover access-key extend`",
-                1.. => "expires soon; run `drover token extend`",
+                1.. if id.starts_with(PREFIX) => "expires soon; run `drover access-key extend ID`",
+                1.. => "expires soon; run `drover token extend ID`",
                 _ => "has expired; give its clients a new one",
             };
             let remaining_s = remaining_ms / 1_000;

@@ -87,7 +87,7 @@ impl Policy {
         let permissions = self.permissions.get(name).ok_or_else(|| {
             Error::unauthenticated(format!(
                 "the certificate names the user {name:?}, which does not exist; nothing was changed; ask an \
-                 administrator to run `drover user create`"
+                 administrator to run `drover user create NAME`"
             ))
         })?;
         Ok(permissions.get_or_init(|| Permissions::of_user(&self.access, &self.keyspaces, name)))

@@ -180,7 +180,7 @@ impl ServedKeyspace {
         let Some(served) = served.filter(|served| served.protocol == *protocol) else {
             let message = format!(
                 "keyspace {name:?} was not created for {protocol}; nothing was changed; if it is unused, drop it with \
-                 `drover keyspace drop {name}`, and the port creates its own; otherwise change the setting \
+                 `drover keyspace drop {name} --yes`, and the port creates its own; otherwise change the setting \
                  {protocol}.keyspace, which moves no data"
             );
             return Err(Error::definite(Reason::FailedPrecondition, message));

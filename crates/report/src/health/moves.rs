@@ -21,11 +21,14 @@ fn waiting(status: &SplitJobStatus, now_ms: u64) -> Option<String> {
     let misses = progress.projected_pause_ms > job.max_pause_ms.into() && !progress.waits_for.is_empty();
     (is_copied && misses && now_ms.saturating_sub(job.changed_unix_ms) >= WAITING_MS).then(|| {
         let (id, why) = (job.job_id, &progress.waits_for);
-        let later =
-            if job.actor == PLANNER_ACTOR { ", and for later moves with `drover balance set max_pause`" } else { "" };
+        let later = if job.actor == PLANNER_ACTOR {
+            ", and for later moves with `drover balance set max_pause DURATION`"
+        } else {
+            ""
+        };
         format!(
             "job {id} cannot cut over and waits for {why}; allow a longer pause with \
-             `drover job adjust {id} --max-pause`{later}"
+             `drover job adjust {id} --max-pause DURATION`{later}"
         )
     })
 }
@@ -53,8 +56,8 @@ mod tests {
         // Columns: the actor, the projected and the actual pause, the time since the last step, and the warning's end.
         for (actor, projected_pause_ms, held_ms, now_ms, expected) in [
             ("ada", 1_700, 0, WAITING_MS - 1, ""),
-            ("ada", 1_700, 0, WAITING_MS, "`drover job adjust 7 --max-pause`"),
-            (PLANNER_ACTOR, 1_700, 0, WAITING_MS, "`drover balance set max_pause`"),
+            ("ada", 1_700, 0, WAITING_MS, "`drover job adjust 7 --max-pause DURATION`"),
+            (PLANNER_ACTOR, 1_700, 0, WAITING_MS, "`drover balance set max_pause DURATION`"),
             (PLANNER_ACTOR, 900, 1_000, WAITING_MS, ""),
             (PLANNER_ACTOR, 900, 1_400, 0, "`drover job show 7`"),
             (PLANNER_ACTOR, 900, 1_400, RECENT_MS, ""),

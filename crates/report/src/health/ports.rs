@@ -42,7 +42,8 @@ pub fn problems(cluster: &Cluster) -> Vec<Problem> {
             }
             State::Foreign => {
                 let fix = format!(
-                    "change the setting {protocol}.keyspace, or run `drover keyspace drop {keyspace}` if it is unused"
+                    "change the setting {protocol}.keyspace, or run `drover keyspace drop {keyspace} --yes` if it is \
+                     unused"
                 );
                 problems.push(refusing("was not created for them", fix));
             }

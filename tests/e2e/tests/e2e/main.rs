@@ -4,6 +4,7 @@
 
 mod admission;
 mod adoption_crashes;
+mod advice;
 mod atomic;
 mod auth;
 mod authority;
@@ -33,6 +34,7 @@ mod draining;
 mod elastic;
 mod etcd;
 mod examples;
+mod fresh_values;
 mod handover;
 mod healing;
 mod health;

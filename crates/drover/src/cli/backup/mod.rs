@@ -26,6 +26,7 @@ use drover_backup::{
     RestoreOptions, Retention, Runner, Tally,
 };
 use drover_client::Reason;
+pub use job::quoted;
 use job::{Unit, with_bar};
 pub use report::moment;
 
@@ -96,7 +97,7 @@ impl RepositoryArgs {
                  be restored or pruned until you run `drover backup repair {}`",
                 all.len(),
                 moment(newest.at),
-                job::quoted(&self.location)
+                quoted(&self.location)
             )),
             Err(error) => notice(&format!("warning: the catalog may not list every backup: {error}")),
         }
@@ -108,7 +109,8 @@ impl RepositoryArgs {
         let cluster = Arc::new(Connection::new(global.connect_cluster().await?, global.actor()));
         let repository = Repository::open(&location, access).await.map_err(classify)?;
         if access != Access::Read && location.is_exposed() {
-            notice(&format!("warning: other users have access to {location}; close it with `chmod o-rwx`"));
+            let path = quoted(&location.to_string());
+            notice(&format!("warning: other users have access to {location}; close it with `chmod o-rwx {path}`"));
         }
         self.warn_of_unlisted(&repository).await;
         Ok((repository, cluster))

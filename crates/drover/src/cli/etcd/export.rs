@@ -16,27 +16,31 @@ use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::json;
 use tonic::Code;
 
-use super::args::ExportArgs;
+use super::args::{ExportArgs, MemberArgs};
 use super::member::{Member, NUL};
 use super::mirror::Mismatch;
 use super::snapshot::Snapshot;
 use super::target::PARALLEL;
 use super::{fail, refusal, show_key};
-use crate::cli::Global;
+use crate::cli::backup::quoted;
 use crate::cli::exit::Exit;
 use crate::cli::importing::{interruptible, port_address, show_phase};
 use crate::cli::output::Output;
+use crate::cli::{Global, notice};
 
 /// Drover's revision rises without writes. It takes nine days to gain this much at the default step.
 const REVISION_MARGIN: i64 = 100_000_000_000;
-const UNFINISHED: &str = "the export is unfinished, and Drover is unchanged; start no client on etcd, empty it with \
-    `etcdctl del '' --from-key`, and repeat the command";
+/// What etcd stores for a key or a lease, besides the key and its value.
+const ENTRY_OVERHEAD_BYTES: usize = 128;
+/// Covers the pages that etcd has freed, but cannot reuse yet.
+const QUOTA_MARGIN_BYTES: usize = 64 << 20;
 
 pub async fn run(global: &Global, args: &ExportArgs, output: &mut Output) -> Result<Exit> {
     let address = port_address(global, "--from", args.from.as_deref(), 2379)?;
     let target = Member::connect(&args.target, global.timeout).await?;
     let source = Member::connect_drover(global, &address).await?;
-    let export = Export { source, target, bar: ProgressBar::new(0).with_finish(ProgressFinish::AndClear) };
+    let bar = ProgressBar::new(0).with_finish(ProgressFinish::AndClear);
+    let export = Export { source, target, flags: etcdctl_flags(&args.target), bar };
     let snapshot = export.prepare(global).await.context("the export did not start, and nothing was changed")?;
     let done = interruptible(Box::pin(async {
         tokio::select! {
@@ -44,7 +48,10 @@ pub async fn run(global: &Global, args: &ExportArgs, output: &mut Output) -> Res
             Err(error) = export.keep_alive(&snapshot) => Err(error),
         }
     }));
-    let done = done.await.context(UNFINISHED);
+    let done = match done.await {
+        Ok(last) => Ok(last),
+        Err(error) => Err(export.unfinished(error, &snapshot).await),
+    };
     drop(export);
     let (keys, leases, revision) = match done {
         Ok(last) => (last.keys.len(), last.leases.len(), last.revision),
@@ -60,9 +67,19 @@ pub async fn run(global: &Global, args: &ExportArgs, output: &mut Output) -> Res
     Ok(Exit::Done)
 }
 
+/// The flags with which `etcdctl` reaches the target. Its default address may be Drover's own port.
+fn etcdctl_flags(args: &MemberArgs) -> String {
+    let files = [("cacert", &args.etcd_cacert), ("cert", &args.etcd_cert), ("key", &args.etcd_key)];
+    let files = files.map(|(flag, file)| (flag, file.as_ref().map(|file| file.display().to_string())));
+    let all = [("endpoints", Some(args.url.clone())), ("user", args.etcd_user.clone())].into_iter().chain(files);
+    Vec::from_iter(all.filter_map(|(flag, value)| Some(format!("--{flag} {}", quoted(&value?))))).join(" ")
+}
+
 struct Export {
     source: Member,
     target: Member,
+    /// The result of [`etcdctl_flags`].
+    flags: String,
     bar: ProgressBar,
 }
 
@@ -87,15 +104,51 @@ impl Export {
             let failure = vec![pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) }];
             let (key, bytes) = (show_key(key), entry.bytes);
             let why = format!("etcd refuses the key {key} of {bytes} bytes; check --max-request-bytes and the user");
-            self.target.call(pb::TxnRequest { failure, ..Default::default() }).await.context(why)?;
+            if let Err(error) = self.target.call(pb::TxnRequest { failure, ..Default::default() }).await {
+                let error = anyhow::Error::from(error);
+                let why = self.quota_advice(&error, &snapshot).await.unwrap_or(why);
+                return Err(error.context(why));
+            }
         }
         Ok(snapshot)
     }
 
-    async fn check_compacted(&self, revision: i64) -> Result<()> {
+    /// Adds the steps that let a repeated export succeed.
+    async fn unfinished(&self, error: anyhow::Error, snapshot: &Snapshot) -> anyhow::Error {
+        let first = self.quota_advice(&error, snapshot).await.map(|advice| advice + "; then ").unwrap_or_default();
+        error.context(format!(
+            "the export is unfinished, and Drover is unchanged; start no client on etcd; {first}empty it with `etcdctl \
+             {} del '' --from-key`, and repeat the command",
+            self.flags
+        ))
+    }
+
+    /// Says how to raise etcd's quota, if `error` is that it was exceeded.
+    async fn quota_advice(&self, error: &anyhow::Error, snapshot: &Snapshot) -> Option<String> {
+        // Other refusals have the same code, and etcd's own client tells them apart by the text.
+        if !error.root_cause().to_string().contains("database space exceeded") {
+            return None;
+        }
+        // The quota applies to the size of the file, which deletions do not shrink. Its pages may be half empty.
+        let file = self.target.call(pb::StatusRequest {}).await.map_or(0, |status| status.db_size as usize);
+        let entries = snapshot.keys.len() + snapshot.leases.len();
+        let data = snapshot.keys.values().map(|entry| entry.bytes).sum::<usize>() + entries * ENTRY_OVERHEAD_BYTES;
+        Some(format!(
+            "etcd's quota is too small, so restart each member with `etcd --quota-backend-bytes {}` and its other \
+             flags, and run `etcdctl {} alarm disarm`",
+            file + 2 * data + QUOTA_MARGIN_BYTES,
+            self.flags
+        ))
+    }
+
+    async fn is_compacted(&self, revision: i64) -> Result<bool> {
         let read = pb::RangeRequest { key: NUL, revision, ..Default::default() };
         // A future revision has the same code, and etcd's own client tells them apart by the text.
-        if self.target.call_allowing(read, Code::OutOfRange).await?.is_some_and(|why| why.ends_with("compacted")) {
+        Ok(self.target.call_allowing(read, Code::OutOfRange).await?.is_some_and(|why| why.ends_with("compacted")))
+    }
+
+    async fn check_compacted(&self, revision: i64) -> Result<()> {
+        if self.is_compacted(revision).await? {
             return Ok(());
         }
         Err(refusal(format!(
@@ -105,9 +158,22 @@ impl Export {
         )))
     }
 
+    /// Frees the space of the keys that were deleted after an earlier export. Until then, they count against the quota.
+    async fn compact(&self) -> Result<()> {
+        let revision = self.target.revision().await?;
+        let compact = pb::CompactionRequest { revision, physical: true };
+        if !self.is_compacted(revision - 1).await?
+            && let Err(error) = self.target.call_allowing(compact, Code::OutOfRange).await
+        {
+            notice(&format!("warning: etcd's deleted keys still count against its quota: {error}"));
+        }
+        Ok(())
+    }
+
     /// Returns Drover's last state, which etcd then has too.
     async fn copy_and_verify(&self, snapshot: &Snapshot, quiet: Duration) -> Result<Snapshot> {
         let start = Instant::now();
+        self.compact().await?;
         self.copy(snapshot).await?;
         show_phase(&self.bar, "checking that Drover has no writers");
         tokio::time::sleep(quiet.saturating_sub(start.elapsed())).await;

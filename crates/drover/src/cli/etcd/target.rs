@@ -55,6 +55,8 @@ impl Target {
         let (client, claim) =
             (cluster.keyspace(name).await?, Bytes::from(format!("{source}{:x}", rand::random::<u64>())));
         retry(async || client.put(IMPORT_KEY, claim.clone()).await).await?;
+        // The clock of ended leases may remain. Without it, each imported lease starts its full TTL.
+        retry(async || client.delete(row::CLOCK_KEY).await).await?;
         Ok(Self { client, actor, claim })
     }
 
@@ -159,8 +161,9 @@ impl Target {
 }
 
 async fn check_free(client: &Client, source: &str, is_importing: bool) -> Result<()> {
-    let first = client.scan(ScanQuery::new(Interval::all()).keys_only().limit(2)).into_stream();
-    if first.try_collect::<Vec<_>>().await?.iter().all(|row| row.key == IMPORT_KEY) {
+    // The import row, and what the nodes write by themselves, are no data.
+    let rows = client.scan(ScanQuery::new(Interval::all()).keys_only()).into_stream();
+    if !rows.try_any(|row| std::future::ready(drover_protocols::ETCD.is_data(&row.key))).await? {
         return Ok(());
     }
     let is_same_source = client.get(IMPORT_KEY).await?.is_some_and(|row| row.value.starts_with(source.as_bytes()));
@@ -173,7 +176,7 @@ async fn check_free(client: &Client, source: &str, is_importing: bool) -> Result
     let name = client.keyspace_name();
     Err(refusal(format!(
         "keyspace {name} {why}; nothing was changed; choose another --keyspace, or delete this one with `drover keyspace \
-         detach {name}` and `drover keyspace drop {name}`"
+         detach {name}` and `drover keyspace drop {name} --yes`"
     )))
 }
 

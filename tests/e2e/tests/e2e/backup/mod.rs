@@ -2,6 +2,7 @@
 
 mod catalog_rows;
 mod commands;
+mod drill;
 mod keyspaces;
 mod markers;
 mod pairs;

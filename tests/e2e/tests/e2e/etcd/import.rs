@@ -134,6 +134,9 @@ async fn an_import_that_stops_says_why_and_stays_closed_until_a_rerun_completes_
     setup.drover.client(1).call(put("own", "v")).await.unwrap();
     setup.assert_fails(&now, 4, "is not empty").await;
     delete(&setup.drover.client(1), "own").await;
+    // The row that records a compaction is no data.
+    let revision = super::restore::revision(&setup.drover.client(1)).await;
+    setup.drover.client(1).call(pb::CompactionRequest { revision, physical: false }).await.unwrap();
 
     for key in ["a".to_owned(), "long".repeat(2_000), "z".to_owned()] {
         put_leased(source, key, 0).await;
