@@ -129,6 +129,9 @@ struct RunArgs {
     /// Watch the workloads' keys, and check the events against the stored data.
     #[arg(long)]
     watch: bool,
+    /// Run among deleted and expired keys, under a hold. Use it with the workloads set, clear and predicate.
+    #[arg(long, conflicts_with_all = ["watch", "etcd", "redis", "aws", "s3"])]
+    aged: bool,
     /// Use the etcd port, with the workloads append, wr, register, bank and lease. Implies --watch.
     #[arg(long)]
     etcd: bool,
@@ -317,6 +320,7 @@ impl RunArgs {
             at_once: self.at_once,
             covers_moves: self.covers_moves,
             watch: self.watch || self.etcd,
+            aged: self.aged,
             etcd: self.etcd,
             redis: self.redis,
             aws: self.aws,

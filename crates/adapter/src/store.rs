@@ -24,6 +24,7 @@ use crate::forward::Origin;
 use crate::job::{ErasedJob, Pipeline};
 use crate::node::{Job, Result};
 use crate::queue::Queue;
+use crate::sweep::Timers;
 use crate::wait::{Attempt, WaitQueues};
 use crate::{Done, Row, commit};
 
@@ -49,6 +50,7 @@ pub struct Store {
     pub(crate) wait_queues: Mutex<WaitQueues<Box<dyn Attempt>>>,
     pub(crate) hints: mpsc::Sender<Interval>,
     pub(crate) discarded: tokio::sync::Mutex<mpsc::Receiver<Interval>>,
+    pub(crate) timers: Timers,
     pub(crate) maintenance: mpsc::Sender<(Bytes, Bytes)>,
     maintenance_requests: tokio::sync::Mutex<mpsc::Receiver<(Bytes, Bytes)>>,
     /// When a large transaction was last known to run in the keyspace.
@@ -73,6 +75,7 @@ impl Store {
             wait_queues: Mutex::default(),
             hints,
             discarded: discarded.into(),
+            timers: Timers::default(),
             maintenance,
             maintenance_requests: maintenance_requests.into(),
             large_seen: Mutex::default(),

@@ -93,6 +93,16 @@ pub trait Cluster: Send + Sync {
     async fn holds(&self) -> Result<Holds, Error>;
     /// Returns the hold's timestamp, which is a new one unless `at` is set.
     async fn set_hold(&self, name: &str, at: Option<Timestamp>, lease: Duration) -> Result<Timestamp, Error>;
+    /// Like [`Cluster::set_hold`], but need only cover one keyspace. The default covers all.
+    async fn set_hold_in(
+        &self,
+        _keyspace: &str,
+        name: &str,
+        at: Option<Timestamp>,
+        lease: Duration,
+    ) -> Result<Timestamp, Error> {
+        self.set_hold(name, at, lease).await
+    }
     /// Extends a lease, and returns whether the hold exists.
     async fn renew_hold(&self, name: &str, lease: Duration) -> Result<bool, Error>;
     /// Renews a hold again and again. Returns when it is gone.
@@ -268,6 +278,16 @@ impl Cluster for Connection {
 
     async fn set_hold(&self, name: &str, at: Option<Timestamp>, lease: Duration) -> Result<Timestamp, Error> {
         Ok(retry!(self.client.set_hold(name, at, lease, &self.actor))?.at)
+    }
+
+    async fn set_hold_in(
+        &self,
+        keyspace: &str,
+        name: &str,
+        at: Option<Timestamp>,
+        lease: Duration,
+    ) -> Result<Timestamp, Error> {
+        Ok(retry!(self.client.set_hold_in(&[keyspace], name, at, lease, &self.actor))?.at)
     }
 
     async fn renew_hold(&self, name: &str, lease: Duration) -> Result<bool, Error> {

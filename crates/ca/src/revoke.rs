@@ -45,12 +45,13 @@ impl Authority {
         Ok(certificates)
     }
 
-    /// Adds serial numbers to the signing CA's list.
+    /// Adds serial numbers to the signing CA's list, and returns the name of that CA.
     ///
     /// # Errors
     /// If a file is unusable or cannot be written. Nothing is revoked then.
-    pub fn revoke_serials(&self, serials: &[Serial]) -> Result<(), FileError> {
-        self.write_list(serials, &[], &[])
+    pub fn revoke_serials(&self, serials: &[Serial]) -> Result<String, FileError> {
+        let issuer = parsed(&self.signer()?.0).subject().to_string();
+        self.write_list(serials, &[], &[]).map(|()| issuer)
     }
 
     /// Removes serial numbers from the signing CA's list.

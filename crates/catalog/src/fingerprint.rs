@@ -26,6 +26,11 @@ pub(crate) fn of_command(command: &Command) -> u128 {
         Operation::Base(kind) => out.kind(kind),
         // It has no request record, so nothing compares its fingerprint.
         Operation::Audit(_) => out.tag(90),
+        Operation::Hold(hold) => {
+            out.tag(91);
+            out.hold(&hold.of_all());
+            hold.keyspaces.iter().for_each(|name| out.field(name.as_bytes()));
+        }
     }
     xxh3_128(&out.0)
 }

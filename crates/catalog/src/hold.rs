@@ -1,7 +1,8 @@
 //! Holds, which keep old versions from garbage collection.
 //!
-//! The *floor* separates what groups may collect from what can be held. No group raises a safe point above it, no hold
-//! lies below it, and it never falls.
+//! The *floor* separates what groups may collect from what can be held. No group raises a safe point above it, and it
+//! never falls. A hold of all keyspaces stops it. One that names keyspaces lets it pass, and the groups keep the history
+//! of those below their safe points (`docs/internals/design/0032-kept-history.md`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use std::sync::Arc;
 use drover_hlc::{PhysicalMs, Timestamp};
 
 use crate::access::check_name;
-use crate::{Catalog, CatalogRefusal, CatalogRow, LastBackup, Version};
+use crate::{Catalog, CatalogRefusal, CatalogRow, LastBackup, Version, keyspace};
 
 /// The version that added holds, reads of changes, and absolute expiry.
 pub const HISTORY_SINCE: Version = Version::new(0, 3);
@@ -30,12 +31,20 @@ pub struct Hold {
     pub expires_at: PhysicalMs,
     /// The actor who set it.
     pub actor: String,
+    /// The names of the keyspaces that it covers. Empty if it covers all.
+    pub keyspaces: Vec<String>,
 }
 
 impl Hold {
-    /// Creates a hold.
+    /// Creates a hold of all keyspaces.
     pub fn new(name: String, at: Timestamp, expires_at: PhysicalMs, actor: String) -> Self {
-        Self { name, at, expires_at, actor }
+        Self { name, at, expires_at, actor, keyspaces: Vec::new() }
+    }
+
+    /// The oldest snapshot of `keyspace` that `floor` and the live `holds` keep.
+    pub fn oldest<'a>(floor: Timestamp, holds: impl IntoIterator<Item = &'a Arc<Self>>, keyspace: &str) -> Timestamp {
+        let own = holds.into_iter().filter(|hold| hold.keyspaces.iter().any(|name| name == keyspace));
+        own.map(|hold| hold.at).fold(floor, Timestamp::min)
     }
 
     /// Whether the lease is still running at `now`.
@@ -84,6 +93,38 @@ impl HoldCommand {
             return Ok(());
         };
         Err(bad(why))
+    }
+}
+
+/// A [`HoldCommand::Set`] that names keyspaces.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyspaceHold {
+    pub name: String,
+    pub at: Timestamp,
+    pub or_later: bool,
+    pub lease_ms: u64,
+    pub keyspaces: Vec<String>,
+}
+
+impl KeyspaceHold {
+    /// The cluster version that introduced the command.
+    pub const SINCE: Version = Version::new(0, 7);
+    /// Enough for all databases of two Redis ports.
+    const MAX_KEYSPACES: usize = 32;
+
+    /// The same hold, of all keyspaces.
+    pub fn of_all(&self) -> HoldCommand {
+        HoldCommand::Set { name: self.name.clone(), at: self.at, or_later: self.or_later, lease_ms: self.lease_ms }
+    }
+
+    pub(crate) fn check(&self) -> Result<(), CatalogRefusal> {
+        if self.keyspaces.len() > Self::MAX_KEYSPACES {
+            let why = format!("a hold can name at most {} keyspaces", Self::MAX_KEYSPACES);
+            return Err(CatalogRefusal::BadCommand { why });
+        }
+        let mut named = self.keyspaces.iter().filter(|name| *name != keyspace::DEFAULT);
+        named.try_for_each(|name| keyspace::check_name(name)).map_err(|why| CatalogRefusal::BadCommand { why })?;
+        self.of_all().check()
     }
 }
 

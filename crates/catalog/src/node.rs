@@ -9,6 +9,7 @@
 use drover_hlc::PhysicalMs;
 
 use crate::command::check_actor;
+pub use crate::hold::KeyspaceHold;
 use crate::{
     CatalogChange, CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogRow, RequestId, RowKey, Version,
 };
@@ -33,6 +34,8 @@ pub enum Operation {
     Base(CatalogCommandKind),
     /// Adds an event to the audit log, and changes nothing else.
     Audit(Audit),
+    /// Creates or replaces a hold of some keyspaces.
+    Hold(KeyspaceHold),
 }
 
 /// The text of an audit event that a node reports. `details` must be unique, because equal text counts as a retry.
@@ -91,6 +94,7 @@ impl Command {
         match &self.kind {
             Operation::Base(kind) => kind.check(),
             Operation::Audit(_) => Ok(()),
+            Operation::Hold(hold) => hold.check(),
         }
     }
 }
@@ -100,7 +104,7 @@ impl Operation {
     pub fn base(&self) -> Option<&CatalogCommandKind> {
         match self {
             Self::Base(kind) => Some(kind),
-            Self::Audit(_) => None,
+            Self::Audit(_) | Self::Hold(_) => None,
         }
     }
 
@@ -109,6 +113,7 @@ impl Operation {
         match self {
             Self::Base(kind) => kind.required_version(),
             Self::Audit(_) => Some(Audit::SINCE),
+            Self::Hold(_) => Some(KeyspaceHold::SINCE),
         }
     }
 
@@ -117,6 +122,7 @@ impl Operation {
         match self {
             Self::Base(kind) => kind.is_recorded(),
             Self::Audit(_) => false,
+            Self::Hold(_) => true,
         }
     }
 }

@@ -15,7 +15,7 @@ const MAX_RENEW_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after a failed renewal.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// Keeps all snapshots from a timestamp on readable, in every group, until its lease ends.
+/// Keeps all snapshots from a timestamp on readable until its lease ends.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Hold {
@@ -27,6 +27,8 @@ pub struct Hold {
     pub expires_at: Timestamp,
     /// The actor who set it.
     pub actor: String,
+    /// The keyspaces that it covers. Empty if it covers all.
+    pub keyspaces: Vec<String>,
 }
 
 /// The holds of a cluster.
@@ -91,7 +93,7 @@ impl HoldKeeper {
 }
 
 impl Client {
-    /// Creates or replaces a hold on the snapshot at `at`, or on the current one.
+    /// Creates or replaces a hold on the snapshot at `at`, or on the current one, in all keyspaces.
     ///
     /// # Errors
     /// `SNAPSHOT_TOO_OLD`, `TIMESTAMP_IN_FUTURE`, `INVALID_ARGUMENT`, or `FAILED_PRECONDITION` below version 0.3
@@ -103,13 +105,30 @@ impl Client {
         lease: Duration,
         actor: &str,
     ) -> Result<Hold, Error> {
+        self.set_hold_in(&[], name, at, lease, actor).await
+    }
+
+    /// Like [`Client::set_hold`], but lets the garbage of other keyspaces go. The hold still covers all below cluster
+    /// version 0.7, or if `keyspaces` is empty, or has `default` or one whose adoption is not complete.
+    ///
+    /// # Errors
+    /// As for [`Client::set_hold`], and `FAILED_PRECONDITION` if a keyspace does not exist.
+    pub async fn set_hold_in(
+        &self,
+        keyspaces: &[&str],
+        name: &str,
+        at: Option<Timestamp>,
+        lease: Duration,
+        actor: &str,
+    ) -> Result<Hold, Error> {
         if at == Some(Timestamp::ZERO) {
             let message = "there is no snapshot at timestamp zero; nothing was changed; hold a newer one";
             return Err(Error::definite(Reason::SnapshotTooOld, message));
         }
         let (at, lease_ms) = (at.map_or(0, Timestamp::raw), millis(lease));
         let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
-            let request = v1::SetHoldRequest { name: name.to_owned(), at, lease_ms, request_id, actor, timeout_ms };
+            let (name, keyspaces) = (name.to_owned(), keyspaces.iter().map(ToString::to_string).collect());
+            let request = v1::SetHoldRequest { name, at, lease_ms, request_id, actor, timeout_ms, keyspaces };
             node.history().set_hold(request).await
         });
         call.await.map(decode)
@@ -179,8 +198,8 @@ impl Client {
     }
 }
 
-fn decode(v1::Hold { name, at, expires_at, actor }: v1::Hold) -> Hold {
-    Hold { name, at: Timestamp::from_raw(at), expires_at: Timestamp::from_raw(expires_at), actor }
+fn decode(v1::Hold { name, at, expires_at, actor, keyspaces }: v1::Hold) -> Hold {
+    Hold { name, at: Timestamp::from_raw(at), expires_at: Timestamp::from_raw(expires_at), actor, keyspaces }
 }
 
 pub(crate) fn millis(lease: Duration) -> u64 {

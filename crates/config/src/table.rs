@@ -383,8 +383,8 @@ group = 3
         "max_reads" => max_reads: u64, default "100000", range 1..=10_000_000;
         /// Maximum visible rows per group in a transaction's read ranges. Commit validates each one.
         "max_validated_rows" => max_validated_rows: u64, default "100000", range 1..=10_000_000;
-        /// Maximum keys scanned per group during validation, including deleted and expired keys not yet collected
-        /// (`storage.gc_retention_ms`). The scan blocks apply in the group.
+        /// Maximum keys scanned per group during validation, including the deleted and expired keys that lie too
+        /// sparsely to be skipped. The scan blocks apply in the group.
         "max_validated_keys" => max_validated_keys: u64, default "1000000", range 1..=1_000_000_000;
     }
 

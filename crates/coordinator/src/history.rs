@@ -49,7 +49,8 @@ impl Coordinator {
         })
     }
 
-    /// Returns the garbage collection floor, or zero if there is none yet, and the `limit` oldest holds.
+    /// Returns the garbage collection floor, or zero if there is none yet, and the first `limit` holds. Those of all
+    /// keyspaces come first, and then older ones.
     ///
     /// # Errors
     /// As for [`Coordinator::require_history`].
@@ -64,6 +65,15 @@ impl Coordinator {
             }
         }
         Ok((floor, holds))
+    }
+
+    /// The oldest snapshot of a keyspace that the floor or a hold keeps.
+    ///
+    /// # Errors
+    /// As for [`Coordinator::require_history`].
+    pub async fn oldest_held(&self, keyspace: &str, deadline: Instant) -> Result<Timestamp, Error> {
+        let (floor, holds) = self.read_holds(u32::MAX, deadline).await?;
+        Ok(Hold::oldest(floor, &holds, keyspace))
     }
 
     /// Reads one page of changes. A page ends with its route, so no rows wait in memory for another group.

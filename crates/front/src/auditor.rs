@@ -1,11 +1,13 @@
 //! Adds the events that a node reports to the cluster's audit log.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_catalog::RequestId;
 use drover_catalog::node::{Audit, Operation};
 use drover_kv::node::Error;
+use parking_lot::Mutex;
 
 use crate::audit::LocalEvent;
 use crate::{Front, Ingress};
@@ -13,6 +15,29 @@ use crate::{Front, Ingress};
 /// A subject can quote a request, and every replica of the catalog keeps thousands of them in memory.
 const MAX_SUBJECT_BYTES: usize = 384;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// How many range deletes of one source the log takes at once, and the time in which it gains another.
+const BURST: u32 = 20;
+const REFILL: Duration = Duration::from_secs(600);
+
+/// Limits the range deletes in the cluster's audit log. A program may send many a second, which would displace all
+/// other events. Each source has the time by which its burst is whole again.
+#[derive(Default)]
+pub(crate) struct RangeDeletes(Mutex<HashMap<String, Instant>>);
+
+impl RangeDeletes {
+    pub fn allows(&self, source: String, now: Instant) -> bool {
+        let mut sources = self.0.lock();
+        if !sources.contains_key(&source) {
+            sources.retain(|_, whole_at| *whole_at > now);
+        }
+        let whole_at = sources.entry(source).or_insert(now);
+        let is_allowed = *whole_at <= now + REFILL * (BURST - 1);
+        if is_allowed {
+            *whole_at = now.max(*whole_at) + REFILL;
+        }
+        is_allowed
+    }
+}
 
 impl Ingress {
     /// Adds `event` to the audit log, or only to this node's audit file if the cluster version is too low. Its details
@@ -65,5 +90,18 @@ impl Ingress {
             }
         };
         self.audit(LocalEvent { details: details.clone(), ..event.clone() }, deadline).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_of_range_deletes_gets_few_events_and_hides_no_other_source() {
+        let (deletes, start) = (RangeDeletes::default(), Instant::now());
+        let allowed = (0..=3_600).filter(|second| deletes.allows("cache".into(), start + Duration::from_secs(*second)));
+        assert_eq!(allowed.count(), 26);
+        assert!(deletes.allows("ada".into(), start + Duration::from_secs(3_600)));
     }
 }

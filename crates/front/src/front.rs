@@ -84,8 +84,11 @@ impl Front {
         })
     }
 
-    /// Whether the cluster version has reached `wanted`. A refusal may be [`VERSION_MAX_AGE`] old.
-    pub(crate) async fn has_version(&self, wanted: Version) -> Result<bool, Error> {
+    /// Whether the cluster version has reached `wanted`. A refusal may be a few seconds old.
+    ///
+    /// # Errors
+    /// If the catalog cannot be read; definite.
+    pub async fn has_version(&self, wanted: Version) -> Result<bool, Error> {
         let known = self.version.lock().filter(|(known, read)| *known >= wanted || read.elapsed() < VERSION_MAX_AGE);
         if let Some((known, _)) = known {
             return Ok(known >= wanted);

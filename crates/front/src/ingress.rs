@@ -25,16 +25,18 @@ pub struct Ingress {
     pub(crate) front: SetOnce<Arc<Front>>,
     pub(crate) activity: Arc<Activity>,
     events: Arc<LocalEvents>,
+    pub(crate) range_deletes: crate::auditor::RangeDeletes,
     watches: OnceLock<Arc<Watches>>,
 }
 
 impl Ingress {
     /// Creates the ingress of a node that may hold `inflight_bytes` of requests and responses.
     pub fn new(metrics: Arc<Metrics>, authority: Arc<Authority>, inflight_bytes: usize) -> Arc<Self> {
-        let (front, activity, events, watches) = Default::default();
+        let (front, activity, events, range_deletes, watches) = Default::default();
         Arc::new_cyclic(|ingress| {
             authority.audit_in(Weak::clone(ingress));
-            Self { metrics, budget: Budget::new(inflight_bytes), authority, front, activity, events, watches }
+            let budget = Budget::new(inflight_bytes);
+            Self { metrics, budget, authority, front, activity, events, range_deletes, watches }
         })
     }
 

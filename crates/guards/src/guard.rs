@@ -756,6 +756,15 @@ guards! {
     /// H68: a watch would miss the versions in table files, and those that the list of recent writes has evicted.
     UnlistedWritesWalked:
         "drover-mvcc::integration" "derived::versions_that_are_not_listed_are_scanned";
+    /// H109: groups would collect the history of a keyspace that a hold names.
+    HeldKeyspacesKept:
+        "drover-e2e::e2e" "aging::holds::a_hold_keeps_only_its_keyspaces_through_a_move_and_an_incremental_backup";
+    /// H108: a scan would skip a key that was written while its run was being found.
+    RunsCatchUp:
+        "drover-mvcc::integration" "runs::live_scans_agree_with_plain_ones_through_any_changes";
+    /// H108: a scan would skip a key that died after its snapshot.
+    RunsOnlyForLaterReads:
+        "drover-mvcc::integration" "runs::live_scans_agree_with_plain_ones_through_any_changes";
     /// H68: a watch would miss the versions from before its span was indexed, and evicted ones.
     WatchIndexComplete:
         "drover-fsm::integration" "watch::the_index_agrees_with_the_store_through_arming_and_eviction";

@@ -82,6 +82,7 @@ pub struct ReplicaMetrics {
     slowed_writes: IntCounterVec,
     slowed_us: IntCounterVec,
     swept_versions: IntCounterVec,
+    scanned_keys: IntCounterVec,
     verified: IntGaugeVec,
     verify_by: IntGaugeVec,
     leaving_ranges: IntGaugeVec,
@@ -163,6 +164,10 @@ impl ReplicaMetrics {
                 "drover_replica_swept_versions_total",
                 "Versions of deleted or expired keys removed by garbage collection",
             ),
+            scanned_keys: counter(
+                "drover_replica_scanned_keys_total",
+                "Keys that scans have read, including the deleted and expired ones that they could not skip",
+            ),
             verified: gauge("drover_replica_verified_timestamp_seconds", "When the files were last verified, or 0"),
             verify_by: gauge("drover_replica_verify_by_timestamp_seconds", "When verification is overdue, or 0"),
             leaving_ranges: gauge("drover_replica_leaving_ranges", "Ranges moving out of the group"),
@@ -194,6 +199,11 @@ impl ReplicaMetrics {
             self.counters.iter().for_each(|counter| drop(counter.remove_label_values(&label)));
         }
         exported.clone_from(groups);
+    }
+
+    /// Sets the number of keys that a replica's scans have read.
+    pub fn observe_scans(&self, group: GroupId, keys: u64) {
+        follow_total(&self.scanned_keys.with_label_values(&[group.to_string()]), keys);
     }
 
     /// Updates a replica's series from a sample.

@@ -1,6 +1,6 @@
 //! Write batches: writes are buffered in memory, visible to the batch's own reads, and committed atomically.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -14,10 +14,11 @@ use rocksdb::WriteBatch;
 
 use crate::bounds::PhysicalRange;
 use crate::cursor::{MaskedCursor, MergedCursor, OverlayCursor};
+use crate::derived::LiveScan;
 use crate::engine::{Family, handle};
 use crate::error::StoreError;
 use crate::kept::KeptHistory;
-use crate::lock::{LockVisit, visit_lock};
+use crate::lock::{LockVisit, each_lock, visit_lock};
 use crate::meta::{APPLIED_KEY, COMPARISON_KEY, KEPT_KEY, MetaKey, catalog_key};
 use crate::record::{RecordKind, RecordRow, decode_record_key, kept_key, record_key};
 use crate::row::{RawRow, RowChecksum, RowKind, with_shard, without_shard};
@@ -58,6 +59,7 @@ pub struct Batch<'a> {
     absent_record: Mutex<Vec<u8>>,
     /// Set if the batch changes the kept history.
     kept: Option<Arc<KeptHistory>>,
+    lock_count: Option<u64>,
     bytes: usize,
 }
 
@@ -90,6 +92,7 @@ impl<'a> Batch<'a> {
             max_commit_ts: Timestamp::MAX,
             absent_record: Mutex::default(),
             kept: None,
+            lock_count: None,
             bytes: 0,
         }
     }
@@ -172,6 +175,53 @@ impl<'a> Batch<'a> {
                 scan::visit_version(visit, key, version)
             })
         })
+    }
+
+    /// Like [`Batch::scan_visible`] for the newest versions, but may skip any key that is deleted or expired at
+    /// `dead_by`, and has no later version. Which of them it skips differs between replicas.
+    pub fn scan_live(
+        &self,
+        shard: ShardId,
+        interval: &Interval,
+        dead_by: Timestamp,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), StoreError> {
+        let (range, at) = (PhysicalRange::new(shard, interval), Timestamp::MAX);
+        if self.hidden_versions.iter().any(|hidden| hidden.intersection(&range).is_some()) {
+            return self.scan_visible(shard, interval, at, visit);
+        }
+        // Runs describe only the committed state, so the batch's own keys are merged in afterwards.
+        let mut own = VecDeque::new();
+        scan::forward(&mut OverlayCursor::new(&self.data), &range, at, |_, _| Ok(()), &mut |key, _| {
+            own.push_back(key);
+            ControlFlow::Continue(())
+        })?;
+        let mut visit_through = |next: Option<(Bytes, Option<(Timestamp, Stored)>)>| {
+            let mut is_own = false;
+            while let Some(key) = own.pop_front_if(|key| next.as_ref().is_none_or(|(next, _)| *key <= *next)) {
+                is_own = next.as_ref().is_some_and(|(next, _)| key == *next);
+                let version = self.newest(shard, &LogicalKey::plain(key.clone()))?;
+                if scan::visit_version(visit, key, version).is_break() {
+                    return Ok(ControlFlow::Break(()));
+                }
+            }
+            let committed = next.filter(|_| !is_own);
+            Ok(committed.map_or(ControlFlow::Continue(()), |(key, version)| scan::visit_version(visit, key, version)))
+        };
+        blocking::anywhere(|| {
+            let mut result: Result<_, StoreError> = Ok(ControlFlow::Continue(()));
+            let scan = LiveScan { store: self.store, view: &self.base, shard, at, dead_by, reverse: false };
+            scan.values(range, &mut |key, version| {
+                result = visit_through(Some((key, version)));
+                *result.as_ref().unwrap_or(&ControlFlow::Break(()))
+            })?;
+            if result?.is_continue() { visit_through(None).map(drop) } else { Ok(()) }
+        })
+    }
+
+    /// Declares how many locks the store has after this batch. Scans of locks then need not step over removed ones.
+    pub fn set_lock_count(&mut self, count: u64) {
+        self.lock_count = Some(count);
     }
 
     /// Declares that no committed version is newer than `max_commit_ts`. A write above it cannot replace a committed
@@ -335,7 +385,7 @@ impl<'a> Batch<'a> {
     pub fn scan_locks(&self, shard: ShardId, interval: &Interval, visit: &mut LockVisit<'_>) -> Result<(), StoreError> {
         let range = PhysicalRange::new(shard, interval);
         let mut own = self.locks.range(range.lower.clone()..).take_while(|(key, _)| range.ends_after(key)).peekable();
-        let stopped = self.base.each(Family::Locks, &range, Caching::Fill, |key, value| {
+        let stopped = each_lock(self.store, &self.base, &range, |key, value| {
             while let Some((key, lock)) = own.next_if(|(own, _)| own.as_slice() < key) {
                 if visit_lock(key, lock.clone(), visit)?.is_break() {
                     return Ok(ControlFlow::Break(()));
@@ -547,6 +597,8 @@ impl<'a> Batch<'a> {
             self.store.spans().deleted_at = sequence;
         }
         derived.written(&self.data, sequence);
+        let has_cleared = self.deleted_ranges.iter().any(|(family, _)| *family == Family::Locks);
+        derived.locked(&self.locks, has_cleared, self.lock_count, sequence);
         Ok(())
     }
 

@@ -45,7 +45,7 @@ const SLOWDOWN_FILES: u64 = 20;
 const BASE_LEVEL_BYTES: u64 = 128 << 20;
 /// Target file size in the base level and the level below it. RocksDB compacts these files further down one at a time,
 /// together with the files they overlap.
-const FILE_BYTES: u64 = 16 << 20;
+pub(crate) const FILE_BYTES: u64 = 16 << 20;
 /// File size multiplier for each deeper level. Limits the number of files in a large store.
 const FILE_GROWTH: i32 = 2;
 /// Zstd level for the bottommost level. In a store of a few hundred megabytes, every compaction writes that level.

@@ -19,8 +19,9 @@ use crate::store::GroupStore;
 /// Resource limits. Each applies to all of a node's stores combined, unless stated otherwise.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreEnvOptions {
-    /// Memory for cached rows and blocks, and for memtables. The heads of large values may take another
-    /// half of this, and the keys of recent writes an eighth. Each store adds half a MiB for its empty memtables.
+    /// Memory for cached rows and blocks, and for memtables. The heads of large values and the runs of dead keys
+    /// may take another half of this, and the keys of recent writes an eighth. Each store adds half a MiB for its empty
+    /// memtables.
     pub block_cache_bytes: usize,
     /// The share of the block cache for unflushed rows. The largest stores are flushed to stay within it.
     pub write_buffer_bytes: usize,
@@ -55,7 +56,7 @@ pub(crate) struct EnvResources {
     pub block_cache: Cache,
     pub memtables: Arc<MemtableBudget>,
     pub derived: Pools,
-    pub rows: RowTable,
+    pub rows: Arc<RowTable>,
     /// See [`StoreEnv::persist_spans`].
     pub persists_spans: AtomicBool,
     /// See [`StoreEnv::pause_compactions`].
@@ -74,8 +75,6 @@ const FAIRNESS: i32 = 10;
 const CACHE_SHARD_BYTES: usize = 32 << 20;
 /// RocksDB's default limit.
 const MAX_CACHE_SHARDS: usize = 64;
-/// Limits the row cache, whose empty buckets are allocated at the start.
-const MAX_ROW_CACHE_BYTES: usize = 1 << 30;
 
 fn block_cache(bytes: usize) -> Cache {
     let mut options = LruCacheOptions::default();
@@ -92,7 +91,7 @@ impl EnvResources {
 
     pub fn new(options: StoreEnvOptions) -> Result<Self, StoreError> {
         let block_cache = block_cache(options.block_cache_bytes);
-        let row_bytes = (options.block_cache_bytes / 8).min(MAX_ROW_CACHE_BYTES);
+        let rows = RowTable::new(&options);
         let mut common = Options::default();
         // In deterministic mode, nothing may depend on time.
         if let Ok(rate) = i64::try_from(options.background_bytes_per_second)
@@ -101,8 +100,8 @@ impl EnvResources {
             common.set_ratelimiter(rate, REFILL_US, FAIRNESS);
         }
         Ok(Self {
-            memtables: MemtableBudget::new(&options, &block_cache, options.block_cache_bytes - row_bytes)?,
-            rows: RowTable::new(row_bytes),
+            memtables: MemtableBudget::new(&options, &block_cache, &rows)?,
+            rows,
             block_cache,
             derived: Pools::new(options.block_cache_bytes),
             persists_spans: AtomicBool::new(false),

@@ -1,12 +1,15 @@
-//! Decodes rows of the locks column family for scans.
+//! Scans the locks column family.
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use drover_keys::memcomparable;
 
+use crate::bounds::PhysicalRange;
 use crate::engine::Family;
 use crate::error::StoreError;
+use crate::store::GroupStore;
+use crate::view::{Caching, View};
 
 const SHARD_BYTES: usize = 8;
 
@@ -24,4 +27,23 @@ pub(crate) fn visit_lock(
     let (route_key, _) =
         memcomparable::decode(rest).map_err(|error| StoreError::bad_row(Family::Locks.name(), key, error))?;
     Ok(visit(route_key.into(), lock))
+}
+
+/// Like [`View::each`] for the locks in `range`. It looks them up if the store lists their keys.
+pub(crate) fn each_lock(
+    store: &GroupStore,
+    view: &View<'_>,
+    range: &PhysicalRange,
+    mut visit: impl FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, StoreError>,
+) -> Result<Option<()>, StoreError> {
+    let keys = store.derived().lock_keys(range, view.sequence());
+    let Some(keys) = keys else { return view.each(Family::Locks, range, Caching::Fill, visit) };
+    for key in keys {
+        if let Some(lock) = view.get(Family::Locks, &key)?
+            && visit(&key, &lock)?.is_break()
+        {
+            return Ok(Some(()));
+        }
+    }
+    Ok(None)
 }

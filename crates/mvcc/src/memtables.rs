@@ -8,13 +8,14 @@
 //! - If flushes fall behind, a store with more than an equal share flushes before its next write. It then stalls on its
 //!   own memtables, so a busy group does not block the others.
 //!
-//! In deterministic mode the budget causes no flush.
+//! The same thread gives the cache the memory that the row cache leaves. In deterministic mode there is no thread.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::mpsc::{self, SyncSender};
+use std::sync::mpsc::{self, RecvTimeoutError, SyncSender};
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rocksdb::{Cache, FlushOptions, WriteBatch, WriteBufferManager, properties};
@@ -22,20 +23,37 @@ use rocksdb::{Cache, FlushOptions, WriteBatch, WriteBufferManager, properties};
 use crate::engine::{self, Db, EMPTY_MEMTABLES_BYTES, Family, MEMTABLES_OVERHEAD_BYTES, handle};
 use crate::env::StoreEnvOptions;
 use crate::error::StoreError;
+use crate::row_cache::RowTable;
 
 /// What a memtable needs for a row besides its key and value.
 const ROW_OVERHEAD_BYTES: usize = 24;
 /// How often the stores are measured while the budget's worth of rows is written.
 const CHECKS_PER_BUDGET: usize = 16;
+const SECOND: Duration = Duration::from_secs(1);
 
 /// A store's database until it closes. The thread uses it only under this lock, and so never keeps it open.
 type Slot = Arc<Mutex<Option<Arc<Db>>>>;
 
+/// The block cache, and what its capacity depends on.
+#[derive(Clone)]
+struct Blocks {
+    cache: Cache,
+    total_bytes: usize,
+    rows: Arc<RowTable>,
+}
+
+impl Blocks {
+    /// The caller holds the lock on the list of `stores`.
+    fn resize(&self, stores: usize) {
+        let bytes = self.total_bytes.saturating_sub(self.rows.bytes());
+        self.cache.clone().set_capacity(bytes.saturating_add(stores * MEMTABLES_OVERHEAD_BYTES));
+    }
+}
+
 pub(crate) struct MemtableBudget {
     pub accounting: WriteBufferManager,
     bytes: usize,
-    cache: Cache,
-    cache_bytes: usize,
+    blocks: Blocks,
     slots: Arc<Mutex<Vec<Slot>>>,
     /// The length of `slots`, which writers read without its lock.
     stores: AtomicUsize,
@@ -45,13 +63,26 @@ pub(crate) struct MemtableBudget {
 }
 
 impl MemtableBudget {
-    /// `cache_bytes` is the capacity of `cache` without the stores' overhead.
-    pub fn new(options: &StoreEnvOptions, cache: &Cache, cache_bytes: usize) -> Result<Arc<Self>, StoreError> {
+    pub fn new(options: &StoreEnvOptions, cache: &Cache, rows: &Arc<RowTable>) -> Result<Arc<Self>, StoreError> {
+        let blocks = Blocks { cache: cache.clone(), total_bytes: options.block_cache_bytes, rows: Arc::clone(rows) };
         let (bytes, slots) = (options.write_buffer_bytes, Arc::new(Mutex::new(Vec::<Slot>::new())));
         let (wake, woken) = mpsc::sync_channel::<()>(1);
         if !options.in_step {
-            let slots = Arc::clone(&slots);
-            let run = move || woken.iter().for_each(|()| flush_largest(&slots, bytes / 4 * 3));
+            let (slots, blocks, began) = (Arc::clone(&slots), blocks.clone(), Instant::now());
+            let run = move || {
+                for second in 1.. {
+                    while let Some(wait) = (SECOND * second).checked_sub(began.elapsed()) {
+                        match woken.recv_timeout(wait) {
+                            Ok(()) => flush_largest(&slots, bytes / 4 * 3),
+                            Err(RecvTimeoutError::Timeout) => break,
+                            Err(RecvTimeoutError::Disconnected) => return,
+                        }
+                    }
+                    blocks.rows.cool(second as usize);
+                    let stores = slots.lock();
+                    blocks.resize(stores.len());
+                }
+            };
             let thread = std::thread::Builder::new().name("store-flush".to_owned()).spawn(run);
             thread.map_err(|error| StoreError::Io { message: format!("starting the flush thread: {error}") })?;
         }
@@ -59,8 +90,7 @@ impl MemtableBudget {
             // A limit of 0 is none.
             accounting: WriteBufferManager::new_write_buffer_manager_with_cache(0, false, cache.clone()),
             bytes,
-            cache: cache.clone(),
-            cache_bytes,
+            blocks,
             slots,
             stores: AtomicUsize::new(0),
             unchecked_bytes: AtomicUsize::new(0),
@@ -79,7 +109,7 @@ impl MemtableBudget {
         let mut slots = self.slots.lock();
         change(&mut slots);
         self.stores.store(slots.len(), Relaxed);
-        self.cache.clone().set_capacity(self.cache_bytes.saturating_add(slots.len() * MEMTABLES_OVERHEAD_BYTES));
+        self.blocks.resize(slots.len());
     }
 
     /// Writes a batch to the memtables of `db`.

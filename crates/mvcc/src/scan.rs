@@ -62,10 +62,15 @@ impl RowPrefix {
         Ok(Self { route_key, route_len: SHARD_BYTES + used, family: KeyFamily(family) })
     }
 
+    /// Returns the lower bound of all rows under this route key.
+    pub(crate) fn route_start(&self, prefix: &[u8]) -> Vec<u8> {
+        prefix[..self.route_len].to_vec()
+    }
+
     /// Returns the exclusive upper bound of all rows under this route key, in any key family. It replaces the route
     /// key's terminator `00 01` with `00 02`, which no encoded key contains.
     pub(crate) fn route_end(&self, prefix: &[u8]) -> Vec<u8> {
-        let mut end = prefix[..self.route_len].to_vec();
+        let mut end = self.route_start(prefix);
         *end.last_mut().expect("an encoded route key ends with its terminator") += 1;
         end
     }

@@ -10,13 +10,13 @@ use drover_seams::blocking;
 use self_cell::self_cell;
 
 use crate::bounds::PhysicalRange;
-use crate::derived::{HeadScan, VisitHead};
+use crate::derived::{HeadScan, LiveScan, VisitHead};
 use crate::digest::{self, Digest, DigestScope};
 use crate::engine::Family;
 use crate::error::StoreError;
 use crate::export::{self, ChecksumScan, ExportBudget, ExportChunk, TrackedChunk};
 use crate::kept::KeptHistory;
-use crate::lock::{LockVisit, visit_lock};
+use crate::lock::{LockVisit, each_lock, visit_lock};
 use crate::marks::CopyMarks;
 use crate::meta::{APPLIED_KEY, KEPT_KEY, MetaKey};
 use crate::record::{RecordKind, RecordPosition, RecordRow, decode_kept_key, decode_record_key, record_key};
@@ -112,7 +112,11 @@ impl StoreSnapshot {
         reverse: bool,
         visit: &mut VisitKey<'_>,
     ) -> Result<(), StoreError> {
-        let range = PhysicalRange::new(shard, interval);
+        let (store, range) = (self.view.borrow_owner(), PhysicalRange::new(shard, interval));
+        let visit = &mut |key, version| {
+            store.count_scanned(1);
+            visit(key, version)
+        };
         self.view(|view| {
             let mut rows = view.rows(Family::Data, &range, Caching::Fill);
             if reverse {
@@ -152,7 +156,40 @@ impl StoreSnapshot {
         visit: &mut VisitHead<'_>,
     ) -> Result<(), StoreError> {
         let (store, range) = (self.view.borrow_owner(), PhysicalRange::new(shard, interval));
+        let visit: &mut VisitHead<'_> = &mut |key, version, read_bytes| {
+            store.count_scanned(1);
+            visit(key, version, read_bytes)
+        };
         self.view(|view| HeadScan { store, view, shard, at, reverse }.run(range, visit))
+    }
+
+    /// Like [`StoreSnapshot::scan_keys`], but may skip any key that is deleted or expired at `dead_by`, and has no later
+    /// version. The store remembers where such keys lie, so a repeated scan costs only as much as the others.
+    ///
+    /// `dead_by` is at most `at`. If a version at or below it is written after the snapshot, its key may be skipped too.
+    pub fn scan_live(
+        &self,
+        shard: ShardId,
+        interval: &Interval,
+        (dead_by, at): (Timestamp, Timestamp),
+        reverse: bool,
+        visit: &mut VisitKey<'_>,
+    ) -> Result<(), StoreError> {
+        let (store, range) = (self.view.borrow_owner(), PhysicalRange::new(shard, interval));
+        self.view(|view| LiveScan { store, view, shard, at, dead_by, reverse }.values(range, visit))
+    }
+
+    /// Like [`StoreSnapshot::scan_heads`], but skips keys as [`StoreSnapshot::scan_live`] does.
+    pub fn scan_live_heads(
+        &self,
+        shard: ShardId,
+        interval: &Interval,
+        at: Timestamp,
+        reverse: bool,
+        visit: &mut VisitHead<'_>,
+    ) -> Result<(), StoreError> {
+        let (store, range) = (self.view.borrow_owner(), PhysicalRange::new(shard, interval));
+        self.view(|view| LiveScan { store, view, shard, at, dead_by: at, reverse }.heads(range, visit))
     }
 
     /// Visits the versions above `after` of the plain keys in `interval` that the store lists, in any order and
@@ -269,7 +306,7 @@ impl StoreSnapshot {
     pub fn scan_locks(&self, shard: ShardId, interval: &Interval, visit: &mut LockVisit<'_>) -> Result<(), StoreError> {
         let range = PhysicalRange::new(shard, interval);
         let on_row = |key: &[u8], value: &[u8]| visit_lock(key, Some(Bytes::copy_from_slice(value)), visit);
-        self.view(|view| view.each(Family::Locks, &range, Caching::Fill, on_row)).map(|_| ())
+        self.view(|view| each_lock(self.view.borrow_owner(), view, &range, on_row)).map(|_| ())
     }
 
     /// Returns the record with this kind and name.

@@ -54,6 +54,7 @@ pub struct GroupStore {
     /// Number of committed batches, and how many of them are known to be flushed.
     commits: AtomicU64,
     durable_commits: AtomicU64,
+    scanned_keys: AtomicU64,
     flushing: Mutex<()>,
     writing: AtomicBool,
     tables_opened: Once,
@@ -96,6 +97,7 @@ impl GroupStore {
             durable: Mutex::new(None),
             commits: AtomicU64::new(0),
             durable_commits: AtomicU64::new(0),
+            scanned_keys: AtomicU64::new(0),
             flushing: Mutex::new(()),
             writing: AtomicBool::new(false),
             tables_opened: Once::new(),
@@ -419,6 +421,16 @@ impl GroupStore {
             spans.persist();
         }
         spans
+    }
+
+    /// The keys that scans of rows have read since the store was opened, including the dead ones that they could not
+    /// skip.
+    pub fn scanned_keys(&self) -> u64 {
+        self.scanned_keys.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn count_scanned(&self, keys: u64) {
+        self.scanned_keys.fetch_add(keys, Ordering::Relaxed);
     }
 
     pub(crate) fn db(&self) -> &Arc<Db> {

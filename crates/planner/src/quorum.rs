@@ -142,7 +142,8 @@ mod tests {
 
     #[test]
     fn a_voter_is_needed_while_another_only_answers_heartbeats() {
-        let table: [(fn(&mut [v1::NodeStatus]), &str); 7] = [
+        type Change = fn(&mut [v1::NodeStatus]);
+        let table: [(Change, &str); 7] = [
             (|nodes| _ = nodes[0].replicas[0].follower_lag.insert(3, 5_000), "is still catching up"),
             (|nodes| _ = nodes[0].replicas[0].follower_lag.remove(&3), "is still catching up"),
             (

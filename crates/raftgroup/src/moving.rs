@@ -41,6 +41,11 @@ impl Group {
         let crash = MoveCrash::of(&command.step);
         reached(crash.point(Moment::Unproposed)).await;
         let _hold = self.hold_table(&command.step)?;
+        // A list of kept history from before the range was armed may lack a hold, and must not follow the activation.
+        let is_chunk = matches!(command.step, MoveStep::ImportChunk(_) | MoveStep::ImportTable(_));
+        if is_chunk && self.fsm.state().moves.import(command.job).is_some_and(|import| import.armed_at == 0) {
+            drop(leadership.wait(deadline, self.history_source.lock()).await?);
+        }
         let turn = match &command.step {
             MoveStep::ImportChunk(chunk) => {
                 let applied = || self.fsm.state().moves.import(command.job).cloned();

@@ -10,7 +10,7 @@ use crate::wire::document::Element;
 use crate::wire::head::RequestHead;
 use crate::wire::link::Link;
 use crate::wire::xml::Xml;
-use crate::wire::{checksum, conditions, cors, metadata, range, supported};
+use crate::wire::{checksum, conditions, cors, lifecycle, metadata, range, supported};
 
 const SIZE: u64 = 12;
 
@@ -75,7 +75,7 @@ pub fn chunked_bodies() -> Vec<Vec<u8>> {
     vec![signed.into(), "2\r\n\r\n\r\na\r\n0123456789\r\n0\r\nsum:1\r\n\r\n".into()]
 }
 
-/// Panics if the tree exceeds its charge, or if writing and reading the input as a key or as CORS rules changes it.
+/// Panics if the tree exceeds its charge, or if writing and reading the input as a key or as rules changes it.
 pub fn xml(text: &[u8]) -> bool {
     let key = String::from_utf8_lossy(text).replace('\0', "");
     let written = Element::parse(Xml::new("A").text("Key", &key).finish().as_bytes(), "A").expect("it is well-formed");
@@ -83,6 +83,11 @@ pub fn xml(text: &[u8]) -> bool {
     let read_rules = |text: &[u8]| cors::read(&Element::parse(text, cors::ROOT)?);
     if let Ok(rules) = read_rules(text) {
         assert_eq!(read_rules(cors::write(&mut Xml::new(cors::ROOT), &rules).finish().as_bytes()), Ok(rules));
+        return true;
+    }
+    let read_rules = |text: &[u8]| lifecycle::read(&Element::parse(text, lifecycle::ROOT)?);
+    if let Ok(rules) = read_rules(text) {
+        assert_eq!(read_rules(lifecycle::write(&mut Xml::new(lifecycle::ROOT), &rules).finish().as_bytes()), Ok(rules));
         return true;
     }
     let Ok(root) = Element::parse(text, "Delete") else { return false };
@@ -102,6 +107,10 @@ pub fn documents() -> Vec<Vec<u8>> {
             .into(),
         b"<CORSConfiguration><CORSRule><ID>a</ID><AllowedOrigin>*</AllowedOrigin><AllowedMethod>GET</AllowedMethod>\
           <MaxAgeSeconds>1</MaxAgeSeconds></CORSRule></CORSConfiguration>"
+            .into(),
+        b"<LifecycleConfiguration><Rule><Filter><Prefix>a</Prefix></Filter><Status>Enabled</Status>\
+          <AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation></AbortIncompleteMultipartUpload>\
+          </Rule></LifecycleConfiguration>"
             .into(),
     ]
 }

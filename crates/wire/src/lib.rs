@@ -62,7 +62,7 @@ pub use request::{IdempotencyKey, ReadOptions, WriteOptions};
 pub use reservation::{decode_reservation, encode_reservation};
 pub use response::{batch_get_response, delete_range_response, get_response, latest_commit_ts_response, scan_response};
 pub use routes::{decode_route, decode_route_delta, encode_route, encode_route_delta};
-pub use topology::{decode_topology, encode_replicas, encode_topology};
+pub use topology::{decode_topology, encode_replicas, encode_topology, pack_topology};
 pub use txn::{decode_attempt, decode_txn_id, decode_update, encode_attempt, encode_txn_id, encode_update};
 pub use version::{decode_version, encode_version};
 pub use watch::{WATCH_CREDIT_BYTES, encode_watch_event, watch_event_cost};

@@ -9,6 +9,11 @@ use crate::WireError;
 use crate::proto::v1;
 use crate::proto::v1::group_replica::State;
 
+/// How many removed groups a packed topology lists one by one.
+const LISTED_GROUPS: usize = 1_024;
+/// Bounds the memory that a short message can ask for.
+const MAX_PACKED_GROUPS: usize = 1 << 20;
+
 /// Encodes a topology.
 pub fn encode_topology(topology: &Topology) -> v1::Topology {
     let node = |(node, addresses): (&NodeId, &NodeAddresses)| v1::NodeAddresses {
@@ -30,7 +35,16 @@ pub fn encode_topology(topology: &Topology) -> v1::Topology {
         groups: running.into_iter().map(group).collect(),
         founding_groups: founding.into_iter().map(group).collect(),
         removed_groups: removed.iter().map(|group| group.id.0).collect(),
+        removed_runs: Vec::new(),
     }
+}
+
+/// Keeps an encoded topology from growing with every removed group. Needs cluster version 0.7.
+pub fn pack_topology(topology: &mut v1::Topology) {
+    let count = topology.removed_groups.len().saturating_sub(LISTED_GROUPS).min(MAX_PACKED_GROUPS);
+    let packed = Vec::from_iter(topology.removed_groups.drain(..count));
+    let runs = packed.chunk_by(|left, right| left + 1 == *right);
+    topology.removed_runs.extend(runs.flat_map(|run| [run[0], run[run.len() - 1]]));
 }
 
 /// Encodes a group's replicas.
@@ -62,7 +76,13 @@ pub fn decode_topology(topology: v1::Topology) -> Result<Topology, WireError> {
         }
     }
     let mut groups = BTreeMap::new();
-    let removed = topology.removed_groups.into_iter().map(|id| Ok(GroupDescriptor::tombstone(GroupId(id))));
+    let (runs, rest) = topology.removed_runs.as_chunks();
+    let packed = Vec::from_iter(runs.iter().flat_map(|[first, last]| *first..=*last).take(MAX_PACKED_GROUPS + 1));
+    if !rest.is_empty() || packed.len() > MAX_PACKED_GROUPS {
+        return Err(WireError::Malformed("removed groups of a topology"));
+    }
+    let removed =
+        packed.into_iter().chain(topology.removed_groups).map(|id| Ok(GroupDescriptor::tombstone(GroupId(id))));
     for group in topology.groups.into_iter().chain(topology.founding_groups).map(decode_group).chain(removed) {
         let group = group?;
         let id = group.id;
@@ -131,6 +151,19 @@ mod tests {
     }
 
     #[test]
+    fn a_packed_topology_does_not_grow_with_its_removed_groups() {
+        let sizes = [20_000, 100_000].map(|count| {
+            let removed = (2..count).filter(|id| *id != 77).map(|id| GroupDescriptor::tombstone(GroupId(id)));
+            let topology = Topology { groups: removed.map(|group| (group.id, group)).collect(), ..Topology::default() };
+            let mut message = encode_topology(&topology);
+            pack_topology(&mut message);
+            assert_eq!(decode_topology(message.clone()).unwrap(), topology);
+            prost::Message::encoded_len(&message)
+        });
+        assert_eq!(sizes[0], sizes[1]);
+    }
+
+    #[test]
     fn invalid_topologies_are_refused() {
         let joining = Replica { id: ReplicaId(2), role: ReplicaRole::Learner, state: ReplicaState::Joining };
         let mut group = GroupDescriptor::new(GroupId(1), &[NodeId(1)].into());
@@ -138,7 +171,9 @@ mod tests {
         group.next_replica = ReplicaId(3);
         let good = encode_topology(&Topology { groups: [(GroupId(1), group)].into(), ..Topology::default() });
         assert!(decode_topology(good.clone()).is_ok());
-        let breaks: [fn(&mut v1::Topology); 6] = [
+        let breaks: [fn(&mut v1::Topology); 8] = [
+            |t| t.removed_runs = vec![5],
+            |t| t.removed_runs = vec![5, u64::MAX],
             |t| t.groups.push(t.groups[0].clone()),
             |t| t.nodes = vec![v1::NodeAddresses::default(), v1::NodeAddresses::default()],
             |t| t.groups[0].replicas[1].state = 9,

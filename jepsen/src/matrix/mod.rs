@@ -26,7 +26,7 @@ pub use part::Part;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Tier {
     /// Four workloads with five fault sets each, the liveness faults, the planner, TLS, adoption, watches, etcd,
-    /// Redis, DynamoDB, SQS, S3, 100 groups, power failures and bad disks.
+    /// Redis, DynamoDB, SQS, S3, 100 groups, power failures, bad disks and aged data.
     Ci,
     /// Every workload with every fault that the guarantees cover.
     Nightly,
@@ -147,8 +147,10 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
                     ..light(false, &[Append, Bank, Kind::Set], &[Fault::BadDisk, Move])
                 },
             ];
+            let aged = [Kind::Set, Clear, Kind::Predicate, Delete];
+            let aged = Test { aged: true, ..light(false, &aged, &[Move, Split, Merge, Kill]) };
             let features = [planner, tls, adoption, watch, both];
-            safety.chain(liveness).chain(features).chain(ports).chain([idle]).chain(disks).collect()
+            safety.chain(liveness).chain(features).chain(ports).chain([idle]).chain(disks).chain([aged]).collect()
         }
         Tier::Nightly => {
             let composed = [&[][..], &[Move, Move], &[Move, Kill, Partition]].map(<[Fault]>::to_vec);
@@ -362,7 +364,7 @@ mod tests {
     #[test]
     fn tiers_have_the_documented_cells() {
         let ci = cells(Tier::Ci, 1, None);
-        assert_eq!(ci.len(), 39);
+        assert_eq!(ci.len(), 40);
         assert!(ci.iter().map(|test| test.time_s).sum::<u64>() <= 18 * 60);
         let nightly = cells(Tier::Nightly, 1, None);
         assert_eq!(nightly.len(), 165);
@@ -390,7 +392,7 @@ mod tests {
         let soak = cells(Tier::Soak, 1, Some(5));
         assert_eq!((soak.len(), soak[0].time_s, soak[0].workloads.len()), (1, 5, Kind::NATIVE.len()));
         assert_eq!([&ci, &nightly, &soak].map(|cells| requires_move_coverage(cells)), [false, true, false]);
-        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=39).collect::<Vec<_>>());
+        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=40).collect::<Vec<_>>());
         // Cell names become directory names.
         assert!(nightly.iter().chain(&soak).all(|test| test.name().len() <= 64));
     }
@@ -406,7 +408,7 @@ mod tests {
     async fn cells_that_did_not_run_count_as_failed() {
         let (paths, stop) = (Paths { drover: "".into(), store: "".into(), work: "".into() }, CancellationToken::new());
         stop.cancel();
-        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, Options::default(), &stop).await, 39);
+        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, Options::default(), &stop).await, 40);
     }
 
     /// Returns the results of an empty run.

@@ -35,7 +35,7 @@ use crate::ownership::{self, Ownership};
 use crate::routes::{self, Maps, Row};
 use crate::workload::{
     AwsClient, Clients, ETCD_KEYSPACE, EtcdClient, Generator, Kind, REDIS_KEYSPACE, RedisClient, S3Client, Watchers,
-    bound_to, final_reads, set_splits, set_up, sparse,
+    age, bound_to, final_reads, set_splits, set_up, sparse,
 };
 use crate::{diagnostic, edn};
 
@@ -67,6 +67,9 @@ pub struct Test {
     /// Whether to watch the workloads' keys.
     #[serde(default)]
     pub watch: bool,
+    /// Whether the workloads run among dead keys, under a hold. It excludes `watch` and the ports.
+    #[serde(default)]
+    pub aged: bool,
     /// Whether workloads and watchers use the etcd port. It needs `watch`.
     #[serde(default)]
     pub etcd: bool,
@@ -126,7 +129,8 @@ impl Test {
         };
         let workloads: Vec<&str> = self.workloads.iter().map(String::as_str).collect();
         let faults: Vec<&str> = self.nemeses.iter().map(|fault| fault.name()).collect();
-        let mode = self.protocol().or(self.watch.then_some("watch")).map_or(String::new(), |mode| format!("{mode}-"));
+        let mode = self.protocol().or(self.watch.then_some("watch")).or(self.aged.then_some("aged"));
+        let mode = mode.map_or(String::new(), |mode| format!("{mode}-"));
         format!("{mode}{}-{}", short(&workloads, "workloads"), short(&faults, "faults"))
     }
 
@@ -427,6 +431,9 @@ async fn drive(
     if test.s3 {
         let (s3, keys) = S3Client::prepare(cluster, &client).await?;
         (sides[0].s3, sampled) = (Some(s3), keys);
+    }
+    if test.aged {
+        age(&sides[0]).await?;
     }
     // Watchers start before the first write, so that events alone make up their copies.
     let watchers = if test.watch { Some(Watchers::start(&sides, recorder).await?) } else { None };

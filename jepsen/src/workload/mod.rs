@@ -7,6 +7,7 @@
 //!
 //! An operation is recorded as `fail` only if it never takes effect, and as `info` if its outcome is unknown.
 
+mod aged;
 mod aws;
 mod clear;
 mod clients;
@@ -25,6 +26,7 @@ mod watch;
 
 use drover_client::Client;
 
+pub use aged::age;
 pub use aws::AwsClient;
 pub(crate) use clear::CLEARED;
 pub use clients::Clients;

@@ -133,7 +133,7 @@ async fn monotonic(clients: &Clients, request: &Request) -> Result<Completion, E
 }
 
 /// The two keys of a pair, in two groups.
-fn pair(name: &str, value: &Value) -> [String; 2] {
+pub(super) fn pair(name: &str, value: &Value) -> [String; 2] {
     let pair = value["pair"].as_u64().unwrap_or(0);
     let [one, _, other] = RANGES;
     [one, other].map(|range| format!("{range}/{name}/{pair:06}/"))

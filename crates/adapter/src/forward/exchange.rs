@@ -120,7 +120,9 @@ impl Store {
                 self.origin.lock().pause(node, Instant::now());
             }
         });
-        let response = self.outcome(&ticket, answer, is_abandoned).await;
+        // An executor that is cut off from its voters may not know yet that it has been replaced.
+        let is_futile = || is_abandoned() || self.attachment().remote_leader(anchor) != Some(node);
+        let response = self.outcome(&ticket, answer, &is_futile).await;
         self.origin.lock().release(&ticket);
         let response = Response::decode(response?.unwrap_or_default()).map_err(|_| malformed())?;
         self.origin.lock().observe(Timestamp::from_raw(response.snapshot), Instant::now());

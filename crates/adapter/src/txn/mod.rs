@@ -22,7 +22,7 @@ mod space;
 mod steps;
 mod writes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -131,6 +131,8 @@ pub struct Txn {
     discarded: Vec<Interval>,
     /// How many of those ranges the jobs before the running one have discarded.
     discarded_before: usize,
+    /// See [`Txn::sweep_at`]. Only hints, so a rollback keeps them.
+    sweeps: BTreeSet<(Bytes, Option<Timestamp>)>,
     /// See [`Txn::growth_since`].
     growth: isize,
     /// Why the running job writes, if it has called [`Txn::admit_as`].
@@ -295,6 +297,17 @@ impl Txn {
     pub fn discard(&mut self, range: Interval) {
         self.count_discard(&range);
         self.discarded.push(range);
+    }
+
+    /// Tells the sweeper, after the commit, to visit the generations under a metadata row: at once, or else when that
+    /// row expires, which is no earlier than `at`.
+    pub fn sweep_at(&mut self, meta_key: Bytes, at: Option<Timestamp>) {
+        self.sweeps.insert((meta_key, at));
+    }
+
+    /// The row at `key`, or its absence, if the transaction has already read or written it.
+    pub fn known(&self, key: &Bytes) -> Option<Option<&Row>> {
+        self.writes.rows().get(key).map(Option::as_ref).or_else(|| self.cache.get(key))
     }
 
     /// Asks the protocol's background task to work on a part of the object at `key`. This is only a hint: it is sent even

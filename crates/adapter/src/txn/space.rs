@@ -83,7 +83,7 @@ impl Txn {
     }
 
     pub(super) fn count_write(&mut self, key: &Bytes, row: Option<&Row>) {
-        let old = self.writes.rows().get(key).map(Option::as_ref).or_else(|| self.cache.get(key)).flatten();
+        let old = self.known(key).flatten();
         self.growth += live_bytes(key, row).cast_signed() - live_bytes(key, old).cast_signed();
     }
 

@@ -134,6 +134,12 @@ impl Txn {
         for range in self.discarded.drain(..) {
             let _ = store.hints.try_send(range);
         }
+        for (key, at) in std::mem::take(&mut self.sweeps) {
+            match at {
+                Some(at) => store.timers.add(&key, self.now, at),
+                None => drop(store.hints.try_send(Interval::prefix(key))),
+            }
+        }
         Ok(())
     }
 

@@ -85,7 +85,11 @@ impl Runner {
             return Err(Error::BrokenChain(damage));
         }
         let id = Id::new(now, rand::random());
-        let held = self.cluster.set_hold(&id.hold(), parent.map(|parent| parent.at).or(options.at), MIN_LEASE).await?;
+        let from = parent.map(|parent| parent.at).or(options.at);
+        let held = match series.1 {
+            Some(keyspace) => self.cluster.set_hold_in(keyspace, &id.hold(), from, MIN_LEASE).await?,
+            None => self.cluster.set_hold(&id.hold(), from, MIN_LEASE).await?,
+        };
         let at = if parent.is_some() { at } else { held };
         let job = BackupJob {
             id: id.clone(),

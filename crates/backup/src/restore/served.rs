@@ -48,7 +48,7 @@ impl Runner {
             }
             self.cluster.change_served(target, ServedChange::Detach).await?;
             // A client may have written just before the detach.
-            if !self.clear(name, &must_stay).await? {
+            if !self.clear(name, &must_stay, is_resumed).await? {
                 if found.attached {
                     self.cluster.change_served(target, ServedChange::Attach).await?;
                 }
@@ -70,12 +70,13 @@ impl Runner {
     }
 
     /// Empties a detached keyspace. Returns false, and deletes nothing, if one of its rows must stay.
-    async fn clear(&self, name: &str, must_stay: &RowTest<'_>) -> Result<bool> {
+    async fn clear(&self, name: &str, must_stay: &RowTest<'_>, is_resumed: bool) -> Result<bool> {
         // Take the snapshot first. It then has no row that another run of this job has restored, and a late deletion
         // conflicts with such a row.
         let at = self.cluster.now().await?;
         if self.served(name).await?.is_some_and(|found| found.importing) {
-            return Ok(true);
+            // Another run has begun meanwhile. It can be one of this job only if this is a resume.
+            return if is_resumed { Ok(true) } else { not_empty(name) };
         }
         let Some(deletions) = self.leftovers(name, at, must_stay).await? else { return Ok(false) };
         let cluster = self.cluster.keyspace(name).await?;

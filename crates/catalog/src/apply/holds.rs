@@ -6,7 +6,8 @@ use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 
 use super::{AuditNote, Decision, Evaluator, PendingReply, Plan};
-use crate::node::Change;
+use crate::keyspace::{self, KeyspaceState};
+use crate::node::{Change, KeyspaceHold};
 use crate::{CatalogRefusal, CatalogReply, CatalogRow, Hold, HoldCommand, MAX_HOLDS, RowKey};
 
 /// The lowest `storage.gc_retention_ms` that a node accepts.
@@ -15,10 +16,7 @@ const MIN_RETENTION_MS: u64 = 1_000;
 impl Evaluator<'_> {
     pub(super) fn hold(&self, command: &HoldCommand) -> Result<Decision, CatalogRefusal> {
         match command {
-            HoldCommand::Set { name, at, or_later: true, lease_ms } => {
-                self.set_hold(name, self.gc_floor().max(*at), *lease_ms)?
-            }
-            HoldCommand::Set { name, at, or_later: false, lease_ms } => self.set_hold(name, *at, *lease_ms)?,
+            HoldCommand::Set { name, at, or_later, lease_ms } => self.set_hold(name, *at, *or_later, *lease_ms, &[])?,
             HoldCommand::Renew { name, raise_to, lease_ms } => self.renew_hold(name, *raise_to, *lease_ms),
             HoldCommand::Release { name } => self.release_hold(name),
             HoldCommand::AdvanceFloor { to } => self.advance_floor(*to),
@@ -28,8 +26,29 @@ impl Evaluator<'_> {
         .decided()
     }
 
-    fn set_hold(&self, name: &str, at: Timestamp, lease_ms: u64) -> Result<Plan, CatalogRefusal> {
-        let floor = self.gc_floor();
+    /// An adoption copies no history from below the floor. So the hold covers all keyspaces if it names one whose keys
+    /// an adoption may still move.
+    pub(super) fn hold_keyspaces(&self, hold: &KeyspaceHold) -> Result<Decision, CatalogRefusal> {
+        let KeyspaceHold { name, at, or_later, lease_ms, keyspaces } = hold;
+        let mut are_settled = true;
+        for name in keyspaces {
+            are_settled &=
+                name != keyspace::DEFAULT && self.named_keyspace(name)?.keyspace.state == KeyspaceState::Complete;
+        }
+        self.set_hold(name, *at, *or_later, *lease_ms, if are_settled { keyspaces } else { &[] })?.decided()
+    }
+
+    fn set_hold(
+        &self,
+        name: &str,
+        at: Timestamp,
+        or_later: bool,
+        lease_ms: u64,
+        keyspaces: &[String],
+    ) -> Result<Plan, CatalogRefusal> {
+        let oldest = |keyspace: &String| Hold::oldest(self.gc_floor(), self.contents.holds.live(self.now), keyspace);
+        let floor = keyspaces.iter().map(oldest).max().unwrap_or(self.gc_floor());
+        let at = if or_later { at.max(floor) } else { at };
         if at < floor && guards::on(Guard::HoldAboveFloor) {
             return Err(CatalogRefusal::HoldTooOld { at, floor });
         }
@@ -37,7 +56,9 @@ impl Evaluator<'_> {
             return Err(CatalogRefusal::TooManyHolds);
         }
         let hold = Hold::new(name.to_owned(), at, self.now.saturating_add_ms(lease_ms), self.actor.to_owned());
-        let details = format!("at {at} for {lease_ms} ms");
+        let hold = Hold { keyspaces: keyspaces.to_vec(), ..hold };
+        let scope = if keyspaces.is_empty() { String::new() } else { format!(" in {}", keyspaces.join(", ")) };
+        let details = format!("at {at} for {lease_ms} ms{scope}");
         Ok(self.put_hold(hold, Some(AuditNote { action: "set-hold", subject: format!("hold {name}"), details })))
     }
 
@@ -63,6 +84,7 @@ impl Evaluator<'_> {
 
     fn advance_floor(&self, to: Timestamp) -> Plan {
         let holds = self.contents.holds.live(self.now).filter(|_| guards::on(Guard::FloorBehindHolds));
+        let holds = holds.filter(|hold| hold.keyspaces.is_empty());
         let histories = self.contents.keyspaces.records.values().filter_map(|record| record.history_held(self.now));
         let held = holds.map(|hold| hold.at).chain(self.contents.keyspaces.held()).chain(histories);
         let floor = held.fold(to, Timestamp::min).max(self.gc_floor());

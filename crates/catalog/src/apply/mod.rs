@@ -153,6 +153,7 @@ impl Catalog {
         match &command.kind {
             Operation::Base(kind) => Ok(evaluator.evaluate(kind)?),
             Operation::Audit(audit) => Ok(evaluator.audit(audit)?),
+            Operation::Hold(hold) => Ok(evaluator.hold_keyspaces(hold)?),
         }
     }
 

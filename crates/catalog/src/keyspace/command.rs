@@ -117,7 +117,7 @@ pub fn check_name(name: &str) -> Result<(), String> {
         Err(format!("the keyspace name has {} bytes; 1 to {MAX_NAME_BYTES} are allowed", name.len()))
     } else if !name.starts_with(|c: char| c.is_ascii_lowercase()) || !name.chars().all(is_allowed) {
         Err(format!("the keyspace name {name:?} must start with a letter and contain only a-z, 0-9, - and _"))
-    } else if name == "default" {
+    } else if name == super::DEFAULT {
         Err("the keyspace \"default\" always exists and cannot be changed".to_owned())
     } else {
         Ok(())

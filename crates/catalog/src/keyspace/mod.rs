@@ -44,6 +44,7 @@ use crate::{Catalog, CatalogRow, Version};
 pub const KEYSPACES_SINCE: Version = Version::new(0, 3);
 /// Maximum number of named keyspaces.
 pub const MAX_KEYSPACES: usize = 1_024;
+pub(crate) const DEFAULT: &str = "default";
 const MAX_FREED: usize = 256;
 /// The version that added [`Registry::timestamp_step`].
 pub const STEP_SINCE: Version = Version::new(0, 4);

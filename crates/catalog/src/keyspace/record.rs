@@ -102,10 +102,14 @@ impl KeyspaceRecord {
     /// the protocol's internal rows, which start with `00 00`.
     pub fn own_history(&self, registry: &Registry, now: PhysicalMs) -> Option<(Interval, Timestamp)> {
         self.keyspace.served.as_ref().filter(|served| served.has_own_history)?;
-        let all =
-            Interval::prefix(Marker::from_bytes(registry.marker.as_ref()?)?.prefix_of(KeyspaceId(self.keyspace.id)));
+        let all = self.primary(registry)?;
         let from = self.history_held(now).unwrap_or(self.history_from(now, OWN_HISTORY_MS));
         Interval::new([&all.start()[..], b"\0\x01"].concat(), all.end().clone()).ok().map(|keys| (keys, from))
+    }
+
+    /// The route keys of a complete keyspace.
+    pub fn primary(&self, registry: &Registry) -> Option<Interval> {
+        Some(Interval::prefix(Marker::from_bytes(registry.marker.as_ref()?)?.prefix_of(KeyspaceId(self.keyspace.id))))
     }
 
     fn history_from(&self, now: PhysicalMs, age_ms: u64) -> Timestamp {

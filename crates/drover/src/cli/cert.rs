@@ -8,12 +8,12 @@ use clap::{Args, Subcommand};
 use drover_ca::{Authority, Existing, Holder, valid_for};
 use drover_server::tls::{add_names_command, withdraw_revocations};
 use drover_tls::pem::Pem;
-use drover_tls::{Certificate, Certificates, Files, RevocationList, Serial};
+use drover_tls::{Certificate, Certificates, Files, Revocation, RevocationList, Serial};
 use serde::Serialize;
 
-use super::Global;
 use super::exit::{Exit, UsageError};
 use super::output::Output;
+use super::{Global, notice};
 
 const MAX_LIFETIME: Duration = Duration::from_secs(36_525 * 86_400);
 
@@ -222,9 +222,16 @@ impl RevokeArgs {
             "revoking the current node.crt cuts off every node that uses it; nothing was changed. Give the nodes a \
              new certificate, and then revoke replaced.node.*.crt. Or pass --force"
         );
+        let is_ambiguous = self.serial && self.ca_key.is_none();
         let authority = Authority::new(dir, self.ca_key);
+        ensure!(
+            !is_ambiguous || Pem::read(authority.bundle())?.certificates()?.len() == 1,
+            "ca.crt has several CAs, and a serial number does not say which one issued it; nothing was changed. Pass \
+             that CA's key with --ca-key"
+        );
         let revoked: Vec<_> = if self.serial {
-            authority.revoke_serials(&serials)?;
+            let issuer = authority.revoke_serials(&serials)?;
+            notice(&format!("this revokes only certificates that {issuer} issued"));
             serials.into_iter().map(|serial| (None, serial)).collect()
         } else {
             let named = |one: Certificate| (one.subject.ok().map(|subject| subject.to_string()), Serial(one.serial));
@@ -253,13 +260,10 @@ impl UnrevokeArgs {
         let (file, serials) = (authority.revocations(), Vec::from_iter(self.serials.iter().map(Serial::to_string)));
         let lines = if let Some(data) = &self.data {
             let lists = RevocationList::read(&file, &[])?;
-            ensure!(
-                !lists.iter().any(|list| self.serials.iter().any(|serial| list.revoked.contains_key(&serial.0))),
-                "{} still has the revocation, so the node would keep it; nothing was changed. First run this command \
-                 without --data where the CA's key is, and copy ca.crl to every node",
-                file.display()
-            );
-            let withdrawn = withdraw_revocations(data, &self.serials)?.into_iter();
+            let is_listed = |one: &Revocation| {
+                lists.iter().any(|list| list.issuer == one.issuer && list.revoked.contains_key(&one.serial.0))
+            };
+            let withdrawn = withdraw_revocations(data, &self.serials, is_listed)?.into_iter();
             let lines = withdrawn.map(|one| format!("withdrew serial number {} of {}", one.serial, one.issuer));
             lines
                 .chain(["the node accepts them within 2 s, or at its next start; repeat this on every node".into()])

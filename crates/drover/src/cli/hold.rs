@@ -12,6 +12,7 @@ use super::exit::Exit;
 use super::interrupt::change;
 use super::notation::{parse_duration, parse_time};
 use super::output::Output;
+use super::scope::parse_name;
 use super::settle::Settle;
 
 #[derive(Debug, Subcommand)]
@@ -26,6 +27,9 @@ pub enum Command {
         /// The oldest snapshot to keep [default: the existing hold's, or now]
         #[arg(long, value_name = "TIMESTAMP", value_parser = parse_time)]
         at: Option<Timestamp>,
+        /// Keep only these keyspaces [default: the existing hold's, or all]
+        #[arg(long, value_name = "NAME,...", value_delimiter = ',', value_parser = parse_name)]
+        keyspaces: Vec<String>,
     },
     /// List the holds
     List,
@@ -40,15 +44,16 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
     let (client, actor) = (global.connect().await?, global.actor());
     let settle = Settle::Check("hold list".to_owned());
     match command {
-        Command::Set { name, lease, at } => {
-            let at = match at {
-                None => client.holds().await?.holds.iter().find(|hold| hold.name == name).map(|hold| hold.at),
-                given => given,
-            };
-            let hold = change(settle, client.set_hold(&name, at, lease, &actor)).await?;
+        Command::Set { name, lease, at, keyspaces } => {
+            let old = client.holds().await?.holds.into_iter().find(|hold| hold.name == name);
+            let keyspaces = old.as_ref().filter(|_| keyspaces.is_empty()).map_or(&keyspaces, |old| &old.keyspaces);
+            let (keyspaces, at) =
+                (Vec::from_iter(keyspaces.iter().map(String::as_str)), at.or(old.as_ref().map(|old| old.at)));
+            let hold = change(settle, client.set_hold_in(&keyspaces, &name, at, lease, &actor)).await?;
+            let scope = if keyspaces.is_empty() { String::new() } else { format!(" in {}", covered(&hold)) };
             match global.json {
                 true => output.json(&to_json(&hold))?,
-                false => output.line(&format!("{name} holds {} until {}", hold.at, expiry(&hold)))?,
+                false => output.line(&format!("{name} holds {} until {}{scope}", hold.at, expiry(&hold)))?,
             }
         }
         Command::List if global.json => {
@@ -59,8 +64,13 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         Command::List => {
             let listed = client.holds().await?;
             output.line(&format!("snapshots from {} on can be held", listed.gc_floor))?;
-            let row = |hold: &Hold| vec![hold.name.clone(), hold.at.to_string(), expiry(hold), hold.actor.clone()];
-            output.table(&["name", "snapshot", "expires", "actor"], listed.holds.iter().map(row).collect())?;
+            let row = |hold: &Hold| {
+                vec![hold.name.clone(), hold.at.to_string(), expiry(hold), hold.actor.clone(), covered(hold)]
+            };
+            output.table(
+                &["name", "snapshot", "expires", "actor", "keyspaces"],
+                listed.holds.iter().map(row).collect(),
+            )?;
         }
         Command::Release { name } => match change(settle, client.release_hold(&name, &actor)).await? {
             released if global.json => output.json(&json!({ "name": name, "released": released }))?,
@@ -75,7 +85,11 @@ fn expiry(hold: &Hold) -> String {
     format_time(hold.expires_at.physical().unix_ms())
 }
 
+fn covered(hold: &Hold) -> String {
+    if hold.keyspaces.is_empty() { "all keyspaces".to_owned() } else { hold.keyspaces.join(",") }
+}
+
 fn to_json(hold: &Hold) -> Value {
     let (at, expires_at) = (hold.at.to_string(), hold.expires_at.to_string());
-    json!({ "name": hold.name, "at": at, "expires_at": expires_at, "actor": hold.actor })
+    json!({ "name": hold.name, "at": at, "expires_at": expires_at, "actor": hold.actor, "keyspaces": hold.keyspaces })
 }

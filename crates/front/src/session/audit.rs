@@ -22,7 +22,8 @@ impl Session {
         Box::pin(self.audit(action, subject, DELETES, None))
     }
 
-    /// Like [`Session::audit_deletion`], for a request that deletes or overwrites the range `keys`.
+    /// Like [`Session::audit_deletion`], for a request that deletes or overwrites the range `keys`. Frequent ones
+    /// reach only the node's audit file.
     #[doc(hidden)]
     pub fn audit_range<'a>(
         &'a self,
@@ -37,7 +38,15 @@ impl Session {
                 None if keyspace == KeyspaceId::DEFAULT => "default".to_owned(),
                 None => keyspace.0.to_string(),
             };
-            self.audit(action, format!("keyspace {name}: keys {}", quote_range(keys)), DELETES, timeout).await
+            let (ingress, actor) = (self.memory.ingress(), self.caller.name().unwrap_or("unnamed").to_owned());
+            let subject = format!("keyspace {name}: keys {}", quote_range(keys));
+            // Deletes of prefixes must not use up the events for those of a whole keyspace.
+            let source = format!("{action} {actor} {name} {}", keys.end().as_key().is_some());
+            if ingress.range_deletes.allows(source, tokio::time::Instant::now().into_std()) {
+                return self.audit(action, subject, DELETES, timeout).await;
+            }
+            ingress.events().record(LocalEvent { address: None, action, actor, subject, details: String::new() });
+            Ok(())
         })
     }
 

@@ -140,8 +140,9 @@ impl Prepared<'_> {
     }
 
     /// See [`Batch::commit_after`].
-    pub(crate) fn commit_after(self, before_write: &mut dyn FnMut()) -> Result<Committed, StoreError> {
+    pub(crate) fn commit_after(mut self, before_write: &mut dyn FnMut()) -> Result<Committed, StoreError> {
         assert!(self.table.is_none(), "a table file is ingested before its entry counts as applied");
+        self.batch.set_lock_count(self.state.locks);
         self.batch.commit_after(before_write)?;
         let Self { state, catalog, applied, replies, .. } = self;
         Ok(Committed { state: Arc::new(state), catalog, applied, replies })

@@ -249,7 +249,8 @@ impl Work<'_, '_> {
             result?;
         }
         let (now, mut conflict) = (self.now, None);
-        self.batch.scan_visible(shard, part, Timestamp::MAX, &mut |key, at, version| {
+        // A key that has been dead since the snapshot cannot conflict, so it does not matter which of those are skipped.
+        self.batch.scan_live(shard, part, start_ts, &mut |key, at, version| {
             conflict = gate::changed(Some(&(at, version)), start_ts, now).map(|changed_at| (key, changed_at));
             if conflict.is_none() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;

@@ -247,7 +247,8 @@ fn delete_range(
     let mut to_delete: Vec<(ShardId, Bytes)> = Vec::new();
     for owned in owned {
         let part = footprint.intersection(&owned.interval).expect("the owner gate returns overlapping intervals");
-        batch.scan_visible(owned.shard, &part, Timestamp::MAX, &mut |key, at, version| {
+        // A key that died before the commit timestamp is neither deleted nor a floor, so it may be skipped.
+        batch.scan_live(owned.shard, &part, commit_ts.prev().unwrap_or_default(), &mut |key, at, version| {
             newest = newest.max(Some(at));
             if conditions::live(Some((at, version)), commit_ts).is_some() {
                 to_delete.push((owned.shard, key));

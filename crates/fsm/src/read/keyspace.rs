@@ -41,7 +41,7 @@ impl FsmHandle {
         request: &ScanRequest,
         observed: Option<CatalogVersion>,
     ) -> Result<ScanPage, ReadError> {
-        let page = self.scan_with(&self.view(), request, observed, live_or_dead)?;
+        let page = self.scan_with(&self.view(), request, observed, Some(live_or_dead))?;
         self.recheck_map(&request.interval, observed).map(|()| page)
     }
 

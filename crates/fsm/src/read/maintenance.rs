@@ -96,7 +96,8 @@ impl FsmHandle {
         let admitted = Admitted::check(&view, interval, observed, None)?;
         let (mut keys, mut scanned, mut bytes, mut resume) = (0, 0, 0, None);
         for (owned, part) in admitted.parts() {
-            view.snapshot.scan(owned.shard, &part, Timestamp::MAX, false, &mut |key, commit_ts, version| {
+            view.snapshot.scan_live(owned.shard, &part, (at, Timestamp::MAX), false, &mut |key, version| {
+                let Some((commit_ts, version)) = version else { return ControlFlow::Continue(()) };
                 let size = key.len() as u64 + value_bytes(&version);
                 let is_live = live(Some((commit_ts, version)), at).is_some();
                 let is_full = scanned >= bounds.scanned_keys || bytes >= bounds.scanned_bytes;

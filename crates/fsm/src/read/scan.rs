@@ -4,7 +4,7 @@ use drover_guards::Place;
 use drover_keys::CatalogVersion;
 use drover_kv::ScanPage;
 use drover_kv::node::ScanRequest;
-use drover_mvcc::HeadKey;
+use drover_mvcc::{HeadKey, StoreSnapshot};
 
 use super::page::PageBuilder;
 use super::{Admitted, Visibility};
@@ -29,15 +29,16 @@ impl FsmHandle {
         request: &ScanRequest,
         observed: Option<CatalogVersion>,
     ) -> Result<ScanPage, ReadError> {
-        self.scan_with(view, request, observed, live)
+        self.scan_with(view, request, observed, None)
     }
 
+    /// With a `visibility`, the page may also have dead keys, so none are skipped.
     pub(super) fn scan_with(
         &self,
         view: &View,
         request: &ScanRequest,
         observed: Option<CatalogVersion>,
-        visibility: Visibility,
+        visibility: Option<Visibility>,
     ) -> Result<ScanPage, ReadError> {
         let admitted = Admitted::check(view, &request.interval, observed, Some(request.read_ts))?;
         admitted.interval_unlocked(request.read_ts)?;
@@ -47,14 +48,20 @@ impl FsmHandle {
             parts.reverse();
         }
         let mut page = PageBuilder::new(request);
-        page.visibility = visibility;
+        page.visibility = visibility.unwrap_or(live);
+        let (snapshot, at, reverse) = (&view.snapshot, request.read_ts, request.reverse);
         for (owned, part) in parts {
             if request.keys_only || request.count_only || request.prefixes_only {
                 let mut visit = |key: HeadKey<'_>, version, read_bytes| page.visit_head(key, version, read_bytes);
-                view.snapshot.scan_heads(owned.shard, &part, request.read_ts, request.reverse, &mut visit)?;
+                let scan =
+                    if visibility.is_some() { StoreSnapshot::scan_heads } else { StoreSnapshot::scan_live_heads };
+                scan(snapshot, owned.shard, &part, at, reverse, &mut visit)?;
             } else {
                 let mut visit = |key, version| page.visit(key, version);
-                view.snapshot.scan_keys(owned.shard, &part, request.read_ts, request.reverse, &mut visit)?;
+                match visibility {
+                    Some(_) => snapshot.scan_keys(owned.shard, &part, at, reverse, &mut visit)?,
+                    None => snapshot.scan_live(owned.shard, &part, (at, at), reverse, &mut visit)?,
+                }
             }
             if page.is_stopped() {
                 break;

@@ -34,15 +34,14 @@ impl FsmHandle {
         observed: Option<CatalogVersion>,
     ) -> Result<(), ReadError> {
         let view = self.view();
-        // The transaction limits already bound the number of point reads. Only ranges need a limit here.
-        let mut ranges = ValidationBudget::new(limits);
         for key in &request.reads.keys {
             self.refresh_key(&view, request, primary, key, observed)?;
         }
-        for interval in &request.reads.intervals {
-            self.refresh_interval(&view, request, primary, interval, &mut ranges, observed)?;
-        }
-        Ok(())
+        // The transaction limits already bound the number of point reads. Only ranges need a limit here.
+        ValidationBudget::run(limits, |budget| {
+            let refresh = |interval| self.refresh_interval(&view, request, primary, interval, budget, observed);
+            request.reads.intervals.iter().try_for_each(refresh)
+        })
     }
 
     /// Returns the status of transaction `id`, as stored under `primary`.

@@ -2,8 +2,8 @@
 //!
 //! Apply scans every key in these ranges and blocks the group meanwhile, so the leader counts them before it proposes.
 //! A refresh runs the same scan outside apply, under the same limits. One limit counts the *rows* visible to the
-//! transaction, which the client knows and can control. The other counts the *keys* scanned, including deleted ones,
-//! which is the actual cost. The scan stops at the first change, so later keys do not count.
+//! transaction, which the client knows and can control. The other counts the *keys* scanned, which is the actual cost.
+//! It includes the dead keys that the store cannot skip. The scan stops at the first change, so later keys do not count.
 
 use std::ops::ControlFlow;
 
@@ -25,7 +25,7 @@ use crate::handle::FsmHandle;
 pub struct ValidationLimits {
     /// The maximum number of rows that are live at the transaction's snapshot.
     pub max_rows: u64,
-    /// The maximum number of keys with any version, including deleted and expired keys.
+    /// The maximum number of keys scanned, including the deleted and expired keys that cannot be skipped.
     pub max_keys: u64,
 }
 
@@ -35,15 +35,32 @@ pub(super) struct ValidationBudget {
     limits: ValidationLimits,
     rows: u64,
     keys: u64,
+    /// The number of ranges begun, and the key at which the scan exceeded `max_keys`.
+    ranges: usize,
+    exceeded_at: Option<Bytes>,
 }
 
 impl ValidationBudget {
-    pub(super) fn new(limits: ValidationLimits) -> Self {
-        Self { limits, rows: 0, keys: 0 }
+    /// Runs `validate` within the limits. A scan teaches the store to skip the dead keys that it has met, so one that
+    /// meets too many starts again, for as long as that takes it further.
+    pub(super) fn run(
+        limits: ValidationLimits,
+        mut validate: impl FnMut(&mut Self) -> Result<(), ReadError>,
+    ) -> Result<(), ReadError> {
+        let mut furthest = None;
+        loop {
+            let mut budget = Self { limits, rows: 0, keys: 0, ranges: 0, exceeded_at: None };
+            let result = validate(&mut budget);
+            let reached = budget.exceeded_at.map(|key| (budget.ranges, key));
+            if reached <= furthest {
+                return result;
+            }
+            furthest = reached;
+        }
     }
 
     /// Counts a key whose newest version is at or below the snapshot.
-    fn count(&mut self, version: (Timestamp, Stored), start_ts: Timestamp) -> Result<(), Error> {
+    fn count(&mut self, key: Bytes, version: (Timestamp, Stored), start_ts: Timestamp) -> Result<(), Error> {
         let ValidationLimits { max_rows, max_keys } = self.limits;
         self.keys += 1;
         self.rows += u64::from(conditions::live(Some(version), start_ts).is_some());
@@ -53,6 +70,7 @@ impl ValidationBudget {
                  changed; read less in one transaction"
             )
         } else if self.keys > max_keys {
+            self.exceeded_at = Some(key);
             format!(
                 "the transaction's read ranges hold more than {max_keys} keys in one group, deleted and expired ones \
                  included; nothing was changed; read smaller ranges, or wait for garbage collection"
@@ -76,16 +94,17 @@ pub(super) fn first_change(
     budget: &mut ValidationBudget,
 ) -> Result<Option<(Bytes, Timestamp)>, ReadError> {
     let (mut conflict, mut counted) = (None, Ok(()));
+    budget.ranges += 1;
     for (owned, part) in admitted.parts() {
-        let mut visit = |key: Bytes, at: Timestamp, version: Stored| {
-            let version = (at, version);
+        let mut visit = |key: Bytes, version: Option<(Timestamp, Stored)>| {
+            let Some(version) = version else { return ControlFlow::Continue(()) };
             match gate::changed(Some(&version), start_ts, expired_by) {
                 Some(changed_at) => conflict = Some((key, changed_at)),
-                None => counted = budget.count(version, start_ts),
+                None => counted = budget.count(key, version, start_ts),
             }
             if conflict.is_none() && counted.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
-        admitted.view.snapshot.scan(owned.shard, &part, written_by, false, &mut visit)?;
+        admitted.view.snapshot.scan_live(owned.shard, &part, (start_ts, written_by), false, &mut visit)?;
         std::mem::replace(&mut counted, Ok(())).map_err(ReadError::Failed)?;
         if conflict.is_some() {
             break;
@@ -119,16 +138,17 @@ impl FsmHandle {
                 return Ok(());
             }
         }
-        let mut budget = ValidationBudget::new(limits);
-        for interval in &commit.reads.intervals {
-            let admitted = Admitted::check(&view, interval, observed, None)?;
-            // New versions only add changes, so apply stops at the same key or an earlier one. The commit timestamp is
-            // not known yet, so assume that nothing has expired.
-            let until = (Timestamp::MAX, commit.start_ts);
-            if first_change(&admitted, commit.start_ts, until, &mut budget)?.is_some() {
-                break;
+        ValidationBudget::run(limits, |budget| {
+            for interval in &commit.reads.intervals {
+                let admitted = Admitted::check(&view, interval, observed, None)?;
+                // New versions only add changes, so apply stops at the same key or an earlier one. The commit timestamp is
+                // not known yet, so assume that nothing has expired.
+                let until = (Timestamp::MAX, commit.start_ts);
+                if first_change(&admitted, commit.start_ts, until, budget)?.is_some() {
+                    break;
+                }
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 }

@@ -7,13 +7,15 @@ use std::sync::atomic::Ordering::Relaxed;
 /// The pools of a node. They add to the block cache, and grow with it.
 pub(crate) struct Pools {
     pub(super) heads: Arc<Pool>,
+    pub(super) runs: Arc<Pool>,
     pub(super) recent: Arc<Pool>,
 }
 
 impl Pools {
     pub fn new(block_cache_bytes: usize) -> Self {
         let pool = |limit| Arc::new(Pool { limit, used: 0.into(), shares: 0.into() });
-        Self { heads: pool(block_cache_bytes / 2), recent: pool(block_cache_bytes / 8) }
+        let sixteenth = block_cache_bytes / 16;
+        Self { heads: pool(7 * sixteenth), runs: pool(sixteenth), recent: pool(2 * sixteenth) }
     }
 }
 

@@ -11,6 +11,7 @@ use drover_hlc::Timestamp;
 
 use super::Sequence;
 use super::pool::Share;
+use super::run::Life;
 use crate::bounds::PhysicalRange;
 use crate::scan::split;
 
@@ -26,12 +27,15 @@ pub(crate) struct Block {
     keys: Vec<u8>,
     /// Where each key ends in `keys`.
     writes: Vec<(usize, Sequence)>,
+    /// For each write, the timestamp from which its version reads as absent.
+    absent_from: Vec<Timestamp>,
     highest: Timestamp,
 }
 
 impl Block {
-    fn push(&mut self, key: &[u8], sequence: Sequence) {
+    fn push(&mut self, key: &[u8], sequence: Sequence, absent_from: Timestamp) {
         self.keys.extend_from_slice(key);
+        self.absent_from.push(absent_from);
         self.writes.push((self.keys.len(), sequence));
         // Every reader then meets a malformed key, and reports it.
         self.highest = self.highest.max(split(key).map_or(Timestamp::MAX, |(_, commit_ts)| commit_ts));
@@ -50,7 +54,7 @@ impl Block {
     }
 
     fn bytes(&self) -> usize {
-        self.keys.capacity() + self.writes.capacity() * size_of::<(usize, Sequence)>()
+        self.keys.capacity() + self.writes.capacity() * size_of::<(usize, Sequence, Timestamp)>()
     }
 }
 
@@ -73,8 +77,8 @@ impl RecentWrites {
         Self { full, open, zones, floor: Timestamp::ZERO, inherited: Timestamp::MAX, listed_after, memory }
     }
 
-    pub(super) fn push(&mut self, key: &[u8], sequence: Sequence) {
-        self.open.push(key, sequence);
+    pub(super) fn push(&mut self, key: &[u8], sequence: Sequence, absent_from: Timestamp) {
+        self.open.push(key, sequence, absent_from);
         if self.open.keys.len() >= BLOCK_BYTES {
             self.close_block();
             self.trim();
@@ -86,6 +90,7 @@ impl RecentWrites {
         let block = self.open.clone();
         self.open.keys.clear();
         self.open.writes.clear();
+        self.open.absent_from.clear();
         self.open.highest = Timestamp::ZERO;
         if !block.writes.is_empty() {
             self.memory.add(block.bytes());
@@ -122,8 +127,8 @@ impl RecentWrites {
         for block in std::mem::take(&mut self.full) {
             if block.iter().any(|(key, _)| range.contains(key)) {
                 self.memory.free(block.bytes());
-                let kept = block.iter().filter(|(key, _)| !range.contains(key));
-                kept.for_each(|(key, sequence)| self.open.push(key, sequence));
+                let kept = block.iter().zip(&block.absent_from).filter(|((key, _), _)| !range.contains(key));
+                kept.for_each(|((key, sequence), absent_from)| self.open.push(key, sequence, *absent_from));
                 self.close_block();
             } else {
                 self.full.push_back(block);
@@ -140,6 +145,30 @@ impl RecentWrites {
     pub(super) fn since(&self, snapshot: Sequence) -> impl Iterator<Item = &[u8]> {
         let writes = self.full.iter().flat_map(|block| block.iter()).chain(self.open.iter());
         writes.rev().take_while(move |(_, sequence)| *sequence > snapshot).map(|(key, _)| key)
+    }
+
+    /// The versions in `range` that a scan of `snapshot` at `at` has not seen, in the order of their writes, each with
+    /// its key's prefix. `None` if some are not listed, or lie in more than `max_blocks`.
+    pub(super) fn missed(
+        &self,
+        range: &PhysicalRange,
+        snapshot: Sequence,
+        at: Timestamp,
+        max_blocks: usize,
+    ) -> Option<Vec<(&[u8], Life)>> {
+        let is_later = |block: &&Block| block.highest > at || block.writes.last().is_some_and(|last| last.1 > snapshot);
+        let blocks: Vec<_> = self.full.iter().map(|block| &**block).chain([&self.open]).filter(is_later).collect();
+        if blocks.len() > max_blocks || !self.reaches(snapshot) || !self.unlisted(range.clone(), at).is_empty() {
+            return None;
+        }
+        let mut missed = Vec::new();
+        for ((key, sequence), absent_from) in blocks.iter().flat_map(|block| block.iter().zip(&block.absent_from)) {
+            let (prefix, commit_ts) = split(key).ok()?;
+            if (commit_ts > at || sequence > snapshot) && range.contains(key) {
+                missed.push((prefix, Life::new(commit_ts, Some(*absent_from), 0)));
+            }
+        }
+        Some(missed)
     }
 
     /// The blocks with a version above `after`.

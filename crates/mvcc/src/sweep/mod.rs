@@ -6,7 +6,7 @@
 //!
 //! RocksDB compacts in response to writes, so garbage would stay on disk once they slow down. A sweep therefore also
 //! measures the garbage (`census`) and compacts where that is worth the work (`plan`). On a full disk, far less
-//! garbage is worth it.
+//! garbage is worth it. It then merges the small files that a move has left (`merge`).
 //!
 //! # Invariants
 //!
@@ -16,6 +16,7 @@
 
 mod census;
 mod compaction;
+mod merge;
 mod pass;
 mod plan;
 
@@ -55,7 +56,7 @@ pub(crate) struct Sweeper {
     limits: Mutex<SpaceLimits>,
 }
 
-/// What remains of the current sweep: the spans, then the plan, then the other column families.
+/// What remains of the current sweep: the spans, then the plan, the merges and the other column families.
 #[derive(Default)]
 struct Work {
     pass: Option<Pass>,
@@ -66,6 +67,7 @@ struct Work {
     /// Whether the last plan has considered all garbage that is known.
     is_planned: bool,
     plan: Plan,
+    merges: Vec<PhysicalRange>,
     families: Vec<Family>,
     running: Option<Compaction>,
 }
@@ -133,6 +135,10 @@ impl Work {
         if !self.is_planned {
             self.plan_compactions(store, limits);
         }
+        // Compacting garbage changes the files, so merges wait for the next sweep.
+        if self.plan.is_done() {
+            self.merges = merge::ranges(store.db(), &ranges, limits.free_bytes);
+        }
         Ok(progress)
     }
 
@@ -157,7 +163,7 @@ impl Work {
     }
 
     fn is_compacting(&self) -> bool {
-        self.running.is_some() || !self.plan.is_done() || !self.families.is_empty()
+        self.running.is_some() || !self.plan.is_done() || !self.merges.is_empty() || !self.families.is_empty()
     }
 
     fn compact(&mut self, store: &GroupStore) -> Result<SweepProgress, StoreError> {
@@ -173,7 +179,7 @@ impl Work {
 
     /// Starts the next compaction. In deterministic mode, runs it to the end.
     fn start_compaction(&mut self, store: &GroupStore) -> Result<Option<Compacted>, StoreError> {
-        let (family, range) = match self.plan.pop() {
+        let (family, range) = match self.plan.pop().or_else(|| self.merges.pop()) {
             Some(range) => (Family::Data, range),
             None => (self.families.pop().expect("a compaction remains"), PhysicalRange::ALL),
         };

@@ -14,6 +14,7 @@ mod moving;
 mod read_cost;
 mod reads;
 mod row_cache;
+mod runs;
 mod sizes;
 mod space;
 mod spans;

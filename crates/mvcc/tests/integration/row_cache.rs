@@ -7,6 +7,8 @@ use std::sync::Arc;
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_mvcc::{GroupStore, StoreEnv, StoreEnvOptions, StoreSnapshot, Stored};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 
 use crate::derived::{fill, ingest, name};
@@ -49,13 +51,29 @@ fn a_small_or_absent_row_is_looked_up_once_however_often_it_is_written() {
 }
 
 #[test]
-fn rows_take_at_most_an_eighth_of_the_cache_and_a_hot_one_stays() {
+fn rows_that_are_read_once_take_an_eighth_of_the_cache_and_a_hot_one_stays() {
     let fixture = Fixture::new();
     let store = &fixture.store;
     fill(store, 0..4_000, 1, &value(vec![7; 1_024]));
     assert_eq!((1..4_000).map(|n| lookups(store, 0..1) + lookups(store, n..n + 1)).sum::<usize>(), 4_000);
     let cached = (0..4_000).rev().filter(|&n| lookups(store, n..n + 1) == 0).count();
     assert!((512..1_024).contains(&cached), "{cached} rows in 1 MiB");
+}
+
+/// A sixteenth of 25 MB of values in the default cache.
+#[test]
+fn rows_that_are_read_again_outgrow_that_eighth_and_stay_while_they_are_overwritten() {
+    let options = StoreEnvOptions { block_cache_bytes: 8 << 20, write_buffer_bytes: 4 << 20, ..Default::default() };
+    let (env, root, mut random) =
+        (StoreEnv::new(options).unwrap(), tempfile::tempdir().unwrap(), StdRng::seed_from_u64(1));
+    let store = &env.open(&root.path().join("live")).unwrap();
+    let misses = [1, 2, 3, 4, 5, 6].map(|round| {
+        fill(store, 0..6_250, round, &value(vec![7; 256]));
+        store.flush().unwrap();
+        fill(store, [6_250], round, &value("unflushed"));
+        (0..12_000).map(|_| random.random_range(0..6_250)).map(|n| lookups(store, n..n + 1)).sum::<usize>()
+    });
+    assert!(misses[0] > 5_000 && misses[5] < 240, "{misses:?}");
 }
 
 #[test]

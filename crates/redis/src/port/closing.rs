@@ -6,6 +6,7 @@
 //! That holds only if the client closes before the node does. A client that has just shut down its sending side still
 //! has its socket, and once the node has ended its own stream, closing that socket sends nothing.
 
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use tokio::io::{AsyncWriteExt, Interest};
@@ -19,10 +20,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Has a reference for each connection that waits for its client's close.
+static WAITING: LazyLock<Arc<()>> = LazyLock::new(Arc::default);
+
 /// Closes a connection whose input has ended, and returns whether the client has read all that was written. It works
 /// below TLS, whose closing alert would itself cause a reset.
-pub(super) async fn close_cleanly(mut tcp: TcpStream, stopping: &CancellationToken) -> bool {
-    let is_reset = timeout(CLOSE_TIMEOUT, tcp.ready(Interest::ERROR));
+pub(super) async fn close_cleanly(mut tcp: TcpStream, max_clients: usize, stopping: &CancellationToken) -> bool {
+    // Clients that connect for each pop must not fill the port with waiting connections.
+    let waiting = Arc::clone(&WAITING);
+    let wait = if Arc::strong_count(&waiting) <= 1 + max_clients.div_ceil(4) { CLOSE_TIMEOUT } else { POLL_INTERVAL };
+    let is_reset = timeout(wait, tcp.ready(Interest::ERROR));
     // A stopping node cannot wait. It returns the elements, which may repeat a job but loses none.
     if stopping.run_until_cancelled(is_reset).await.is_none_or(|waited| waited.is_ok()) {
         return false;

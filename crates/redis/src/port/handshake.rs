@@ -74,8 +74,8 @@ async fn run(server: &Server, tcp: TcpStream, slot: &Arc<Slot>) {
     };
     drop(socket);
     if let Some(tcp) = stream.into_inner().and_then(drover_tls::Stream::into_tcp)
-        && close_cleanly(tcp, server.listener.stopping()).await
         && let Some(node) = server.node.get()
+        && close_cleanly(tcp, node.host.max_clients(), server.listener.stopping()).await
     {
         Box::pin(deliveries.confirm_by_close(node)).await;
     }

@@ -7,7 +7,7 @@ use drover_keys::{Interval, memcomparable};
 use drover_kv::Reason;
 
 use super::name::Location;
-use super::{Generation, KeyMeta, Kind, nested, tree};
+use super::{Generation, KeyMeta, Kind, MAX_REWRITTEN_BYTES, nested, tree};
 use crate::{Db, Result};
 
 /// The latest expiry that a row can have, in the year 4199. A later one becomes this.
@@ -97,15 +97,31 @@ impl Db<'_> {
         Ok(keys)
     }
 
-    /// Overwrites a key without reading it, so any old elements remain until the sweeper's periodic walk finds them. An
-    /// expiry in the past deletes the key.
+    /// Overwrites a key without reading it. An expiry in the past deletes the key.
     pub async fn store(&mut self, name: &[u8], meta: &KeyMeta) -> Result<()> {
         let location = self.locate(name).await?;
         self.store_at(&location, meta)
     }
 
     pub(super) fn store_at(&mut self, location: &Location, meta: &KeyMeta) -> Result<()> {
+        self.plan_sweeps(&location.key, meta);
         Ok(self.txn.put(location.key.clone(), location.value(meta)?, meta.expire_at.map(expiry))?)
+    }
+
+    /// Tells the sweeper of the elements that a new metadata row leaves behind, now or when it expires. Only those under
+    /// a blind write of a short string wait for its walk.
+    fn plan_sweeps(&mut self, key: &Bytes, meta: &KeyMeta) {
+        // The expiry of the old row, if that has elements.
+        let old = self.txn.known(key).map(|old| old.filter(|old| !is_inline(old)).map(|old| old.expire_at));
+        // A string that moves to pages may find those of its previous value, which a blind write has replaced.
+        let has_moved = old.map_or(meta.encoded().len() > MAX_REWRITTEN_BYTES, |old| old.is_some() != meta.is_large());
+        if meta.kind() == Kind::String && has_moved {
+            self.txn.sweep_at(key.clone(), None);
+        }
+        let at = meta.expire_at.filter(|_| meta.is_large()).map(expiry);
+        if at.is_some_and(|at| old.flatten().flatten().is_none_or(|old| at < old)) {
+            self.txn.sweep_at(key.clone(), at);
+        }
     }
 
     /// Deletes a key, and returns what it was.

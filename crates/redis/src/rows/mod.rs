@@ -16,6 +16,7 @@
 //! | `N 00 "popped" …` | the elements of a list that are on their way to a client; see `redeliver::layout` |
 //! | `N 00 "receipt" …` | the adapter's reply record of a forwarded request |
 //! | `00 00 c …` | the position of a scan |
+//! | `00 00 e …` | the sweeper's timers for large keys that expire |
 //! | `00 00 j …` | the credit of a taken job; see `dispatch::space::ledger` |
 //! | `00 00 l` | the notice of a large transaction |
 //! | `00 00 m …` | a published message |
@@ -55,7 +56,7 @@ use bytes::Bytes;
 use drover_adapter::Version;
 use drover_keys::{End, Interval, memcomparable};
 pub(crate) use keys::{expiry, is_inline, name_of, next_meta_key};
-pub(crate) use map::{Chunk, HAS_GAPS, Map, PAGE_BYTES, Pages, Position, StoredString};
+pub(crate) use map::{Chunk, HAS_GAPS, MAX_REWRITTEN_BYTES, Map, PAGE_BYTES, Pages, Position, StoredString};
 pub(crate) use meta::{KeyMeta, Kind, decode_string, encode_string};
 pub(crate) use name::{KEPT_BYTES, is_long, is_short_form, meta_key, meta_keys, plain_key};
 pub(crate) use span::{Span, successor};

@@ -21,6 +21,7 @@ pub(crate) async fn sweep(store: Arc<Store>) {
     let layout = Generations(&store);
     tokio::select! {
         () = store.sweep(&layout) => {}
+        () = store.run_timers(&layout) => {}
         () = Box::pin(index::build(&store)) => {}
     }
 }

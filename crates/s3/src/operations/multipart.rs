@@ -14,7 +14,8 @@ use crate::wire::{conditions, metadata, range};
 pub(super) async fn create(Call { head, user, storage, .. }: Call<'_>) -> Result<Reply> {
     let kind = checksum::for_upload(head)?;
     let id = storage.create_upload(user, &head.path()?, metadata::read(head)?, kind.clone()).await?;
-    let reply = Reply::from(result("InitiateMultipartUploadResult", head).text("UploadId", id));
+    let abort = storage.abort_date(user, &head.path()?, &id).await?;
+    let reply = Reply::from(result("InitiateMultipartUploadResult", head).text("UploadId", id)).abort_date(abort);
     Ok(match kind {
         Some(kind) => reply.header(checksum::ALGORITHM, &kind.algorithm).header(checksum::TYPE, type_name(&kind)),
         None => reply,
@@ -87,7 +88,7 @@ pub(super) async fn list_parts(Call { head, user, storage, .. }: Call<'_>) -> Re
         xml.open("Part").text("PartNumber", part.number).time("LastModified", part.modified_ms);
         xml.digests(&part.digests).text("Size", part.blob.size).close();
     }
-    Ok(xml.into())
+    Ok(Reply::from(xml).abort_date(storage.abort_date(user, &head.path()?, id).await?))
 }
 
 pub(super) fn describe<'a>(xml: &'a mut Xml, id: &str, upload: &Upload) -> &'a mut Xml {

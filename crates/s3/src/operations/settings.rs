@@ -1,4 +1,4 @@
-//! A bucket's tags, CORS rules, public access block and ownership controls.
+//! A bucket's tags, CORS rules, lifecycle rules, public access block and ownership controls.
 //!
 //! The last two are only reported back. Drover refuses policies and public ACLs and has one account, so it always
 //! behaves as their strictest values say. As on AWS, a new bucket has those values.
@@ -7,7 +7,9 @@ use super::Call;
 use crate::body::SHORT_XML_BYTES;
 use crate::error::{Error, Result};
 use crate::store::Change;
+use crate::store::records::Lifecycle;
 use crate::wire::document::Element;
+use crate::wire::lifecycle::{self, MINIMUM_SIZE, MINIMUM_SIZES};
 use crate::wire::reply::Reply;
 use crate::wire::xml::Xml;
 use crate::wire::{cors, metadata};
@@ -19,6 +21,7 @@ const ENFORCED: &str = "BucketOwnerEnforced";
 pub(super) enum Setting {
     Tags,
     Cors,
+    Lifecycle,
     AccessBlock,
     Ownership,
 }
@@ -28,6 +31,7 @@ impl Setting {
         match self {
             Self::Tags => "Tagging",
             Self::Cors => cors::ROOT,
+            Self::Lifecycle => lifecycle::ROOT,
             Self::AccessBlock => "PublicAccessBlockConfiguration",
             Self::Ownership => "OwnershipControls",
         }
@@ -43,6 +47,11 @@ pub(super) async fn get(Call { head, user, storage, .. }: Call<'_>, setting: Set
         Setting::Tags => Ok(xml.tags(&settings.tags).into()),
         Setting::Cors if settings.cors.is_empty() => missing("NoSuchCORSConfiguration"),
         Setting::Cors => Ok(cors::write(xml, &settings.cors).into()),
+        Setting::Lifecycle => {
+            let Some(found) = settings.lifecycle else { return missing("NoSuchLifecycleConfiguration") };
+            let reply = Reply::from(lifecycle::write(xml, &found.rules));
+            Ok(reply.header(MINIMUM_SIZE, MINIMUM_SIZES[usize::from(found.size_varies_by_class)]))
+        }
         Setting::AccessBlock if settings.is_block_deleted => missing("NoSuchPublicAccessBlockConfiguration"),
         Setting::AccessBlock => {
             for flag in BLOCK_FLAGS {
@@ -60,13 +69,18 @@ pub(super) async fn put(Call { head, body, user, storage, .. }: Call<'_>, settin
     let change = match setting {
         Setting::Tags => Change::Tags(metadata::tag_set(document.child("TagSet")?, metadata::MAX_BUCKET_TAGS)?),
         Setting::Cors => Change::Cors(cors::read(&document)?),
+        Setting::Lifecycle => Change::Lifecycle(Some(Lifecycle {
+            rules: lifecycle::read(&document)?,
+            size_varies_by_class: head.header(MINIMUM_SIZE) == Some(MINIMUM_SIZES[1]),
+        })),
         Setting::AccessBlock => Change::AccessBlock(Some(unblocked(&document)?)),
         Setting::Ownership => match document.child("Rule")?.required("ObjectOwnership")?.trim() {
             ENFORCED => Change::OwnershipDeleted(false),
             _ => return Err(Error::unsupported(format!("ACLs, so ObjectOwnership must be {ENFORCED}"))),
         },
     };
-    storage.change_settings(user, &head.bucket, change, false).await?;
+    // Abandoned uploads may be what has filled the quota.
+    storage.change_settings(user, &head.bucket, change, setting == Setting::Lifecycle).await?;
     Ok(Reply::new(if setting == Setting::Tags { 204 } else { 200 }))
 }
 
@@ -74,6 +88,7 @@ pub(super) async fn delete(Call { head, user, storage, .. }: Call<'_>, setting: 
     let change = match setting {
         Setting::Tags => Change::Tags(Default::default()),
         Setting::Cors => Change::Cors(Vec::new()),
+        Setting::Lifecycle => Change::Lifecycle(None),
         Setting::AccessBlock => Change::AccessBlock(None),
         Setting::Ownership => Change::OwnershipDeleted(true),
     };

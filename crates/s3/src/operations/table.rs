@@ -68,6 +68,9 @@ table! {
     GetBucketCors: GET Bucket ["cors"] => settings::get, Setting::Cors;
     PutBucketCors: PUT Bucket ["cors"] => settings::put, Setting::Cors;
     DeleteBucketCors: DELETE Bucket ["cors"] => settings::delete, Setting::Cors;
+    GetBucketLifecycleConfiguration: GET Bucket ["lifecycle"] => settings::get, Setting::Lifecycle;
+    PutBucketLifecycleConfiguration: PUT Bucket ["lifecycle"] => settings::put, Setting::Lifecycle;
+    DeleteBucketLifecycle: DELETE Bucket ["lifecycle"] => settings::delete, Setting::Lifecycle;
     GetPublicAccessBlock: GET Bucket ["publicAccessBlock"] => settings::get, Setting::AccessBlock;
     PutPublicAccessBlock: PUT Bucket ["publicAccessBlock"] => settings::put, Setting::AccessBlock;
     DeletePublicAccessBlock: DELETE Bucket ["publicAccessBlock"] => settings::delete, Setting::AccessBlock;
@@ -98,8 +101,6 @@ table! {
     GetBucketPolicy: GET Bucket ["policy"] => absent::read, Answer::Missing("NoSuchBucketPolicy");
     GetBucketPolicyStatus: GET Bucket ["policyStatus"] => absent::read, Answer::Missing("NoSuchBucketPolicy");
     GetBucketWebsite: GET Bucket ["website"] => absent::read, Answer::Missing("NoSuchWebsiteConfiguration");
-    GetBucketLifecycleConfiguration: GET Bucket ["lifecycle"] =>
-        absent::read, Answer::Missing("NoSuchLifecycleConfiguration");
     GetBucketEncryption: GET Bucket ["encryption"] =>
         absent::read, Answer::Missing("ServerSideEncryptionConfigurationNotFoundError");
     GetBucketReplication: GET Bucket ["replication"] =>

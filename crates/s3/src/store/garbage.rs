@@ -118,6 +118,7 @@ impl Storage {
         };
         tokio::select! {
             () = Box::pin(walks) => {}
+            () = Box::pin(self.follow_lifecycles()) => {}
             () = self.store.attachment().ended() => {}
         }
     }

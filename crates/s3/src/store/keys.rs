@@ -126,6 +126,10 @@ impl UploadKeys {
         format!("{now_ms:012x}{:032x}", rand::random::<u128>())
     }
 
+    pub fn created_ms(id: &str) -> Option<u64> {
+        u64::from_str_radix(id.get(..12)?, 16).ok()
+    }
+
     pub fn new(name: &[u8], id: &str) -> Result<Self> {
         let digits = id.get(12..).filter(|digits| digits.len() == 2 * AREA_BYTES);
         let area = digits.and_then(|digits| u128::from_str_radix(digits, 16).ok()).ok_or(Error::NoSuchUpload)?;

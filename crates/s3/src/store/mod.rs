@@ -27,6 +27,7 @@ pub(crate) mod buckets;
 mod error;
 pub(crate) mod garbage;
 pub(crate) mod keys;
+mod lifecycle;
 mod listing;
 pub(crate) mod objects;
 pub(crate) mod reader;

@@ -76,6 +76,34 @@ pub(crate) struct Settings {
     /// Whether a client has deleted the ownership controls, whose only value is `BucketOwnerEnforced`.
     #[prost(bool, tag = "5")]
     pub is_ownership_deleted: bool,
+    /// From cluster version 0.7.
+    #[prost(message, optional, tag = "6")]
+    pub lifecycle: Option<Lifecycle>,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Lifecycle {
+    #[prost(message, repeated, tag = "1")]
+    pub rules: Vec<AbortRule>,
+    /// A setting of transitions, which is only reported back.
+    #[prost(bool, tag = "2")]
+    pub size_varies_by_class: bool,
+}
+
+/// Aborts the multipart uploads that stay incomplete.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct AbortRule {
+    #[prost(string, tag = "1")]
+    pub id: String,
+    #[prost(string, optional, tag = "2")]
+    pub prefix: Option<String>,
+    /// Whether the client put the prefix in a `Filter`. Terraform waits until it reads back the form that it sent.
+    #[prost(bool, tag = "3")]
+    pub has_filter: bool,
+    #[prost(bool, tag = "4")]
+    pub is_enabled: bool,
+    #[prost(uint32, tag = "5")]
+    pub days: u32,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

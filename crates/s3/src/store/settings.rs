@@ -6,11 +6,12 @@ use drover_adapter::node::Txn;
 use drover_adapter::{Purpose, Version};
 use drover_front::Session;
 
-use super::records::{self, CorsRule, Settings};
+use super::records::{self, CorsRule, Lifecycle, Settings};
 use super::{Bucket, Error, Result, Storage, buckets, keys, load, save};
 
 /// The first cluster version that allows settings. An older release would drop them when it rewrites the row.
 const SINCE: Version = Version::new(0, 6);
+const LIFECYCLE_SINCE: Version = Version::new(0, 7);
 
 /// A new value for one or all of the [`Settings`].
 pub(crate) enum Change {
@@ -20,6 +21,7 @@ pub(crate) enum Change {
     /// The flags that are off. `None` deletes the block.
     AccessBlock(Option<Vec<String>>),
     OwnershipDeleted(bool),
+    Lifecycle(Option<Lifecycle>),
 }
 
 impl Storage {
@@ -53,7 +55,7 @@ impl Storage {
 }
 
 impl Change {
-    /// The new value for the audit log, if the setting concerns access to the bucket.
+    /// The new value for the audit log, if the setting concerns access to the bucket or deletes data.
     fn describe_access(&self) -> Option<String> {
         Some(match self {
             Self::Tags(_) => return None,
@@ -68,6 +70,8 @@ impl Change {
             Self::AccessBlock(Some(off)) => format!("public access block without {}", off.join(", ")),
             Self::OwnershipDeleted(true) => "no ownership controls".to_owned(),
             Self::OwnershipDeleted(false) => "ownership controls".to_owned(),
+            Self::Lifecycle(None) => "no lifecycle rules".to_owned(),
+            Self::Lifecycle(Some(_)) => "lifecycle rules that abort uploads".to_owned(),
         })
     }
 
@@ -82,6 +86,10 @@ impl Change {
                 (settings.is_block_deleted, settings.unblocked) = (off.is_none(), off.clone().unwrap_or_default());
             }
             Self::OwnershipDeleted(is_deleted) => settings.is_ownership_deleted = *is_deleted,
+            Self::Lifecycle(lifecycle) => settings.lifecycle.clone_from(lifecycle),
+        }
+        if settings.lifecycle.is_some() {
+            buckets::require_version(txn, LIFECYCLE_SINCE, "a lifecycle rule").await?;
         }
         if settings != Settings::default() {
             buckets::require_version(txn, SINCE, "this setting of a bucket").await?;

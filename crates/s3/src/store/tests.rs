@@ -307,8 +307,16 @@ fn rows_keep_their_bytes_and_survive_a_restore() {
         unblocked,
         is_block_deleted: true,
         is_ownership_deleted: true,
+        lifecycle: None,
     });
-    let values: [(Bytes, &[u8]); 7] = [
+    let rule =
+        records::AbortRule { id: "i".into(), prefix: Some("p".into()), has_filter: true, is_enabled: true, days: 7 };
+    let lifecycle = Some(records::Lifecycle { rules: vec![rule], size_varies_by_class: true });
+    let values: [(Bytes, &[u8]); 8] = [
+        (
+            records::encode(&records::Settings { lifecycle, ..Default::default() }),
+            b"\x01\x32\x10\n\x0c\n\x01i\x12\x01p\x18\x01\x20\x01\x28\x07\x10\x01",
+        ),
         (
             records::encode(&Bucket { settings, ..Bucket::default() }),
             b"\x01\x22\x22\n\x06\n\x01t\x12\x01w\x12\x11\n\x01i\x12\x01o\x1a\x01m\x22\x01h\x2a\x01e\x30\x07\

@@ -6,6 +6,7 @@ pub mod conditions;
 pub mod cors;
 pub mod document;
 pub mod head;
+pub mod lifecycle;
 pub mod link;
 pub mod metadata;
 pub mod query;

@@ -70,7 +70,17 @@ impl Reply {
     }
 
     pub fn modified(self, ms: u64) -> Self {
-        self.header("last-modified", super::time(ms).format("%a, %d %b %Y %H:%M:%S GMT").to_string())
+        self.date("last-modified", ms)
+    }
+
+    /// Says when which lifecycle rule aborts an upload.
+    pub fn abort_date(self, abort: Option<(u64, String)>) -> Self {
+        let Some((due_ms, rule)) = abort else { return self };
+        self.date("x-amz-abort-date", due_ms).header("x-amz-abort-rule-id", rule)
+    }
+
+    fn date(self, name: &str, ms: u64) -> Self {
+        self.header(name, super::time(ms).format("%a, %d %b %Y %H:%M:%S GMT").to_string())
     }
 
     pub fn etag(self, digests: &Digests) -> Self {

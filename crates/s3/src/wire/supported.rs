@@ -42,6 +42,7 @@ fn is_honoured(name: &str, value: &str) -> bool {
         "acl" => matches!(value, "private" | "bucket-owner-full-control"),
         "storage-class" => value == "STANDARD",
         "object-ownership" => value == "BucketOwnerEnforced",
+        "transition-default-minimum-object-size" => super::lifecycle::MINIMUM_SIZES.contains(&value),
         "bucket-namespace" => value == "global",
         "bucket-object-lock-enabled" => value.eq_ignore_ascii_case("false"),
         "algorithm" | "credential" | "date" | "expires" | "security-token" | "signature" | "signedheaders" => true,

@@ -30,7 +30,8 @@ pub fn source(coordinator: Arc<Coordinator>, options: &GroupOptions) -> FloorSou
                 return Ok(wanted);
             }
             let (floor, oldest) = coordinator.read_holds(1, deadline).await?;
-            match should_advance(floor, oldest.first().map(|hold| hold.at), wanted, slack) {
+            let oldest = oldest.first().filter(|hold| hold.keyspaces.is_empty());
+            match should_advance(floor, oldest.map(|hold| hold.at), wanted, slack) {
                 true => advance(&coordinator, wanted, deadline).await,
                 false => Ok(floor),
             }

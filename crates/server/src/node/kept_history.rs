@@ -1,4 +1,4 @@
-//! Tells a group's leader which keyspaces keep their own history (`docs/internals/design/0032-kept-history.md`).
+//! Tells a group's leader which history its keyspaces and their holds keep (`docs/internals/design/0032-kept-history.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use drover_coordinator::Coordinator;
 use drover_datadir::disk::DiskState;
+use drover_guards::{self as guards, Guard};
 use drover_keys::{GroupId, NodeId};
 use drover_kv::{Error, Reason};
 use drover_mvcc::KeptHistory;
@@ -59,13 +60,25 @@ impl Source {
         if coordinator.history_version_refusal(deadline).await?.is_some() {
             return Ok(KeptHistory::default());
         }
-        let (registry, mut records) = coordinator.read_keyspaces(deadline).await?;
-        records.retain(|record| record.keyspace.served.as_ref().is_some_and(|served| served.has_own_history));
-        if records.is_empty() || self.lacks_space(&coordinator) {
+        let (registry, records) = coordinator.read_keyspaces(deadline).await?;
+        if records.is_empty() {
             return Ok(KeptHistory::default());
         }
-        let now = self.timestamps.timestamps(1, deadline).await?.physical();
-        Ok(records.iter().filter_map(|record| record.own_history(&registry, now)).collect())
+        let mut wanted = KeptHistory::default();
+        let has_own = records.iter().filter_map(|it| it.keyspace.served.as_ref()).any(|served| served.has_own_history);
+        if has_own && !self.lacks_space(&coordinator) {
+            let now = self.timestamps.timestamps(1, deadline).await?.physical();
+            wanted.extend(records.iter().filter_map(|record| record.own_history(&registry, now)));
+        }
+        // A hold is a promise, so it stays even if space is short.
+        let (_, holds) = coordinator.read_holds(u32::MAX, deadline).await?;
+        for hold in holds.iter().filter(|_| guards::on(Guard::HeldKeyspacesKept)) {
+            let named = records.iter().filter(|record| hold.keyspaces.contains(&record.keyspace.name));
+            for keys in named.filter_map(|record| record.primary(&registry)) {
+                wanted.extend(wanted.pieces(&keys, hold.at));
+            }
+        }
+        Ok(wanted)
     }
 
     fn lacks_space(&self, coordinator: &Coordinator) -> bool {

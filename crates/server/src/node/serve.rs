@@ -180,6 +180,7 @@ pub fn export(
             if let Replica::Running(group) = replica {
                 running.insert(id);
                 metrics.replicas.observe(id, &sample(&group));
+                metrics.replicas.observe_scans(id, group.fsm().store().scanned_keys());
                 let comparison = group.fsm().comparison();
                 metrics.replicas.observe_comparison(id, comparison.compared_ms, comparison.differed_ms);
                 metrics.replicas.observe_damage(id, group.fsm().failure().borrow().is_some());

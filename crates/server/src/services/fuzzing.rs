@@ -195,7 +195,8 @@ pub fn unary_request(bytes: &[u8]) -> bool {
         }),
         36 => is_request::<v1::ChangesRequest>(bytes),
         37 => read(bytes, |request: v1::SetHoldRequest| {
-            let kind = history::set_command(&request, Timestamp::MAX).map(CatalogCommandKind::Hold);
+            let kind =
+                history::set_command(&request, Timestamp::MAX).map(|hold| CatalogCommandKind::Hold(hold.of_all()));
             is_change(&request.request_id, request.actor, kind)
         }),
         38 => read(bytes, |request: v1::RenewHoldRequest| {

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use drover_catalog::{CatalogCommandKind, CatalogReply, Hold, HoldCommand, RequestId};
+use drover_catalog::node::{KeyspaceHold, Operation};
+use drover_catalog::{CatalogCommandKind as Kind, CatalogReply, Hold, HoldCommand, RequestId};
 use drover_coordinator::node::Answer;
 use drover_front::Front;
 use drover_hlc::Timestamp;
@@ -23,7 +24,11 @@ pub(crate) struct HistoryService(pub(crate) Arc<Front>);
 impl HistoryService {
     async fn set(&self, request: v1::SetHoldRequest, deadline: Instant) -> Result<v1::Hold, Error> {
         let id = request_id(&request.request_id)?;
-        let command = set_command(&request, self.0.coordinator().next_timestamp(deadline).await?)?;
+        let hold = set_command(&request, self.0.coordinator().next_timestamp(deadline).await?)?;
+        let command = match !hold.keyspaces.is_empty() && self.0.has_version(KeyspaceHold::SINCE).await? {
+            true => Operation::Hold(hold),
+            false => Kind::Hold(hold.of_all()).into(),
+        };
         match self.propose(id, request.actor, command, deadline).await? {
             CatalogReply::Hold(hold) => Ok(encode(&hold)),
             other => Err(unexpected_reply(&other)),
@@ -32,7 +37,7 @@ impl HistoryService {
 
     async fn renew(&self, request: v1::RenewHoldRequest, deadline: Instant) -> Result<v1::RenewHoldResponse, Error> {
         let command = renew_command(request, self.0.coordinator().next_timestamp(deadline).await?)?;
-        match self.propose(RequestId::default(), String::new(), command, deadline).await? {
+        match self.propose(RequestId::default(), String::new(), Kind::Hold(command).into(), deadline).await? {
             CatalogReply::Hold(hold) => Ok(v1::RenewHoldResponse { hold: Some(encode(&hold)) }),
             CatalogReply::Done { changed: false } => Ok(v1::RenewHoldResponse { hold: None }),
             other => Err(unexpected_reply(&other)),
@@ -45,7 +50,7 @@ impl HistoryService {
         deadline: Instant,
     ) -> Result<v1::ReleaseHoldResponse, Error> {
         let (id, command) = (request_id(&request.request_id)?, HoldCommand::Release { name: request.name });
-        match self.propose(id, request.actor, command, deadline).await? {
+        match self.propose(id, request.actor, Kind::Hold(command).into(), deadline).await? {
             CatalogReply::Done { changed } => Ok(v1::ReleaseHoldResponse { released: changed }),
             other => Err(unexpected_reply(&other)),
         }
@@ -64,18 +69,19 @@ impl HistoryService {
         &self,
         id: RequestId,
         named: String,
-        command: HoldCommand,
+        command: Operation,
         deadline: Instant,
     ) -> Result<CatalogReply, Error> {
         self.0.coordinator().require_history(deadline).await?;
-        self.0.run_catalog(id, actor(named), CatalogCommandKind::Hold(command), deadline).await
+        self.0.run_catalog(id, actor(named), command, deadline).await
     }
 }
 
-pub(super) fn set_command(request: &v1::SetHoldRequest, now: Timestamp) -> Result<HoldCommand, Error> {
+pub(super) fn set_command(request: &v1::SetHoldRequest, now: Timestamp) -> Result<KeyspaceHold, Error> {
     let or_later = request.at == 0;
     let at = if or_later { now } else { issued(request.at, now)? };
-    Ok(HoldCommand::Set { name: request.name.clone(), at, or_later, lease_ms: request.lease_ms })
+    let (name, keyspaces) = (request.name.clone(), request.keyspaces.clone());
+    Ok(KeyspaceHold { name, at, or_later, lease_ms: request.lease_ms, keyspaces })
 }
 
 pub(super) fn renew_command(request: v1::RenewHoldRequest, now: Timestamp) -> Result<HoldCommand, Error> {
@@ -93,8 +99,8 @@ fn issued(raw: u64, now: Timestamp) -> Result<Timestamp, Error> {
 }
 
 fn encode(hold: &Hold) -> v1::Hold {
-    let Hold { name, at, expires_at, actor, .. } = hold.clone();
-    v1::Hold { name, at: at.raw(), expires_at: Timestamp::new(expires_at, 0).raw(), actor }
+    let Hold { name, at, expires_at, actor, keyspaces, .. } = hold.clone();
+    v1::Hold { name, at: at.raw(), expires_at: Timestamp::new(expires_at, 0).raw(), actor, keyspaces }
 }
 
 #[tonic::async_trait]

@@ -54,8 +54,9 @@ impl Advice {
             let (count, plural) = (of_ca.len(), if of_ca.len() == 1 { "" } else { "s" });
             format!(
                 "ca.crl lacks {count} revocation{plural} of {} that the node has seen and still enforces; run `drover \
-                 cert revoke --serial {serials} --certs-dir {}`, with --ca-key if that CA's key is elsewhere, and copy \
-                 ca.crl to every node and to the CA. To withdraw instead, run {} on the node",
+                 cert revoke --serial {serials} --certs-dir {}`, with --ca-key if that CA's key is elsewhere or ca.crt \
+                 has several CAs, and copy ca.crl to every node and to the CA. To withdraw instead, run {} on \
+                 the node",
                 of_ca[0].issuer,
                 shell_word(&self.certs_dir),
                 self.withdrawal(&serials)

@@ -26,11 +26,22 @@ const WITHDRAWAL: &str = "unrevoke.";
 /// Asks the node of the data directory `root` to withdraw its revocations of `serials`, and returns those revocations.
 ///
 /// # Errors
-/// If the record is unreadable or lacks one of them, or the directory cannot be written.
-pub fn withdraw_revocations(root: &Path, serials: &[Serial]) -> Result<Vec<Revocation>, FileError> {
-    let recorded = Vec::from_iter(read(root)?.into_iter().filter(|one| serials.contains(&one.serial)));
+/// If the record is unreadable or lacks one of them, one `is_listed` in `ca.crl`, or the directory cannot be written.
+pub fn withdraw_revocations(
+    root: &Path,
+    serials: &[Serial],
+    is_listed: impl Fn(&Revocation) -> bool,
+) -> Result<Vec<Revocation>, FileError> {
+    let mut recorded = Vec::from_iter(read(root)?.into_iter().filter(|one| serials.contains(&one.serial)));
     if let Some(serial) = serials.iter().find(|serial| recorded.iter().all(|one| one.serial != **serial)) {
         return Err(FileError::new(root, format!("has no revocation of serial number {serial}; nothing was changed")));
+    }
+    // Another CA may have used the same number.
+    recorded.retain(|one| !is_listed(one));
+    if serials.iter().any(|serial| recorded.iter().all(|one| one.serial != *serial)) {
+        let why = "would keep it, because ca.crl still has the revocation; nothing was changed. First run this command \
+                   without --data where the CA's key is, and copy ca.crl to every node";
+        return Err(FileError::new(root, why));
     }
     let created = serials.iter().try_for_each(|serial| fs::write(withdrawal(root, serial), ""));
     let failed =

@@ -172,6 +172,7 @@ pub(super) fn topology_seeds() -> Vec<Vec<u8>> {
         nodes: vec![node(1), node(2)],
         groups,
         removed_groups: vec![99],
+        removed_runs: Vec::new(),
         founding_groups: Vec::new(),
     };
     vec![topology.encode_to_vec(), v1::Topology::default().encode_to_vec()]

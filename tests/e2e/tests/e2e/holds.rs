@@ -19,14 +19,14 @@ use crate::watch_service::{self, One};
 const ACTOR: &str = "test";
 const HOUR: Duration = Duration::from_secs(3_600);
 /// Lets a move finish however slow the machine is.
-const RELAXED: &str = "--max-pause 60s --timeout 1m";
+pub const RELAXED: &str = "--max-pause 60s --timeout 1m";
 
 /// Groups 2 and 3, split at "n", which keep old versions for one second.
-fn forgetful() -> ClusterBuilder {
+pub fn forgetful() -> ClusterBuilder {
     Cluster::builder().data_groups(2).set("storage.gc_retention_ms", "1s").set("limits.default_deadline_ms", "1s")
 }
 
-async fn connect(cluster: &Cluster, version: &str) -> (Client, Cli) {
+pub async fn connect(cluster: &Cluster, version: &str) -> (Client, Cli) {
     let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
     cluster_version(&client, version).await;
     (client, Cli::of(cluster))

@@ -5,6 +5,7 @@
 mod admission;
 mod adoption_crashes;
 mod advice;
+mod aging;
 mod atomic;
 mod auth;
 mod authority;

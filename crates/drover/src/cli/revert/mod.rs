@@ -267,7 +267,8 @@ impl Job<'_> {
     /// Returns `None` if the user may not take holds.
     async fn take_hold(&self) -> anyhow::Result<Option<HoldKeeper>> {
         let lease = if self.is_new() { PREVIEW_LEASE } else { self.args.hold };
-        match self.client.set_hold(&self.hold(), Some(self.to), lease, &self.global.actor()).await {
+        let keyspaces = [self.client.keyspace_name()];
+        match self.client.set_hold_in(&keyspaces, &self.hold(), Some(self.to), lease, &self.global.actor()).await {
             Ok(_) => Ok(Some(self.client.keep_hold(&self.hold(), lease))),
             Err(error) if error.is_permission_denied() => {
                 notice(NO_HOLD);

@@ -96,8 +96,10 @@ impl Job<'_> {
     async fn take_hold(&self) -> anyhow::Result<Option<HoldKeeper>> {
         let (name, Plan { to, until, .. }) = (hold_name(self.began), &self.plan);
         let lease = if self.args.resume.is_none() { PREVIEW_LEASE } else { self.args.hold };
+        let keyspaces = self.databases.iter().flat_map(|plan| [Some(&plan.keyspace), plan.from_keyspace.as_ref()]);
+        let keyspaces = Vec::from_iter(keyspaces.flatten().map(String::as_str));
         for at in [Some(*to.min(until)), Some(*to.max(until)), Some(self.began), None] {
-            match self.client.set_hold(&name, at, lease, &self.global.actor()).await {
+            match self.client.set_hold_in(&keyspaces, &name, at, lease, &self.global.actor()).await {
                 Ok(hold) => {
                     if hold.at > *to && self.plan.protocol.has_revisions() {
                         notice("warning: --to is too old for a hold, so a compaction may end the revert");

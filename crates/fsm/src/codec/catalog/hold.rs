@@ -41,12 +41,14 @@ pub(super) fn decode_command(command: pb::HoldCommand) -> Result<HoldCommand, St
 }
 
 pub(super) fn encode(hold: &Hold) -> pb::CatalogHold {
-    let Hold { name, at, expires_at, actor, .. } = hold.clone();
-    pb::CatalogHold { name, at: at.raw(), expires_at_ms: expires_at.unix_ms(), actor }
+    let Hold { name, at, expires_at, actor, keyspaces, .. } = hold.clone();
+    pb::CatalogHold { name, at: at.raw(), expires_at_ms: expires_at.unix_ms(), actor, keyspaces }
 }
 
 pub(super) fn decode(hold: pb::CatalogHold) -> Result<Arc<Hold>, String> {
-    Ok(Arc::new(Hold::new(hold.name, Timestamp::from_raw(hold.at), time(hold.expires_at_ms)?, hold.actor)))
+    let mut decoded = Hold::new(hold.name, Timestamp::from_raw(hold.at), time(hold.expires_at_ms)?, hold.actor);
+    decoded.keyspaces = hold.keyspaces;
+    Ok(Arc::new(decoded))
 }
 
 pub(super) fn encode_backup(last: &LastBackup) -> pb::LastBackup {
@@ -60,9 +62,11 @@ pub(super) fn decode_backup(last: pb::LastBackup) -> LastBackup {
 
 #[cfg(test)]
 mod tests {
+    use drover_catalog::node::{self, KeyspaceHold, Operation};
     use drover_catalog::{CatalogReply, CatalogRow};
     use prost::Message;
 
+    use super::super::node::{from_message, to_message};
     use super::super::{decode_catalog_reply, encode_catalog_reply, row};
     use super::*;
     use crate::state::tests::ts;
@@ -101,6 +105,22 @@ mod tests {
             assert_eq!(encode_command(&command).encode_to_vec(), bytes);
             assert_eq!(decode_command(pb::HoldCommand::decode(bytes).unwrap()), Ok(command));
         }
+    }
+
+    #[test]
+    fn golden_bytes_of_a_hold_of_keyspaces() {
+        let keyspaces = vec!["k".to_owned()];
+        let mut hold = Hold::new("h".to_owned(), ts(5), time(7).unwrap(), String::new());
+        hold.keyspaces.clone_from(&keyspaces);
+        assert_eq!(encode(&hold).encode_to_vec(), [10, 1, b'h', 16, 5, 24, 7, 42, 1, b'k']);
+        assert_eq!(*decode(encode(&hold)).unwrap(), hold);
+
+        let kind = Operation::Hold(KeyspaceHold { name: hold.name, at: ts(5), or_later: true, lease_ms: 7, keyspaces });
+        let command =
+            node::Command { request_id: Default::default(), actor: String::new(), now: hold.expires_at, kind };
+        let bytes = to_message(&command).encode_to_vec();
+        assert!(bytes.ends_with(&[218, 5, 14, 10, 9, 10, 1, b'h', 16, 5, 24, 1, 32, 7, 18, 1, b'k']), "{bytes:?}");
+        assert_eq!(from_message(to_message(&command)), Ok(command));
     }
 
     #[test]

@@ -66,7 +66,7 @@ pub fn catalog_rows(catalog: &Catalog, part: CatalogPart, limit: usize) -> Vec<(
         }
         CatalogPart::Holds => {
             let mut holds: Vec<_> = catalog.holds().cloned().collect();
-            holds.sort_by_key(|hold| hold.at);
+            holds.sort_by_key(|hold| (!hold.keyspaces.is_empty(), hold.at));
             let floor = catalog.gc_floor().map(CatalogRow::GcFloor);
             floor.into_iter().chain(holds.into_iter().map(CatalogRow::Hold)).map(stored).take(limit).collect()
         }

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use drover_catalog::RequestId;
-use drover_catalog::node::{Audit, Command, Key, Operation, Refusal, Row};
+use drover_catalog::node::{Audit, Command, Key, KeyspaceHold, Operation, Refusal, Row};
+use drover_hlc::Timestamp;
 use drover_kv::{Error, Reason};
 use drover_wire::catalog_refusal_to_error;
 use drover_wire::proto::storage::v1 as pb;
@@ -42,6 +43,11 @@ pub(crate) fn to_message(command: &Command) -> pb::CatalogCommand {
             let Audit { action, subject, details } = audit.clone();
             Kind::Audit(pb::AuditCommand { action, subject, details })
         }
+        Operation::Hold(hold) => {
+            let KeyspaceHold { name, at, or_later, lease_ms, keyspaces } = hold.clone();
+            let hold = Some(pb::SetHold { name, at: at.raw(), or_later, lease_ms });
+            Kind::KeyspaceHold(pb::KeyspaceHold { hold, keyspaces })
+        }
     };
     pb::CatalogCommand {
         request_id: command.request_id.0.to_vec().into(),
@@ -56,6 +62,10 @@ pub(crate) fn from_message(message: pb::CatalogCommand) -> Result<Command, Strin
     let now = time(message.now_ms)?;
     let kind = match message.kind.ok_or_else(missing("the kind of a catalog command"))? {
         Kind::Audit(it) => Operation::Audit(Audit { action: it.action, subject: it.subject, details: it.details }),
+        Kind::KeyspaceHold(pb::KeyspaceHold { hold, keyspaces }) => {
+            let pb::SetHold { name, at, or_later, lease_ms } = hold.ok_or_else(missing("the hold"))?;
+            Operation::Hold(KeyspaceHold { name, at: Timestamp::from_raw(at), or_later, lease_ms, keyspaces })
+        }
         kind => Operation::Base(command::decode_kind(kind)?),
     };
     Ok(Command { request_id, actor: message.actor, now, kind })

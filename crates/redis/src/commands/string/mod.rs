@@ -12,7 +12,7 @@ use drover_adapter::node::Overwrite;
 pub(crate) use number::{add_floats, decr, decrby, incr, incrby, incrbyfloat};
 use options::{Expiry, Options, Unit};
 
-use crate::rows::{KeyMeta, Kind, StoredString, encode_string, is_long, meta_key};
+use crate::rows::{KeyMeta, Kind, MAX_REWRITTEN_BYTES, StoredString, encode_string, is_long, meta_key};
 use crate::{Args, Db, Error, Reply, Result};
 
 /// Redis's own limit. A string that is stored whole must also fit `limits.value_bytes`.
@@ -110,7 +110,9 @@ pub(crate) fn as_overwrite(command: &str, args: &[Bytes]) -> Option<Overwrite> {
         _ => return None,
     };
     let ttl_ms = expiry.resolve(0, command).ok()?;
-    let fits = !is_long(name) && ttl_ms.is_none_or(|ms| ms <= MAX_OVERWRITE_TTL_MS);
+    // A long value may replace pages, of which only a transaction tells the sweeper.
+    let fits =
+        !is_long(name) && value.len() < MAX_REWRITTEN_BYTES && ttl_ms.is_none_or(|ms| ms <= MAX_OVERWRITE_TTL_MS);
     fits.then(|| Overwrite::new(meta_key(name), encode_string(value), ttl_ms))
 }
 

@@ -95,6 +95,8 @@ pub(super) struct Take {
     is_full: bool,
     /// The bytes that have left the database. A job that only moves to another list can be taken any number of times.
     freed_bytes: usize,
+    /// Whether the job has only moved to another list or set.
+    is_move: bool,
     /// How many levels of its reply can hold jobs without an id. `LMPOP` has three. A stream keeps its entries, which
     /// lie deeper, and so does a script that also adds.
     levels: u8,
@@ -102,7 +104,8 @@ pub(super) struct Take {
 
 impl Take {
     pub fn of(tally: &Tally, is_full: bool) -> Self {
-        Self { is_full, freed_bytes: tally.freed_bytes(), levels: if tally.added_bytes == 0 { 3 } else { 0 } }
+        let is_move = tally.commands.iter().all(|(name, ..)| name.ends_with("move") || name.ends_with("poplpush"));
+        Self { is_full, is_move, freed_bytes: tally.freed_bytes(), levels: if tally.added_bytes == 0 { 3 } else { 0 } }
     }
 }
 
@@ -120,14 +123,17 @@ impl TakenJobs {
     /// Remembers the jobs in the reply of a pop, and returns their ids. Each may add twice its size, because a sorted
     /// set stores its members twice, and some libraries keep a copy of a running job.
     pub fn remember(&mut self, database: Option<u8>, reply: &Reply, take: Take) -> Vec<u64> {
-        let Take { is_full, freed_bytes, levels } = take;
+        let Take { is_full, is_move, freed_bytes, levels } = take;
         let mut descend =
             |item: &Reply| self.remember(database, item, Take { levels: levels.saturating_sub(1), ..take });
         match reply {
             Reply::Array(items) | Reply::Set(items) => items.iter().flat_map(descend).collect(),
             Reply::Map(pairs) => pairs.iter().flat_map(|(_, value)| descend(value)).collect(),
             Reply::Bulk(job) => {
-                let ids = self.grant(database, ids_of_job(job, is_full), 2 * job.len(), SLACK_BYTES);
+                // A job can move any number of times. Its worker earns its size again by removing it.
+                let ids = ids_of_job(job, is_full);
+                let is_repeated = is_move && ids.iter().all(|id| self.credit(*id).is_some());
+                let ids = self.grant(database, ids, if is_repeated { 0 } else { 2 * job.len() }, SLACK_BYTES);
                 if ids.is_empty() && levels > 0 {
                     self.grant_unnamed(database, job, is_full && freed_bytes >= job.len())
                 } else {

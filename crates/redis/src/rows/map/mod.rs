@@ -18,7 +18,7 @@ pub(crate) use chunk::{Chunk, Position};
 pub(super) use draft::draft_key;
 use drover_adapter::Row;
 use drover_hlc::Timestamp;
-pub(crate) use pages::{PAGE_BYTES, Pages, StoredString};
+pub(crate) use pages::{MAX_REWRITTEN_BYTES, PAGE_BYTES, Pages, StoredString};
 pub(crate) use ranks::HAS_GAPS;
 
 use super::index::log_key;

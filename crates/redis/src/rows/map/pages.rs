@@ -27,7 +27,7 @@ use crate::{Db, Result};
 
 pub(crate) const PAGE_BYTES: usize = 4096;
 const _: () = assert!(PAGE_BYTES > INLINE_BYTES);
-const MAX_REWRITTEN_BYTES: usize = 64 << 10;
+pub(crate) const MAX_REWRITTEN_BYTES: usize = 64 << 10;
 /// One in this many renewals of an expiry moves a large string to pages. The move costs several rewrites, and the next
 /// `SET` leaves its pages to the sweeper, so it pays only for a value that is renewed often. Chance finds such values
 /// without storing a count.

@@ -28,7 +28,7 @@ use drover_transport::PeerPool;
 use drover_wire::node::{GroupOp, GroupReply, status_to_error};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
-use drover_wire::{GroupDigest, encode_topology};
+use drover_wire::{GroupDigest, encode_topology, pack_topology};
 use futures::Stream;
 use ring::hmac;
 use tonic::transport::Channel;
@@ -44,6 +44,8 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const TOPOLOGY_TIMEOUT: Duration = Duration::from_secs(2);
 /// A comparison starts again if garbage collection overtakes a replica's digest.
 const DIGEST_ATTEMPTS: u32 = 3;
+
+const PACKED_SINCE: drover_catalog::Version = drover_catalog::Version::new(0, 7);
 
 /// `drover.v1.Cluster`.
 pub struct ClusterService {
@@ -110,9 +112,9 @@ impl ClusterService {
     ) -> Result<impl Stream<Item = Result<v1::Topology, Error>> + use<>, Error> {
         check_cluster(self.cluster, &request.cluster_id)?;
         let (known, only_nodes) = (request.known_revision, request.only_nodes);
-        let (newest, drained) = (self.nodes.view().topology.subscribe(), self.front.drained());
+        let (newest, front) = (self.nodes.view().topology.subscribe(), Arc::clone(&self.front));
         let updates = futures::stream::unfold((newest, known, None), move |(mut newest, known, last_sent)| {
-            let drained = drained.clone();
+            let (front, drained) = (Arc::clone(&front), front.drained());
             async move {
                 let is_update = |topology: &Arc<Topology>| {
                     let same = |last_sent: &Arc<Topology>| only_nodes && last_sent.nodes == topology.nodes;
@@ -125,6 +127,11 @@ impl ClusterService {
                 let mut message = encode_topology(&next);
                 if only_nodes {
                     message = v1::Topology { revision: message.revision, nodes: message.nodes, ..Default::default() };
+                }
+                let mut packed = message.clone();
+                pack_topology(&mut packed);
+                if !packed.removed_runs.is_empty() && front.has_version(PACKED_SINCE).await == Ok(true) {
+                    message = packed;
                 }
                 Some((Ok(message), (newest, next.revision, Some(next))))
             }

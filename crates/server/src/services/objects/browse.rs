@@ -66,12 +66,16 @@ impl ObjectsService {
         let opened = self.open(session, &request.keyspace, request.at).await?;
         opened.authorize(&Interval::point(request.name.clone()), false).await?;
         opened.check_item(&request.item)?;
-        retry_collected(|| self.versions(&opened, &request.name, optional(request.item.clone()), limit)).await
+        retry_collected(|| {
+            self.versions(&opened, &request.keyspace, &request.name, optional(request.item.clone()), limit)
+        })
+        .await
     }
 
     async fn versions(
         &self,
         Opened { view, snapshot, .. }: &Opened,
+        keyspace: &str,
         name: &Bytes,
         item: Option<Bytes>,
         limit: u32,
@@ -80,7 +84,7 @@ impl ObjectsService {
         let floor = match attachment.served().revisions {
             // Such a keyspace may keep history below the catalog's floor.
             Some(revisions) => revisions.origin,
-            None => Box::pin(self.front.coordinator().read_holds(0, self.front.deadline(0, None))).await?.0,
+            None => Box::pin(self.front.coordinator().oldest_held(keyspace, self.front.deadline(0, None))).await?,
         };
         let past = |at| Snapshot::new(attachment.clone(), session.clone(), at);
         let key = view.history_row(&past(floor.max(*at)), name.clone(), item.clone()).await?;

@@ -11,7 +11,7 @@ use super::{Case, case};
 
 pub fn cases() -> Vec<Case> {
     let ts = Timestamp::from_raw;
-    let hold = || Hold { name: "h".into(), at: 5, expires_at: 9, actor: "me".into() };
+    let hold = || Hold { name: "h".into(), at: 5, expires_at: 9, actor: "me".into(), keyspaces: vec![] };
     let last = || LastBackup { repository: "r".into(), id: "i".into(), at: 5, period_ms: 7 };
     let cursor = || kv::ChangesCursor::new("k", ts(4));
     let query = kv::ChangesQuery::new(Interval::point("k"), ts(1), ts(5)).resume(cursor()).page(7, 8);
@@ -44,8 +44,11 @@ pub fn cases() -> Vec<Case> {
                 request_id: "id".into(),
                 actor: "me".into(),
                 timeout_ms: 8,
+                keyspaces: vec![],
             },
         ),
+        case("SetHoldRequest/keyspaces", SetHoldRequest { keyspaces: vec!["k".into()], ..Default::default() }),
+        case("Hold/keyspaces", Hold { keyspaces: vec!["k".into()], ..Default::default() }),
         case(
             "RenewHoldRequest/all",
             RenewHoldRequest { name: "h".into(), lease_ms: 7, raise_to: Some(5), timeout_ms: 8 },

@@ -36,6 +36,18 @@ resource "aws_s3_bucket_cors_configuration" "assets" {
   }
 }
 
+resource "aws_s3_bucket_lifecycle_configuration" "assets" {
+  bucket = aws_s3_bucket.assets.id
+  rule {
+    id     = "uploads"
+    status = "Enabled"
+    filter {}
+    abort_incomplete_multipart_upload {
+      days_after_initiation = 7
+    }
+  }
+}
+
 resource "aws_s3_object" "motd" {
   bucket  = aws_s3_bucket.assets.id
   key     = "motd"

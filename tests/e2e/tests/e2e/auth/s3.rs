@@ -61,6 +61,10 @@ const CASES: &str = "\
     PutPublicAccessBlock wb PUT $B-absent?publicAccessBlock <PublicAccessBlockConfiguration/>
     PutBucketOwnershipControls wb PUT $B?ownershipControls <OwnershipControls><Rule>\
         <ObjectOwnership>BucketOwnerEnforced</ObjectOwnership></Rule></OwnershipControls>
+    PutBucketLifecycleConfiguration wb PUT $B-absent?lifecycle <LifecycleConfiguration><Rule><Filter/>\
+        <Status>Enabled</Status><AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation>\
+        </AbortIncompleteMultipartUpload></Rule></LifecycleConfiguration>
+    DeleteBucketLifecycle wb DELETE $B?lifecycle
     DeleteBucketTagging wb DELETE $B?tagging
     DeleteBucketCors wb DELETE $B?cors
     DeletePublicAccessBlock wb DELETE $B-absent?publicAccessBlock

@@ -155,7 +155,8 @@ async fn a_connection_earns_only_the_bytes_that_have_left_the_database() {
     let (cluster, [job, other]) = (&redis.cluster, ["j", "o"].map(|byte| byte.repeat(JOB_BYTES)));
     let lists = format!("RPUSH ring {job}; RPUSH q {job} {job} {job}");
     expect(cluster, 1, &format!("{lists}; XGROUP CREATE s g 0 MKSTREAM; XADD s 1-1 job {job}"), "1; 3; OK; 1-1").await;
-    let mut early = redis.client(1).await;
+    let (mut early, named) = (redis.client(1).await, self::job(1, JOB_BYTES));
+    text(&mut early, &format!("RPUSH ids {named}")).await;
     text(&mut early, "RPOPLPUSH ring ring").await;
     exceed_quota(cluster).await;
     use_up_allowance(cluster).await;
@@ -176,6 +177,12 @@ async fn a_connection_earns_only_the_bytes_that_have_left_the_database() {
         assert!(!pipeline(&mut client, &takes).await.contains("OOM"), "{takes:.60}");
         let reply = text(&mut client, &format!("RPUSH new {other}")).await;
         assert_eq!(!reply.starts_with("OOM"), is_paid, "{takes:.60}: {reply}");
+    }
+    // A job with an id pays for its return, but only once however often it moves.
+    for is_paid in [true, false] {
+        let reply =
+            pipeline(&mut redis.client(1).await, &format!("RPOPLPUSH ids ids; RPUSH new {named} {named}")).await;
+        assert_eq!(!reply.contains("OOM"), is_paid);
     }
 }
 

@@ -111,6 +111,8 @@ async fn a_list_from_a_spare_ca_takes_back_no_revocation_even_after_a_restart() 
     shows(&cli, "audit", 0, "unrevoke-certificate").await;
     shows(&cli, withdraw, 5, "has no revocation of serial number").await;
     shows(&cli, &format!("cert unrevoke {serial}"), 5, "does not list").await;
+    cli.text("cert ca --rotate").await;
+    shows(&cli, &format!("cert revoke --serial {serial}"), 5, "several CAs").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

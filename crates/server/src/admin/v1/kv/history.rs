@@ -43,7 +43,8 @@ pub async fn get_history(Extension(call): Extension<Call>, query: InQuery<Histor
     call.coordinator().limits().check_key(&key)?;
     let store = Store::open(call, query.keyspace.as_deref()).await?;
     let row = Row { session: &store.call.session, keyspace: store.keyspace, key };
-    let (floor, _) = store.call.coordinator().read_holds(0, store.call.deadline(0)).await?;
+    let keyspace = query.keyspace.as_deref().unwrap_or_default();
+    let floor = store.call.coordinator().oldest_held(keyspace, store.call.deadline(0)).await?;
     let at = query.at.map(|at| at.0);
     let Versions { changes, next, .. } = retry_collected(|| row.versions(floor, at, rows)).await?;
     Ok(store.call.json(&KeyHistory { versions: changes.into_iter().map(version).collect(), next: next.map(Ts) }))

@@ -7,16 +7,18 @@
 //! scans keys, reads the metadata row of each generation at the same snapshot, and deletes the generation or skips it.
 //!
 //! A transaction that [discards](crate::node::Txn::discard) a range sends its node's sweeper a *hint*, and the range is
-//! scanned at once. The *walk*, a slow scan of the whole keyspace, finds what expiry, blind writes and lost hints leave
-//! behind. The nodes take turns in that walk, and pass its position in the row `00 00 'w'`. A keyspace that fits one
-//! turn needs no such row, so an idle one is never written.
+//! scanned at once. An object that expires has a `timer`. The *walk*, a slow scan of the whole keyspace, finds what
+//! blind writes and lost hints leave behind. The nodes take turns in that walk, and pass its position in the row
+//! `00 00 'w'`. A keyspace that fits one turn needs no such row, so an idle one is never written.
 //!
 //! # Invariants
 //!
-//! - Hints and positions only say where to look. Rows are deleted only if their metadata row, read at the same
+//! - Hints, timers and positions only say where to look. Rows are deleted only if their metadata row, read at the same
 //!   snapshot, no longer references them.
 //! - Every delete carries the epoch of its attachment, so none applies after a detach. A restore may then write rows in
 //!   any order.
+
+mod timer;
 
 use std::time::Duration;
 
@@ -31,6 +33,7 @@ use drover_wire::node::ScanPageRequest;
 use futures::future::{BoxFuture, join_all, try_join_all};
 use tokio::time::{Instant, sleep};
 
+pub(crate) use self::timer::Timers;
 use crate::forward::REPLY_RECORD_MARK;
 use crate::node::{Result, Store};
 use crate::unexpected;
@@ -87,6 +90,7 @@ impl Store {
             while let Ok(range) = hints.try_recv() {
                 Sweeper { store: self, layout }.follow(range).await;
             }
+            self.save_timers().await;
         })
     }
 
@@ -161,7 +165,7 @@ impl Sweeper<'_> {
     /// Sweeps `range`. Stops after `clean_pages` pages without dead rows, and returns the unread part.
     async fn sweep(&self, mut range: Interval, mut clean_pages: usize) -> Result<Option<Interval>> {
         while clean_pages > 0 {
-            let (entries, at, is_last) = self.page(&range).await?;
+            let (entries, at, is_last) = self.page(&range, PAGE_ROWS).await?;
             let mut generations: Vec<_> = entries.iter().filter_map(|row| self.layout.generation(&row.key)).collect();
             generations.dedup();
             generations.retain(|(_, prefix)| !prefix.ends_with(REPLY_RECORD_MARK));
@@ -175,7 +179,7 @@ impl Sweeper<'_> {
                 }
             }
             for prefixes in dead.chunks(PARALLEL) {
-                try_join_all(prefixes.iter().map(|prefix| self.delete(prefix))).await?;
+                try_join_all(prefixes.iter().map(|prefix| self.delete(Interval::prefix(prefix.clone())))).await?;
             }
             for (key, meta) in live {
                 if let Err(error) = paced(|| self.layout.maintain(key.clone(), meta.clone()), |_| false).await {
@@ -205,8 +209,8 @@ impl Sweeper<'_> {
     }
 
     /// The first keys of `range`, their snapshot, and whether there are no others.
-    async fn page(&self, range: &Interval) -> Result<(Vec<Entry>, Timestamp, bool)> {
-        let (reader, limits) = (self.store.reader(None), ScanLimits { rows: PAGE_ROWS, bytes: 0 });
+    async fn page(&self, range: &Interval, rows: u64) -> Result<(Vec<Entry>, Timestamp, bool)> {
+        let (reader, limits) = (self.store.reader(None), ScanLimits { rows, bytes: 0 });
         let mut scan = ScanPageRequest { keys_only: true, limits, ..reader.scan(range.clone()) };
         loop {
             let next = |mut scan| async move { Ok((reader.page(&mut scan).await?, scan.cursor)) };
@@ -222,10 +226,10 @@ impl Sweeper<'_> {
         paced(|| self.store.reader(None).at(read_ts).get(key.clone()), |_| false).await
     }
 
-    async fn delete(&self, prefix: &Bytes) -> Result<()> {
+    async fn delete(&self, range: Interval) -> Result<()> {
         let mut cursor = None;
         loop {
-            let (interval, options) = (Interval::prefix(prefix.clone()), WriteOptions::default());
+            let (interval, options) = (range.clone(), WriteOptions::default());
             match self.write(Request::DeleteRange { interval, cursor, options }).await? {
                 Answer::RangeDeleted { cursor: None, .. } => return Ok(()),
                 Answer::RangeDeleted { cursor: next, .. } => cursor = next,

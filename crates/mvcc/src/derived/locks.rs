@@ -1,0 +1,72 @@
+//! The keys of a store's locks. Locks are few and brief, but each leaves a deletion in RocksDB, which a scan of the
+//! locks must step over until a compaction.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound::{Excluded, Included, Unbounded};
+
+use bytes::Bytes;
+
+use super::Sequence;
+use crate::bounds::PhysicalRange;
+
+/// Beyond this many bytes of keys, as during a large transaction, the list is incomplete.
+const MAX_BYTES: usize = 512 << 10;
+const KEY_BYTES: usize = 96;
+/// How many released locks stay listed, for the snapshots that still have them.
+const MAX_RELEASED: usize = 256;
+const NEVER: Sequence = Sequence(u64::MAX);
+
+pub(super) struct LockKeys {
+    /// With the write that released each lock.
+    keys: BTreeMap<Bytes, Sequence>,
+    released: VecDeque<(Bytes, Sequence)>,
+    held: u64,
+    bytes: usize,
+    /// The list has every lock of the snapshots from this one on.
+    complete_from: Sequence,
+}
+
+impl Default for LockKeys {
+    fn default() -> Self {
+        Self { keys: BTreeMap::new(), released: VecDeque::new(), held: 0, bytes: 0, complete_from: NEVER }
+    }
+}
+
+impl LockKeys {
+    /// Records the locks that a batch has taken and released, after which the store has `count`.
+    ///
+    /// Every lock that the list shows as held exists. So it is complete if the numbers are equal, which they become
+    /// again once the locks from before a restart, or beyond its limit, are gone.
+    pub fn written(&mut self, locks: &BTreeMap<Vec<u8>, Option<Bytes>>, count: Option<u64>, sequence: Sequence) {
+        for (key, lock) in locks {
+            match (self.keys.get_mut(&key[..]), lock.is_some()) {
+                (Some(released), true) => self.held += u64::from(std::mem::replace(released, NEVER) != NEVER),
+                (Some(released), false) if *released == NEVER => {
+                    (*released, self.held) = (sequence, self.held - 1);
+                    self.released.push_back((Bytes::copy_from_slice(key), sequence));
+                }
+                (None, true) if self.bytes < MAX_BYTES => {
+                    self.keys.insert(Bytes::copy_from_slice(key), NEVER);
+                    (self.held, self.bytes) = (self.held + 1, self.bytes + KEY_BYTES + key.len());
+                }
+                _ => {}
+            }
+        }
+        while self.released.len() > MAX_RELEASED || self.bytes > MAX_BYTES / 2 {
+            let Some((key, released)) = self.released.pop_front() else { break };
+            if self.keys.get(&key) == Some(&released) {
+                self.keys.remove(&key);
+                (self.bytes, self.complete_from) =
+                    (self.bytes - KEY_BYTES - key.len(), self.complete_from.max(released));
+            }
+        }
+        self.complete_from = if count == Some(self.held) { self.complete_from.min(sequence) } else { NEVER };
+    }
+
+    /// The keys in `range` that may have a lock in `snapshot`, in order. `None` if only a scan can tell.
+    pub fn list(&self, range: &PhysicalRange, snapshot: Sequence) -> Option<Vec<Bytes>> {
+        let bounds = (Included(&range.lower[..]), range.upper.as_deref().map_or(Unbounded, Excluded));
+        let keys = self.keys.range::<[u8], _>(bounds).filter(|(_, released)| **released > snapshot);
+        (snapshot >= self.complete_from).then(|| keys.map(|(key, _)| key.clone()).collect())
+    }
+}
