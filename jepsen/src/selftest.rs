@@ -773,6 +773,10 @@ mod tests {
         Guard::SpansCatchUp,
         Guard::OldSnapshotsIgnoreSpans,
         Guard::SpansMatchApplied,
+        // No mutant runs on aged data, or holds one keyspace.
+        Guard::RunsCatchUp,
+        Guard::RunsOnlyForLaterReads,
+        Guard::HeldKeyspacesKept,
     ];
 
     #[test]

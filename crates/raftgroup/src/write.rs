@@ -2,7 +2,6 @@
 
 use std::time::Instant;
 
-use drover_hlc::Timestamp;
 use drover_kv::Reason;
 use drover_kv::node::{Error, Outcome, TxnWrite, WriteKind, WriteOp};
 use drover_seams::blocking;
@@ -50,8 +49,10 @@ impl Group {
         let turn = self.validation_turn(tenant, scans_before_proposal(&op.kind), deadline).await?;
         self.fail_fast(&op, deadline).await?;
         if let WriteKind::DeleteRange { interval, resume } = &op.kind {
+            // The keys that are dead by now do not count, so they cannot multiply the batches.
+            let now = self.timestamps.timestamps(1, deadline).await?;
             let bounded = blocking::here(|| {
-                self.fsm.bound_delete_range(interval, Timestamp::ZERO, self.options.delete_range, op.observed_version)
+                self.fsm.bound_delete_range(interval, now, self.options.delete_range, op.observed_version)
             })
             .map_err(|error| self.read_error(error))?;
             let part = WriteKind::DeleteRange { interval: bounded.interval.clone(), resume: None };

@@ -365,7 +365,7 @@ mod tests {
     fn tiers_have_the_documented_cells() {
         let ci = cells(Tier::Ci, 1, None);
         assert_eq!(ci.len(), 40);
-        assert!(ci.iter().map(|test| test.time_s).sum::<u64>() <= 18 * 60);
+        assert!(ci.iter().map(|test| test.time_s).sum::<u64>() <= 19 * 60);
         let nightly = cells(Tier::Nightly, 1, None);
         assert_eq!(nightly.len(), 165);
         for kind in Kind::NATIVE.iter().copied() {

@@ -73,9 +73,10 @@ impl Walked {
         while self.bytes > limit_bytes
             && let Some(&(rank @ 2.., id)) = self.by_rank.last()
         {
-            let mut kept = self.take(id);
+            let (excess, mut kept) = (self.bytes - limit_bytes, self.take(id));
             if !kept.is_finished {
-                kept.segment.truncate(rank / 2);
+                let surplus = (excess * rank).div_ceil(kept.segment.bytes());
+                kept.segment.truncate(rank - surplus.min(rank / 2));
                 self.put(id, kept);
             }
         }

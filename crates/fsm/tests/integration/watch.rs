@@ -164,7 +164,8 @@ async fn all_parts_of_a_watch_become_readable_at_once_in_an_index_of_any_size() 
         // A second watch of the same parts stays at its start, and must not starve the first.
         let behind = parts.clone();
         while parts[0].from.ts <= ts(if limit == 0 { 50 } else { 1_200 }) {
-            for part in parts.iter().chain(&behind) {
+            // A walk may cut an older result before its reader's position, but not one that starts there.
+            for part in parts.iter().chain(&behind).cycle().take(3 * 6) {
                 if let SpanOutcome::NeedWalk(mut walk) = read(&fsm, part).unwrap() {
                     let segment = std::iter::repeat_with(|| walk.step(&fsm).unwrap()).flatten().next();
                     fsm.watch_index().end_walk(walk.interval(), segment);

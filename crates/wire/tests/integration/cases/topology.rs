@@ -43,6 +43,7 @@ pub fn cases() -> Vec<Case> {
         ),
         case("Topology/all_states", topology),
         case("Topology/new_and_removed_groups", changing),
+        case("Topology/removed_runs", Topology { removed_runs: vec![4, 9], ..Default::default() }),
         case("RegisterNodeRequest/named", register),
         case("RegisterNodeResponse/both", RegisterNodeResponse { node_id: 3, cluster_id: "0f".into() }),
     ]

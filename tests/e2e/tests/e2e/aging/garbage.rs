@@ -9,7 +9,6 @@ use drover_testkit::wait::wait_until;
 use crate::redis::{Redis, head_key, pipeline, text};
 use crate::s3::{S3, content};
 use crate::upgrade::{OWN_VERSION, cluster_version};
-use crate::watch_service::metric;
 
 async fn wait_rows(client: &drover_client::Client, range: Interval, rows: u64) {
     let count = async || match client.count(range.clone(), None).await {
@@ -56,7 +55,8 @@ async fn an_expired_hash_goes_without_a_walk_even_after_a_renewal_and_a_restart(
     redis.cluster.node(NodeId(1)).restart().unwrap();
     redis.wait_serving().await;
     wait_rows(&native, Interval::prefix(head_key("z")), 0).await;
-    assert!(metric(&redis.cluster, "drover_replica_scanned_keys_total").await < 150_000.0);
+    let position = native.get(&b"\0\0w"[..]).await.unwrap().unwrap().value;
+    assert!(position.starts_with(b"a"), "the walk has reached {position:?}");
     wait_rows(&native, timers, 0).await;
 }
 
@@ -64,7 +64,7 @@ async fn an_expired_hash_goes_without_a_walk_even_after_a_renewal_and_a_restart(
 async fn a_lifecycle_rule_aborts_the_old_uploads_of_its_prefix() {
     const RULE: &str = "<Rule><ID>old</ID><Filter><Prefix>tmp/</Prefix></Filter><Status>Enabled</Status>\
         <AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation></AbortIncompleteMultipartUpload></Rule>";
-    let s3 = S3::start(Cluster::builder().nodes(1).data_groups(1).set("oracle.max_clock_step_ms", "7days")).await;
+    let s3 = S3::start(Cluster::builder().nodes(1).data_groups(1).set("oracle.max_clock_step_ms", "1day")).await;
     let (client, native) = (s3.client(1), s3.native().await);
     cluster_version(&native, OWN_VERSION).await;
     client.put("/box", "").await;
@@ -96,9 +96,12 @@ async fn a_lifecycle_rule_aborts_the_old_uploads_of_its_prefix() {
     // Each upload has a row for its part, and two chunks.
     let (data, node) = (Interval::prefix(&b"\0\0d"[..]), s3.cluster.node(NodeId(1)));
     wait_rows(&native, data.clone(), 6).await;
-    node.shift_clock(49 * 3_600_000);
-    node.restart().unwrap();
-    s3.wait_serving().await;
+    for hours in [17, 34, 51] {
+        node.shift_clock(hours * 3_600_000);
+        node.restart().unwrap();
+        s3.wait_serving().await;
+        client.put("/box/clock", "").await;
+    }
     wait_rows(&native, data, 3).await;
     assert_eq!(client.get("/box?uploads").await.all("Key"), ["kept"]);
 }

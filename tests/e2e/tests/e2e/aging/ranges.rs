@@ -1,12 +1,14 @@
 //! Counts the keys that each command of each API reads, before and after churn. `ranges.txt` has the cases.
 
 use std::collections::BTreeSet;
+use std::panic::AssertUnwindSafe;
+use std::sync::LazyLock;
 
 use drover_client::{Client, Interval};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_wire::proto::DESCRIPTORS;
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 use prost::Message;
 use prost_types::FileDescriptorSet;
 
@@ -14,7 +16,7 @@ use super::steps::run;
 use crate::port::{wait_all_serving, with_all_ports};
 use crate::watch_service::metric;
 
-const TABLE: &str = include_str!("ranges.txt");
+static TABLE: LazyLock<String> = LazyLock::new(|| std::fs::read_to_string("tests/e2e/aging/ranges.txt").unwrap());
 const ETCD_METHODS: &str = include_str!("../../../../../crates/etcd/src/port/methods.rs");
 const LIVE: usize = 50;
 /// Fewer than make the Redis port copy a collection.
@@ -87,7 +89,9 @@ async fn commands(cluster: &Cluster, client: &Client, api: &str) -> BTreeSet<Str
             let document: serde_json::Value = run(cluster, client, "http /openapi.json").await.parse().unwrap();
             document["paths"].as_object().unwrap().keys().cloned().collect()
         }
-        "etcd" => owned(&mut ETCD_METHODS.split('"').filter_map(|text| text.strip_prefix('/')?.split('.').nth(1))),
+        "etcd" => {
+            owned(&mut ETCD_METHODS.split('"').skip(1).filter_map(|text| text.strip_prefix('/')?.split('.').nth(1)))
+        }
         "redis" => owned(&mut run(cluster, client, "redis COMMAND LIST").await.trim_matches(['[', ']']).split(", ")),
         "dynamodb" => owned(&mut drover_dynamodb::api().operations.into_iter()),
         "sqs" => owned(&mut drover_sqs::api().operations.into_iter()),
@@ -117,15 +121,18 @@ async fn the_table_has_every_command_and_native_reads_skip_dead_keys() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn every_command_of_every_api_reads_as_few_keys_after_churn() {
-    let (cluster, client) = start().await;
-    for api in APIS {
-        compare(&cluster, &client, api).await;
-    }
+    let compare = async |api| {
+        let (cluster, client) = start().await;
+        AssertUnwindSafe(compare(&cluster, &client, api)).catch_unwind().await.is_err().then_some(api)
+    };
+    let failed: Vec<_> = stream::iter(APIS).map(compare).buffered(3).filter_map(std::future::ready).collect().await;
+    assert!(failed.is_empty(), "{failed:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dead_keys_make_no_request_exceed_the_limit_of_validation() {
-    let builder = Cluster::builder().nodes(1).data_groups(1).set("txn.max_validated_rows", 100);
+    let builder =
+        Cluster::builder().nodes(1).data_groups(1).set("txn.max_validated_rows", 100).set("txn.max_reads", 100);
     let cluster = with_all_ports(builder).set("txn.max_validated_keys", 100).start().await.unwrap();
     wait_all_serving(&cluster).await;
     let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);

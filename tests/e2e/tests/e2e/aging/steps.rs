@@ -40,7 +40,11 @@ async fn run_one(cluster: &Cluster, native: &drover_client::Client, step: &str) 
             ["a", "z"].into_iter().for_each(|key| txn.put(key, "v"));
             txn.commit().await.unwrap().to_string()
         }
-        ("cli", _) => Cli::of(cluster).text(rest).await,
+        ("cli", _) => {
+            let result = Cli::of(cluster).run(rest).await;
+            assert_eq!(result.code, 0, "{step}: {}", result.err);
+            result.out
+        }
         ("http", _) => http(node.admin_address(), "GET", rest, "").await,
         ("etcd", path) => http(node.etcd_address(), "POST", &format!("/v3/{path}"), &encode_names(second)).await,
         ("s3", method) => {
