@@ -59,6 +59,8 @@ pub(crate) struct EnvResources {
     pub rows: Arc<RowTable>,
     /// See [`StoreEnv::persist_spans`].
     pub persists_spans: AtomicBool,
+    /// See [`StoreEnv::set_all_replicas_skip`].
+    pub do_all_replicas_skip: AtomicBool,
     /// See [`StoreEnv::pause_compactions`].
     paused: Mutex<HashSet<PathBuf>>,
     pub env: Env,
@@ -105,6 +107,7 @@ impl EnvResources {
             block_cache,
             derived: Pools::new(options.block_cache_bytes),
             persists_spans: AtomicBool::new(false),
+            do_all_replicas_skip: AtomicBool::new(false),
             paused: Mutex::default(),
             env: Env::new()?,
             common,
@@ -172,6 +175,12 @@ impl StoreEnv {
     /// store that is opened is read whole by its first sweep, and until then by every read of changes.
     pub fn persist_spans(&self) {
         self.resources.persists_spans.store(true, Ordering::Relaxed);
+    }
+
+    /// Declares that the scans of every replica skip dead keys, which those of release 0.6 do not. Until then, a leader
+    /// must count those keys when it bounds the work of apply.
+    pub fn set_all_replicas_skip(&self) {
+        self.resources.do_all_replicas_skip.store(true, Ordering::Relaxed);
     }
 
     /// Pauses or resumes the compactions and sweeps of the stores in `parent`. A compaction that meets a damaged block

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use drover_hlc::Timestamp;
 use drover_kv::Reason;
 use drover_kv::node::{Error, Outcome, TxnWrite, WriteKind, WriteOp};
 use drover_seams::blocking;
@@ -50,7 +51,10 @@ impl Group {
         self.fail_fast(&op, deadline).await?;
         if let WriteKind::DeleteRange { interval, resume } = &op.kind {
             // The keys that are dead by now do not count, so they cannot multiply the batches.
-            let now = self.timestamps.timestamps(1, deadline).await?;
+            let now = match self.fsm.store().do_all_replicas_skip() {
+                true => self.timestamps.timestamps(1, deadline).await?,
+                false => Timestamp::ZERO,
+            };
             let bounded = blocking::here(|| {
                 self.fsm.bound_delete_range(interval, now, self.options.delete_range, op.observed_version)
             })

@@ -39,11 +39,6 @@ pub fn here<T>(work: impl FnOnce() -> T) -> T {
     if is_simulated() { work() } else { tokio::task::block_in_place(|| marked(work)) }
 }
 
-/// Runs `work` on the current worker, which keeps its other tasks. The caller must handle a `work` that stalls.
-pub fn briefly<T>(work: impl FnOnce() -> T) -> T {
-    marked(work)
-}
-
 /// Like [`here`], for code that tools and tests also call on a single-threaded runtime, which it blocks.
 pub fn anywhere<T>(work: impl FnOnce() -> T) -> T {
     let has_workers = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;

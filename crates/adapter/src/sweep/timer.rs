@@ -28,7 +28,7 @@ use crate::{Row, Version};
 const PREFIX: &[u8] = b"\0\0e";
 const SINCE: Version = Version::new(0, 7);
 /// The periods of the grids on which timers lie, in seconds. Each divides the one before it.
-const GRIDS: [u64; 4] = [65_536, 4_096, 256, 16];
+const GRIDS: [u64; 3] = [4_096, 256, 16];
 /// Limits the timers that wait to be written.
 const MAX_UNSAVED_BYTES: usize = 8 << 20;
 /// How many timers one request reads or writes.
@@ -37,13 +37,13 @@ const PAGE_TIMERS: u64 = 128;
 const MAX_DELAY: Duration = Duration::from_secs(8);
 
 /// When to look at an object next. That is the last point before its expiry on the coarsest grid that has one left, and
-/// finally the first point after it. All timers of an object thus come to be the same row, and none lasts a day.
+/// finally the first point after it. All timers of an object thus come to be the same row, and none lasts 70 minutes.
 fn due_second(key: &[u8], now: Timestamp, expire_at: Timestamp) -> u64 {
     // Each object has its own grids, so that their timers do not all fire together.
     let offset = xxh3_64(key) % GRIDS[0];
     let [now, expiry] = [now, expire_at].map(|at| at.physical().unix_ms() / 1_000 + offset);
     let last = |period: u64| expiry.min(now + GRIDS[0]) / period * period;
-    GRIDS[..3].iter().map(|period| last(*period)).find(|point| *point > now).unwrap_or(last(GRIDS[3]) + GRIDS[3])
+    GRIDS[..2].iter().map(|period| last(*period)).find(|point| *point > now).unwrap_or(last(GRIDS[2]) + GRIDS[2])
         - offset
 }
 
@@ -67,7 +67,9 @@ pub(crate) struct Timers {
 
 impl Timers {
     pub fn add(&self, key: &[u8], now: Timestamp, expire_at: Timestamp) {
-        self.push(row_key(due_second(key, now, expire_at), key));
+        // Many objects are deleted long before they expire. Their timers count against the quota, so the first is short.
+        let soon = Timestamp::new(now.physical().saturating_add_ms(1_000 * GRIDS[1]), 0);
+        self.push(row_key(due_second(key, now, expire_at.min(soon)), key));
     }
 
     fn push(&self, row: Bytes) {
@@ -167,7 +169,7 @@ mod tests {
 
     #[test]
     fn a_few_timers_lead_to_just_after_any_expiry_and_those_of_one_object_meet() {
-        for (key, ttl) in (0..200_u8).zip([0, 1, 60, 3_600, 86_400].into_iter().cycle()) {
+        for (key, ttl) in (0..200_u8).zip([0, 1, 60, 3_600, 8_000].into_iter().cycle()) {
             let (start, expiry) = (1_000_000, 1_000_000 + ttl);
             let next = |now: &u64| (*now <= expiry).then(|| due_second(&[key], second(*now), second(expiry)));
             let timers = Vec::from_iter(std::iter::successors(Some(start), next).take(9));

@@ -127,7 +127,7 @@ impl FsmHandle {
     }
 
     /// Returns the commit timestamp of a key's newest version, including a tombstone. Returns `None` if there is no
-    /// version, or if the key was deleted or expired at or below the safe point, because some replicas may have
+    /// version, or if the key was deleted or expired at or below its oldest snapshot, because some replicas may have
     /// collected it.
     ///
     /// # Errors
@@ -142,9 +142,10 @@ impl FsmHandle {
         let admitted = Admitted::check(&view, &interval, observed, None)?;
         let logical = LogicalKey::plain(key.clone());
         admitted.key_unlocked(&logical, None)?;
-        let (shard, safe_point) = (admitted.owned[0].shard, admitted.owned[0].safe_point);
-        let is_kept =
-            |(commit_ts, stored): &(Timestamp, Stored)| *commit_ts > safe_point || !stored.is_absent_at(safe_point);
+        let shard = admitted.owned[0].shard;
+        // Callers take a readable snapshot as proof that no later deletion is hidden.
+        let (_, oldest) = view.snapshot.kept().pieces(&interval, admitted.owned[0].safe_point)[0];
+        let is_kept = |(commit_ts, stored): &(Timestamp, Stored)| *commit_ts > oldest || !stored.is_absent_at(oldest);
         Ok(view.snapshot.newest(shard, &logical)?.filter(is_kept).map(|(commit_ts, _)| commit_ts))
     }
 }

@@ -39,6 +39,7 @@ impl FsmHandle {
         }
         // The transaction limits already bound the number of point reads. Only ranges need a limit here.
         ValidationBudget::run(limits, |budget| {
+            let view = self.view();
             let refresh = |interval| self.refresh_interval(&view, request, primary, interval, budget, observed);
             request.reads.intervals.iter().try_for_each(refresh)
         })

@@ -14,7 +14,8 @@ use crate::wire::{conditions, metadata, range};
 pub(super) async fn create(Call { head, user, storage, .. }: Call<'_>) -> Result<Reply> {
     let kind = checksum::for_upload(head)?;
     let id = storage.create_upload(user, &head.path()?, metadata::read(head)?, kind.clone()).await?;
-    let abort = storage.abort_date(user, &head.path()?, &id).await?;
+    // The upload exists now, so the client must get its id.
+    let abort = storage.abort_date(user, &head.path()?, &id).await.unwrap_or_default();
     let reply = Reply::from(result("InitiateMultipartUploadResult", head).text("UploadId", id)).abort_date(abort);
     Ok(match kind {
         Some(kind) => reply.header(checksum::ALGORITHM, &kind.algorithm).header(checksum::TYPE, type_name(&kind)),

@@ -6,13 +6,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_adapter::Purpose;
 use drover_adapter::node::Txn;
 use drover_front::Session;
 use drover_keys::Interval;
 use tokio::time::sleep;
 
 use super::keys::{self, UploadKeys};
-use super::{Bucket, Error, Path, Result, Storage, load, now_ms, records, uploads};
+use super::{Bucket, Path, Result, Storage, load, now_ms, records, uploads};
 
 const DAY_MS: u64 = 86_400_000;
 /// The mean time between a node's walks over the buckets.
@@ -68,10 +69,11 @@ impl Storage {
                 break;
             }
         }
+        let mut result = Ok(());
         for name in ruled {
-            self.abort_overdue_in(&session, &name).await?;
+            result = result.and(self.abort_overdue_in(&session, &name).await);
         }
-        Ok(())
+        result
     }
 
     async fn abort_overdue_in(&self, session: &Session, name: &str) -> Result<()> {
@@ -95,10 +97,9 @@ impl Storage {
 async fn abort(txn: &mut Txn, upload_row: &Bytes, bucket_row: &Bytes) -> Result<()> {
     let bucket = load::<Bucket>(txn, bucket_row).await?;
     let Some(upload) = bucket.and_then(|bucket| bucket.overdue(upload_row, now_ms(txn))) else { return Ok(()) };
-    match uploads::abort(txn, &upload).await {
-        Err(Error::NoSuchUpload) => Ok(()),
-        result => result,
-    }
+    txn.admit_as(Purpose::Frees);
+    // The row is not decoded, so even a damaged upload goes.
+    if txn.get(upload_row).await?.is_some() { uploads::discard(txn, &upload) } else { Ok(()) }
 }
 
 #[cfg(test)]

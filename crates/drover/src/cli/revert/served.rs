@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use drover_client::{Client, Error, HoldKeeper, Interval, Reason, Timestamp};
+use drover_client::{Client, Error, Hold, HoldKeeper, Interval, Reason, Timestamp};
 use drover_protocols::Protocol;
 use drover_wire::proto::v1::RevertOutcome::{Kept, Lost, Newer, Unchanged};
 use drover_wire::proto::v1::{RevertObjectsRequest, RevertObjectsResponse};
@@ -81,7 +81,7 @@ pub async fn run(
         // Only --until tells the mistake from what clients have written since.
         missing_only: args.missing_only || args.until.is_none(),
     };
-    let job = Job { databases: plan.databases(&client).await?, global, args, client, plan, began };
+    let mut job = Job { databases: plan.databases(&client).await?, global, args, client, plan, began };
 
     let keeper = job.take_hold().await?;
     let Some(end) = job.confirm(output).await.transpose() else { return job.write(keeper, output).await };
@@ -93,9 +93,21 @@ pub async fn run(
 
 impl Job<'_> {
     /// Holds the earliest of the revert's times that can still be held. An etcd keyspace may keep older history itself.
-    async fn take_hold(&self) -> anyhow::Result<Option<HoldKeeper>> {
+    async fn take_hold(&mut self) -> anyhow::Result<Option<HoldKeeper>> {
         let (name, Plan { to, until, .. }) = (hold_name(self.began), &self.plan);
         let lease = if self.args.resume.is_none() { PREVIEW_LEASE } else { self.args.hold };
+        // A new hold could start later than the first run's, and would replace it.
+        if self.args.resume.is_some() {
+            match self.client.renew_hold(&name, lease).await {
+                Ok(Some(Hold { keyspaces, .. })) if keyspaces.is_empty() || keyspaces.contains(&self.plan.keyspace) => {
+                    // A database that it lacks is newer than the revert.
+                    self.databases.retain(|plan| keyspaces.is_empty() || keyspaces.contains(&plan.keyspace));
+                    return Ok(Some(self.client.keep_hold(&name, lease)));
+                }
+                Err(error) if !error.is_permission_denied() => return Err(error.for_read().into()),
+                _ => {}
+            }
+        }
         let keyspaces = self.databases.iter().flat_map(|plan| [Some(&plan.keyspace), plan.from_keyspace.as_ref()]);
         let keyspaces = Vec::from_iter(keyspaces.flatten().map(String::as_str));
         for at in [Some(*to.min(until)), Some(*to.max(until)), Some(self.began), None] {

@@ -184,10 +184,14 @@ impl Replicas {
     /// Returns a function that lets the stores write what a cluster version allows.
     pub(super) fn on_cluster_version(&self) -> impl Fn(Version) + use<> {
         const SPANS_SINCE: Version = Version::new(0, 6);
+        const RUNS_SINCE: Version = Version::new(0, 7);
         let env = self.env.clone();
         move |version| {
             if version >= SPANS_SINCE {
                 env.persist_spans();
+            }
+            if version >= RUNS_SINCE {
+                env.set_all_replicas_skip();
             }
         }
     }

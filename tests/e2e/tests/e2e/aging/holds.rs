@@ -37,6 +37,8 @@ async fn a_hold_keeps_only_its_keyspaces_through_a_move_and_an_incremental_backu
     let is_kept = async || {
         collect(&cluster, orders, "000", root.now().await.unwrap()).await;
         assert_eq!(orders.count(Interval::all(), Some(hold.at)).await.unwrap(), 100);
+        // A port's revert and Redis's WATCH would otherwise take the key for unchanged.
+        assert!(orders.latest_commit_ts("000").await.unwrap() > Some(hold.at));
     };
 
     is_kept().await;

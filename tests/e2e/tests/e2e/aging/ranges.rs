@@ -14,6 +14,7 @@ use prost_types::FileDescriptorSet;
 
 use super::steps::run;
 use crate::port::{wait_all_serving, with_all_ports};
+use crate::upgrade::{OWN_VERSION, cluster_version};
 use crate::watch_service::metric;
 
 static TABLE: LazyLock<String> = LazyLock::new(|| std::fs::read_to_string("tests/e2e/aging/ranges.txt").unwrap());
@@ -30,6 +31,7 @@ async fn start() -> (Cluster, Client) {
     let cluster = with_all_ports(builder).start().await.unwrap();
     wait_all_serving(&cluster).await;
     let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    cluster_version(&client, OWN_VERSION).await;
     (cluster, client)
 }
 
@@ -136,6 +138,7 @@ async fn dead_keys_make_no_request_exceed_the_limit_of_validation() {
     let cluster = with_all_ports(builder).set("txn.max_validated_keys", 100).start().await.unwrap();
     wait_all_serving(&cluster).await;
     let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    cluster_version(&client, OWN_VERSION).await;
     let churn = vec![
         "redis SET cache:# v PX 1",
         "s3 PUT /box",
