@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use drover_client::{
-    Client, Error, JobId, MergeMove, MergeOptions, MergePlan, MergeProgress, MoveRefusal, Reason, RouteId,
+    Client, Error, JobId, JobPhase, MergeMove, MergeOptions, MergePlan, MergeProgress, MoveRefusal, Reason, RouteId,
 };
 use drover_report::json::Refusal;
 use serde_json::{Value, json};
@@ -92,10 +92,12 @@ async fn merge(
         };
         match change(Settle::Check("route list".to_owned()), advance).await? {
             MergeProgress::Moving(job) => {
+                // Abandoning a job cancels the merge that runs then, but not one that starts during the job's cleanup.
+                let was_abandoned = !repeats && job.phase() == JobPhase::Abandoning;
                 let exit =
                     job::watch(client, &job::Printer::new(global, client), JobId(job.job_id), Some(*job), output)
                         .await?;
-                if exit != Exit::Done {
+                if exit != Exit::Done && !(was_abandoned && exit == Exit::No) {
                     return Ok(exit);
                 }
             }
