@@ -13,7 +13,7 @@ const OTHER_PROGRAMS: &str =
 const READS: &str =
     "audit, balance plan, group digests, health, help, history, job watch, objects, scan, slow, status, user whoami";
 /// One of these must fit each placeholder.
-const VALUES: [&str; 6] = ["1", "token", "1s", "1.0", "127.0.0.1:1", "20261228-073443-5f0c9a1e"];
+const VALUES: [&str; 7] = ["1", "token", "tsv", "1s", "1.0", "127.0.0.1:1", "20261228-073443-5f0c9a1e"];
 
 /// A line of the table that accounts for messages.
 struct Entry<'a> {

@@ -44,7 +44,10 @@ impl Site {
                 }
                 ("tls", _) => builder.with_tls(),
                 ("ports", _) => with_all_ports(builder),
-                (setting, value) if setting.contains('.') => builder.set(setting, value),
+                (setting, value) if setting.contains('.') => match value.parse::<i64>() {
+                    Ok(number) => builder.set(setting, number),
+                    Err(_) => builder.set(setting, value),
+                },
                 (option, value) => {
                     options.insert(option, value);
                     builder
