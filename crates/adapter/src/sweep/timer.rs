@@ -5,8 +5,11 @@
 //! the walk. Any node may fire it: that sweeps the object's rows, and sets a new timer if the object will still expire.
 //!
 //! A renewal therefore needs no write. Timers are never cancelled, so [`due_second`] keeps them few.
+//!
+//! Such a timer is up to 24 s late, which is too long for large objects that live for a second. Those also get a
+//! *prompt* timer, which exists only in the memory of the node that wrote them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,7 +20,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, try_join_all};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Layout, PARALLEL, RETRY_PAUSE, Sweeper, TURN_INTERVAL, paced};
@@ -35,6 +38,10 @@ const MAX_UNSAVED_BYTES: usize = 8 << 20;
 const PAGE_TIMERS: u64 = 128;
 /// The longest delay before a node reads the timers. It is random, so that the nodes seldom fire the same ones.
 const MAX_DELAY: Duration = Duration::from_secs(8);
+/// Only an object that expires within this time gets a prompt timer.
+const PROMPT_MS: u64 = 60_000;
+const PROMPT_INTERVAL: Duration = Duration::from_millis(250);
+const MAX_PROMPT_TIMERS: usize = 4_096;
 
 /// When to look at an object next. That is the last point before its expiry on the coarsest grid that has one left, and
 /// finally the first point after it. All timers of an object thus come to be the same row, and none lasts 70 minutes.
@@ -56,13 +63,16 @@ fn split(row: &Bytes) -> Option<(u64, Bytes)> {
     Some((u64::from_be_bytes(*second), row.slice_ref(key)))
 }
 
-/// The timers that a node has yet to write.
+/// The timers that a node has yet to write, and its prompt ones.
 #[derive(Default)]
 pub(crate) struct Timers {
     /// Their rows, and the size of those.
     unsaved: Mutex<(BTreeSet<Bytes>, usize)>,
     added: Notify,
     saved: Notify,
+    /// The prompt timers, by the key of their metadata row.
+    prompt: Mutex<BTreeMap<Bytes, Instant>>,
+    prompted: Notify,
 }
 
 impl Timers {
@@ -70,6 +80,15 @@ impl Timers {
         // Many objects are deleted long before they expire. Their timers count against the quota, so the first is short.
         let soon = Timestamp::new(now.physical().saturating_add_ms(1_000 * GRIDS[1]), 0);
         self.push(row_key(due_second(key, now, expire_at.min(soon)), key));
+    }
+
+    pub fn add_prompt(&self, key: &[u8], now: Timestamp, expire_at: Timestamp) {
+        let wait_ms = expire_at.physical().unix_ms().saturating_sub(now.physical().unix_ms());
+        let mut timers = self.prompt.lock();
+        if wait_ms <= PROMPT_MS && timers.len() < MAX_PROMPT_TIMERS {
+            timers.insert(Bytes::copy_from_slice(key), Instant::now() + Duration::from_millis(wait_ms));
+            self.prompted.notify_one();
+        }
     }
 
     fn push(&self, row: Bytes) {
@@ -100,7 +119,17 @@ impl Store {
                 sleep(MAX_DELAY.mul_f64(rand::random())).await;
             }
         };
-        Box::pin(futures::future::join(saving, firing).map(drop))
+        let prompting = async move {
+            loop {
+                if self.timers.prompt.lock().is_empty() {
+                    self.timers.prompted.notified().await;
+                }
+                sleep(PROMPT_INTERVAL).await;
+                let fired = Sweeper { store: self, layout }.fire_prompt_timers().await;
+                drop(fired.inspect_err(|error| tracing::debug!(%error, "leaving prompt timers to the stored ones")));
+            }
+        };
+        Box::pin(futures::future::join3(saving, firing, prompting).map(drop))
     }
 
     pub(super) async fn save_timers(&self) {
@@ -149,6 +178,24 @@ impl Sweeper<'_> {
             let end = End::Key(row_key(*second, &[key, &[0][..]].concat()));
             self.delete(Interval::new(PREFIX, end).expect("a timer follows the prefix")).await?;
         }
+    }
+
+    async fn fire_prompt_timers(&self) -> Result<()> {
+        let (timers, now) = (&self.store.timers, Instant::now());
+        let due = Vec::from_iter(timers.prompt.lock().extract_if(.., |_, due| *due <= now));
+        let fire = |key: Bytes| async move {
+            // The object may have been renewed.
+            let (_, at, _) = self.page(&Interval::point(key.clone()), 1).await?;
+            match self.get(key.clone(), Some(at)).await?.and_then(|meta| Row::from(meta).expire_at) {
+                Some(expire_at) => timers.add_prompt(&key, at, expire_at),
+                None => self.follow(Interval::prefix(key)).await,
+            }
+            Result::Ok(())
+        };
+        for timers in due.chunks(PARALLEL) {
+            try_join_all(timers.iter().map(|(key, _)| fire(key.clone()))).await?;
+        }
+        Ok(())
     }
 
     /// Sweeps an object, and returns its next timer. An object that expires in between still gets one.

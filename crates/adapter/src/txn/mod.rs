@@ -132,7 +132,7 @@ pub struct Txn {
     /// How many of those ranges the jobs before the running one have discarded.
     discarded_before: usize,
     /// See [`Txn::sweep_at`]. Only hints, so a rollback keeps them.
-    sweeps: BTreeSet<(Bytes, Option<Timestamp>)>,
+    sweeps: BTreeSet<(Bytes, Option<Timestamp>, bool)>,
     /// See [`Txn::growth_since`].
     growth: isize,
     /// Why the running job writes, if it has called [`Txn::admit_as`].
@@ -300,9 +300,9 @@ impl Txn {
     }
 
     /// Tells the sweeper, after the commit, to visit the generations under a metadata row: at once, or else when that
-    /// row expires, which is no earlier than `at`.
-    pub fn sweep_at(&mut self, meta_key: Bytes, at: Option<Timestamp>) {
-        self.sweeps.insert((meta_key, at));
+    /// row expires, which is no earlier than `at`. `is_prompt` asks for no delay after a short TTL, at the cost of a second visit.
+    pub fn sweep_at(&mut self, meta_key: Bytes, at: Option<Timestamp>, is_prompt: bool) {
+        self.sweeps.insert((meta_key, at, is_prompt));
     }
 
     /// The row at `key`, or its absence, if the transaction has already read or written it.

@@ -134,7 +134,10 @@ impl Txn {
         for range in self.discarded.drain(..) {
             let _ = store.hints.try_send(range);
         }
-        for (key, at) in std::mem::take(&mut self.sweeps) {
+        for (key, at, is_prompt) in std::mem::take(&mut self.sweeps) {
+            if let Some(at) = at.filter(|_| is_prompt) {
+                store.timers.add_prompt(&key, self.now, at);
+            }
             match at {
                 Some(at) => store.timers.add(&key, self.now, at),
                 None => drop(store.hints.try_send(Interval::prefix(key))),

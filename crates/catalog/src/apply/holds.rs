@@ -30,7 +30,11 @@ impl Evaluator<'_> {
     /// an adoption may still move.
     pub(super) fn hold_keyspaces(&self, hold: &KeyspaceHold) -> Result<Decision, CatalogRefusal> {
         let KeyspaceHold { name, at, or_later, lease_ms, keyspaces } = hold;
-        let mut are_settled = true;
+        // A hold must stay renewable after one of its keyspaces is dropped.
+        let held = self.live_hold(name).map_or(&[][..], |hold| &hold.keyspaces);
+        let exists = |name| self.named_keyspace(name).is_ok_and(|of| of.keyspace.state != KeyspaceState::Dropping);
+        let remaining = Vec::from_iter(keyspaces.iter().filter(|name| exists(name) || !held.contains(name)).cloned());
+        let (keyspaces, mut are_settled) = (if remaining.is_empty() { keyspaces } else { &remaining }, true);
         for name in keyspaces {
             are_settled &=
                 name != keyspace::DEFAULT && self.named_keyspace(name)?.keyspace.state == KeyspaceState::Complete;

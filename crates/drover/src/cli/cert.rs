@@ -259,15 +259,18 @@ impl UnrevokeArgs {
         let authority = Authority::new(dir, self.ca_key);
         let (file, serials) = (authority.revocations(), Vec::from_iter(self.serials.iter().map(Serial::to_string)));
         let lines = if let Some(data) = &self.data {
+            anyhow::ensure!(data.is_dir(), "{} is not a directory; nothing was changed", data.display());
             let lists = RevocationList::read(&file, &[])?;
             let is_listed = |one: &Revocation| {
                 lists.iter().any(|list| list.issuer == one.issuer && list.revoked.contains_key(&one.serial.0))
             };
             let withdrawn = withdraw_revocations(data, &self.serials, is_listed)?.into_iter();
             let lines = withdrawn.map(|one| format!("withdrew serial number {} of {}", one.serial, one.issuer));
-            lines
-                .chain(["the node accepts them within 2 s, or at its next start; repeat this on every node".into()])
-                .collect()
+            let next = [
+                "the node accepts them within 2 s, or at its next start; repeat this on every node",
+                "if the node's own ca.crl still lists them, it revokes them again: copy the new list, and run this again",
+            ];
+            lines.chain(next.map(String::from)).collect()
         } else {
             authority.unrevoke(&self.serials)?;
             vec![

@@ -41,8 +41,10 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
         Ok(plan) => {
             let ended = merge(global, &client, &plan, options, output).await;
             if !matches!(ended, Ok(Exit::Done)) {
+                let has_pace = options.max_pause.is_some() || options.max_bytes_per_second.is_some();
+                let lost = if has_pace { ", but --max-pause and --max-rate must be given again" } else { "" };
                 notice(&format!(
-                    "finished steps are kept; to continue: drover route merge {} {}",
+                    "finished steps are kept{lost}; to continue: drover route merge {} {}",
                     args.left, args.right
                 ));
             }

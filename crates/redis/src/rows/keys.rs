@@ -116,11 +116,12 @@ impl Db<'_> {
         // A string that moves to pages may find those of its previous value, which a blind write has replaced.
         let has_moved = old.map_or(meta.encoded().len() > MAX_REWRITTEN_BYTES, |old| old.is_some() != meta.is_large());
         if meta.kind() == Kind::String && has_moved {
-            self.txn.sweep_at(key.clone(), None);
+            self.txn.sweep_at(key.clone(), None, false);
         }
         let at = meta.expire_at.filter(|_| meta.is_large()).map(expiry);
         if at.is_some_and(|at| old.flatten().flatten().is_none_or(|old| at < old)) {
-            self.txn.sweep_at(key.clone(), at);
+            // An expired string must leave its quota as soon as a short one does.
+            self.txn.sweep_at(key.clone(), at, meta.kind() == Kind::String);
         }
     }
 

@@ -13,9 +13,10 @@ fn planner<'a>(cluster: &Cluster<'a>) -> Option<&'a BalancePolicy> {
 
 pub fn lost_majority(nodes: &str) -> String {
     format!(
-        "bring back {nodes} with the same data (`drover server --data DIR`); if that data is lost, or they keep logging \
-         \"waiting to rejoin\", stop all nodes and use `drover recover` as docs/operating/recovery.md describes. A \
-         data group without routes needs only `drover group remove`, after `drover job abandon` for any move to it"
+        "bring back {nodes} with the same data (`drover server --data DIR`) and the same settings; if that data is \
+         lost, or they keep logging \"waiting to rejoin\", stop all nodes and use `drover recover` as \
+         docs/operating/recovery.md describes. A data group without routes needs only `drover group remove`, after \
+         `drover job abandon` for any move to it"
     )
 }
 

@@ -7,7 +7,8 @@ use quick_xml::events::Event;
 use crate::error::{Error, Result};
 use crate::store::MAX_PARTS;
 
-const MAX_DEPTH: usize = 4;
+/// The depth of a tag's key in a lifecycle rule's filter.
+const MAX_DEPTH: usize = 6;
 /// Enough for the longest `CompleteMultipartUpload`, in which each part has a number, an ETag and a checksum.
 const MAX_ELEMENTS: usize = 5 * MAX_PARTS as usize;
 

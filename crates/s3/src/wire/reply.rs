@@ -76,7 +76,8 @@ impl Reply {
     /// Says when which lifecycle rule aborts an upload.
     pub fn abort_date(self, abort: Option<(u64, String)>) -> Self {
         let Some((due_ms, rule)) = abort else { return self };
-        self.date("x-amz-abort-date", due_ms).header("x-amz-abort-rule-id", rule)
+        // Clients cannot parse a date after the year 9999.
+        self.date("x-amz-abort-date", due_ms.min(253_402_214_400_000)).header("x-amz-abort-rule-id", rule)
     }
 
     fn date(self, name: &str, ms: u64) -> Self {

@@ -368,7 +368,8 @@ fn explain(to: Timestamp, error: drover_backup::Error) -> anyhow::Error {
         drover_backup::Error::Cluster(error) if error.reason == Reason::SnapshotTooOld => {
             let message = format!(
                 "the cluster has no history of this range at {}; choose a later --to, or use a backup: \
-                 `drover restore REPO --at {to}` with the range, and --missing-only or --overwrite\ncause: {}",
+                 `drover restore REPO --at {to}` with the range, and --missing-only or --overwrite. If a hold names \
+                 the keyspace of these keys, revert them with --keyspace\ncause: {}",
                 moment(to),
                 error.message
             );

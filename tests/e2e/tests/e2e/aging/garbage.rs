@@ -34,7 +34,12 @@ async fn a_string_that_is_set_again_and_again_leaves_no_pages() {
         assert!(native.count(rows.clone(), None).await.unwrap() < 20 * 25);
     }
     pipeline(&mut client, &format!("APPEND k x; {set}")).await;
-    wait_rows(&native, rows, 1).await;
+    wait_rows(&native, rows.clone(), 1).await;
+
+    // A stored timer would take up to 24 s, and a turn of the walk 30 s or more.
+    pipeline(&mut client, "APPEND k x; PEXPIRE k 500; PEXPIRE k 1000").await;
+    let is_swept = async || native.count(rows.clone(), None).await.ok().filter(|rows| *rows == 0).ok_or("pages");
+    wait_until("the expired pages to go", std::time::Duration::from_secs(8), is_swept).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -75,6 +80,7 @@ async fn a_lifecycle_rule_aborts_the_old_uploads_of_its_prefix() {
     };
     for (from, to, code) in [
         ("<Status>", "<Expiration><Days>1</Days></Expiration><Status>", "NotImplemented"),
+        ("<Filter>", "<Filter><And><Tag><Key>a</Key></Tag></And>", "NotImplemented"),
         (">1<", ">0<", "InvalidArgument"),
         ("Enabled", "On", "MalformedXML"),
         ("<Filter>", "<Prefix/><Filter>", "MalformedXML"),

@@ -63,5 +63,11 @@ async fn a_hold_keeps_only_its_keyspaces_through_a_move_and_an_incremental_backu
     cli.text(&format!("{backup} --incremental")).await;
     assert!(cli.text("hold set mine --lease 1h --keyspaces cache,orders").await.contains("in cache,orders"));
     assert!(cli.text("hold set mine --lease 2h").await.contains("in cache,orders"));
+    cli.text("keyspace drop cache --yes").await;
+    let is_renewed = async || {
+        let renewed = cli.text("hold set mine --lease 3h").await;
+        if renewed.contains("in orders") { Ok(()) } else { Err(renewed) }
+    };
+    wait_until("the hold to forget the dropped keyspace", TIMEOUT, is_renewed).await.unwrap();
     assert_eq!(cli.json("hold set wide --lease 1h --keyspaces default").await["keyspaces"], serde_json::json!([]));
 }
