@@ -31,7 +31,7 @@ async fn a_keyspace_is_changed_natively_only_while_detached_and_returns_empty_af
         ("keyspace list", 0, "attached (etcd)"),
         ("route list", 0, "[etcd]/kept"),
         ("kv scan --keyspace etcd", 0, "/kept"),
-        ("del /kept --keyspace etcd", 4, "restore --to-keyspace"),
+        ("del /kept --keyspace etcd", 4, "--to-keyspace COPY"),
         (&format!("load {} --keyspace etcd", file.display()), 4, "stored format, run `drover keyspace detach etcd"),
         ("keyspace drop etcd --yes", 4, "drover keyspace detach etcd"),
         ("keyspace status etcd", 0, "history of up to a day"),

@@ -72,6 +72,12 @@ impl Site {
 
     fn assert_recorded(&self, name: &str, current: &str) {
         let released = std::fs::read_to_string(self.cluster.dir().join(format!("{name}.txt"))).unwrap();
+        // S3's listings had milliseconds, which its headers lack.
+        let in_seconds = |line: &str| match line.split_at_checked(19) {
+            Some((time, rest)) if rest.len() == 6 && rest.ends_with("Z\n") => format!("{time}.000Z\n"),
+            _ => line.to_owned(),
+        };
+        let released: String = released.split_inclusive('\n').map(in_seconds).collect();
         assert!(current == released, "{name}: {:?}", current.lines().zip(released.lines()).find(|(a, b)| a != b));
     }
 
