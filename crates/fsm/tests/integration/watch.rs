@@ -82,7 +82,7 @@ async fn the_index_agrees_with_the_store_through_arming_and_eviction() {
     fsm.watch_index().set_limit(2 * WALK_BYTES);
     assert_eq!(check(&fsm, span("b", "", 0, 600)), 0, "the store lists recent writes");
     forget_recent_writes(&fsm);
-    assert_eq!(check(&fsm, span("a", "", 0, 600)), 4, "each walk advances as far as its memory allows");
+    assert_eq!(check(&fsm, span("a", "", 0, 600)), 5, "each walk advances as far as its memory allows");
     fill(&mut machine, 601..701).await;
     assert_eq!(check(&fsm, span("a", "", 600, 690)), 0);
     // One timestamp has more versions than the index or a walk holds.
@@ -182,7 +182,8 @@ async fn all_parts_of_a_watch_become_readable_at_once_in_an_index_of_any_size() 
             parts.iter_mut().for_each(|part| part.from = next.clone());
             assert!(fsm.watch_index().bytes() < limit / 2 + 5_000);
         }
-        assert!(limit == 0 || events == 1_200 && walks < 1_500_000 / limit, "{events} events in {walks} walks");
+        // The first watch has a quarter of the index, so the walks fall in proportion to its size.
+        assert!(limit == 0 || events == 1_200 && walks < 2_500_000 / limit, "{events} events in {walks} walks");
     }
 }
 

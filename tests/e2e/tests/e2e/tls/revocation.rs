@@ -101,7 +101,7 @@ async fn a_list_from_a_spare_ca_takes_back_no_revocation_even_after_a_restart() 
 
     let health = cli.run("health").await.out;
     let [repair, withdraw] = ["cert revoke", "cert unrevoke"].map(|start| advised(&health, start));
-    cli.text(repair).await;
+    shows(&cli, repair, 0, "revoked a certificate").await;
     health_omits(&cli, "ca.crl").await;
     shows(&cli, withdraw, 5, "still has the revocation").await;
     cli.text(&format!("cert unrevoke {serial}")).await;
