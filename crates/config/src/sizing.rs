@@ -119,6 +119,13 @@ impl Explicit {
 }
 
 impl Config {
+    /// Whether a source or an embedding program has set `storage.flush_interval_ms`.
+    pub fn has_flush_interval(&self) -> bool {
+        const PATH: &str = "storage.flush_interval_ms";
+        let default = table::find(PATH).and_then(|setting| SettingValue::from_text(setting.default?).ok());
+        self.explicit.0.contains(&PATH) || default != Some(self.storage.flush_interval)
+    }
+
     /// Sizes the unset budgets for `machine`. The constraints between settings hold afterwards.
     pub fn fit(&mut self, machine: &Machine) {
         let Self { explicit, node, storage, limits, watch, disk, .. } = self;

@@ -335,7 +335,8 @@ group = 3
         "gc_bytes_per_second" => gc_bytes_per_second: ByteSize, default "16MiB", range 64 * KIB..=u64::MAX;
         /// Interval at which a node verifies its files and a group compares its replicas. 0 turns both off.
         "scrub_interval_ms" => scrub_interval: Duration, default "1day", range 0..=30 * DAY;
-        /// Interval between flushes. A restart replays the log since the last flush.
+        /// Interval between flushes. A restart replays the log since the last flush. Unless this is set, a replica with
+        /// under 1 MiB of new rows and garbage flushes only at every tenth interval.
         "flush_interval_ms" => flush_interval: Duration, default "30s", range 100..=DAY;
     }
 

@@ -61,7 +61,8 @@ impl DataKey {
 
 /// The prefix shared by all versions of `key` in `shard`, and by no other key's versions.
 pub fn key_prefix(shard: ShardId, key: &LogicalKey) -> Vec<u8> {
-    let mut out = Vec::with_capacity(SHARD_BYTES + key.route_key.len() + key.suffix.len() + 5 + STAMP_BYTES);
+    let mut out =
+        Vec::with_capacity(SHARD_BYTES + memcomparable::usual_len(&key.route_key) + key.suffix.len() + STAMP_BYTES);
     out.extend_from_slice(&shard.0.to_be_bytes());
     memcomparable::encode_into(&key.route_key, &mut out);
     out.push(key.family.0);

@@ -29,6 +29,9 @@ use crate::tracker::{Tracking, encode_entry, tracker_key, tracker_range};
 use crate::value::Stored;
 use crate::view::{Caching, View};
 
+/// Enough for the control rows of a usual batch, so that its buffer need not grow.
+const CONTROL_BYTES: usize = 512;
+
 /// Pending writes to an unversioned column family. `None` is a deletion.
 type Overlay = BTreeMap<Vec<u8>, Option<Bytes>>;
 
@@ -378,7 +381,11 @@ impl<'a> Batch<'a> {
 
     /// Returns the lock on a row.
     pub fn lock(&self, shard: ShardId, key: &LogicalKey) -> Result<Option<Bytes>, StoreError> {
-        self.get(Family::Locks, &self.locks, &key_prefix(shard, key))
+        let row = key_prefix(shard, key);
+        if !self.locks.contains_key(&row) && self.store.derived().lacks_lock(&row, self.base.sequence()) {
+            return Ok(None);
+        }
+        self.get(Family::Locks, &self.locks, &row)
     }
 
     /// Visits the locks on rows whose route key is in `interval`, in key order, until `visit` breaks.
@@ -557,7 +564,7 @@ impl<'a> Batch<'a> {
     /// See [`Batch::commit`].
     pub fn commit_after(self, before_write: &mut dyn FnMut()) -> Result<(), StoreError> {
         let db = self.store.db();
-        let mut batch = WriteBatch::with_capacity_bytes(self.bytes + 64 * self.data.len());
+        let mut batch = WriteBatch::with_capacity_bytes(self.bytes + 64 * self.data.len() + CONTROL_BYTES);
         let data = handle(db, Family::Data);
         for (family, range) in &self.deleted_ranges {
             batch.delete_range_cf(handle(db, *family), &range.lower, &range.end());
@@ -571,7 +578,7 @@ impl<'a> Batch<'a> {
             (Family::Meta, &self.meta),
             (Family::Tracker, &self.tracker),
         ];
-        for (family, overlay) in overlays {
+        for (family, overlay) in overlays.into_iter().filter(|(_, overlay)| !overlay.is_empty()) {
             let cf = handle(db, family);
             for (key, value) in overlay {
                 match value {

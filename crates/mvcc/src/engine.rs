@@ -243,6 +243,11 @@ pub(crate) fn family_options(family: Family, block_cache: Option<&Cache>) -> Opt
         let never = format!("bottommost_file_compaction_delay={}", u32::MAX);
         options = options.get_options_from_string(never).expect("RocksDB has this option");
     }
+    if family == Family::Meta {
+        // Every batch replaces the same few rows. With a hint for each, the insert need not search the skip list.
+        let hints = "memtable_insert_with_hint_prefix_extractor=rocksdb.CappedPrefix.1";
+        options = options.get_options_from_string(hints).expect("RocksDB has this option");
+    }
     if family == Family::Data && block_cache.is_some() {
         // The bindings' setter has no minimum size.
         let limits = format!("deletion_ratio={DELETION_RATIO};min_file_size={DELETION_FILE_BYTES}");

@@ -61,6 +61,8 @@ pub(crate) struct EnvResources {
     pub persists_spans: AtomicBool,
     /// See [`StoreEnv::set_all_replicas_skip`].
     pub do_all_replicas_skip: AtomicBool,
+    /// See [`StoreEnv::defer_small_flushes`].
+    pub defers_small_flushes: AtomicBool,
     /// See [`StoreEnv::pause_compactions`].
     paused: Mutex<HashSet<PathBuf>>,
     pub env: Env,
@@ -108,6 +110,7 @@ impl EnvResources {
             derived: Pools::new(options.block_cache_bytes),
             persists_spans: AtomicBool::new(false),
             do_all_replicas_skip: AtomicBool::new(false),
+            defers_small_flushes: AtomicBool::new(false),
             paused: Mutex::default(),
             env: Env::new()?,
             common,
@@ -181,6 +184,11 @@ impl StoreEnv {
     /// must count those keys when it bounds the work of apply.
     pub fn set_all_replicas_skip(&self) {
         self.resources.do_all_replicas_skip.store(true, Ordering::Relaxed);
+    }
+
+    /// Enables [`GroupStore::can_defer_flush`].
+    pub fn defer_small_flushes(&self) {
+        self.resources.defers_small_flushes.store(true, Ordering::Relaxed);
     }
 
     /// Pauses or resumes the compactions and sweeps of the stores in `parent`. A compaction that meets a damaged block

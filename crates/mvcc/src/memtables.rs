@@ -166,7 +166,7 @@ fn flush_largest(slots: &Mutex<Vec<Slot>>, target_bytes: usize) {
 }
 
 /// The size of the rows that no flush has taken yet.
-fn row_bytes(db: &Db) -> usize {
+pub(crate) fn row_bytes(db: &Db) -> usize {
     let sizes = Family::ALL.map(|family| engine::property(db, family, properties::CUR_SIZE_ACTIVE_MEM_TABLE));
     (sizes.iter().sum::<u64>() as usize).saturating_sub(EMPTY_MEMTABLES_BYTES)
 }

@@ -79,8 +79,9 @@ pub struct RecordPosition {
 
 /// Encodes a record's physical key.
 pub(crate) fn record_key(shard: ShardId, route_key: &[u8], kind: RecordKind, name: &[u8]) -> Vec<u8> {
-    let mut out = shard_prefix(shard, route_key);
-    out.reserve_exact(1 + name.len());
+    let mut out = Vec::with_capacity(SHARD_BYTES + memcomparable::usual_len(route_key) + 1 + name.len());
+    out.extend_from_slice(&shard.0.to_be_bytes());
+    memcomparable::encode_into(route_key, &mut out);
     out.insert(if guards::on(Guard::RouteKeyFirst) { out.len() } else { SHARD_BYTES }, kind.tag());
     out.extend_from_slice(name);
     out

@@ -37,6 +37,8 @@ use crate::view::{Caching, View};
 
 /// How long a runtime worker waits for a lock whose holder may be reading the disk.
 const SHORT_WAIT: Duration = Duration::from_micros(100);
+/// A flush that would write and free less than this can wait.
+const SMALL_FLUSH_BYTES: u64 = 1 << 20;
 
 /// The RocksDB database that holds one group replica's state. It closes when the last handle or snapshot is dropped.
 /// Closing discards unflushed writes, just like a crash.
@@ -311,6 +313,19 @@ impl GroupStore {
     /// not the rules. It is also true if a restart would have to repeat a sweep.
     pub fn gc_awaits_flush(&self) -> bool {
         self.gc.awaits_flush() || self.spans().has_unsaved()
+    }
+
+    /// Whether a flush would write few rows, and would let a sweep at `safe_point` free few. Reads only memory.
+    pub fn can_defer_flush(&self, safe_point: Timestamp) -> bool {
+        let rows = memtables::row_bytes(&self.db) as u64;
+        let spans = self.spans();
+        let due = spans.iter().map(|(_, span)| span).filter(|span| span.due <= safe_point);
+        // The size of a span that is due at zero is unknown, as after a range deletion.
+        let garbage: u64 =
+            due.map(|span| if span.due == Timestamp::ZERO { SMALL_FLUSH_BYTES } else { span.bytes }).sum();
+        self.resources.defers_small_flushes.load(Ordering::Relaxed)
+            && !spans.is_urgent
+            && rows + garbage < SMALL_FLUSH_BYTES
     }
 
     /// Whether a sweep would have rows to read if all rules had this safe point. Ignores the ranges that are pinned or

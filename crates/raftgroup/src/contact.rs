@@ -8,6 +8,10 @@
 //!
 //! openraft uses its heartbeat interval as the response timeout too. It is therefore given the timeout, and this module
 //! triggers heartbeats at the shorter, configured interval. Each response still counts only for its own request.
+//!
+//! Entries and heartbeats stand in for each other. An acknowledged entry renews the lease, so a heartbeat is due only
+//! an interval after the last one was sent. In turn, a commit gets no message of its own. Clients read only from
+//! leaders, so followers can wait for the next entry or heartbeat, which both carry the commit index.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,38 +19,73 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use drover_keys::{GroupId, NodeId};
+use drover_raftlog::GroupLogReader;
 use drover_rafttypes::{LogId, TypeConfig};
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{RaftMetrics, ServerState};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use crate::GroupOptions;
-use crate::commit_delay::CommitDelay;
+use crate::fair::Sharing;
 use crate::group::{Group, GroupRaft};
-use crate::round_trips::RoundTrips;
 
 /// How often waiting work checks whether the replica has withdrawn or returned.
 pub(crate) const WITHDRAWAL_POLL: Duration = Duration::from_millis(250);
 /// How many leaders of a node send heartbeats at the configured interval. With hundreds of groups awake, heartbeats
 /// would cost as much as the requests.
 pub(crate) const FREQUENT_LEADERS: usize = 8;
+/// A paused replication stream cannot see that openraft has closed it, so the pause must end by itself.
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// The state that a replica shares with its network links. It works even while the Raft task is blocked on the disk.
 #[derive(Default)]
 pub(crate) struct Contact {
-    /// When each replica last responded in time to a heartbeat, a probe or a notice.
+    /// When each replica last responded in time to a heartbeat, an entry, a probe or a notice.
     responses: Mutex<BTreeMap<u64, Instant>>,
     probing: AtomicBool,
     withdrawn: AtomicBool,
     metrics: OnceLock<WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>>,
-    pub commit_delay: CommitDelay,
-    pub round_trips: Mutex<RoundTrips>,
+    sharing: OnceLock<Arc<Sharing>>,
+    /// Set if commits wait for the next message.
+    log: OnceLock<GroupLogReader>,
+    announce: Notify,
+    /// The round trip to the nearest quorum. Zero for a sole voter, or without a quorum.
+    pub round_trip: Mutex<Duration>,
 }
 
 impl Contact {
-    pub fn attach(&self, raft: &GroupRaft) {
+    pub fn attach(&self, raft: &GroupRaft, sharing: &Arc<Sharing>) {
         self.metrics.get_or_init(|| raft.metrics());
+        self.sharing.get_or_init(|| Arc::clone(sharing));
+    }
+
+    pub fn defer_commits(&self, log: GroupLogReader) {
+        self.log.get_or_init(|| log);
+    }
+
+    /// Pauses a replication stream that has sent the entry `sent` until there is another. openraft would otherwise
+    /// announce the commit.
+    pub async fn pause_after(&self, sent: u64) {
+        let Some(log) = self.log.get() else { return };
+        tokio::select! {
+            biased;
+            () = log.wait_for_entry_after(sent) => {}
+            () = self.announce.notified() => {}
+            () = tokio::time::sleep(MAX_PAUSE) => {}
+        }
+    }
+
+    /// Tells the followers of the commits so far. A move reads from them after each of its steps.
+    pub fn announce_commit(&self) {
+        self.announce.notify_waiters();
+    }
+
+    pub fn record_round_trip(&self, to: NodeId, sent: Instant) {
+        if let Some(sharing) = self.sharing.get() {
+            sharing.round_trips.lock().record(to, sent, Instant::now());
+        }
     }
 
     pub fn record_response(&self, from: u64) {
@@ -100,12 +139,12 @@ impl Group {
         let (sharing, [short, long]) = (Arc::clone(&self.sharing), heartbeat_intervals(self.id, &self.options));
         let (mut led, leadership) = (self.led.subscribe(), Arc::clone(&self.leadership));
         tokio::spawn(self.closed.clone().run_until_cancelled_owned(async move {
-            let mut leading = None;
+            let (mut leading, mut silent_for) = (None, Duration::ZERO);
             while led.wait_for(Option::is_some).await.is_ok() {
-                match sharing.frequent_heartbeats.try_acquire() {
-                    Ok(_permit) => tokio::time::sleep(short).await,
-                    Err(_) => tokio::time::sleep(long).await,
-                }
+                let permit = sharing.frequent_heartbeats.try_acquire();
+                let interval = if permit.is_ok() { short } else { long };
+                tokio::time::sleep(interval.saturating_sub(std::mem::take(&mut silent_for))).await;
+                drop(permit);
                 if let Some(leadership) = leadership.load_full() {
                     leadership.awake().await;
                 }
@@ -119,18 +158,42 @@ impl Group {
                 }
                 leading.take_if(|(led, _)| *led != vote);
                 let (_, elected) = *leading.get_or_insert((vote, Instant::now()));
+                // The margin keeps the previous heartbeat from counting.
+                let followers = group.recent_acknowledgements(interval / 8 * 7);
                 group.check_quorum(elected);
-                group.measure_round_trip();
-                if group.raft.trigger().heartbeat().await.is_err() {
-                    return;
+                let is_measured = group.measure_round_trip(followers.keys().copied());
+                let oldest = followers.into_values().try_fold(None, |oldest, age| Some(oldest.max(Some(age?))));
+                match oldest.flatten().filter(|_| is_measured) {
+                    Some(age) => silent_for = age,
+                    None if group.raft.trigger().heartbeat().await.is_err() => return,
+                    None => {}
                 }
             }
         }));
     }
 
-    fn measure_round_trip(&self) {
+    /// Returns how long ago each follower was sent the last message that it has acknowledged, if that is under `limit`.
+    /// Such an acknowledgement counts as a timely response.
+    fn recent_acknowledgements(&self, limit: Duration) -> BTreeMap<NodeId, Option<Duration>> {
+        use openraft::Instant as _;
+        let sent = self.raft.metrics().borrow_watched().heartbeat.clone().unwrap_or_default();
+        let (mut responses, now) = (self.contact.responses.lock(), Instant::now());
+        let followers = sent.into_iter().filter(|(node, _)| *node != self.node.0).map(|(node, sent)| {
+            let age = sent.map(|sent| sent.into_inner().elapsed()).filter(|age| *age < limit);
+            if let Some(sent) = age.and_then(|age| now.checked_sub(age)) {
+                responses.entry(node).and_modify(|at| *at = sent.max(*at)).or_insert(sent);
+            }
+            (NodeId(node), age)
+        });
+        followers.collect()
+    }
+
+    /// Updates the round trip to a quorum. Returns false if the node needs a heartbeat to measure it again.
+    fn measure_round_trip(&self, mut followers: impl Iterator<Item = NodeId> + Clone) -> bool {
         let is_quorum = |others: &[NodeId]| self.is_quorum(|node| node == self.node || others.contains(&node));
-        self.contact.round_trips.lock().update(Instant::now(), is_quorum);
+        let (round_trips, now) = (self.sharing.round_trips.lock(), Instant::now());
+        *self.contact.round_trip.lock() = round_trips.to_quorum(followers.clone(), now, is_quorum);
+        followers.all(|node| round_trips.is_fresh(node, now))
     }
 
     /// The time within which a quorum has responded to this replica.

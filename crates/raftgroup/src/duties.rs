@@ -49,6 +49,8 @@ pub fn granted(grants: Vec<Grant>) -> GrantSource {
 const DUTY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the replica checks how much it has logged since the last flush.
 const LOG_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How many flushes in a row a replica may defer. It bounds the log that a node with many groups replays after a crash.
+const MAX_DEFERRED_FLUSHES: u32 = 9;
 /// A follower that has not responded for this long counts as down.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Bytes of rows that one sweep step scans for deleted and expired keys.
@@ -104,7 +106,7 @@ impl Group {
     async fn flush_loop(&self) {
         let mut applied = self.fsm.applied_log_id();
         let flushed = self.fsm.flushed_log_id();
-        let mut lag_history = LagHistory::default();
+        let (mut lag_history, mut deferred) = (LagHistory::default(), 0);
         // A node opens all replicas at once. Spread their flushes over the interval, eight groups at a time.
         let first = tokio::time::Instant::now() + self.options.flush_interval / 64 * (self.id.0 / 8 % 64) as u32;
         let mut timer = tokio::time::interval_at(first, self.options.flush_interval);
@@ -113,7 +115,12 @@ impl Group {
             let durable = index(*flushed.borrow());
             let due = durable + self.options.flush_entries;
             tokio::select! {
-                _ = timer.tick() => {}
+                _ = timer.tick() => {
+                    if deferred < MAX_DEFERRED_FLUSHES && self.can_defer_flush() {
+                        deferred += 1;
+                        continue;
+                    }
+                }
                 () = self.wait_for_log_growth(durable) => {}
                 many = wait_for_index(&mut applied, due) => {
                     if many.is_err() {
@@ -121,6 +128,7 @@ impl Group {
                     }
                 }
             }
+            deferred = 0;
             if index(*applied.borrow()) <= durable && !self.fsm.store().gc_awaits_flush() {
                 continue;
             }
@@ -136,6 +144,18 @@ impl Group {
                 return;
             }
         }
+    }
+
+    /// Whether a flush would only write tiny files. A move needs flushes to free its log and its table files. If a
+    /// sole voter loses its log, recovery has nothing but its last flush.
+    fn can_defer_flush(&self) -> bool {
+        let state = self.fsm.state();
+        let safe_point = state.owned.iter().map(|owned| owned.safe_point).max().unwrap_or_default();
+        let is_moving = !(state.moves.sources.is_empty() && state.moves.imports.is_empty());
+        !is_moving
+            && !self.is_sole_voter()
+            && self.fsm.tables().is_empty()
+            && self.fsm.store().can_defer_flush(safe_point)
     }
 
     /// Waits until the log after index `durable` is large enough to warrant a flush.

@@ -145,13 +145,13 @@ impl Group {
         let raft = Raft::build(parts.node.0, config, parts.network, parts.log, parts.state_machine)
             .await
             .map_err(|error| OpenError::Raft(error.to_string()))?;
-        contact.attach(&raft);
+        contact.attach(&raft, &sharing);
         if !incomplete.is_empty() {
             raft.runtime_config().elect(false);
         }
         // Followers of the default group must learn of a cutover at once, because writes wait for the new routes.
         if parts.group != GroupId::DEFAULT {
-            contact.commit_delay.enable(log.clone());
+            contact.defer_commits(log.clone());
         }
         let options = Arc::new(parts.options);
         let leadership: LeadershipCell = Arc::default();
@@ -324,6 +324,9 @@ impl Group {
         self.stats.proof();
         // A proof by lease may not wait at all, so a loop of them would otherwise never yield its worker.
         tokio::task::consume_budget().await;
+        if self.is_proven_by_lease(leadership) {
+            return Ok(());
+        }
         let proof = Box::pin(async {
             let linearizer = self.linearizer().await?;
             let term = *linearizer.read_log_id().committed_leader_id();
@@ -336,18 +339,29 @@ impl Group {
         leadership.wait(deadline, proof).await?.map(|_| ())
     }
 
-    /// Returns the term and the commit index at a moment when this replica leads.
-    ///
+    /// The usual case of a proof, which needs neither a wait nor a large future.
+    fn is_proven_by_lease(&self, leadership: &Leadership) -> bool {
+        self.leased_linearizer(self.lease()).is_some_and(|linearizer| {
+            *linearizer.read_log_id().committed_leader_id() == proposal::committed(leadership.leader_id)
+                && matches!(linearizer.await_ready(&self.raft).now_or_never(), Some(Ok(_)))
+        })
+    }
+
     /// The Raft task publishes its lease and commit index before it votes, transfers the leadership or applies an entry.
     /// While that lease is valid, this needs no other task.
-    async fn linearizer(&self) -> Result<Linearizer<TypeConfig>, Error> {
-        let lease = self.lease();
+    fn leased_linearizer(&self, lease: Duration) -> Option<Linearizer<TypeConfig>> {
+        if lease.is_zero() || self.closed.is_cancelled() {
+            return None;
+        }
         // Without a valid lease, openraft queues this request for its task, where the options make it a no-op.
         let by_lease = LinearizerOption::new(Some(lease), false).with_wait_timeout(Duration::ZERO);
-        if !lease.is_zero()
-            && !self.closed.is_cancelled()
-            && let Some(Ok(linearizer)) = self.raft.get_local_read_linearizer(by_lease).now_or_never()
-        {
+        self.raft.get_local_read_linearizer(by_lease).now_or_never()?.ok()
+    }
+
+    /// Returns the term and the commit index at a moment when this replica leads.
+    async fn linearizer(&self) -> Result<Linearizer<TypeConfig>, Error> {
+        let lease = self.lease();
+        if let Some(linearizer) = self.leased_linearizer(lease) {
             return Ok(linearizer);
         }
         let (raft, closed) = (self.raft.clone(), self.closed.clone());

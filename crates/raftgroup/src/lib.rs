@@ -29,7 +29,6 @@ mod arrival;
 mod catalog;
 mod chunk_order;
 mod cold;
-mod commit_delay;
 mod compared;
 mod contact;
 mod duties;

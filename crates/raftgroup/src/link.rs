@@ -14,7 +14,7 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 
 use crate::contact::{Contact, WITHDRAWAL_POLL};
 use crate::network::{AppendResponses, Link, RpcFuture, Sending};
@@ -56,7 +56,7 @@ impl AnyLink {
             Err(AppendError::Conflict { .. }) => Err(reverted()),
             response => {
                 self.contact.record_response(self.target);
-                self.contact.round_trips.lock().record(NodeId(self.target), sent, Instant::now());
+                self.contact.record_round_trip(NodeId(self.target), sent);
                 Ok(response)
             }
         }
@@ -102,11 +102,10 @@ impl RaftNetworkV2<TypeConfig> for AnyLink {
         if self.for_heartbeats {
             return stream_append_sequential(self, input, option);
         }
-        let (acknowledge, acknowledged) = watch::channel(0);
-        let start = (input, Arc::clone(&self.contact), None, acknowledged);
-        let input = stream::unfold(start, |(mut input, contact, sent, mut acknowledged)| async move {
+        let start = (input, Arc::clone(&self.contact), None);
+        let input = stream::unfold(start, |(mut input, contact, sent)| async move {
             if let Some(sent) = sent {
-                contact.commit_delay.after(sent, &mut acknowledged).await;
+                contact.pause_after(sent).await;
             }
             let request = input.next().await?;
             let sent = request.entries.last().map(|entry| entry.log_id.index);
@@ -114,7 +113,7 @@ impl RaftNetworkV2<TypeConfig> for AnyLink {
             while contact.is_withdrawn() {
                 tokio::time::sleep(WITHDRAWAL_POLL).await;
             }
-            Some((request, (input, contact, sent, acknowledged)))
+            Some((request, (input, contact, sent)))
         });
         let (target, contact, left_behind) = (self.target, Arc::clone(&self.contact), Arc::clone(&self.left_behind));
         let responses = self.link.stream_append(Box::pin(input.fuse()), option);
@@ -122,10 +121,6 @@ impl RaftNetworkV2<TypeConfig> for AnyLink {
             let responses = responses.await?.map(move |response| match response {
                 Ok(Err(AppendError::Conflict { log_id: at, .. })) if contact.has_acknowledged(target, at) => {
                     Err(reverted())
-                }
-                Ok(Ok(Some(matched))) => {
-                    acknowledge.send_replace(matched.index);
-                    Ok(Ok(Some(matched)))
                 }
                 response => response,
             });

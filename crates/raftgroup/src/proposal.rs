@@ -128,6 +128,7 @@ pub(crate) async fn propose_command(
             "the leadership of the group ended while a command was being replicated",
         )),
     };
+    group.contact.announce_commit();
     match outcome {
         ProposalOutcome::Applied(index, reply) => Ok((index, reply)),
         ProposalOutcome::Refused(error) | ProposalOutcome::Unknown(error) => Err(error),

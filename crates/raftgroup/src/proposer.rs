@@ -196,7 +196,10 @@ impl Pipeline {
                 requested.extend(overtaken.drain(..).map(|batch| self.request_timestamps(batch)));
             }
             let lingers = match overtaken.is_empty() {
-                true => self.begin_entries(&mut incoming, &mut queue, &mut requested, proposed.len()).await,
+                true => {
+                    let lingers = self.begin_entries(&mut incoming, &mut queue, &mut requested, proposed.len()).await;
+                    lingers.into_iter().chain(queue.riders_due()).min()
+                }
                 false => None,
             };
             if let Some(until) = lingers.filter(|until| *until != timer.deadline()) {
@@ -208,7 +211,7 @@ impl Pipeline {
                     let took = batch.began.elapsed();
                     self.linger.entry_finished(took);
                     self.pace.entry_finished(took.saturating_sub(batch.waited));
-                    let round_trip = self.parts.contact.round_trips.lock().to_quorum();
+                    let round_trip = *self.parts.contact.round_trip.lock();
                     self.window.entry_finished(queue.in_flight_cost, took.saturating_sub(batch.waited), round_trip);
                     queue.entry_ended(batch.size);
                     self.finish(batch, outcome);
@@ -257,9 +260,10 @@ impl Pipeline {
         // The caller prefers other events, and a heartbeat must not stay in the channel meanwhile.
         receive(queue);
         let now = tokio::time::Instant::now();
+        queue.release_riders(now);
         queue.window = self.parts.sharing.is_shared(now.into_std()).then_some(self.window.cost(queue.waiting_cost));
         self.linger.observe(queue.unfinished(), now);
-        let round_trip = self.parts.contact.round_trips.lock().to_quorum();
+        let round_trip = *self.parts.contact.round_trip.lock();
         loop {
             let (entries, options) = (requested.len() + proposed, &self.parts.options);
             let due = self.pace.due(round_trip).filter(|_| queue.may_begin_paced(requested.len(), entries, options));
@@ -275,7 +279,7 @@ impl Pipeline {
                 tokio::task::yield_now().await;
                 receive(queue);
             }
-            match self.gather(queue) {
+            match self.gather(queue, now) {
                 Some(batch) if batch.demand.count == 0 => {
                     requested.push_front(std::future::ready((batch, Ok(Issued::consecutive(self.last_ts)))).boxed());
                 }
@@ -288,8 +292,10 @@ impl Pipeline {
     }
 
     /// Takes up to one entry's worth of queued writes and registers them.
-    fn gather(&self, queue: &mut Queue) -> Option<Batch> {
-        let writes = queue.entry(&self.parts.options);
+    fn gather(&self, queue: &mut Queue, now: tokio::time::Instant) -> Option<Batch> {
+        let mut writes = queue.entry(&self.parts.options);
+        let counted = writes.len();
+        queue.add_riders(&mut writes, &self.parts.options, now);
         let Some(leadership) = self.parts.leadership.load_full() else {
             let error = Error::definite(Reason::NotLeader, "this replica does not lead the group; nothing happened");
             for write in writes {
@@ -305,7 +311,7 @@ impl Pipeline {
         let ticket = leadership.pending.register(early);
         Some(Batch {
             leadership,
-            size: queue.entry_began(&writes),
+            size: queue.entry_began(&writes[..counted]),
             writes,
             demand,
             ticket,

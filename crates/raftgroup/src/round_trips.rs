@@ -1,47 +1,51 @@
-//! Measures the network's part of a commit, from heartbeats.
+//! Measures the network's part of a commit, from the heartbeats of all leaders on a node.
 //!
-//! Load delays some responses and distance delays all, so only each replica's fastest recent response counts.
+//! Load delays some responses and distance delays all, so only each peer's fastest recent response counts.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use drover_keys::NodeId;
 
 /// How long a response counts.
 const WINDOW: Duration = Duration::from_secs(2);
+/// Busy groups need no heartbeats, but a peer gets one this often to be measured.
+const SPACING: Duration = Duration::from_millis(200);
 
 struct Response {
-    from: NodeId,
     took: Duration,
     at: Instant,
 }
 
-/// Recent responses to a leader's heartbeats.
+/// Each peer's recent responses, oldest and fastest first.
 #[derive(Default)]
-pub(crate) struct RoundTrips {
-    responses: Vec<Response>,
-    to_quorum: Duration,
-}
+pub(crate) struct RoundTrips(BTreeMap<NodeId, Vec<Response>>);
 
 impl RoundTrips {
     pub fn record(&mut self, from: NodeId, sent: Instant, now: Instant) {
-        let took = now - sent;
+        let (responses, took) = (self.0.entry(from).or_default(), now - sent);
         // An earlier, slower response can never be the fastest again.
-        self.responses.retain(|earlier| earlier.from != from || earlier.took < took);
-        self.responses.push(Response { from, took, at: now });
+        responses.retain(|earlier| earlier.took < took && now - earlier.at < WINDOW);
+        responses.push(Response { took, at: now });
     }
 
-    /// Finds the round trip to the nearest replicas that form a quorum with the leader.
-    pub fn update(&mut self, now: Instant, is_quorum: impl Fn(&[NodeId]) -> bool) {
-        self.responses.retain(|response| now - response.at < WINDOW);
-        self.responses.sort_by_key(|response| response.took);
-        let nearest: Vec<_> = self.responses.iter().map(|response| response.from).collect();
-        let needed = (0..=nearest.len()).find(|count| is_quorum(&nearest[..*count])).unwrap_or(0);
-        self.to_quorum = self.responses[..needed].last().map_or(Duration::ZERO, |response| response.took);
+    pub fn is_fresh(&self, node: NodeId, now: Instant) -> bool {
+        self.0.get(&node).and_then(|responses| responses.last()).is_some_and(|last| now - last.at < SPACING)
     }
 
-    /// The result of the last update. Zero for a sole voter, or without a quorum.
-    pub fn to_quorum(&self) -> Duration {
-        self.to_quorum
+    /// The round trip to the nearest `followers` that form a quorum with the leader, or zero if none do.
+    pub fn to_quorum(
+        &self,
+        followers: impl Iterator<Item = NodeId>,
+        now: Instant,
+        is_quorum: impl Fn(&[NodeId]) -> bool,
+    ) -> Duration {
+        let fastest = |node| Some((self.0.get(&node)?.iter().find(|response| now - response.at < WINDOW)?.took, node));
+        let mut nearest = Vec::from_iter(followers.filter_map(fastest));
+        nearest.sort_unstable();
+        let (took, nodes): (Vec<_>, Vec<_>) = nearest.into_iter().unzip();
+        let needed = (0..=nodes.len()).find(|count| is_quorum(&nodes[..*count])).unwrap_or(0);
+        took[..needed].last().copied().unwrap_or_default()
     }
 }
 
@@ -52,13 +56,14 @@ mod tests {
     #[test]
     fn the_fastest_recent_responses_of_a_quorum_count() {
         let (mut trips, start, ms) = (RoundTrips::default(), Instant::now(), Duration::from_millis);
-        for (from, sent, took) in [(2, 0, 1), (3, 0, 90), (2, 100, 30), (3, 200, 70), (3, 300, 200)] {
+        for (from, sent, took) in [(2, 0, 1), (3, 0, 90), (2, 100, 30), (3, 200, 70), (3, 300, 200), (4, 0, 2)] {
             trips.record(NodeId(from), start + ms(sent), start + ms(sent + took));
         }
         // The time, the followers that a quorum needs, the expected round trip.
         for row @ (now, needed, expected) in [(500, 0, 0), (500, 1, 1), (500, 2, 70), (2_200, 1, 70), (2_200, 2, 0)] {
-            trips.update(start + ms(now), |nodes| (2..=3).filter(|id| nodes.contains(&NodeId(*id))).count() >= needed);
-            assert_eq!(trips.to_quorum(), ms(expected), "{row:?}");
+            let found = trips.to_quorum((2..=3).map(NodeId), start + ms(now), |nodes| nodes.len() >= needed);
+            assert_eq!(found, ms(expected), "{row:?}");
         }
+        assert_eq!([2, 3, 5].map(|node| trips.is_fresh(NodeId(node), start + ms(500))), [false, true, false]);
     }
 }

@@ -3,12 +3,17 @@
 //! Writes wait in one of three lanes, each with its own capacity. Steps that keep or release locks overtake new work,
 //! so that overload neither aborts prepared transactions nor prolongs their locks. Within a lane, tenants
 //! [take turns](crate::fair).
+//!
+//! The step that marks a transaction as finished releases no lock, so it is a *rider*: in a busy group, it waits
+//! briefly to join the next entry. Riders do not count as concurrent writes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
 
 use drover_kv::node::{Error, Outcome, TxnWrite, WriteKind, WriteOp};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::time::Instant;
 
 use crate::fair::{FairQueue, Tenant};
 use crate::options::GroupOptions;
@@ -19,6 +24,7 @@ pub const CANCELLED: u8 = 2;
 
 /// Multiplies the limits for paced entries. By default, that covers a round trip to the oracle and one to a quorum.
 const PACED_LIMITS: usize = 4;
+const MAX_RIDER_WAIT: Duration = Duration::from_millis(500);
 /// Writing a key takes about as long as writing this many bytes of a value.
 const KEY_COST: usize = 512;
 /// The assumed number of keys in a range delete.
@@ -76,6 +82,10 @@ pub struct Queued {
     pub _permit: OwnedSemaphorePermit,
 }
 
+fn is_rider(write: &Queued) -> bool {
+    matches!(&write.op.kind, WriteKind::Txn(step) if matches!(**step, TxnWrite::Finish(_)))
+}
+
 /// Writes that are not part of an entry yet.
 #[derive(Default)]
 pub struct Queue {
@@ -83,6 +93,9 @@ pub struct Queue {
     pub arrived: Vec<Queued>,
     /// One queue per lane.
     waiting: [FairQueue<Queued>; 3],
+    riders: Vec<Queued>,
+    /// Until when riders wait for another write.
+    busy_until: Option<Instant>,
     /// The bytes in `waiting`.
     bytes: usize,
     /// The number of operations in the entries in flight.
@@ -95,10 +108,43 @@ pub struct Queue {
 
 impl Queue {
     pub fn enqueue_arrived(&mut self) {
-        for write in self.arrived.drain(..) {
-            self.bytes += write.bytes;
-            self.waiting_cost += write.cost;
-            self.waiting[Lane::of(&write.op.kind) as usize].push(write.tenant, write.cost, write);
+        let mut arrived = std::mem::take(&mut self.arrived);
+        for write in arrived.drain(..) {
+            if is_rider(&write) { self.riders.push(write) } else { self.enqueue(write) }
+        }
+        self.arrived = arrived;
+    }
+
+    fn enqueue(&mut self, write: Queued) {
+        self.bytes += write.bytes;
+        self.waiting_cost += write.cost;
+        self.waiting[Lane::of(&write.op.kind) as usize].push(write.tenant, write.cost, write);
+    }
+
+    /// When the riders stop waiting, if there are any.
+    pub fn riders_due(&self) -> Option<Instant> {
+        self.busy_until.filter(|_| !self.riders.is_empty())
+    }
+
+    /// Makes the riders ordinary writes, unless the group is still busy.
+    pub fn release_riders(&mut self, now: Instant) {
+        if self.busy_until.is_none_or(|until| now >= until) {
+            std::mem::take(&mut self.riders).into_iter().for_each(|rider| self.enqueue(rider));
+        }
+    }
+
+    /// Adds the riders that fit to an entry. If it has other writes, the group is busy for half a heartbeat interval.
+    pub fn add_riders(&mut self, writes: &mut Vec<Queued>, options: &GroupOptions, now: Instant) {
+        if !writes.iter().all(is_rider) {
+            self.busy_until = Some(now + Duration::from_millis(options.heartbeat_ms / 2).min(MAX_RIDER_WAIT));
+        }
+        let mut bytes: usize = writes.iter().map(|write| write.bytes).sum();
+        while writes.len() < options.max_entry_ops
+            && bytes < options.max_entry_bytes as usize
+            && let Some(rider) = self.riders.pop()
+        {
+            bytes += rider.bytes;
+            writes.push(rider);
         }
     }
 
@@ -178,6 +224,7 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use drover_keys::CatalogVersion;
+    use drover_kv::{TxnFinish, TxnId, TxnRef};
     use tokio::sync::Semaphore;
 
     use super::*;
@@ -224,6 +271,37 @@ mod tests {
         let few_bytes = GroupOptions { max_entry_bytes: 12, ..options };
         assert!(queue(2, 9).may_begin(0, 1, &few_bytes), "two payloads of six bytes fill an entry");
         assert!(!queue(1, 9).may_begin(0, 1, &few_bytes));
+    }
+
+    #[test]
+    fn a_finish_waits_for_the_next_entry_only_in_a_busy_group() {
+        let (options, now, wait) = (GroupOptions::default(), Instant::now(), Duration::from_millis(50));
+        let (mut waiting, put) = (Queue::default(), || queue(1, 0).entry(&options));
+        let finish = || {
+            let (mut writes, txn) = (put(), TxnRef { id: TxnId([1; 16]), attempt: Default::default() });
+            writes[0].op.kind = WriteKind::Txn(Box::new(TxnWrite::Finish(TxnFinish { txn, primary: "k".into() })));
+            writes
+        };
+        // What arrives and when, the size of the entry that begins then, and when the riders are due afterwards.
+        let table = [
+            (finish(), now, 1, None),
+            (finish(), now, 1, None),
+            (put(), now, 1, None),
+            (finish(), now, 0, Some(now + wait)),
+            (put(), now, 2, None),
+            (finish(), now, 0, Some(now + wait)),
+            (Vec::new(), now + wait, 1, None),
+        ];
+        for (row, (arrived, now, size, due)) in table.into_iter().enumerate() {
+            waiting.arrived = arrived;
+            waiting.enqueue_arrived();
+            waiting.release_riders(now);
+            let mut entry = waiting.entry(&options);
+            if !entry.is_empty() {
+                waiting.add_riders(&mut entry, &options, now);
+            }
+            assert_eq!((entry.len(), waiting.riders_due()), (size, due), "row {row}");
+        }
     }
 
     #[test]

@@ -113,7 +113,7 @@ fn decode_owned_entry(message: pb::RaftEntry) -> Result<Entry, CodecError> {
 pub(crate) fn decode_append(request: v1::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, MessageError> {
     let vote = leader_vote(request.vote.as_ref())?;
     let prev_log_id = request.prev_log_id.as_ref().map(decode_log_id);
-    let entries: Vec<_> = request.entries.into_iter().map(decode_owned_entry).collect::<Result<_, _>>()?;
+    let entries = drover_wire::node::try_map(request.entries, decode_owned_entry)?;
     let mut before = prev_log_id;
     for entry in &entries {
         let id = entry.log_id;

@@ -16,6 +16,9 @@ use crate::options::Tuning;
 use crate::service::Held;
 use crate::stats::PeerStats;
 
+/// The most messages for which a frame reserves space in advance.
+const MAX_RESERVED_MESSAGES: usize = 256;
+
 /// The link is gone; the message was not sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Closed;
@@ -147,7 +150,7 @@ impl Stream for Frames {
             return Poll::Pending;
         }
         self.yielded = false;
-        let mut messages = Vec::new();
+        let mut messages = Vec::with_capacity(self.queue.len().min(MAX_RESERVED_MESSAGES));
         let mut bytes = 0;
         while bytes < self.frame_bytes || messages.is_empty() {
             match self.poll_next_message(cx) {

@@ -81,6 +81,15 @@ pub mod node {
     pub use crate::request::{CommitRequest, Request, ScanPageRequest, checked_put};
     pub use crate::response::{compare_and_set_response, delete_response, put_response, settle_response};
     pub use crate::txn::{decode_txn_update, encode_txn_update};
+
+    /// Converts decoded messages. `collect` would reuse their larger allocation, and then copy it to shrink it.
+    pub fn try_map<M, T, E>(messages: Vec<M>, convert: impl Fn(M) -> Result<T, E>) -> Result<Vec<T>, E> {
+        let mut converted = Vec::with_capacity(messages.len());
+        for message in messages {
+            converted.push(convert(message)?);
+        }
+        Ok(converted)
+    }
 }
 
 /// The largest message that a client sends or receives, and that a server decodes. The configured request limits are

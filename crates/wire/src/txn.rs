@@ -88,7 +88,7 @@ fn decode_mutations(mutations: Vec<pb::TxnMutation>) -> Result<Vec<Mutation>, Wi
         };
         Ok(Mutation { key, update })
     };
-    nonempty(mutations.into_iter().map(decode).collect::<Result<_, WireError>>()?, "mutations")
+    nonempty(crate::node::try_map(mutations, decode)?, "mutations")
 }
 
 /// Encodes an update as the fields `put_value` and `ttl_ms`.

@@ -42,7 +42,8 @@ pub(super) fn run(
     write: &TimedWrite,
 ) -> Result<(Outcome, StateDelta), Stop> {
     let (observed, now) = (write.op.observed_version, write.commit_ts);
-    let mut work = Work { batch, holders, state, now, kept_until: Timestamp::ZERO, delta: StateDelta::default() };
+    let (kept_until, fingerprint, delta) = Default::default();
+    let mut work = Work { batch, holders, state, now, kept_until, fingerprint, delta };
     let footprint = Footprint::check(state, step)?;
     if let Some(recorded) = work.recorded(step, &footprint)? {
         return Ok((recorded, work.delta));
@@ -106,6 +107,8 @@ struct Work<'a, 's> {
     now: Timestamp,
     /// The [`TxnRows::kept_until`] of the step's record. Reading the record sets it, and writing the record stores it.
     kept_until: Timestamp,
+    /// The fingerprint of a one-phase commit. Reading its record sets it.
+    fingerprint: u64,
     delta: StateDelta,
     holders: &'a mut Arc<LockHolders>,
 }
@@ -116,9 +119,9 @@ impl Work<'_, '_> {
         let shard = footprint.shard();
         let committed = match step {
             TxnWrite::Commit(commit) => {
-                let fingerprint = txn_fingerprint(commit.start_ts, &commit.mutations);
+                self.fingerprint = txn_fingerprint(commit.start_ts, &commit.mutations);
                 let record = self.record(shard, step.first_key(), commit.txn.id)?;
-                gate::outcome(record.as_ref(), commit.txn.attempt, Some(fingerprint))?
+                gate::outcome(record.as_ref(), commit.txn.attempt, Some(self.fingerprint))?
             }
             TxnWrite::Prepare(prepare) => {
                 let (id, attempt) = (prepare.txn.id, prepare.txn.attempt);
@@ -164,7 +167,7 @@ impl Work<'_, '_> {
             floor::check(self.state, std::slice::from_ref(*owned), newest, self.now)?;
         }
         let mut superseded = Vec::new();
-        let fingerprint = txn_fingerprint(*start_ts, mutations);
+        let fingerprint = self.fingerprint;
         let requester = Requester { txn: *txn, fingerprint, supersedes: true };
         for (mutation, owned) in mutations.iter().zip(&footprint.keys) {
             let lock = self.lock(owned.shard, &mutation.key)?;

@@ -5,6 +5,7 @@ use drover_keys::{CatalogVersion, Interval, JobEpoch, JobId, RouteId, ShardId};
 use drover_kv::node::{WriteKind, WriteOp};
 use drover_kv::{Error, KeyspaceStep, Reason, TxnId};
 use drover_rafttypes::CommandBytes;
+use drover_wire::node::try_map;
 use drover_wire::node::{decode_operation, encode_operation};
 use drover_wire::proto::storage::v1 as pb;
 use drover_wire::{
@@ -185,7 +186,7 @@ impl Command {
                 if unknown {
                     return Err(ApplyError::UnknownEntry { index });
                 }
-                Command::Write(batch.operations.into_iter().map(decode_write).collect::<Result<_, _>>().map_err(bad)?)
+                Command::Write(try_map(batch.operations, decode_write).map_err(bad)?)
             }
             Body::GrantRange(grant) => {
                 Command::GrantRange(grant.grants.into_iter().map(decode_grant).collect::<Result<_, _>>().map_err(bad)?)

@@ -63,6 +63,11 @@ impl LockKeys {
         self.complete_from = if count == Some(self.held) { self.complete_from.min(sequence) } else { NEVER };
     }
 
+    /// Whether `key` certainly has no lock in `snapshot`.
+    pub fn lacks(&self, key: &[u8], snapshot: Sequence) -> bool {
+        snapshot >= self.complete_from && self.keys.get(key).is_none_or(|released| *released <= snapshot)
+    }
+
     /// The keys in `range` that may have a lock in `snapshot`, in order. `None` if only a scan can tell.
     pub fn list(&self, range: &PhysicalRange, snapshot: Sequence) -> Option<Vec<Bytes>> {
         let bounds = (Included(&range.lower[..]), range.upper.as_deref().map_or(Unbounded, Excluded));

@@ -106,6 +106,10 @@ impl Derived {
         self.locks.list(range, snapshot)
     }
 
+    pub fn lacks_lock(&self, key: &[u8], snapshot: Sequence) -> bool {
+        self.locks.lacks(key, snapshot)
+    }
+
     /// Records a range deletion.
     pub fn deleted(&mut self, range: &PhysicalRange, sequence: Sequence) {
         self.recent.remove(range, sequence);

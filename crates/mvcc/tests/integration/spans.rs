@@ -117,6 +117,25 @@ fn scattered_expiries_are_collected_many_at_a_time() {
     assert_eq!([1, 19, 20, 21, 90].map(|safe_point| sweep(store, safe_point)), [0, 0, 10, 0, 70]);
 }
 
+#[test]
+fn a_flush_waits_only_while_it_would_write_and_free_little() {
+    let Fixture { store, env, .. } = &Fixture::new();
+    let value = Stored::Put { value: vec![7; 10_000].into(), expire_at: Some(ts(9)) };
+    sweep(store, 1);
+    fill(store, 0..10, 2, &value);
+    assert!(!store.can_defer_flush(ts(1)), "it is off by default");
+    env.defer_small_flushes();
+    assert!(store.can_defer_flush(ts(9)));
+    fill(store, 10..200, 2, &value);
+    assert!(!store.can_defer_flush(ts(1)));
+    store.flush().unwrap();
+    assert_eq!([1, 9].map(|safe_point| store.can_defer_flush(ts(safe_point))), [true, false]);
+    let mut batch = store.batch();
+    batch.delete_range(SHARD, &names(0, 1));
+    batch.commit().unwrap();
+    assert!(!store.can_defer_flush(ts(1)));
+}
+
 /// Closes the store, lets `access` use its database as release 0.5 would, and opens it again.
 fn as_older_release(fixture: Fixture, access: impl FnOnce(&rocksdb::DB)) -> Fixture {
     let Fixture { store, env, root } = fixture;

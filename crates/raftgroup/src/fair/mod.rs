@@ -23,6 +23,7 @@ pub(crate) use turns::Turns;
 pub(crate) use window::Window;
 
 use crate::GroupOptions;
+use crate::round_trips::RoundTrips;
 
 /// A waiting keyspace gets this many turns for each one of background work.
 const CLIENT_WEIGHT: usize = 4;
@@ -35,6 +36,7 @@ pub struct Sharing {
     pub(crate) disk_reads: Turns,
     pub(crate) validations: Turns,
     pub(crate) frequent_heartbeats: Semaphore,
+    pub(crate) round_trips: Mutex<RoundTrips>,
     /// The keyspace of the last applied write, and when it took over from another one.
     writer: Mutex<(Option<Tenant>, Option<Instant>)>,
 }
@@ -48,6 +50,7 @@ impl Sharing {
             disk_reads: Turns::new(crate::cold::TURNS.available_permits()),
             validations: Turns::new(options.validating.available_permits()),
             frequent_heartbeats: Semaphore::new(crate::contact::FREQUENT_LEADERS),
+            round_trips: Mutex::default(),
             writer: Mutex::default(),
         }
     }

@@ -11,6 +11,7 @@ mod leases;
 mod load;
 mod long_links;
 mod members;
+mod messages;
 mod proven;
 mod reads_and_writes;
 mod sleep;

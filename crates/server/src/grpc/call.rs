@@ -1,6 +1,7 @@
 //! Serves one call: checks its cluster, applies its deadline, authorizes it, and routes it to a service.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use drover_front::trace::{self, Command, NATIVE, RequestResult};
 use drover_kv::Reason;
@@ -50,12 +51,9 @@ async fn within_deadline(
     let mut head = tonic::Request::new(());
     *head.metadata_mut() = MetadataMap::from_headers(std::mem::take(request.headers_mut()));
     check_cluster_header(connection.server.cluster, head.metadata())?;
-    let backstop = grpc_timeout(head.metadata()).map(grpc::stagger).map(|(service, backstop)| {
-        head.set_timeout(service);
-        backstop
-    });
+    let (timeout, backstop) = grpc_timeout(head.metadata()).map(grpc::stagger).unzip();
     *request.headers_mut() = head.into_parts().0.into_headers();
-    let routed = std::pin::pin!(route(connection, request, slot));
+    let routed = std::pin::pin!(route(connection, request, timeout, slot));
     match backstop {
         Some(backstop) => tokio::time::timeout(backstop, routed).await.map_err(|_| deadline_passed())?,
         None => routed.await,
@@ -65,6 +63,7 @@ async fn within_deadline(
 async fn route(
     connection: &Arc<Connection>,
     request: Request<RequestBody>,
+    timeout: Option<Duration>,
     slot: &Slot,
 ) -> Result<Response<Outbound>, Status> {
     let (mut head, body) = request.into_parts();
@@ -72,40 +71,42 @@ async fn route(
     let body = match body {
         RequestBody::Client(body) => body,
         RequestBody::Internal(body) => {
-            let response = generated(connection, Request::from_parts(head, Body::new(body))).await;
+            let response = generated(connection, Request::from_parts(head, Body::new(body)), timeout).await;
             return Ok(response.map(outbound::uncharged));
         }
     };
     let turn = Arc::default();
     let messages = Messages::new(connection, body, &admitted, &turn);
     if let Some(session) = &admitted.session {
-        let direct = |headers, messages| DirectCall {
-            connection,
-            session,
-            timeout: grpc_timeout(&MetadataMap::from_headers(headers)),
-            messages,
-        };
+        let direct = |messages| DirectCall { connection, session, timeout, messages };
         match head.uri.path() {
-            "/drover.v1.Kv/Session" => return Ok(direct(head.headers, messages).multiplex()),
-            "/drover.v1.Watch/Watch" => return direct(head.headers, messages).watch(),
-            "/drover.v1.Watch/WatchOne" => return Box::pin(direct(head.headers, messages).watch_one()).await,
+            "/drover.v1.Kv/Session" => return Ok(direct(messages).multiplex()),
+            "/drover.v1.Watch/Watch" => return direct(messages).watch(),
+            "/drover.v1.Watch/WatchOne" => return Box::pin(direct(messages).watch_one()).await,
             "/drover.v1.Kv/Get" => {
-                return Box::pin(direct(head.headers, messages).unary::<GetRequest, _>(kv::get)).await;
+                return Box::pin(direct(messages).unary::<GetRequest, _>(kv::get)).await;
             }
             "/drover.v1.Kv/Put" => {
-                return Box::pin(direct(head.headers, messages).unary::<PutRequest, _>(kv::put)).await;
+                return Box::pin(direct(messages).unary::<PutRequest, _>(kv::put)).await;
             }
             _ => {}
         }
     }
     let call = Call::new(admitted.session.clone());
     head.extensions.insert(Arc::clone(&call));
-    let response = generated(connection, Request::from_parts(head, messages.into_body(Arc::clone(&call)))).await;
+    let request = Request::from_parts(head, messages.into_body(Arc::clone(&call)));
+    let response = generated(connection, request, timeout).await;
     Ok(response.map(|body| outbound::charged(connection, admitted.until_revoked(body), call.response.lock().take())))
 }
 
-/// Calls one of tonic's generated services.
-async fn generated(connection: &Connection, request: Request<Body>) -> Response<Body> {
+/// Calls one of tonic's generated services, which read their `timeout` from the headers.
+async fn generated(connection: &Connection, mut request: Request<Body>, timeout: Option<Duration>) -> Response<Body> {
+    if let Some(timeout) = timeout {
+        let mut head = tonic::Request::new(());
+        *head.metadata_mut() = MetadataMap::from_headers(std::mem::take(request.headers_mut()));
+        head.set_timeout(timeout);
+        *request.headers_mut() = head.into_parts().0.into_headers();
+    }
     let Ok(response) = connection.server.routes.clone().oneshot(request).await;
     unread::rewrite_response(response)
 }

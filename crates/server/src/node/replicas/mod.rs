@@ -152,6 +152,9 @@ impl Replicas {
             max_open_files: u32::try_from(storage.max_open_files).unwrap_or(u32::MAX),
             in_step: parts.stores_in_step,
         })?;
+        if !config.has_flush_interval() {
+            env.defer_small_flushes();
+        }
         DueRecords::raise_budget(usize::try_from(storage.block_cache_bytes.0 / 4).unwrap_or(usize::MAX));
         let version = parts.sole_founder.then(super::build_version).transpose().map_err(NodeError::Failed)?;
         let joins = config.bootstrap.groups.is_empty();
