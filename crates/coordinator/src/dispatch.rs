@@ -214,6 +214,8 @@ impl Dispatcher {
                     Error::definite(Reason::UnknownGroup, format!("there is no group {group}; nothing happened"));
                 return Err(CallError::Misrouted(preserve_unknown(attempts.unknown, error)));
             }
+            // Check the deadline before sending. An attempt that cannot be answered in time would turn a definite
+            // timeout into an unknown outcome.
             let now = Instant::now();
             if now >= deadline {
                 return Err(CallError::Failed(self.explain(group, attempts.timed_out())));
@@ -253,6 +255,8 @@ impl Dispatcher {
             if let Some(suspicion) = suspicion.filter(is_likely) {
                 self.leaders.suspect(group, target, suspicion, now);
             }
+            // `attempts` outlives this call, so an unknown outcome is remembered when the caller routes the operation
+            // to another group. A refusal there does not prove that this attempt had no effect.
             let next = decide(repeat, attempts.unknown, failure.clone());
             tracing::trace!(%group, %target, ?failure, ?next, "attempt failed");
             attempts.last = Some(failure);
@@ -342,6 +346,8 @@ impl Dispatcher {
         // The pool fills in the remaining timeout when it sends the request.
         match self.peers.group_call_on(target, encode_group_request(call), overflows, deadline.into()).await {
             Ok(mut response) => {
+                // Apply the attached routes before decoding the result, which may be a routing error. The caller's
+                // retry then already has the newer map.
                 for delta in take_newer_routes(&mut response) {
                     // After a gap, the cache's regular feed delivers the missing routes.
                     if self.routes.advance(&Arc::new(delta)).is_err() {

@@ -95,11 +95,15 @@ impl Coordinator {
         attempts: &mut Attempts,
         deadline: Instant,
     ) -> Result<Outcome, Error> {
+        // Resend after a lost response only if apply can detect the duplicate. Otherwise the second copy could
+        // overwrite another client's later write.
         let is_recognised = idempotency.is_some() || matches!(kind, WriteKind::Txn(_));
         let repeat = if is_recognised { Repeat::Recognised } else { Repeat::Never };
         let (mut backoff, mut park_state) = (Backoff::default(), ParkState::default());
         let (parks, mut wake_reason) = (new_write_bytes(&kind), WakeReason::RoutesChanged);
         loop {
+            // Translate the key, choose the group and take the version from one map. A newer version on a key from an
+            // older map would pass the group's check for stale routes.
             let routes = self.routes().current();
             let version = routes.version();
             let target = match (self.target(&routes, sender, scope, &kind, idempotency.as_ref(), deadline).await, parks)
@@ -118,6 +122,8 @@ impl Coordinator {
             };
             let key = target.mapping.route_key(&target.key);
             let (route, interest) = (routes.route_of(&key), || Interest::new([&key[..]], &routes));
+            // If the map shows a fence, park without asking the source. After a wakeup that no route change caused,
+            // send the write anyway: the source may have lifted a fence that the map still shows.
             if let Some(bytes) = parks.filter(|_| is_fenced(route) && wake_reason == WakeReason::RoutesChanged) {
                 attempts.note_parked();
                 wake_reason = self.park(interest(), bytes, &mut park_state, attempts, deadline).await?;
@@ -131,6 +137,8 @@ impl Coordinator {
             });
             match (self.dispatcher().send_routed(route.group, op, repeat, attempts, deadline).await, parks) {
                 (Ok(GroupReply::Written(outcome)), _) => {
+                    // Record the timestamp before responding, so that a read at it needs no call to the oracle to
+                    // validate it.
                     if let Outcome::Written { commit_ts }
                     | Outcome::Atomic { commit_ts: Some(commit_ts), .. }
                     | Outcome::RangeDeleted { commit_ts, .. } = &outcome

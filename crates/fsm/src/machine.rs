@@ -103,6 +103,8 @@ impl FsmStateMachine {
         let kept = store.kept();
         let (Current { state, catalog, applied, .. }, holders) = (&current, Arc::clone(&shared.cell.holders.lock().0));
         let mut prepared = apply_keeping(store, state, catalog, applied, &pending.entries, &pending.kept, holders)?;
+        // Ingest before the batch records the entry as applied. A crash in between replays the entry, which is
+        // harmless. In the other order, a crash could leave an applied entry without its rows.
         if let Some((table, interval)) = prepared.table.take() {
             shared.ingest(&table, &interval)?;
         }
@@ -115,6 +117,8 @@ impl FsmStateMachine {
             drover_seams::blocking::here(|| store.wait_until_writable())?;
         }
         let committed = shared.cell.commit_batch(prepared)?;
+        // Publish the new state before changing the rules of garbage collection. A read rechecks the published safe
+        // point to detect that its rows may have been collected.
         if committed.state.owned != current.state.owned
             || !pinned(&committed.state).eq(pinned(&current.state))
             || store.kept() != kept
@@ -124,6 +128,7 @@ impl FsmStateMachine {
         if pending.entries.iter().any(DecodedEntry::frees_records) {
             shared.cell.due.rescan();
         }
+        // Start digests before the next batch is applied, so that every replica hashes the state at the same index.
         for entry in &pending.entries {
             match entry.admitted() {
                 Some(Command::TakeDigest { .. }) => shared.take_digest(entry.log_id.index, shared.cell.view()),
@@ -132,6 +137,8 @@ impl FsmStateMachine {
                 _ => {}
             }
         }
+        // Publish the catalog and the applied index before replying. A proposer that reads either after its reply must
+        // see the effect of its own entry.
         shared.publish_catalog(&committed.catalog);
         shared.applied.send_replace(committed.applied.log_id);
         for ((entry, responder), reply) in pending.entries.iter().zip(pending.responders).zip(committed.replies) {
@@ -157,6 +164,8 @@ impl FsmStateMachine {
                 && let Some(Some(item)) = entries.next().now_or_never()
             {
                 let (entry, responder) = item?;
+                // An entry with a table file is a batch of its own. The file is ingested before the batch is written,
+                // so it would otherwise overtake the earlier entries of that batch.
                 if table::named_by(&entry).is_some() {
                     next = Some(Ok((entry, responder)));
                     break;
@@ -299,6 +308,7 @@ fn checkpoint(shared: &Shared) -> io::Result<Option<SnapshotOf<TypeConfig, Snaps
     }
     let dir = SnapshotDir::new(shared.dir.snapshot_path());
     let contained = current.home.store().checkpoint(dir.path()).map_err(io::Error::other)?;
+    // Apply may have advanced since `current` was loaded, so only the checkpoint knows its own position.
     let contained = Applied::decode(shared.group, contained.as_deref())?;
     shared.raise_flushed(contained.log_id);
     Ok(Some(SnapshotOf::<TypeConfig, SnapshotDir> { meta: contained.snapshot_meta(), snapshot: dir }))
@@ -310,6 +320,7 @@ fn install(shared: &Shared, meta: &SnapshotMeta, snapshot: &SnapshotDir) -> io::
     let CheckpointInfo { applied_state, files, bytes, rows } =
         inspect_checkpoint(snapshot.path()).map_err(io::Error::other)?;
     let contained = Applied::decode(shared.group, applied_state.as_deref())?;
+    // Validate before switching stores, so that a bad snapshot leaves the live store intact.
     check_snapshot(&live.applied, &contained, meta)?;
     let home = shared.dir.install(snapshot.path(), &live.home)?;
     let next = load(shared.group, home)?;

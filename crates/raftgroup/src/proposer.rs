@@ -129,6 +129,8 @@ impl Proposer {
             None if self.contact.is_withdrawn() => "the leader's disk stalled",
             None => "the deadline passed",
         };
+        // This races with `propose`, which moves the same stage to `PROPOSED`. The error is definite only if the
+        // cancellation wins, because only then can the write never reach the log.
         Err(match stage.compare_exchange(QUEUED, CANCELLED, Ordering::SeqCst, Ordering::SeqCst) {
             Ok(_) => {
                 Error::definite(Reason::Timeout, format!("{cause} before the write was proposed; nothing happened"))
@@ -191,7 +193,8 @@ impl Pipeline {
         let (mut queue, mut overtaken) = (Queue::default(), Vec::new());
         let mut timer = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         loop {
-            // If one batch asked again alone, it would overtake the next, and so on for as long as writes arrive.
+            // Overtaken batches request new timestamps together, once no other request is in flight. A batch that
+            // retried alone would overtake the next one, which would then retry too, for as long as writes arrive.
             if requested.is_empty() {
                 requested.extend(overtaken.drain(..).map(|batch| self.request_timestamps(batch)));
             }
@@ -257,7 +260,8 @@ impl Pipeline {
             queue.arrived.extend(std::iter::from_fn(|| incoming.try_recv().ok()));
             queue.enqueue_arrived();
         };
-        // The caller prefers other events, and a heartbeat must not stay in the channel meanwhile.
+        // Drain the channel here, because `run` polls it last. Under load, a transaction's heartbeat could otherwise
+        // stay in the channel until its lock expires.
         receive(queue);
         let now = tokio::time::Instant::now();
         queue.release_riders(now);
@@ -275,7 +279,8 @@ impl Pipeline {
                 if may_wait && let Some(until) = self.linger.wait_until(queue.len(), now) {
                     return Some(due.map_or(until, |due| due.min(until)));
                 }
-                // The first write of a frame wakes this task before the frame's other writes have run.
+                // Yield so that the other writes of the same network frame can join this entry. The first of them wakes
+                // this task before the rest are queued.
                 tokio::task::yield_now().await;
                 receive(queue);
             }
@@ -307,6 +312,8 @@ impl Pipeline {
             return None;
         }
         let demand = self.demand(&writes, &leadership);
+        // Register the keys before requesting timestamps. Otherwise a read could get a higher timestamp, find nothing
+        // pending, and miss a write that then commits below its snapshot.
         let early = if guards::on(Guard::RegisterFirst) { footprints(&writes, &demand) } else { Vec::new() };
         let ticket = leadership.pending.register(early);
         Some(Batch {
@@ -375,7 +382,10 @@ impl Pipeline {
                 return None;
             }
         };
+        // Publish the timestamps before any further wait, so that reads at older snapshots can proceed.
         batch.leadership.pending.assign(&batch.ticket, issued.first);
+        // A leadership transfer holds back new entries. Wait before marking the writes as proposed, so that a caller
+        // that times out meanwhile still gets a definite error.
         batch.leadership.admission().await;
         let mut operations = Vec::with_capacity(batch.writes.len());
         let mut kept = Vec::with_capacity(batch.writes.len());
@@ -404,6 +414,8 @@ impl Pipeline {
         batch.writes.iter().for_each(|write| TxnCrash::trigger(&write.op.kind, Moment::Unproposed));
         let (responder, outcome) = ProgressResponder::complete_only();
         let slot = self.parts.fsm.reply_slot(&command);
+        // The keys are pending only in this leadership's memory. If this replica were re-elected and appended the entry
+        // in a later term, reads in that term would not wait for it.
         let sent = bind_to_term(self.parts.raft.write(command), &batch.leadership).responder(responder).await;
         if sent.is_err() {
             // The Raft task has stopped without receiving the entry, so it cannot append it.
@@ -435,6 +447,8 @@ impl Pipeline {
         match outcome {
             ProposalOutcome::Refused(error) => batch.fail(&error),
             ProposalOutcome::Unknown(error) => {
+                // The entry may still commit. Releasing its keys would let a read miss a write that later appears below
+                // its snapshot.
                 if !guards::on(Guard::PendingWhileUnknown) {
                     batch.leadership.pending.remove(batch.ticket);
                 }

@@ -134,6 +134,8 @@ impl Group {
             ReadOp::Watch(op) => Ok(Box::pin(self.watch(op, deadline)).await.map(ReadReply::Watch)?),
             ReadOp::WatchAhead { node, term } => Ok(Box::pin(self.watch_ahead(node, term, deadline)).await?),
             ReadOp::Refresh { request, primary } => {
+                // Wait for pending writes up to the commit timestamp before validating. One of them could otherwise
+                // change the read set below that timestamp after the check had passed.
                 self.admit_read(&Scope::Reads(&request.reads), Some(request.commit_ts), deadline).await?;
                 let (keys, intervals) = (request.reads.keys.len(), request.reads.intervals.len());
                 let scans = keys > MAX_INLINE_KEYS || intervals > 0;
@@ -196,6 +198,8 @@ impl Group {
             return self.get_at(key, at, observed, deadline).await;
         }
         let waited = self.admit_read(&Scope::Key(key), None, deadline).await?;
+        // More writes may have registered during the wait. Read at a fresh timestamp, so that the result is a point in
+        // timestamp order and the read waits only for writes at or below it.
         if waited && guards::on(Guard::FreshAfterWait) {
             let at = self.timestamps.timestamps(1, deadline).await?;
             return self.get_at(key, at, observed, deadline).await;
@@ -273,6 +277,8 @@ impl Group {
     ) -> Result<bool, Error> {
         let leadership = self.leadership()?;
         self.prove_leadership(&leadership, deadline).await?;
+        // A new leader does not have its predecessor's entries in its pending set. The proof covers those, because it
+        // waits until everything committed is applied.
         let waited = self.wait_for_writes(&leadership, scope, at, deadline).await?;
         if waited {
             self.prove_leadership(&leadership, deadline).await?;
@@ -285,12 +291,15 @@ impl Group {
     async fn admit_snapshot(&self, scope: &Scope<'_>, snapshot: Snapshot, deadline: Instant) -> Result<(), Error> {
         // A loop of reads might otherwise never yield its worker.
         tokio::task::consume_budget().await;
+        // Take the time before the proof. Its expiry must count from when it began, or a slow proof could be reused
+        // after the voters have elected another leader.
         let (leadership, now) = (self.leadership()?, Instant::now());
         if !leadership.proven.covers(snapshot, now) {
             self.prove_leadership(&leadership, deadline).await?;
             // An isolated leader thus stops serving by the time that its voters' promises end.
             leadership.proven.record(snapshot, now, now + Duration::from_millis(self.options.lease_margin_ms));
         }
+        // A reused proof does not replace this wait: it covers the applied entries, not the writes in flight.
         self.wait_for_writes(&leadership, scope, Some(snapshot.at), deadline).await?;
         admitted().await;
         Ok(())
@@ -305,6 +314,7 @@ impl Group {
         deadline: Instant,
     ) -> Result<bool, Error> {
         reached(Place::ReadProven).await;
+        // Collect the pending writes once. A read that checked again after each wait could starve on a hot key.
         let blocking = blocking(leadership, scope, at);
         let waits = !blocking.is_empty() && guards::on(Guard::ReadsWait);
         if waits {

@@ -40,6 +40,8 @@ impl Group {
         }
         self.check_horizon(&op, deadline).await?;
         self.enforce_max_age(&leadership, &op.kind, deadline).await?;
+        // Wait for the throttle and for reservations before the proposer registers the keys as pending. A write that
+        // waited afterwards would block every read of its keys.
         self.throttle_write(&leadership, &op.kind, deadline).await;
         let _in_flight = self.pass_reservations(&leadership, &op, deadline).await?;
         if matches!(op.kind, WriteKind::DeleteRange { .. }) {
@@ -55,6 +57,8 @@ impl Group {
                 true => self.timestamps.timestamps(1, deadline).await?,
                 false => Timestamp::ZERO,
             };
+            // Bound the delete on the leader, because apply has no row limit. Then check fences and locks on the
+            // bounded part only, so that those further along the range do not block this batch.
             let bounded = blocking::here(|| {
                 self.fsm.bound_delete_range(interval, now, self.options.delete_range, op.observed_version)
             })
@@ -66,8 +70,11 @@ impl Group {
             let resume = bounded.resume.or_else(|| resume.clone());
             op.kind = WriteKind::DeleteRange { interval: bounded.interval, resume };
         }
+        // The scans are done. Release the turn before replication, so that a slow quorum does not hold up the
+        // validations of the node's other groups.
         drop(turn);
         self.record_load(&Request::write(&op.kind));
+        // A sleeping leader has let its lease expire, and Raft accepts no entry without one.
         leadership.wake();
         self.renew_lease(&leadership, deadline).await?;
         let known = self.known_leader();

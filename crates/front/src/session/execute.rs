@@ -77,13 +77,17 @@ impl Session {
         let front = self.front()?;
         let deadline = front.deadline_of(&request, timeout);
         let renewal = super::quota::renewal(&request);
-        // A protocol deletes a range only to free the rows of an object that is already gone.
+        // Audit only the first batch of a native client's range delete. A protocol deletes a range only to free the
+        // rows of an object that is already gone.
         let starts_range_delete =
             matches!(request.inner(), Request::DeleteRange { cursor: None, .. }) && self.caller.binding().is_none();
         let Description { name, keyspace, keys, value_bytes, disk, response, id } = describe(&mut request)?;
         trace::request(name, keyspace, keys.first());
         let received = received.map_or_else(|| self.memory.receive(KEY_BYTES + keys.bytes() + value_bytes), Ok)?;
+        // Authorize first. The quota check may read the key, and its result would reveal the size of the value.
         self.caller.authorize(Footprint::Keys(keyspace, keys), deadline).await?;
+        // Scope the transaction id or idempotency key to the user before a group sees it. Otherwise one user could
+        // replay or abort another's request by reusing its id.
         let renamed =
             id.and_then(|id| self.caller.owner().claim(id, front.coordinator().limits().idempotency_key_bytes));
         let is_renewal = match renewal.filter(|_| self.check_native_quota(keyspace, keys).is_err()) {
@@ -95,6 +99,8 @@ impl Session {
 
         let _span = trace::span(if disk == DiskUse::Negligible { Phase::Reads } else { Phase::Commit });
         let timer = front.metrics().requests.start(name);
+        // Audit a range delete after admission and before it runs. A crash then cannot leave a deletion without its
+        // event.
         let admitted = match (self.admit_to_groups(keyspace, keys, disk, is_renewal), keys) {
             (Ok(disk), Keys::ReadWriteRange(range)) if starts_range_delete => {
                 let timeout = deadline.saturating_duration_since(Instant::now());
@@ -142,6 +148,8 @@ impl Session {
                 result => result?,
             };
             let bytes = RESPONSE_BYTES + answer.memory_bytes();
+            // A response that reports a write is kept even if it exceeds the budget, because running the request again
+            // would repeat the write.
             let charge =
                 if changed_nothing(&answer) { reservation.finish(bytes) } else { Some(reservation.force(bytes)) };
             if charge.is_some() {

@@ -73,6 +73,8 @@ impl Prepared<'_> {
         match applied {
             Ok((outcome, delta)) => {
                 let state = &mut self.state;
+                // Update the state after each write, not once per batch. The next write's gates must see it, or the
+                // result would depend on where each replica ends its batches.
                 floor::note_written(state, delta.wrote.unwrap_or_default());
                 state.read_floor = state.read_floor.max(delta.read.unwrap_or_default());
                 state.locks = state.locks.saturating_add_signed(delta.locks);
@@ -92,11 +94,15 @@ fn run(batch: &mut Batch<'_>, state: &GroupState, write: &TimedWrite) -> Result<
     let footprint = kind.footprint();
     let checked = &*owner::written(&footprint);
 
+    // Ownership comes first, because idempotency records move with their keys. Only the owner can tell whether an
+    // earlier attempt was applied.
     let owned = owner::check(state, checked)?;
     let recorder = idempotency.as_ref().map(|idempotency| Recorder::new(&owned[0], kind, idempotency));
     if !guards::on(Guard::AnswersBeforeRouting) {
         composed::check(owned, *observed_version)?;
     }
+    // Look for a recorded outcome before the route version and the fence. A retry of an applied write must get its
+    // original result, even if the range has since been fenced or has moved here.
     if let Some(recorder) = recorder.as_ref().filter(|_| guards::on(Guard::IdempotencyGate)) {
         recorder.check(batch, state, commit_ts)?;
     }
@@ -115,6 +121,8 @@ fn run(batch: &mut Batch<'_>, state: &GroupState, write: &TimedWrite) -> Result<
         WriteKind::Settle { .. } => (Outcome::Settled, StateDelta::default()),
         WriteKind::Txn(_) => unreachable!("transaction steps are dispatched earlier"),
     };
+    // Refusals have returned by now and leave no record, so they can be retried. A settle does leave one, which refuses
+    // the original write if it arrives late.
     if let Some(recorder) = recorder.filter(|_| outcome != Outcome::Settled || guards::on(Guard::SettlePoisons)) {
         recorder.record(batch, &outcome)?;
     }
@@ -180,6 +188,8 @@ impl Point<'_> {
             if let Some(large) = current.as_mut().filter(|found| found.value.len() > MAX_COMPARED_BYTES) {
                 large.value = Bytes::new();
             }
+            // A failed comparison has still read the key, so it raises the read floor. A later write below its
+            // timestamp would contradict the result.
             let read = guards::on(Guard::FailedCompareIsRead);
             return Ok((Outcome::CompareFailed { current }, self.delta(false, read)));
         }
@@ -262,6 +272,8 @@ fn delete_range(
             })?;
         }
     }
+    // Run the gates for the whole range before writing any tombstone. The batch is shared with other writes, so a
+    // refusal cannot undo a partial delete.
     floor::check(state, owned, newest, commit_ts)?;
     let locked = locked.map(|(key, lock)| Ok::<_, ApplyError>(Lock::decode(lock)?.info(key))).transpose()?;
     conditions::unlocked(locked)?;

@@ -65,8 +65,11 @@ impl FsmHandle {
             At::Ts(at) => {
                 let (interval, logical) = (Interval::point(key.clone()), LogicalKey::plain(key.clone()));
                 let admitted = Admitted::check(view, &interval, observed, Some(at))?;
+                // A lock may belong to a transaction that has already committed at or below `at` in its primary's
+                // group. The stored versions would not show that write yet.
                 admitted.key_unlocked(&logical, Some(at))?;
                 let version = view.snapshot.visible(admitted.owned[0].shard, &logical, at)?;
+                // Recheck after the read, not before: compaction may have dropped the version while it was being read.
                 self.recheck_snapshot(&interval, at)?;
                 Ok(ReadOutcome::Version(live(version, at)))
             }
