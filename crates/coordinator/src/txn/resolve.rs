@@ -66,6 +66,8 @@ impl Coordinator {
     ) -> BoxFuture<'_, Result<Resolution, Error>> {
         async move {
             let Held { lock, keys } = &held;
+            // Settle the outcome at the primary before touching any lock. If an expired lock were removed first, its
+            // coordinator could still commit and would lose that write.
             let verdict = match self.settle_holder(lock, force, deadline).await? {
                 Resolution::Resolved(verdict) => verdict,
                 pending @ Resolution::Pending(_) => return Ok(pending),
@@ -150,6 +152,8 @@ impl Coordinator {
             let parts = partition_keys(&self.routes().current(), &committed.remote).into_values();
             futures::future::try_join_all(parts.map(|keys| self.resolve_keys(resolve(keys), deadline))).await?;
         }
+        // Finish last, because it allows the commit record to be collected. A lock that outlived the record would be
+        // rolled back although its transaction committed.
         self.txn_step(finish(committed.txn), deadline).await.map(|_| ())
     }
 

@@ -45,10 +45,14 @@ pub(super) fn run(
     let (kept_until, fingerprint, delta) = Default::default();
     let mut work = Work { batch, holders, state, now, kept_until, fingerprint, delta };
     let footprint = Footprint::check(state, step)?;
+    // A recorded outcome takes precedence over the remaining gates. A resent commit must learn that it succeeded, even
+    // if the range is now fenced or its `not_after` has passed.
     if let Some(recorded) = work.recorded(step, &footprint)? {
         return Ok((recorded, work.delta));
     }
     footprint.all().try_for_each(|owned| composed::check(std::slice::from_ref(owned), observed))?;
+    // Steps that end a transaction pass the write fence. The move waits for the range's locks, and these steps release
+    // them.
     let class = if step.ends_a_transaction() { Class::Finishing } else { Class::New };
     step.keys().try_for_each(|key| fence::check(state, &Interval::point(key.clone()), class))?;
     let outcome = match step {
@@ -158,6 +162,8 @@ impl Work<'_, '_> {
 
     fn commit(&mut self, commit: &TxnCommit, footprint: &Footprint<'_>) -> Result<Outcome, Stop> {
         let TxnCommit { txn, start_ts, mutations, reads } = commit;
+        // Records at or below the horizon may have been removed. For a snapshot that old, a missing record does not
+        // prove that the transaction has not committed already.
         gate::check_snapshot_age(footprint.all(), *start_ts)?;
         for (mutation, owned) in mutations.iter().zip(&footprint.keys) {
             let newest = match floor::needs_newest(self.state, self.now) {
@@ -178,7 +184,8 @@ impl Work<'_, '_> {
             }
         }
         self.validate_reads(requester, *start_ts, reads, footprint)?;
-        // Nothing may be written before the last refusal.
+        // Evaluate atomic operations before the first write, because they can still fail. The batch is shared with
+        // other steps, so a refusal cannot undo a partial commit.
         let derive = |(mutation, owned): (_, &&OwnedInterval)| self.derive(owned, mutation);
         let derived: Vec<_> = mutations.iter().zip(&footprint.keys).map(derive).collect::<Result<_, _>>()?;
         let has_read = !reads.is_empty() || derived.iter().any(Option::is_some);
@@ -192,6 +199,7 @@ impl Work<'_, '_> {
         let state = TxnState::Committed { attempt: txn.attempt, commit_ts: self.now, fingerprint, remote: Vec::new() };
         self.put_record(footprint.shard(), &mutations[0].key, txn.id, TxnRecord { start_ts: *start_ts, state })?;
         self.delta.wrote = Some(self.now);
+        // Raise the read floor, so that no later entry can write below this commit and invalidate what it read.
         self.delta.read = has_read.then_some(self.now);
         Ok(Outcome::TxnCommitted { commit_ts: self.now })
     }
@@ -241,6 +249,7 @@ impl Work<'_, '_> {
         shard: ShardId,
         part: &Interval,
     ) -> Result<(), Stop> {
+        // A scan of versions alone would miss a prepared transaction, which may still commit below this timestamp.
         if self.state.locks > 0 {
             let mut result = Ok(());
             self.batch.scan_locks(shard, part, &mut |key, lock| {
@@ -274,6 +283,8 @@ impl Work<'_, '_> {
             let lock = self.lock(owned.shard, &mutation.key)?;
             let status = gate::check_lock(&mutation.key, lock.as_ref(), requester)?;
             let newest = self.newest(owned, &mutation.key)?;
+            // A newer version conflicts even if the transaction never read the key. Otherwise a delayed duplicate of
+            // this prepare could lock the key again after the commit.
             if let Some((changed_at, _)) = newest.as_ref().filter(|(at, _)| at > start_ts) {
                 return Err(Refusal::Conflict { key: mutation.key.clone(), changed_at: *changed_at }.into());
             }
@@ -290,6 +301,8 @@ impl Work<'_, '_> {
             }
         }
         let has_primary = mutations[0].key == *primary;
+        // Roll back the lower attempts in the entry that takes the primary lock. None of them can commit afterwards, so
+        // this attempt may replace their locks in other groups.
         if *supersedes && has_primary {
             let through = txn.attempt.before();
             let record = TxnRecord { start_ts: *start_ts, state: TxnState::RolledBack { through } };
@@ -318,6 +331,7 @@ impl Work<'_, '_> {
     fn decide(&mut self, decide: &TxnDecide, footprint: &Footprint<'_>) -> Result<Outcome, Stop> {
         let TxnDecide { txn, start_ts, commit_ts, fingerprint, keys, remote } = decide;
         gate::check_snapshot_age(footprint.all(), *start_ts)?;
+        // Check every lock before committing any. A missing lock must abort the step while it has written nothing.
         let mut own = Vec::with_capacity(keys.len());
         for (key, owned) in keys.iter().zip(&footprint.keys) {
             match self.lock(owned.shard, key)? {
@@ -348,6 +362,7 @@ impl Work<'_, '_> {
         let mut fingerprint = None;
         for (key, owned) in keys.iter().zip(&footprint.keys) {
             let lock = self.lock(owned.shard, key)?;
+            // A resolution can arrive late or twice, when another attempt or transaction holds the key.
             let Some(lock) = lock.filter(|lock| gate::is_holder(lock, *txn)) else { continue };
             fingerprint = Some(lock.fingerprint);
             if let Verdict::Committed { commit_ts } = verdict {
@@ -378,6 +393,7 @@ impl Work<'_, '_> {
             return Ok(outcome);
         }
         let lock = rows.primary_lock(*role).filter(|lock| lock.txn.attempt <= txn.attempt);
+        // Check the expiry here, in log order. A heartbeat may have extended the lock since the resolver read it.
         gate::may_roll_back(*cause, lock.map(|lock| lock.expire_at), self.now)?;
         if lock.is_none() {
             match (gate::check_snapshot_age(footprint.all(), *start_ts), cause) {
@@ -395,6 +411,8 @@ impl Work<'_, '_> {
         if lock.is_some() {
             self.unlock(shard, primary.clone())?;
         }
+        // Write the record even if there was no lock. The primary's prepare may still be in flight, and must be refused
+        // now that the caller will remove the other locks.
         if guards::on(Guard::TxnRollbackRecord) {
             let state = TxnState::RolledBack { through: txn.attempt };
             self.put_record(shard, primary, txn.id, TxnRecord { start_ts, state })?;

@@ -44,8 +44,9 @@ impl CommitAttempt<'_> {
                 Err(CallError::Fenced(_)) => return Err(Ended::Fenced),
                 // A single-group commit holds no locks, so it may wait.
                 Err(CallError::Blocked(error)) => {
-                    // Apply reports a lock before a conflict, so a key that is always locked would keep a stale
-                    // transaction waiting. Only after a conflict does it run again, and reserve its keys.
+                    // Fail with a conflict if a second transaction has locked a key that this one read. Apply reports
+                    // locks before conflicts, so on a key that is always locked this commit would wait until its
+                    // deadline. A conflict makes the client run the transaction again, and eventually reserve its keys.
                     if let Some(lock) = &error.lock
                         && let Some((key, holder)) = last_lock.replace((lock.key.clone(), lock.txn.id))
                         && key == lock.key
@@ -193,12 +194,16 @@ impl CommitAttempt<'_> {
             if !guards::on(Guard::TxnRefreshAtCommitTimestamp) {
                 self.refresh(self.coordinator.next_timestamp(self.deadline).await?, changes_at).await?;
             }
+            // Get the commit timestamp only once every key is locked. A reader that missed a lock then has a lower
+            // timestamp, so the commit cannot change its snapshot.
             let commit_ts = match commit_ts {
                 Some(commit_ts) => commit_ts,
                 None => self.coordinator.commit_timestamp(&self.request.mutations, self.deadline).await?,
             };
             reached(Place::TxnTimestamped).await;
             check_not_after(self.not_after, commit_ts)?;
+            // Validate at the commit timestamp itself. At any earlier one, a write could land between the validation
+            // and the commit without being noticed.
             if guards::on(Guard::TxnRefresh) && guards::on(Guard::TxnRefreshAtCommitTimestamp) {
                 self.refresh(commit_ts, changes_at).await?;
             }
@@ -232,6 +237,8 @@ impl CommitAttempt<'_> {
             });
             return Ok(commit_ts);
         }
+        // Keep renewing the primary lock until the decision is applied. A blocked request could otherwise roll the
+        // transaction back while the decision waits for a leader.
         let decided = tokio::select! {
             decided = self.decide(commit_ts, plan.version) => decided,
             never = self.heartbeats() => match never {},
@@ -249,6 +256,7 @@ impl CommitAttempt<'_> {
                 self.release_locks(plan).await;
                 Ok(decided_at)
             }
+            // The decision may still commit, so the locks must stay. Removing one now would lose that key's write.
             Err(error) if error.is_unknown() => Err(self.unknown(error, plan).into()),
             // A range is sealed only without locks, so the primary lock has been rolled back. Start again.
             Err(error) if error.reason == Reason::RouteFenced => {

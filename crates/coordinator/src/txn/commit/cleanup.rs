@@ -67,6 +67,8 @@ impl CommitAttempt<'_> {
                 return;
             };
             let settled = async {
+                // The rollback races with the commit in the primary's log. Touch no other lock until its result shows
+                // which of the two came first.
                 match coordinator.roll_back(keyspace, rollback, deadline).await? {
                     Outcome::TxnRolledBack if is_chunked => unlock(&coordinator, undo, keys, deadline).await,
                     Outcome::TxnRolledBack => {
@@ -101,6 +103,8 @@ impl CommitAttempt<'_> {
         self.detach(plan, async move {
             let deadline = Instant::now() + CLEANUP_TIMEOUT;
             let resolved = steps.into_iter().map(|step| coordinator.resolve_keys(step, deadline));
+            // Unlike a resolver, this need not wait for the rollback record before it removes locks. Only this
+            // attempt's own decision could commit them, and the caller knows that none will.
             let (recorded, resolved) =
                 tokio::join!(coordinator.txn_step(record, deadline), futures::future::try_join_all(resolved));
             if let Err(error) = recorded.map(|_| ()).and(resolved.map(|_| ())) {

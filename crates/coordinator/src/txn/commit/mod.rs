@@ -183,6 +183,8 @@ impl Coordinator {
                 TxnUpdate::Atomic(_) | TxnUpdate::Delete => {}
             }
         }
+        // Refuse a snapshot that the oracle has not issued. No version would be newer than it, so validation would miss
+        // every conflict.
         self.admit(Some(request.start_ts), deadline).await?;
         check_not_after(not_after, request.start_ts)?;
         if request.mutations.is_empty() {
@@ -222,6 +224,8 @@ impl Coordinator {
             let request = &*stored.request;
             let fingerprint = txn_fingerprint(request.start_ts, &request.mutations);
             let plan = Plan::new(&routes, &request.mutations, &request.reads);
+            // Refuse for overload only before the first attempt. A later one may have to replace locks or settle an
+            // outcome that its predecessor left.
             if first {
                 self.backlog.admit(&plan.written_groups())?;
             }
@@ -272,6 +276,8 @@ impl Coordinator {
                     }
                 }
             }
+            // Retry as a higher attempt. The previous one's rollback may still be running in the background, and would
+            // remove the new locks if they had the same attempt.
             attempt.coordinator += 1;
             first = false;
         }

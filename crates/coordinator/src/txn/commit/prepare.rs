@@ -40,6 +40,8 @@ impl CommitAttempt<'_> {
         let prepared = writers.into_iter().map(|group| self.prepare(plan, group, !is_first, alone));
         // Wait for every prepare: one that is still in flight could arrive after the rollback.
         for one in futures::future::join_all(prepared).await {
+            // The order of the arms is their precedence. An earlier attempt's commit outranks any failure, because the
+            // client must not be told that a committed transaction failed.
             ended = match (ended, one) {
                 (Err(Ended::Committed(at)), _) | (_, Err(Ended::Committed(at))) => Err(Ended::Committed(at)),
                 (Err(Ended::Failed(error)), _) | (_, Err(Ended::Failed(error))) => Err(Ended::Failed(error)),
@@ -65,6 +67,7 @@ impl CommitAttempt<'_> {
         let limits = if self.is_chunked { (max_rows.min(CHUNK_ROWS), CHUNK_BYTES) } else { (max_rows, usize::MAX) };
         let chunks = split(&plan.parts[&group].mutations, limits, Mutation::payload_bytes);
         let mut changes_at = None;
+        // Only the first chunk may wait for a fence. After it the attempt holds locks, and the fence waits for those.
         for (index, chunk) in chunks.into_iter().enumerate() {
             let expiry = self.prepare_chunk(plan, group, chunk, supersedes, alone && index == 0).await?;
             changes_at = changes_at.into_iter().chain(expiry).min();
