@@ -40,8 +40,11 @@ impl Group {
         let leadership = self.leadership()?;
         let crash = MoveCrash::of(&command.step);
         reached(crash.point(Moment::Unproposed)).await;
+        // Hold the table file before proposing the entry that names it, so that cleanup cannot remove it in between.
+        // Followers that lack the file fetch it from the leader.
         let _hold = self.hold_table(&command.step)?;
-        // A list of kept history from before the range was armed may lack a hold, and must not follow the activation.
+        // Before the first chunk, wait for any proposal of kept history that is in flight. Its list may predate the
+        // move and lack a hold on this range, so it must not be applied after the activation.
         let is_chunk = matches!(command.step, MoveStep::ImportChunk(_) | MoveStep::ImportTable(_));
         if is_chunk && self.fsm.state().moves.import(command.job).is_some_and(|import| import.armed_at == 0) {
             drop(leadership.wait(deadline, self.history_source.lock()).await?);
@@ -129,6 +132,8 @@ impl Group {
     /// As for [`Group::prove_leadership`].
     pub async fn observe_move(&self, job: JobId, deadline: Instant) -> Result<MoveFacts, Error> {
         let leadership = self.leadership()?;
+        // The driver chooses its next step from these facts. A deposed leader could report a fence that has since been
+        // lifted, or miss one that is in place.
         self.prove_leadership(&leadership, deadline).await?;
         let facts = self.with_move_view(move |view| view.facts(job)).await?;
         Ok(MoveFacts { store_is_busy: facts.store_is_busy || self.log.is_reclaiming(), ..facts })
@@ -164,6 +169,7 @@ impl Group {
             (base, checksum_scan, view) = self.read_blocking(read).await?;
             if let Some(base) = base {
                 let mut checksums = self.checksums.lock();
+                // If a newer request has replaced this one, the map now holds that request's token.
                 if !superseded.is_cancelled() {
                     checksums.remove(&job);
                 }
@@ -185,6 +191,8 @@ impl Group {
         stream::unfold(first, |state| async {
             let (group, request) = state?;
             let current = request.clone();
+            // Check before every chunk, so that a replica that is found damaged during the export stops sending rows to
+            // the target.
             let damage = group.fsm.failure().borrow().clone();
             let exported = match damage {
                 Some(why) => Err(Error::definite(Reason::ReplicaStopped, format!("the replica is damaged: {why}"))),

@@ -191,6 +191,7 @@ pub fn next_step(job: &SplitJob, seen: &Observed) -> JobStep {
             SourceView::Unreachable => JobStep::Wait(WaitingFor::Source),
         },
         JobPhase::Abandoning => abandoning(job, seen),
+        // Lift the fences before waiting for an operator. The range would otherwise stay blocked until one acts.
         JobPhase::Failed => match clear_stale_fences(job, seen) {
             Some(step) => step,
             None if seen.failed_for_long => JobStep::Event(JobEvent::Abandon),
@@ -267,6 +268,7 @@ fn backfill(job: &SplitJob, seen: &Observed) -> JobStep {
     if is_retired(seen) || seen.source == SourceView::Unknown {
         return failed("a group no longer has the job; abandon it and start a new one");
     }
+    // Lift old fences before any wait, so that a paused job or an unreachable target does not keep writes blocked.
     if let Some(step) = clear_stale_fences(job, seen) {
         return step;
     }
@@ -288,11 +290,15 @@ fn backfill(job: &SplitJob, seen: &Observed) -> JobStep {
     if job.paused {
         return JobStep::Wait(WaitingFor::Resume);
     }
+    // Finish the backfill before copying tracked writes. An old record from the backfill could otherwise overwrite a
+    // newer one from the tracker.
     match (versions, records) {
         (false, _) => return JobStep::CopyVersions,
         (true, false) => return JobStep::CopyRecords,
         (true, true) => {}
     }
+    // The checksum scans the whole range, so it runs before the fence. Otherwise the write pause would grow with the
+    // size of the range.
     if job.base.is_none() {
         return JobStep::Scan;
     }
@@ -303,9 +309,12 @@ fn backfill(job: &SplitJob, seen: &Observed) -> JobStep {
             JobStep::Wait(WaitingFor::Writers)
         };
     }
+    // Give the range its own route before fencing. Coordinators park writes by route, and would otherwise also hold
+    // back the keys that are not moving.
     if job.own_route.is_none() {
         return JobStep::Event(JobEvent::Carve);
     }
+    // The seal waits for every lock. Resolve old ones now, while writes still flow, instead of during the pause.
     if seen.old_lock { JobStep::ResolveLocks } else { JobStep::Fence }
 }
 
@@ -351,6 +360,8 @@ fn delta_copy(job: &SplitJob, seen: &Observed) -> JobStep {
 }
 
 fn cutover(job: &SplitJob, seen: &Observed) -> JobStep {
+    // The handover is irreversible, so check it before the time limit. Coordinators already route to the target, and
+    // only its activation ends the pause.
     if job.is_handed_over() {
         return match seen.target {
             ImportView::Retired => JobStep::Event(JobEvent::Activated),
@@ -359,7 +370,10 @@ fn cutover(job: &SplitJob, seen: &Observed) -> JobStep {
     }
     match seen.source {
         _ if seen.overrun => JobStep::Event(JobEvent::Unfence),
+        // Do not hand the range to an unreachable target. Until the handover, the job can still lift the fence.
         SourceView::Armed { .. } if seen.target == ImportView::Unreachable => JobStep::Wait(WaitingFor::Target),
+        // Hand over only once the source refuses reads. It could otherwise serve old values to a node with a stale map
+        // after the target has accepted writes.
         SourceView::Armed { closed: Closed::Reads, .. } => JobStep::HandOver,
         SourceView::Armed { closed: Closed::Writes, .. } => JobStep::FenceReads,
         SourceView::Armed { .. } => JobStep::Event(JobEvent::Unfence),

@@ -104,6 +104,8 @@ impl<R: MovedRows> Work<'_, R> {
     fn apply(&mut self, index: u64, command: &MoveCommand) -> Changed<R::Error> {
         let MoveCommand { job, epoch, step } = command;
         let (job, epoch) = (*job, *epoch);
+        // Check this before any step. A retired job has no epoch left to compare, so a delayed step would otherwise
+        // start it again, and no driver would clean up.
         if self.state.moves.is_retired(job) && guards::on(Guard::RetiredJobs) {
             return match step {
                 MoveStep::Retire => Ok(false),
@@ -124,6 +126,8 @@ impl<R: MovedRows> Work<'_, R> {
             MoveStep::ImportTable(table) => self.import_table(job, epoch, table),
             MoveStep::ApplyWriteFence => {
                 let mut source = self.source(job, epoch)?;
+                // Check for locks in the entry that fences, so that no prepare can come in between. A range with locks
+                // cannot be sealed yet, because their transactions may still write to it.
                 let locked = self.is_locked(&source)?;
                 let changed = source.fence_writes(index, locked)?;
                 Ok(self.save_source(source, changed))
@@ -243,6 +247,8 @@ impl<R: MovedRows> Work<'_, R> {
         };
         let OwnedInterval { shard, safe_point, .. } = self.state.owned[position];
         self.state.moves.sources.push(SourceJob { shard, safe_point, ..armed });
+        // Start tracking within this batch. A write in the very next entry could otherwise be missing from both the
+        // backfill and the tracker.
         self.track();
         Ok(true)
     }
@@ -251,6 +257,8 @@ impl<R: MovedRows> Work<'_, R> {
         let mut import = self.import(job, epoch)?;
         let mut frontier = import.frontier(&chunk.rows);
         import.accept(chunk)?;
+        // Validate every row before importing any. A refusal discards the cloned job, but cannot undo rows that are
+        // already in the batch.
         for row in chunk.rows.rows() {
             let commit_ts = row.check(&import.interval).map_err(|why| ChunkRefusal::BadRow { job, why })?;
             import.highest = import.highest.max(commit_ts.unwrap_or_default());
@@ -263,6 +271,7 @@ impl<R: MovedRows> Work<'_, R> {
         if let Some(expected) = chunk.close {
             import.close(expected);
         }
+        // `max_commit_ts` must cover imported rows, because a blind write above it does not look for newer versions.
         self.state.max_commit_ts = self.state.max_commit_ts.max(import.highest);
         Ok(self.save_import(import, true))
     }
@@ -283,6 +292,8 @@ impl<R: MovedRows> Work<'_, R> {
 
     fn activate(&mut self, job: JobId, epoch: JobEpoch, activation: &Activation) -> Changed<R::Error> {
         let import = self.import(job, epoch)?;
+        // The import must have closed in this epoch. After an older one, the source lifted its fence and may have
+        // accepted writes that the copy lacks.
         let closed = import.phase == ImportPhase::Closed && import.closed_in == import.epoch;
         if !closed && guards::on(Guard::ActivateClosed) {
             return Err(MoveRefusal::OutOfOrder { job, phase: import.phase.name(), wanted: "activated" }.into());
@@ -303,6 +314,8 @@ impl<R: MovedRows> Work<'_, R> {
         if self.state.owned.iter().any(|other| other.interval.overlaps(&owned.interval)) {
             return Err(MoveRefusal::Owned { interval: owned.interval.to_string() }.into());
         }
+        // The source has removed idempotency records up to its horizon. With a lower one, this group would report a
+        // removed key as never used.
         if guards::on(Guard::RecordHorizonMoves) {
             self.state.record_horizon = self.state.record_horizon.max(activation.record_horizon);
         }
@@ -315,6 +328,8 @@ impl<R: MovedRows> Work<'_, R> {
 
     fn release(&mut self, job: JobId, epoch: JobEpoch, version: CatalogVersion) -> Changed<R::Error> {
         let source = self.source(job, epoch)?;
+        // The catalog hands a range over only after reads are fenced. Without that fence, this may be the only complete
+        // copy of the rows.
         if source.fence != Fence::Read && guards::on(Guard::ReleaseFenced) {
             return Err(MoveRefusal::OutOfOrder { job, phase: source.fence.name(), wanted: "released" }.into());
         }

@@ -115,6 +115,8 @@ impl Driver {
         let proven: BoxFuture<'_, _> =
             Box::pin(self.group.prove_leadership(&self.leadership, Instant::now() + OBSERVE_TIMEOUT));
         proven.await?;
+        // Read the catalog only after the proof, which waits for apply. A new leader could otherwise act on a phase
+        // that the job has already left.
         let known = Arc::clone(&catalog.borrow());
         let job = match known.job(self.job) {
             Some(job) if !job.phase.has_ended() => &**job,
@@ -132,6 +134,8 @@ impl Driver {
         if let Some(locks) = observation.locks() {
             state.measures.locks.seen(locks, self.options.old_lock, now.into());
         }
+        // Record the last fence's pause before choosing a step. It exists only in this driver's memory, and the next
+        // step may end the job.
         if self.record_pause(job, &mut state.measures).await? {
             return Ok(Some(StepResult::Next));
         }

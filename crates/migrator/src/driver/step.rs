@@ -88,6 +88,8 @@ impl Driver {
             JobStep::Seal => self.step(job, job.source, MoveStep::Seal).await?,
             JobStep::CopyRest => {
                 let copied: BoxFuture<'_, _> = Box::pin(self.copy(job, observation, None, true, state, catalog));
+                // The export depends on the source's seal, not on the catalog's record of it. Running both at once
+                // takes one commit out of the write pause.
                 let (copied, notified) = tokio::join!(copied, self.event(job, JobEvent::Sealed));
                 copied.and(notified)?;
             }
@@ -148,6 +150,8 @@ impl Driver {
         let highest = observation.target.as_ref().and_then(|facts| Some(facts.import.as_ref()?.highest));
         let fresh = self.cluster.fresh_timestamp(Instant::now() + STEP_TIMEOUT).await?;
         let floor_ts = fresh.max(highest.ok_or_else(|| missing_state(job))?);
+        // Store the terms in the catalog with the handover. Any later driver can then activate the target with the same
+        // values, even if the source is unreachable.
         self.event(job, JobEvent::HandOver(HandoverTerms { floor_ts, history_start, txn_horizon, record_horizon }))
             .await
     }
