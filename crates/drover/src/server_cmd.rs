@@ -233,6 +233,7 @@ fn serve(args: ServerArgs, expect_cluster: Option<ClusterId>) -> anyhow::Result<
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .max_blocking_threads(BLOCKING_THREADS)
+        .on_thread_start(drover_server::disable_perf_counters)
         .enable_all()
         .build()
         .context("cannot start threads")?;

@@ -14,7 +14,7 @@ use rocksdb::WriteBatch;
 
 use crate::bounds::PhysicalRange;
 use crate::cursor::{MaskedCursor, MergedCursor, OverlayCursor};
-use crate::derived::LiveScan;
+use crate::derived::{LiveScan, Sequence};
 use crate::engine::{Family, handle};
 use crate::error::StoreError;
 use crate::kept::KeptHistory;
@@ -42,6 +42,8 @@ type Overlay = BTreeMap<Vec<u8>, Option<Bytes>>;
 pub struct Batch<'a> {
     store: &'a GroupStore,
     base: View<'a>,
+    /// The last write before the batch began.
+    began_at: Sequence,
     /// Physical key to stored value. Versions are added or overwritten, never deleted.
     data: BTreeMap<Vec<u8>, Vec<u8>>,
     locks: Overlay,
@@ -83,6 +85,7 @@ impl<'a> Batch<'a> {
         Self {
             store,
             base: View::latest(store.db()),
+            began_at: Sequence(store.db().latest_sequence_number()),
             data: BTreeMap::new(),
             locks: Overlay::new(),
             records: Overlay::new(),
@@ -132,7 +135,7 @@ impl<'a> Batch<'a> {
         if own.as_ref().is_some_and(|(commit_ts, _)| *commit_ts == at) || self.is_version_hidden(&prefix) {
             return Ok(own);
         }
-        let base = self.base.version(&prefix, at)?;
+        let base = self.store.rows.version((&self.base, self.began_at), &prefix, at)?;
         Ok(match (own, base) {
             (Some(own), Some(base)) => Some(if own.0 >= base.0 { own } else { base }),
             (own, base) => own.or(base),
@@ -382,7 +385,7 @@ impl<'a> Batch<'a> {
     /// Returns the lock on a row.
     pub fn lock(&self, shard: ShardId, key: &LogicalKey) -> Result<Option<Bytes>, StoreError> {
         let row = key_prefix(shard, key);
-        if !self.locks.contains_key(&row) && self.store.derived().lacks_lock(&row, self.base.sequence()) {
+        if !self.locks.contains_key(&row) && self.store.derived().lacks_lock(&row, self.began_at) {
             return Ok(None);
         }
         self.get(Family::Locks, &self.locks, &row)

@@ -119,6 +119,11 @@ pub(crate) fn open_read_only(dir: &Path, env: &EnvResources, check_files: bool) 
     Ok(Db::open_cf_descriptors_read_only(&options, dir, families, false)?)
 }
 
+/// Turns RocksDB's performance counters off for this thread. Nothing reads them, and every comparison updates one.
+pub fn disable_perf_counters() {
+    rocksdb::perf::set_perf_stats(rocksdb::perf::PerfStatsLevel::Disable);
+}
+
 /// Options for every write. The write-ahead log is disabled because the Raft log replaces it.
 pub(crate) fn without_wal() -> WriteOptions {
     let mut options = WriteOptions::default();

@@ -78,6 +78,8 @@ pub use batch::Batch;
 pub use checkpoint::{CheckpointInfo, inspect_checkpoint};
 pub use derived::{HeadKey, VersionHead, VisitHead};
 pub use digest::{Digest, DigestScope};
+#[doc(hidden)]
+pub use engine::disable_perf_counters;
 pub use env::{StoreEnv, StoreEnvOptions};
 pub use error::StoreError;
 pub use export::{ChecksumScan, ExportBudget, ExportChunk, TrackedChunk};

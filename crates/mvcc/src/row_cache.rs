@@ -1,7 +1,7 @@
 //! Caches the newest version of small rows, so that a repeated point read needs no RocksDB iterator.
 //!
 //! A node's stores share one hash table, whose buckets each evict their least recently used rows. Reads add entries,
-//! and writes update only those that exist. Apply never reads the cache.
+//! and writes update only those that exist. Apply reads it too, so that validation seldom seeks on any replica.
 //!
 //! The table and the block cache share their memory by use. Rows that were read once take at most an eighth of it. A
 //! row that is read again is *hot* and does not count there, until it goes unread for five to ten minutes. The block
@@ -135,14 +135,13 @@ impl RowCache {
         Self { table, epoch: EPOCHS.fetch_add(1, SeqCst).into(), recorded: opened_at.0.into() }
     }
 
-    /// Like [`View::version`], for a frozen view.
+    /// Like [`View::version`]. The view must contain every write through `sequence`, and no later one but a sweep's.
     pub fn version(
         &self,
-        view: &View<'_>,
+        (view, sequence): (&View<'_>, Sequence),
         prefix: &[u8],
         at: Timestamp,
     ) -> Result<Option<(Timestamp, Stored)>, StoreError> {
-        let sequence = view.sequence();
         if sequence.0 > self.recorded.load(SeqCst) {
             return view.version(prefix, at);
         }
@@ -163,7 +162,7 @@ impl RowCache {
 
         let fill = |key: &[u8], value: &[u8]| {
             let mut bucket = slot.bucket.lock();
-            if view.is_latest() && slot.find(&bucket).is_none() {
+            if view.last_write() == sequence && slot.find(&bucket).is_none() {
                 slot.insert(&mut bucket, key, value, sequence, 0);
             }
         };

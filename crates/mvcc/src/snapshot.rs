@@ -86,7 +86,7 @@ impl StoreSnapshot {
         key: &LogicalKey,
         at: Timestamp,
     ) -> Result<Option<(Timestamp, Stored)>, StoreError> {
-        self.view(|view| self.view.borrow_owner().rows.version(view, &key_prefix(shard, key), at))
+        self.view(|view| self.view.borrow_owner().rows.version((view, view.sequence()), &key_prefix(shard, key), at))
     }
 
     /// Visits the newest version at or below `at` of each plain key in `interval`, in ascending order (descending with

@@ -50,9 +50,9 @@ impl<'a> View<'a> {
         Sequence(self.snapshot.as_ref().map_or_else(|| self.db.latest_sequence_number(), Snapshot::sequence_number))
     }
 
-    /// Whether the view contains every write so far.
-    pub fn is_latest(&self) -> bool {
-        self.sequence().0 == self.db.latest_sequence_number()
+    /// The last write to the database, which the view may lack.
+    pub fn last_write(&self) -> Sequence {
+        Sequence(self.db.latest_sequence_number())
     }
 
     fn read_options(&self) -> ReadOptions {

@@ -79,7 +79,7 @@ where
     let start = async move {
         match Flow::open(peer, to, floor, tuning, requests, connect).await {
             Err(error) => stream::once(async { Err(error) }).boxed(),
-            Ok(flow) => stream::unfold(Some(flow), |flow| async move { flow?.next().await }).boxed(),
+            Ok(flow) => stream::unfold(Some(Box::new(flow)), |flow| async move { flow?.next().await }).boxed(),
         }
     };
     stream::once(start).flatten().boxed()
@@ -130,9 +130,9 @@ where
 
     /// Returns the next response, sending requests while it waits. Gives `self` back unless the response ends the
     /// stream.
-    async fn next(mut self) -> Option<(Item, Option<Self>)> {
+    async fn next(mut self: Box<Self>) -> Option<(Item, Option<Box<Self>>)> {
         loop {
-            if let Err(error) = self.start_reserving() {
+            if let Err(error) = self.send_or_reserve() {
                 return Some((Err(error), None));
             }
             if self.requests.is_none() && self.outgoing.is_empty() && self.in_flight.is_empty() {
@@ -165,22 +165,29 @@ where
         }
     }
 
-    /// Starts reserving capacity for the next request if the stream's window is open.
-    fn start_reserving(&mut self) -> Result<(), RPCError<TypeConfig>> {
+    /// Sends requests while the stream's window is open, and starts reserving capacity for the first that has none.
+    fn send_or_reserve(&mut self) -> Result<(), RPCError<TypeConfig>> {
         let window = self.tuning.append_window.clamp(1, MAX_WINDOW);
-        let Some(next) = self.outgoing.front() else { return Ok(()) };
-        if self.reserving.is_some() || self.in_flight.len() >= window {
-            return Ok(());
+        while self.reserving.is_none()
+            && self.in_flight.len() < window
+            && let Some(next) = self.outgoing.front()
+        {
+            self.floor.check(self.version).map_err(unreachable)?;
+            self.stream.check_size(&next.message).map_err(unreachable)?;
+            let bytes = next.message.encoded_len();
+            let permits = u32::try_from(bytes.clamp(1, self.tuning.append_window_bytes.max(1))).unwrap_or(u32::MAX);
+            let (capacity, outbox) = (Arc::clone(&self.peer.append_capacity), self.stream.outbox());
+            if let Ok(capacity) = Arc::clone(&capacity).try_acquire_many_owned(permits)
+                && let Some(slot) = outbox.try_reserve(bytes)
+            {
+                self.send(capacity, slot);
+                continue;
+            }
+            self.reserving = Some(Box::pin(async move {
+                let capacity = capacity.acquire_many_owned(permits).await.map_err(|_| crate::outbox::Closed)?;
+                Ok((capacity, outbox.reserve(bytes).await?))
+            }));
         }
-        self.floor.check(self.version).map_err(unreachable)?;
-        self.stream.check_size(&next.message).map_err(unreachable)?;
-        let bytes = next.message.encoded_len();
-        let permits = u32::try_from(bytes.clamp(1, self.tuning.append_window_bytes.max(1))).unwrap_or(u32::MAX);
-        let (capacity, outbox) = (Arc::clone(&self.peer.append_capacity), self.stream.outbox());
-        self.reserving = Some(Box::pin(async move {
-            let capacity = capacity.acquire_many_owned(permits).await.map_err(|_| crate::outbox::Closed)?;
-            Ok((capacity, outbox.reserve(bytes).await?))
-        }));
         Ok(())
     }
 

@@ -19,6 +19,9 @@ use crate::stats::PeerStats;
 /// The most messages for which a frame reserves space in advance.
 const MAX_RESERVED_MESSAGES: usize = 256;
 
+/// After this many frames in a row with one message, only one frame in as many waits for more messages.
+const LONE_FRAMES: u32 = 8;
+
 /// The link is gone; the message was not sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Closed;
@@ -110,6 +113,8 @@ pub(crate) struct Frames {
     carried: Option<Queued>,
     /// Whether the next frame has already waited for more messages.
     yielded: bool,
+    /// How many of the last frames had only one message.
+    lone_frames: u32,
     frame_bytes: usize,
     admit: Admit,
     stats: Arc<PeerStats>,
@@ -121,7 +126,8 @@ pub(crate) fn outbox(tuning: &Tuning, stats: Arc<PeerStats>, admit: Admit) -> (O
     let capacity_bytes = tuning.queue_bytes.clamp(1, (u32::MAX as usize).min(Semaphore::MAX_PERMITS));
     let capacity = Arc::new(Semaphore::new(capacity_bytes));
     let outbox = Outbox { queue: sender, capacity: Arc::clone(&capacity), capacity_bytes };
-    (outbox, Frames { queue, capacity, carried: None, yielded: false, frame_bytes: tuning.frame_bytes, admit, stats })
+    let frame_bytes = tuning.frame_bytes;
+    (outbox, Frames { queue, capacity, carried: None, yielded: false, lone_frames: 0, frame_bytes, admit, stats })
 }
 
 impl Frames {
@@ -144,8 +150,10 @@ impl Stream for Frames {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         // Let the other ready tasks add their messages first. `yield_now` wakes this task after they have run.
+        // That costs a poll and a system call, so a link with one sender seldom tries it.
         let starts_frame = self.carried.is_none() && !self.queue.is_empty();
-        if starts_frame && !self.yielded && std::pin::pin!(tokio::task::yield_now()).poll(cx).is_pending() {
+        let may_gain = self.lone_frames < LONE_FRAMES || self.lone_frames.is_multiple_of(LONE_FRAMES);
+        if starts_frame && may_gain && !self.yielded && std::pin::pin!(tokio::task::yield_now()).poll(cx).is_pending() {
             self.yielded = true;
             return Poll::Pending;
         }
@@ -167,6 +175,7 @@ impl Stream for Frames {
                 Poll::Ready(None) | Poll::Pending => break,
             }
         }
+        self.lone_frames = if messages.len() == 1 { self.lone_frames.wrapping_add(1) } else { 0 };
         PeerStats::inc(&self.stats.frames_sent);
         PeerStats::add(&self.stats.messages_sent, messages.len() as u64);
         PeerStats::add(&self.stats.bytes_sent, bytes as u64);

@@ -54,7 +54,9 @@ pub(super) fn run(
     // Steps that end a transaction pass the write fence. The move waits for the range's locks, and these steps release
     // them.
     let class = if step.ends_a_transaction() { Class::Finishing } else { Class::New };
-    step.keys().try_for_each(|key| fence::check(state, &Interval::point(key.clone()), class))?;
+    if !state.moves.sources.is_empty() {
+        step.keys().try_for_each(|key| fence::check(state, &Interval::point(key.clone()), class))?;
+    }
     let outcome = match step {
         TxnWrite::Commit(commit) => {
             gate::check_not_after(write.op.idempotency.as_ref().map(|bound| bound.not_after), now)?;
@@ -82,11 +84,17 @@ struct Footprint<'a> {
 
 impl<'a> Footprint<'a> {
     fn check(state: &'a GroupState, step: &TxnWrite) -> Result<Self, Refusal> {
-        let key = |key: &Bytes| owner::check(state, &Interval::point(key.clone())).map(|owned| &owned[0]);
+        let key = |key: &Bytes| match owner::settled(state, key) {
+            Some(owned) => Ok(owned),
+            None => owner::check(state, &Interval::point(key.clone())).map(|owned| &owned[0]),
+        };
         static NOTHING: ReadSet = ReadSet { keys: Vec::new(), intervals: Vec::new() };
         let reads = step.reads().unwrap_or(&NOTHING);
         let read = |read: &Interval| owner::check_read_set(state, read);
-        let read_key = |key: &Bytes| read(&Interval::point(key.clone())).map(|owned| &owned[0]);
+        let read_key = |key: &Bytes| match owner::settled(state, key) {
+            Some(owned) => Ok(owned),
+            None => read(&Interval::point(key.clone())).map(|owned| &owned[0]),
+        };
         Ok(Self {
             keys: step.keys().map(key).collect::<Result<_, _>>()?,
             read_keys: reads.keys.iter().map(read_key).collect::<Result<_, _>>()?,

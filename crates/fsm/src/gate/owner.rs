@@ -31,6 +31,12 @@ pub fn check<'a>(state: &'a GroupState, footprint: &Interval) -> Result<&'a [Own
     }
 }
 
+/// The owned interval of `key` if no range is leaving, so that [`check`] would pass. It allocates nothing.
+pub(crate) fn settled<'a>(state: &'a GroupState, key: &[u8]) -> Option<&'a OwnedInterval> {
+    let owned = state.owned.get(state.owned.partition_point(|owned| !owned.interval.end().is_above(key)))?;
+    (state.moves.sources.is_empty() && owned.interval.start().as_ref() <= key).then_some(owned)
+}
+
 /// Returns the interval that the gates check for a write: the whole footprint, not just the key that routed it.
 pub fn written(footprint: &Interval) -> Cow<'_, Interval> {
     match guards::on(Guard::WholeFootprint) {

@@ -104,6 +104,14 @@ fn old_and_new_snapshots_of_two_stores_agree_with_scans_after_every_kind_of_chan
                 if kind < 18 {
                     batch.delete_versions(SHARD, &Interval::point(name(1 + below(6))));
                 }
+                let read = 1 + below(6);
+                let mut scanned = None;
+                let mut visit = |_, commit_ts, stored| {
+                    scanned = Some((commit_ts, stored));
+                    ControlFlow::Continue(())
+                };
+                batch.scan_visible(SHARD, &Interval::point(name(read)), Timestamp::MAX, &mut visit).unwrap();
+                assert_eq!(batch.newest(SHARD, &key(name(read))).unwrap(), scanned, "key {read} in a batch");
                 batch.put_version(SHARD, &key(name(n)), ts(at), &stored).unwrap();
                 batch.put_version(SHARD, &key(name(n)), ts(now - below(8)), &value("twice")).unwrap();
                 batch.commit().unwrap();

@@ -9,7 +9,7 @@ use tonic::Status;
 /// Refuses a caller that expects another cluster. A node that followed another cluster's catalog would delete replicas
 /// that it must keep.
 pub(super) fn check_cluster(cluster: ClusterId, requested: &str) -> Result<(), Error> {
-    if requested.is_empty() || requested.parse() == Ok(cluster) {
+    if requested.is_empty() || requested == cluster.to_string() {
         return Ok(());
     }
     let message = format!("this is cluster {cluster}, not {requested}; nothing was changed");
