@@ -72,7 +72,9 @@ async fn compare(cluster: &Cluster, client: &Client, api: &str) {
     for (case, fresh) in cases.iter().zip(&fresh) {
         let aged = keys_read(cluster, client, case).await;
         eprintln!("{api}: {fresh} keys, then {aged}: {case:.100}");
-        report.extend((aged > 2 * fresh + 50).then(|| format!("{fresh} keys, then {aged}: {case}")));
+        // The sweeper reads each collection that such a case replaces, and may or may not be counted.
+        let slack = if case.contains(" copy") { 6 * LIVE as u64 } else { 50 };
+        report.extend((aged > 2 * fresh + slack).then(|| format!("{fresh} keys, then {aged}: {case}")));
     }
     assert!(fresh.iter().any(|keys| *keys > 0) && report.is_empty(), "{api}:\n{}", report.join("\n"));
 }

@@ -168,5 +168,7 @@ async fn a_pipeline_on_large_rows_still_shares_its_snapshots() {
     let mut client = redis.client(1).await;
     assert_eq!(text(&mut client, "SETRANGE large 5000000 v").await, "5000001");
     let replies = pipeline(&mut client, &["STRLEN large; TIME"; 20].join(";")).await;
-    assert!(std::collections::BTreeSet::from_iter(replies.split("; ")).len() < 10, "{replies}");
+    // The times of one batch differ only in their microseconds.
+    let milliseconds = replies.split("; ").map(|reply| &reply[..reply.len().saturating_sub(4)]);
+    assert!(std::collections::BTreeSet::from_iter(milliseconds).len() < 10, "{replies}");
 }
