@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
-use drover_client::{Interval, Timestamp, WatchQuery};
+use drover_client::{Interval, WatchQuery};
 use tokio::time::{sleep, timeout};
 
 use super::Worker;
@@ -22,7 +22,7 @@ impl Worker {
     pub(super) async fn watch_parts(&mut self) -> Result<()> {
         let start = loop {
             match self.client.set_hold(HOLD, None, Duration::from_secs(3_600), "sim").await {
-                Ok(hold) => break Timestamp::from_raw(hold.at),
+                Ok(hold) => break hold.at,
                 Err(_) => self.pause(200).await,
             }
         };
