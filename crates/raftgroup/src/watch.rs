@@ -115,8 +115,10 @@ impl Group {
     /// Waits until a quorum has been silent for as long as a follower waits at least before it campaigns.
     async fn until_cut_off(&self) {
         let limit = Duration::from_millis(self.options.election_max_ms + self.options.election_min_ms);
-        while let Some(rest) = limit.checked_sub(self.last_contact().unwrap_or_default()) {
-            tokio::time::sleep(rest).await;
+        while let silence = self.last_contact().unwrap_or_default()
+            && silence < limit
+        {
+            tokio::time::sleep(limit - silence).await;
         }
     }
 
