@@ -18,13 +18,14 @@ import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 
-import drover
 import grpc
+
+import drover
 
 BUDGETS = Path(__file__).with_name("counts.txt")
 COLUMNS = ["instructions", "allocations", "polls", "messages", "operations", "syscalls"]
-# How far a count may exceed its budget: a share, and an amount for small counts. All but the instructions depend more on
-# the order in which threads run.
+# How far a count may exceed its budget: a share, and an amount for small counts. All but the instructions depend more
+# on the order in which threads run.
 TOLERANCES = [(0.03, 0.0), (0.05, 1.0), (0.1, 1.0), (0.1, 0.3), (0.02, 0.05), (0.15, 2.0)]
 WINDOWS = int(os.environ.get("WINDOWS", 3))
 # The period of the nodes' slowest background work, so that each window has as much of it.
@@ -63,7 +64,8 @@ def native(row: str) -> Request:
 
 
 def etcd_put() -> Request:
-    put = grpc.insecure_channel("127.0.0.1:12477").unary_unary("/etcdserverpb.KV/Put")
+    channel = grpc.insecure_channel("127.0.0.1:12477")
+    put: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/etcdserverpb.KV/Put")
     return lambda: put(b"\n\x03key\x12\x80\x02" + VALUE, timeout=DEADLINE_SECONDS)
 
 
@@ -86,7 +88,8 @@ def bullmq() -> Request:
     program = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
 
     def run_job() -> None:
-        assert program.stdin and program.stdout
+        assert program.stdin
+        assert program.stdout
         program.stdin.write(b"job\n")
         if not program.stdout.readline():
             sys.exit("the BullMQ program has ended")
@@ -134,7 +137,8 @@ class Nodes:
     def control(self, command: str) -> None:
         commands = [["vgdb", f"--pid={pid}", "--max-invoke-ms=0", command] for pid in self.pids]
         running = [subprocess.Popen(one, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) for one in commands]
-        if any([process.wait() for process in running]):
+        statuses = [process.wait() for process in running]
+        if any(statuses):
             sys.exit(f"callgrind did not take the command {command}")
 
     def window(self, request: Request | None) -> tuple[list[float], int]:
