@@ -62,8 +62,8 @@ spec:
         runAsUser: 10001
         seccompProfile:
           type: RuntimeDefault
-      # Longer than server.drain_timeout_ms.
-      terminationGracePeriodSeconds: 30
+      # Longer than preStop and server.drain_timeout_ms together.
+      terminationGracePeriodSeconds: 90
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -112,6 +112,17 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             successThreshold: 3
+          # Waits until every group can commit without this node. Kubernetes then stops it, whatever the result.
+          lifecycle:
+            preStop:
+              exec:
+                command:
+                  - sh
+                  - -c
+                  - |
+                    # With one or two nodes, no wait can help.
+                    case $(drover node list --user=node --timeout=3s | grep -c :7400) in 1 | 2) exit 0 ;; esac
+                    exec drover node can-stop "$POD.drover.$NAMESPACE.svc" --user=node --wait=60s
           resources:
             limits:
               memory: 2Gi

@@ -6,6 +6,9 @@ image:
   tag: ""
   pullPolicy: ""
   pullSecrets: []
+# More pull secrets, as names or as {name: NAME}.
+imagePullSecrets: []
+# A parent chart's global.imageRegistry replaces the registry in image.repository, and its global.imagePullSecrets are added.
 
 # Replace `drover`, or the whole prefix, in every name. A new prefix means new volumes, so set these only when you install.
 nameOverride: ""
@@ -20,6 +23,15 @@ commonAnnotations: {}
 
 # Remove a node from the cluster before you lower this.
 replicas: 3
+
+# The uses of `drover node can-stop`.
+canStop:
+  # How long a pod that is deleted waits until every group can commit without it. 0 stops it at once.
+  waitSeconds: 60
+  # A hook that refuses an upgrade if a restart, or the new `replicas`, would cost a group its majority.
+  checkUpgrades: true
+# For the nodes: canStop.waitSeconds + 30 by default. Raise it with settings.server.drain_timeout_ms.
+terminationGracePeriodSeconds: null
 
 # The id from `drover status`, in quotes. With it, nothing founds an empty cluster after all volumes are lost.
 clusterId: ""
@@ -44,6 +56,20 @@ tls:
   issuerRef: {}
   # Whether the nodes get root's key, for `kubectl exec`. Without it, pass `--user node` there.
   mountRoot: true
+  # The oldest version that any port accepts: "1.2", the default, or "1.3".
+  minVersion: ""
+
+# The names of your Secrets, in place of drover-trust, drover-node and so on. cert-manager is not asked for these.
+existingSecrets:
+  trust: ""       # ca.crt, and optionally ca.crl
+  node: ""        # tls.crt and tls.key
+  root: ""        # tls.crt and tls.key
+  clusterKey: ""  # cluster.key
+  backup: ""      # token
+  monitor: ""     # token
+  # These two are used only if you name them.
+  public: ""      # tls.crt and tls.key: a second certificate for clients, such as one from your company's CA
+  identity: ""    # identity: the key of age with which a standby decrypts the backups
 
 # Kubernetes refuses to change these after the installation.
 storage:
@@ -55,11 +81,11 @@ resources:
   requests: {cpu: 500m, memory: 1Gi}
   limits: {memory: 2Gi}
 
-# The Job that founds the cluster.
+# The Jobs that found the cluster and check an upgrade.
 init:
   resources: {}
 
-# For every pod: the nodes, the Job and the backups.
+# For every pod.
 podLabels: {}
 nodeSelector: {}
 tolerations: []
@@ -80,6 +106,7 @@ extraEnvFrom: []
 extraVolumes: []
 extraVolumeMounts: []
 extraContainers: []
+initContainers: []
 topologySpreadConstraints: []
 affinity: {}
 # Whether separate machines are `preferred` or `required`, unless affinity has a podAntiAffinity.
@@ -124,8 +151,33 @@ backup:
   # A Secret with AWS_* variables.
   envSecret: ""
   extraEnv: []
+  # For files, such as the CA certificate that AWS_CA_BUNDLE names.
+  extraVolumes: []
+  extraVolumeMounts: []
   serviceAccountName: ""
   # Such as --with-tokens, --instance-credentials or --max-rate=20MiB.
   extraArgs: []
   resources:
     requests: {cpu: 100m, memory: 256Mi}
+
+# Runs `drover standby follow` as root, on the backups of another cluster. The fields are those of `backup`.
+standby:
+  enabled: false
+  repository: ""
+  claim: ""
+  envSecret: ""
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  serviceAccountName: ""
+  # Such as --instance-credentials or --source=CLUSTER_ID.
+  extraArgs: []
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+
+# See operating/kubernetes-recovery.md.
+recovery:
+  # Stops all nodes.
+  enabled: false
+  # The numbers of the pods whose volumes survive. While the nodes are stopped, drover-recovery-N holds each volume.
+  survivors: []

@@ -70,6 +70,19 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'drover_zone_critical_groups{job="drover", instance="a", zone="east"}', values: '2x14 stale'}
+      - {series: 'drover_zone_critical_groups{job="drover", instance="b", zone="east"}', values: '_x16 2x30'}
+      - {series: 'drover_zone_critical_groups{job="drover", instance="b", zone="west"}', values: '_x16 1x5 0x25'}
+    alert_rule_test:
+      - {alertname: DroverZoneCritical, eval_time: 29m, exp_alerts: []}
+      - alertname: DroverZoneCritical
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover, zone: east}
+            exp_annotations: {summary: "Losing zone east would stop writes. Run `drover health` for the remedy."}
+
+  - interval: 1m
+    input_series:
       - {series: 'drover_planner_actions_total{job="drover", instance="a", result="failed"}', values: '0+1x30'}
       - {series: 'drover_planner_actions_total{job="drover-other", instance="c", result="started"}', values: '0+1x30'}
     alert_rule_test:
@@ -439,6 +452,20 @@ tests:
             exp_annotations: {summary: "The backups of stopped have stopped. Run `drover backup status`."}
           - exp_labels: {severity: warning, job: drover, repository: cron}
             exp_annotations: {summary: "The backups of cron have stopped. Run `drover backup status`."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_standby_lag_seconds{job="drover", instance="a"}', values: '0+60x30'}
+      - {series: 'drover_standby_lag_limit_seconds{job="drover", instance="a"}', values: '75x30'}
+      - {series: 'drover_standby_lag_seconds{job="first", instance="b"}', values: '0x30'}
+      - {series: 'drover_standby_lag_limit_seconds{job="first", instance="b"}', values: '0x30'}
+    alert_rule_test:
+      - {alertname: DroverStandbyBehind, eval_time: 6m, exp_alerts: []}
+      - alertname: DroverStandbyBehind
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover}
+            exp_annotations: {summary: "The standby is 10m 0s behind. Run `drover standby status`."}
 
   - interval: 1m
     input_series:

@@ -37,6 +37,13 @@ groups:
         annotations:
           summary: "Lost replicas cannot be replaced. Run `drover balance plan` for the cause."
 
+      - alert: DroverZoneCritical
+        expr: max by (job, zone) (max_over_time(drover_zone_critical_groups[2m])) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Losing zone {{ $labels.zone }} would stop writes. Run `drover health` for the remedy."
+
       - alert: DroverPlannerFailing
         expr: sum by (job) (rate(drover_planner_actions_total{result="failed"}[5m])) > 0
         for: 15m
@@ -247,6 +254,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The backups of {{ $labels.repository }} have stopped. Run `drover backup status`."
+
+      - alert: DroverStandbyBehind
+        expr: max by (job) (drover_standby_lag_seconds) > max by (job) (drover_standby_lag_limit_seconds)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The standby is {{ $value | humanizeDuration }} behind. Run `drover standby status`."
 
       - alert: DroverQuotaFilling
         expr: max by (job, keyspace) (drover_keyspace_quota_used_bytes / drover_keyspace_quota_bytes) > 0.8

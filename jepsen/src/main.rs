@@ -132,6 +132,9 @@ struct RunArgs {
     /// Run among deleted and expired keys, under a hold. Use it with the workloads set, clear and predicate.
     #[arg(long, conflicts_with_all = ["watch", "etcd", "redis", "aws", "s3"])]
     aged: bool,
+    /// Keep a standby, kill its follower and nodes, and compare it with the backups. Use it without expiry and delete.
+    #[arg(long, conflicts_with_all = ["etcd", "redis", "aws", "s3"])]
+    standby: bool,
     /// Use the etcd port, with the workloads append, wr, register, bank and lease. Implies --watch.
     #[arg(long)]
     etcd: bool,
@@ -321,6 +324,7 @@ impl RunArgs {
             covers_moves: self.covers_moves,
             watch: self.watch || self.etcd,
             aged: self.aged,
+            standby: self.standby,
             etcd: self.etcd,
             redis: self.redis,
             aws: self.aws,

@@ -773,6 +773,9 @@ mod tests {
         Guard::SpansCatchUp,
         Guard::OldSnapshotsIgnoreSpans,
         Guard::SpansMatchApplied,
+        // These need a follower that is suspended at one step.
+        Guard::StandbyWritesFenced,
+        Guard::FollowerCommandsFenced,
         // No mutant runs on aged data, or holds one keyspace.
         Guard::RunsCatchUp,
         Guard::RunsOnlyForLaterReads,

@@ -37,6 +37,8 @@ async function run(page) {
   await page.getByLabel("Token").fill(TOKEN);
   await page.keyboard.press("Enter");
 
+  // The page opens on a keyspace that has data.
+  await shows(card("Objects"), "shop");
   await choose("redis");
   await check("Objects", /script> string 7 B 1 h .* shop:jobs list 700 /, "redis");
   assert.deepEqual(await page.getByRole("navigation").getByRole("link").allInnerTexts(), ["Keys"]);

@@ -1,5 +1,7 @@
 //! Finds and verifies the files of a chain.
 
+use std::collections::{BTreeSet, VecDeque};
+
 use futures::{StreamExt, stream};
 use object_store::path::Path;
 
@@ -11,6 +13,30 @@ use crate::{Backup, Catalog, Damage, Error, Id, Progress, Repository, Result, St
 
 /// How many parts `verify` reads at once.
 const VERIFY_PARALLEL: usize = 4;
+
+/// How many backups of a chain [`Repository::find_gap`] checks again.
+const RECHECKS: usize = 16;
+
+/// The backups whose files this process has found present, the least recently checked first. A schedule would
+/// otherwise take longer for each backup than for the one before.
+#[derive(Default)]
+pub(crate) struct Checked(VecDeque<Id>);
+
+impl Checked {
+    /// The backups of `chain` that were never checked, and the [`RECHECKS`] whose check is the oldest.
+    fn due<'a>(&mut self, mut chain: Vec<&'a Backup>) -> Vec<&'a Backup> {
+        let links: BTreeSet<_> = chain.iter().map(|backup| &backup.job.id).collect();
+        self.0.retain(|id| links.contains(id));
+        self.0.drain(..RECHECKS.min(self.0.len()));
+        let recent: BTreeSet<_> = self.0.iter().collect();
+        chain.retain(|backup| !recent.contains(&backup.job.id));
+        chain
+    }
+
+    fn note(&mut self, id: &Id) {
+        self.0.push_back(id.clone());
+    }
+}
 
 /// A part that a manifest names.
 #[derive(Debug, Clone)]
@@ -83,9 +109,11 @@ impl Repository {
             )));
         }
         let checked = async {
-            for backup in catalog.chain(id)? {
+            let due = self.checked.lock().due(catalog.chain(id)?);
+            for backup in due {
                 let parts: Vec<_> = part_files(&self.manifest(backup).await?).collect();
                 self.check_present(&backup.job.id, &parts).await?;
+                self.checked.lock().note(&backup.job.id);
             }
             Ok(None)
         };

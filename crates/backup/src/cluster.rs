@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use drover_catalog::Version;
+use drover_catalog::{LEADER_ZONES, Version};
 use drover_client::{
     AdoptOptions, AttachOptions, Change, ChangesCursor, ChangesQuery, Client, CompatAction, Entry, Error, GroupId,
     Interval, KeyspaceOptions, KeyspaceState, Reason, ScanQuery, ServedOptions, Timestamp, Transaction,
@@ -181,6 +181,9 @@ impl Connection {
         }
         let mut changes: Vec<_> =
             settings.balance.iter().filter(|(name, value)| current.get(*name) != Some(value)).collect();
+        if current.contains_key(LEADER_ZONES) && !settings.balance.contains_key(LEADER_ZONES) {
+            retry!(self.client.set_balance_policy(LEADER_ZONES, "", &self.actor))?;
+        }
         // The mode starts the planner, which should see the other values by then.
         changes.sort_by_key(|(name, _)| *name == "mode");
         for (name, value) in changes {
@@ -374,7 +377,9 @@ impl Cluster for Connection {
 
     async fn settings(&self) -> Result<Settings, Error> {
         let policy = retry!(self.client.balance_policy())?;
-        let balance = policy.settings.into_iter().map(|setting| (setting.name, setting.value)).collect();
+        // An empty `leader_zones` is left out, because a cluster below version 0.7 would refuse it.
+        let set = policy.settings.into_iter().filter(|setting| !setting.value.is_empty());
+        let balance = set.map(|setting| (setting.name, setting.value)).collect();
         let adopt = retry!(self.client.keyspaces(false))?.adopt;
         Ok(Settings { access: retry!(self.client.export_access())?, balance, adopt })
     }

@@ -1,5 +1,5 @@
-//! Full and incremental backups in a directory or an S3 bucket, restore to a point in time, and [`Revert`],
-//! which needs no backup.
+//! Full and incremental backups in a directory or an S3 bucket, restore to a point in time, the [`Follower`] of
+//! a standby, and [`Revert`], which needs no backup.
 //!
 //! # Model
 //!
@@ -54,6 +54,7 @@ mod revert;
 mod runner;
 mod schedule;
 mod settings;
+mod standby;
 #[cfg(test)]
 mod tests;
 
@@ -82,3 +83,5 @@ pub use repository::{Access, Repository};
 pub use restore::{RestoreOptions, Restored};
 pub use revert::Revert;
 pub use runner::Runner;
+#[doc(hidden)]
+pub use standby::{Applied, Follower, Promoted, Step};

@@ -12,8 +12,10 @@ use drover_journal::{Journal, Op, Options, Set, Snapshot, Store};
 use futures::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectStore, ObjectStoreExt, PutMode};
+use parking_lot::Mutex;
 use serde::Serialize;
 
+use crate::chain::Checked;
 use crate::format::fact::Fact;
 use crate::format::note::Note;
 use crate::{Catalog, Damage, Error, Id, Identities, Location, Result};
@@ -51,6 +53,7 @@ pub struct Repository {
     journal: Journal,
     pub(crate) is_read_only: bool,
     pub(crate) identities: Identities,
+    pub(crate) checked: Arc<Mutex<Checked>>,
 }
 
 impl Repository {
@@ -100,6 +103,7 @@ impl Repository {
             journal,
             is_read_only,
             identities: Identities::default(),
+            checked: Arc::default(),
         })
     }
 

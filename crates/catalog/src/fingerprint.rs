@@ -23,9 +23,13 @@ pub(crate) fn of_command(command: &Command) -> u128 {
     let mut out = Canonical(Vec::new());
     out.field(command.actor.as_bytes());
     match &command.kind {
-        Operation::Base(kind) => out.kind(kind),
-        // It has no request record, so nothing compares its fingerprint.
-        Operation::Audit(_) => out.tag(90),
+        Operation::Base(kind) | Operation::OfFollower { kind, .. } => out.kind(kind),
+        // These have no request record, so nothing compares their fingerprints.
+        Operation::Audit(_) | Operation::Standby(_) => out.tag(90),
+        Operation::LeaderZones(zones) => {
+            out.tag(95);
+            zones.iter().for_each(|zone| out.field(zone.as_bytes()));
+        }
         Operation::Hold(hold) => {
             out.tag(91);
             out.hold(&hold.of_all());

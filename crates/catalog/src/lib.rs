@@ -55,6 +55,7 @@ mod reply;
 mod routes;
 mod row;
 mod settings;
+pub mod standby;
 mod topology;
 mod version;
 
@@ -72,7 +73,7 @@ pub use node_entry::{MAX_ADDRESS_BYTES, MAX_CAPABILITIES, MAX_CAPABILITY_BYTES, 
 pub use placement::{
     GroupPlacement, GroupState, MAX_PLAN_REASON_BYTES, PLACEMENT_SINCE, PLANNER_ACTOR, PlacementCommand, Planned,
 };
-pub use policy::{BalanceMode, Policy, PolicySetting, PolicyUnit};
+pub use policy::{BalanceMode, LEADER_ZONES, LEADER_ZONES_SINCE, Policy, PolicySetting, PolicyUnit};
 pub use ports::{AdvertisedPort, PORTS_SINCE};
 pub use refusal::CatalogRefusal;
 #[doc(hidden)]

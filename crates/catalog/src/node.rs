@@ -10,6 +10,7 @@ use drover_hlc::PhysicalMs;
 
 use crate::command::check_actor;
 pub use crate::hold::KeyspaceHold;
+use crate::standby::{STANDBY_SINCE, StandbyCommand};
 use crate::{
     CatalogChange, CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogRow, RequestId, RowKey, Version,
 };
@@ -36,6 +37,12 @@ pub enum Operation {
     Audit(Audit),
     /// Creates or replaces a hold of some keyspaces.
     Hold(KeyspaceHold),
+    /// Changes the state of a standby.
+    Standby(StandbyCommand),
+    /// Runs `kind` only while the follower with this epoch has the standby.
+    OfFollower { epoch: u64, kind: CatalogCommandKind },
+    /// Replaces [`crate::Policy::leader_zones`].
+    LeaderZones(Vec<String>),
 }
 
 /// The text of an audit event that a node reports. `details` must be unique, because equal text counts as a retry.
@@ -92,9 +99,11 @@ impl Command {
     pub fn check(&self) -> Result<(), CatalogRefusal> {
         check_actor(&self.actor)?;
         match &self.kind {
-            Operation::Base(kind) => kind.check(),
+            Operation::Base(kind) | Operation::OfFollower { kind, .. } => kind.check(),
+            Operation::Standby(command) => command.check(),
             Operation::Audit(_) => Ok(()),
             Operation::Hold(hold) => hold.check(),
+            Operation::LeaderZones(zones) => crate::policy::check_leader_zones(zones),
         }
     }
 }
@@ -104,7 +113,7 @@ impl Operation {
     pub fn base(&self) -> Option<&CatalogCommandKind> {
         match self {
             Self::Base(kind) => Some(kind),
-            Self::Audit(_) | Self::Hold(_) => None,
+            Self::Audit(_) | Self::Hold(_) | Self::LeaderZones(_) | Self::Standby(_) | Self::OfFollower { .. } => None,
         }
     }
 
@@ -114,15 +123,17 @@ impl Operation {
             Self::Base(kind) => kind.required_version(),
             Self::Audit(_) => Some(Audit::SINCE),
             Self::Hold(_) => Some(KeyspaceHold::SINCE),
+            Self::Standby(_) | Self::OfFollower { .. } => Some(STANDBY_SINCE),
+            Self::LeaderZones(_) => Some(crate::LEADER_ZONES_SINCE),
         }
     }
 
     /// Whether its reply is recorded for retries.
     pub(crate) fn is_recorded(&self) -> bool {
         match self {
-            Self::Base(kind) => kind.is_recorded(),
-            Self::Audit(_) => false,
-            Self::Hold(_) => true,
+            Self::Base(kind) | Self::OfFollower { kind, .. } => kind.is_recorded(),
+            Self::Audit(_) | Self::Standby(_) => false,
+            Self::LeaderZones(_) | Self::Hold(_) => true,
         }
     }
 }

@@ -8,6 +8,31 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use crate::{CatalogRefusal, Version};
+
+/// The name of [`Policy::leader_zones`] for operators. It is no [`PolicySetting`], because those are numbers.
+pub const LEADER_ZONES: &str = "leader_zones";
+/// The cluster version that introduced [`Policy::leader_zones`].
+pub const LEADER_ZONES_SINCE: Version = Version::new(0, 7);
+const MAX_LEADER_ZONES: usize = 16;
+
+/// Accepts a short list of distinct names that `node.zone` accepts too.
+pub(crate) fn check_leader_zones(zones: &[String]) -> Result<(), CatalogRefusal> {
+    let is_name = |zone: &str| {
+        (1..=63).contains(&zone.len())
+            && zone.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
+    };
+    let is_valid = |(n, zone): (usize, &String)| is_name(zone) && !zones[..n].contains(zone);
+    if zones.len() <= MAX_LEADER_ZONES && zones.iter().enumerate().all(is_valid) {
+        return Ok(());
+    }
+    let why = format!(
+        "{LEADER_ZONES} takes up to {MAX_LEADER_ZONES} different zones, separated by commas, each of 1 to 63 letters, \
+         digits, dots, dashes or underscores"
+    );
+    Err(CatalogRefusal::BadCommand { why })
+}
+
 /// How much the planner does without being asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -136,11 +161,13 @@ pub struct Policy {
     pub revision: u64,
     /// The values that were set.
     pub values: BTreeMap<PolicySetting, u64>,
+    /// The zones that should hold the leaders, best first. Empty if any node may lead.
+    pub leader_zones: Vec<String>,
 }
 
 impl Policy {
     /// The policy of a catalog in which nothing was set.
-    pub(crate) const UNSET: &Self = &Self { revision: 0, values: BTreeMap::new() };
+    pub(crate) const UNSET: &Self = &Self { revision: 0, values: BTreeMap::new(), leader_zones: Vec::new() };
 
     /// The value of a setting, in its unit.
     pub fn get(&self, setting: PolicySetting) -> u64 {

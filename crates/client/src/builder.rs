@@ -1,3 +1,4 @@
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +33,7 @@ pub struct ClientBuilder {
     pub(crate) limits: Option<Limits>,
     pub(crate) expected_cluster: Option<ClusterId>,
     pub(crate) credentials: Credentials,
+    pub(crate) follower: Option<NonZeroU64>,
 }
 
 impl Default for ClientBuilder {
@@ -48,6 +50,7 @@ impl Default for ClientBuilder {
             limits: None,
             expected_cluster: None,
             credentials: Credentials::default(),
+            follower: None,
         }
     }
 }
@@ -140,7 +143,8 @@ impl ClientBuilder {
     /// The distinct endpoints, of which there is at least one, and the caller that they share.
     pub(crate) fn seeds(&self) -> Result<(Vec<Arc<Node>>, Caller), Error> {
         let mut nodes: Vec<Arc<Node>> = Vec::with_capacity(self.endpoints.len());
-        let caller = Caller::new(&self.credentials)?;
+        let mut caller = Caller::new(&self.credentials)?;
+        caller.follower = self.follower.map(|epoch| epoch.get().into());
         if let Some(cluster) = self.expected_cluster {
             caller.pin(&cluster.to_string());
         }

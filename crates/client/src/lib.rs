@@ -80,6 +80,7 @@ mod retry;
 mod routes;
 mod scan;
 mod session;
+mod standby;
 mod statistics;
 mod token;
 mod topology;
@@ -115,8 +116,9 @@ pub use drover_wire::proto::v1::{BalancePlan, BalancePolicy, BalanceSetting, Blo
 pub use drover_wire::proto::v1::{GroupStatistics, HotKey, RouteStatistics, SplitPoint};
 /// Keyspaces, generated from `proto/drover/v1/keyspaces.proto`.
 pub use drover_wire::proto::v1::{
-    Keyspace, KeyspaceBootstrap, KeyspacesStatus, NodeDiagnostics, Quota, Revisions, Served, Tries,
-    keyspace::State as KeyspaceState, keyspace_bootstrap::State as KeyspaceBootstrapState,
+    Keyspace, KeyspaceBootstrap, KeyspacesStatus, NodeDiagnostics, Quota, Revisions, Served, Standby, StandbyProgress,
+    Tries, keyspace::State as KeyspaceState, keyspace_bootstrap::State as KeyspaceBootstrapState,
+    standby::State as StandbyState,
 };
 /// Users and tokens, generated from `proto/drover/v1/auth.proto`.
 pub use drover_wire::proto::v1::{TokenInfo, UserInfo};

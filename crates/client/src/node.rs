@@ -66,11 +66,18 @@ pub(crate) struct Caller {
     cluster: Arc<OnceLock<AsciiMetadataValue>>,
     bearer: Option<Arc<Bearer>>,
     dialer: Dialer,
+    /// The epoch, if the client is the follower of a standby.
+    pub(crate) follower: Option<AsciiMetadataValue>,
 }
 
 impl Caller {
     pub(crate) fn new(credentials: &Credentials) -> Result<Self, Error> {
-        Ok(Self { cluster: Arc::default(), bearer: credentials.bearer()?, dialer: credentials.dialer()? })
+        Ok(Self {
+            cluster: Arc::default(),
+            bearer: credentials.bearer()?,
+            dialer: credentials.dialer()?,
+            follower: None,
+        })
     }
 
     /// A new channel, which connects on first use.
@@ -118,6 +125,9 @@ impl Interceptor for Caller {
         }
         if let Some(bearer) = &self.bearer {
             request.metadata_mut().insert("authorization", bearer.header());
+        }
+        if let Some(epoch) = &self.follower {
+            request.metadata_mut().insert(drover_wire::FOLLOWER_HEADER, epoch.clone());
         }
         Ok(request)
     }

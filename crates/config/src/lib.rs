@@ -54,7 +54,7 @@ pub use released::*;
 pub use startup::{SHORT_FLAGS, ShortFlag};
 pub use table::{SECTIONS, Section, Setting, all};
 pub use tiling::TilingError;
-pub use tls::TlsStage;
+pub use tls::{TlsStage, TlsVersion};
 pub use value::{Address, Addresses, Kind, LogFilter, LogFormat, ReadMode, Zone};
 
 #[cfg(test)]

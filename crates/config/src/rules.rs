@@ -31,6 +31,11 @@ fn tls(Config { tls, .. }: &Config, reader: &mut Reader<'_>) {
     if tls.insecure && tls.certs_dir.is_some() {
         reader.refuse("tls.insecure", "the node also has a certificate directory; use --insecure or --certs-dir");
     }
+    let pair = ["tls.public_cert", "tls.public_cert_key"];
+    if tls.public_cert.is_some() != tls.public_cert_key.is_some() {
+        let (given, missing) = if tls.public_cert.is_some() { (pair[0], pair[1]) } else { (pair[1], pair[0]) };
+        reader.refuse_constraint(given, &[missing], format!("a certificate and its key go together; set {missing}"));
+    }
     // A node without ids may have the directory from its last start.
     if tls.stage.is_some() && tls.certs_dir.is_none() && reader.is_given("node.id") {
         reader.refuse_constraint("tls.stage", &["tls.certs_dir"], "a stage needs certificates; set tls.certs_dir");

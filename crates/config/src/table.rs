@@ -17,7 +17,7 @@ use super::ports::{KeyspaceName, MasterName, RedisVersion};
 use super::preset::PRESET;
 use super::read::Reader;
 use super::sizing::{Explicit, Memory};
-use super::tls::TlsStage;
+use super::tls::{TlsStage, TlsVersion};
 use super::value::{Address, Addresses, Kind, LogFilter, LogFormat, ReadMode, SettingValue, Zone};
 
 /// One setting.
@@ -219,6 +219,13 @@ settings! {
         "stage" => stage: Option<TlsStage>;
         /// Lets a node without certificates listen beyond loopback. A node with `node.id` does not need it.
         "insecure" => insecure: bool, default "false";
+        /// PEM file with a second certificate and its intermediates, such as one from a company's CA. Every port presents
+        /// it to clients that ask for one of its host names that `node.crt` lacks. It grants nothing, and reloads.
+        "public_cert" => public_cert: Option<PathBuf>;
+        /// PEM file with the private key of `public_cert`.
+        "public_cert_key" => public_cert_key: Option<PathBuf>;
+        /// Oldest version of TLS that any port accepts. Defaults to 1.2.
+        "min_version" => min_version: Option<TlsVersion>;
     }
 
     /// Initial layout of the cluster, the same on all founding nodes. Replicas and routes apply only when the cluster

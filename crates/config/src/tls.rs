@@ -36,6 +36,30 @@ impl SettingValue for TlsStage {
     }
 }
 
+/// A version of TLS.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[non_exhaustive]
+pub enum TlsVersion {
+    /// TLS 1.2.
+    #[serde(rename = "1.2")]
+    V1_2,
+    /// TLS 1.3.
+    #[serde(rename = "1.3")]
+    V1_3,
+}
+
+impl SettingValue for TlsVersion {
+    const KIND: Kind = Kind::Choice(&["1.2", "1.3"]);
+
+    fn from_text(text: &str) -> Result<Self, String> {
+        match text {
+            "1.2" => Ok(Self::V1_2),
+            "1.3" => Ok(Self::V1_3),
+            _ => Err(format!("{text:?} is not a supported version of TLS: write 1.2 or 1.3")),
+        }
+    }
+}
+
 impl Config {
     /// The stage, if the node has certificates.
     pub fn tls_stage(&self) -> Option<TlsStage> {

@@ -201,7 +201,8 @@ impl Coordinator {
     ) -> BoxFuture<'a, Result<Answer, Error>> {
         let (keyspace, request) = request.into_parts();
         let writes = matches!(request, Request::Write { .. } | Request::DeleteRange { .. } | Request::Commit(_));
-        let is_protocol_read = sender != Sender::Native && !writes && !matches!(request, Request::Settle { .. });
+        let is_protocol_read =
+            matches!(sender, Sender::Protocol { .. }) && !writes && !matches!(request, Request::Settle { .. });
         async move {
             let is_refused = writes && self.check_sender(sender, keyspace).is_err();
             if is_refused || needs_current_map(&self.routes().peek(), keyspace, &request) {

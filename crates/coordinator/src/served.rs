@@ -52,7 +52,10 @@ impl Coordinator {
             let unprepared = kind(command.clone());
             match &mut command {
                 ServedCommand::Create { clock: Some(clock), .. } => {
-                    self.dry_run(id, actor, unprepared, deadline).await?;
+                    // A standby refuses the command unless it comes from the follower, which a dry run cannot say.
+                    if self.confirmed_routes(deadline).await?.keyspaces().standby().is_none() {
+                        self.dry_run(id, actor, unprepared, deadline).await?;
+                    }
                     *clock = self.require_step(clock.0, deadline).await?;
                 }
                 ServedCommand::Attach { restart: Some((_, origin)), .. } => {

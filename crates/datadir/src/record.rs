@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use drover_config::node::{Config, Memory};
-use drover_config::{Address, Addresses, HostNames, TlsStage, Zone};
+use drover_config::{Address, Addresses, HostNames, TlsStage, TlsVersion, Zone};
 use serde::{Deserialize, Serialize};
 
 use super::DataDirError;
@@ -45,6 +45,9 @@ pub struct StartRecord {
     s3_domains: Option<HostNames>,
     certs_dir: Option<PathBuf>,
     tls_stage: Option<TlsStage>,
+    tls_public_cert: Option<PathBuf>,
+    tls_public_cert_key: Option<PathBuf>,
+    tls_min_version: Option<TlsVersion>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     insecure: bool,
     /// Last and required, so that a truncated record is refused.
@@ -58,7 +61,7 @@ impl StartRecord {
             config.node.clone();
         let join = config.cluster.join.0.clone();
         // The next start may have another working directory.
-        let certs_dir = config.tls.certs_dir.clone().map(|dir| std::path::absolute(&dir).unwrap_or(dir));
+        let absolute = |path: &Option<PathBuf>| path.clone().map(|path| std::path::absolute(&path).unwrap_or(path));
         let (tls_stage, insecure) = (config.tls.stage, config.tls.insecure);
         Self {
             role,
@@ -71,8 +74,11 @@ impl StartRecord {
             ports: RecordedPorts::of(config),
             etcd_timestamp_step: config.etcd.timestamp_step,
             s3_domains: s3_domains(config),
-            certs_dir,
+            certs_dir: absolute(&config.tls.certs_dir),
             tls_stage,
+            tls_public_cert: absolute(&config.tls.public_cert),
+            tls_public_cert_key: absolute(&config.tls.public_cert_key),
+            tls_min_version: config.tls.min_version,
             insecure,
             join,
         }
@@ -97,6 +103,9 @@ impl StartRecord {
         let tls = &mut config.tls;
         if tls.certs_dir.is_none() && !tls.insecure {
             (tls.certs_dir, tls.stage) = (self.certs_dir, tls.stage.or(self.tls_stage));
+            tls.public_cert = tls.public_cert.take().or(self.tls_public_cert);
+            tls.public_cert_key = tls.public_cert_key.take().or(self.tls_public_cert_key);
+            tls.min_version = tls.min_version.or(self.tls_min_version);
             tls.insecure = self.insecure && !has_any_address;
         }
         if config.cluster.join.0.is_empty() {
@@ -150,6 +159,22 @@ join = ["a:1", "b:1"]
         let flags =
             flags.iter().chain(&[("node.data_dir", "d")]).map(|&(path, text)| (path, text.to_owned())).collect();
         Startup::load(&Sources { flags, ..Sources::default() }, &[]).unwrap().complete().unwrap_err().config
+    }
+
+    #[test]
+    fn the_tls_settings_are_restored_only_with_the_certificate_directory() {
+        let dir = ("tls.certs_dir", "/c");
+        let first = config(&[
+            dir,
+            ("tls.public_cert", "/p.crt"),
+            ("tls.public_cert_key", "/p.key"),
+            ("tls.min_version", "1.3"),
+        ]);
+        let saved = toml::to_string(&StartRecord::of(Role::Founder, &first)).unwrap();
+        for (mut next, expected) in [(config(&[]), first), (config(&[dir]), config(&[dir]))] {
+            toml::from_str::<StartRecord>(&saved).unwrap().fill_in(&mut next, false);
+            assert_eq!(next.tls, expected.tls);
+        }
     }
 
     #[test]

@@ -31,6 +31,12 @@ pub const DISPUTED: &str = "this node founded a new cluster in an empty data dir
     cluster has called its address, so it refuses clients. Restart it on its real directory, or on an empty one with \
     --join; to keep the new cluster, run `drover init`";
 
+tokio::task_local! {
+    /// The epoch of the standby's follower whose call is running. Every catalog command of the call carries it, so that no
+    /// service has to remember to.
+    pub static FOLLOWER: u64;
+}
+
 /// The dependencies and limits of a [`Front`].
 pub struct FrontParts {
     /// Runs the requests.
@@ -243,7 +249,10 @@ impl Front {
         kind: impl Into<Operation>,
         deadline: Instant,
     ) -> Result<CatalogReply, Error> {
-        let kind: Operation = kind.into();
+        let kind = match (kind.into(), FOLLOWER.try_get()) {
+            (Operation::Base(kind), Ok(epoch)) => Operation::OfFollower { epoch, kind },
+            (kind, _) => kind,
+        };
         self.check_serving()?;
         self.parts.coordinator.change_catalog(id, actor, kind, deadline).await
     }

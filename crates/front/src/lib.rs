@@ -72,6 +72,7 @@ pub mod node {
     pub use drover_coordinator::node::Answer;
     pub use drover_wire::node::Request;
 
+    pub use crate::front::FOLLOWER;
     pub use crate::session::Reply;
     pub use crate::watch::{WatchUpdate, WatchUpdates};
 }

@@ -821,6 +821,12 @@ guards! {
     /// H61: a suspended restore would wake after its job has ended, and bring deleted keys back.
     RestoreFenced:
         "drover-backup" "tests::restore::a_restore_resumes_from_every_step_and_its_first_runner_writes_nothing_after_the_end";
+    /// H61: a client could write to a standby, and a suspended follower to a cluster that was promoted.
+    StandbyWritesFenced:
+        "drover-coordinator" "keyspace::sender::tests::only_the_current_follower_writes_a_standby_and_nothing_else";
+    /// H61: a suspended follower would drop a keyspace, or delete a user, of a cluster that was promoted.
+    FollowerCommandsFenced:
+        "drover-catalog" "apply::tests::standby::only_the_current_follower_changes_keyspaces";
     /// H62: a prune would see another prune's retirement, miss an earlier restore, and delete its files.
     PruneReadsTwice:
         "drover-backup" "tests::prune::a_restore_between_two_prunes_succeeds_or_is_refused_before_it_writes";

@@ -3,7 +3,7 @@ use prometheus::{IntGauge, IntGaugeVec};
 
 use super::{Families, gauge_value};
 
-/// What holds back garbage collection, and the last backups. Zero or absent except on the leader of the default group.
+/// What holds back garbage collection, the last backups and a standby's lag. Zero or absent except on the leader of the default group.
 pub struct HoldMetrics {
     count: IntGauge,
     oldest_age: IntGauge,
@@ -11,6 +11,8 @@ pub struct HoldMetrics {
     stalled_adoptions: IntGauge,
     last_backup: IntGaugeVec,
     backup_period: IntGaugeVec,
+    standby_lag: IntGauge,
+    standby_lag_limit: IntGauge,
 }
 
 impl HoldMetrics {
@@ -20,6 +22,12 @@ impl HoldMetrics {
             oldest_age: families.gauge("drover_gc_oldest_hold_age_seconds", "Age of the oldest held snapshot"),
             adoptions: families.gauge("drover_adoptions_running", "Adoptions that hold back garbage collection"),
             stalled_adoptions: families.gauge("drover_adoptions_stalled", "Running adoptions that make no progress"),
+            standby_lag: families
+                .gauge("drover_standby_lag_seconds", "Age of the last backup that a standby has applied"),
+            standby_lag_limit: families.gauge(
+                "drover_standby_lag_limit_seconds",
+                "The lag above which a standby's backups or follower have probably stopped",
+            ),
             last_backup: families.gauges(
                 "drover_backup_last_success_timestamp_seconds",
                 "Time of the snapshot of the last complete backup",
@@ -43,6 +51,9 @@ impl HoldMetrics {
                 self.backup_period.with_label_values(&label).set(gauge_value(last.period_ms / 1_000));
             }
         }
+        let standby = catalog.standby();
+        self.standby_lag.set(gauge_value(standby.map_or(0, |standby| standby.lag_ms(catalog.clock()) / 1_000)));
+        self.standby_lag_limit.set(gauge_value(standby.map_or(0, |standby| standby.lag_limit_ms() / 1_000)));
         let ages_ms =
             catalog.holds().map(|hold| catalog.clock().unix_ms().saturating_sub(hold.at.physical().unix_ms()));
         self.oldest_age.set(gauge_value(ages_ms.max().unwrap_or(0) / 1_000));
@@ -55,6 +66,8 @@ impl HoldMetrics {
     pub fn forget(&self) {
         self.last_backup.reset();
         self.backup_period.reset();
+        self.standby_lag.set(0);
+        self.standby_lag_limit.set(0);
         self.oldest_age.set(0);
         self.count.set(0);
         self.adoptions.set(0);

@@ -9,6 +9,8 @@ pub struct PlannerMetrics {
     pub actions: IntCounterVec,
     /// What the last round could not do, by `rule`.
     pub blocked: IntGaugeVec,
+    /// The groups that would lose their majority with a `zone`.
+    pub zone_critical_groups: IntGaugeVec,
 }
 
 impl PlannerMetrics {
@@ -16,6 +18,11 @@ impl PlannerMetrics {
         Self {
             actions: families.counters("drover_planner_actions_total", "Actions of the planner", &["rule", "result"]),
             blocked: families.gauges("drover_planner_blocked", "Needed actions that have to wait", &["rule"]),
+            zone_critical_groups: families.gauges(
+                "drover_zone_critical_groups",
+                "Groups that would lose their majority with the zone",
+                &["zone"],
+            ),
         }
     }
 }

@@ -32,9 +32,7 @@ impl TlsMetrics {
 
     pub fn observe(&self, summary: &Summary) {
         self.reload_failing.set((!summary.problems.is_empty() || !summary.unlisted.is_empty()).into());
-        for (file, validity) in
-            summary.chain.map(|chain| ("node.crt", chain)).into_iter().chain([("ca.crt", summary.ca)])
-        {
+        for (file, validity) in summary.validities() {
             let expiry = validity.not_after.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
             self.expiry.with_label_values(&[file]).set(gauge_value(expiry.as_secs()));
             self.lifetime.with_label_values(&[file]).set(gauge_value(validity.lifetime().as_secs()));

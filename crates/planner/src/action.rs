@@ -65,6 +65,8 @@ pub enum Rule {
     Zones,
     /// Relieves a disk that is nearly full.
     Disk,
+    /// Keeps a voter of each group, and its leader, in the policy's `leader_zones`.
+    LeaderZones,
     /// Evens out replica counts, and moves a follower off a node that is short of CPU.
     ReplicaBalance,
     /// Evens out leader counts.
@@ -90,6 +92,7 @@ impl Rule {
             Self::Replicas => "replicas",
             Self::Zones => "zones",
             Self::Disk => "disk",
+            Self::LeaderZones => "leader-zones",
             Self::ReplicaBalance => "replica-balance",
             Self::LeaderBalance => "leader-balance",
             Self::LoadBalance => "load-balance",

@@ -34,6 +34,11 @@ pub(crate) struct Cluster<'a> {
 /// A zone's number. A node without one shares its zone with no other.
 pub(crate) type Zone = Option<usize>;
 
+/// The position of a zone in `leader_zones`. Lower is better.
+pub(crate) type Rank = usize;
+/// The rank of every zone that is not listed.
+pub(crate) const UNLISTED: Rank = Rank::MAX;
+
 pub(crate) struct Node<'a> {
     pub id: NodeId,
     /// The position in [`Cluster::nodes`].
@@ -42,6 +47,7 @@ pub(crate) struct Node<'a> {
     /// The answer to the last poll.
     pub status: Option<&'a v1::NodeStatus>,
     pub zone: Zone,
+    pub rank: Rank,
     pub is_dead: bool,
     pub is_decommissioning: bool,
     /// Whether the node restarted less than `leader_cooldown` ago.
@@ -132,6 +138,7 @@ impl<'a> Cluster<'a> {
             entry,
             status,
             zone: zone.filter(|zone| !zone.is_empty()).map(|zone| *zones.entry(zone).or_insert(index)),
+            rank: self.policy.leader_zones.iter().position(|listed| Some(&**listed) == zone).unwrap_or(UNLISTED),
             is_dead,
             is_decommissioning,
             is_warming: is_young && record.is_some_and(|record| record.has_restarted),
@@ -380,6 +387,16 @@ impl Zones {
     /// The number of replicas in `zone`.
     pub fn sharing(&self, zone: Zone) -> usize {
         self.0.iter().filter(|other| zone.is_some() && **other == zone).count()
+    }
+
+    /// The rank of the zone that a replica on `node` would add to these, or [`UNLISTED`] if it adds none.
+    pub fn added_rank(&self, node: &Node) -> Rank {
+        if self.sharing(node.zone) == 0 { node.rank } else { UNLISTED }
+    }
+
+    /// Whether a replica beside these may move for balance: its zones get no more crowded, and no worse for leaders.
+    pub fn allow_move(&self, from: &Node, to: &Node) -> bool {
+        self.sharing(to.zone) <= self.sharing(from.zone) && self.added_rank(to) <= self.added_rank(from)
     }
 
     pub fn distinct(&self) -> usize {

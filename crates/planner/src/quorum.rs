@@ -57,18 +57,18 @@ impl Quorum {
     /// Names a voter that would be needed, and why it cannot help.
     pub fn check_absence(&self, voters: &[NodeId], absent: &[NodeId]) -> Result<(), String> {
         let present: Vec<NodeId> = voters.iter().copied().filter(|node| !absent.contains(node)).collect();
-        self.check(voters, &present, voters.len())
+        self.check(voters, &present, voters.len(), if absent.len() > 1 { "them" } else { "it" })
     }
 
     /// Checks that the other `voters` can commit once `removed` is no longer one of them.
     pub(crate) fn check_removal(&self, voters: &[NodeId], removed: NodeId) -> Result<(), String> {
         let rest: Vec<NodeId> = voters.iter().copied().filter(|node| *node != removed).collect();
-        self.check(voters, &rest, rest.len())
+        self.check(voters, &rest, rest.len(), "it")
             .map_err(|why| format!("the replica on node {removed} stays, because {why}"))
     }
 
     /// Checks that those `left` of today's `voters` are a majority of `size` voters.
-    fn check(&self, voters: &[NodeId], left: &[NodeId], size: usize) -> Result<(), String> {
+    fn check(&self, voters: &[NodeId], left: &[NodeId], size: usize, missing: &str) -> Result<(), String> {
         if !self.has_leader {
             return Err(format!("group {} has no leader", self.group));
         }
@@ -85,7 +85,9 @@ impl Quorum {
         if 2 * (left.len() - obstacles.len()) > size {
             return Ok(());
         }
-        Err(format!("group {} has no majority without it{}", self.group, obstacles.first().map_or("", String::as_str)))
+        let why =
+            obstacles.into_iter().next().unwrap_or_else(|| format!(": {} of {size} voters would run", left.len()));
+        Err(format!("group {} has no majority without {missing}{why}", self.group))
     }
 }
 

@@ -6,7 +6,7 @@ use bytesize::ByteSize;
 use drover_catalog::{GroupState, PolicySetting, Route};
 use drover_keys::{GroupId, NodeId};
 
-use crate::cluster::{Group, Node};
+use crate::cluster::{Group, Node, UNLISTED};
 use crate::figures::{Figures, TARGET_PERCENT, is_below};
 use crate::round::{Proposal, Round};
 use crate::{Rule, Step};
@@ -70,11 +70,13 @@ impl<'a> Round<'a> {
         let bytes = group.replica_bytes()?;
         let zones = cluster.zones(members, replaces);
         let shared = replaces.map_or(0, |old| zones.sharing(cluster.node(old).zone));
+        let given_up = replaces.map_or(UNLISTED, |old| zones.added_rank(cluster.node(old)));
         let check = |node: &Node| {
             self.check_node(node, bytes, rule)?;
             match rule {
                 _ if rule <= Rule::Replicas => Ok(()),
                 Rule::Zones if zones.sharing(node.zone) >= shared => Err("is in no better zone"),
+                Rule::LeaderZones if zones.added_rank(node) >= given_up => Err("is in no better zone"),
                 _ if zones.sharing(node.zone) > shared => Err("shares a zone with another replica"),
                 _ if cluster.failed_join(group, node.id).is_some() => Err("recently failed to join the group"),
                 _ => Ok(()),
@@ -88,6 +90,7 @@ impl<'a> Round<'a> {
                 is_substitute,
                 zones.sharing(node.zone),
                 is_tight,
+                zones.added_rank(node),
                 self.usage(node).replicas >= self.replica_limit(node),
                 self.budget.check_join(node.id, rule).is_err(),
                 self.usage(node).replicas,
@@ -153,7 +156,8 @@ impl<'a> Round<'a> {
             let best = fit.min_by_key(|node| {
                 let is_tight = self.check_disk(node, bytes, Rule::Disk).is_err();
                 let delays_split = rule == Rule::Split && self.budget.check_move(&[node.id]).is_err();
-                (zones.sharing(node.zone), is_tight, delays_split, self.usage(node).replicas, node.leads.len())
+                let place = (zones.sharing(node.zone), is_tight, zones.added_rank(node));
+                (place, delays_split, self.usage(node).replicas, node.leads.len())
             });
             chosen.extend(best.map(|node| node.id));
         }
@@ -166,10 +170,10 @@ impl<'a> Round<'a> {
         Err(format!("too few nodes can take a new group ({} of {least}): {why}", chosen.len()))
     }
 
-    /// The founder becomes the first leader, so it is the node that leads least.
+    /// The founder becomes the first leader, so it is the node that leads least in the best zone for leaders.
     pub fn choose_founder(&self, nodes: &BTreeSet<NodeId>) -> Result<NodeId, String> {
         let nodes = nodes.iter().map(|node| self.cluster.node(*node));
-        let founder = nodes.min_by_key(|node| (node.leads.len(), node.load.unwrap_or(u64::MAX)));
+        let founder = nodes.min_by_key(|node| (node.rank, node.leads.len(), node.load.unwrap_or(u64::MAX)));
         founder.map(|node| node.id).ok_or_else(|| "a group needs at least one node".to_owned())
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use drover_catalog::access::Grant;
 use drover_catalog::keyspace::{Keyspace, KeyspaceRecord, KeyspaceState};
+use drover_catalog::standby::{Phase, Progress, Standby};
 use drover_catalog::{Catalog, CatalogRow};
 use drover_hlc::{Step, Timestamp};
 
@@ -19,6 +20,22 @@ pub fn rebuild(old: &Catalog, plan: &Plan) -> Vec<CatalogRow> {
         (map.version(), map.marker().cloned(), map.is_reserved());
     registry.freed = map.freed().to_vec();
     registry.last_id = map.iter().map(|keyspace| keyspace.id).fold(registry.last_id, u32::max);
+    // The map may be newer than the catalog. Rows may be lost, so no snapshot equals a backup any more, and the next
+    // follower compares everything, because the cluster has a new id.
+    registry.standby = match (map.standby(), registry.standby.take()) {
+        (Some(fence), old) => {
+            let Standby { version, progress, .. } = old.unwrap_or_default();
+            let progress = Progress { backup: None, consistent_at: None, ..progress };
+            Some(Standby {
+                version: version + 1,
+                fence,
+                progress,
+                since: plan.ceiling.physical(),
+                ..Standby::default()
+            })
+        }
+        (None, old) => old.map(|old| Standby { phase: Phase::Promoted, ..old }),
+    };
     // The catalog may be lost, or older than the step.
     let revisions = map.iter().find_map(|keyspace| keyspace.served.as_ref()?.revisions);
     registry.timestamp_step = registry.timestamp_step.or_else(|| Step::new(revisions?.step));

@@ -15,8 +15,18 @@ type Status = {
   problems: { message: string; fix: string }[];
   warnings: string[];
   refusals: string[];
+  survives: { summary: string } | null;
   healing: { down_nodes: { node_id: number; replace_in_ms: number | null }[]; under_replicated: Repair[] };
   nodes: NodeStatus[];
+};
+type LastBackup = { label: string; age_seconds: number; overdue: boolean };
+type Standby = {
+  state: string;
+  backup: string | null;
+  backup_time: string | null;
+  consistent_at: string | null;
+  lag_seconds: number | null;
+  overdue: boolean;
 };
 type Repair = {
   group_id: number;
@@ -40,6 +50,7 @@ type NodeReport = {
   disk_stalled: boolean;
   stopping: boolean;
   ports: PortStatus[];
+  next_certificate: { file: string; remaining_ms: number; due: boolean } | null;
   resources: Record<`cpu_${"used" | "limit"}_millicores` | `memory_${"used" | "limit"}_bytes`, number | null> | null;
   replicas: {
     group_id: number;

@@ -16,6 +16,7 @@ use drover_kv::Reason;
 use drover_kv::node::Error;
 use drover_planner::{Action, Observations, Step, forecast, is_idle, plan};
 use drover_raftgroup::Group;
+use drover_report::health::{Observation, Survival};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use rand::RngExt;
@@ -68,6 +69,7 @@ impl PlannerDriver {
                 () = self.lead(&group, leadership.term) => {}
             }
             self.nodes.view().front.metrics().planner.blocked.reset();
+            self.report_zones(Vec::new());
             self.nodes.repairs.publish(None);
         }
     }
@@ -113,7 +115,22 @@ impl PlannerDriver {
         let now = inputs.began.elapsed();
         inputs.observations.observe(&catalog, &statuses, now);
         (inputs.catalog, inputs.now) = (catalog, now);
+        // An operator's request may outlast the term, and must not leave the metric behind.
+        if !always_poll {
+            let must_poll = statuses.is_empty() && !self.nodes.view().zone.is_empty();
+            self.report_zones(if must_poll { self.nodes.all().await } else { statuses });
+        }
         inputs
+    }
+
+    /// Publishes, for each zone, the groups that its loss would stop. An idle planner polls for this too.
+    fn report_zones(&self, statuses: Vec<v1::NodeStatus>) {
+        let mut observed = Observation::default();
+        observed.nodes = statuses;
+        let (zones, gauges) =
+            (Survival::of(&observed).zones, &self.nodes.view().front.metrics().planner.zone_critical_groups);
+        gauges.reset();
+        zones.iter().for_each(|one| gauges.with_label_values(&[&one.zone]).set(one.groups.len() as i64));
     }
 
     /// Runs one round, and returns the catalog that it saw.

@@ -127,6 +127,8 @@ pub struct Certificate {
     /// The encoded certificate.
     pub der: CertificateDer<'static>,
     pub(crate) is_v3: bool,
+    /// Whether its extended key usages, if it has any, include `serverAuth`.
+    pub(crate) may_serve: bool,
     pub(crate) distinguished_name: String,
 }
 
@@ -150,14 +152,19 @@ impl Certificate {
             public_key: parsed.public_key().raw.to_vec(),
             der: der.to_vec().into(),
             is_v3,
+            may_serve: parsed.extended_key_usage().is_ok_and(|found| found.is_none_or(|all| all.value.server_auth)),
             distinguished_name: parsed.subject().to_string(),
         })
     }
 
     /// Whether the certificate is valid for the host of `address` (`host:port`).
     pub fn covers(&self, address: &str) -> bool {
-        let both = ParsedCertificate::try_from(&self.der).ok().zip(server_name(address));
-        both.is_some_and(|(parsed, name)| rustls::client::verify_server_name(&parsed, &name).is_ok())
+        server_name(address).is_some_and(|name| self.has_name(&name))
+    }
+
+    pub(crate) fn has_name(&self, name: &ServerName<'_>) -> bool {
+        let parsed = ParsedCertificate::try_from(&self.der);
+        parsed.is_ok_and(|parsed| rustls::client::verify_server_name(&parsed, name).is_ok())
     }
 }
 

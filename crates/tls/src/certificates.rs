@@ -1,10 +1,11 @@
 //! Keeps the certificates in step with their files.
 //!
 //! Polling compares contents, because times and inodes do not show every way to replace a file. The CAs, their
-//! revocation lists and the pair reload separately, so that one broken file cannot delay a change to another.
+//! revocation lists and each pair reload separately, so that one broken file cannot delay a change to another.
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
@@ -12,13 +13,14 @@ use parking_lot::Mutex;
 use rustls::pki_types::UnixTime;
 use tokio::sync::Notify;
 
+use crate::certificate::server_name;
 use crate::files::Contents;
 use crate::identity::{Identity, first_to_expire};
 use crate::pem::Pem;
 use crate::revocations::Revocations;
 use crate::stream::Peer;
 use crate::trust::{Side, Trust};
-use crate::{Certificate, ClusterKey, FileError, Files, Revocation, Throttle, Validity};
+use crate::{Certificate, ClusterKey, FileError, Files, Revocation, Throttle, Validity, public};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long changed files must stay the same. A partly written bundle may look like one without its last CA.
@@ -35,12 +37,14 @@ pub struct Certificates {
     /// The other sides of the open connections.
     pub(crate) peers: Mutex<Vec<Peer>>,
     pub(crate) dial_failures: Throttle,
+    pub(crate) requires_tls13: AtomicBool,
 }
 
 #[derive(Clone)]
 pub(crate) struct Current {
     pub trust: Arc<Trust>,
     pub identity: Option<Arc<Identity>>,
+    pub public: Option<Arc<Identity>>,
     cluster_key: Option<Arc<ClusterKey>>,
     problems: Vec<FileError>,
 }
@@ -67,6 +71,17 @@ impl Current {
         }
     }
 
+    fn reload_public(&mut self, pair: &(Pem, Pem), now: SystemTime) -> Result<(), FileError> {
+        let new = public::parse(pair, self.identity.as_deref(), &self.trust, now)?;
+        if self.public.as_ref().is_none_or(|old| old.chain != new.chain) {
+            new.chain[0].validity.check(now).map_err(|problem| pair.0.error(problem))?;
+            let expires = humantime::format_rfc3339_seconds(new.validity().not_after);
+            tracing::info!(%expires, "reloaded the public certificate");
+            self.public = Some(new);
+        }
+        Ok(())
+    }
+
     /// Only access keys need the file, so a node also starts with a damaged one.
     fn load_cluster_key(&mut self, contents: &Contents) {
         match contents.cluster_key.clone().map(|file| ClusterKey::parse(&file?)).transpose() {
@@ -84,6 +99,8 @@ pub struct Summary {
     pub certificate: Option<Certificate>,
     /// The first to expire of that certificate and its intermediates.
     pub chain: Option<Validity>,
+    /// The second certificate, and the first to expire of it and its intermediates.
+    pub public: Option<(Certificate, Validity)>,
     /// The first CA to expire.
     pub ca: Validity,
     /// The name of a trusted CA above the certificate's own issuer. All its other issuers are trusted too.
@@ -101,6 +118,23 @@ pub struct Summary {
     pub revocation_warnings: Vec<String>,
     /// Why files on disk are not in use.
     pub problems: Vec<FileError>,
+}
+
+impl Summary {
+    /// Whether a client that dials `address` (`host:port`) gets the second certificate, which is then valid there.
+    #[doc(hidden)]
+    pub fn presents_public(&self, address: &str) -> bool {
+        let all = self.certificate.as_ref().zip(self.public.as_ref()).zip(server_name(address));
+        all.is_some_and(|((own, (public, _)), name)| public::is_selected(own, public, &name))
+    }
+
+    /// The first certificate to expire in each of a node's files, with the file's name in metrics and reports.
+    #[doc(hidden)]
+    pub fn validities(&self) -> impl Iterator<Item = (&'static str, Validity)> {
+        let public = self.public.as_ref().map(|(_, chain)| *chain);
+        let all = [("node.crt", self.chain), ("tls.public_cert", public), ("ca.crt", Some(self.ca))];
+        all.into_iter().filter_map(|(file, validity)| Some((file, validity?)))
+    }
 }
 
 impl Certificates {
@@ -140,7 +174,12 @@ impl Certificates {
             true => usable(&pair, &trust, is_node, SystemTime::now()),
             false => Identity::parse(&pair, &trust).map(Arc::new),
         });
-        let mut current = Current { identity: identity.transpose()?, trust, cluster_key: None, problems: Vec::new() };
+        let identity = identity.transpose()?;
+        // An expired one loads too. Peers do not need it, so it must not keep a node down.
+        let public =
+            contents.public.clone().map(|pair| public::parse(&pair?, identity.as_deref(), &trust, SystemTime::now()));
+        let mut current =
+            Current { identity, public: public.transpose()?, trust, cluster_key: None, problems: Vec::new() };
         current.load_cluster_key(&contents);
         let loaded = Arc::new(Self {
             files,
@@ -150,6 +189,7 @@ impl Certificates {
             reloaded: Notify::new(),
             peers: Mutex::default(),
             dial_failures: Throttle::default(),
+            requires_tls13: AtomicBool::new(false),
         });
         tokio::spawn(poll(Arc::downgrade(&loaded)));
         Ok(loaded)
@@ -157,11 +197,12 @@ impl Certificates {
 
     /// Describes the certificates in use.
     pub fn summary(&self) -> Summary {
-        let Current { trust, identity, problems, .. } = self.current();
+        let Current { trust, identity, public, problems, .. } = self.current();
         Summary {
             certificate: identity.as_ref().map(|identity| identity.chain[0].clone()),
             ca_above_issuer: identity.as_ref().and_then(|identity| trust.ca_above_issuer(&identity.chain)),
             chain: identity.map(|identity| identity.validity()),
+            public: public.map(|public| (public.chain[0].clone(), public.validity())),
             ca: first_to_expire(&trust.authorities),
             revocations_id: trust.revocations.id.clone(),
             revocations: trust.revocations.count,
@@ -250,6 +291,9 @@ impl Certificates {
             Some(Err(problem)) => next.problems.push(problem),
             Some(Ok(_)) | None => {}
         }
+        let problem =
+            contents.public.clone().and_then(|pair| pair.and_then(|pair| next.reload_public(&pair, now)).err());
+        next.problems.extend(problem);
         next.load_cluster_key(contents);
         for problem in next.problems.iter().filter(|problem| !known.contains(problem)) {
             tracing::warn!(%problem, "cannot reload a certificate file; its last usable version stays in use");

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use rustls::pki_types::UnixTime;
-use rustls::{AlertDescription, CertificateError, InvalidMessage};
+use rustls::{AlertDescription, CertificateError, InvalidMessage, PeerIncompatible};
 
 use crate::Validity;
 
@@ -58,6 +58,11 @@ impl HandshakeError {
             rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
                 format!("the {other} speaks plaintext on this port; use certificates on both sides or on neither")
             }
+            rustls::Error::PeerIncompatible(
+                PeerIncompatible::SupportedVersionsExtensionRequired
+                | PeerIncompatible::Tls12NotOffered
+                | PeerIncompatible::Tls12NotOfferedOrEnabled,
+            ) => format!("the {other} offers only versions of TLS below tls.min_version"),
             _ => cause.to_string(),
         })
     }

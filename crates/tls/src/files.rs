@@ -14,6 +14,8 @@ pub struct Files {
     pub ca: PathBuf,
     /// The certificate, followed by its intermediates, and its key.
     pub pair: Option<(PathBuf, PathBuf)>,
+    /// A second such pair from any CA. A node presents it to clients that ask for a host name which only it has.
+    pub public: Option<(PathBuf, PathBuf)>,
 }
 
 /// The files at one time.
@@ -22,13 +24,14 @@ pub(crate) struct Contents {
     pub ca: Result<Pem, FileError>,
     pub revocations: Option<Result<Vec<u8>, FileError>>,
     pub pair: Result<Option<(Pem, Pem)>, FileError>,
+    pub public: Option<Result<(Pem, Pem), FileError>>,
     pub cluster_key: Option<Result<Pem, FileError>>,
 }
 
 impl Files {
     /// Files in any place.
     pub fn new(ca: PathBuf, pair: Option<(PathBuf, PathBuf)>) -> Self {
-        Self { ca, pair }
+        Self { ca, pair, public: None }
     }
 
     /// The CAs of a directory, and the pair of `name`, which is a user or `node`.
@@ -48,10 +51,11 @@ impl Files {
     }
 
     pub(crate) fn read(&self, is_node: bool) -> Contents {
-        let pair = self.pair.as_ref().map(|(certificate, key)| Ok((Pem::read(certificate)?, Pem::read(key)?)));
+        let read = |(certificate, key): &(PathBuf, PathBuf)| Ok((Pem::read(certificate)?, Pem::read(key)?));
+        let (pair, public) = (self.pair.as_ref().map(read), self.public.as_ref().map(read));
         let own = self.pair.as_ref().filter(|_| is_node);
         let cluster_key = own.and_then(|(_, key)| ClusterKey::read(&key.with_file_name(ClusterKey::FILE)));
         let revocations = read_if_present(&self.revocations());
-        Contents { ca: Pem::read(&self.ca), revocations, pair: pair.transpose(), cluster_key }
+        Contents { ca: Pem::read(&self.ca), revocations, pair: pair.transpose(), public, cluster_key }
     }
 }

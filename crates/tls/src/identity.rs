@@ -11,13 +11,21 @@ use crate::trust::{Side, Trust};
 use crate::{Certificate, FileError, Validity};
 
 /// A certificate chain with its matching key.
+#[derive(Debug)]
 pub(crate) struct Identity {
     pub chain: Vec<Certificate>,
-    key: Arc<CertifiedKey>,
+    pub key: Arc<CertifiedKey>,
 }
 
 impl Identity {
-    pub fn parse((certificate, key): &(Pem, Pem), trust: &Trust) -> Result<Self, FileError> {
+    /// Parses the pair of a node or a user.
+    pub fn parse(pair: &(Pem, Pem), trust: &Trust) -> Result<Self, FileError> {
+        let parsed = Self::parse_any_subject(pair, trust)?;
+        parsed.chain[0].subject.as_ref().map_err(|why| pair.0.error(format!("is not valid: {why}")))?;
+        Ok(parsed)
+    }
+
+    pub fn parse_any_subject((certificate, key): &(Pem, Pem), trust: &Trust) -> Result<Self, FileError> {
         let chain = certificate.certificates()?;
         if !chain[0].is_v3 {
             return Err(certificate.error("is not an X.509 version 3 certificate; sign it with extendedKeyUsage"));
@@ -27,7 +35,6 @@ impl Identity {
                 certificate.error("starts with a CA; put the certificate first, with basicConstraints=CA:FALSE")
             );
         }
-        chain[0].subject.as_ref().map_err(|why| certificate.error(format!("is not valid: {why}")))?;
         let signer = trust.provider.key_provider.load_private_key(key.key()?).map_err(|_| {
             key.error("has an unsupported key; use ECDSA P-256 or P-384, Ed25519, or RSA with 2048 to 4096 bits")
         })?;

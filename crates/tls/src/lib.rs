@@ -4,7 +4,8 @@
 //!
 //! [`Files`] names a bundle of CAs, and optionally a certificate with its key. [`Certificates`] holds the last usable
 //! version of each and polls for changes. A [`Dialer`] and [`Certificates::accept`] open a [`Stream`] with the current
-//! ones. The common name of a certificate is its [`Subject`]: a node or a user. A node also has the [`ClusterKey`].
+//! ones. The common name of a certificate is its [`Subject`]: a node or a user. A node also has the [`ClusterKey`],
+//! and may present a [second certificate](Files::public), which identifies nobody.
 //!
 //! # Invariants
 //!
@@ -27,6 +28,7 @@ mod error;
 mod files;
 mod identity;
 pub mod pem;
+mod public;
 mod race;
 mod revocation;
 mod revocation_list;

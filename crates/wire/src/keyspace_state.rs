@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use drover_catalog::keyspace::{FreedPrefix, Keyspace, KeyspaceState, Keyspaces, Quota, Revisions, Served};
+use drover_catalog::standby::Fence;
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, KeyspaceId};
 use drover_kv::{Change, KeyspaceStep};
@@ -21,6 +22,7 @@ pub fn encode_keyspaces(keyspaces: &Keyspaces) -> Bytes {
         is_reserved: keyspaces.is_reserved(),
         freed: keyspaces.freed().iter().map(encode_freed_prefix).collect(),
         keyspaces: keyspaces.iter().map(encode_keyspace_location).collect(),
+        standby: keyspaces.standby().map(|Fence { epoch, is_pending }| pb::StandbyFence { epoch, is_pending }),
     };
     message.encode_to_vec().into()
 }
@@ -34,6 +36,7 @@ pub fn decode_keyspaces(bytes: &[u8]) -> Result<Keyspaces, WireError> {
     let all: Vec<_> = map.keyspaces.into_iter().map(decode_keyspace_location).collect::<Result<_, _>>()?;
     let freed = map.freed.into_iter().map(decode_freed_prefix).collect();
     let keyspaces = Keyspaces::new(CatalogVersion(map.version), map.marker, map.is_reserved, all).with_freed(freed);
+    let keyspaces = keyspaces.with_standby(map.standby.map(|it| Fence { epoch: it.epoch, is_pending: it.is_pending }));
     keyspaces.validate().map_err(|_| WireError::Malformed("keyspaces"))?;
     Ok(keyspaces)
 }

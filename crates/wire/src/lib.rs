@@ -99,6 +99,8 @@ pub const MAX_MESSAGE_BYTES: usize = 256 << 20;
 
 /// The gRPC metadata key that names the intended cluster. Any other cluster refuses the call without processing it.
 pub const CLUSTER_HEADER: &str = "drover-cluster";
+/// The gRPC metadata in which a standby's follower names its epoch.
+pub const FOLLOWER_HEADER: &str = "drover-follower";
 /// The highest configurable limit on key and value bytes in one request or response. The encoding overhead is smaller
 /// than this, so the message fits in [`MAX_MESSAGE_BYTES`].
 pub const MAX_PAYLOAD_BYTES: usize = MAX_MESSAGE_BYTES / 2;

@@ -60,10 +60,23 @@ drops a null in a parent chart's values.
 {{- end }}
 {{- end }}
 
-{{/* The first three pods. The list is fixed, so that growing restarts no node. */}}
+{{/* The first three pods, and the later ones that survived a recovery. Growing does not change it, so it restarts no node. */}}
 {{- define "drover.seeds" -}}
 {{- $name := include "drover.name" . }}
-{{- range until 3 }}{{ if . }},{{ end }}{{ $name }}-{{ . }}.{{ $name }}.$(NAMESPACE).svc:7400{{ end }}
+{{- range concat (until 3) ((.Values.recovery).survivors | default list) | toStrings | uniq }}
+{{- if ne . "0" }},{{ end }}{{ $name }}-{{ . }}.{{ $name }}.$(NAMESPACE).svc:7400
+{{- end }}
+{{- end }}
+
+{{/* The name of a Secret. Takes a list: the context, and the Secret's key in existingSecrets. */}}
+{{- define "drover.secret" -}}
+{{- $default := printf "%s-%s" (include "drover.name" (first .)) (last . | kebabcase) }}
+{{- with get ((first .).Values.existingSecrets | default dict) (last .) }}{{ quote . }}{{ else }}{{ $default }}{{ end }}
+{{- end }}
+
+{{/* The longest time that a stopping node waits until the others can do without it, in seconds. */}}
+{{- define "drover.stopWait" -}}
+{{- dig "waitSeconds" 60 (.Values.canStop | default dict) | int }}
 {{- end }}
 
 {{/* What the nodes' certificate must cover, separated by spaces. */}}
@@ -91,7 +104,13 @@ drops a null in a parent chart's values.
 automountServiceAccountToken: false
 {{- /* Service links would add DROVER_* variables, the prefix of Drover's settings. */}}
 enableServiceLinks: false
-{{- with .Values.image.pullSecrets }}
+{{- $secrets := list }}
+{{- range list .Values.image.pullSecrets .Values.imagePullSecrets (.Values.global).imagePullSecrets }}
+{{- range . }}
+{{- if kindIs "map" . }}{{ $secrets = append $secrets .name }}{{ else }}{{ $secrets = append $secrets . }}{{ end }}
+{{- end }}
+{{- end }}
+{{- with uniq $secrets }}
 imagePullSecrets:
   {{- range . }}
   - name: {{ quote . }}
@@ -113,7 +132,12 @@ securityContext:
 
 {{/* The fields that all containers share. They end within `env`. */}}
 {{- define "drover.container" -}}
-image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{- $repository := .Values.image.repository }}
+{{- with (.Values.global).imageRegistry }}
+{{- /* As for Docker, the first part of a name is a registry if it is localhost, or has a dot or a port. */}}
+{{- $repository = printf "%s/%s" (trimSuffix "/" .) (regexReplaceAll "^(localhost|[^/]*[.:][^/]*)/" $repository "") }}
+{{- end -}}
+image: {{ $repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
 {{- with .Values.image.pullPolicy }}
 imagePullPolicy: {{ . }}
 {{- end }}
@@ -132,14 +156,16 @@ env:
 {{- end }}
 
 {{/*
-The volume of credentials. Takes a list: the prefix of the Secrets' names, and then their suffixes. ca.crt has its own
+The volume of credentials. Takes a list: the context, and then the Secrets' keys in existingSecrets. ca.crt has its own
 Secret, because the one from cert-manager may be a root that other issuers share.
 */}}
 {{- define "drover.certs" -}}
 {{- $files := dict
   "trust" (dict "ca.crt" "ca.crt")
   "node" (dict "tls.crt" "node.crt" "tls.key" "node.key")
-  "cluster-key" (dict "cluster.key" "cluster.key")
+  "public" (dict "tls.crt" "public.crt" "tls.key" "public.key")
+  "clusterKey" (dict "cluster.key" "cluster.key")
+  "identity" (dict "identity" "identity")
   "root" (dict "tls.crt" "client.root.crt" "tls.key" "client.root.key")
   "backup" (dict "token" "token") -}}
 - name: certs
@@ -147,14 +173,14 @@ Secret, because the one from cert-manager may be a root that other issuers share
     defaultMode: 288 # 0440
     sources:
       - secret:
-          name: {{ first . }}-trust
+          name: {{ include "drover.secret" (list (first .) "trust") }}
           optional: true
           items:
             - {key: ca.crl, path: ca.crl}
       {{- range rest . }}
       - secret:
-          name: {{ first $ }}-{{ . }}
-          {{- if eq . "cluster-key" }}
+          name: {{ include "drover.secret" (list (first $) .) }}
+          {{- if eq . "clusterKey" }}
           optional: true
           {{- end }}
           items:

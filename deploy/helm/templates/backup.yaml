@@ -53,10 +53,16 @@ spec:
             {{- if $backup.claim }}
             - {name: data, mountPath: /var/backups}
             {{- end }}
+            {{- range $backup.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
       volumes:
-        {{- include "drover.certs" (list $name "trust" "backup") | nindent 8 }}
+        {{- include "drover.certs" (list . "trust" "backup") | nindent 8 }}
         {{- with $backup.claim }}
         - name: data
           persistentVolumeClaim: {claimName: {{ quote . }}}
+        {{- end }}
+        {{- range $backup.extraVolumes }}
+        - {{ toJson . }}
         {{- end }}
 {{- end }}

@@ -4,7 +4,9 @@
 {{- range include "drover.hosts" . | splitList " " }}
 {{- if regexMatch "^[0-9.]+$|:" . }}{{ $addresses = append $addresses . }}{{ else }}{{ $names = append $names . }}{{ end }}
 {{- end }}
-{{- with .Values.tls.issuerRef -}}
+{{- with .Values.tls.issuerRef }}
+{{- /* cert-manager would overwrite an existing Secret. */}}
+{{- if not ($.Values.existingSecrets).node -}}
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
@@ -18,6 +20,8 @@ spec:
   usages: [digital signature, server auth, client auth]
   dnsNames: {{ toJson $names }}
   ipAddresses: {{ toJson $addresses }}
+{{- end }}
+{{- if not ($.Values.existingSecrets).root }}
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate
@@ -30,4 +34,5 @@ spec:
   privateKey: {algorithm: ECDSA}
   commonName: root
   usages: [digital signature, client auth]
+{{- end }}
 {{- end }}

@@ -14,7 +14,7 @@
 {{- end }}
 {{- end }}
 
-{{- range concat (.Values.extraEnv | default list) (.Values.backup.extraEnv | default list) }}
+{{- range concat (.Values.extraEnv | default list) (.Values.backup.extraEnv | default list) ((.Values.standby).extraEnv | default list) }}
 {{- if has .name (list "POD" "NAMESPACE" "ZONE" "DROVER_CERTS_DIR" "DROVER_EXPECT_CLUSTER") }}
 {{- fail (printf "the chart manages the variable %s: remove it from extraEnv" .name) }}
 {{- end }}
@@ -26,6 +26,9 @@
 {{- end }}
 {{- if and .Values.backup.enabled .Values.backup.repository (not .Values.networkPolicy.extraEgress) }}
 {{- fail "the NetworkPolicy would block backups: allow backup.repository in networkPolicy.extraEgress" }}
+{{- end }}
+{{- if and (.Values.standby).enabled .Values.standby.repository (not .Values.networkPolicy.extraEgress) }}
+{{- fail "the NetworkPolicy would block the follower: allow standby.repository in networkPolicy.extraEgress" }}
 {{- end }}
 {{- end }}
 
@@ -49,10 +52,24 @@
 {{- if and (has "--with-tokens" .extraArgs) (not .recipients) }}
 {{- fail "--with-tokens needs encryption: set backup.recipients" }}
 {{- end }}
+{{- end }}
+
+{{- range $pod, $_ := pick .Values "backup" "standby" }}
 {{- if and .enabled (eq (empty .repository) (empty .claim)) }}
-{{- fail "backups need one place: set either backup.repository or backup.claim" }}
+{{- fail (printf "backups need one place: set either %s.repository or %[1]s.claim" $pod) }}
 {{- end }}
 {{- if and .enabled .repository (not .envSecret) (not (has "--instance-credentials" .extraArgs)) }}
-{{- fail "backup.repository needs credentials: set backup.envSecret, or add --instance-credentials to backup.extraArgs" }}
+{{- fail (printf "%s.repository needs credentials: set %[1]s.envSecret, or add --instance-credentials to %[1]s.extraArgs" $pod) }}
 {{- end }}
+{{- end }}
+
+{{- if and (.Values.standby).enabled .Values.backup.enabled }}
+{{- if eq (or .Values.standby.repository .Values.standby.claim) (or .Values.backup.repository .Values.backup.claim) }}
+{{- fail "a standby would follow its own backups: turn backup off until the promotion, or give it another place" }}
+{{- end }}
+{{- end }}
+
+{{- $least := include "drover.stopWait" . | add 20 }}
+{{- if lt (.Values.terminationGracePeriodSeconds | default $least | int) $least }}
+{{- fail (printf "a node would be killed before it has stopped: raise terminationGracePeriodSeconds to %d, or lower canStop.waitSeconds" $least) }}
 {{- end }}

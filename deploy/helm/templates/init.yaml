@@ -1,5 +1,5 @@
 {{- $name := include "drover.name" . }}
-{{- if not .Values.clusterId -}}
+{{- if not (or .Values.clusterId (.Values.recovery).enabled) -}}
 # Founds the cluster, or does nothing if it exists.
 apiVersion: batch/v1
 kind: Job
@@ -32,5 +32,5 @@ spec:
           volumeMounts:
             - {name: certs, mountPath: /etc/drover/certs, readOnly: true}
       volumes:
-        {{- include "drover.certs" (list $name "trust" "root") | nindent 8 }}
+        {{- include "drover.certs" (list . "trust" "root") | nindent 8 }}
 {{- end }}

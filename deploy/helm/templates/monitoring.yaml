@@ -15,9 +15,9 @@ spec:
       tlsConfig:
         # Prometheus dials a pod's address, which the certificate lacks.
         serverName: {{ $name }}-client
-        ca: {secret: {name: {{ $name }}-trust, key: ca.crt}}
+        ca: {secret: {name: {{ include "drover.secret" (list . "trust") }}, key: ca.crt}}
       authorization:
-        credentials: {name: {{ $name }}-monitor, key: token}
+        credentials: {name: {{ include "drover.secret" (list . "monitor") }}, key: token}
       # A node keeps its series when its address changes.
       relabelings:
         - {action: replace, sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}

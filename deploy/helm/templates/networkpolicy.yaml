@@ -1,6 +1,8 @@
 {{- $name := include "drover.name" . }}
 {{- $policy := .Values.networkPolicy | default dict }}
-{{- $own := printf "{matchExpressions: [{key: app.kubernetes.io/name, operator: In, values: [%s, %[1]s-init, %[1]s-backup]}]}" $name }}
+{{- $names := printf "%s, %[1]s-init, %[1]s-backup" $name }}
+{{- if (.Values.standby).enabled }}{{ $names = printf "%s, %s-standby" $names $name }}{{ end }}
+{{- $own := printf "{matchExpressions: [{key: app.kubernetes.io/name, operator: In, values: [%s]}]}" $names }}
 {{- if $policy.enabled -}}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

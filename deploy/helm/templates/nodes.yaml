@@ -1,6 +1,8 @@
 {{- $name := include "drover.name" . }}
 {{- $ports := include "drover.ports" . | fromYaml }}
 {{- $selector := printf "{matchLabels: {app.kubernetes.io/name: %s}}" $name }}
+{{- $wait := include "drover.stopWait" . | int }}
+{{- $public := (.Values.existingSecrets).public | empty | ternary "" "public" }}
 {{- $host := printf "$(POD).%s.$(NAMESPACE).svc" $name -}}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -19,7 +21,7 @@ metadata:
   {{- include "drover.metadata" (list $ dict) }}
 spec:
   serviceName: {{ $name }}
-  replicas: {{ .Values.replicas }}
+  replicas: {{ if (.Values.recovery).enabled }}0{{ else }}{{ .Values.replicas }}{{ end }}
   # No node becomes ready alone. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
   updateStrategy:
@@ -33,8 +35,8 @@ spec:
       {{- with include "drover.serviceAccount" . }}
       serviceAccountName: {{ quote . }}
       {{- end }}
-      # Longer than server.drain_timeout_ms.
-      terminationGracePeriodSeconds: 30
+      # Longer than preStop and server.drain_timeout_ms together.
+      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds | default (add $wait 30) | int }}
       affinity:
         {{- with .Values.affinity }}
         {{- toYaml . | nindent 8 }}
@@ -65,6 +67,9 @@ spec:
           labelSelector: {{ $selector }}
         {{- end }}
       {{- end }}
+      {{- with .Values.initContainers }}
+      initContainers: {{ toJson . }}
+      {{- end }}
       containers:
         - name: drover
           {{- include "drover.container" . | nindent 10 }}
@@ -86,6 +91,13 @@ spec:
             - --join={{ include "drover.seeds" . }}
             {{- if .Values.zones.podLabel }}
             - --zone=$(ZONE)
+            {{- end }}
+            {{- if $public }}
+            - --tls-public-cert=/etc/drover/certs/public.crt
+            - --tls-public-cert-key=/etc/drover/certs/public.key
+            {{- end }}
+            {{- with .Values.tls.minVersion }}
+            - --tls-min-version={{ . }}
             {{- end }}
             {{- range $port, $values := $ports }}
             - --{{ $port }}-listen=0.0.0.0:{{ $values.port }}
@@ -121,6 +133,19 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             successThreshold: 3
+          {{- if $wait }}
+          # Waits until every group can commit without this node. Kubernetes then stops it, whatever the result.
+          lifecycle:
+            preStop:
+              exec:
+                command:
+                  - sh
+                  - -c
+                  - |
+                    # With one or two nodes, no wait can help.
+                    case $(drover node list --user=node --timeout=3s | grep -c :7400) in 1 | 2) exit 0 ;; esac
+                    exec drover node can-stop "$POD.{{ $name }}.$NAMESPACE.svc" --user=node --wait={{ $wait }}s
+          {{- end }}
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
@@ -134,7 +159,7 @@ spec:
         {{- end }}
       volumes:
         {{- $root := dig "mountRoot" true .Values.tls | ternary "root" "" }}
-        {{- include "drover.certs" (list $name "trust" "node" $root "cluster-key" | compact) | nindent 8 }}
+        {{- include "drover.certs" (list . "trust" "node" $root "clusterKey" $public | compact) | nindent 8 }}
         {{- range .Values.extraVolumes }}
         - {{ toJson . }}
         {{- end }}

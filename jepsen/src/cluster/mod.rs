@@ -233,6 +233,16 @@ impl Cluster {
         self.plan.dir.join(format!("n{node}.toml"))
     }
 
+    /// Returns the directory of the data and the logs.
+    pub fn dir(&self) -> &Path {
+        &self.plan.dir
+    }
+
+    /// Returns the server binary.
+    pub fn binary(&self) -> &Path {
+        &self.plan.binary
+    }
+
     /// Returns a node's data directory.
     pub fn data_dir(&self, node: u64) -> PathBuf {
         self.plan.dir.join(format!("n{node}")).join("data")

@@ -26,7 +26,7 @@ pub use part::Part;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Tier {
     /// Four workloads with five fault sets each, the liveness faults, the planner, TLS, adoption, watches, etcd,
-    /// Redis, DynamoDB, SQS, S3, 100 groups, power failures, bad disks and aged data.
+    /// Redis, DynamoDB, SQS, S3, 100 groups, power failures, bad disks, aged data and a standby.
     Ci,
     /// Every workload with every fault that the guarantees cover.
     Nightly,
@@ -149,8 +149,16 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
             ];
             let aged = [Kind::Set, Clear, Kind::Predicate, Delete];
             let aged = Test { aged: true, ..light(false, &aged, &[Move, Split, Merge, Kill]) };
+            let standby = Test { standby: true, ..light(false, &[Bank, Append, Clear], &[Move, Kill]) };
             let features = [planner, tls, adoption, watch, both];
-            safety.chain(liveness).chain(features).chain(ports).chain([idle]).chain(disks).chain([aged]).collect()
+            safety
+                .chain(liveness)
+                .chain(features)
+                .chain(ports)
+                .chain([idle])
+                .chain(disks)
+                .chain([aged, standby])
+                .collect()
         }
         Tier::Nightly => {
             let composed = [&[][..], &[Move, Move], &[Move, Kill, Partition]].map(<[Fault]>::to_vec);
@@ -364,8 +372,8 @@ mod tests {
     #[test]
     fn tiers_have_the_documented_cells() {
         let ci = cells(Tier::Ci, 1, None);
-        assert_eq!(ci.len(), 40);
-        assert!(ci.iter().map(|test| test.time_s).sum::<u64>() <= 19 * 60);
+        assert_eq!(ci.len(), 41);
+        assert!(ci.iter().map(|test| test.time_s).sum::<u64>() <= 20 * 60);
         let nightly = cells(Tier::Nightly, 1, None);
         assert_eq!(nightly.len(), 165);
         for kind in Kind::NATIVE.iter().copied() {

@@ -7,6 +7,7 @@
 mod after;
 mod rounds;
 mod setup;
+mod standby;
 mod worker;
 
 use std::collections::BTreeMap;
@@ -70,6 +71,9 @@ pub struct Test {
     /// Whether the workloads run among dead keys, under a hold. It excludes `watch` and the ports.
     #[serde(default)]
     pub aged: bool,
+    /// Whether a standby follows the cluster's backups. Its keys must not expire, and it excludes the ports.
+    #[serde(default)]
+    pub standby: bool,
     /// Whether workloads and watchers use the etcd port. It needs `watch`.
     #[serde(default)]
     pub etcd: bool,
@@ -130,6 +134,7 @@ impl Test {
         let workloads: Vec<&str> = self.workloads.iter().map(String::as_str).collect();
         let faults: Vec<&str> = self.nemeses.iter().map(|fault| fault.name()).collect();
         let mode = self.protocol().or(self.watch.then_some("watch")).or(self.aged.then_some("aged"));
+        let mode = mode.or(self.standby.then_some("standby"));
         let mode = mode.map_or(String::new(), |mode| format!("{mode}-"));
         format!("{mode}{}-{}", short(&workloads, "workloads"), short(&faults, "faults"))
     }
@@ -364,7 +369,15 @@ pub async fn run(test: &Test, paths: &Paths, stop: &CancellationToken) -> Result
     };
     let cluster = Arc::new(Cluster::start(plan, net).await?);
     let recorder = Arc::new(Recorder::new());
+    let halt = CancellationToken::new();
+    let standby =
+        test.standby.then(|| standby::run(Arc::clone(&cluster), test.seed, dir.join("standby"), halt.clone()));
+    let standby = standby.map(tokio::spawn);
     let driven = drive(test, &kinds, &cluster, &recorder, &mut facts, stop).await;
+    halt.cancel();
+    if let Some(standby) = standby {
+        facts.problems.extend(standby.await?.err().map(|error| format!("{error:#}")));
+    }
     // Whatever happened, the logs and the history are kept.
     let finished = cluster.finish(&dir);
     facts.exits = cluster.exits();

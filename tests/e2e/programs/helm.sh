@@ -1,69 +1,14 @@
 #!/usr/bin/env bash
-# Follows docs/operating/kubernetes.md on a real control plane, whose data is in a Drover node. There is no kubelet, so this
-# script only reports the pods as ready. install/kubernetes.rs runs their commands.
+# Follows docs/operating/kubernetes.md on a real control plane. This script only reports the pods as ready; helm-pods.sh and
+# install/kubernetes.rs run their commands.
 #
 #   confine.sh helm.sh DROVER
 set -Eeuo pipefail
 # shellcheck source=tests/e2e/programs/manual.sh
 source "$(dirname "$0")/manual.sh"
+# shellcheck source=tests/e2e/programs/control-plane.sh
+source "$(dirname "$0")/control-plane.sh"
 PAGE=operating/kubernetes.md
-ZONE=topology.kubernetes.io/zone
-export KUBECONFIG="$PWD/kubeconfig"
-ln -s "$DOCS/../deploy" deploy
-
-#   holds FILTER ARGUMENT_OF_GET...
-holds() {
-    kubectl get -o json "${@:2}" | jq -e "$1"
-}
-
-start_control_plane() {
-    local command common=(--kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port=0)
-    for command in ca 'node localhost' 'client root'; do
-        xargs drover --certs-dir kube cert <<<"$command"
-    done
-    kubectl config set-cluster test --server https://localhost:6443 --certificate-authority kube/ca.crt
-    kubectl config set-credentials test --client-certificate kube/client.root.crt --client-key kube/client.root.key
-    kubectl config set-context test --cluster test --user test
-    kubectl config use-context test
-    start drover "$DROVER" server --data node --etcd-listen 127.0.0.1:2379
-    eventually curl -fsS http://127.0.0.1:2379/readyz
-    start apiserver kube-apiserver --etcd-servers http://127.0.0.1:2379 --bind-address 127.0.0.1 --advertise-address 192.0.2.1 \
-        --{tls-cert,service-account-key}-file=kube/node.crt --{tls-private,service-account-signing}-key-file=kube/node.key \
-        --client-ca-file kube/ca.crt --service-account-issuer local --service-cluster-ip-range 10.0.0.0/24 \
-        --feature-gates PodTopologyLabelsAdmission=true --disable-admission-plugins TaintNodesByCondition
-    eventually kubectl get --raw /readyz
-    start controllers kube-controller-manager "${common[@]}" --flex-volume-plugin-dir plugins \
-        --controllers deployment,disruption,endpointslice,job,persistentvolume-binder,replicaset,serviceaccount,statefulset
-    start scheduler kube-scheduler "${common[@]}"
-}
-
-# Most machines are in one zone, so separate machines alone do not spread the pods.
-machines() {
-    local name
-    for name in a{1..6} b1 c1; do
-        cat <<END
----
-apiVersion: v1
-kind: Node
-metadata: {name: $name, labels: {kubernetes.io/hostname: $name, $ZONE: ${name:0:1}, pool: data}}
-status: {capacity: {cpu: 16, memory: 64Gi, pods: 110}}
-END
-    done
-}
-
-#   volumes CLASS NAME...
-volumes() {
-    local name
-    for name in "${@:2}"; do
-        cat <<END
----
-apiVersion: v1
-kind: PersistentVolume
-metadata: {name: $name}
-spec: {storageClassName: "$1", capacity: {storage: 50Gi}, accessModes: [ReadWriteOnce], hostPath: {path: /$name}}
-END
-    done
-}
 
 # Stands in for an operator's definition, and accepts any fields.
 #   definition GROUP KIND
@@ -127,9 +72,9 @@ install_as_in_the_manual() {
     eventually has_endpoints drover-redis 6379 3
     refused NotFound kubectl get service drover-etcd
 
-    # The first Job still exists, and cannot take the new image.
+    # The first Job still exists, and cannot take the new image. Nothing here could run a hook.
     block $PAGE '## Monitoring' yaml >>drover.yaml
-    helm upgrade drover deploy/helm --values drover.yaml --set image.tag=next,ports.etcd.enabled=true
+    helm upgrade drover deploy/helm --values drover.yaml --no-hooks --set image.tag=next,ports.etcd.enabled=true
     eventually holds '.items | length == 1' pods --selector app.kubernetes.io/name=drover-backup
     eventually holds '.items | length == 1' pods --selector job-name=drover-init-2
     kubectl get podmonitor/drover prometheusrule/drover

@@ -63,6 +63,7 @@ pub struct Created {
 impl Runner {
     /// Takes a new backup.
     pub async fn create(&self, options: &CreateOptions) -> Result<Created> {
+        self.check_not_standby().await?;
         self.check_token_backup(options).await?;
         let (catalog, range) = (self.repository.catalog().await?, options.range.clone());
         let (cluster, holds) = (self.cluster.id().await?, self.cluster.holds().await?);

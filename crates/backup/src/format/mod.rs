@@ -16,7 +16,7 @@ pub mod part;
 pub mod served;
 #[cfg(test)]
 mod tests;
-mod text;
+pub mod text;
 
 use drover_guards::{self as guards, Guard};
 pub use xxhash_rust::xxh3::xxh3_64 as checksum;

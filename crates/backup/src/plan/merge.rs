@@ -52,12 +52,12 @@ impl Merge {
         }
     }
 
-    /// Removes the rows below `end`, and returns the live ones.
+    /// Removes the rows below `end`, and returns them. Those that were deleted or had expired have no value.
     pub fn take_below(&mut self, end: &End) -> Vec<Row> {
         let rest = end.as_key().map(|key| self.newest.split_off(key)).unwrap_or_default();
         let taken = std::mem::replace(&mut self.newest, rest);
         self.bytes -= taken.values().map(weight).sum::<usize>();
-        taken.into_values().filter(|row| row.value.is_some()).collect()
+        taken.into_values().collect()
     }
 }
 

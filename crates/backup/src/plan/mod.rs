@@ -22,5 +22,6 @@ pub mod retention;
 pub mod revert;
 pub mod schedule;
 pub mod served;
+pub mod standby;
 pub mod survey;
 pub mod window;

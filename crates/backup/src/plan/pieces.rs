@@ -20,6 +20,19 @@ pub struct Piece {
     pub to_keyspace: Option<String>,
     pub target: Interval,
     pub served: Option<ServedPiece>,
+    pub mode: Mode,
+}
+
+/// What the target of a piece holds, and so how it gets the piece's rows.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Mode {
+    /// As the restore's job says. No key is deleted.
+    #[default]
+    Restore,
+    /// Anything. It is compared with the rows, and made equal to them.
+    Compare,
+    /// The state before the backups that are read. It gets their rows and deletions.
+    Changes,
 }
 
 /// The work of one restore.
@@ -183,7 +196,8 @@ fn piece(backup: &BackupJob, keyspace: Option<&Keyspace>, keys: Interval) -> Pie
         _ => (keyspace.map(|keyspace| keyspace.id), KeyMapping::default()),
     };
     let to_keyspace = keyspace.map(|keyspace| keyspace.name.clone());
-    Piece { stored_in, stored: mapping.route_interval(&keys), mapping, to_keyspace, target: keys, served: None }
+    let (stored, mode) = (mapping.route_interval(&keys), Mode::Restore);
+    Piece { stored_in, stored, mapping, to_keyspace, target: keys, served: None, mode }
 }
 
 /// The keys of `default` that belong to none of `keyspaces`.

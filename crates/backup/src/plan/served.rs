@@ -95,7 +95,8 @@ impl ServedPiece {
             return self.rules.restores_unchanged(&row.key).then_some(row);
         };
         // A native client may have written something else while the keyspace was detached. That stays as it is.
-        if let Some((key, envelope)) = user_key(&row.key).zip(Envelope::decode(row.value.clone()?).ok()) {
+        let envelope = row.value.clone().and_then(|value| Envelope::decode(value).ok());
+        if let Some((key, envelope)) = user_key(&row.key).zip(envelope) {
             let revision = revisions.revision(row.commit_ts);
             row.value = Some(Envelope::of(&envelope.into_key_value(key, revision)).encode());
         }
@@ -111,7 +112,12 @@ impl ServedPiece {
 
     /// An upper bound on the revisions that the source has issued, even if it ran until `now`.
     pub fn last_revision(&self, now: Timestamp) -> i64 {
-        let limit = Timestamp::new(now.physical().saturating_add_ms(CLOCK_MARGIN_MS), 0);
-        self.known.iter().chain(&self.revisions).map(|known| known.revision(limit)).fold(0, i64::max)
+        last_revision(self.known.iter().chain(&self.revisions), now)
     }
+}
+
+/// An upper bound on the revisions that a source with these mappings has issued, even if it ran until `now`.
+pub fn last_revision<'a>(mappings: impl Iterator<Item = &'a Revisions>, now: Timestamp) -> i64 {
+    let limit = Timestamp::new(now.physical().saturating_add_ms(CLOCK_MARGIN_MS), 0);
+    mappings.map(|mapping| mapping.revision(limit)).fold(0, i64::max)
 }

@@ -20,6 +20,7 @@ use crate::patch::Patcher;
 use crate::plan::batch::Batcher;
 use crate::plan::lanes::{Segment, at_once, segments};
 use crate::plan::patch::Rules;
+use crate::plan::pieces::Mode;
 use crate::{RestoreJob, Result, Row, Runner, Tally};
 
 /// How often to record the progress and fetch the routes.
@@ -36,7 +37,7 @@ struct Transfer {
 type Lane = Vec<(Arc<Transfer>, Segment)>;
 
 impl Runner {
-    pub(super) async fn write_rows(&self, job: &RestoreJob, sources: Vec<Source>) -> Result<Tally> {
+    pub(crate) async fn write_rows(&self, job: &RestoreJob, sources: Vec<Source>) -> Result<Tally> {
         let lane_bytes = sources.iter().map(|source| source.lane_bytes).max().unwrap_or(0);
         let lanes = self.lanes(job, sources).await?;
         let count = at_once(lanes.len(), lane_bytes, self.merge_bytes, self.parallel);
@@ -62,7 +63,8 @@ impl Runner {
     async fn lanes(&self, job: &RestoreJob, sources: Vec<Source>) -> Result<Vec<Lane>> {
         let (mut lanes, snapshot) = (BTreeMap::<_, Lane>::new(), SharedSnapshot::default());
         for source in sources {
-            let target = Arc::new(self.target(job, source.piece.to_keyspace.as_deref(), &snapshot).await?);
+            let target = self.target(job, source.piece.to_keyspace.as_deref(), &snapshot).await?;
+            let target = Arc::new(Target { mode: source.piece.mode, ..target });
             let routes = target.runner.cluster.route_groups().await?;
             let route_starts = routes.iter().map(|(start, _)| start.clone()).collect();
             let transfer = Arc::new(Transfer { job: job.clone(), source, target, route_starts });
@@ -92,7 +94,7 @@ impl Runner {
             markers: None,
             dry_run: self.is_dry_run,
         });
-        Ok(Target { runner, id: job.id.clone(), patcher, snapshot: Arc::clone(snapshot) })
+        Ok(Target { runner, id: job.id.clone(), patcher, snapshot: Arc::clone(snapshot), mode: Mode::Restore })
     }
 }
 
@@ -122,7 +124,7 @@ impl Transfer {
         let mut batcher = Batcher::new(segment.target, self.route_starts.clone(), runner.batch_rows);
         let mut fetched = Instant::now();
         while let Some(rows) = source.next().await? {
-            for row in rows {
+            for row in rows.into_iter().filter(|row| row.value.is_some() || piece.mode == Mode::Changes) {
                 let row = match &piece.served {
                     Some(served) => served.convert(row),
                     None => Some(row),

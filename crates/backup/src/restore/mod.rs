@@ -7,10 +7,11 @@
 mod budget;
 mod in_place;
 mod lanes;
+pub(crate) mod mirror;
 mod place;
 mod read;
 mod served;
-mod source;
+pub(crate) mod source;
 mod write;
 
 use std::collections::BTreeSet;
@@ -18,7 +19,7 @@ use std::collections::BTreeSet;
 use drover_client::{DEFAULT_KEYSPACE, Interval, Timestamp};
 use drover_guards::{self as guards, Guard};
 use drover_keys::escape;
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt, stream};
 
 use crate::chain::{PartFile, part_files};
 use crate::error::refuse;
@@ -26,7 +27,9 @@ use crate::format::fact::Fact;
 use crate::format::note::{InPlace, Note};
 use crate::plan::pieces::{Piece, Pieces};
 use crate::plan::restore as plan;
-use crate::{Damage, Id, Keyspace, Keyspaces, Outcome, Read, RestoreJob, Result, Row, Runner, Settings, Tally};
+use crate::{Backup, Damage, Id, Keyspace, Keyspaces, Outcome, Read, RestoreJob, Result, Row, Runner, Settings, Tally};
+
+const MANIFESTS_AT_ONCE: usize = 16;
 
 /// What to restore.
 #[derive(Debug, Clone, Default)]
@@ -258,29 +261,44 @@ impl Runner {
         if is_new {
             catalog.usable(Some(&job.backup))?;
         }
-        let (mut parts, mut settings) = (vec![Vec::new(); pieces.len()], None);
-        for backup in catalog.chain_to(&job.backup, job.at)? {
-            let manifest = self.repository.manifest(backup).await?;
-            let (spans, mut needed) = (backup.job.spans().unwrap_or_default(), Vec::new());
-            for mut part in part_files(&manifest).filter(|part| part.entry.rows > 0) {
-                let span = spans.get(part.entry.span as usize);
-                let (keyspace, keys) = span.ok_or_else(|| Damage::new(&part.path, "the catalog lacks its span"))?;
-                if !backup.job.recipients.is_empty() {
-                    part.entry.keys = keys.clone();
-                }
-                for (piece, parts) in pieces.iter().zip(&mut parts) {
-                    if piece.stored_in == keyspace.map(|one| one.id) && part.entry.keys.overlaps(&piece.stored) {
-                        parts.push(part.clone());
-                        needed.push(part.clone());
-                    }
-                }
+        let chain = catalog.chain_to(&job.backup, job.at)?;
+        let settings = match chain.iter().rfind(|backup| job.settings && backup.job.at <= job.at) {
+            Some(backup) => self.repository.manifest(backup).await?.read_settings(&self.repository.identities)?,
+            None => None,
+        };
+        Ok((self.find_parts(&chain, pieces).await?, settings))
+    }
+
+    /// Returns the parts that `backups` have of each piece, after checking that they exist.
+    pub(crate) async fn find_parts(&self, backups: &[&Backup], pieces: &[Piece]) -> Result<Vec<Vec<PartFile>>> {
+        let mut parts = vec![Vec::new(); pieces.len()];
+        let reads: Vec<_> = backups.iter().map(|backup| self.parts_of(backup, pieces)).collect();
+        let mut found = stream::iter(reads).buffered(MANIFESTS_AT_ONCE);
+        while let Some(of_backup) = found.try_next().await? {
+            of_backup.into_iter().for_each(|(piece, part)| parts[piece].push(part));
+        }
+        Ok(parts)
+    }
+
+    /// The parts of one backup, each with the index of a piece that needs it.
+    async fn parts_of(&self, backup: &Backup, pieces: &[Piece]) -> Result<Vec<(usize, PartFile)>> {
+        let manifest = self.repository.manifest(backup).await?;
+        let (spans, mut needed) = (backup.job.spans().unwrap_or_default(), Vec::new());
+        for mut part in part_files(&manifest).filter(|part| part.entry.rows > 0) {
+            let span = spans.get(part.entry.span as usize);
+            let (keyspace, keys) = span.ok_or_else(|| Damage::new(&part.path, "the catalog lacks its span"))?;
+            if !backup.job.recipients.is_empty() {
+                part.entry.keys = keys.clone();
             }
-            self.repository.check_present(&backup.job.id, &needed).await?;
-            if job.settings && backup.job.at <= job.at {
-                settings = manifest.read_settings(&self.repository.identities)?;
+            for (index, piece) in pieces.iter().enumerate() {
+                if piece.stored_in == keyspace.map(|one| one.id) && part.entry.keys.overlaps(&piece.stored) {
+                    needed.push((index, part.clone()));
+                }
             }
         }
-        Ok((parts, settings))
+        let parts: Vec<_> = needed.iter().map(|(_, part)| part.clone()).collect();
+        self.repository.check_present(&backup.job.id, &parts).await?;
+        Ok(needed)
     }
 
     async fn report(&self, fact: Fact) -> Result<()> {

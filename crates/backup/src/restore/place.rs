@@ -32,7 +32,7 @@ struct Placer<'a> {
 
 impl Runner {
     /// Returns a warning if the cluster did not allow all of the placement.
-    pub(super) async fn place(&self, id: &Id, sources: &[Source]) -> Result<Option<String>> {
+    pub(crate) async fn place(&self, id: &Id, sources: &[Source]) -> Result<Option<String>> {
         let Some(connection) = self.cluster.connection() else { return Ok(None) };
         let mut placer = Placer { runner: self, connection, id, started: Vec::new() };
         let error = match placer.run(sources).await {

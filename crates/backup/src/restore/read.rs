@@ -23,7 +23,7 @@ const AHEAD_BYTES: usize = 16 << 20;
 
 type Task<T> = AbortOnDropHandle<Result<T>>;
 
-/// The live rows of a chain at a point in time, in key order.
+/// The newest version of each key of a chain at a point in time, in key order.
 pub struct Rows<'a> {
     runner: &'a Runner,
     budget: &'a Budget,

@@ -20,7 +20,7 @@ pub struct Source {
 }
 
 impl Runner {
-    pub(super) async fn survey(
+    pub(crate) async fn survey(
         &self,
         job: &RestoreJob,
         pieces: &[Piece],

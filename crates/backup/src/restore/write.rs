@@ -15,10 +15,12 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::budget::Budget;
+use super::mirror;
 use crate::cluster::{BACKOFF_MS, is_temporary};
 use crate::error::refuse;
 use crate::patch::Patcher;
 use crate::plan::batch::Batch;
+use crate::plan::pieces::Mode;
 use crate::{Cluster, Error, Id, Outcome, Read, Result, Row, Runner, Tally, WriteWindow};
 
 /// The most batches that one lane has in flight, and what all lanes start with together.
@@ -68,6 +70,7 @@ pub struct Target {
     pub id: Id,
     pub patcher: Option<Patcher>,
     pub snapshot: SharedSnapshot,
+    pub mode: Mode,
 }
 
 impl Writer {
@@ -98,7 +101,7 @@ impl Writer {
             self.bytes -= bytes;
             self.tally.merge(tally);
         }
-        if target.patcher.is_none() && !target.runner.is_dry_run {
+        if target.patcher.is_none() && !target.runner.is_dry_run && target.mode != Mode::Changes {
             self.note(target, &batch);
         }
         self.bytes += batch.bytes;
@@ -173,6 +176,8 @@ impl Target {
             // Taking a snapshot also checks that the job is unfinished.
             Some(patcher) => self.snapshot(false).await.map(|_| patcher.rules.began)?,
             None if self.runner.is_dry_run => self.snapshot(false).await?,
+            None if self.mode == Mode::Compare => mirror::compare(&*self.runner.cluster, &batch).await?,
+            None if self.mode == Mode::Changes => mirror::overwrite(&*self.runner.cluster, &batch.rows).await?,
             None => self.write(&batch).await?,
         };
         let (live, expired): (Vec<_>, Vec<_>) = batch.rows.into_iter().partition(|row| row.is_live_at(at));
@@ -264,6 +269,6 @@ impl Expected {
 }
 
 /// Whether a newer snapshot may help.
-fn is_stale(reason: Reason) -> bool {
+pub(super) fn is_stale(reason: Reason) -> bool {
     matches!(reason, Reason::TxnConflict | Reason::TxnAborted | Reason::TxnTooOld | Reason::SnapshotTooOld)
 }

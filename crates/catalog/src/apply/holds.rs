@@ -90,7 +90,9 @@ impl Evaluator<'_> {
         let holds = self.contents.holds.live(self.now).filter(|_| guards::on(Guard::FloorBehindHolds));
         let holds = holds.filter(|hold| hold.keyspaces.is_empty());
         let histories = self.contents.keyspaces.records.values().filter_map(|record| record.history_held(self.now));
-        let held = holds.map(|hold| hold.at).chain(self.contents.keyspaces.held()).chain(histories);
+        let consistent_at = self.contents.keyspaces.standby().and_then(|standby| standby.progress.consistent_at);
+        let held =
+            holds.map(|hold| hold.at).chain(self.contents.keyspaces.held()).chain(histories).chain(consistent_at);
         let floor = held.fold(to, Timestamp::min).max(self.gc_floor());
         self.hold_plan(floor, CatalogReply::GcFloor(floor), None)
     }

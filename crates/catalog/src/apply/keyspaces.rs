@@ -227,7 +227,7 @@ impl Evaluator<'_> {
         }
     }
 
-    fn next_version(&self) -> CatalogVersion {
+    pub(super) fn next_version(&self) -> CatalogVersion {
         CatalogVersion(self.contents.meta.version.0 + 1)
     }
 
@@ -267,7 +267,7 @@ impl Evaluator<'_> {
         plan
     }
 
-    fn put_registry(&self, registry: Registry, note: Option<AuditNote>) -> Plan {
+    pub(super) fn put_registry(&self, registry: Registry, note: Option<AuditNote>) -> Plan {
         let changed = registry != self.contents.keyspaces.registry();
         self.keyspace_plan(registry, CatalogReply::Done { changed }, note.filter(|_| changed))
     }

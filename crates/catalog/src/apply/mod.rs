@@ -19,6 +19,7 @@ mod placement;
 mod planned;
 mod routes;
 mod served;
+mod standby;
 #[cfg(test)]
 pub(crate) mod tests;
 mod tokens;
@@ -151,8 +152,15 @@ impl Catalog {
         contents.check_cluster_version(command.kind.required_version())?;
         let evaluator = Evaluator { contents, actor: &command.actor, now, planned: None };
         match &command.kind {
-            Operation::Base(kind) => Ok(evaluator.evaluate(kind)?),
+            Operation::Base(kind) => {
+                Ok(evaluator.check_follower(None, kind).and_then(|()| evaluator.evaluate(kind))?)
+            }
+            Operation::OfFollower { epoch, kind } => {
+                Ok(evaluator.check_follower(Some(*epoch), kind).and_then(|()| evaluator.evaluate(kind))?)
+            }
+            Operation::Standby(command) => Ok(evaluator.standby(command)?),
             Operation::Audit(audit) => Ok(evaluator.audit(audit)?),
+            Operation::LeaderZones(zones) => Ok(evaluator.set_leader_zones(zones)?),
             Operation::Hold(hold) => Ok(evaluator.hold_keyspaces(hold)?),
         }
     }

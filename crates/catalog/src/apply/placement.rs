@@ -48,6 +48,13 @@ impl Evaluator<'_> {
         Ok(self.audited("set-policy", setting.name().to_owned(), &details, changed).put(CatalogRow::Policy(policy)))
     }
 
+    pub(super) fn set_leader_zones(&self, zones: &[String]) -> Result<Decision, CatalogRefusal> {
+        let changed = self.contents.placement.policy().leader_zones != zones;
+        let policy = Policy { leader_zones: zones.to_vec(), ..self.next_policy() };
+        let plan = self.audited("set-policy", crate::LEADER_ZONES.to_owned(), &zones.join(","), changed);
+        plan.put(CatalogRow::Policy(policy)).decided()
+    }
+
     fn create_group(&self, founder: NodeId, nodes: &BTreeSet<NodeId>, pinned: bool) -> Result<Plan, CatalogRefusal> {
         let most = *PolicySetting::Replicas.range().end();
         if !nodes.contains(&founder) || nodes.len() as u64 > most {

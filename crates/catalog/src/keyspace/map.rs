@@ -9,6 +9,7 @@ use drover_keys::{CatalogVersion, Interval, KeyspaceId, Marker};
 
 use super::command::{check_name, check_prefix};
 use super::{FreedPrefix, Quota, Served};
+use crate::standby::Fence;
 
 /// Where the keys of a keyspace are served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -138,6 +139,7 @@ pub struct Keyspaces {
     by_id: BTreeMap<u32, Keyspace>,
     by_prefix: BTreeMap<Bytes, u32>,
     freed: Vec<FreedPrefix>,
+    standby: Option<Fence>,
 }
 
 impl Keyspaces {
@@ -150,7 +152,18 @@ impl Keyspaces {
     ) -> Self {
         let by_id: BTreeMap<_, _> = all.into_iter().map(|keyspace| (keyspace.id, keyspace)).collect();
         let by_prefix = by_id.values().filter_map(|keyspace| Some((keyspace.prefix.clone()?, keyspace.id))).collect();
-        Self { version, marker, is_reserved, by_id, by_prefix, freed: Vec::new() }
+        Self { version, marker, is_reserved, by_id, by_prefix, freed: Vec::new(), standby: None }
+    }
+
+    /// Returns these keyspaces on a standby with this fence.
+    #[must_use]
+    pub fn with_standby(self, standby: Option<Fence>) -> Self {
+        Self { standby, ..self }
+    }
+
+    /// Who alone may write, if the cluster is a standby.
+    pub fn standby(&self) -> Option<Fence> {
+        self.standby
     }
 
     /// Returns these keyspaces with the given freed prefixes.
@@ -170,10 +183,11 @@ impl Keyspaces {
         self.version
     }
 
-    /// Whether nothing but quotas differs, so that both translate every key alike.
+    /// Whether nothing but quotas differs, so that both translate every key alike, and admit the same writers.
     pub fn translates_like(&self, other: &Self) -> bool {
         self.version == other.version
             || (&self.marker, self.is_reserved, &self.freed) == (&other.marker, other.is_reserved, &other.freed)
+                && self.standby == other.standby
                 && self.iter().map(Keyspace::without_quota).eq(other.iter().map(Keyspace::without_quota))
     }
 

@@ -38,6 +38,7 @@ pub use self::quota::{QUOTAS_SINCE, Quota};
 pub use self::record::{CopyCursor, DriverStep, KeyspaceRecord, Tries};
 pub use self::revisions::Revisions;
 pub use self::served::{SERVED_SINCE, Served, ServedCommand};
+use crate::standby::Standby;
 use crate::{Catalog, CatalogRow, Version};
 
 /// The version that added keyspaces.
@@ -75,6 +76,8 @@ pub struct Registry {
     pub timestamp_step: Option<Step>,
     /// No dropped keyspace has issued a higher revision.
     pub last_revision: i64,
+    /// Set if the cluster is or was a standby.
+    pub standby: Option<Standby>,
 }
 
 impl Registry {
@@ -111,7 +114,13 @@ impl KeyspaceRows {
     pub(crate) fn published(&self) -> Arc<Keyspaces> {
         let Registry { version, marker, is_reserved, freed, .. } = self.registry();
         let all = self.records.values().map(|record| record.keyspace.clone());
-        Arc::new(Keyspaces::new(version, marker, is_reserved, all).with_freed(freed))
+        let fence = self.standby().map(|standby| standby.fence);
+        Arc::new(Keyspaces::new(version, marker, is_reserved, all).with_freed(freed).with_standby(fence))
+    }
+
+    /// The standby, unless it was promoted.
+    pub(crate) fn standby(&self) -> Option<&Standby> {
+        self.registry.as_ref()?.standby.as_ref().filter(|standby| standby.is_active())
     }
 
     /// The timestamps at which adoptions hold garbage collection.

@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use clap::{Subcommand, ValueEnum};
+use drover_catalog::LEADER_ZONES;
 use drover_client::{BalancePlan, BalancePolicy, BalanceSubject, Client, Error, GroupId, NodeId, Reason, RouteId};
 use drover_report::health::{PAUSED, balance_summary};
 use drover_report::json::{Explanation, Plan, extend};
@@ -59,6 +60,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         anyhow::Ok(())
     };
     match command {
+        Command::Set { name, value } if value.is_empty() => set(&name, "", &format!("{name} is empty")).await?,
         Command::Set { name, value } => set(&name, &value, &format!("{name} is {value}")).await?,
         Command::Pause => set("paused", "true", PAUSED).await?,
         Command::Resume => set("paused", "false", "the planner is running").await?,
@@ -83,6 +85,9 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
 /// The policy as one object. Sizes are in bytes and durations in milliseconds.
 pub fn policy_json(policy: &BalancePolicy) -> Value {
     let mut object: Value = policy.settings.iter().map(|setting| (setting.name.clone(), setting.number)).collect();
+    if let Some(zones) = policy.settings.iter().find(|setting| setting.name == LEADER_ZONES) {
+        object[LEADER_ZONES] = zones.value.split_terminator(',').collect();
+    }
     (object["mode"], object["paused"]) = (json!(policy.mode), json!(policy.paused));
     object
 }

@@ -146,7 +146,9 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         }
         Command::RemoveReplica { group, nodes, no_wait } => {
             let actor = global.actor();
+            let warnings = super::health::removal_warnings(&client, group, &nodes).await;
             let mut info = change(check_advice(), client.remove_replicas(group, &nodes, &actor)).await?;
+            warnings.iter().for_each(|warning| notice(warning));
             if !no_wait {
                 let what = format!("group {group}: replicas are leaving");
                 let is_named = |found: &&GroupReplica| nodes.contains(&NodeId(found.node_id));

@@ -2,8 +2,10 @@
 
 use std::time::{Duration, SystemTime};
 
-use drover_client::{BalancePolicy, Client, ClusterStatus, Error, Hold, JobFilter, JobPhase, Reason};
-use drover_report::health::{Healing, Health, Observation, Verdict, assess, leaderless_groups};
+use drover_client::{BalancePolicy, Client, ClusterStatus, Error, GroupId, Hold, JobFilter, JobPhase, NodeId, Reason};
+use drover_report::health::{
+    Departure, Healing, Health, Observation, Verdict, assess, departure_warnings, leaderless_groups,
+};
 use drover_wire::proto::v1;
 use futures::future::join_all;
 
@@ -12,7 +14,7 @@ use super::output::Output;
 use super::{ENDPOINTS_ADVICE, Global, notice};
 
 /// How long to wait for everything but the nodes' status, which needs no catalog and matters most when that is down.
-const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);
+pub const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for a node that has already failed to respond to a peer.
 const SILENT_NODE_TIMEOUT: Duration = Duration::from_millis(500);
 /// One page of a listing.
@@ -70,7 +72,9 @@ pub async fn fetch(client: &Client) -> Result<Report, Error> {
     observed.reached_directly = reached.into_iter().flatten().collect();
     observed.failed_jobs = jobs.ok().map(|jobs| jobs.into_iter().filter_map(|status| status.job).collect());
     observed.recent_jobs = recent.ok();
-    observed.keyspaces = keyspaces.ok().map(|status| status.keyspaces);
+    if let Ok(status) = keyspaces {
+        (observed.keyspaces, observed.standby) = (Some(status.keyspaces), status.standby);
+    }
     let encode = |Hold { name, at, .. }| v1::Hold { name, at: at.raw(), ..Default::default() };
     observed.holds = holds.ok().map(|found| found.holds.into_iter().map(encode).collect());
     observed.clock_unix_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64);
@@ -81,6 +85,38 @@ pub async fn fetch(client: &Client) -> Result<Report, Error> {
 pub async fn healing(client: &Client) -> Option<Healing> {
     let report = fetch(client).await.inspect_err(|error| notice(&format!("cannot tell which nodes are down: {error}")));
     Some(report.ok()?.health.healing)
+}
+
+/// The lines to print once the decommissioning of `node` has started.
+pub async fn decommission_warnings(client: &Client, node: NodeId) -> Vec<String> {
+    zone_warnings(client, async |observed| {
+        let listed = client.nodes().await?;
+        let leaving = listed.iter().filter(|one| one.decommissioning || one.node_id == node.0);
+        let nodes = &Vec::from_iter(leaving.map(|one| one.node_id));
+        let drained = &Vec::from_iter(listed.iter().filter(|one| one.draining).map(|one| one.node_id));
+        Ok(departure_warnings(observed, Departure::Nodes { nodes, drained }))
+    })
+    .await
+}
+
+/// The lines to print once the removal of these replicas has started.
+pub async fn removal_warnings(client: &Client, group: GroupId, nodes: &[NodeId]) -> Vec<String> {
+    let departure = Departure::Replicas { group: group.0, nodes: &Vec::from_iter(nodes.iter().map(|node| node.0)) };
+    zone_warnings(client, async |observed| Ok(departure_warnings(observed, departure))).await
+}
+
+/// A failed check must not prevent a change that may be urgent, so it is a warning too.
+async fn zone_warnings(
+    client: &Client,
+    predict: impl AsyncFnOnce(&Observation) -> Result<Vec<String>, Error>,
+) -> Vec<String> {
+    let found = async {
+        let mut observed = Observation::default();
+        observed.nodes = client.status().await?.nodes;
+        if observed.nodes.iter().all(|node| node.zone.is_empty()) { Ok(Vec::new()) } else { predict(&observed).await }
+    };
+    let warnings = found.await.unwrap_or_else(|error| vec![format!("the zones were not checked: {error}")]);
+    warnings.iter().map(|warning| format!("warning: {warning}")).collect()
 }
 
 /// The verdict for a failed observation, unless the fault is in the command's arguments.
@@ -100,6 +136,8 @@ pub fn print(output: &mut Output, health: &Health) -> std::io::Result<()> {
         output.line(&format!("    fix: {fix}"))?;
     }
     health.healing.lines().iter().try_for_each(|line| output.line(&format!("under-replicated: {line}")))?;
+    let mut zoned = health.survives.iter().filter(|survival| !survival.zones.is_empty());
+    zoned.try_for_each(|survival| output.line(&format!("survives: {}", survival.summary)))?;
     health.verified_line().iter().try_for_each(|line| output.line(line))?;
     health.warnings.iter().try_for_each(|warning| output.line(&format!("warning: {warning}")))
 }

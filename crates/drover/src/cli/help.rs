@@ -11,7 +11,7 @@ const TASKS: &[(&str, &[&str])] = &[
     ),
     ("Coordinate", &["watch", "lock", "elect"]),
     ("Undo", &["history", "revert"]),
-    ("Import and export", &["load", "dump", "backup", "restore", "hold", "etcd", "redis", "dynamodb"]),
+    ("Import and export", &["load", "dump", "backup", "restore", "standby", "hold", "etcd", "redis", "dynamodb"]),
     ("Start a cluster", &["server", "init", "cert", "dev"]),
     ("Check a cluster", &["status", "health", "slow", "clients", "audit", "bench", "debug"]),
     ("Change a cluster", &["node", "group", "route", "job", "balance", "keyspace", "compat", "recover"]),

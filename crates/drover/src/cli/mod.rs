@@ -22,6 +22,7 @@ mod activity;
 mod backup;
 mod balance;
 mod bench;
+pub mod can_stop;
 pub mod cert;
 mod compat;
 mod credentials;
@@ -202,6 +203,9 @@ pub enum Command {
     Backup(backup::Command),
     /// Restore a backup, or a moment that it covers
     Restore(backup::RestoreArgs),
+    /// Keep a second cluster at the newest backup, and promote it
+    #[command(subcommand)]
+    Standby(backup::standby::Command),
     /// Put a range back as it was, from the cluster's own history
     ///
     /// It shows what would change and asks. It never overwrites a write made after it began.
@@ -300,6 +304,7 @@ async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
         // The buffer is flushed on drop, where a closed pipe cannot replace the exit code.
         Command::Lock(command) => return lock::run(global, command, &mut output).await,
         Command::Health => return health::run(global, &mut output).await,
+        Command::Node(command @ node::Command::CanStop(_)) => return node::run(global, command, &mut output).await,
         Command::Kv(command) => kv::run(global, command, &mut output).await,
         Command::Objects(command) => objects::run(global, command, &mut output).await,
         Command::Keyspace(command) => keyspace::run(global, command, &mut output).await,
@@ -307,6 +312,7 @@ async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
         Command::Dump(args) => dump::run(global, args, &mut output).await,
         Command::Backup(command) => return backup::run(global, command, &mut output).await,
         Command::Restore(args) => backup::restore(global, args, &mut output).await,
+        Command::Standby(command) => Box::pin(backup::standby::run(global, command, &mut output)).await,
         Command::Revert(args) => revert::run(global, args, &mut output).await,
         Command::Redis(command) => return redis::run(global, command, &mut output).await,
         Command::Dynamodb(command) => return dynamodb::run(global, command, &mut output).await,

@@ -24,6 +24,10 @@ pub enum Command {
     ///
     /// Creates its data directory and configuration file for `drover server`.
     Join(super::join::JoinArgs),
+    /// Check that every group can commit without some nodes
+    ///
+    /// The exit code is 0 if they can stop together now, and 1 if not or if that cannot be verified. It reserves nothing.
+    CanStop(super::can_stop::Args),
     /// Stop placing new replicas on a node
     Drain {
         /// The node's id
@@ -53,11 +57,12 @@ pub enum Command {
 pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
     let command = match command {
         Command::Join(args) => return super::join::run(global, args, output).await,
+        Command::CanStop(args) => return super::can_stop::run(global, args, output).await,
         command => command,
     };
     let client = global.connect().await?;
     match command {
-        Command::Join(_) => unreachable!("handled above"),
+        Command::Join(_) | Command::CanStop(_) => unreachable!("handled above"),
         Command::List => {
             let nodes = client.nodes().await?;
             list(global.json, output, &nodes, super::health::healing(&client).await.as_ref())?;
@@ -74,7 +79,9 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             }
         }
         Command::Decommission { node, no_wait, undo } => {
+            let warnings = if undo { Vec::new() } else { super::health::decommission_warnings(&client, node).await };
             change(check_advice(), client.decommission_node(node, !undo, &global.actor())).await?;
+            warnings.iter().for_each(|warning| super::notice(warning));
             let (leaving, waits) = (no_wait && !undo, !no_wait && !undo);
             let removed = waits && wait_for_removal(&client, node).await?;
             match global.json {

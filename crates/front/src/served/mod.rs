@@ -26,6 +26,7 @@ pub use backlog::{BacklogReporter, Backlogs};
 pub(crate) use binding::{Binding, INTERNAL_ROWS};
 use drover_catalog::keyspace::{KeyspaceState, ServedCommand};
 use drover_catalog::{RequestId, RouteMap};
+use drover_coordinator::keyspace::Sender;
 use drover_hlc::Timestamp;
 use drover_kv::Reason;
 use drover_kv::node::Error;
@@ -172,6 +173,7 @@ impl ServedKeyspace {
 
     fn find(&self, front: &Arc<Front>, routes: &RouteMap) -> Result<Found, Error> {
         let Self { name, protocol, .. } = self;
+        Sender::Native.check_standby(routes.keyspaces().standby())?;
         let Some(keyspace) = routes.keyspaces().named(name) else { return Ok(Found::Free) };
         if keyspace.state == KeyspaceState::Dropping || !routes.keyspaces().is_reserved() {
             return Ok(Found::Changing);

@@ -26,6 +26,7 @@ mod space;
 mod txn;
 
 use std::any::Any;
+use std::num::NonZeroU64;
 use std::sync::{Arc, OnceLock};
 
 use drover_datadir::disk::DiskUse;
@@ -56,12 +57,19 @@ pub struct Session {
     caller: Caller,
     memory: Memory,
     disk_use: Option<DiskUse>,
+    follower: Option<NonZeroU64>,
     state: Arc<OnceLock<Box<dyn Any + Send + Sync>>>,
 }
 
 impl Session {
     pub(crate) fn new(caller: Caller, memory: Memory) -> Self {
-        Self { caller, memory, disk_use: None, state: Arc::default() }
+        Self { caller, memory, disk_use: None, follower: None, state: Arc::default() }
+    }
+
+    /// The session of a standby's follower. It needs the same grants, and writes only while it has this `epoch`.
+    #[must_use]
+    pub fn following(self, epoch: NonZeroU64) -> Self {
+        Self { follower: Some(epoch), ..self }
     }
 
     /// A value that the protocol keeps with this session and its clones.

@@ -51,6 +51,10 @@ impl Session {
 
     /// Checks a native request that adds data. In `default`, a key under a keyspace's prefix belongs to that keyspace.
     pub(super) fn check_native_quota(&self, keyspace: KeyspaceId, keys: Keys<'_>) -> Result<(), Error> {
+        // A backup may exceed its own quota.
+        if self.follower.is_some() {
+            return Ok(());
+        }
         if keyspace != KeyspaceId::DEFAULT {
             return self.check_quota(keyspace);
         }

@@ -45,7 +45,11 @@ impl Session {
     }
 
     pub(super) fn sender(&self) -> Sender {
-        self.caller.binding().map_or(Sender::Native, |binding| binding.attachment.sender())
+        match (self.caller.binding(), self.follower) {
+            (Some(binding), _) => binding.attachment.sender(),
+            (None, Some(epoch)) => Sender::Follower { epoch: epoch.get() },
+            (None, None) => Sender::Native,
+        }
     }
 
     fn caller_with(&self, for_update: bool) -> Caller {

@@ -1,4 +1,4 @@
-//! Reserves the marker, adopts prefixes, runs the bootstrap copy and removes dropped keyspaces
+//! Reserves the marker, adopts prefixes, runs the bootstrap copy, removes dropped keyspaces and fences a standby
 //! (`docs/internals/design/0020-adoption.md`).
 //!
 //! Each task reads the catalog, takes one idempotent step and reads the catalog again. It needs no proof of leadership:
@@ -33,6 +33,7 @@ enum Task {
     Marker,
     Keyspace(u32),
     Bootstrap,
+    Standby,
 }
 
 impl Task {
@@ -42,6 +43,7 @@ impl Task {
             Task::Marker => !is_reserved && catalog.keyspaces().next().is_some(),
             Task::Keyspace(id) => is_reserved && catalog.keyspace(id).is_some_and(|record| record.has_work()),
             Task::Bootstrap => catalog.is_keyspace_bootstrap_due(),
+            Task::Standby => catalog.standby().is_some_and(|standby| standby.fence.is_pending),
         }
     }
 }
@@ -56,7 +58,7 @@ pub(crate) fn drive<'a>(cluster: &'a Cluster, options: &'a MigratorOptions, grou
         loop {
             let known = Arc::clone(&catalog.borrow_and_update());
             let keyspaces = known.keyspaces().map(|record| Task::Keyspace(record.keyspace.id));
-            for task in keyspaces.chain([Task::Marker, Task::Bootstrap]) {
+            for task in keyspaces.chain([Task::Marker, Task::Bootstrap, Task::Standby]) {
                 if task.is_due(&known) && running.insert(task) {
                     tasks.push(driver.run(task).boxed());
                 }
@@ -99,7 +101,9 @@ impl Driver<'_> {
             }
             match task {
                 Task::Keyspace(id) => self.wait(id, |record| pacing::backoff(failures, took, Some(record))).await,
-                Task::Marker | Task::Bootstrap => tokio::time::sleep(pacing::backoff(failures, took, None)).await,
+                Task::Marker | Task::Bootstrap | Task::Standby => {
+                    tokio::time::sleep(pacing::backoff(failures, took, None)).await
+                }
             }
             failures = failures.saturating_add(1);
         }
@@ -115,6 +119,7 @@ impl Driver<'_> {
             match task {
                 Task::Marker => self.reserve_marker(&catalog).boxed().await?,
                 Task::Bootstrap => self.bootstrap().await?,
+                Task::Standby => self.fence_standby(&catalog).boxed().await?,
                 Task::Keyspace(id) => {
                     let steps = Steps::new(self, &catalog, id).expect("a due keyspace exists, and so does the marker");
                     if steps.record.tries.last_error.is_empty() {
@@ -129,7 +134,7 @@ impl Driver<'_> {
 
     async fn tried(&self, task: Task, error: Option<&str>) -> Result<(), Error> {
         let id = match task {
-            Task::Marker => return Ok(()),
+            Task::Marker | Task::Standby => return Ok(()),
             Task::Keyspace(id) => Some(id),
             Task::Bootstrap => None,
         };

@@ -4,6 +4,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_catalog::keyspace::{KeyspaceCommand, Keyspaces};
+use drover_catalog::node::Operation;
+use drover_catalog::standby::Fence;
 use drover_catalog::{CatalogCommandKind, RequestId};
 use drover_coordinator::{Repeat, is_misrouted};
 use drover_hlc::Timestamp;
@@ -24,6 +26,7 @@ const LOCKS_PER_READ: u32 = 256;
 /// What a step was chosen for.
 pub(super) enum Subject {
     Marker(Bytes),
+    Standby(Fence),
     Keyspace { id: u32, version: CatalogVersion },
 }
 
@@ -31,6 +34,7 @@ impl Subject {
     fn is_unchanged(&self, keyspaces: &Keyspaces) -> bool {
         match self {
             Subject::Marker(marker) => keyspaces.marker() == Some(marker),
+            Subject::Standby(fence) => keyspaces.standby() == Some(*fence),
             Subject::Keyspace { id, version } => keyspaces.get(*id).is_some_and(|now| now.version == *version),
         }
     }
@@ -45,7 +49,11 @@ pub(super) struct Requests<'a> {
 #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
 impl Driver<'_> {
     pub(super) async fn command(&self, command: KeyspaceCommand) -> Result<(), Error> {
-        let (parts, kind) = (&self.cluster.parts, CatalogCommandKind::Keyspace(command));
+        self.propose(CatalogCommandKind::Keyspace(command).into()).await
+    }
+
+    pub(super) async fn propose(&self, kind: Operation) -> Result<(), Error> {
+        let parts = &self.cluster.parts;
         let actor = format!("node {}", parts.node);
         parts
             .coordinator

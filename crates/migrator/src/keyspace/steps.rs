@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drover_catalog::Catalog;
 use drover_catalog::keyspace::{DriverStep, Keyspace, KeyspaceCommand, KeyspaceEvent, KeyspaceRecord};
+use drover_catalog::node::Operation;
+use drover_catalog::standby::{Standby, StandbyCommand, StandbyStep};
 use drover_guards::{self as guards, Guard, Place};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, Marker};
@@ -31,6 +33,17 @@ impl Driver<'_> {
         }
         let marker = Bytes::copy_from_slice(Marker::new(rand::random()).as_bytes());
         self.command(KeyspaceCommand::DrawMarker { marker }).await
+    }
+
+    /// Ends the writes of everyone but the follower that has just claimed the standby.
+    pub(super) async fn fence_standby(&self, catalog: &Catalog) -> Result<(), Error> {
+        let Some(&Standby { fence, version, .. }) = catalog.standby() else { return Ok(()) };
+        let requests = Requests { driver: self, subject: Subject::Standby(fence) };
+        requests.log(&Interval::all(), KeyspaceStep::RequireVersion).await?;
+        // An earlier transaction may still commit the keys that it has locked.
+        requests.drain(&Interval::all(), Timestamp::MAX).await?;
+        self.propose(Operation::Standby(StandbyCommand { epoch: fence.epoch, version, step: StandbyStep::Enforced }))
+            .await
     }
 
     pub(super) async fn bootstrap(&self) -> Result<(), Error> {

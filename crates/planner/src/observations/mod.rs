@@ -110,7 +110,7 @@ impl Observations {
             let heir = heir.filter(|heir| *heir > id && !answers.contains_key(id));
             node.is_superseded = heir.is_some();
             node.was_wiped = heir.is_some_and(|heir| node.was_wiped || answers[heir].replicas.is_empty());
-            node.observe_poll(answers.get(id).copied());
+            node.observe_poll(answers.get(id).copied(), elapsed);
             node.observe_cpu(catalog.policy(), elapsed);
         }
         self.observe_groups(catalog, &answers, elapsed);

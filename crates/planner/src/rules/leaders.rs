@@ -16,7 +16,7 @@ use crate::round::Round;
 use crate::{Rule, Step, Subject};
 
 /// The limit on transfers per round. A cluster with more nodes gets one per node.
-const TRANSFERS: usize = 16;
+pub(super) const TRANSFERS: usize = 16;
 /// A successor that is further behind would keep writes waiting while it catches up.
 const MAX_LAG_ENTRIES: u64 = 1_000;
 /// The default group goes only to a node whose clock is this close to its leader's.
@@ -25,10 +25,10 @@ const MAX_CLOCK_OFFSET_MS: u64 = 2_000;
 const DISPLACED_PERCENT: u64 = 75;
 
 #[derive(Clone, Copy)]
-struct Transfer<'a> {
-    group: &'a Group<'a>,
-    from: &'a Node<'a>,
-    to: &'a Node<'a>,
+pub(super) struct Transfer<'a> {
+    pub group: &'a Group<'a>,
+    pub from: &'a Node<'a>,
+    pub to: &'a Node<'a>,
 }
 
 pub(super) fn run(round: &mut Round) {
@@ -100,9 +100,14 @@ fn propose(round: &mut Round, rule: Rule, Transfer { group, from, to }: Transfer
     );
 }
 
+/// The transfers for balance, which stay within the leader's place in `leader_zones`.
+fn transfers<'a>(cluster: &'a Cluster<'a>, group: &'a Group<'a>) -> impl Iterator<Item = Transfer<'a>> {
+    possible(cluster, group).filter(|transfer| transfer.to.rank == transfer.from.rank)
+}
+
 /// The transfers that the group allows, now or after a wait. A node with a full or stalled disk sheds its leaderships
 /// by itself, so it neither gives nor takes.
-fn transfers<'a>(cluster: &'a Cluster<'a>, group: &'a Group<'a>) -> impl Iterator<Item = Transfer<'a>> {
+pub(super) fn possible<'a>(cluster: &'a Cluster<'a>, group: &'a Group<'a>) -> impl Iterator<Item = Transfer<'a>> {
     let leader = group.leader.filter(|_| cluster.manages(group)).map(|node| cluster.node(node));
     let leader = leader.filter(|node| node.status.is_some_and(|status| !status.disk_full && !status.disk_stalled));
     group.members.iter().filter_map(move |node| {
@@ -116,7 +121,13 @@ fn transfers<'a>(cluster: &'a Cluster<'a>, group: &'a Group<'a>) -> impl Iterato
     })
 }
 
-fn check_ready(round: &Round, Transfer { group, to, .. }: Transfer) -> Result<(), String> {
+fn check_ready(round: &Round, transfer: Transfer) -> Result<(), String> {
+    check_successor(round, transfer)?;
+    if transfer.group.id == GroupId::DEFAULT { check_term_may_end(round) } else { Ok(()) }
+}
+
+/// Refuses unless the group and its next leader are ready for the transfer.
+pub(super) fn check_successor(round: &Round, Transfer { group, to, .. }: Transfer) -> Result<(), String> {
     let cluster = round.cluster;
     // The previous term's planner may have just moved this leader.
     cluster.check_cooldown(group.record.leader_moved.or(Some(Duration::ZERO)), PolicySetting::LeaderCooldown)?;
@@ -132,7 +143,7 @@ fn check_ready(round: &Round, Transfer { group, to, .. }: Transfer) -> Result<()
     if lag.is_none_or(|lag| *lag > MAX_LAG_ENTRIES) {
         return Err(format!("the replica of group {} on node {} is behind", group.id, to.id));
     }
-    if group.id == GroupId::DEFAULT { check_term_may_end(round) } else { Ok(()) }
+    Ok(())
 }
 
 fn check_term_may_end(round: &Round) -> Result<(), String> {

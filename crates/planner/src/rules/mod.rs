@@ -12,6 +12,7 @@
 
 mod assignment;
 mod finish;
+mod leader_zones;
 mod leaders;
 mod lifecycle;
 mod merge;
@@ -45,6 +46,8 @@ pub(crate) fn run(cluster: &Cluster) -> Plan {
         spread::resize(&mut round);
         spread::zones(&mut round);
         spread::disks(&mut round);
+        leader_zones::leaders(&mut round);
+        leader_zones::voters(&mut round);
         balance(&mut round);
     }
     let mut plan = round.plan;

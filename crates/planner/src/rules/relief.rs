@@ -30,6 +30,9 @@ struct Measured<'a> {
 pub(super) fn run(round: &mut Round) {
     let cluster = round.cluster;
     let fit = cluster.nodes.iter().filter(|node| node.unfit.is_none() && !node.is_warming);
+    // A group that is founded outside the leaders' zone would hand its leadership straight back.
+    let best = fit.clone().map(|node| node.rank).min();
+    let fit = fit.filter(|node| Some(node.rank) == best);
     let share = |node: &Node| Some(Share { cpu: node.cpu?, peak_percent: node.peak_percent, load: node.load? });
     let mut nodes: Vec<Measured> = fit.filter_map(|node| Some(Measured { node, share: share(node)? })).collect();
     let Some(level) = nodes.iter().map(|one| one.share.level()).reduce(Level::plus) else { return };
@@ -95,7 +98,7 @@ fn move_follower<'a>(round: &Round, donor: Measured, spare: impl Iterator<Item =
         for group in cluster.groups_on(from).filter(|group| group.leader != Some(from.id)) {
             let (load, zones) = (group.figures.load?, cluster.zones(&group.members, Some(from.id)));
             if is_below((before - load).max(held.saturating_add(load)), 100 - GAIN_PERCENT, before)
-                && zones.sharing(to.zone) <= zones.sharing(from.zone)
+                && zones.allow_move(from, to)
                 && round.budget.check_join(to.id, rule).is_ok()
                 && replica_balance::accepts(round, to, group)
                 && replica_balance::check_ready(round, group).is_ok()

@@ -70,9 +70,9 @@ fn relocation(round: &Round, donor: &Node, receivers: &[&Node]) -> Option<Propos
     let mut by_zone: BTreeMap<Zone, Vec<_>> = BTreeMap::new();
     let mut obstacle = None;
     for node in receivers {
-        let allowed = by_zone.entry(node.zone).or_insert_with(|| {
-            groups.iter().filter(|(_, zones, _)| zones.sharing(node.zone) <= zones.sharing(donor.zone)).collect()
-        });
+        let allowed = by_zone
+            .entry(node.zone)
+            .or_insert_with(|| groups.iter().filter(|(_, zones, _)| zones.allow_move(donor, node)).collect());
         let found = allowed.iter().find(|(group, ..)| accepts(round, node, group));
         match found {
             Some((group, _, Ok(()))) if !node.is_warming => {

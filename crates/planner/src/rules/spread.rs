@@ -108,6 +108,7 @@ fn best_to_remove<'a>(round: &Round<'a>, group: &Group, may_go: fn(&&Node) -> bo
             must_go,
             zones.sharing(node.zone).max(1),
             overfull(round, node),
+            cluster.zones(&group.members, Some(node.id)).added_rank(node),
             keeps_term,
             round.usage(node).replicas,
             follows,

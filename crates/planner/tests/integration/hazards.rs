@@ -126,6 +126,7 @@ fn random_world(seed: u64) -> World {
         (0..groups).map(|_| sample(&mut rng, used, 3).iter().map(|n| n as u64 + 1).collect()).collect();
     let mut world = World::new(nodes as u64, &groups.iter().map(Vec::as_slice).collect::<Vec<_>>());
     world.zones(&["aaaaaaaa", "abababab", "aabcabcd"][rng.random_range(0..3)][..nodes]);
+    world.leader_zones = ["", "b", "", "dca"][seed as usize % 4];
     world.machine(2).capacity = rng.random_range(10..100) * GIB;
     // Cooldowns must not be what ends an oscillation.
     world.set(GroupCooldown, rng.random_range(0..2) * 60_000);
@@ -170,6 +171,8 @@ fn converge(seed: u64) {
     for group in world.catalog.groups() {
         assert!(group.replicas.len() == 3 && group.active().intersection(&usable).count() == 3, "{group:?}");
         assert_eq!(world.zone_count(&group.active()), world.zone_count(&usable).min(3), "{group:?}");
+        let best = usable.iter().map(|node| world.rank(*node)).min();
+        assert_eq!(Some(world.rank(world.leaders[&group.id].0)), best, "{group:?}: {:#?}", world.plan());
         let routes = world.catalog.routes().unwrap().of_group(group.id);
         let keys = routes.flat_map(|route| &world.keys[world.keys_of(&route.interval)]);
         let (bytes, load) = keys.fold((0, 0), |(bytes, load), key| (bytes + key.bytes, load + key.load));

@@ -5,6 +5,7 @@ mod balance;
 mod comparison;
 mod growth;
 mod hazards;
+mod leader_zones;
 mod memory;
 mod ranges;
 mod replicas;

@@ -80,11 +80,16 @@ impl<'a> Cluster<'a> {
 
     /// A node that could take a new replica of `group`.
     pub fn spare(&self, group: &Group) -> Option<u64> {
+        self.fit().find(|node| !group.members.contains(node))
+    }
+
+    /// The nodes that could take new replicas.
+    pub fn fit(&self) -> impl Iterator<Item = u64> {
         let fit = self
             .up
             .values()
             .filter(|node| !(node.disk_full || node.disk_stalled || node.disk_failing || node.draining));
-        fit.map(|node| node.node_id).find(|node| !group.members.contains(node))
+        fit.map(|node| node.node_id)
     }
 }
 

@@ -12,6 +12,8 @@ mod problems;
 mod refusals;
 mod shared_files;
 mod space;
+mod stop;
+mod survival;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -26,6 +28,8 @@ pub use cluster::leader_of;
 use drover_wire::proto::v1::{BalancePolicy, GroupTopology, Hold, Keyspace, NodeStatus, SplitJob, SplitJobStatus};
 pub use healing::{DownNode, GroupRepair, Healing, RepairState};
 use serde::Serialize;
+pub use stop::{Obstacle, StopCheck, StopRequest};
+pub use survival::{Departure, Survival, ZoneLoss, departure_warnings};
 use utoipa::ToSchema;
 pub use verification::Verification;
 
@@ -47,6 +51,8 @@ pub struct Observation {
     pub recent_jobs: Option<Vec<SplitJobStatus>>,
     /// The keyspaces.
     pub keyspaces: Option<Vec<Keyspace>>,
+    /// Set if the cluster is or was a standby.
+    pub standby: Option<drover_wire::proto::v1::Standby>,
     /// The garbage collection holds.
     pub holds: Option<Vec<Hold>>,
     /// The observer's clock, which breaks a tie between the nodes' clocks.
@@ -164,6 +170,8 @@ pub struct Health {
     pub healing: Healing,
     /// When each replica's files were last verified.
     pub verification: Vec<Verification>,
+    /// What the cluster can still lose. Null if it cannot be reached.
+    pub survives: Option<Survival>,
 }
 
 impl Health {
@@ -198,6 +206,7 @@ impl Health {
             refusals: Vec::new(),
             healing: Healing::default(),
             verification: Vec::new(),
+            survives: None,
         }
     }
 }
@@ -207,7 +216,14 @@ pub fn assess(observation: &Observation) -> Health {
     let cluster = Cluster::new(observation);
     let (healing, refusals) = (Healing::of(&cluster), refusals::find(&cluster));
     let verification = verification::replicas(&cluster);
-    Health { healing, refusals, verification, ..Health::new(problems::find(&cluster), problems::warnings(&cluster)) }
+    let survives = Some(Survival::new(&cluster));
+    Health {
+        healing,
+        refusals,
+        verification,
+        survives,
+        ..Health::new(problems::find(&cluster), problems::warnings(&cluster))
+    }
 }
 
 /// The groups in which no majority follows one leader. Their replicas may still name their last one.

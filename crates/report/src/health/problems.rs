@@ -7,6 +7,7 @@ use drover_hlc::Timestamp;
 use drover_keys::GroupId;
 use drover_wire::proto::v1::keyspace::State;
 use drover_wire::proto::v1::replica_status::{Role, Suspicion};
+use drover_wire::proto::v1::standby::State as StandbyState;
 use drover_wire::proto::v1::{Keyspace, NodeStatus, SplitJob};
 
 use super::cluster::{Cluster, Group, MAX_CLOCK_OFFSET_MS};
@@ -221,6 +222,7 @@ pub fn warnings(cluster: &Cluster) -> Vec<String> {
                 .push(format!("{} {verb} {risk}; three replicas on three nodes tolerate one", list("group", &groups)));
         }
     }
+    warnings.extend(super::survival::warnings(cluster));
     let mut by_text: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for (id, node) in &cluster.up {
         node.disk_warnings
@@ -247,7 +249,15 @@ pub fn warnings(cluster: &Cluster) -> Vec<String> {
         warnings.push("moves were not checked; run `drover job list`".to_owned());
     }
     let unreported = observed.keyspaces.iter().flatten().filter(|one| !ports::reports_detached(cluster, &one.name));
-    warnings.extend(unreported.filter_map(not_attached));
+    match observed.standby.as_ref().filter(|standby| standby.state() != StandbyState::Promoted) {
+        Some(standby) if standby.lag_ms > standby.lag_limit_ms => warnings.push(format!(
+            "this standby is {} s behind; check its follower and the backups, with `drover standby status`",
+            standby.lag_ms / 1_000
+        )),
+        // Its keyspaces are detached on purpose.
+        Some(_) => {}
+        None => warnings.extend(unreported.filter_map(not_attached)),
+    }
     warnings.extend(ports::warnings(cluster));
     warnings.extend(observed.keyspaces.iter().flatten().filter_map(near_quota));
     if observed.keyspaces.is_none() && observed.policy.as_ref().is_none_or(|policy| policy.available) {

@@ -11,6 +11,7 @@ mod balance;
 mod cluster;
 mod job;
 mod keyspace;
+mod standby;
 
 pub use activity::{Clients, SlowLog};
 pub use balance::{Explanation, Plan};
@@ -20,6 +21,7 @@ pub use job::{Progress, Refusal};
 pub use keyspace::{Bootstrap, Legacy, Quota, Served, ServedState, Tries};
 use serde::Serialize;
 use serde_json::{Value, json};
+pub use standby::Standby;
 
 /// The fields of `shape` and of `fields` in one object. Where both have a name, `fields` takes precedence.
 ///

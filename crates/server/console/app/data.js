@@ -100,6 +100,10 @@ export const policy = new Source("/v1/balance", 5000);
 export const plan = new Source("/v1/balance/plan", 5000);
 /** @type {Source<{events: AuditEvent[]}>} */
 export const audit = new Source("/v1/audit?limit=1000&fold=true", 5000);
+/** @type {Source<{repositories: LastBackup[]}>} */
+export const backups = new Source("/v1/backups", 5000);
+/** @type {Source<{standby: Standby | null}>} */
+export const standby = new Source("/v1/standby", 5000);
 /** @type {Source<Clients>} */
 export const clients = new Source("/v1/clients", 5000);
 /** @type {Record<string, Source<SlowLog>>} */
@@ -118,4 +122,9 @@ export function measuredRoutes() {
     if (found?.route.end === route.end) return { ...found, route };
     return { route, recent_load: null, bytes: null, hot_key: null, split_key: null };
   });
+}
+
+/** A source's value, unless it is stale. @template T @param {Source<T>} source */
+export function current({ value, problem }) {
+  return problem ? undefined : value;
 }

@@ -1,14 +1,14 @@
 // The key browser: prefixes as folders. The address names the keyspace, and the open folder or key. A served keyspace
 // shows its objects instead, unless the address asks for its rows.
 
-import { get } from "../app/api.js";
+import { asApiError, get } from "../app/api.js";
 import { grants, Source } from "../app/data.js";
 import { h, set } from "../app/dom.js";
 import { dateTime } from "../app/format.js";
 import { canonical, meetsPrefix, readable } from "../app/keys.js";
 import { keysLink, kvPath, REFRESH_MS, unixMs } from "../app/kv.js";
 import { createButton } from "../parts/key-editor.js";
-import { timeForm } from "../parts/objects.js";
+import { objectPath, timeForm } from "../parts/objects.js";
 import { card, empty, notice, prose, search, table } from "../parts/widgets.js";
 import { keyPage } from "./key.js";
 import { objectPage } from "./object.js";
@@ -17,11 +17,21 @@ import { objectsPage } from "./objects.js";
 const SEPARATORS = { "/": "Folders by /", ":": "Folders by :", ".": "Folders by .", "": "No folders" };
 /** The open folder or key, which keeps its state until the address changes. @type {{id: string, form: Child, draw: (place: Place) => Child} | undefined} */
 let open;
+/** The keyspace for an address that names none. It stays until the address changes. @type {Source<string> | undefined} */
+let opening;
+addEventListener("hashchange", () => (opening = undefined));
+/** How long the search for a keyspace with data may delay the page. */
+const SEARCH_MS = 5000;
 
 /** @param {URLSearchParams} address */
 export function keysPage(address) {
   const all = grants.value?.keyspaces.filter(({ readable }) => readable.length > 0) ?? [];
-  const name = address.get("keyspace");
+  let name = address.get("keyspace");
+  if (address.size === 0 && all.length > 1) {
+    opening ??= new Source(async (found) => found ?? firstWithData(all));
+    if (!opening.value) return card("Keys", opening, () => null);
+    name = all.find((one) => one.name === opening?.value)?.name ?? null;
+  }
   const chosen = name === null ? all[0] : all.find((one) => one.name === name);
   if (!chosen) {
     const where = name === null ? "" : ` in keyspace ${name}`;
@@ -69,6 +79,20 @@ export function keysPage(address) {
       notice("info", `These rows hold the data of ${chosen.protocol} clients. Change them with such a client.`),
     open.draw(place),
   ];
+}
+
+/** The first keyspace in which the user can see anything, or else the first of all. @param {Grants[]} all */
+async function firstWithData(all) {
+  const deadline = Date.now() + SEARCH_MS;
+  const late = new Promise((resolve) => setTimeout(resolve, SEARCH_MS));
+  for (const grants of all) {
+    const [place, query] = [{ grants, separator: "" }, { limit: "1" }];
+    const path = grants.has_objects ? objectPath("", place, query) : kvPath("/list", place, query);
+    const page = await Promise.race([get(path).catch((error) => void asApiError(error)), late]);
+    if (page?.objects?.length || page?.keys?.length || page?.folders?.length || page?.cursor) return grants.name;
+    if (Date.now() >= deadline) break;
+  }
+  return all[0].name;
 }
 
 /** @param {string} label @param {Record<string, string>} options @param {string} current @param {(value: string) => string} link */

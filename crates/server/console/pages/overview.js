@@ -1,6 +1,6 @@
 // The verdict, its reasons, and what the cluster is doing now.
 
-import { groups, hotRanges, liveJobs, routes, status, traffic } from "../app/data.js";
+import { current, groups, hotRanges, liveJobs, routes, status, traffic } from "../app/data.js";
 import { h } from "../app/dom.js";
 import { bytes, capitalize, duration, number, rate, total } from "../app/format.js";
 import { chart } from "../parts/chart.js";
@@ -8,6 +8,7 @@ import { repairCard } from "../parts/healing.js";
 import { liveJob } from "../parts/job.js";
 import { keyMap } from "../parts/key-map.js";
 import { clusterPorts, errorRate, errors, portSeries, protocols, requestRate } from "../parts/ports.js";
+import { resilienceCard, standbyCard } from "../parts/resilience.js";
 import { badge, card, facts, headline, notice, prose, staleness } from "../parts/widgets.js";
 import { nodeTable } from "./nodes.js";
 
@@ -41,7 +42,9 @@ export function overviewPage() {
   const aside = h("a", { href: "#/moves" }, moves > MOVES_SHOWN ? `All ${moves} moves` : "All moves");
   return [
     health(),
+    standbyCard(),
     repairCard(),
+    resilienceCard(),
     h("div.pair", {}, charts()),
     clusterPorts(),
     keyMap(),
@@ -99,11 +102,6 @@ function finding(label, messages, fix = "") {
   const more = lines.splice(PROBLEMS_SHOWN);
   const folded = more.length > 0 && h("details", {}, h("summary", {}, `${more.length} more`), more);
   return h("li", {}, label, h("div", {}, lines, folded, fix && h("div.muted", {}, "Fix: ", prose(fix))));
-}
-
-/** @template T @param {import("../app/data.js").Source<T>} source */
-function current({ value, problem }) {
-  return problem ? undefined : value;
 }
 
 function totals() {

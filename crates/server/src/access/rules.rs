@@ -126,6 +126,7 @@ pub const RULES: &[(&str, Rule)] = &[
     ("/drover.v1.Keyspaces/Attach", ADMIN),
     ("/drover.v1.Keyspaces/Detach", ADMIN),
     ("/drover.v1.Keyspaces/SetHistory", ADMIN),
+    ("/drover.v1.Keyspaces/ChangeStandby", ADMIN),
     // Users, roles and tokens.
     ("/drover.v1.Auth/WhoAmI", User),
     ("/drover.v1.Auth/ListAccess", AnyOf(&[Admin, Backup])),

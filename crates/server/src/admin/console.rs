@@ -47,6 +47,7 @@ static ASSETS: &[(&str, &str)] = embed![
     "parts/keyspace-actions.js",
     "parts/objects.js",
     "parts/ports.js",
+    "parts/resilience.js",
     "parts/route.js",
     "parts/widgets.js",
 ];

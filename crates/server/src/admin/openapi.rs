@@ -85,6 +85,7 @@ fn add_rule(operation: &mut Operation, rule: Rule) {
     for (status, description) in ERRORS.iter().chain(BODY_ERRORS.iter().filter(|_| operation.request_body.is_some())) {
         let content = Content::new(Some(Ref::from_schema_name(ApiError::name())));
         let response = ResponseBuilder::new().description(*description).content("application/json", content);
-        operation.responses.responses.insert((*status).to_owned(), response.into());
+        // A handler may have a body of its own for a status.
+        operation.responses.responses.entry((*status).to_owned()).or_insert(response.into());
     }
 }

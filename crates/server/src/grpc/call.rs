@@ -1,16 +1,19 @@
 //! Serves one call: checks its cluster, applies its deadline, authorizes it, and routes it to a service.
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drover_front::node::FOLLOWER;
 use drover_front::trace::{self, Command, NATIVE, RequestResult};
 use drover_kv::Reason;
 use drover_kv::node::Error;
 use drover_socket::{Outbound, grpc};
+use drover_wire::FOLLOWER_HEADER;
 use drover_wire::node::{error_to_status, status_to_error};
 use drover_wire::proto::v1::{GetRequest, PutRequest};
-use hyper::header::USER_AGENT;
-use hyper::{Request, Response};
+use hyper::header::{HeaderName, USER_AGENT};
+use hyper::{HeaderMap, Request, Response};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
@@ -67,7 +70,10 @@ async fn route(
     slot: &Slot,
 ) -> Result<Response<Outbound>, Status> {
     let (mut head, body) = request.into_parts();
-    let admitted = admit(slot, &head).await?;
+    let (mut admitted, follower) = (admit(slot, &head).await?, follower_epoch(&head.headers)?);
+    if let Some(epoch) = follower {
+        admitted.session = admitted.session.map(|session| session.following(epoch));
+    }
     let body = match body {
         RequestBody::Client(body) => body,
         RequestBody::Internal(body) => {
@@ -95,8 +101,19 @@ async fn route(
     let call = Call::new(admitted.session.clone());
     head.extensions.insert(Arc::clone(&call));
     let request = Request::from_parts(head, messages.into_body(Arc::clone(&call)));
-    let response = generated(connection, request, timeout).await;
+    let response = match follower {
+        Some(epoch) => Box::pin(FOLLOWER.scope(epoch.get(), generated(connection, request, timeout))).await,
+        None => generated(connection, request, timeout).await,
+    };
     Ok(response.map(|body| outbound::charged(connection, admitted.until_revoked(body), call.response.lock().take())))
+}
+
+fn follower_epoch(headers: &HeaderMap) -> Result<Option<NonZeroU64>, Status> {
+    static NAME: HeaderName = HeaderName::from_static(FOLLOWER_HEADER);
+    let Some(value) = headers.get(&NAME) else { return Ok(None) };
+    let epoch = value.to_str().ok().and_then(|text| text.parse().ok());
+    let message = "the metadata drover-follower must be a positive number; nothing was changed";
+    epoch.map(Some).ok_or_else(|| error_to_status(&Error::definite(Reason::InvalidArgument, message)))
 }
 
 /// Calls one of tonic's generated services, which read their `timeout` from the headers.

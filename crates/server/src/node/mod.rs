@@ -411,10 +411,10 @@ pub(crate) async fn run_node(
         progress: Default::default(),
     };
     tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::new(scrubber).run()));
-    let relieving = full_disk::run(Arc::clone(&replicas), nodes, Arc::clone(&log), watch.subscribe());
+    let relieving = full_disk::run(Arc::clone(&replicas), Arc::clone(&nodes), Arc::clone(&log), watch.subscribe());
     tokio::spawn(stop.clone().run_until_cancelled_owned(relieving));
     tokio::spawn(report_health(health.clone(), readiness_view, leaving.clone()));
-    let node = Node { front, service, replicas: Arc::clone(&replicas), peers: pool, health, leaving, listeners };
+    let node = Node { front, nodes, service, replicas: Arc::clone(&replicas), peers: pool, health, leaving, listeners };
     let failure = fail(server, &log, tokio::spawn(announced), replaced, reversion, &data, &node.peers);
     let ended = shutdown.run(&node, failure).await;
 

@@ -36,7 +36,7 @@ pub(super) async fn retire(front: &Front, request: v1::RetireRepositoryRequest) 
     propose(front, id, request.actor, command, deadline(request.timeout_ms)).await
 }
 
-pub(super) async fn list(front: &Front, timeout_ms: u32) -> Result<v1::ListLastBackupsResponse, Error> {
+pub(crate) async fn list(front: &Front, timeout_ms: u32) -> Result<v1::ListLastBackupsResponse, Error> {
     let deadline = deadline(timeout_ms);
     require_version(front, LAST_BACKUPS_SINCE, deadline).await?;
     let mut backups = Vec::new();

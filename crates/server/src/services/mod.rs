@@ -35,7 +35,7 @@ pub(crate) mod history;
 mod jobs;
 pub(crate) mod keyspaces;
 pub(crate) mod kv;
-mod last_backups;
+pub(crate) mod last_backups;
 pub(crate) mod merge;
 pub(crate) mod multiplex;
 pub(crate) mod objects;

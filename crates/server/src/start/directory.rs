@@ -23,7 +23,8 @@ pub(super) async fn prepare(
     if options.enters_directory {
         // That name stands for standard output.
         let audit_file = config.log.audit_file.as_mut().filter(|path| path.as_os_str() != "-");
-        for path in config.tls.certs_dir.iter_mut().chain(audit_file) {
+        let tls = [&mut config.tls.certs_dir, &mut config.tls.public_cert, &mut config.tls.public_cert_key];
+        for path in tls.into_iter().flatten().chain(audit_file) {
             let failed = |source| NodeError::Io { what: "cannot find the working directory", source };
             *path = std::path::absolute(&path).map_err(failed)?;
         }

@@ -46,6 +46,9 @@ impl NodePorts {
 }
 
 fn keyspace_state(routes: &RouteMap, port: &PortStatus) -> State {
+    if routes.keyspaces().standby().is_some() {
+        return State::Importing;
+    }
     let found = routes.keyspaces().named(&port.keyspace).filter(|found| found.state != KeyspaceState::Dropping);
     let Some(keyspace) = found.filter(|_| routes.keyspaces().is_reserved()) else { return State::Waiting };
     let has_revisions = Protocol::named(&port.protocol).has_revisions();
@@ -69,7 +72,7 @@ pub(super) fn check(ports: &[PortStatus], protocol: &str) -> Check {
         State::Ready => "its keyspace is attached",
         State::Unready | State::Unspecified => "the node is starting, stopping or cut off",
         State::Waiting => "its keyspace is being created, attached or dropped",
-        State::Importing => "its keyspace is being imported or restored",
+        State::Importing => "its keyspace is being imported or restored, or the cluster is a standby",
         State::Detached => "its keyspace is detached",
         State::Foreign => "its keyspace was not created for this protocol",
         State::Missing => "the node restarted without this port",

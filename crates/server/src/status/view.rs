@@ -91,6 +91,7 @@ impl NodeView {
             cluster_key_id: self.authority.0.cluster_key_id(),
             revocations_id,
             revocations,
+            next_certificate: self.tls.next_expiry(),
             expiring_tokens: self.authority.0.expiring_tokens(),
             draining: self.front.is_draining(),
             replicas: self.directory.replicas().into_iter().map(|(id, replica)| replica_status(id, &replica)).collect(),

@@ -5,10 +5,12 @@ use std::path::{Path, PathBuf};
 
 use drover_config::Address;
 use drover_config::node::Config;
-use drover_tls::{Certificate, Revocation};
+use drover_tls::{Revocation, Summary};
 
 /// Keeps a command readable. The next warning names the rest.
 const MAX_SERIALS: usize = 20;
+/// The setting of the address that peers dial.
+const PEER_ADDRESS: &str = "node.grpc_advertise";
 
 /// What the warnings need to know of a node's settings.
 #[derive(Debug, Default)]
@@ -22,8 +24,7 @@ pub(super) struct Advice {
 
 impl Advice {
     pub fn new(config: &Config, root: &Path) -> Self {
-        let own =
-            [("node.grpc_advertise", config.advertised_grpc()), ("node.admin_advertise", config.advertised_admin())];
+        let own = [(PEER_ADDRESS, config.advertised_grpc()), ("node.admin_advertise", config.advertised_admin())];
         let ports = config.ports().map(|(port, listen)| {
             (format!("{}.advertise", port.name), config.advertised(listen, (port.advertise)(config)))
         });
@@ -35,9 +36,12 @@ impl Advice {
         }
     }
 
-    /// Warns of the advertised addresses for which `own` is not valid.
-    pub fn missing_names(&self, own: &Certificate) -> Option<String> {
-        let missing = self.advertised.iter().filter(|(_, address)| !own.covers(address.as_str()));
+    /// Warns of the advertised addresses at which the node presents no valid certificate. Peers accept only `node.crt`.
+    pub fn missing_names(&self, summary: &Summary) -> Option<String> {
+        let own = summary.certificate.as_ref()?;
+        let missing = self.advertised.iter().filter(|(setting, address)| {
+            !(own.covers(address.as_str()) || (setting != PEER_ADDRESS && summary.presents_public(address.as_str())))
+        });
         let addresses = missing.clone().map(|(setting, address)| format!("{address} ({setting})"));
         let addresses = addresses.reduce(|all, one| format!("{all}, {one}"))?;
         let command = add_names_command(&self.certs_dir, &Vec::from_iter(missing.map(|(_, address)| address.as_str())));

@@ -80,13 +80,15 @@ fn describe<'a>(revoked: impl Iterator<Item = &'a Revocation>) -> Option<String>
 }
 
 /// Identifies the contents of the other files that are in use.
-fn describe_files(certificates: &Certificates, ingress: &Ingress) -> [String; 3] {
+fn describe_files(certificates: &Certificates, ingress: &Ingress) -> Vec<String> {
     let name = |one: &Certificate| format!("{} of {}", Serial(one.serial.clone()), one.issuer);
     let summary = certificates.summary();
     let key = ingress.authority().cluster_key_id().filter(|id| !id.is_empty());
-    [
+    let mut files = vec![
         format!("ca.crt has {}", Vec::from_iter(summary.authorities.iter().map(name)).join("; ")),
         format!("node.crt is {}", summary.certificate.as_ref().map(name).unwrap_or_default()),
         format!("cluster.key is {}", key.as_deref().unwrap_or("missing")),
-    ]
+    ];
+    files.extend(summary.public.map(|(public, _)| format!("tls.public_cert is {}", name(&public))));
+    files
 }

@@ -16,8 +16,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use drover_config::TlsStage;
 use drover_config::node::Config;
+use drover_config::{TlsStage, TlsVersion};
 use drover_kv::node::Error;
 use drover_seams::is_simulated;
 use drover_socket::Acceptor;
@@ -57,7 +57,13 @@ impl NodeTls {
     /// Loads the certificates, if the node has any, and the revocations in `root`, its data directory. Writes nothing.
     pub(crate) fn new(config: &Config, root: &Path) -> Result<Arc<Self>, String> {
         let (stage, advice) = (config.tls_stage(), Advice::new(config, root));
-        let loaded = config.tls.certs_dir.as_ref().map(|dir| load(dir, root, &advice)).transpose();
+        if config.tls.public_cert.is_some() && stage.is_none() {
+            return Err(
+                "tls.public_cert needs the cluster's own certificates too; the node has not started. Pass --certs-dir"
+                    .to_owned(),
+            );
+        }
+        let loaded = config.tls.certs_dir.as_ref().map(|dir| load(config, dir, root, &advice)).transpose();
         let (certificates, recorded) = loaded.map_err(|error| format!("{error}; the node has not started"))?.unzip();
         Ok(Arc::new(Self {
             dialer: certificates
@@ -81,9 +87,15 @@ impl NodeTls {
         &self.dialer
     }
 
-    /// The host names and IP addresses in the node's certificate.
+    /// The host names and IP addresses in the node's certificates.
     pub fn names(&self) -> Vec<String> {
-        self.certificates.iter().filter_map(|all| all.summary().certificate).flat_map(|own| own.names).collect()
+        let Some(summary) = self.certificates.as_ref().map(|all| all.summary()) else { return Vec::new() };
+        summary
+            .certificate
+            .into_iter()
+            .chain(summary.public.map(|(public, _)| public))
+            .flat_map(|one| one.names)
+            .collect()
     }
 
     /// Refuses a plaintext request for `path` if the node requires TLS.
@@ -97,8 +109,18 @@ impl NodeTls {
 }
 
 /// Returns the certificates, which also enforce the record in `root`, and the contents of that record.
-fn load(dir: &Path, root: &Path, advice: &Advice) -> Result<(Arc<Certificates>, BTreeSet<Revocation>), FileError> {
-    let (certificates, recorded) = (Certificates::for_node(Files::in_dir(dir, Some("node")))?, record::read(root)?);
+fn load(
+    config: &Config,
+    dir: &Path,
+    root: &Path,
+    advice: &Advice,
+) -> Result<(Arc<Certificates>, BTreeSet<Revocation>), FileError> {
+    let mut files = Files::in_dir(dir, Some("node"));
+    files.public = config.tls.public_cert.clone().zip(config.tls.public_cert_key.clone());
+    let (certificates, recorded) = (Certificates::for_node(files)?, record::read(root)?);
+    if config.tls.min_version == Some(TlsVersion::V1_3) {
+        certificates.require_tls13();
+    }
     if !recorded.is_empty() {
         let unreadable = |error| FileError::new(root, format!("cannot be read: {error}"));
         let withdrawn = record::withdrawals(root).map_err(unreadable)?;

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use drover_config::TlsStage;
 use drover_metrics::{Metrics, follow_total};
 use drover_tls::Summary;
+use drover_wire::proto::v1;
 use tokio_util::sync::CancellationToken;
 
 use super::NodeTls;
@@ -30,6 +31,15 @@ impl NodeTls {
         summary.map(|summary| (summary.revocations_id, summary.revocations as u64)).unwrap_or_default()
     }
 
+    /// The first of the node's certificates and CAs to expire.
+    pub(crate) fn next_expiry(&self) -> Option<v1::CertificateExpiry> {
+        let (summary, now) = (self.certificates.as_ref()?.summary(), SystemTime::now());
+        let (file, validity) = summary.validities().min_by_key(|(_, validity)| validity.not_after)?;
+        let ms = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
+        let remaining_ms = validity.not_after.duration_since(now).map_or_else(|past| -ms(past.duration()), ms);
+        Some(v1::CertificateExpiry { file: file.to_owned(), remaining_ms, is_due: validity.warning(now).is_some() })
+    }
+
     /// The risks that an operator should know of.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::from_iter(
@@ -51,7 +61,7 @@ impl NodeTls {
         if let Some(certificates) = &self.certificates {
             let summary = certificates.summary();
             warnings.extend(certificate_warnings(&summary, SystemTime::now()));
-            warnings.extend(summary.certificate.as_ref().and_then(|own| self.advice.missing_names(own)));
+            warnings.extend(self.advice.missing_names(&summary));
             warnings.extend(self.advice.unlisted(&summary.unlisted));
         }
         warnings.extend(self.save_failure.lock().as_ref().map(|error| {
@@ -85,8 +95,16 @@ impl NodeTls {
 }
 
 fn certificate_warnings(summary: &Summary, now: SystemTime) -> impl Iterator<Item = String> {
+    let public = summary.public.as_ref();
+    let is_presented = |name: &String| summary.presents_public(&format!("{}:0", name.replace('*', "any-host")));
     let in_use = [
         summary.chain.and_then(|chain| chain.warning(now)).map(|when| format!("node.crt {when}; renew it")),
+        public.and_then(|(_, chain)| chain.warning(now)).map(|when| format!("tls.public_cert {when}; renew it")),
+        public.filter(|(public, _)| !public.names.iter().any(is_presented)).map(|_| {
+            "no client gets tls.public_cert, because it has no host name that node.crt lacks; give it a name of its \
+             own, or issue node.crt without that name"
+                .to_owned()
+        }),
         summary.ca.warning(now).map(|when| format!("a CA in ca.crt {when}; rotate or remove it")),
         summary.ca_above_issuer.as_ref().map(|ca| {
             format!(

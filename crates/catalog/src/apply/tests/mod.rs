@@ -15,6 +15,7 @@ mod quotas;
 mod requests;
 mod routes;
 mod served;
+mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -178,3 +178,27 @@ fn a_boundary_belongs_to_the_planner_only_if_its_job_made_it() {
         assert!(!world.catalog.is_automatic_boundary(b"c"));
     }
 }
+
+#[test]
+fn leader_zones_need_their_cluster_version_and_valid_names() {
+    use crate::node::{Command, Operation, Refusal};
+
+    let set = |world: &mut World, zones: &[&str]| {
+        let kind = Operation::LeaderZones(zones.iter().map(ToString::to_string).collect());
+        let command = Command { kind, ..world.command(ADD).into() };
+        let first = world.catalog.run(&command).map(|(reply, _)| reply);
+        assert_eq!(world.catalog.run(&command).map(|(reply, _)| reply), first, "a retry");
+        first.map_err(|refusal| Refusal::base(&refusal).cloned())
+    };
+    assert!(matches!(set(&mut World::new(), &["a"]), Err(Some(CatalogRefusal::ClusterVersionTooLow { .. }))));
+    let mut world = World::stable();
+    for bad in [&["a", "a"][..], &["a", ""], &["a b"], &[&"z".repeat(64)]] {
+        assert!(matches!(set(&mut world, bad), Err(Some(CatalogRefusal::BadCommand { .. }))), "{bad:?}");
+    }
+    for changed in [true, false] {
+        assert_eq!(set(&mut world, &["b", "a"]), Ok(CatalogReply::Done { changed }));
+    }
+    assert_eq!(world.audited(), "admin set-policy leader_zones: b,a");
+    assert_eq!(world.catalog.policy().leader_zones, ["b", "a"]);
+    assert_eq!(Catalog::load(world.catalog.all_rows()), Ok(world.catalog));
+}

@@ -176,7 +176,7 @@ impl Coordinator {
             match mutation.update {
                 TxnUpdate::Put { ttl_ms, .. } => self.check_ttl_ms(ttl_ms)?,
                 TxnUpdate::PutUntil { .. } => self.require_history(deadline).await?,
-                TxnUpdate::Atomic(_) if sender == Sender::Native => {
+                TxnUpdate::Atomic(_) if !matches!(sender, Sender::Protocol { .. }) => {
                     let message = "only a protocol may commit an atomic operation; nothing was changed";
                     return Err(Error::definite(Reason::InvalidArgument, message));
                 }

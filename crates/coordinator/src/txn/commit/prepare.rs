@@ -156,9 +156,11 @@ impl CommitAttempt<'_> {
 
     fn lock_ttl_ms(&self) -> u64 {
         match self.origin.sender {
-            Sender::Protocol { .. } if !self.is_chunked => self.coordinator.lock_ttl_ms().min(PROTOCOL_LOCK_TTL_MS),
+            Sender::Protocol { .. } | Sender::Follower { .. } if !self.is_chunked => {
+                self.coordinator.lock_ttl_ms().min(PROTOCOL_LOCK_TTL_MS)
+            }
             // A late heartbeat would waste a whole large transaction.
-            Sender::Native | Sender::Protocol { .. } => self.coordinator.lock_ttl_ms(),
+            Sender::Native | Sender::Protocol { .. } | Sender::Follower { .. } => self.coordinator.lock_ttl_ms(),
         }
     }
 

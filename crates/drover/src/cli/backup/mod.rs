@@ -1,4 +1,4 @@
-//! `drover backup` and `drover restore`. The work is in [`drover_backup`]; these are its arguments and its output.
+//! `drover backup`, `drover restore` and `drover standby`. The work is in [`drover_backup`]; these are its arguments and its output.
 //!
 //! The data passes through this process, which reads the repository's credentials from its own environment.
 //!
@@ -13,6 +13,7 @@ mod job;
 mod keys;
 mod report;
 mod schedule;
+pub mod standby;
 mod status;
 
 use std::collections::HashSet;

@@ -12,7 +12,7 @@ use super::super::exit::{Exit, UsageError};
 use super::interrupt::Interrupts;
 
 /// The top-level commands, besides `kv delete-range` and `txn run`.
-pub const COMMANDS: [&str; 31] = [
+pub const COMMANDS: [&str; 32] = [
     "health",
     "slow",
     "clients",
@@ -31,6 +31,7 @@ pub const COMMANDS: [&str; 31] = [
     "dump",
     "backup",
     "restore",
+    "standby",
     "history",
     "revert",
     "objects",

@@ -132,6 +132,7 @@ pub(super) fn encode_registry(registry: &Registry) -> pb::KeyspaceRegistry {
         legacy_changes: registry.legacy_changes,
         bootstrap_pending: registry.bootstrap_pending,
         bootstrap_tries: Some(encode_tries(&registry.bootstrap_tries)),
+        standby: registry.standby.as_ref().map(super::standby::encode),
     }
 }
 
@@ -148,6 +149,7 @@ pub(super) fn decode_registry(message: pb::KeyspaceRegistry) -> Result<Arc<Regis
     registry.legacy_changes = message.legacy_changes;
     registry.bootstrap_pending = message.bootstrap_pending;
     registry.bootstrap_tries = decode_tries(message.bootstrap_tries)?;
+    registry.standby = message.standby.map(super::standby::decode).transpose()?;
     Ok(Arc::new(registry))
 }
 

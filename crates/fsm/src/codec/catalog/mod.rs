@@ -15,6 +15,7 @@ mod placement;
 mod reply;
 pub mod row;
 mod served;
+mod standby;
 #[cfg(test)]
 mod strategies;
 

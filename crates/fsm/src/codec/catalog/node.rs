@@ -11,7 +11,7 @@ use pb::catalog_command::Kind;
 use prost::Message;
 
 use super::parts::{bytes16, missing, time};
-use super::{command, row};
+use super::{command, row, standby};
 use crate::ApplyError;
 
 /// Encodes a row's storage key. [`row`] lists the tags.
@@ -38,11 +38,13 @@ pub fn decode_row(key: &[u8], value: Bytes) -> Result<Row, ApplyError> {
 
 pub(crate) fn to_message(command: &Command) -> pb::CatalogCommand {
     let kind = match &command.kind {
-        Operation::Base(kind) => command::encode_kind(kind),
+        Operation::Base(kind) | Operation::OfFollower { kind, .. } => command::encode_kind(kind),
+        Operation::Standby(command) => Kind::Standby(standby::encode_command(command)),
         Operation::Audit(audit) => {
             let Audit { action, subject, details } = audit.clone();
             Kind::Audit(pb::AuditCommand { action, subject, details })
         }
+        Operation::LeaderZones(zones) => Kind::LeaderZones(pb::LeaderZones { zones: zones.clone() }),
         Operation::Hold(hold) => {
             let KeyspaceHold { name, at, or_later, lease_ms, keyspaces } = hold.clone();
             let hold = Some(pb::SetHold { name, at: at.raw(), or_later, lease_ms });
@@ -54,6 +56,7 @@ pub(crate) fn to_message(command: &Command) -> pb::CatalogCommand {
         actor: command.actor.clone(),
         now_ms: command.now.unix_ms(),
         kind: Some(kind),
+        follower_epoch: if let Operation::OfFollower { epoch, .. } = command.kind { Some(epoch) } else { None },
     }
 }
 
@@ -66,7 +69,12 @@ pub(crate) fn from_message(message: pb::CatalogCommand) -> Result<Command, Strin
             let pb::SetHold { name, at, or_later, lease_ms } = hold.ok_or_else(missing("the hold"))?;
             Operation::Hold(KeyspaceHold { name, at: Timestamp::from_raw(at), or_later, lease_ms, keyspaces })
         }
-        kind => Operation::Base(command::decode_kind(kind)?),
+        Kind::LeaderZones(pb::LeaderZones { zones }) => Operation::LeaderZones(zones),
+        Kind::Standby(command) => Operation::Standby(standby::decode_command(command)?),
+        kind => match (message.follower_epoch, command::decode_kind(kind)?) {
+            (Some(epoch), kind) => Operation::OfFollower { epoch, kind },
+            (None, kind) => Operation::Base(kind),
+        },
     };
     Ok(Command { request_id, actor: message.actor, now, kind })
 }

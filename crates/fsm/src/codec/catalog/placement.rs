@@ -49,12 +49,14 @@ pub(super) fn decode_command(message: pb::PlacementCommand) -> Result<PlacementC
 }
 
 pub(super) fn encode_policy(policy: &Policy) -> pb::CatalogPolicy {
-    pb::CatalogPolicy { revision: policy.revision, values: policy.values.iter().map(encode_value).collect() }
+    let values = policy.values.iter().map(encode_value).collect();
+    pb::CatalogPolicy { revision: policy.revision, values, leader_zones: policy.leader_zones.clone() }
 }
 
 pub(super) fn decode_policy(message: &pb::CatalogPolicy) -> Result<CatalogRow, String> {
     let mut policy = Policy::default();
     policy.revision = message.revision;
+    policy.leader_zones.clone_from(&message.leader_zones);
     policy.values = map("the policy's settings", message.values.iter().map(decode_value))?;
     Ok(CatalogRow::Policy(policy))
 }
@@ -155,6 +157,21 @@ mod tests {
             assert_eq!(command::encode(&sent).encode_to_vec(), golden, "{sent:?}");
             assert_eq!(command::decode(pb::CatalogCommand::decode(&*golden).unwrap()), Ok(sent));
         }
+    }
+
+    #[test]
+    fn leader_zones_have_golden_bytes() {
+        use super::super::node::{from_message, to_message};
+
+        let mut policy = Policy::default();
+        policy.leader_zones = vec!["b".to_owned(), "a".to_owned()];
+        assert_eq!(encode_policy(&policy).encode_to_vec(), b"\x1a\x01b\x1a\x01a");
+        let kind = drover_catalog::node::Operation::LeaderZones(policy.leader_zones.clone());
+        assert_eq!(decode_policy(&encode_policy(&policy)), Ok(CatalogRow::Policy(policy)));
+        let (request_id, actor, now) = Default::default();
+        let command = drover_catalog::node::Command { request_id, actor, now, kind };
+        assert!(to_message(&command).encode_to_vec().ends_with(b"\xfa\x05\x06\x0a\x01b\x0a\x01a"));
+        assert_eq!(from_message(to_message(&command)), Ok(command));
     }
 
     #[test]

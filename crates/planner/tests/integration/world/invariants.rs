@@ -45,6 +45,7 @@ impl World {
                 assert!(is_spare || (rule == Rule::Rebuild && !works), "less redundancy: {action:?}");
             }
             Step::TransferLeader { group: id, from, to } => {
+                assert!(self.rank(to) <= self.rank(from), "a worse zone: {action:?}");
                 assert!(
                     self.leaders[&id].0 == from && group(id).active().contains(&to) && self.works(group(id), to),
                     "{action:?}"
@@ -61,6 +62,12 @@ impl World {
     fn stays_on(&self, group: GroupId, node: NodeId) -> bool {
         let replica = self.catalog.group(group).unwrap().replicas.get(&node);
         replica.is_some_and(|replica| replica.state != drover_catalog::ReplicaState::Leaving)
+    }
+
+    /// The position of the node's zone in `leader_zones`.
+    pub fn rank(&self, node: NodeId) -> usize {
+        let zone = self.machines[&node].zone;
+        self.leader_zones.find(zone).filter(|_| !zone.is_empty()).unwrap_or(usize::MAX)
     }
 
     pub fn zone_count(&self, nodes: &BTreeSet<NodeId>) -> usize {

@@ -54,6 +54,8 @@ pub struct Key {
 pub struct World {
     pub catalog: Catalog,
     pub observations: Observations,
+    /// The policy's `leader_zones`, one letter each.
+    pub leader_zones: &'static str,
     pub machines: BTreeMap<NodeId, Machine>,
     /// Each group's leader, and when its statistics become complete.
     pub leaders: BTreeMap<GroupId, (NodeId, Duration)>,
@@ -105,6 +107,7 @@ impl World {
         let mut world = Self {
             catalog: Catalog::default(),
             observations: Observations::default(),
+            leader_zones: "",
             machines: BTreeMap::new(),
             leaders: ids.clone().map(|(id, nodes)| (id, (NodeId(nodes[0]), Duration::ZERO))).collect(),
             stopped: BTreeSet::new(),
@@ -246,7 +249,9 @@ impl World {
     }
 
     pub fn plan(&self) -> Plan {
-        plan(&self.catalog, self.catalog.policy(), &self.observations, self.now())
+        let mut policy = self.catalog.policy().clone();
+        policy.leader_zones = self.leader_zones.chars().map(String::from).collect();
+        plan(&self.catalog, &policy, &self.observations, self.now())
     }
 
     /// Applies a plan as the driver does. A refusal by the catalog fails the test.

@@ -1,7 +1,9 @@
 //! The catalog's nodes, groups and audit log.
 
+use axum::http::StatusCode;
 use axum::{Extension, Json};
 use drover_report::audit::fold;
+use drover_report::health::{StopCheck, StopRequest};
 use drover_report::json::{AuditEvent, group_state, present, variant, version};
 use drover_wire::proto::v1;
 use serde::{Deserialize, Serialize};
@@ -9,7 +11,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::fields::{InQuery, limit};
 use crate::admin::call::Call;
-use crate::admin::error::Reply;
+use crate::admin::error::{ApiError, Reply};
 
 #[derive(Serialize, ToSchema)]
 pub struct Nodes {
@@ -47,6 +49,47 @@ pub async fn list_nodes(Extension(call): Extension<Call>) -> Reply<Nodes> {
         groups: node.groups,
     });
     Ok(Json(Nodes { nodes: nodes.collect() }))
+}
+
+/// How long the check of nodes waits for the catalog, without which the answer is no.
+const CATALOG_TIMEOUT_MS: u32 = 2_000;
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub struct StopQuery {
+    /// Node ids, advertised addresses or host names, separated by commas.
+    nodes: Option<String>,
+    /// Zones whose nodes would all stop, separated by commas.
+    zone: Option<String>,
+    /// Skips a name in `nodes` that is not in the cluster.
+    ignore_unknown: Option<bool>,
+}
+
+/// Check that every group can commit without some nodes
+///
+/// The status code is 200 if they can stop together now, and 409 if not. It reserves nothing.
+#[utoipa::path(
+    get,
+    path = "/v1/nodes/can-stop",
+    params(StopQuery),
+    responses((status = OK, body = StopCheck), (status = CONFLICT, body = StopCheck)),
+)]
+pub async fn can_stop_nodes(
+    Extension(call): Extension<Call>,
+    query: InQuery<StopQuery>,
+) -> Result<(StatusCode, Json<StopCheck>), ApiError> {
+    let StopQuery { nodes, zone, ignore_unknown } = query?.0;
+    let split = |list: Option<String>| list.unwrap_or_default().split_terminator(',').map(str::to_owned).collect();
+    let mut request = StopRequest::default();
+    (request.nodes, request.zones, request.ignore_unknown) = (split(nodes), split(zone), ignore_unknown == Some(true));
+    if request.nodes.is_empty() && request.zones.is_empty() {
+        return Err(ApiError::invalid("name the nodes to check in nodes or zone"));
+    }
+    let groups = call.services.cluster.groups(v1::ListGroupsRequest { timeout_ms: CATALOG_TIMEOUT_MS }).await;
+    let groups = groups.map(|listed| listed.groups).map_err(|error| error.message);
+    let answer = request.check(groups, &call.services.nodes.all().await);
+    Ok((if answer.can_stop { StatusCode::OK } else { StatusCode::CONFLICT }, Json(answer)))
 }
 
 #[derive(Serialize, ToSchema)]

@@ -5,6 +5,7 @@
 //! that the CLI prints too are in `drover_report::json`.
 
 pub(super) mod activity;
+pub(super) mod backups;
 pub(super) mod balance;
 mod body;
 pub(super) mod cluster;

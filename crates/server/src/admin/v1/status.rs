@@ -74,6 +74,18 @@ struct NodeReport {
     /// One for each protocol of the optional ports. Empty before release 0.5.
     ports: Vec<PortStatus>,
     replicas: Vec<ReplicaStatus>,
+    /// The first of the node's certificates and CAs to expire. Null without TLS, and before release 0.7.
+    next_certificate: Option<CertificateExpiry>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct CertificateExpiry {
+    /// `node.crt`, `ca.crt` or `tls.public_cert`.
+    file: String,
+    /// Zero or less once it has expired.
+    remaining_ms: i64,
+    /// Whether the node warns of it.
+    due: bool,
 }
 
 /// Get the health verdict, the problems behind it, and every node's report
@@ -99,7 +111,9 @@ pub async fn get_status(Extension(call): Extension<Call>) -> Reply<Status> {
     observed.policy = policy.ok();
     observed.failed_jobs = jobs.ok().map(|jobs| jobs.jobs.into_iter().filter_map(|one| one.job).collect());
     observed.recent_jobs = recent.ok().map(|recent| recent.jobs);
-    observed.keyspaces = keyspaces.ok().map(|status| status.keyspaces);
+    if let Ok(status) = keyspaces {
+        (observed.keyspaces, observed.standby) = (Some(status.keyspaces), status.standby);
+    }
     observed.holds = holds.ok().map(|found| found.holds);
     observed.clock_unix_ms = view.clock.wall().unix_ms();
     let (health, nodes) = (assess(&observed), observed.nodes.into_iter().map(node).collect());
@@ -121,6 +135,11 @@ fn node(node: v1::NodeStatus) -> NodeStatus {
         resources: node.resources.map(Resources::from),
         ports: node.ports.iter().map(PortStatus::from).collect(),
         replicas: node.replicas.iter().map(ReplicaStatus::from).collect(),
+        next_certificate: node.next_certificate.map(|next| CertificateExpiry {
+            file: next.file,
+            remaining_ms: next.remaining_ms,
+            due: next.is_due,
+        }),
     });
     NodeStatus { node_id: node.node_id, grpc_address: node.grpc_address, error: present(node.error), report }
 }

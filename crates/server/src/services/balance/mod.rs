@@ -18,9 +18,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
+use drover_catalog::node::Operation;
 use drover_catalog::{
-    Catalog, CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow, PLACEMENT_SINCE,
-    PlacementCommand, Policy, PolicySetting, RequestId, Version,
+    Catalog, CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow, LEADER_ZONES,
+    LEADER_ZONES_SINCE, PLACEMENT_SINCE, PlacementCommand, Policy, PolicySetting, RequestId, Version,
 };
 use drover_keys::{GroupId, NodeId, RouteId};
 use drover_kv::Reason;
@@ -62,18 +63,35 @@ impl BalanceService {
             number: policy.get(setting),
             description: setting.about().to_owned(),
         };
+        let leader_zones = v1::BalanceSetting {
+            name: LEADER_ZONES.to_owned(),
+            value: policy.leader_zones.join(","),
+            number: policy.leader_zones.len() as u64,
+            description: "zones that should hold the leaders, best first".to_owned(),
+        };
         Ok(v1::BalancePolicy {
             mode: policy.mode().to_string(),
             paused: policy.is_paused(),
-            settings: PolicySetting::ALL.iter().map(setting).collect(),
+            settings: PolicySetting::ALL.iter().map(setting).chain([leader_zones]).collect(),
             available: cluster_version >= Some(PLACEMENT_SINCE),
         })
     }
 
     pub async fn set(&self, request: v1::SetPolicyRequest) -> Result<v1::BalanceChange, Error> {
+        if request.name.replace('-', "_") == LEADER_ZONES {
+            return self.set_leader_zones(request).await;
+        }
         let (setting, value) = policy_text::parse(&request.name, &request.value)?;
         let (id, command) = (request_id(&request.request_id)?, PlacementCommand::SetPolicy { setting, value });
         changed(self.propose(id, request.actor, command, deadline(request.timeout_ms)).await?)
+    }
+
+    async fn set_leader_zones(&self, request: v1::SetPolicyRequest) -> Result<v1::BalanceChange, Error> {
+        let (id, deadline) = (request_id(&request.request_id)?, deadline(request.timeout_ms));
+        let zones = request.value.split_terminator(',').map(|zone| zone.trim().to_owned()).collect();
+        self.check_version(LEADER_ZONES_SINCE, deadline).await?;
+        let front = &self.nodes.view().front;
+        changed(front.run_catalog(id, actor(request.actor), Operation::LeaderZones(zones), deadline).await?)
     }
 
     async fn pin(&self, request: v1::ChangeGroupRequest) -> Result<v1::BalanceChange, Error> {
@@ -182,16 +200,17 @@ impl BalanceService {
         command: PlacementCommand,
         deadline: Instant,
     ) -> Result<CatalogReply, Error> {
-        // A leader that runs release 0.2 must not be sent the command.
-        let (_, have) = self.read_policy(deadline).await?;
-        if have < Some(PLACEMENT_SINCE) {
-            return Err(catalog_refusal_to_error(&CatalogRefusal::ClusterVersionTooLow {
-                required: PLACEMENT_SINCE,
-                have,
-            })
-            .into());
-        }
+        self.check_version(PLACEMENT_SINCE, deadline).await?;
         self.nodes.view().front.run_catalog(id, actor(named), CatalogCommandKind::Placement(command), deadline).await
+    }
+
+    /// A leader that runs an older release must not be sent a command that it cannot decode.
+    async fn check_version(&self, required: Version, deadline: Instant) -> Result<(), Error> {
+        let (_, have) = self.read_policy(deadline).await?;
+        if have < Some(required) {
+            return Err(catalog_refusal_to_error(&CatalogRefusal::ClusterVersionTooLow { required, have }).into());
+        }
+        Ok(())
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use drover_catalog::{BalanceMode, PolicySetting, PolicyUnit};
+use drover_catalog::{BalanceMode, LEADER_ZONES, PolicySetting, PolicyUnit};
 use drover_kv::Reason;
 use drover_kv::node::Error;
 
@@ -20,7 +20,7 @@ pub fn parse(name: &str, text: &str) -> Result<(PolicySetting, u64), Error> {
         return Err(invalid(format!("a setting's name and value have at most {MAX_TEXT_BYTES} bytes each")));
     }
     let setting = PolicySetting::by_name(&name.replace('-', "_")).ok_or_else(|| {
-        let names: Vec<&str> = PolicySetting::ALL.iter().map(|setting| setting.name()).collect();
+        let names: Vec<&str> = PolicySetting::ALL.iter().map(|setting| setting.name()).chain([LEADER_ZONES]).collect();
         invalid(format!("there is no setting {name:?}; choose one of {}", names.join(", ")))
     })?;
     let value = match setting.unit() {

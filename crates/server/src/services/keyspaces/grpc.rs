@@ -59,6 +59,11 @@ impl Keyspaces for KeyspacesService {
         respond(self.change_policy(request.into_inner().into(), deadline).await)
     }
 
+    async fn change_standby(&self, request: Request<v1::ChangeStandbyRequest>) -> Reply<v1::Standby> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.step(request.into_inner(), deadline).await)
+    }
+
     async fn get(&self, request: Request<v1::GetKeyspaceRequest>) -> Reply<v1::Keyspace> {
         let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
         respond(self.one(&Sessions::FromPort.caller(&request)?, request.into_inner(), deadline).await)

@@ -16,6 +16,7 @@ pub(crate) mod change;
 mod grpc;
 pub(super) mod routes;
 pub(crate) mod sizes;
+pub(crate) mod standby;
 mod status;
 
 use std::sync::Arc;

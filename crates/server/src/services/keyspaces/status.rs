@@ -78,6 +78,7 @@ pub fn all(registry: &Registry, records: &[Arc<KeyspaceRecord>], now: PhysicalMs
         keyspaces: [default_keyspace()].into_iter().chain(named).collect(),
         bootstrap: Some(v1::KeyspaceBootstrap { state: phase.into(), tries: Some(tries(&registry.bootstrap_tries)) }),
         legacy_changes: registry.legacy_changes,
+        standby: registry.standby.as_ref().map(|standby| super::standby::describe(standby, now)),
     }
 }
 

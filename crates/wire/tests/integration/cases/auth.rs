@@ -48,6 +48,10 @@ pub fn cases() -> Vec<Case> {
         case("CreateTokenResponse/all", CreateTokenResponse { token: "t".into(), info: Some(token.clone()) }),
         case("CreateAccessKeyResponse/all", CreateAccessKeyResponse { secret: "t".into(), info: Some(token.clone()) }),
         case("NodeStatus/cluster_key_id", NodeStatus { cluster_key_id: Some("k".into()), ..Default::default() }),
+        case("NodeStatus/next_certificate", {
+            let next_certificate = Some(CertificateExpiry { file: "f".into(), remaining_ms: -1, is_due: true });
+            NodeStatus { next_certificate, ..Default::default() }
+        }),
         case("NodeStatus/revocations", NodeStatus { revocations: 2, ..Default::default() }),
         case("NodeStatus/revocations_id", NodeStatus { revocations_id: "r".into(), ..Default::default() }),
         case("ListTokensRequest/all", ListTokensRequest { timeout_ms: 5 }),

@@ -39,12 +39,40 @@ pub fn cases() -> Vec<Case> {
         history_ms: 6,
         has_own_history: false,
     };
+    let progress = || {
+        let (source, backup, position) = ("s".into(), Some("b".into()), "p".into());
+        Some(StandbyProgress { source, backup, backup_at: 5, consistent_at: Some(6), position })
+    };
+    let standby = Standby {
+        state: 2,
+        version: 2,
+        untouched: true,
+        progress: progress(),
+        lag_ms: 3,
+        lag_limit_ms: 4,
+        is_own: true,
+    };
     vec![
         case("Served/own_history", Served { has_own_history: true, ..Default::default() }),
         case("Keyspace/all", keyspace),
         case(
             "KeyspacesStatus/all",
-            KeyspacesStatus { adopt: true, keyspaces: keyspaces(), bootstrap, legacy_changes: 2 },
+            KeyspacesStatus { adopt: true, keyspaces: keyspaces(), bootstrap, legacy_changes: 2, standby: None },
+        ),
+        case("KeyspacesStatus/standby", KeyspacesStatus { standby: Some(standby.clone()), ..Default::default() }),
+        case("Standby/all", standby),
+        case("Standby/restoring", Standby { state: 1, ..Default::default() }),
+        case("Standby/promoting", Standby { state: 3, ..Default::default() }),
+        case("Standby/promoted", Standby { state: 4, ..Default::default() }),
+        case("ChangeStandbyRequest/follow", ChangeStandbyRequest { step: 1, ..Default::default() }),
+        case("ChangeStandbyRequest/promote", ChangeStandbyRequest { step: 2, ..Default::default() }),
+        case("ChangeStandbyRequest/resume", ChangeStandbyRequest { step: 4, ..Default::default() }),
+        case("ChangeStandbyRequest/cancel", ChangeStandbyRequest { step: 5, ..Default::default() }),
+        case("ChangeStandbyRequest/finish", ChangeStandbyRequest { step: 6, ..Default::default() }),
+        case("StandbyProgress/all", progress().unwrap()),
+        case(
+            "ChangeStandbyRequest/all",
+            ChangeStandbyRequest { step: 3, epoch: 7, version: 2, progress: progress(), actor: actor(), timeout_ms },
         ),
         case("KeyspaceBootstrap/complete", KeyspaceBootstrap { state: 2, tries: None }),
         case(

@@ -48,6 +48,7 @@ kinds! {
     Base(Job(_) | Request(_) | Decommission(_)) => IN_FLIGHT, IN_FLIGHT, [];
     Base(Policy) => KEPT, KEPT, [
         ["balance set dead_after 17m", "balance show", "17m"],
+        ["balance set leader_zones east,west", "balance show", "east,west"],
         ["balance pause", "balance show --json", r#""paused":true"#],
     ];
     Base(Access(AccessKey::Revision)) => OWN_PAST, KEPT, [];

@@ -176,3 +176,40 @@ async fn every_port_is_restored_into_a_new_cluster_and_in_place_of_its_dropped_k
         site.expect("restore REPO", 4, "is not empty").await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn every_port_of_a_standby_stays_closed_and_then_serves_as_after_a_restore() {
+    let (source, mut target) = tokio::join!(start(), start());
+    target.repository = source.repository.clone();
+    use_without_data(&target).await;
+    let deleted = clients(&source).etcd.call(etcd::put("deleted", "v")).await;
+    text(&mut connect_redis(&source).await, "SET deleted v").await;
+    source.run(&["backup create REPO"]).await;
+    let _follower = target.follow("");
+    target.wait_applied(&source).await;
+
+    let _worker = fill(&source).await;
+    let delete = pb::DeleteRangeRequest { key: "deleted".into(), ..Default::default() };
+    clients(&source).etcd.call(delete).await.and(deleted).unwrap();
+    text(&mut connect_redis(&source).await, "DEL deleted").await;
+    source.run(&["backup create REPO --incremental"]).await;
+    target.wait_applied(&source).await;
+    assert!(clients(&target).etcd.call(etcd::range("k")).await.unwrap_err().message().contains("standby"));
+    for commands in ["GET k", "SELECT 9; GET k", "LPOP queue"] {
+        assert!(pipeline(&mut connect_redis(&target).await, commands).await.contains("standby"), "{commands}");
+    }
+    assert!(!target.expect("health", 0, "").await.contains("keyspace"));
+
+    let last = clients(&source).etcd.call(etcd::put("lost", "v")).await.unwrap().header.unwrap().revision;
+    target.run(&["standby promote REPO --yes"]).await;
+    assert_restored(&target).await;
+    assert_eq!(text(&mut connect_redis(&target).await, "EXISTS deleted").await, "0");
+    let ([old, new], [deleted, lost]) =
+        ([&source, &target].map(|site| clients(site).etcd), ["deleted", "lost"].map(etcd::range));
+    assert_eq!(old.call(etcd::range("k")).await.unwrap().kvs, new.call(etcd::range("k")).await.unwrap().kvs);
+    for range in [deleted, lost] {
+        let found = new.call(range).await.unwrap();
+        assert!(found.kvs.is_empty() && found.header.unwrap().revision > last);
+    }
+}

@@ -8,6 +8,8 @@ mod markers;
 mod pairs;
 mod placement;
 mod schedule;
+mod site_loss;
+mod standby;
 mod status;
 mod stores;
 mod undo;

@@ -4,6 +4,7 @@ mod groups;
 mod lifecycle;
 mod outages;
 mod planner;
+mod zones;
 
 use drover_client::{Client, GroupInfo, ReplicaState};
 use drover_testkit::cluster::TIMEOUT;

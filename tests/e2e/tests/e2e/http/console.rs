@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use drover_client::{AttachOptions, Grant, NodeId, ServedOptions};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::TIMEOUT;
+use drover_testkit::cluster::{TIMEOUT, drover_binary};
 use drover_testkit::moves::Churn;
 use tokio::process::Command;
 
@@ -71,6 +71,32 @@ async fn every_page_shows_the_data_of_a_cluster_that_the_planner_has_grown() {
         () = assert_passes(browser.env("THIRD_NODE", cluster.nodes()[2].grpc_address())) => {}
         () = traffic => {}
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_page_shows_backups_certificates_and_a_standby_and_keys_opens_on_data() {
+    let (cluster, root) = secure_node().await;
+    let cli = Cli::of(&cluster);
+    for name in ["empty", "secret", "stock"] {
+        cli.text(&format!("keyspace create {name} --timeout 1m")).await;
+    }
+    for name in ["secret", "stock"] {
+        root.keyspace(name).await.unwrap().put("pears", "10").await.unwrap();
+    }
+    let read = |name: &str| Grant::ReadIn(name.into(), "".into());
+    root.create_role("keys", &[Grant::Read("app/".into()), read("empty"), read("stock")]).await.unwrap();
+    root.create_user("mona", &["monitor", "keys"]).await.unwrap();
+    let mut browser = Command::new("node");
+    browser
+        .arg("../console/overview.cjs")
+        .env("URL", format!("https://{}/", cluster.nodes()[0].admin_address()))
+        .env("CERTIFICATE", cluster.certs().dir().join("node.crt"))
+        .env("TOKEN", root.create_token("mona", Duration::from_secs(90 * 86_400)).await.unwrap().token)
+        .env("REPOSITORY", cluster.dir().join("backups"))
+        .env("CLI", drover_binary().unwrap())
+        .env("DROVER_ENDPOINTS", cluster.endpoints().join(","))
+        .env("DROVER_CERTS_DIR", cluster.certs().dir());
+    assert_passes(&mut browser).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -16,7 +16,7 @@ checks.not_a_server_error.expected-statuses = ["2xx", "4xx", "503"]
 # The schema does not define valid page tokens, timestamps, key ranges, keyspace names and policy values.
 [[operations]]
 include-operation-id = [
-    "list_jobs", "start_move", "set_policy",
+    "list_jobs", "can_stop_nodes", "start_move", "set_policy",
     "create_keyspace", "adopt_keyspace", "set_keyspace_legacy", "drop_keyspace",
     "detach_keyspace", "attach_keyspace", "set_keyspace_history", "set_keyspace_quota",
     "get_key", "put_key", "delete_key", "scan_keys", "list_keys", "get_history",

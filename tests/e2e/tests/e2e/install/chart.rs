@@ -61,7 +61,10 @@ fn the_defaults_of_each_release_give_the_same_objects() {
     for release in ["0.5", "0.6"] {
         fs::copy(format!("release-{release}/values.yaml"), dir.path().join("values.yaml")).unwrap();
         let released = format!("--values=release-{release}/helm-values.yaml");
-        for values in [released.as_str(), "--set=networkPolicy.enabled=true,serviceAccount.create=true"] {
+        for values in [
+            released.as_str(),
+            "--set=networkPolicy.enabled=true,serviceAccount.create=true,standby.enabled=true,standby.claim=a",
+        ] {
             assert_eq!(run(template_of(dir.path()).arg(values)), run(template().arg(values)), "{release}");
         }
     }
@@ -110,6 +113,43 @@ fn a_parent_chart_names_the_cluster_admits_no_client_and_leaves_the_user_to_the_
     assert_eq!(["runAsUser", "runAsGroup", "fsGroup"].map(|field| context.get(field)), [None; 3]);
     assert_eq!(context["runAsNonRoot"], true);
     assert_eq!(items(&spec(&objects, "NetworkPolicy", "drover-db")["ingress"]).count(), 1);
+}
+
+#[test]
+fn every_pod_uses_the_global_registry_the_pull_secrets_and_the_existing_secrets() {
+    let secrets = ["trust", "node", "root", "clusterKey", "backup", "monitor", "public", "identity"];
+    let objects = with_everything(&format!(
+        "global.imageRegistry=mirror.example:5000,global.imagePullSecrets={{global}},global.team.name=data,\
+         imagePullSecrets[0].name=own,imagePullSecrets[1]=registry,initContainers[0].name=prepare,\
+         terminationGracePeriodSeconds=600,standby.enabled=true,standby.claim=theirs,{}",
+        secrets.map(|key| format!("existingSecrets.{key}=my-{}", key.to_lowercase())).join(",")
+    ));
+    let pods = objects.iter().filter_map(|object| object.pointer("/spec/template/spec"));
+    assert_eq!(pods.clone().count(), 4);
+    for pod in pods {
+        assert_eq!(pod["imagePullSecrets"], json!([{"name": "registry"}, {"name": "own"}, {"name": "global"}]));
+        assert!(text(&pod["containers"][0]["image"]).starts_with("mirror.example:5000/drover:"));
+        let mut sources = items(&pod["volumes"][0]["projected"]["sources"]);
+        assert!(sources.all(|source| text(&source["secret"]["name"]).starts_with("my-")), "{pod}");
+    }
+    let all = json!(objects).to_string();
+    assert!(secrets.iter().all(|key| all.contains(&format!("my-{}", key.to_lowercase()))));
+    assert!(objects.iter().all(|object| object["kind"] != "Certificate"), "cert-manager would overwrite the Secrets");
+    let node = &spec(&objects, "StatefulSet", "drover")["template"]["spec"];
+    assert_eq!(node["initContainers"], json!([{"name": "prepare"}]));
+    assert_eq!(node["terminationGracePeriodSeconds"], 600);
+
+    let without_registry =
+        run(template().arg("--set=global.imageRegistry=mirror.example,image.repository=team/drover"));
+    assert!(without_registry.contains("image: mirror.example/team/drover:"));
+}
+
+#[test]
+fn new_nodes_can_join_a_survivor_that_is_not_among_the_first_three() {
+    let objects = with_everything("recovery.survivors={1,4}");
+    let args = strings(&spec(&objects, "StatefulSet", "drover")["template"]["spec"]["containers"][0]["args"]);
+    let seeds = [0, 1, 2, 4].map(|n| format!("drover-{n}.drover.$(NAMESPACE).svc:7400"));
+    assert!(args.contains(&format!("--join={}", seeds.join(","))), "{args:?}");
 }
 
 #[test]
@@ -170,6 +210,11 @@ fn mistaken_values_are_refused_by_name() {
         ("backup.repository=/var/backups", "/backup/repository"),
         ("backup.extraArgs={--with-tokens}", "needs encryption"),
         ("backup.every=1h 30m", "/backup/every"),
+        ("standby.enabled=true", "either standby.repository or standby.claim"),
+        ("standby.enabled=true,standby.claim=a,backup.enabled=true,backup.claim=a", "follow its own backups"),
+        ("terminationGracePeriodSeconds=30", "raise terminationGracePeriodSeconds to 80"),
+        ("existingSecrets.ca=mine", "'ca'"),
+        ("tls.minVersion=1.1", "/tls/minVersion"),
     ] {
         let error = try_run(template().args(["--set", set])).expect_err(set);
         assert!(error.split_once("Error:").unwrap().1.contains(words), "{error}");

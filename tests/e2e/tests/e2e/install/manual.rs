@@ -1,5 +1,6 @@
 //! The scripts that follow pages of the manual with real programs.
 
+use std::ffi::OsString;
 use std::time::Duration;
 
 use drover_testkit::cluster::drover_binary;
@@ -7,21 +8,29 @@ use drover_testkit::cluster::drover_binary;
 use crate::programs::{Process, program, script, wrapper};
 
 /// Runs a script that finds `on_path` by its name, and gets the paths of the `others`.
-async fn follow(name: &str, on_path: &str, others: &[&str]) {
+async fn follow(name: &str, on_path: &str, others: &[OsString]) {
     let (dir, mut confine) = (tempfile::tempdir().unwrap(), wrapper(script("confine.sh"), on_path));
     confine.arg(script(name)).arg(drover_binary().unwrap());
-    confine.args(others.iter().map(|id| program(id).get_program().to_owned()));
+    confine.args(others);
     Process::start(confine, dir.path().join("output")).succeeds(Duration::from_mins(18)).await;
 }
 
 #[tokio::test]
 #[ignore = "deep tier"]
 async fn the_recipe_of_every_port_works_with_authentication_through_haproxy_as_root() {
-    follow("recipes.sh", "haproxy", &["celery-aws", "redis-py", "opentofu"]).await;
+    let others = ["celery-aws", "redis-py", "opentofu"].map(|id| program(id).get_program().to_owned());
+    follow("recipes.sh", "haproxy", &others).await;
 }
 
 #[tokio::test]
 #[ignore = "deep tier"]
 async fn a_control_plane_installs_upgrades_and_schedules_the_chart_as_root() {
     follow("helm.sh", "kube-apiserver", &[]).await;
+}
+
+#[tokio::test]
+#[ignore = "deep tier"]
+async fn the_charts_pods_restart_safely_follow_and_recover_as_root() {
+    let released = std::env::var_os("RELEASED_DROVER").expect("RELEASED_DROVER is set; run scripts/test --deep");
+    follow("helm-pods.sh", "kube-apiserver", &[released]).await;
 }

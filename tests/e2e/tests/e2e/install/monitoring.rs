@@ -113,11 +113,11 @@ fn promtool_accepts_all_queries_and_every_alert_passes_its_test() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_exports_every_metric_and_label_that_the_alerts_and_the_dashboard_use() {
     // Some series appear with their first event: a planner action, a failed request, a repair without a spare node.
-    let mut cluster = Cluster::builder().with_tls().etcd().start_alone(None).await.unwrap();
+    let mut cluster = Cluster::builder().with_tls().etcd().start_alone(Some("a")).await.unwrap();
     let cli = Cli::of(&cluster);
     cli.text("balance set interval 300ms").await;
-    for _ in 0..2 {
-        cluster.add_node(None).await.unwrap();
+    for zone in ["b", "c"] {
+        cluster.add_node(Some(zone)).await.unwrap();
     }
     let client = cluster.client().await.unwrap();
     crate::elastic::converged(&client, "three replicas", |all| all.iter().all(|group| group.replicas.len() == 3)).await;

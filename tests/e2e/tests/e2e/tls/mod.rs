@@ -2,6 +2,7 @@
 
 mod manual;
 mod names;
+mod public;
 mod revocation;
 mod stages;
 

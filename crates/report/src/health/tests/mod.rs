@@ -9,6 +9,8 @@ use super::ProblemKind::*;
 use super::Verdict::*;
 use super::*;
 
+mod zones;
+
 const NOW: u64 = 1_800_000_000_000;
 const HOUR: u64 = 3_600_000;
 
@@ -31,6 +33,7 @@ fn cluster(nodes: u64, groups: &[&[u64]]) -> Observation {
     Observation {
         nodes: (1..=nodes).map(node).collect(),
         reached_directly: Vec::new(),
+        standby: None,
         groups: Some(listed.collect()),
         policy: Some(BalancePolicy { mode: "full".into(), paused: false, available: true, settings }),
         failed_jobs: Some(Vec::new()),

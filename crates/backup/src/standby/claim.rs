@@ -1,0 +1,95 @@
+//! One epoch of a follower: its right to write, and its record in the cluster.
+
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+use drover_client::{DEFAULT_KEYSPACE, Interval, Standby, StandbyProgress};
+use drover_protocols::Protocol;
+use drover_wire::proto::v1::ChangeStandbyRequest;
+use drover_wire::proto::v1::change_standby_request::Step;
+use futures::TryStreamExt;
+
+use crate::cluster::{is_temporary, retry};
+use crate::error::refuse;
+use crate::plan::standby::Position;
+use crate::{Cluster, Connection, Read, Result};
+
+pub(super) struct Claim {
+    /// Its calls fail once another epoch has begun.
+    pub connection: Connection,
+    epoch: NonZeroU64,
+    version: u64,
+    /// With `position`, what [`Claim::record`] stores.
+    pub progress: StandbyProgress,
+    pub position: Position,
+    /// Whether a write of this epoch may still be in flight.
+    pub is_spent: bool,
+}
+
+impl Claim {
+    /// Takes over the standby that `status` describes. An ordinary cluster must be empty.
+    pub async fn take(connection: &Connection, status: &Standby, promotes: bool) -> Result<Self> {
+        if status.version == 0 {
+            connection.check_empty().await?;
+        }
+        let epoch = rand::random();
+        let connection = Connection::new(retry!(connection.client.as_follower(epoch))?, connection.actor.clone());
+        let (version, (progress, position)) = (status.version, Default::default());
+        let mut claim = Self { connection, epoch, version, progress, position, is_spent: false };
+        let taken = claim.send(if promotes { Step::Promote } else { Step::Follow }).await?;
+        // A client may have written until the claim took effect.
+        if taken.untouched
+            && let Err(error) = claim.connection.check_empty().await
+        {
+            claim.send(Step::Cancel).await?;
+            return Err(error);
+        }
+        claim.progress = taken.progress.unwrap_or_default();
+        claim.position = Position::decode(&claim.progress.position, claim.connection.id().await?)?;
+        Ok(claim)
+    }
+
+    pub async fn record(&mut self) -> Result<()> {
+        self.progress.position = self.position.encode();
+        self.send(Step::Record).await.map(drop)
+    }
+
+    pub async fn send(&mut self, step: Step) -> Result<Standby> {
+        let request = ChangeStandbyRequest {
+            step: step.into(),
+            epoch: self.epoch.get(),
+            version: self.version,
+            progress: (step == Step::Record).then(|| self.progress.clone()),
+            actor: self.connection.actor.clone(),
+            timeout_ms: 0,
+        };
+        let changed = retry!(self.connection.client.change_standby(&request))?;
+        self.version = changed.version;
+        Ok(changed)
+    }
+}
+
+impl Connection {
+    /// The state is unspecified if the cluster never was a standby.
+    pub(super) async fn standby(&self) -> Result<Standby> {
+        Ok(retry!(self.client.keyspaces(false))?.standby.unwrap_or_default())
+    }
+
+    /// Refuses a cluster with a client's data. The ports' own rows do not count.
+    async fn check_empty(&self) -> Result<()> {
+        let (found, at) = (self.keyspaces().await?, self.now().await?);
+        let named = found.named.iter().map(|one| (&*one.name, one.served.as_ref().map(|served| &*served.protocol)));
+        for (name, protocol) in named.chain([(DEFAULT_KEYSPACE, None)]) {
+            let mut pages = self.keyspace(name).await?.read(Read::new(Interval::all(), at, None));
+            while let Some(page) = pages.try_next().await? {
+                if page.iter().any(|row| Protocol::of(protocol).is_data(&row.key)) {
+                    refuse!(
+                        "keyspace {name} has data, which a standby would overwrite; nothing was changed; check that \
+                         --endpoints names a new cluster"
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+}

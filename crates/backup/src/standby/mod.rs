@@ -1,0 +1,131 @@
+//! Keeps a cluster at the state of the newest backup in a repository, and promotes it
+//! (`docs/internals/design/0052-standby.md`).
+//!
+//! `claim` makes this process the only writer, and stores its position. `apply` brings the standby to one backup, with
+//! `keyspaces` and `settings`. `promote` ends it all. `plan::standby` decides.
+//!
+//! # Invariants
+//!
+//! - The repository is only read.
+//! - The stored position always covers every write that may have happened.
+//! - After a failure, the next write needs a new claim, because a transaction may still be in flight.
+
+mod apply;
+mod claim;
+mod keyspaces;
+mod promote;
+mod settings;
+
+use drover_client::StandbyState;
+pub use promote::Promoted;
+
+use self::claim::Claim;
+use crate::error::refuse;
+use crate::plan::standby::newest;
+use crate::{Backup, BackupJob, Catalog, Connection, Result, Runner};
+
+/// Applies the backups of one cluster to a standby.
+pub struct Follower {
+    runner: Runner,
+    connection: Connection,
+    /// The cluster that the operator has chosen to follow.
+    source: Option<String>,
+    claim: Option<Claim>,
+}
+
+/// The result of [`Follower::step`].
+#[derive(Debug)]
+pub enum Step {
+    Applied(Box<Applied>),
+    /// There is no newer backup, or a promotion is running.
+    Idle {
+        warning: Option<String>,
+    },
+    /// Another follower has taken over.
+    Replaced,
+    Promoted,
+}
+
+/// A backup that the standby has reached.
+#[derive(Debug)]
+pub struct Applied {
+    pub backup: BackupJob,
+    /// The rows that were read and put.
+    pub rows: u64,
+    /// Whether any keyspace was compared, instead of getting only changes.
+    pub compared: bool,
+    pub warnings: Vec<String>,
+}
+
+impl Follower {
+    /// `runner` has the repository and the limits, and `connection` leads to its cluster.
+    pub fn new(mut runner: Runner, connection: Connection, source: Option<String>) -> Self {
+        runner.repository.is_read_only = true;
+        Self { runner, connection, source, claim: None }
+    }
+
+    /// Checks the repository, and makes an empty cluster a standby or takes one over.
+    pub async fn start(&mut self) -> Result<()> {
+        let status = self.connection.standby().await?;
+        if !matches!(status.state(), StandbyState::Promoting | StandbyState::Promoted) {
+            self.target(&self.runner.repository.catalog().await?, &status)?;
+            self.claim = Some(Claim::take(&self.connection, &status, false).await?);
+        }
+        Ok(())
+    }
+
+    /// Applies the newest backup, if the standby lacks it. It may be called again after any error.
+    pub async fn step(&mut self) -> Result<Step> {
+        let status = self.claim.as_ref().map_or(&self.connection, |claim| &claim.connection).standby().await?;
+        match status.state() {
+            StandbyState::Promoted => return Ok(Step::Promoted),
+            StandbyState::Promoting => {
+                self.claim = None;
+                return Ok(Step::Idle { warning: None });
+            }
+            _ if self.claim.is_some() && !status.is_own => return Ok(Step::Replaced),
+            _ => {}
+        }
+        let catalog = self.runner.repository.catalog().await?;
+        let (target, warning) = self.target(&catalog, &status)?;
+        let claim = match self.claim.take().filter(|claim| !claim.is_spent) {
+            Some(claim) => self.claim.insert(claim),
+            None => self.claim.insert(Claim::take(&self.connection, &status, false).await?),
+        };
+        if claim.position.has(&target.job) {
+            return Ok(Step::Idle { warning });
+        }
+        Ok(Step::Applied(Box::new(claim.apply(&self.runner, &catalog, target).await?)))
+    }
+
+    /// The backup to reach, and a warning if another cluster has a newer one.
+    ///
+    /// A standby stays with its source. A site that was rebuilt empty would otherwise erase it with its first backup.
+    fn target<'a>(
+        &self,
+        catalog: &'a Catalog,
+        status: &drover_client::Standby,
+    ) -> Result<(&'a Backup, Option<String>)> {
+        let followed = status.progress.as_ref().map(|progress| &*progress.source).filter(|id| !id.is_empty());
+        let target = newest(catalog, self.source.as_deref().or(followed))?;
+        self.runner.repository.identities.check(&target.job)?;
+        let (source, other) = (&target.job.cluster, &newest(catalog, None)?.job.cluster);
+        let warning = (other != source && self.source.is_none()).then(|| {
+            format!(
+                "the standby follows cluster {source}, but cluster {other} has a newer backup; choose one with --source"
+            )
+        });
+        Ok((target, warning))
+    }
+}
+
+impl Runner {
+    /// A snapshot of a standby may have half of a backup, and its ports' keyspaces could not be restored.
+    pub(crate) async fn check_not_standby(&self) -> Result<()> {
+        let Some(connection) = self.cluster.connection() else { return Ok(()) };
+        if !matches!(connection.standby().await?.state(), StandbyState::Unspecified | StandbyState::Promoted) {
+            refuse!("the cluster is a standby; nothing was changed; back it up after its promotion");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,162 @@
+//! Makes a standby an ordinary cluster, with the rows of exactly one backup.
+
+use drover_client::{Interval, Standby, StandbyState, Timestamp};
+use drover_wire::proto::v1::change_standby_request::Step;
+use futures::TryStreamExt;
+use futures::future::try_join_all;
+
+use super::Follower;
+use super::claim::Claim;
+use crate::error::refuse;
+use crate::patch::get_some;
+use crate::plan::served::{last_revision, mark};
+use crate::plan::standby::restore_job;
+use crate::restore::mirror::overwrite;
+use crate::{BackupJob, Cluster, Connection, Error, Keyspace, Read, Result, ServedChange};
+
+/// How often a promotion tries to take over from a follower that keeps recording its progress.
+const CLAIM_ATTEMPTS: u32 = 10;
+
+/// A complete promotion.
+#[derive(Debug)]
+pub struct Promoted {
+    /// The backup whose rows the cluster has, and its snapshot.
+    pub backup: String,
+    pub at: Timestamp,
+    pub warnings: Vec<String>,
+}
+
+impl Follower {
+    /// Applies the newest backup, and opens the cluster. Repeating it completes an interrupted promotion.
+    pub async fn promote(&self) -> Result<Promoted> {
+        let read = async |status: &Standby| {
+            let catalog = self.runner.repository.catalog().await?;
+            if let (_, Some(warning)) = self.target(&catalog, status)? {
+                refuse!("{warning}; nothing was changed");
+            }
+            Ok(catalog)
+        };
+        let check = async |status: &Standby| read(status).await.map(drop);
+        promote(&self.connection, check, async |claim: &mut Claim| {
+            // Read the catalog again. The follower may have begun a backup that the first read lacked.
+            let status = claim.connection.standby().await?;
+            let catalog = read(&status).await?;
+            let (target, _) = self.target(&catalog, &status)?;
+            claim.position.learn_revisions(&catalog);
+            match claim.position.has(&target.job) {
+                true => Ok(Vec::new()),
+                false => Ok(claim.apply(&self.runner, &catalog, target).await?.warnings),
+            }
+        })
+        .await
+    }
+
+    /// Opens the cluster at the last backup that it has applied whole, without the repository.
+    pub async fn promote_last_applied(connection: &Connection) -> Result<Promoted> {
+        let check =
+            async |status: &Standby| consistent_at(status.progress.as_ref().and_then(|it| it.consistent_at)).map(drop);
+        promote(connection, check, async |claim: &mut Claim| claim.roll_back().await.map(|()| Vec::new())).await
+    }
+}
+
+/// Runs `check` while the follower still works, and `complete` once it cannot.
+async fn promote(
+    connection: &Connection,
+    check: impl AsyncFn(&Standby) -> Result<()>,
+    complete: impl AsyncFnOnce(&mut Claim) -> Result<Vec<String>>,
+) -> Result<Promoted> {
+    let status = connection.standby().await?;
+    match status.state() {
+        StandbyState::Unspecified => refuse!("the cluster is not a standby; nothing was changed; check --endpoints"),
+        StandbyState::Promoted => return Ok(promoted(status, vec!["it was already promoted".to_owned()])),
+        _ => check(&status).await?,
+    }
+    let mut claim = take_over(connection).await?;
+    let finished = async {
+        let warnings = complete(&mut claim).await?;
+        claim.open_keyspaces().await?;
+        Ok(promoted(claim.send(Step::Finish).await?, warnings))
+    };
+    let finished = finished.await;
+    if finished.is_err() {
+        // If this fails too, the follower waits until the promotion is repeated.
+        let _ = claim.send(Step::Resume).await;
+    }
+    finished
+}
+
+async fn take_over(connection: &Connection) -> Result<Claim> {
+    let (mut status, mut attempts) = (connection.standby().await?, 1);
+    loop {
+        let error = match Claim::take(connection, &status, true).await {
+            Err(Error::Cluster(error)) if !error.is_unknown() && attempts < CLAIM_ATTEMPTS => error,
+            taken => return taken,
+        };
+        let before = std::mem::replace(&mut status, connection.standby().await?);
+        if status.version == before.version {
+            return Err(error.into());
+        }
+        attempts += 1;
+    }
+}
+
+fn promoted(status: Standby, warnings: Vec<String>) -> Promoted {
+    let progress = status.progress.unwrap_or_default();
+    Promoted { backup: progress.backup.unwrap_or_default(), at: Timestamp::from_raw(progress.backup_at), warnings }
+}
+
+fn consistent_at(recorded: Option<u64>) -> Result<Timestamp> {
+    let Some(at) = recorded else {
+        refuse!("no snapshot of the standby equals a backup now; nothing was changed; promote it with the repository");
+    };
+    Ok(Timestamp::from_raw(at))
+}
+
+impl Claim {
+    fn applied(&self) -> Result<&BackupJob> {
+        let Some(applied) = &self.position.applied else { refuse!("the standby has applied no backup") };
+        Ok(applied)
+    }
+
+    /// Undoes the rows of a backup that was applied in part, from the history that the standby holds.
+    async fn roll_back(&self) -> Result<()> {
+        let (since, connection) = (consistent_at(self.progress.consistent_at)?, &self.connection);
+        let (applied, at) = (self.applied()?, connection.now().await?);
+        for name in applied.keyspace_names().filter(|_| self.position.partial.is_some()) {
+            let cluster = connection.keyspace(name).await?;
+            let mut pages = cluster.read(Read::new(Interval::all(), at, Some(since)));
+            while let Some(page) = pages.try_next().await? {
+                let mut keys: Vec<_> = page.into_iter().map(|version| version.key).collect();
+                keys.dedup();
+                let (mut done, mut limit) = (0, keys.len());
+                while done < keys.len() {
+                    let rows = get_some(&*cluster, &keys[done..], since, &mut limit).await?;
+                    overwrite(&*cluster, &rows).await?;
+                    done += rows.len();
+                }
+            }
+        }
+        // A new keyspace with a prefix stays, because it has taken over keys of `default`.
+        let mut added = connection.keyspaces().await?.named;
+        added.retain(|one| one.prefix.is_empty() && applied.keyspace_names().all(|name| name != one.name));
+        connection.drop_keyspaces(&added).await
+    }
+
+    /// Ends the import of each served keyspace as a restore does. The ports stay closed until the promotion ends.
+    async fn open_keyspaces(&self) -> Result<()> {
+        let (applied, connection) = (self.applied()?, &self.connection);
+        let served: Vec<_> = applied.keyspaces.iter().filter(|one| one.served.is_some()).cloned().collect();
+        // An earlier promotion may have attached some, with revisions that the source has passed since.
+        connection.set_up_keyspaces(&served).await?;
+        let (now, mark) = (connection.now().await?, [mark(&restore_job(applied, &self.position.cluster))]);
+        let open = async |keyspace: &Keyspace| {
+            if keyspace.revisions().is_none() {
+                overwrite(&*connection.keyspace(&keyspace.name).await?, &mark).await?;
+            }
+            let last_revision = last_revision(self.position.revisions.get(&keyspace.name).into_iter().flatten(), now);
+            connection.change_served(keyspace, ServedChange::EndImport { last_revision }).await
+        };
+        try_join_all(served.iter().map(open)).await?;
+        Ok(())
+    }
+}

@@ -1,0 +1,96 @@
+//! Gives a standby the settings of a backup. Unlike a restore, it also removes what the source has removed.
+
+use std::time::Duration;
+
+use drover_client::Reason;
+use drover_wire::proto::v1::ListAccessResponse;
+use prost::Message;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::cluster::{is_temporary, retry};
+use crate::format::limits::Limits;
+use crate::plan::pieces::Piece;
+use crate::plan::standby::Imported;
+use crate::{BackupJob, Connection, Error, RestoreJob, Result, Runner, Settings};
+
+/// Settings that differ from those that were last applied.
+pub(super) struct Update {
+    settings: Settings,
+    wanted: Imported,
+}
+
+impl Update {
+    pub fn new(settings: Option<Settings>, backup: &BackupJob, imported: &Imported) -> Result<Option<Self>> {
+        let Some(mut settings) = settings else { return Ok(None) };
+        // Zones belong to one site.
+        settings.balance.remove("leader_zones");
+        let ListAccessResponse { users, roles, tokens } = Message::decode(&settings.access[..]).map_err(malformed)?;
+        let tokens = tokens.into_iter().filter_map(|token| token.info).map(|info| (info.id, info.expires_unix_ms));
+        // A keyspace that was created again has lost its grants and its quota.
+        let keyspaces: Vec<_> = backup.keyspaces.iter().map(|one| (&one.name, one.id, one.alias)).collect();
+        let described =
+            serde_json::to_vec(&(&settings, &backup.cluster, keyspaces)).expect("settings have a JSON form");
+        let wanted = Imported {
+            users: users.into_iter().map(|user| user.name).collect(),
+            roles: roles.into_iter().map(|role| role.name).collect(),
+            // A backup by hand that omits the tokens must not lock the applications out.
+            tokens: if backup.tokens { tokens.collect() } else { imported.tokens.clone() },
+            checksum: xxh3_64(&described),
+        };
+        Ok((wanted.checksum != imported.checksum).then_some(Self { settings, wanted }))
+    }
+
+    /// Adds what [`Update::apply`] may import, so that a later follower can remove it.
+    pub fn announce(&self, imported: &mut Imported) {
+        imported.users.extend(self.wanted.users.iter().cloned());
+        imported.roles.extend(self.wanted.roles.iter().cloned());
+        for (id, expires) in &self.wanted.tokens {
+            imported.tokens.entry(id.clone()).or_insert(*expires);
+        }
+        imported.checksum = 0;
+    }
+
+    /// Returns warnings about what was left out.
+    pub async fn apply(
+        self,
+        runner: &Runner,
+        connection: &Connection,
+        job: &RestoreJob,
+        pieces: &[Piece],
+        imported: &mut Imported,
+    ) -> Result<Vec<String>> {
+        let (Self { settings, wanted }, Connection { client, actor }) = (self, connection);
+        // An import skips a token that exists, so one that was extended is revoked first.
+        for (id, _) in imported.tokens.iter().filter(|(id, expires)| wanted.tokens.get(*id) != Some(expires)) {
+            unless_gone(retry!(client.revoke_token(id)))?;
+        }
+        for user in imported.users.difference(&wanted.users) {
+            unless_gone(retry!(client.delete_user(user)))?;
+        }
+        let quotas = Limits::read(&settings.access).map_err(malformed)?.unwrap_or_default().quotas;
+        for name in connection.limits().await?.quotas.keys().filter(|name| !quotas.contains_key(*name)) {
+            retry!(client.set_keyspace_quota(name, None, actor))?;
+        }
+        let mut warnings = connection.set_limits(&settings, pieces).await?;
+        warnings.extend(runner.write_settings(job, &settings).await?);
+        // A role can go only after its users have lost it. One that a user of the standby has stays.
+        for role in imported.roles.difference(&wanted.roles) {
+            unless_gone(retry!(client.delete_role(role)))?;
+        }
+        *imported = wanted;
+        Ok(warnings)
+    }
+}
+
+/// Ignores the catalog's refusal to delete something, which mostly means that an earlier attempt has.
+fn unless_gone(result: Result<(), drover_client::Error>) -> Result<()> {
+    match result {
+        Err(error) if error.reason != Reason::FailedPrecondition => Err(error.into()),
+        Err(error) if error.is_permission_denied() || error.is_unauthenticated() => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+fn malformed(why: prost::DecodeError) -> Error {
+    Error::Refused(format!("the backup's settings are malformed: {why}"))
+}

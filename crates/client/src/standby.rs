@@ -1,0 +1,32 @@
+//! The calls of a standby's follower, which is in `drover-backup`. They are internal.
+
+use std::num::NonZeroU64;
+
+use drover_kv::Error;
+use drover_wire::proto::v1;
+
+use crate::{Client, ClientBuilder};
+
+impl Client {
+    /// Opens new connections to the same cluster, on which every call names the follower's `epoch`.
+    ///
+    /// # Errors
+    /// As [`ClientBuilder::connect`].
+    #[doc(hidden)]
+    pub async fn as_follower(&self, epoch: NonZeroU64) -> Result<Client, Error> {
+        let settings = ClientBuilder { follower: Some(epoch), ..self.inner.settings.clone() };
+        settings.expect_cluster(self.cluster_id().await?).connect().await
+    }
+
+    /// Takes a follower's step, and returns the state after it.
+    ///
+    /// # Errors
+    /// `FAILED_PRECONDITION` if the standby has changed. Unknown if a response was lost; the call is safe to repeat.
+    #[doc(hidden)]
+    pub async fn change_standby(&self, request: &v1::ChangeStandbyRequest) -> Result<v1::Standby, Error> {
+        let call = self.call_any_node(|node, timeout_ms| async move {
+            node.keyspaces().change_standby(v1::ChangeStandbyRequest { timeout_ms, ..request.clone() }).await
+        });
+        call.await
+    }
+}

@@ -1,0 +1,204 @@
+//! `drover standby`: follows the backups of another cluster, and takes its place.
+
+use std::time::{Duration, Instant};
+
+use drover_backup::{Access, Applied, Connection, Follower, Promoted, Runner, Step};
+use drover_client::{Reason, Timestamp};
+use drover_report::json::Standby;
+use serde_json::json;
+
+use super::args::{RepositoryArgs, SpeedArgs};
+use super::job::{Unit, with_bar};
+use super::keys::IdentityArgs;
+use super::{classify, moment};
+use crate::cli::exit::{Exit, UsageError};
+use crate::cli::interrupt::Signals;
+use crate::cli::output::Output;
+use crate::cli::{Global, format_error, notice};
+
+/// The shortest time between two reads of the repository's catalog.
+const POLL: Duration = Duration::from_millis(500);
+/// The longest pause after a failure.
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
+
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// Make a new cluster a standby, and apply each backup in a repository, until stopped
+    ///
+    /// The cluster refuses clients' writes, and its ports refuse everything, until it is promoted. The command then
+    /// exits with 0.
+    Follow {
+        #[command(flatten)]
+        repository: RepositoryArgs,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Show the last applied backup, the lag, and a timestamp for consistent reads
+    ///
+    /// Exits with 1 if the lag is over three periods of the backups and a minute, or the cluster never was a standby.
+    Status,
+    /// Apply the newest backup, and open the standby to its clients, for good
+    Promote {
+        /// A directory, or s3://BUCKET/PREFIX with the endpoint, region and keys in AWS_* variables
+        #[arg(value_name = "REPO", required_unless_present = "last_applied")]
+        location: Option<String>,
+        /// Without AWS keys, use the role of this machine, container or service account
+        #[arg(long)]
+        instance_credentials: bool,
+        /// If the repository is lost or damaged: use the last backup that the standby has applied whole
+        #[arg(long, conflicts_with_all = ["location", "source"])]
+        last_applied: bool,
+        /// Confirm that the first cluster and its clients are stopped
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        options: Options,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Options {
+    /// Use the backups of this cluster [default: the one that the standby follows, or that has the newest backup]
+    #[arg(long, value_name = "CLUSTER_ID")]
+    source: Option<String>,
+    #[command(flatten)]
+    identities: IdentityArgs,
+    #[command(flatten)]
+    speed: SpeedArgs,
+}
+
+pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
+    match command {
+        Command::Follow { repository, options } => {
+            let (runner, mut follower) = options.open(global, &repository).await?;
+            follower.start().await.map_err(classify)?;
+            let followed = until_signal(follow(global, &runner, &mut follower, output)).await?;
+            notice(match followed {
+                Some(()) => "the cluster was promoted, so there is nothing left to follow",
+                None => "stopped; the cluster stays a standby, and the same command continues",
+            });
+        }
+        Command::Status => return status(global, output).await,
+        Command::Promote { yes: false, .. } => {
+            let why =
+                "a promotion is final, and nothing stops the first cluster; stop that and its clients, then add --yes";
+            return Err(UsageError(why.to_owned()).into());
+        }
+        Command::Promote { location, instance_credentials, options, .. } => {
+            let repository = location.map(|location| RepositoryArgs { location, instance_credentials });
+            let Some(promoted) = until_signal(promote(global, repository, &options)).await? else {
+                let message = "interrupted; repeat the command to complete the promotion";
+                return Err(drover_client::Error::unknown(Reason::TimeoutIndefinite, message).into());
+            };
+            let Promoted { backup, at, warnings } = promoted;
+            warnings.iter().for_each(|warning| notice(&format!("warning: {warning}")));
+            match global.json {
+                true => output.json(&json!({ "backup": backup, "backup_time": at.to_string() }))?,
+                false => output.line(&format!("promoted with the data of backup {backup}, as of {}", moment(at)))?,
+            }
+        }
+    }
+    Ok(Exit::Done)
+}
+
+impl Options {
+    async fn open(&self, global: &Global, repository: &RepositoryArgs) -> anyhow::Result<(Runner, Follower)> {
+        let identities = self.identities.load()?;
+        let (repository, cluster) = repository.connect(global, Access::Read).await?;
+        let runner = self.speed.runner(&repository.decrypt_with(identities), &cluster);
+        let connection = cluster.connection().expect("a real cluster has a connection").clone();
+        Ok((runner.clone(), Follower::new(runner, connection, self.source.clone())))
+    }
+}
+
+/// Returns `None` if a signal has ended `work`.
+async fn until_signal<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<Option<T>> {
+    let (in_flight, mut signals) = Signals::listen()?;
+    in_flight.set();
+    let ended = signals.run_cancellable(Box::pin(work)).await;
+    in_flight.clear();
+    ended.transpose()
+}
+
+/// Returns once the cluster is promoted. It outlasts every failure, because the alert on the lag reports them.
+async fn follow(global: &Global, runner: &Runner, follower: &mut Follower, output: &mut Output) -> anyhow::Result<()> {
+    let (mut backoff, mut warned) = (POLL, Vec::new());
+    loop {
+        let began = Instant::now();
+        let (warnings, pause) = match with_bar(runner.progress(), Unit::Bytes, follower.step()).await {
+            Ok(Step::Promoted) => return Ok(()),
+            Ok(Step::Replaced) => anyhow::bail!("another follower has taken over the standby, so this one has stopped"),
+            // A large catalog takes long to read.
+            Ok(Step::Idle { warning }) => (Vec::from_iter(warning), (began.elapsed() * 2).clamp(POLL, MAX_BACKOFF)),
+            Ok(Step::Applied(applied)) => {
+                // As text, because a broken pipe would count as success.
+                let printed = print_applied(global, &applied, output);
+                printed.map_err(|error| anyhow::anyhow!("the follower cannot write its output: {error}"))?;
+                (applied.warnings, Duration::ZERO)
+            }
+            Err(error) => {
+                notice(&format!("error: {}; trying again in {backoff:?}", format_error(&classify(error))));
+                tokio::time::sleep(backoff).await;
+                backoff = (backoff * 2).min(MAX_BACKOFF);
+                continue;
+            }
+        };
+        for warning in warnings {
+            if !warned.contains(&warning) {
+                notice(&format!("warning: {warning}"));
+                warned.push(warning);
+            }
+        }
+        // Some warnings name a backup, so the list must not grow for ever.
+        warned.drain(..warned.len().saturating_sub(64));
+        backoff = POLL;
+        tokio::time::sleep(pause).await;
+    }
+}
+
+fn print_applied(global: &Global, applied: &Applied, output: &mut Output) -> std::io::Result<()> {
+    let Applied { backup, rows, compared, .. } = applied;
+    if global.json {
+        let (id, at) = (backup.id.to_string(), backup.at.to_string());
+        output.json(&json!({ "backup": id, "backup_time": at, "rows": rows, "compared": compared }))?;
+    } else {
+        let how = if *compared { "compared" } else { "changed" };
+        output.line(&format!("applied backup {}, as of {}: {rows} rows {how}", backup.id, moment(backup.at)))?;
+    }
+    output.flush()
+}
+
+async fn promote(global: &Global, repository: Option<RepositoryArgs>, options: &Options) -> anyhow::Result<Promoted> {
+    let Some(repository) = repository else {
+        let connection = Connection::new(global.connect_cluster().await?, global.actor());
+        return Follower::promote_last_applied(&connection).await.map_err(classify);
+    };
+    let (runner, follower) = options.open(global, &repository).await?;
+    with_bar(runner.progress(), Unit::Bytes, follower.promote()).await.map_err(classify)
+}
+
+async fn status(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {
+    let found = global.connect_cluster().await?.keyspaces(false).await?.standby;
+    let shown = found.clone().map(Standby::from);
+    if global.json {
+        output.json(&json!({ "standby": shown }))?;
+    } else if let Some((shown, progress)) = shown.as_ref().zip(found.and_then(|found| found.progress)) {
+        let as_of = |id| format!("{id}, as of {}", moment(Timestamp::from_raw(progress.backup_at)));
+        let lag = |seconds| {
+            let overdue = if shown.overdue { ", overdue: check the follower and the backups" } else { "" };
+            format!("{}{overdue}", humantime::format_duration(Duration::from_secs(seconds)))
+        };
+        for (name, value) in [
+            ("state", Some(shown.state.clone())),
+            ("source", shown.source.clone()),
+            ("backup", shown.backup.as_ref().map(as_of)),
+            ("lag", shown.lag_seconds.map(lag)),
+            ("consistent at", shown.consistent_at.clone()),
+        ] {
+            output.line(&format!("{name:14} {}", value.as_deref().unwrap_or("-")))?;
+        }
+    } else {
+        notice("the cluster is not a standby");
+    }
+    Ok(if shown.is_some_and(|shown| !shown.overdue) { Exit::Done } else { Exit::No })
+}

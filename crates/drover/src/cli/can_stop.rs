@@ -1,0 +1,83 @@
+//! `drover node can-stop`: whether every group can commit without some nodes.
+//!
+//! The command evaluates the nodes' statuses itself, so it also checks a cluster of an older release before an upgrade.
+
+use std::time::Duration;
+
+use drover_report::health::{StopCheck, StopRequest};
+
+use super::exit::Exit;
+use super::output::Output;
+use super::{Global, health, notation};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// A node's id, its advertised address, or its host name, which may be cut at a dot
+    #[arg(value_name = "NODE", required_unless_present = "zone")]
+    nodes: Vec<String>,
+    /// Check all nodes of this zone
+    #[arg(long, value_delimiter = ',', value_name = "ZONE")]
+    zone: Vec<String>,
+    /// Keep checking until the nodes can stop, for at most this long
+    #[arg(long, value_parser = notation::parse_duration, value_name = "DURATION")]
+    wait: Option<Duration>,
+    /// Skip a NODE that is not in the cluster, such as one that was removed
+    #[arg(long)]
+    ignore_unknown: bool,
+}
+
+pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<Exit> {
+    let mut request = StopRequest::default();
+    (request.nodes, request.zones, request.ignore_unknown) = (args.nodes, args.zone, args.ignore_unknown);
+    let answer = match args.wait {
+        Some(limit) => wait(global, &request, limit).await?,
+        None => check(global, &request).await?,
+    };
+    let printed = if global.json { output.json(&answer) } else { print(output, &answer) };
+    // A closed pipe counts as success, so it must not replace a refusal.
+    if answer.can_stop { Ok(printed.map(|()| Exit::Done)?) } else { Ok(Exit::No) }
+}
+
+/// Returns the first positive answer, or the last one when the time is over.
+async fn wait(global: &Global, request: &StopRequest, limit: Duration) -> anyhow::Result<StopCheck> {
+    let mut answer = StopCheck::unobserved("no check ended within --wait");
+    let repeat = async {
+        loop {
+            answer = check(global, request).await?;
+            if answer.can_stop {
+                return anyhow::Ok(());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    tokio::time::timeout(limit, repeat).await.unwrap_or(Ok(()))?;
+    Ok(answer)
+}
+
+/// A cluster that does not answer is a "no". Wrong arguments or credentials are an error.
+async fn check(global: &Global, request: &StopRequest) -> anyhow::Result<StopCheck> {
+    let observe = async {
+        let client = global.connect_cluster().await?;
+        // This poll finds the nodes that are down, so that the read of the catalog avoids them.
+        client.status().await?;
+        let groups = client.with_deadline(health::DETAILS_TIMEOUT.min(client.deadline())).groups().await;
+        anyhow::Ok(request.check(groups.map_err(|error| error.message), &client.status().await?.nodes))
+    };
+    observe.await.or_else(|error| match health::unreachable(&error) {
+        Some(_) => Ok(StopCheck::unobserved(&error.to_string())),
+        None => Err(error),
+    })
+}
+
+fn print(output: &mut Output, answer: &StopCheck) -> std::io::Result<()> {
+    let ids: Vec<String> = answer.nodes.iter().map(u64::to_string).collect();
+    let nodes = match &ids[..] {
+        [] => "the nodes".to_owned(),
+        [id] => format!("node {id}"),
+        _ => format!("nodes {}", ids.join(", ")),
+    };
+    output.line(&format!("{nodes} {} stop now", if answer.can_stop { "can" } else { "cannot" }))?;
+    answer.obstacles.iter().try_for_each(|obstacle| output.line(&format!("  {}", obstacle.reason)))
+}

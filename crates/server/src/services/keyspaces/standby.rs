@@ -1,0 +1,99 @@
+//! Describes a standby, and proposes its follower's steps.
+
+use std::time::Instant;
+
+use drover_catalog::RequestId;
+use drover_catalog::node::Operation;
+use drover_catalog::standby::{Fence, Phase, Progress, STANDBY_SINCE, Standby, StandbyCommand, StandbyStep};
+use drover_front::node::FOLLOWER;
+use drover_hlc::{PhysicalMs, Timestamp};
+use drover_kv::Reason;
+use drover_kv::node::Error;
+use drover_wire::WireError;
+use drover_wire::proto::v1;
+use drover_wire::proto::v1::change_standby_request::Step;
+use drover_wire::proto::v1::standby::State;
+
+use super::{KeyspacesService, after_change};
+use crate::services::command::{actor, require_version};
+
+impl KeyspacesService {
+    /// Returns the state after the step, which is empty if the cluster is no standby.
+    pub(super) async fn step(
+        &self,
+        request: v1::ChangeStandbyRequest,
+        deadline: Instant,
+    ) -> Result<v1::Standby, Error> {
+        let (named, command) = (request.actor.clone(), command(request)?);
+        let epoch = command.epoch;
+        require_version(&self.0, STANDBY_SINCE, deadline).await?;
+        self.0.run_catalog(RequestId::default(), actor(named), Operation::Standby(command), deadline).await?;
+        self.enforced(epoch, deadline).await.map_err(after_change)?.ok_or_else(|| {
+            let message = "another process has taken over the standby since this step";
+            Error::unknown(Reason::FailedPrecondition, message)
+        })
+    }
+
+    /// Waits until the fence of `epoch` is in force. Returns `None` if another epoch has replaced it.
+    async fn enforced(&self, epoch: u64, deadline: Instant) -> Result<Option<v1::Standby>, Error> {
+        let coordinator = self.0.coordinator();
+        let mut routes = coordinator.confirmed_routes(deadline).await?;
+        while routes.keyspaces().standby() == Some(Fence { epoch, is_pending: true }) {
+            if !coordinator.routes().newer_than(routes.version(), deadline).await {
+                return Err(Error::definite(Reason::Timeout, "a group has not fenced the earlier writers"));
+            }
+            routes = coordinator.routes().current();
+        }
+        let Some(standby) = coordinator.read_keyspaces(deadline).await?.0.standby else {
+            return Ok(Some(v1::Standby::default()));
+        };
+        let mut described = describe(&standby, coordinator.next_timestamp(deadline).await?.physical());
+        described.progress.get_or_insert_default().position = standby.progress.position;
+        Ok((standby.fence.epoch == epoch).then_some(described))
+    }
+}
+
+pub(crate) fn command(request: v1::ChangeStandbyRequest) -> Result<StandbyCommand, Error> {
+    let step = match request.step() {
+        Step::Unspecified => return Err(WireError::Missing("step").into()),
+        Step::Follow => StandbyStep::Claim { promotes: false },
+        Step::Promote => StandbyStep::Claim { promotes: true },
+        Step::Record => {
+            let v1::StandbyProgress { source, backup, backup_at, consistent_at, position } =
+                request.progress.ok_or(WireError::Missing("progress"))?;
+            let backup = backup.map(|id| (id, Timestamp::from_raw(backup_at)));
+            StandbyStep::Record(Progress {
+                source,
+                backup,
+                consistent_at: consistent_at.map(Timestamp::from_raw),
+                position,
+            })
+        }
+        Step::Resume => StandbyStep::Resume,
+        Step::Cancel => StandbyStep::Cancel,
+        Step::Finish => StandbyStep::Finish,
+    };
+    Ok(StandbyCommand { epoch: request.epoch, version: request.version, step })
+}
+
+/// Leaves out the epoch, which lets its holder write, and the position, which names users.
+pub(super) fn describe(standby: &Standby, now: PhysicalMs) -> v1::Standby {
+    let Progress { source, backup, consistent_at, .. } = standby.progress.clone();
+    let state = match standby.phase {
+        Phase::Following if backup.is_none() => State::Restoring,
+        Phase::Following => State::Following,
+        Phase::Promoting => State::Promoting,
+        Phase::Promoted => State::Promoted,
+    };
+    let (backup, backup_at) = backup.map_or((None, 0), |(id, at)| (Some(id), at.raw()));
+    let consistent_at = consistent_at.filter(|_| standby.is_active()).map(Timestamp::raw);
+    v1::Standby {
+        state: state.into(),
+        version: standby.version,
+        untouched: standby.is_untouched,
+        progress: Some(v1::StandbyProgress { source, backup, backup_at, consistent_at, ..Default::default() }),
+        lag_ms: if standby.is_active() { standby.lag_ms(now) } else { 0 },
+        lag_limit_ms: standby.lag_limit_ms(),
+        is_own: FOLLOWER.try_get().is_ok_and(|epoch| epoch == standby.fence.epoch),
+    }
+}
