@@ -13,17 +13,15 @@ mod tests;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-
-/// RocksDB uses this allocator too. With the C library's, a node that moves a gigabyte uses 50% more memory.
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+use drover_allocator as _;
 
 /// jemalloc's options, which `MALLOC_CONF` overrides. Freed memory returns to the system after one second instead of
 /// ten. Write buffers and cached blocks constantly replace each other, so a node would otherwise hold memory for both.
+/// A thread trims its cache after each megabyte that it allocates, instead of after almost every request.
 // SAFETY: jemalloc declares this symbol weakly, as a pointer to a C string, for a program to define.
 #[cfg(target_os = "linux")]
 #[unsafe(export_name = "malloc_conf")]
-static ALLOCATOR_OPTIONS: &u8 = &c"dirty_decay_ms:1000".to_bytes_with_nul()[0];
+static ALLOCATOR_OPTIONS: &u8 = &c"dirty_decay_ms:1000,tcache_gc_incr_bytes:1048576".to_bytes_with_nul()[0];
 
 /// A strongly consistent, range-sharded key-value service.
 #[derive(Debug, Parser)]

@@ -1,11 +1,11 @@
 //! Counts commands, for Prometheus and for `INFO`.
 
-use std::collections::HashMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 
 use drover_metrics::{MethodMetrics, Metrics, OpenCall};
+use rustc_hash::FxHashMap;
 
 use crate::{PROTOCOL, Reply, table};
 
@@ -17,7 +17,7 @@ const CODES: [&str; 10] =
 pub(crate) struct Statistics {
     metrics: Arc<Metrics>,
     /// A command gets its series on first use, since most are never used.
-    methods: HashMap<&'static str, OnceLock<Arc<MethodMetrics>>>,
+    methods: FxHashMap<&'static str, OnceLock<Arc<MethodMetrics>>>,
     connections: AtomicU64,
     commands: AtomicU64,
     errors: AtomicU64,

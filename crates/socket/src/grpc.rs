@@ -6,13 +6,16 @@ use bytes::{BufMut, Bytes};
 use futures::stream::{self, Stream, StreamExt};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
+use hyper::header::{ALLOW, CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use prost::Message;
 use tonic::Status;
 use tonic::metadata::GRPC_CONTENT_TYPE;
 
 use crate::{Chunk, Outbound};
+
+static ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
+static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
 /// The header of a gRPC message: a compression flag and a length.
 pub const HEADER_BYTES: usize = 5;
@@ -35,7 +38,7 @@ pub fn protocol_refusal<B, R: Default>(
     } else if !matches!(suffix, Some([] | [b'+' | b';', ..])) {
         response = malformed("gRPC needs the content type application/grpc").into_http();
         *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
-    } else if headers.get("grpc-encoding").is_some_and(|encoding| encoding != "identity") {
+    } else if headers.get(&ENCODING).is_some_and(|encoding| encoding != "identity") {
         response = Status::unimplemented("compression is not supported; nothing was changed; turn it off").into_http();
         response.headers_mut().insert("grpc-accept-encoding", HeaderValue::from_static("identity"));
     } else {
@@ -46,7 +49,7 @@ pub fn protocol_refusal<B, R: Default>(
 
 /// Parses the `grpc-timeout` header. Ignores a header that does not follow the gRPC syntax.
 pub fn timeout(headers: &HeaderMap) -> Option<Duration> {
-    let text = headers.get("grpc-timeout")?.to_str().ok()?;
+    let text = headers.get(&TIMEOUT)?.to_str().ok()?;
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     if !(1..=8).contains(&digits.len()) || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
         return None;
@@ -72,7 +75,8 @@ pub fn stagger(timeout: Duration) -> (Duration, Duration) {
 
 /// The response of a successful unary call.
 pub fn unary(message: Chunk) -> Response<Outbound> {
-    let trailers = HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))]);
+    let mut trailers = HeaderMap::with_capacity(1);
+    trailers.insert(Status::GRPC_STATUS, const { HeaderValue::from_static("0") });
     let frames = [Frame::data(message), Frame::trailers(trailers)];
     response(StreamBody::new(stream::iter(frames.map(Ok))).boxed_unsync())
 }

@@ -83,7 +83,8 @@ impl Inbound {
         if !self.has_data().await? {
             return Ok(None);
         }
-        let mut message = Vec::new();
+        // Most reads fit without a second allocation.
+        let mut message = Vec::with_capacity(128);
         self.fill(&mut message, HEADER_BYTES).await?;
         if message[0] != 0 {
             return Err(ReadError::Malformed("compression is not supported"));

@@ -8,12 +8,12 @@ mod describe;
 mod keys;
 mod unknown;
 
-use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use keys::{Access, Keys};
+use rustc_hash::FxHashMap;
 pub(crate) use unknown::unsupported_feature;
 
 use crate::rows::meta_key;
@@ -109,7 +109,7 @@ pub(crate) fn all() -> &'static [Spec] {
 
 /// Looks up a name in any case.
 pub(crate) fn find(name: &[u8]) -> Option<&'static Spec> {
-    static BY_NAME: LazyLock<HashMap<&[u8], &Spec>> =
+    static BY_NAME: LazyLock<FxHashMap<&[u8], &Spec>> =
         LazyLock::new(|| all().iter().map(|spec| (spec.name.as_bytes(), spec)).collect());
     let mut buffer = [0; NAME_BYTES];
     let lower = buffer.get_mut(..name.len())?;

@@ -4,12 +4,13 @@ use drover_keys::ClusterId;
 use drover_kv::Reason;
 use drover_kv::node::Error;
 use drover_wire::node::error_to_status;
+use hyper::header::HeaderName;
 use tonic::Status;
 
 /// Refuses a caller that expects another cluster. A node that followed another cluster's catalog would delete replicas
 /// that it must keep.
 pub(super) fn check_cluster(cluster: ClusterId, requested: &str) -> Result<(), Error> {
-    if requested.is_empty() || requested == cluster.to_string() {
+    if requested.is_empty() || u128::from_str_radix(requested, 16) == Ok(u128::from_be_bytes(cluster.0)) {
         return Ok(());
     }
     let message = format!("this is cluster {cluster}, not {requested}; nothing was changed");
@@ -25,7 +26,7 @@ pub fn require_cluster(
 
 /// Refuses a request whose metadata names another cluster.
 pub(crate) fn check_cluster_header(cluster: ClusterId, metadata: &tonic::metadata::MetadataMap) -> Result<(), Status> {
-    let Some(expected) = metadata.get(drover_wire::CLUSTER_HEADER) else { return Ok(()) };
-    check_cluster(cluster, &String::from_utf8_lossy(expected.as_encoded_bytes()))
-        .map_err(|error| error_to_status(&error))
+    static NAME: HeaderName = HeaderName::from_static(drover_wire::CLUSTER_HEADER);
+    let Some(expected) = metadata.as_ref().get(&NAME) else { return Ok(()) };
+    check_cluster(cluster, &String::from_utf8_lossy(expected.as_bytes())).map_err(|error| error_to_status(&error))
 }
