@@ -49,6 +49,8 @@ pub fn granted(grants: Vec<Grant>) -> GrantSource {
 const DUTY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the replica checks how much it has logged since the last flush.
 const LOG_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A replica with more log since its last flush defers none.
+const SMALL_LOG_BYTES: u64 = 1 << 20;
 /// How many flushes in a row a replica may defer. It bounds the log that a node with many groups replays after a crash.
 const MAX_DEFERRED_FLUSHES: u32 = 9;
 /// A follower that has not responded for this long counts as down.
@@ -116,7 +118,7 @@ impl Group {
             let due = durable + self.options.flush_entries;
             tokio::select! {
                 _ = timer.tick() => {
-                    if deferred < MAX_DEFERRED_FLUSHES && self.can_defer_flush() {
+                    if deferred < MAX_DEFERRED_FLUSHES && self.can_defer_flush(durable) {
                         deferred += 1;
                         continue;
                     }
@@ -148,11 +150,16 @@ impl Group {
 
     /// Whether a flush would only write tiny files. A move needs flushes to free its log and its table files. If a
     /// sole voter loses its log, recovery has nothing but its last flush.
-    fn can_defer_flush(&self) -> bool {
+    fn can_defer_flush(&self, durable: u64) -> bool {
         let state = self.fsm.state();
         let safe_point = state.owned.iter().map(|owned| owned.safe_point).max().unwrap_or_default();
         let is_moving = !(state.moves.sources.is_empty() && state.moves.imports.is_empty());
-        !is_moving
+        // A sleeping leader logs a safe point in every round until a sweep has removed its garbage.
+        let awaits_sweep = self.is_asleep() && self.fsm.store().has_garbage_at(safe_point);
+        // The memtable says nothing of the log, because the write buffer's own flushes empty it without a purge.
+        self.log.followed_by(SMALL_LOG_BYTES) <= durable
+            && !awaits_sweep
+            && !is_moving
             && !self.is_sole_voter()
             && self.fsm.tables().is_empty()
             && self.fsm.store().can_defer_flush(safe_point)

@@ -129,8 +129,12 @@ impl Queue {
     /// Makes the riders ordinary writes, unless the group is still busy.
     pub fn release_riders(&mut self, now: Instant) {
         if self.busy_until.is_none_or(|until| now >= until) {
-            std::mem::take(&mut self.riders).into_iter().for_each(|rider| self.enqueue(rider));
+            self.enqueue_riders();
         }
+    }
+
+    fn enqueue_riders(&mut self) {
+        std::mem::take(&mut self.riders).into_iter().for_each(|rider| self.enqueue(rider));
     }
 
     /// Adds the riders that fit to an entry. If it has other writes, the group is busy for half a heartbeat interval.
@@ -146,6 +150,8 @@ impl Queue {
             bytes += rider.bytes;
             writes.push(rider);
         }
+        // The next entries may all be full too.
+        self.enqueue_riders();
     }
 
     pub fn len(&self) -> usize {
@@ -302,6 +308,11 @@ mod tests {
             }
             assert_eq!((entry.len(), waiting.riders_due()), (size, due), "row {row}");
         }
+
+        waiting.arrived = finish();
+        waiting.enqueue_arrived();
+        waiting.add_riders(&mut put(), &GroupOptions { max_entry_ops: 1, ..options.clone() }, now);
+        assert!(matches!(&waiting.entry(&options)[..], [next] if is_rider(next)), "it follows a full entry");
     }
 
     #[test]
