@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use drover_catalog::{LEADER_ZONES, Version};
+use drover_catalog::Version;
 use drover_client::{
     AdoptOptions, AttachOptions, Change, ChangesCursor, ChangesQuery, Client, CompatAction, Entry, Error, GroupId,
     Interval, KeyspaceOptions, KeyspaceState, Reason, ScanQuery, ServedOptions, Timestamp, Transaction,
@@ -181,9 +181,6 @@ impl Connection {
         }
         let mut changes: Vec<_> =
             settings.balance.iter().filter(|(name, value)| current.get(*name) != Some(value)).collect();
-        if current.contains_key(LEADER_ZONES) && !settings.balance.contains_key(LEADER_ZONES) {
-            retry!(self.client.set_balance_policy(LEADER_ZONES, "", &self.actor))?;
-        }
         // The mode starts the planner, which should see the other values by then.
         changes.sort_by_key(|(name, _)| *name == "mode");
         for (name, value) in changes {

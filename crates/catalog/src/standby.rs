@@ -57,7 +57,7 @@ pub struct Standby {
 /// The part of a [`Standby`] that is in the route map.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Fence {
-    /// The epoch of the only writer.
+    /// The epoch of the only writer, or zero after a promotion has failed.
     pub epoch: u64,
     /// Whether an earlier writer may still commit.
     pub is_pending: bool,

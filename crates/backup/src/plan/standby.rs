@@ -152,7 +152,7 @@ pub struct Round<'a> {
     pub job: RestoreJob,
     /// The standby's keyspaces that must go first.
     pub drops: Vec<Keyspace>,
-    /// Whether it changes keyspaces so that older snapshots can no longer be read whole.
+    /// Whether it changes which keys `default` shows, so that older snapshots can no longer be read whole.
     pub ends_history: bool,
     /// The pieces, with the backups that have their rows.
     pub reads: Vec<(Vec<Piece>, Vec<&'a Backup>)>,
@@ -173,10 +173,13 @@ impl<'a> Round<'a> {
 
         let wanted = |old: &Keyspace| applied.keyspaces.iter().find(|new| is_alike(old, new));
         let drops: Vec<_> = found.named.iter().filter(|old| wanted(old).is_none()).cloned().collect();
-        let ends_history = found.named.iter().any(|old| wanted(old).is_none_or(|new| new.refuse != old.refuse));
-        // Such a drop takes keys out of `default` without a deletion in any backup.
+        // Dropping an adopted prefix takes keys out of `default` without a deletion in any backup. The source has also
+        // done that if it forwards a prefix again, in a chain that has not ended.
         let drops_adopted = drops.iter().any(|old| !old.prefix.is_empty() && !old.alias);
-        let path = position.path(catalog, target).filter(|_| !drops_adopted);
+        let forwards_again = found.named.iter().any(|old| old.refuse && wanted(old).is_some_and(|new| !new.refuse));
+        let path = position.path(catalog, target).filter(|_| !drops_adopted && !forwards_again);
+        let is_refused = |new: &Keyspace| found.named.iter().any(|old| old.refuse && is_alike(old, new));
+        let ends_history = drops_adopted || applied.keyspaces.iter().any(|new| new.refuse != is_refused(new));
 
         let mut during = position.clone();
         during.partial = Some(if path.is_some() { Partial::UpTo(target.job.at) } else { Partial::Anywhere });
@@ -283,6 +286,14 @@ mod tests {
         let jobs = [job(1, 10, None, Some(1)), job(2, 20, Some(1), Some(1)), job(3, 30, Some(2), Some(2))];
         assert_eq!(reads(&jobs[..2], &jobs[0], None), [(2, vec![20]), (0, vec![])]);
         assert_eq!(reads(&jobs, &jobs[0], None), [(1, vec![30, 20]), (1, vec![30])]);
+    }
+
+    #[test]
+    fn a_prefix_that_was_dropped_and_claimed_again_is_compared() {
+        let mut jobs = [job(1, 10, None, Some(1)), job(2, 20, Some(1), Some(2))];
+        jobs.iter_mut().for_each(|job| job.keyspaces[0].prefix = "a/".into());
+        jobs[0].keyspaces[0].refuse = true;
+        assert_eq!(reads(&jobs, &jobs[0], None), [(0, vec![]), (3, vec![10, 20])]);
     }
 
     #[test]

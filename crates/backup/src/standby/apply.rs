@@ -10,14 +10,28 @@ use super::claim::Claim;
 use super::settings::Update;
 use crate::error::refuse;
 use crate::plan::pieces::Mode;
-use crate::plan::standby::Round;
-use crate::{Backup, Catalog, Cluster, Result, Runner, Status};
+use crate::plan::standby::{Partial, Round};
+use crate::{Backup, Catalog, Cluster, Error, Result, Runner, Status};
 
 /// How long to wait for the standby's clock to pass a backup's.
 const MAX_CLOCK_WAIT: Duration = Duration::from_secs(10);
 
 impl Claim {
     pub async fn apply(&mut self, runner: &Runner, catalog: &Catalog, target: &Backup) -> Result<Applied> {
+        let chain = catalog.chain(&target.job.id)?;
+        match self.run_round(runner, catalog, target).await {
+            // The changes came from an older chain, which a comparison does not need.
+            Err(Error::Damaged(damage)) if chain.iter().all(|link| !damage.is_in(&link.job.id)) => {
+                self.position.partial = Some(Partial::Anywhere);
+                let mut applied = self.run_round(runner, catalog, target).await?;
+                applied.warnings.push(format!("{damage}, so the standby was compared with a later chain"));
+                Ok(applied)
+            }
+            result => result,
+        }
+    }
+
+    async fn run_round(&mut self, runner: &Runner, catalog: &Catalog, target: &Backup) -> Result<Applied> {
         let mut runner = runner.clone();
         runner.cluster = Arc::new(self.connection.clone());
         runner.progress.update(|status| *status = Status::default());

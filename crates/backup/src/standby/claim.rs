@@ -18,7 +18,7 @@ pub(super) struct Claim {
     /// Its calls fail once another epoch has begun.
     pub connection: Connection,
     epoch: NonZeroU64,
-    version: u64,
+    pub version: u64,
     /// With `position`, what [`Claim::record`] stores.
     pub progress: StandbyProgress,
     pub position: Position,

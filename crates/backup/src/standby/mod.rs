@@ -83,12 +83,13 @@ impl Follower {
                 self.claim = None;
                 return Ok(Step::Idle { warning: None });
             }
-            _ if self.claim.is_some() && !status.is_own => return Ok(Step::Replaced),
+            StandbyState::Unspecified => return Ok(Step::Replaced),
+            _ if status.is_replaced => return Ok(Step::Replaced),
             _ => {}
         }
         let catalog = self.runner.repository.catalog().await?;
         let (target, warning) = self.target(&catalog, &status)?;
-        let claim = match self.claim.take().filter(|claim| !claim.is_spent) {
+        let claim = match self.claim.take().filter(|claim| !claim.is_spent && claim.version == status.version) {
             Some(claim) => self.claim.insert(claim),
             None => self.claim.insert(Claim::take(&self.connection, &status, false).await?),
         };

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use drover_catalog::LEADER_ZONES;
 use drover_client::Reason;
 use drover_wire::proto::v1::ListAccessResponse;
 use prost::Message;
@@ -23,7 +24,7 @@ impl Update {
     pub fn new(settings: Option<Settings>, backup: &BackupJob, imported: &Imported) -> Result<Option<Self>> {
         let Some(mut settings) = settings else { return Ok(None) };
         // Zones belong to one site.
-        settings.balance.remove("leader_zones");
+        settings.balance.remove(LEADER_ZONES);
         let ListAccessResponse { users, roles, tokens } = Message::decode(&settings.access[..]).map_err(malformed)?;
         let tokens = tokens.into_iter().filter_map(|token| token.info).map(|info| (info.id, info.expires_unix_ms));
         // A keyspace that was created again has lost its grants and its quota.

@@ -47,6 +47,7 @@ impl Evaluator<'_> {
             (Some(old), StandbyStep::Record(progress)) => old.record(progress),
             (Some(old), StandbyStep::Resume) => {
                 (old.phase, old.version, action) = (Phase::Following, old.version + 1, Some("cancel-promotion"));
+                old.fence.epoch = 0;
             }
             (Some(Standby { is_untouched: true, .. }), StandbyStep::Cancel) => {
                 (standby, action) = (None, Some("cancel-standby"));

@@ -23,7 +23,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Make a new cluster a standby, and apply each backup in a repository, until stopped
+    /// Make a new cluster a standby, and apply each backup until stopped
     ///
     /// The cluster refuses clients' writes, and its ports refuse everything, until it is promoted. The command then
     /// exits with 0.
@@ -33,11 +33,11 @@ pub enum Command {
         #[command(flatten)]
         options: Options,
     },
-    /// Show the last applied backup, the lag, and a timestamp for consistent reads
+    /// Show the last applied backup, the lag and a consistent timestamp
     ///
     /// Exits with 1 if the lag is over three periods of the backups and a minute, or the cluster never was a standby.
     Status,
-    /// Apply the newest backup, and open the standby to its clients, for good
+    /// Apply the newest backup, and open the standby to its clients
     Promote {
         /// A directory, or s3://BUCKET/PREFIX with the endpoint, region and keys in AWS_* variables
         #[arg(value_name = "REPO", required_unless_present = "last_applied")]

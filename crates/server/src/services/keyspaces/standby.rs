@@ -49,7 +49,7 @@ impl KeyspacesService {
         };
         let mut described = describe(&standby, coordinator.next_timestamp(deadline).await?.physical());
         described.progress.get_or_insert_default().position = standby.progress.position;
-        Ok((standby.fence.epoch == epoch).then_some(described))
+        Ok([epoch, 0].contains(&standby.fence.epoch).then_some(described))
     }
 }
 
@@ -94,6 +94,6 @@ pub(super) fn describe(standby: &Standby, now: PhysicalMs) -> v1::Standby {
         progress: Some(v1::StandbyProgress { source, backup, backup_at, consistent_at, ..Default::default() }),
         lag_ms: if standby.is_active() { standby.lag_ms(now) } else { 0 },
         lag_limit_ms: standby.lag_limit_ms(),
-        is_own: FOLLOWER.try_get().is_ok_and(|epoch| epoch == standby.fence.epoch),
+        is_replaced: FOLLOWER.try_get().is_ok_and(|epoch| ![epoch, 0].contains(&standby.fence.epoch)),
     }
 }

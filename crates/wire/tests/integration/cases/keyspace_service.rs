@@ -50,7 +50,7 @@ pub fn cases() -> Vec<Case> {
         progress: progress(),
         lag_ms: 3,
         lag_limit_ms: 4,
-        is_own: true,
+        is_replaced: true,
     };
     vec![
         case("Served/own_history", Served { has_own_history: true, ..Default::default() }),

@@ -138,6 +138,16 @@ async fn a_standby_follows_keyspaces_and_compares_where_the_chains_do_not_meet()
     standby.wait_applied(&source).await;
     assert_eq!(standby.contents().await, source.contents().await);
 
+    // The changes up to a new chain are damaged.
+    signal(&follower, Signal::STOP);
+    source.run(&["del y"]).await;
+    let damaged = source.json(incremental).await;
+    source.run(&[&format!("{full} --at {}", text(&damaged["at"]))]).await;
+    std::fs::remove_dir_all(format!("{}/data/{}", source.repository, text(&damaged["id"]))).unwrap();
+    signal(&follower, Signal::CONT);
+    standby.wait_applied(&source).await;
+    assert_eq!(standby.contents().await, source.contents().await);
+
     let second = standby.follow("");
     assert_eq!(follower.wait().await.unwrap().code(), Some(5), "the second follower takes over");
 
@@ -200,7 +210,7 @@ async fn users_and_tokens_follow_an_encrypted_repository_with_their_removals_on_
     let [revoked, extended] =
         [source.client.create_token("app", HOUR).await, source.client.create_token("app", HOUR).await];
     source.run(&[&format!("backup create REPO --with-tokens {recipient}")]).await;
-    standby.run(&["user create local --role monitor"]).await;
+    standby.run(&["user create local --role monitor", "balance set leader_zones own"]).await;
     standby.expect("standby follow REPO", 4, "identity").await;
     let _follower = standby.follow(identity);
     standby.wait_applied(&source).await;
@@ -216,5 +226,5 @@ async fn users_and_tokens_follow_an_encrypted_repository_with_their_removals_on_
     standby.run(&[&format!("standby promote REPO --yes {identity}")]).await;
     let [old, new] = [&source, &standby].map(|site| site.client.export_access_with_tokens());
     assert_eq!(new.await.unwrap(), old.await.unwrap());
-    standby.expect("balance show", 0, "17m").await;
+    assert!(standby.expect("balance show", 0, "17m").await.contains("own"));
 }
