@@ -2,7 +2,7 @@
 //!
 //! Heartbeats do not show that. A follower that waits for a snapshot, or has no space for entries, answers them all.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use drover_keys::{GroupId, NodeId};
 use drover_wire::proto::v1;
@@ -20,6 +20,8 @@ pub struct Quorum {
     has_leader: bool,
     /// By node, for each replica that was reported.
     standings: BTreeMap<NodeId, Standing>,
+    /// The nodes among them whose disk is not full.
+    with_space: BTreeSet<NodeId>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,8 +49,10 @@ impl Quorum {
         let Some(leader) = leaders.max_by_key(|(_, replica)| replica.term) else {
             return Self { group, ..Self::default() };
         };
+        let with_space =
+            reports.clone().filter(|(node, _)| !node.disk_full).map(|(node, _)| NodeId(node.node_id)).collect();
         let standings = reports.map(|report| (NodeId(report.0.node_id), standing(report, leader))).collect();
-        Self { group, has_leader: true, standings }
+        Self { group, has_leader: true, standings, with_space }
     }
 
     /// Checks that a majority of `voters` can commit while the nodes `absent` take no part.
@@ -57,25 +61,26 @@ impl Quorum {
     /// Names a voter that would be needed, and why it cannot help.
     pub fn check_absence(&self, voters: &[NodeId], absent: &[NodeId]) -> Result<(), String> {
         let present: Vec<NodeId> = voters.iter().copied().filter(|node| !absent.contains(node)).collect();
-        self.check(voters, &present, voters.len(), if absent.len() > 1 { "them" } else { "it" })
+        // The ports accept writes while a majority has space, even if some of it lags.
+        let needs_space = 2 * voters.iter().filter(|node| self.with_space.contains(node)).count() > voters.len();
+        self.check(&present, voters.len(), needs_space, if absent.len() > 1 { "them" } else { "it" })
     }
 
     /// Checks that the other `voters` can commit once `removed` is no longer one of them.
     pub(crate) fn check_removal(&self, voters: &[NodeId], removed: NodeId) -> Result<(), String> {
         let rest: Vec<NodeId> = voters.iter().copied().filter(|node| *node != removed).collect();
-        self.check(voters, &rest, rest.len(), "it")
+        // If writes are refused already, full voters count. Moving replicas off them is how the group gets space again.
+        let appending = voters.iter().filter(|node| self.standings.get(node) == Some(&Standing::Appends)).count();
+        self.check(&rest, rest.len(), 2 * appending > voters.len(), "it")
             .map_err(|why| format!("the replica on node {removed} stays, because {why}"))
     }
 
-    /// Checks that those `left` of today's `voters` are a majority of `size` voters.
-    fn check(&self, voters: &[NodeId], left: &[NodeId], size: usize, missing: &str) -> Result<(), String> {
+    /// Checks that those `left` are a majority of `size` voters.
+    fn check(&self, left: &[NodeId], size: usize, needs_space: bool, missing: &str) -> Result<(), String> {
         if !self.has_leader {
             return Err(format!("group {} has no leader", self.group));
         }
         let standing = |node: &NodeId| self.standings.get(node).copied().unwrap_or(Standing::Cannot("does not answer"));
-        let with_space = |nodes: &[NodeId]| nodes.iter().filter(|node| standing(node) == Standing::Appends).count();
-        // If writes are refused already, full voters count. Moving replicas off them is how the group gets space again.
-        let needs_space = 2 * with_space(voters) > voters.len();
         let obstacle = |node: &NodeId| match standing(node) {
             Standing::Full if needs_space => Some(format!(": node {node} has a full disk")),
             Standing::Cannot(why) => Some(format!(": node {node} {why}")),

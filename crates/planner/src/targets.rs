@@ -77,6 +77,9 @@ impl<'a> Round<'a> {
                 _ if rule <= Rule::Replicas => Ok(()),
                 Rule::Zones if zones.sharing(node.zone) >= shared => Err("is in no better zone"),
                 Rule::LeaderZones if zones.added_rank(node) >= given_up => Err("is in no better zone"),
+                Rule::LeaderZones if self.usage(node).replicas >= self.replica_limit(node) => {
+                    Err("is at its limit of replicas")
+                }
                 _ if zones.sharing(node.zone) > shared => Err("shares a zone with another replica"),
                 _ if cluster.failed_join(group, node.id).is_some() => Err("recently failed to join the group"),
                 _ => Ok(()),

@@ -41,16 +41,22 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
 }
 
 /// Returns the first positive answer, or the last one when the time is over.
+///
+/// After a refusal, it needs two in a row, a random time apart. Callers that have waited for the same node would
+/// otherwise all stop theirs at once.
 async fn wait(global: &Global, request: &StopRequest, limit: Duration) -> anyhow::Result<StopCheck> {
     let mut answer = StopCheck::unobserved("no check ended within --wait");
     let repeat = async {
-        loop {
+        answer = check(global, request).await?;
+        while !answer.can_stop {
+            tokio::time::sleep(POLL_INTERVAL).await;
             answer = check(global, request).await?;
             if answer.can_stop {
-                return anyhow::Ok(());
+                tokio::time::sleep(POLL_INTERVAL.mul_f64(rand::random_range(1.0..8.0))).await;
+                answer = check(global, request).await?;
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
         }
+        anyhow::Ok(())
     };
     tokio::time::timeout(limit, repeat).await.unwrap_or(Ok(()))?;
     Ok(answer)

@@ -34,7 +34,7 @@ pub(crate) struct NodeRecord {
     pub shortage: Duration,
     /// Whether the node has given up a range since it last had CPU to spare.
     pub has_shed: bool,
-    /// The time since the node last missed a poll, if it has in this term.
+    /// The time since the node last missed a poll or had a stalled or full disk, if that was in this term.
     pub answering: Option<Duration>,
     /// How busy the CPU was at the last polls, oldest first.
     busy_percents: VecDeque<u64>,
@@ -51,8 +51,8 @@ impl NodeRecord {
     }
 
     pub(super) fn observe_poll(&mut self, answer: Option<&v1::NodeStatus>, elapsed: Duration) {
-        self.answering =
-            if answer.is_some() { self.answering.map(|time| time + elapsed) } else { Some(Duration::ZERO) };
+        let is_fit = answer.is_some_and(|status| !status.disk_stalled && !status.disk_full);
+        self.answering = if is_fit { self.answering.map(|time| time + elapsed) } else { Some(Duration::ZERO) };
         let Some(status) = answer else {
             self.missed_polls = self.missed_polls.saturating_add(1);
             return;

@@ -41,7 +41,7 @@ fn check_ready(round: &Round, transfer: Transfer) -> Result<(), String> {
     check_successor(round, transfer)?;
     let answering = cluster.observations.nodes.get(&to).and_then(|record| record.answering);
     match answering.is_some_and(|time| time < cluster.policy.duration(PolicySetting::LeaderCooldown)) {
-        true => Err(format!("node {to} has missed a poll within leader_cooldown")),
+        true => Err(format!("node {to} has missed a poll, or had a stalled or full disk, within leader_cooldown")),
         false => Ok(()),
     }
 }

@@ -1,6 +1,6 @@
 //! Leaders and voters under the policy's `leader_zones`.
 
-use drover_catalog::PolicySetting::{DeadAfter, Mode, Replicas};
+use drover_catalog::PolicySetting::{DeadAfter, MaxReplicasPerNode, Mode, Replicas};
 use drover_keys::{GroupId, NodeId};
 
 use crate::world::{World, spread};
@@ -86,6 +86,24 @@ fn every_group_gets_a_voter_in_the_listed_zones_and_leaders_are_even_within_the_
     let before = world.count("add-replica");
     world.run(10);
     assert_eq!((world.leader_counts()[4], world.count("add-replica")), (6, before + 3));
+}
+
+#[test]
+fn a_listed_zone_gets_no_replicas_past_its_limit() {
+    let mut world = world("abcd", "d");
+    world.set(MaxReplicasPerNode, 5);
+    world.run(30);
+    assert_eq!(world.replica_counts()[3], 5);
+}
+
+#[test]
+fn leaders_stay_away_from_a_disk_that_keeps_stalling() {
+    let mut world = world("abc", "ab");
+    for round in 0..30 {
+        world.machine(1).edit = (round % 3 == 0).then_some(|status| status.disk_stalled = true);
+        world.round();
+        assert_eq!(world.leader_counts()[0], 0, "round {round}");
+    }
 }
 
 #[test]

@@ -118,6 +118,15 @@ fn check_group(group: &GroupInfo, statuses: &[NodeStatus], absent: &[NodeId]) ->
         quorum.check_absence(&others, absent).map_err(|why| format!("{why}, while its replicas change"))?;
     }
     let stays = |node: &&NodeStatus| voters.contains(&NodeId(node.node_id)) && !absent.contains(&NodeId(node.node_id));
+    // The leader's view of its followers does not show whether they reach each other.
+    let could_lead = |node: &NodeStatus| {
+        let unreached: Vec<NodeId> =
+            node.unconnected_nodes.iter().copied().map(NodeId).chain(absent.to_vec()).collect();
+        quorum.check_absence(&voters, &unreached).is_ok()
+    };
+    if !statuses.iter().filter(stays).filter(|node| node.error.is_empty()).any(could_lead) {
+        return Err(format!("no other voter of group {id} is connected to a majority"));
+    }
     let mut left = statuses.iter().filter(stays).flat_map(|node| &node.replicas).filter(|one| one.group_id == id.0);
     match left.any(|replica| replica.damage.is_empty() && replica.error.is_empty()) {
         true => Ok(()),

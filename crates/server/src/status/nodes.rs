@@ -160,6 +160,7 @@ impl Nodes {
             served_urls: self.served_urls.lock().clone(),
             ports: self.readiness.get().map(|readiness| readiness.ports()).unwrap_or_default(),
             resources: *self.resources.lock(),
+            draining: status.draining || self.readiness.get().is_some_and(|readiness| readiness.is_leaving()),
             ..self.repairs.add_to(status)
         }
     }

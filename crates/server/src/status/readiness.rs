@@ -91,6 +91,11 @@ impl ReadinessSlot {
         assert!(self.ports.set(ports).is_ok(), "a node starts once");
     }
 
+    /// Whether the node has begun to stop. It serves for some seconds more, while it transfers its leaderships.
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.ports.get().is_some_and(|ports| ports.leaving.is_cancelled())
+    }
+
     /// The current status of each protocol of the optional ports.
     pub(crate) fn ports(&self) -> Vec<PortStatus> {
         let ports = self.ports.get().filter(|ports| !ports.listed.is_empty());

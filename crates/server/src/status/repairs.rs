@@ -59,6 +59,8 @@ impl RepairReporter {
         }
         if let Some(peers) = self.peers.get().and_then(Weak::upgrade) {
             status.snapshots = peers.outgoing_snapshots();
+            let unconnected = peers.nodes().into_iter().filter(|node| !peers.is_connected(*node));
+            status.unconnected_nodes = unconnected.map(|node| node.0).collect();
         }
         if let Some((at, mut forecast)) = self.forecast.lock().clone() {
             let age_ms = at.elapsed().as_millis() as u64;

@@ -96,6 +96,7 @@ impl NodeView {
             draining: self.front.is_draining(),
             replicas: self.directory.replicas().into_iter().map(|(id, replica)| replica_status(id, &replica)).collect(),
             snapshots: Vec::new(),
+            unconnected_nodes: Vec::new(),
             repairs: None,
             error: String::new(),
             last_timestamp: self.clock.highest().raw(),

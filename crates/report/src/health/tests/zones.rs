@@ -103,6 +103,13 @@ fn nodes_can_stop_only_on_evidence_that_every_group_commits_without_them() {
         (three().node(3, |node| node.draining = true), "2", "node 3 is shutting down"),
         (three().replica(1, |one| _ = one.follower_lag.insert(3, 9_000)), "2", "node 3 is still catching up"),
         (three().replica(2, damaged).replica(3, damaged), "1", "group 2 would have only damaged replicas"),
+        (
+            three().node(2, |node| node.unconnected_nodes = vec![3]).node(3, |node| node.unconnected_nodes = vec![2]),
+            "1",
+            "connected",
+        ),
+        (three().node(2, |node| node.unconnected_nodes = vec![3]), "3", ""),
+        (three().full(2).replica(1, |one| _ = one.follower_lag.insert(3, 9_000)), "3", "node 2 has a full disk"),
         (three().without_catalog(), "1", "the list of groups cannot be read: timeout"),
         (zoned("ab", &[1]), "1", "0 of 1 voters would run"),
         (zoned("ab", &[1]), "2", ""),

@@ -69,10 +69,12 @@ impl BalanceService {
             number: policy.leader_zones.len() as u64,
             description: "zones that should hold the leaders, best first".to_owned(),
         };
+        // An older backup command copies every listed setting, and its cluster would refuse this one after a rollback.
+        let leader_zones = (cluster_version >= Some(LEADER_ZONES_SINCE)).then_some(leader_zones);
         Ok(v1::BalancePolicy {
             mode: policy.mode().to_string(),
             paused: policy.is_paused(),
-            settings: PolicySetting::ALL.iter().map(setting).chain([leader_zones]).collect(),
+            settings: PolicySetting::ALL.iter().map(setting).chain(leader_zones).collect(),
             available: cluster_version >= Some(PLACEMENT_SINCE),
         })
     }

@@ -52,6 +52,7 @@ pub fn cases() -> Vec<Case> {
             let next_certificate = Some(CertificateExpiry { file: "f".into(), remaining_ms: -1, is_due: true });
             NodeStatus { next_certificate, ..Default::default() }
         }),
+        case("NodeStatus/unconnected_nodes", NodeStatus { unconnected_nodes: vec![2], ..Default::default() }),
         case("NodeStatus/revocations", NodeStatus { revocations: 2, ..Default::default() }),
         case("NodeStatus/revocations_id", NodeStatus { revocations_id: "r".into(), ..Default::default() }),
         case("ListTokensRequest/all", ListTokensRequest { timeout_ms: 5 }),
