@@ -63,7 +63,7 @@ drops a null in a parent chart's values.
 {{/* The first three pods, and the later ones that survived a recovery. Growing does not change it, so it restarts no node. */}}
 {{- define "drover.seeds" -}}
 {{- $name := include "drover.name" . }}
-{{- range concat (until 3) ((.Values.recovery).survivors | default list) | toStrings | uniq }}
+{{- range concat (min 3 .Values.replicas | int | until) ((.Values.recovery).survivors | default list) | toStrings | uniq }}
 {{- if ne . "0" }},{{ end }}{{ $name }}-{{ . }}.{{ $name }}.$(NAMESPACE).svc:7400
 {{- end }}
 {{- end }}

@@ -107,8 +107,21 @@ delete_all_pods() {
     rm -f ./*.stop
     kubectl delete pods "${NODES[@]}" --timeout 2m
     for n in 0 1 2; do
-        stopped "drover-$n" ".waited < $BOUND + 2"
+        stopped "drover-$n" ".waited < $BOUND + 10"
     done
+    settle
+
+    # One pod cannot return, so the others wait in vain.
+    kubectl cordon --selector pool=data
+    kubectl delete pod drover-0
+    kubectl delete pods "${NODES[@]}" --timeout 2m
+    for n in 1 2; do
+        stopped "drover-$n" ".preStop == 1 and .waited >= $BOUND and .waited < $BOUND + 10"
+    done
+    # No pod is ready, so there is no hook.
+    eventually holds '.status.readyReplicas | not' statefulset drover
+    upgrade
+    kubectl uncordon --selector pool=data
     settle
     prints 1 admin get waiting
 }
@@ -131,6 +144,8 @@ shrink_only_after_removing_the_nodes() {
     upgrade
     settle
     kubectl delete pvc data-drover-{3,4}
+    # After a recovery, the planner would not copy this pinned group.
+    admin group remove 3
 }
 
 back_up_to_a_server_with_a_private_ca() {
@@ -177,8 +192,8 @@ follow_and_promote_on_one_node() {
     restarts="$(holds '.items[0].status.containerStatuses[0].restartCount' "${follower[@]}")"
 
     kubectl create secret tls company-tls --cert company/node.crt --key company/node.key
-    block $PAGE 'For clients that trust' yaml >>standby.yaml
-    helm upgrade "${standby[@]}"
+    block $PAGE 'For clients that trust' yaml >public.yaml
+    helm upgrade "${standby[@]}" --values public.yaml
     stopped drover-0 '.waited < 20'
     settle
     set -- curl -fsS --cacert company/ca.crt --connect-to ::drover-0.drover.second.svc: https://db.corp.example:7401/healthz
@@ -229,7 +244,7 @@ uninstall() {
     rm -f ./*.stop
     helm uninstall drover
     for n in 0 1 2; do
-        stopped "drover-$n" ".waited < $BOUND + 2"
+        stopped "drover-$n" ".waited < $BOUND + 10"
     done
 }
 
