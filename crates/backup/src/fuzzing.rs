@@ -9,6 +9,7 @@ use crate::format::fact::Fact;
 use crate::format::manifest::{self, Manifest};
 use crate::format::part::{self, Part};
 use crate::plan::pieces::Pieces;
+use crate::plan::standby::Position;
 use crate::{Catalog, Identities, Location, Recipients, Retention};
 
 const IDENTITY: &str = include_str!("format/golden/identity");
@@ -38,6 +39,7 @@ pub fn parts() -> Vec<Vec<u8>> {
 
 pub fn manifest(bytes: &[u8]) -> bool {
     let _ = crate::format::limits::Limits::read(bytes);
+    let _ = Position::decode(&zstd::encode_all(bytes, 1).expect("memory can be read and written"), String::new());
     if let Ok(manifest) = Manifest::decode(&resealed(manifest::KIND, bytes)) {
         assert_eq!(Manifest::decode(&manifest.encode()), Ok(manifest));
     }

@@ -99,7 +99,7 @@ impl Location {
                 Ok(store)
             }
             Kind::Directory(path) if matches!(path.try_exists(), Ok(false)) => {
-                Err(Error::Store(format!("{self} does not exist; a full backup creates it")))
+                Err(Error::Store(format!("{self} does not exist; check the path, or take a full backup to create it")))
             }
             Kind::Directory(path) => Store::directory(path).map_err(|error| failed(&error)),
             Kind::S3 { bucket, prefix, variables } => {

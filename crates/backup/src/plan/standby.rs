@@ -128,6 +128,14 @@ pub fn newest<'a>(catalog: &'a Catalog, source: Option<&str>) -> Result<&'a Back
     Ok(found)
 }
 
+/// Another cluster that may have taken the place of `source`, or whose place `source` may have taken although it still
+/// runs. The backups of a predecessor that has stopped all precede those of `source`.
+pub fn rival<'a>(catalog: &'a Catalog, source: &str) -> Option<&'a str> {
+    let newest_first: Vec<_> = catalog.complete().map(|backup| &backup.job).filter(|job| job.is_whole()).collect();
+    let oldest = newest_first.iter().rposition(|job| job.cluster == source)?;
+    newest_first[..oldest].iter().map(|job| &*job.cluster).find(|cluster| *cluster != source)
+}
+
 /// The job of a restore of all of `backup`.
 pub fn restore_job(backup: &BackupJob, cluster: &str) -> RestoreJob {
     RestoreJob {
@@ -294,6 +302,18 @@ mod tests {
         jobs.iter_mut().for_each(|job| job.keyspaces[0].prefix = "a/".into());
         jobs[0].keyspaces[0].refuse = true;
         assert_eq!(reads(&jobs, &jobs[0], None), [(0, vec![]), (3, vec![10, 20])]);
+    }
+
+    #[test]
+    fn only_a_cluster_that_stopped_before_the_source_began_is_no_rival() {
+        let rival_of_b = |clusters: &str| {
+            let of = |(number, name): (u32, char)| BackupJob {
+                cluster: name.into(),
+                ..job(number, number.into(), None, None)
+            };
+            rival(&catalog(&Vec::from_iter((1..).zip(clusters.chars()).map(of))), "b").is_some()
+        };
+        assert_eq!(["b", "aabb", "ba", "abab", "bab"].map(rival_of_b), [false, false, true, true, true]);
     }
 
     #[test]

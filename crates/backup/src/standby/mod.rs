@@ -21,7 +21,7 @@ pub use promote::Promoted;
 
 use self::claim::Claim;
 use crate::error::refuse;
-use crate::plan::standby::newest;
+use crate::plan::standby::{newest, rival};
 use crate::{Backup, BackupJob, Catalog, Connection, Result, Runner};
 
 /// Applies the backups of one cluster to a standby.
@@ -99,7 +99,7 @@ impl Follower {
         Ok(Step::Applied(Box::new(claim.apply(&self.runner, &catalog, target).await?)))
     }
 
-    /// The backup to reach, and a warning if another cluster has a newer one.
+    /// The backup to reach, and a warning if another cluster might be meant.
     ///
     /// A standby stays with its source. A site that was rebuilt empty would otherwise erase it with its first backup.
     fn target<'a>(
@@ -110,12 +110,15 @@ impl Follower {
         let followed = status.progress.as_ref().map(|progress| &*progress.source).filter(|id| !id.is_empty());
         let target = newest(catalog, self.source.as_deref().or(followed))?;
         self.runner.repository.identities.check(&target.job)?;
-        let (source, other) = (&target.job.cluster, &newest(catalog, None)?.job.cluster);
-        let warning = (other != source && self.source.is_none()).then(|| {
+        let source = &target.job.cluster;
+        let warning = rival(catalog, source).filter(|_| self.source.is_none()).map(|other| {
             format!(
-                "the standby follows cluster {source}, but cluster {other} has a newer backup; choose one with --source"
+                "both cluster {source} and cluster {other} write backups to the repository; choose one with --source"
             )
         });
+        if let Some(warning) = warning.as_ref().filter(|_| followed.is_none()) {
+            refuse!("{warning}; nothing was changed");
+        }
         Ok((target, warning))
     }
 }

@@ -20,7 +20,8 @@ const CLAIM_ATTEMPTS: u32 = 10;
 /// A complete promotion.
 #[derive(Debug)]
 pub struct Promoted {
-    /// The backup whose rows the cluster has, and its snapshot.
+    /// The backup whose rows the cluster has, with its cluster and its snapshot.
+    pub source: String,
     pub backup: String,
     pub at: Timestamp,
     pub warnings: Vec<String>,
@@ -102,12 +103,16 @@ async fn take_over(connection: &Connection) -> Result<Claim> {
 
 fn promoted(status: Standby, warnings: Vec<String>) -> Promoted {
     let progress = status.progress.unwrap_or_default();
-    Promoted { backup: progress.backup.unwrap_or_default(), at: Timestamp::from_raw(progress.backup_at), warnings }
+    let (backup, at) = (progress.backup.unwrap_or_default(), Timestamp::from_raw(progress.backup_at));
+    Promoted { source: progress.source, backup, at, warnings }
 }
 
 fn consistent_at(recorded: Option<u64>) -> Result<Timestamp> {
     let Some(at) = recorded else {
-        refuse!("no snapshot of the standby equals a backup now; nothing was changed; promote it with the repository");
+        refuse!(
+            "the standby has no whole backup to return to, because it is in its first restore or in a change of \
+             forwarding; nothing was changed; promote it with the repository"
+        );
     };
     Ok(Timestamp::from_raw(at))
 }

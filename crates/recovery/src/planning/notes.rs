@@ -14,7 +14,9 @@ pub fn warnings(evidence: &Evidence, groups: &[Group], ceiling: Timestamp) -> Ve
     let mut warnings = Vec::new();
     let is_undamaged = evidence.nodes.values().all(|node| node.faults.is_empty());
     if is_undamaged && groups.iter().all(|group| group.condition == Condition::Intact) {
-        warnings.push("Every group has a majority. You need no recovery: start these nodes instead.".to_owned());
+        let advice = "Every group has a majority. Unless the disks were restored from snapshots, you need no recovery: \
+                      start these nodes instead.";
+        warnings.push(advice.to_owned());
     }
     for (id, node) in &evidence.nodes {
         warnings.extend(node.faults.iter().map(|fault| format!("Node {id}: {}.", fault.message)));

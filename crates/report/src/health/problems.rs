@@ -255,7 +255,9 @@ pub fn warnings(cluster: &Cluster) -> Vec<String> {
             standby.lag_ms / 1_000
         )),
         // Its keyspaces are detached on purpose.
-        Some(_) => {}
+        Some(_) => {
+            warnings.push("this cluster is a standby, and refuses writes; see `drover standby status`".to_owned())
+        }
         None => warnings.extend(unreported.filter_map(not_attached)),
     }
     warnings.extend(ports::warnings(cluster));

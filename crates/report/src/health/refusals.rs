@@ -1,6 +1,6 @@
 //! Finds the keyspaces and ports that refuse writes although nothing has failed.
 
-use drover_wire::proto::v1::{Keyspace, keyspace, port_status};
+use drover_wire::proto::v1::{Keyspace, keyspace, port_status, standby};
 
 use super::cluster::Cluster;
 use super::grouped;
@@ -8,6 +8,9 @@ use crate::json::ServedState;
 
 /// One clause for each cause. The warnings and problems have all names, and the remedies.
 pub fn find(cluster: &Cluster) -> Vec<String> {
+    if cluster.observed.standby.as_ref().is_some_and(|standby| standby.state() != standby::State::Promoted) {
+        return vec!["the cluster is a standby".to_owned()];
+    }
     let keyspaces = cluster.observed.keyspaces.iter().flatten().filter_map(|one| Some((&one.name, cause(one)?)));
     let clauses = grouped(keyspaces, |(_, cause)| *cause).into_iter().map(|(cause, alike)| match alike[..] {
         [(name, _)] => format!("keyspace {name} is {cause}"),

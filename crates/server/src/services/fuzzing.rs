@@ -247,6 +247,7 @@ pub fn unary_request(bytes: &[u8]) -> bool {
         }),
         60 => read(bytes, |request| super::objects::request::reverted_names(&request).is_ok()),
         61 => is_keyspace_change::<v1::SetKeyspaceQuotaRequest>(bytes),
+        62 => read(bytes, |request| super::keyspaces::standby::command(request).is_ok()),
         _ => false,
     }
 }
@@ -465,6 +466,8 @@ pub fn unary_requests() -> Vec<Vec<u8>> {
         v1::RetireRepositoryRequest { repository: "r".into(), request_id: id(), ..Default::default() }.encode_to_vec(),
         v1::RevertObjectsRequest { start: key(), to: 1, until: 2, ..Default::default() }.encode_to_vec(),
         v1::SetKeyspaceQuotaRequest { name: "app".into(), request_id: id(), ..Default::default() }.encode_to_vec(),
+        v1::ChangeStandbyRequest { step: 3, epoch: 1, progress: Some(Default::default()), ..Default::default() }
+            .encode_to_vec(),
     ];
     (0u8..).zip(requests).map(|(call, request)| [&[call][..], &request].concat()).collect()
 }

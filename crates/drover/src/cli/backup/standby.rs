@@ -90,11 +90,14 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
                 let message = "interrupted; repeat the command to complete the promotion";
                 return Err(drover_client::Error::unknown(Reason::TimeoutIndefinite, message).into());
             };
-            let Promoted { backup, at, warnings } = promoted;
+            let Promoted { source, backup, at, warnings } = promoted;
             warnings.iter().for_each(|warning| notice(&format!("warning: {warning}")));
             match global.json {
-                true => output.json(&json!({ "backup": backup, "backup_time": at.to_string() }))?,
-                false => output.line(&format!("promoted with the data of backup {backup}, as of {}", moment(at)))?,
+                true => output.json(&json!({ "source": source, "backup": backup, "backup_time": at.to_string() }))?,
+                false => output.line(&format!(
+                    "promoted with the data of backup {backup} of cluster {source}, as of {}",
+                    moment(at)
+                ))?,
             }
         }
     }
@@ -160,10 +163,17 @@ fn print_applied(global: &Global, applied: &Applied, output: &mut Output) -> std
     let Applied { backup, rows, compared, .. } = applied;
     if global.json {
         let (id, at) = (backup.id.to_string(), backup.at.to_string());
-        output.json(&json!({ "backup": id, "backup_time": at, "rows": rows, "compared": compared }))?;
+        output.json(
+            &json!({ "source": backup.cluster, "backup": id, "backup_time": at, "rows": rows, "compared": compared }),
+        )?;
     } else {
         let how = if *compared { "compared" } else { "changed" };
-        output.line(&format!("applied backup {}, as of {}: {rows} rows {how}", backup.id, moment(backup.at)))?;
+        output.line(&format!(
+            "applied backup {} of cluster {}, as of {}: {rows} rows {how}",
+            backup.id,
+            backup.cluster,
+            moment(backup.at)
+        ))?;
     }
     output.flush()
 }

@@ -162,7 +162,7 @@ async fn a_standby_follows_keyspaces_and_compares_where_the_chains_do_not_meet()
     standby.cluster.kill_all().unwrap();
     apply_and_start(&standby.cluster, &plan(&standby.cluster, &[1, 2, 3]).await).await;
     standby.expect("put k v", 4, "standby").await;
-    standby.expect("standby promote --last-applied --yes", 4, "no snapshot").await;
+    standby.expect("standby promote --last-applied --yes", 4, "no whole backup").await;
     let id = source.client.cluster_id().await.unwrap();
     standby.run(&[&format!("standby promote REPO --yes --source {id}")]).await;
     assert_eq!(Site::of(standby.cluster).await.contents().await, source.contents().await);
