@@ -10,6 +10,8 @@
 //! wrapper refuses to truncate a file after a read error, so durable data survives a transient disk failure. It also
 //! skips a file that it cannot `stat`, and then deletes or overwrites others. The wrapper refuses both.
 //!
+//! raft-engine panics if a file ends before the entries that it reads. The wrapper returns an error instead.
+//!
 //! A failure to create or delete a file stops the log. So these wait out a short lack of descriptors, and a directory that
 //! is briefly away. They never touch another directory that has taken its path.
 
@@ -120,10 +122,10 @@ pub struct CheckedFile {
     read_failed: Arc<AtomicBool>,
 }
 
-/// A file reader that records read errors on its handle.
+/// A file reader that records read errors on its handle, and reports a truncated file.
 pub struct CheckedReader {
     reader: DefaultReader,
-    read_failed: Arc<AtomicBool>,
+    handle: Arc<CheckedFile>,
 }
 
 /// Appends the last OS error to an error that was just derived from it.
@@ -166,8 +168,7 @@ impl FileSystem for CheckedFileSystem {
     }
 
     fn new_reader(&self, handle: Arc<Self::Handle>) -> io::Result<Self::Reader> {
-        let read_failed = Arc::clone(&handle.read_failed);
-        DefaultFileSystem.new_reader(Arc::clone(&handle.file)).map(|reader| CheckedReader { reader, read_failed })
+        DefaultFileSystem.new_reader(Arc::clone(&handle.file)).map(|reader| CheckedReader { reader, handle })
     }
 
     fn new_writer(&self, handle: Arc<Self::Handle>) -> io::Result<Self::Writer> {
@@ -193,6 +194,10 @@ impl CheckedFile {
         })
     }
 
+    fn check_read<T>(&self, result: io::Result<T>) -> io::Result<T> {
+        with_os_error(result).inspect_err(|_| self.read_failed.store(true, Ordering::Relaxed))
+    }
+
     fn record_end(&self, offset: usize) {
         self.end.store(offset, Ordering::Relaxed);
         self.synced_end.fetch_min(offset, Ordering::Relaxed);
@@ -211,7 +216,7 @@ impl Handle for CheckedFile {
     }
 
     fn file_size(&self) -> io::Result<usize> {
-        with_os_error(self.file.file_size()).inspect_err(|_| self.read_failed.store(true, Ordering::Relaxed))
+        self.check_read(self.file.file_size())
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -228,13 +233,20 @@ impl Handle for CheckedFile {
 
 impl Read for CheckedReader {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        with_os_error(self.reader.read(buf)).inspect_err(|_| self.read_failed.store(true, Ordering::Relaxed))
+        // Take the end first. A batch that is written after the read must not make the file look truncated.
+        let end = self.handle.end.load(Ordering::Relaxed) as u64;
+        let read = self.handle.check_read(self.reader.read(buf))?;
+        if read == 0 && !buf.is_empty() && self.stream_position()? < end {
+            let what = format!("{} was truncated", self.handle.path.display());
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, what));
+        }
+        Ok(read)
     }
 }
 
 impl Seek for CheckedReader {
     fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
-        with_os_error(self.reader.seek(to)).inspect_err(|_| self.read_failed.store(true, Ordering::Relaxed))
+        self.handle.check_read(self.reader.seek(to))
     }
 }
 
@@ -289,6 +301,17 @@ mod tests {
         assert!(files.create(&path).is_err() && files.delete(&path).is_err() && files.finish_recovery().is_err());
         files.open(&path, Permission::ReadWrite).unwrap();
         files.finish_recovery().unwrap();
+    }
+
+    #[test]
+    fn a_read_fails_if_the_file_has_lost_its_end() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "batches").unwrap();
+        let handle = Arc::new(file_system().open(&file, Permission::ReadOnly).unwrap());
+        let read = || io::read_to_string(file_system().new_reader(Arc::clone(&handle)).unwrap());
+        assert_eq!(read().unwrap(), "batches");
+        file.as_file().set_len(3).unwrap();
+        assert_eq!(read().unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
     }
 
     fn write(path: &Path, permission: Permission) -> io::Error {

@@ -172,6 +172,7 @@ fn guarded<T>(place: Place, doing: &'static str, call: impl FnOnce() -> raft_eng
 fn convert(place: Place, doing: &'static str, error: raft_engine::Error) -> LogError {
     use raft_engine::Error;
     match error {
+        Error::Io(e) if e.kind() == std::io::ErrorKind::UnexpectedEof => LogError::corrupt(place, e),
         Error::Io(e) => LogError::io(place, doing, e),
         Error::Corruption(_) | Error::Codec(_) | Error::Protobuf(_) | Error::EntryCompacted | Error::EntryNotFound => {
             LogError::corrupt(place, error)
