@@ -23,7 +23,7 @@ MIX="${MIX:-put}"
 KEYS="${KEYS:-100000}"
 VALUE_BYTES="${VALUE_BYTES:-256}"
 IDEMPOTENCY="${IDEMPOTENCY:-on}"
-source "$ROOT/scripts/benchmarks/ports.sh"
+source "$ROOT/scripts/benchmarks/lib/results.sh"
 
 native() {
     "$DROVER" --json bench --clients "$CLIENTS" --mix "$MIX" --keys "$KEYS" \
@@ -34,18 +34,15 @@ native() {
 generate() {
     local keys="$KEYS"
     [[ "$port" =~ etcd|redis ]] || keys=$(((KEYS + 9) / 10))
-    [[ "$port" != s3 ]] || set -- "$@" --access-key bench --secret-key bench-secret
+    [[ "$port" != s3 ]] || set -- "$@" --access-key "$S3_ACCESS_KEY" --secret-key "$S3_SECRET_KEY"
     "$BIN/drover-${port/redis/resp}-bench" --endpoints "$PORT_NODES" --clients "$CLIENTS" --keys "$keys" \
         --value-bytes "$VALUE_BYTES" "$@"
 }
 
 start_filled() {
-    local group
     SERVE="${port#native}" start_drover "${BUILDS[$1]}" "$1" "$GROUPS_OF_DROVER" "$KEYS"
     # Random leaders would differ between the builds, and with them the number of hops.
-    for ((group = 1; group <= GROUPS_OF_DROVER + 1; group++)); do
-        eventually "${BUILDS[$1]}" group transfer-leader "$group" --to $((group > 2 ? (group - 2) % 3 + 1 : 1))
-    done
+    DROVER="${BUILDS[$1]}" place_leaders
     if [[ "$port" == native ]]; then
         KEYS=1 CLIENTS=1 MIX=put IDEMPOTENCY=off eventually native --seconds 1
         native --seconds "$(ROWS="$MIX" warm_seconds)"
@@ -93,7 +90,7 @@ for ((round = 1; round <= ROUNDS; round++)); do
     done
 done
 
-print_setup "$CLIENTS clients, $KEYS keys, $VALUE_BYTES-byte values, $GROUPS_OF_DROVER data groups"
+echo "$CLIENTS clients, $KEYS keys, $VALUE_BYTES-byte values, $GROUPS_OF_DROVER data groups. Median (range) of $ROUNDS rounds."
 printf '\n| Measurement | Before | After | ÷ before |\n|---|---:|---:|---:|\n'
 for row in $ROWS; do
     print_pair {before,after}"-$row.per_second" 0 "\`${row/native/$MIX}\`, per second"

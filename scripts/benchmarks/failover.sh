@@ -1,16 +1,16 @@
 # Kills the timestamp oracle's leader with SIGKILL while one client writes, and reports the longest write for each
 # `raft.preset`. The killed node leads no data group. Each kill has a fresh cluster.
 #
-#   ROUNDS=7   PRESETS="zone default regions"
+#   ROUNDS=5   PRESETS="zone default regions"
 #   SECONDS_EACH=6   how long the client writes; it must exceed the stall by a second
 
 # shellcheck shell=bash
 
-ROUNDS="${ROUNDS:-7}"
+ROUNDS="${ROUNDS:-5}"
 PRESETS="${PRESETS:-zone default regions}"
 SECONDS_EACH="${SECONDS_EACH:-6}"
+source "$ROOT/scripts/benchmarks/lib/results.sh"
 
-# Appends one stall, in seconds, to $WORK/PRESET.
 measure() {
     local -x DROVER_RAFT_PRESET="$1"
     local report="$WORK/report.json" writer
@@ -20,19 +20,20 @@ measure() {
     "$DROVER" --timeout 20s --json bench --mix put --clients 1 --keys 1 --no-prefill --warm-up 1ms \
         --seconds "$SECONDS_EACH" >"$report" &
     writer="$!"
-    PIDS+=("$writer")
+    HELPERS=("$writer")
     eventually drover kv get bench/000000000000
     # Vary the time since the last heartbeat.
     sleep "0.$((300 + RANDOM % 100))"
     kill -0 "$writer" || die "the writer ended before the kill; use a quieter machine"
-    { kill -KILL "${PIDS[0]}" && wait "${PIDS[0]}"; } 2>/dev/null || true
+    kill_node 1
     wait "$writer" || die "the writer failed: $(<"$report")"
+    # shellcheck disable=SC2034  # Used by common.sh.
+    HELPERS=()
     [[ "$(last_of failed "$report")" == 0 ]] || die "writes failed: $(<"$report")"
     # The report omits a write that outlasts the run, so its latencies must add up to the whole run.
     awk "BEGIN { exit $(last_of requests "$report") * $(last_of mean_us "$report") / 1e6 < $SECONDS_EACH - 0.2 }" ||
         die "writes did not resume in time with the preset $1; raise SECONDS_EACH"
-    ratio "$(largest_of max_us "$report")" 1000000 >>"$WORK/$1"
-    say "$1: $(tail -n 1 "$WORK/$1") s"
+    keep "$1" "$(largest_of max_us "$report")" 1000000
     remove_nodes
 }
 
@@ -42,9 +43,8 @@ for ((round = 1; round <= ROUNDS; round++)); do
     done
 done
 
-printf '%s CPUs, %s; %s kills per preset.\n\n' "$(nproc)" "$(processor)" "$ROUNDS"
-echo "| Preset | Write stall in seconds: median (range) |"
-echo "|---|---:|"
+begin_table failover Preset "Write stall, s"
 for preset in $PRESETS; do
-    echo "| $preset | $(DECIMALS=2 spread <"$WORK/$preset") |"
+    print_single "$preset" 2 "\`$preset\`"
 done
+end_table "Median (range) of $ROUNDS kills for each preset."

@@ -1,125 +1,103 @@
-# Compares etcd 3.5, Drover with one data group and Drover with three, at default settings. In each round, `drover bench`
-# drives three fresh nodes of each, in rotating order. Prints the medians and ranges over the rounds, and those of each
-# round's ratios.
+# Compares etcd 3.5, Drover with one data group and Drover with three, at default settings. In each round, three new nodes
+# of each are aged, and `drover bench` then drives them. The order rotates. Prints the medians and ranges over the rounds,
+# and those of each round's ratios.
 #
-#   CHART=FILE         also draw the unary rates as an SVG chart
-#   ROUNDS=5
-#   SECONDS_EACH=2     duration of each measurement; concurrent puts run five times as long, and `bank` twice
-#   ROWS="put:1 ..."   MIX:CLIENTS for `drover bench`, hot-MIX:CLIENTS for a single key, or watch:WATCHERS
+#   ROUNDS=3
+#   SECONDS_EACH=3     duration of each measurement; concurrent puts run three times as long, and transfers twice
 #   KEYS=100000   VALUE_BYTES=256
 
 # shellcheck shell=bash
 
-ROUNDS="${ROUNDS:-5}"
-SECONDS_EACH="${SECONDS_EACH:-2}"
-ROWS="${ROWS:-$(echo {get,put}:{1,64} ycsb-{a..f}:64 bank:64 hot-{put,increment}:16 watch:{1,10000})}"
+ROUNDS="${ROUNDS:-3}"
+SECONDS_EACH="${SECONDS_EACH:-3}"
 KEYS="${KEYS:-100000}"
 VALUE_BYTES="${VALUE_BYTES:-256}"
+# As MIX:CLIENTS:CLIENT. The gets come first, so that every system has had the same writes.
+ROWS="get:1:unary get:64:unary get:64:native put:1:unary put:64:unary put:64:native bank:64:native"
+ACCOUNTS=1000
 # etcd, or Drover's number of data groups.
 SYSTEMS=(etcd 1 3)
-source "$ROOT/scripts/benchmarks/ports.sh"
+source "$ROOT/scripts/benchmarks/lib/results.sh"
 
-#   can_run CLIENT ROW
-can_run() {
-    [[ "$1" == native || ! "$2" =~ ^(bank|txn|hot) ]] && [[ "$1:$2" != unary:watch:* ]]
+generate() {
+    drover --json bench "${TARGET[@]}" --keys "$KEYS" --value-bytes "$VALUE_BYTES" --no-prefill --warm-up 300ms "$@"
 }
 
-# Appends each figure to $RESULTS/SYSTEM-CLIENT-ROW.FIGURE.
-#   measure_row SYSTEM CLIENT ROW OPTIONS...
+#   measure_row SYSTEM ROW
 measure_row() {
-    local mix="${3%:*}" count="${3#*:}" seconds="$SECONDS_EACH" keys="$KEYS" options
-    case "$3" in
-        put:1) ;;
+    local mix clients client seconds="$SECONDS_EACH"
+    IFS=: read -r mix clients client <<<"$2"
+    case "$mix:$clients" in
         # A short run would depend on whether a memtable flush falls into it.
-        put:*) seconds=$((5 * SECONDS_EACH)) ;;
+        put:64) seconds=$((3 * SECONDS_EACH)) ;;
         bank:*) seconds=$((2 * SECONDS_EACH)) ;;
-        hot-*) keys=1 ;;
     esac
-    options=(--client "${2/etcd/unary}" --mix "${mix#hot-}" --clients "$count" --keys "$keys" --value-bytes "$VALUE_BYTES"
-        --no-prefill --warm-up 300ms)
-    [[ "$mix" != watch ]] || options=(watch --watchers "$count")
-    record "$1-$2-$3" "$DROVER" --json bench "${options[@]}" --seconds "$seconds" "${@:4}"
+    case "$1:$client:$mix" in
+        etcd:native:bank)
+            record "$1-$2" "$BIN/drover-etcd-bench" transfer --endpoints "$PORT_NODES" --keys "$ACCOUNTS" \
+                --clients "$clients" --seconds "$seconds"
+            ;;
+        etcd:native:*) ;;
+        *) record "$1-$2" generate --client "$client" --mix "$mix" --accounts "$ACCOUNTS" --clients "$clients" --seconds "$seconds" ;;
+    esac
 }
 
 measure() {
-    local row group client clients=(unary native) target=(--target drover --metrics "$DROVER_METRICS")
+    local row
     if [[ "$1" == etcd ]]; then
-        clients=(etcd) target=(--target etcd --endpoints "$PORT_NODES" --metrics "$PORT_NODES")
+        TARGET=(--target etcd --endpoints "$PORT_NODES")
         start_etcd 3
+        eventually "$BIN/drover-etcd-bench" fill --endpoints "$PORT_NODES" --keys 1
+        age etcd "$PORT_NODES"
     else
+        TARGET=(--target drover)
         start_drover "$DROVER" drover "$1" "$KEYS"
-        # As the planner would: one data group beside the oracle, and each other on its own node.
-        for ((group = 1; group <= $1 + 1; group++)); do
-            eventually drover group transfer-leader "$group" --to $((group > 2 ? group - 1 : 1))
-        done
+        age drover "$DROVER_NODES"
+        place_leaders
     fi
-    eventually "$DROVER" bench "${target[@]}" --keys "$KEYS" --value-bytes "$VALUE_BYTES" --mix get \
-        --seconds "$(warm_seconds)" --warm-up 1ms
-    for row in $ROWS; do
-        for client in "${clients[@]}"; do
-            ! can_run "$client" "$row" || measure_row "$1" "$client" "$row" "${target[@]}"
-        done
-    done
+    generate --mix get --seconds "$(warm_seconds)" | jq -e '.missed == 0' >/dev/null || die "the aged cluster does not serve all keys"
+    for row in $ROWS; do measure_row "$1" "$row"; done
     remove_nodes
 }
 
-#   print_rates CLIENT TITLE
+#   print_rates ROW LABEL [ETCD_ROW]
 print_rates() {
-    local row groups etcd
-    printf '\n| %s, per second | Clients | etcd | One group | ÷ etcd | Three groups | ÷ etcd |\n' "$2"
-    echo "|---|---:|---:|---:|---:|---:|---:|"
-    for row in $ROWS; do
-        if [[ "$row" == watch:* ]] || ! can_run "$1" "$row"; then continue; fi
-        etcd="etcd-etcd-$row.per_second"
-        printf '| %s | %s | %s |' "${row%:*}" "${row#*:}" "$(cell "$etcd" 0)"
-        for groups in 1 3; do
-            printf ' %s | %s |' "$(cell "$groups-$1-$row.per_second" 0)" "$(ratio_cell "$etcd" "$groups-$1-$row.per_second")"
-        done
-        echo
+    local groups etcd="etcd-${3:-$1}.per_second"
+    printf '| %s | %s |' "$2" "$(cell "$etcd" 0)"
+    for groups in 1 3; do
+        printf ' %s | %s |' "$(cell "$groups-$1.per_second" 0)" "$(ratio_cell "$etcd" "$groups-$1.per_second")"
     done
+    echo
 }
 
-print_ratios() {
-    printf '\n| Rust client | Ratio |\n|---|---:|\n'
-    echo "| \`bank\`, three groups ÷ one | $(ratio_cell {1,3}-native-bank:64.per_second) |"
-    echo "| Increments ÷ puts of one key, one group | $(ratio_cell 1-native-hot-{put,increment}:16.per_second) |"
-    echo "| – three groups | $(ratio_cell 3-native-hot-{put,increment}:16.per_second) |"
-}
-
-print_costs() {
-    local row column p99
-    printf '\n| Median p99, ms (CPU of all nodes per request, µs) | Clients | etcd | Unary, one group | – three | Rust client, one group | – three |\n'
-    echo "|---|---:|---:|---:|---:|---:|---:|"
-    for row in $ROWS; do
-        printf '| %s | %s |' "${row%:*}" "${row#*:}"
-        for column in etcd-etcd {1,3}-unary {1,3}-native; do
-            p99="$(median "$column-$row.p99_us")"
-            [[ -z "$p99" ]] || printf ' %.1f (%.0f)' "$(milliseconds "$p99")" "$(median "$column-$row.node_cpu_us")"
-            printf ' |'
-        done
-        echo
-    done
-}
-
-print_chart() {
-    local row column
-    for row in $ROWS; do
-        can_run unary "$row" || continue
-        printf '%s client%s' "${row/:/, }" "$([[ "$row" == *:1 ]] || echo s)"
-        for column in etcd-etcd {1,3}-unary; do printf ';%s' "$(median "$column-$row.per_second")"; done
-        echo
-    done | bar_chart "Unary requests per second" "etcd;Drover, one data group;Drover, three"
+#   print_medians ROW LABEL
+print_medians() {
+    local system
+    printf '| %s |' "$2"
+    for system in "${SYSTEMS[@]}"; do printf ' %s |' "$(cell "$system-$1.per_second" 0 | cut -d ' ' -f 1)"; done
+    echo
 }
 
 scripts/setup --etcd
+require_programs drover-etcd-bench
+prepare_aging
 for ((round = 0; round < ROUNDS; round++)); do
     for turn in 0 1 2; do measure "${SYSTEMS[(round + turn) % 3]}"; done
 done
 
-print_setup "$(etcd --version | sed -n 1p)"
-print_rates unary "Unary"
-print_rates native "Rust client"
-print_ratios
-print_costs
-[[ -z "${CHART:-}" ]] || print_chart >"$CHART"
+begin_table peers "Per second" etcd "One group" "÷ etcd" "Three groups" "÷ etcd"
+for mix in get put; do
+    print_rates "$mix:1:unary" "${mix^}s, 1 client"
+    print_rates "$mix:64:unary" "${mix^}s, 64 clients"
+    print_rates "$mix:64:native" "– with the Rust client" "$mix:64:unary"
+done
+print_rates bank:64:native "Transfers, 64 clients"
+end_table "Median (range) of $ROUNDS rounds on aged clusters with $(with_commas <<<"$KEYS") keys and $VALUE_BYTES-byte values, against $(etcd_version)."
+
+begin_table "peers headline" "requests per second" etcd "Drover, one data group" "Drover, three data groups"
+print_medians put:1:unary "puts, 1 client"
+print_medians put:64:unary "puts, 64 clients"
+print_medians get:64:unary "linearizable gets, 64 clients"
+print_medians bank:64:native "transfers between $(with_commas <<<"$ACCOUNTS") accounts, 64 clients"
+end_table "Medians of $ROUNDS rounds with $VALUE_BYTES-byte values, against $(etcd_version). All clusters were aged first, with overwritten, deleted and expired keys."
 check_failures

@@ -1,36 +1,19 @@
 # Loads more data than one group holds into three nodes at default settings. The planner splits it, a node is lost and
 # replaced, and a backup is restored into a new cluster. Until then, a client writes, reads and watches other keys.
-# `scripts/bench volume groups` is a second run, with many groups and a slow disk.
+# Needs 15 GB of disk.
 #
-#   CHART=target/volume.svg
-#   MEGABYTES=12000    total size of the values, which have 1,000 bytes and compress about threefold
-#   STREAMS=1          places in the key range at which rows are inserted; with more, a split copies half of a group
+#   MEGABYTES=12000    total size of the values, which have 1,000 bytes and compress about fivefold
 #   POLICY=""          for a trial with MEGABYTES=200: "group_bytes=130MB dead_after=10s"
-#   MINUTES=...        time limit; 15, and 6 more for each GB
 
 # shellcheck shell=bash
 
-CHART="${CHART:-target/volume.svg}"
 MEGABYTES="${MEGABYTES:-12000}"
-STREAMS="${STREAMS:-1}"
 POLICY="${POLICY:-}"
-[[ "$MEGABYTES $STREAMS" =~ ^[1-9][0-9]*\ [1-9][0-9]*$ ]] || die "MEGABYTES and STREAMS must be positive whole numbers"
+[[ "$MEGABYTES" =~ ^[1-9][0-9]*$ ]] || die "MEGABYTES must be a positive whole number"
 KEYS=$((MEGABYTES * 1000))
-source "$ROOT/scripts/benchmarks/planned.sh"
-source "$ROOT/scripts/benchmarks/steps.sh"
-
-# Three replicas and the backup take a third of the size each. The rest is for compactions, Raft logs and the reserve.
-DISK_MB=$((MEGABYTES * (STREAMS > 1 ? 18 : 15) / 10 + (MEGABYTES < 2000 ? 2 * MEGABYTES : 4000) + 1500))
-
-# Prints the median p99 of gets of one key, in ms.
-cached_p99() {
-    local n
-    wait_for_compactions
-    for n in 1 2 3 4 5; do
-        query 'select(.missed == 0).by_request.get.p99_us / 1000' bench --mix get --keys 1 --no-prefill --clients 16 \
-            --seconds 2 --warm-up 200ms || exit
-    done | spread | cut -d ' ' -f 1
-}
+# A request that starts this close to the kill may fail.
+KILL_SECONDS=5
+source "$ROOT/scripts/benchmarks/lib/results.sh"
 
 # Writes and reads a new key twice a second. Records the acknowledged keys, and the start time of each failure.
 probe() {
@@ -52,13 +35,37 @@ start_client() {
     HELPERS+=("$!")
 }
 
-# Fails unless the watch has delivered each acknowledged write once and in order.
+# Fails unless the watch has delivered each acknowledged write once and in order, and only the kill has failed requests.
 stop_client() {
     touch "$WORK/stop"
     wait "${HELPERS[1]}"
     eventually grep -q "\"$(tail -n 1 "$WORK/written")\"" "$WORK/events"
     stop_helpers
     jq -r .key "$WORK/events" | grep -xFf "$WORK/written" | cmp - "$WORK/written" || die "the watch's events differ from the writes"
+    awk -v at="$KILLED_AT" -v s="$KILL_SECONDS" '$1 < at - s || $1 > at + s { exit 1 }' "$WORK/errors" ||
+        die "requests failed outside the kill"
+}
+
+wait_until() {
+    until "$@"; do sleep 2; done
+}
+
+is_split() {
+    (($(data_groups) > 1)) && is_at_rest
+}
+
+# Kills the leader of the last route, deletes its directory, and starts an empty node.
+lose_node() {
+    LOST="$(query ".groups[] | select(.group == $(query '.routes[-1].group' route list)).leader" group list)"
+    KILLED_AT="$EPOCHSECONDS"
+    kill_node "$LOST"
+    rm -rf "$NODES/node-$LOST"
+    add_node
+    unset "PIDS[LOST - 1]"
+}
+
+is_repaired() {
+    is_replicated && query "all(.groups[].replicas[]; .node != $LOST)" group list >/dev/null
 }
 
 back_up() {
@@ -66,7 +73,7 @@ back_up() {
 }
 
 restore() {
-    found_cluster
+    start_planned
     drover restore "$WORK/backups" >&2
 }
 
@@ -76,18 +83,26 @@ checksum() {
     grep -qw "$KEYS rows" "$WORK/out" || die "the cluster does not hold $KEYS rows: $(<"$WORK/out")"
 }
 
-check_size "$DISK_MB"
-mkdir -p "$(dirname "$CHART")"
-limit_time $((60 * ${MINUTES:-(15 + 6 * MEGABYTES / 1000)}))
-found_cluster
+# Runs a step. Records its seconds, the data groups, and the most disk space and peak memory of any node.
+#   run_step LABEL COMMAND...
+run_step() {
+    local began="$SECONDS" disk
+    say "$1"
+    "${@:2}"
+    kill -0 "${PIDS[@]}" || die "a node has exited: $(tail -n 5 "$NODES"/node-*.log)"
+    # Files vanish while they are counted.
+    disk="$({ du -sm "$NODES"/node-*/ 2>/dev/null || true; } | cut -f 1 | sort -n | tail -n 1)"
+    echo "| $1 | $((SECONDS - began)) | $(data_groups) | $disk | $(peak_mib) |" | with_commas | tee -a "$WORK/steps" >&2
+}
+
+((MEGABYTES > 8600)) || [[ "$POLICY" == *group_bytes=* ]] || die "one group holds $MEGABYTES MB; set a lower group_bytes in POLICY"
+# Three replicas and the backup take a quarter of the size each. The rest is for compactions, Raft logs and the reserve.
+require_space $((MEGABYTES + 3000))
+start_planned
 start_client
-run_step "Load $(ratio "$MEGABYTES" 10000) GB" load_rows 0 $((KEYS / 10))
-SMALL_P99="$(cached_p99)"
-run_step "Load up to $(ratio "$MEGABYTES" 1000) GB" load_rows $((KEYS / 10)) "$KEYS"
+run_step Load load_rows "$KEYS"
 run_step "Finish the split" wait_until is_split
-LARGE_P99="$(cached_p99)"
-say "the p99 of a cached key went from $SMALL_P99 to $LARGE_P99 ms"
-run_step "Lose a node" lose_node "$(leader_of "$(query '.routes[-1].group' route list)")"
+run_step "Lose a node" lose_node
 # These two run while the planner waits for dead_after.
 run_step "Back up" back_up
 run_step "Read all rows" checksum "$WORK/original"
@@ -99,9 +114,6 @@ run_step "Restore" restore
 run_step "Compare all rows" checksum "$WORK/restored"
 cmp -s "$WORK/original" "$WORK/restored" || die "the restored rows differ from the original ones"
 
-print_steps
-printf '\nThe node was replaced within %s s of the kill. The backup has %s MB. The watch delivered all %s writes.\n' \
-    "$REPAIR_SECONDS" "$(du -s -B 1000000 "$WORK/backups" | cut -f 1)" "$(wc -l <"$WORK/written")"
-print_step_marks
-print_mark "A cached key's p99, $LARGE_P99 ms ÷ $SMALL_P99 ms with a tenth of the data" "$(ratio "$LARGE_P99" "$SMALL_P99")" "x <= 2"
-cut -d ';' -f 1,4,5 "$WORK/steps" | bar_chart "MiB on the largest node after each step" "Disk;Peak memory" >"$CHART"
+begin_table volume Step Seconds "Data groups" "Disk per node, MiB" "Peak memory per node, MiB"
+cat "$WORK/steps"
+end_table "One run with $(ratio "$MEGABYTES" 1000) GB that compress about fivefold. The node was replaced within $REPAIR_SECONDS s of the kill."

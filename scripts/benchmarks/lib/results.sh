@@ -2,10 +2,32 @@
 # ROWS and PEER, the other system.
 # shellcheck shell=bash
 
+have jq || die "jq is missing; install it with: apt-get install jq"
+
 # Holds SYSTEM-ROW.FIGURE, with one line for each round. A row's name may end with :VARIANT.
 RESULTS="$WORK/results"
 FAILED=()
 mkdir "$RESULTS"
+
+# These print the last and the largest value of a numeric field in a JSON report.
+last_of() {
+    grep -o "\"$1\":[ ]*[0-9.eE+-]*" "$2" | tail -n 1 | sed 's/.*:[ ]*//'
+}
+
+largest_of() {
+    grep -o "\"$1\":[ ]*[0-9.eE+-]*" "$2" | sed 's/.*:[ ]*//' | sort -g | tail -n 1
+}
+
+ratio() {
+    awk -v a="$1" -v b="$2" 'BEGIN { print (b > 0 ? a / b : 0) }'
+}
+
+# Prints the median, minimum and maximum of the numbers on standard input, with DECIMALS digits after the point.
+spread() {
+    sort -g | awk -v f="%.${DECIMALS:-3}f" '{ n[NR] = $1 } END {
+        m = NR % 2 ? n[(NR + 1) / 2] : (n[NR / 2] + n[NR / 2 + 1]) / 2
+        printf f " (" f " to " f ")", m, n[1], n[NR] }'
+}
 
 has_row() {
     [[ " $ROWS " == *" ${1%%[:.]*} "* ]]
@@ -22,17 +44,6 @@ check_failures() {
     ((${#FAILED[@]} == 0)) || die "these measurements failed, with the errors above: ${FAILED[*]}"
 }
 
-# Divides the first KEYS keys of a keyspace evenly among the groups. It starts in the last group.
-#   divide_keyspace NAME KEYS
-divide_keyspace() {
-    local n key route
-    for ((n = 1; n < GROUPS_OF_DROVER; n++)); do
-        key="$(printf 'bench/%012d' $(($2 * n / GROUPS_OF_DROVER)))"
-        route="$(last_of route <(drover --keyspace "$1" --json route list))"
-        eventually drover --keyspace "$1" route move "$route" --from "$key" --to-group $((n + 1)) --max-pause 10s --wait
-    done
-}
-
 # Prints how long to read before measuring. Rows of gets need a few reads of each key, which fill the nodes' caches.
 warm_seconds() {
     if [[ "$ROWS" == *get* ]]; then echo "${WARM_SECONDS:-$((1 + KEYS / 7000))}"; else echo 1; fi
@@ -47,9 +58,17 @@ record() {
         return
     fi
     say "$1: $(<"$report")"
-    for figure in per_second p50_ms p99_ms p50_us p99_us node_cpu_us lost; do
+    for figure in per_second p50_ms p99_ms p99_us node_cpu_us; do
         ! grep -q "\"$figure\": *[0-9]" "$report" || largest_of "$figure" "$report" >>"$RESULTS/$1.$figure"
     done
+}
+
+# Keeps a quotient as a result of this round.
+#   keep RESULT DIVIDEND [DIVISOR]
+keep() {
+    [[ "$2" =~ ^[0-9][0-9.eE+-]*$ ]] || die "$1 was not measured"
+    ratio "$2" "${3:-1}" >>"$RESULTS/$1"
+    say "$1: $(tail -n 1 "$RESULTS/$1")"
 }
 
 # Like `record`, and also keeps the CPU time of all nodes for each request, as node_cpu_us.
@@ -61,29 +80,6 @@ record_cpu() {
         ratio $((1000 * ($(cpu_ms "${PIDS[@]}") - from))) "$(last_of count "$report")" >>"$RESULTS/$1.node_cpu_us"
 }
 
-# Prints the milliseconds of CPU time that all nodes use in a second, over $SECONDS_EACH seconds.
-cpu_rate() {
-    local from
-    from="$(cpu_ms "${PIDS[@]}")"
-    sleep "$SECONDS_EACH"
-    ratio $(($(cpu_ms "${PIDS[@]}") - from)) "$SECONDS_EACH"
-}
-
-# Keeps that rate without clients as `empty`, and what a generator's idle clients add to it as `added`. The generator
-# prints a line when they are ready, and they then get two seconds to settle.
-#   record_idle SYSTEM-ROW COMMAND...
-record_idle() {
-    local empty busy
-    wait_for_compactions
-    empty="$(cpu_rate)"
-    if busy="$("${@:2}" --seconds $((SECONDS_EACH + 3)) | { read -r && sleep 2 && cpu_rate && cat >&2; })"; then
-        echo "$empty" >>"$RESULTS/$1.empty"
-        awk "BEGIN { print $busy - $empty }" >>"$RESULTS/$1.added"
-    else
-        FAILED+=("$1")
-    fi
-}
-
 is_complete() {
     [[ -s "$RESULTS/$1" && "$(wc -l <"$RESULTS/$1")" == "$ROUNDS" ]]
 }
@@ -93,11 +89,15 @@ median() {
     ! is_complete "$1" || spread <"$RESULTS/$1" | cut -d ' ' -f 1
 }
 
+with_commas() {
+    sed -E ':again; s/(^|[^0-9.])([0-9]+)([0-9]{3})/\1\2,\3/; t again'
+}
+
 # Prints the median and range of a result, or nothing if it was not measured.
 #   cell RESULT DECIMALS
 cell() {
     if is_complete "$1"; then
-        DECIMALS="$2" spread <"$RESULTS/$1"
+        DECIMALS="$2" spread <"$RESULTS/$1" | with_commas
     elif [[ " ${FAILED[*]} " == *" ${1%.*} "* ]]; then
         printf failed
     fi
@@ -110,18 +110,21 @@ ratio_cell() {
     fi
 }
 
-#   print_setup PEER_VERSION
-print_setup() {
-    ((DELAY_MS == 0)) || set -- "$1; $DELAY_MS ms between nodes"
-    printf '%s CPUs, %s; %s. Cells show the median (range) of %s rounds.\n' "$(nproc)" "$(processor)" "$1" "$ROUNDS"
+# Starts a table. `scripts/bench publish` finds its place in the manual by the comment.
+#   begin_table NAME COLUMN...
+begin_table() {
+    printf '<!-- bench: %s -->\n\n|' "$1"
+    printf ' %s |' "${@:2}"
+    printf '\n|---|'
+    printf -- '---:|%.0s' "${@:3}"
+    echo
 }
 
-#   print_header PEER_VERSION
-print_header() {
-    print_setup "$1"
-    echo
-    echo "| Measurement | $PEER | Drover | ÷ $PEER |"
-    echo "|---|---:|---:|---:|"
+# Ends a table with its conditions, the build, the date and the machine.
+#   end_table CONDITIONS
+end_table() {
+    printf '\n%s\nMeasured on %s with %s, on %s CPUs (%s).\n\n<!-- /bench -->\n' "$1" "$(date -u +%F)" "$BUILD" \
+        "$(nproc)" "$(sed -n '/^model name/ { s/^[^:]*: //p; q }' /proc/cpuinfo)"
 }
 
 # Prints a line of a table: two results, and the ratio of the second to the first within each round.
@@ -135,15 +138,17 @@ print_row() {
     ! has_row "$1" || print_pair "$PEER-$1" "drover-$1" "$2" "$3"
 }
 
-#   print_idle ROW LABEL
-print_idle() {
-    local other="$PEER-$1.added" own="drover-$1.added"
-    # A difference may be near zero or negative, so a ratio would mean nothing.
-    ! has_row "$1" || echo "| $2: added CPU time, ms per second | $(cell "$other" 0) | $(cell "$own" 0) | |"
-    print_row "$1.empty" 0 "– the nodes without them"
+# Prints a line of a table with one result.
+#   print_single RESULT DECIMALS LABEL
+print_single() {
+    echo "| $3 | $(cell "$1" "$2") |"
 }
 
 print_rate() {
     print_row "$1.per_second" 0 "$2, per second"
     print_row "$1.p99_ms" 1 "– p99, ms"
+}
+
+etcd_version() {
+    etcd --version | sed -n '1s/ Version://p'
 }

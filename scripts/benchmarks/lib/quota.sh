@@ -33,7 +33,7 @@ set_quota() {
     done
 }
 
-# Replaces the one in common.sh. Drover sizes its threads by the quota, and Go has to be told.
+# Replaces the one in cluster.sh. Drover sizes its threads by the quota, and Go has to be told.
 exec_node() {
     echo "$BASHPID" >"$CGROUP/$1/cgroup.procs"
     GOMAXPROCS=$(((MILLICORES + 999) / 1000)) exec "${@:2}"
