@@ -12,14 +12,9 @@ use clap::{Parser, ValueEnum, value_parser};
 use drover_port_bench::{TIMEOUT, join, key, random_value, report};
 use drover_resp::{Client, Reply};
 
-/// Keys or elements per command, where a workload only prepares data.
+/// Keys per command of fill.
 const BATCH: u64 = 500;
-const COUNTER: &str = "bench/counter";
 const QUEUE: &str = "bench/queue";
-const BACKLOG: &str = "bench/backlog";
-const LOOP: &str = "local sum = 0 for n = 1, 1000000 do sum = sum + n % 7 end return sum";
-/// What an idle Celery worker passes to `BRPOP`: a list for each priority, and a timeout of one second.
-const CELERY_POLL: [&str; 5] = ["celery", "celery\x06\x163", "celery\x06\x166", "celery\x06\x169", "1"];
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Workload {
@@ -29,20 +24,8 @@ enum Workload {
     Set,
     /// GET random keys
     Get,
-    /// INCR one key
-    Incr,
     /// Half of the clients LPUSH to one list, and the others BRPOP; a single client alternates
     Queue,
-    /// Add --keys elements to the backlog, a list
-    Push,
-    /// RPOP --keys elements of the backlog, one at a time
-    Pop,
-    /// Pass --keys elements through the backlog, in batches
-    Age,
-    /// Run a Lua loop of a million steps
-    Lua,
-    /// Poll empty lists, as idle Celery workers do; prints a line once all have connected
-    Idle,
 }
 
 /// Measures one workload through Redis's protocol. It overwrites keys, so use a scratch server.
@@ -55,21 +38,18 @@ struct Options {
     /// The number of connections
     #[arg(long, default_value_t = 50, value_parser = value_parser!(u64).range(1..))]
     clients: u64,
-    /// The number of keys or elements
+    /// The number of keys
     #[arg(long, default_value_t = 100_000, value_parser = value_parser!(u64).range(1..))]
     keys: u64,
     /// The size of a value or an element
     #[arg(long, default_value_t = 256)]
     value_bytes: usize,
-    /// The duration of set, get, incr, queue, lua and idle
+    /// The duration of each workload but fill
     #[arg(long, default_value_t = 5.0)]
     seconds: f64,
     /// Pipeline `WAIT REPLICAS 0` and `WAITAOF 1 REPLICAS 0` with each write
     #[arg(long, value_name = "REPLICAS")]
     wait_aof: Option<u32>,
-    /// Give the keys of fill and set an expiry of one day
-    #[arg(long)]
-    expire: bool,
     /// The commands that set sends together
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u64).range(1..))]
     pipeline: u64,
@@ -80,7 +60,7 @@ struct Worker {
     number: u64,
     client: Client,
     latencies: Vec<Duration>,
-    /// What this client has added to the counter, or to the length of the queue.
+    /// What this client has added to the length of the queue.
     added: i64,
 }
 
@@ -95,7 +75,7 @@ impl Worker {
         let count = lists.len();
         let mut commands: Vec<Vec<Bytes>> =
             lists.into_iter().map(|arguments| [vec![Bytes::from(name)], arguments].concat()).collect();
-        let writes = !matches!(self.options.workload, Workload::Get | Workload::Lua | Workload::Idle);
+        let writes = self.options.workload != Workload::Get;
         if let Some(replicas) = self.options.wait_aof.filter(|_| writes) {
             // WAITAOF alone takes a second unless other clients wait too: a replica reports its sync only when it is
             // asked again.
@@ -107,7 +87,7 @@ impl Worker {
         if let Some(error) = replies.iter().find(|reply| matches!(reply, Reply::Error(_))) {
             bail!("{name}: {error:?}");
         }
-        if replies[0] != Reply::NullArray || self.options.workload != Workload::Queue {
+        if replies[0] != Reply::NullArray {
             self.latencies.extend(std::iter::repeat_n(sent.elapsed(), count));
         }
         Ok(replies.swap_remove(0))
@@ -115,26 +95,13 @@ impl Worker {
 
     /// Runs step number `step` of all clients' steps.
     async fn step(&mut self, step: u64) -> Result<()> {
-        let Options { workload, keys, value_bytes, expire, pipeline, .. } = *self.options;
+        let Options { workload, keys, value_bytes, pipeline, .. } = *self.options;
         let (random_key, value) = (|| key("bench", rand::random_range(0..keys)), || random_value(value_bytes));
         let batch = step * BATCH..keys.min((step + 1) * BATCH);
-        let set =
-            |key: Bytes| if expire { vec![key, value(), "EX".into(), "86400".into()] } else { vec![key, value()] };
         match workload {
-            Workload::Fill if expire => {
-                self.timed_pipeline("SET", batch.map(|n| set(key("bench", n))).collect()).await?;
-            }
             Workload::Fill => drop(self.timed("MSET", batch.flat_map(|n| [key("bench", n), value()]).collect()).await?),
             Workload::Set => {
-                drop(self.timed_pipeline("SET", (0..pipeline).map(|_| set(random_key())).collect()).await?)
-            }
-            Workload::Lua => {
-                let sum = self.timed("EVAL", vec![LOOP.into(), "0".into()]).await?;
-                ensure!(sum == Reply::Integer(2_999_998), "the loop returned {sum:?}");
-            }
-            Workload::Idle => {
-                let job = self.timed("BRPOP", CELERY_POLL.map(Bytes::from).to_vec()).await?;
-                ensure!(job == Reply::NullArray, "a list was not empty");
+                drop(self.timed_pipeline("SET", (0..pipeline).map(|_| vec![random_key(), value()]).collect()).await?)
             }
             Workload::Get => {
                 ensure!(
@@ -142,7 +109,6 @@ impl Worker {
                     "a key is missing; run fill first"
                 );
             }
-            Workload::Incr => self.added += self.timed("INCR", vec![COUNTER.into()]).await.map(|_| 1)?,
             Workload::Queue if step.is_multiple_of(2) => {
                 self.added += self.timed("LPUSH", vec![QUEUE.into(), value()]).await.map(|_| 1)?;
             }
@@ -150,35 +116,13 @@ impl Worker {
                 self.added -=
                     i64::from(self.timed("BRPOP", vec![QUEUE.into(), "0.1".into()]).await? != Reply::NullArray);
             }
-            Workload::Pop => {
-                ensure!(
-                    self.timed("RPOP", vec![BACKLOG.into()]).await? != Reply::Null,
-                    "the list is empty; run push first"
-                );
-            }
-            Workload::Push | Workload::Age => {
-                let count = batch.end - batch.start;
-                self.timed("LPUSH", [BACKLOG.into()].into_iter().chain(batch.map(|_| value())).collect()).await?;
-                if workload == Workload::Age {
-                    let popped = self.timed("RPOP", vec![BACKLOG.into(), count.to_string().into()]).await?;
-                    ensure!(matches!(popped, Reply::Array(all) if all.len() as u64 == count), "elements are missing");
-                }
-            }
         }
         Ok(())
     }
 
     /// Also returns when its last measured command ended, because a consumer then still waits for its timeout.
     async fn run(mut self, deadline: Instant) -> Result<(Self, Instant)> {
-        let steps = match self.options.workload {
-            Workload::Fill | Workload::Push | Workload::Age => Some(self.options.keys.div_ceil(BATCH)),
-            Workload::Pop => Some(self.options.keys),
-            Workload::Set | Workload::Get | Workload::Incr | Workload::Queue | Workload::Lua | Workload::Idle => None,
-        };
-        if self.options.workload == Workload::Idle {
-            // Real workers are not in lockstep, which would let their polls share requests.
-            tokio::time::sleep(Duration::from_micros(1_000_000 * self.number / self.options.clients)).await;
-        }
+        let steps = (self.options.workload == Workload::Fill).then(|| self.options.keys.div_ceil(BATCH));
         let mut ended = Instant::now();
         for step in (self.number..steps.unwrap_or(u64::MAX)).step_by(self.options.clients as usize) {
             let measured = self.latencies.len();
@@ -199,20 +143,16 @@ async fn main() -> Result<()> {
     let duration = Duration::try_from_secs_f64(options.seconds).context("invalid --seconds")?;
     for (number, address) in (0..options.clients).zip(options.endpoints.iter().cycle()) {
         let mut client = Client::connect(address).await.with_context(|| format!("cannot connect to {address}"))?;
-        let reply = client.call(["DEL", COUNTER, QUEUE]).await?;
+        let reply = client.call(["DEL", QUEUE]).await?;
         ensure!(matches!(reply, Reply::Integer(_)), "{address} does not serve: {reply:?}");
         workers.push(Worker { options: Arc::clone(&options), number, client, latencies: Vec::new(), added: 0 });
-    }
-    if options.workload == Workload::Idle {
-        println!("ready");
     }
     let began = Instant::now();
     let results = join(workers.into_iter().map(|worker| worker.run(began + duration)).collect()).await?;
     let (mut workers, ends): (Vec<_>, Vec<_>) = results.into_iter().unzip();
     let added: i64 = workers.iter().map(|worker| worker.added).sum();
-    let total = if options.workload == Workload::Incr { &["INCRBY", COUNTER, "0"][..] } else { &["LLEN", QUEUE] };
-    let found = workers[0].client.call(total).await?;
-    ensure!(found == Reply::Integer(added), "{total:?} returned {found:?}, expected {added}");
+    let length = workers[0].client.call(["LLEN", QUEUE]).await?;
+    ensure!(length == Reply::Integer(added), "the queue's length is {length:?}, expected {added}");
     let elapsed = ends.into_iter().fold(began, Instant::max) - began;
     println!("{}", report(workers.into_iter().flat_map(|worker| worker.latencies).collect(), elapsed)?);
     Ok(())

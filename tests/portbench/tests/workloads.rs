@@ -1,19 +1,16 @@
-//! Runs each workload briefly against a real etcd, Valkey or MinIO, and the relay. The leases also run against a
-//! paused Drover node.
+//! Runs each workload briefly against a real etcd, Valkey or MinIO. The leases also run against a paused Drover node.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use drover_etcdtypes::{Client, pb};
 use drover_minio::{ACCESS_KEY, BUCKET, Minio, SECRET_KEY};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{Port, TIMEOUT};
+use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::etcd::ReferenceEtcd;
 use drover_testkit::valkey::ReferenceValkey;
 use drover_testkit::wait::wait_until;
 use serde_json::Value;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 use tonic::transport::Endpoint;
 
@@ -22,8 +19,7 @@ fn run(program: &str, address: &str, arguments: &str) -> Result<u64, String> {
     let mut command = Command::new(program);
     command.args(["--endpoints", address, "--clients", "2", "--seconds", "0.1"]);
     let output = command.args(arguments.split(' ')).output().expect("the program runs");
-    let report = output.stdout.strip_prefix(b"ready\n").unwrap_or(&output.stdout);
-    let report = serde_json::from_slice::<Value>(report).ok().filter(|_| output.status.success());
+    let report = serde_json::from_slice::<Value>(&output.stdout).ok().filter(|_| output.status.success());
     report.and_then(|report| report["count"].as_u64()).ok_or(String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
@@ -34,13 +30,10 @@ async fn each_redis_workload_counts_what_it_measures_and_rejects_wrong_replies()
     assert!(count("get").unwrap_err().contains("a key is missing"));
     assert!(count("set --wait-aof 0").unwrap_err().contains("appendonly is disabled"));
     assert_eq!(count("fill --keys 1100"), Ok(3));
-    assert_eq!(["fill --expire --keys 600", "idle"].map(count), [Ok(600), Ok(2)]);
-    assert_eq!(count("set --expire --pipeline 16").unwrap() % 16, 0);
-    for workload in ["get", "set", "incr", "queue", "lua"] {
+    assert_eq!(count("set --pipeline 16").unwrap() % 16, 0);
+    for workload in ["get", "set", "queue"] {
         assert!(count(&format!("{workload} --keys 1100")).unwrap() >= 1, "{workload}");
     }
-    assert_eq!(["push --keys 7", "age --keys 1100", "pop --keys 7"].map(count), [Ok(1), Ok(6), Ok(7)]);
-    assert!(count("pop --keys 1").unwrap_err().contains("the list is empty"));
 }
 
 #[tokio::test]
@@ -48,18 +41,14 @@ async fn each_etcd_workload_counts_what_it_measures_and_rejects_wrong_responses(
     let etcd = ReferenceEtcd::start(&["--unsafe-no-fsync"]).await.unwrap();
     let count = |arguments: &str| run(env!("CARGO_BIN_EXE_drover-etcd-bench"), &etcd.address(), arguments);
     assert!(count("get").unwrap_err().contains("a key is missing"));
-    assert_eq!([count("fill --keys 150"), count("fill --filled 150 --keys 1100")], [Ok(2), Ok(10)]);
+    assert_eq!(count("fill --keys 1100"), Ok(11));
     assert_eq!(count("page --keys 1100").unwrap() % 3, 0, "lists run to their end");
-    for workload in ["get", "first-page", "count", "update", "hot-put", "put"] {
+    for workload in ["get", "update", "put"] {
         assert!(count(&format!("{workload} --keys 1100")).unwrap() >= 2, "{workload}");
     }
     assert!(count("page --keys 1100").unwrap_err().contains("expected (500, 1100, true)"), "the puts added keys");
-    assert_eq!(count("fill --directory other --compressible --keys 5"), Ok(1));
-    assert!(count("count --directory other --keys 6").unwrap_err().contains("the count is 5"));
-    assert_eq!(count("watch --keys 3 --watchers 5 --rate 100"), Ok(50));
-    for workload in ["open-watches", "trail", "idle-watches"] {
-        assert!(count(&format!("{workload} --keys 4")).unwrap() >= 1, "{workload}");
-    }
+    assert!(count("transfer --keys 2").unwrap() >= 2, "clients that always conflict keep the total");
+    assert_eq!(count("watch --keys 3 --rate 100"), Ok(10));
     assert_eq!(count("leases --keys 7"), Ok(7));
 }
 
@@ -106,24 +95,4 @@ fn each_s3_workload_counts_what_it_measures_and_rejects_wrong_responses_on_minio
     assert!(count("get --value-bytes 4095").unwrap_err().contains("the wrong content"));
     assert!(count("get --value-bytes 4097").unwrap_err().contains("too short"));
     assert!(count(&format!("list --bucket {BUCKET}")).unwrap_err().contains("the wrong keys"));
-}
-
-#[tokio::test]
-async fn the_relay_delays_a_round_trip_and_passes_all_bytes_before_the_end() {
-    let ports = Port::take_consecutive(2).unwrap();
-    let listener = TcpListener::bind(("127.0.0.1", ports[0].number())).await.unwrap();
-    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_drover-relay"));
-    command.args(["--delay-ms=100", "--offset=1", &ports[0].number().to_string()]);
-    let _relay = command.kill_on_drop(true).spawn().unwrap();
-    let connect = async || TcpStream::connect(("127.0.0.1", ports[1].number())).await;
-    let mut ends = [wait_until("the relay", TIMEOUT, connect).await.unwrap(), listener.accept().await.unwrap().0];
-    let (sent, began) = (Vec::from_iter((0..50_000).flat_map(u32::to_be_bytes)), Instant::now());
-    for (from, to) in [(0, 1), (1, 0)] {
-        ends[from].write_all(&sent).await.unwrap();
-        ends[from].shutdown().await.unwrap();
-        let mut received = Vec::new();
-        ends[to].read_to_end(&mut received).await.unwrap();
-        assert!(received == sent);
-    }
-    assert!(began.elapsed() >= Duration::from_millis(100));
 }

@@ -1,4 +1,4 @@
-//! Shared tooling for tests, the demo and benchmarks: clusters of real processes, and faults to inject into them.
+//! Shared tooling for tests and the demo: clusters of real processes, and faults to inject into them.
 //!
 //! # Model
 //!
@@ -29,7 +29,6 @@ pub mod net;
 pub mod preload;
 mod reference;
 pub mod terminal;
-pub mod traffic;
 pub mod valkey;
 pub mod wait;
 

@@ -6,11 +6,19 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drover_client::Client;
 use hdrhistogram::Histogram;
+use rand::Rng;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::ledger::{Ledger, Outcome, outcome_of};
+
+/// Returns incompressible bytes.
+pub fn random_value(bytes: usize) -> Vec<u8> {
+    let mut value = vec![0; bytes];
+    rand::rng().fill_bytes(&mut value);
+    value
+}
 
 /// A callback that receives the key and outcome of each write.
 pub type OnRow = Arc<dyn Fn(&Bytes, Outcome) + Send + Sync>;

@@ -8,8 +8,9 @@ use drover_etcdtypes::pb::compare::{CompareTarget, TargetUnion};
 use drover_etcdtypes::{Method, pb};
 use serde_json::Value;
 
-use crate::{Load, Workload, list, report};
+use crate::{Load, key, list, report};
 
+const DIRECTORY: &str = "bench";
 const PAGE_ROWS: i64 = 500;
 const FILL_BATCH: u64 = 100;
 
@@ -34,7 +35,7 @@ impl Worker {
     }
 
     fn random_key(&self) -> bytes::Bytes {
-        self.load.key(rand::random_range(0..self.load.options.keys))
+        key(DIRECTORY, rand::random_range(0..self.load.options.keys))
     }
 }
 
@@ -49,12 +50,11 @@ where
 }
 
 pub async fn fill(load: &Arc<Load>) -> Result<Value> {
-    let (filled, keys) = (load.options.filled, load.options.keys);
-    ensure!(filled < keys, "--keys must exceed --filled");
+    let keys = load.options.keys;
     let run = |mut worker: Worker| async move {
-        for batch in worker.load.share(worker.client, (keys - filled).div_ceil(FILL_BATCH)) {
-            let numbers = (filled + batch * FILL_BATCH..keys).take(FILL_BATCH as usize);
-            let success = numbers.map(|number| worker.load.put(worker.load.key(number)).into()).collect();
+        for batch in worker.load.share(worker.client, keys.div_ceil(FILL_BATCH)) {
+            let numbers = (batch * FILL_BATCH..keys).take(FILL_BATCH as usize);
+            let success = numbers.map(|number| worker.load.put(key(DIRECTORY, number)).into()).collect();
             worker.timed(pb::TxnRequest { success, ..Default::default() }).await?;
         }
         Ok(worker)
@@ -70,13 +70,6 @@ pub async fn put(mut worker: Worker) -> Result<Worker> {
     Ok(worker)
 }
 
-pub async fn hot_put(mut worker: Worker) -> Result<Worker> {
-    while worker.has_time() {
-        worker.timed(worker.load.put(worker.load.key(0))).await?;
-    }
-    Ok(worker)
-}
-
 pub async fn get(mut worker: Worker) -> Result<Worker> {
     while worker.has_time() {
         let found = worker.timed(pb::RangeRequest { key: worker.random_key(), ..Default::default() }).await?;
@@ -88,7 +81,7 @@ pub async fn get(mut worker: Worker) -> Result<Worker> {
 /// Each key has one writer, which knows its revision as Kubernetes does from its cache.
 pub async fn update(load: &Arc<Load>) -> Result<Value> {
     let (mut rows, mut more) = (Vec::new(), true);
-    let mut request = pb::RangeRequest { keys_only: true, limit: 10_000, ..list(&load.options.directory) };
+    let mut request = pb::RangeRequest { keys_only: true, limit: 10_000, ..list(DIRECTORY) };
     while more {
         let page = load.node(0).call(request.clone()).await?;
         more = advance(&mut request, &page)?;
@@ -121,7 +114,7 @@ pub async fn pages(mut worker: Worker) -> Result<Worker> {
     while worker.has_time() {
         // A live cluster's lists each start at a new revision, for which no count is cached.
         worker.load.node(worker.client).call(worker.load.put(worker.random_key())).await?;
-        let mut request = pb::RangeRequest { limit: PAGE_ROWS, ..list(&worker.load.options.directory) };
+        let mut request = pb::RangeRequest { limit: PAGE_ROWS, ..list(DIRECTORY) };
         let (mut left, mut more) = (worker.load.options.keys.cast_signed(), true);
         while more {
             let page = worker.timed(request.clone()).await?;
@@ -129,20 +122,8 @@ pub async fn pages(mut worker: Worker) -> Result<Worker> {
             let expected = (left.min(PAGE_ROWS), left, left > PAGE_ROWS);
             ensure!(found == expected, "a page's rows, count and more are {found:?}, expected {expected:?}");
             left -= PAGE_ROWS;
-            more = advance(&mut request, &page)? && worker.load.options.workload == Workload::Page;
+            more = advance(&mut request, &page)?;
         }
-    }
-    Ok(worker)
-}
-
-/// The write keeps a server from reusing its last count, and leaves a Kubernetes object valid.
-pub async fn count(mut worker: Worker) -> Result<Worker> {
-    let keys = worker.load.options.keys;
-    while worker.has_time() {
-        let mut page = worker.timed(pb::RangeRequest { limit: 1, ..list(&worker.load.options.directory) }).await?;
-        ensure!(page.count == keys.cast_signed(), "the count is {}, expected {keys}", page.count);
-        let pb::KeyValue { key, value, .. } = page.kvs.pop().context("the first key is missing")?;
-        worker.load.node(rand::random()).call(pb::PutRequest { key, value, ..Default::default() }).await?;
     }
     Ok(worker)
 }

@@ -4,6 +4,7 @@
 
 mod kv;
 mod leases;
+mod transfer;
 mod watch;
 
 use std::sync::Arc;
@@ -18,30 +19,20 @@ use tonic::transport::Endpoint;
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Workload {
-    /// Write the keys that get, update, page, first-page and count need
+    /// Write the keys that get, update and page need
     Fill,
     /// Put new keys between those
     Put,
-    /// Put one key from all clients
-    HotPut,
     /// Compare a key's revision and put it, as Kubernetes does
     Update,
     /// Read random keys, linearizably
     Get,
     /// List all keys in pages of 500 at one revision, as Kubernetes does
     Page,
-    /// Read the first 500 keys and the count of all, each time after a write
-    FirstPage,
-    /// Read the first key and the count of all, and write that key back
-    Count,
+    /// Transfer amounts between --keys accounts, as `drover bench --mix bank` does
+    Transfer,
     /// Put keys at a fixed rate, and time their events
     Watch,
-    /// Time how long a new stream takes to create the first client's watchers
-    OpenWatches,
-    /// Put a key on the last node, and time how long after the response its event reaches the first
-    Trail,
-    /// Keep watchers open without writes; prints a line once all are created
-    IdleWatches,
     /// Keep one ten-second lease per key alive, and count the lost keys
     Leases,
 }
@@ -59,24 +50,12 @@ struct Options {
     /// The number of keys
     #[arg(long, default_value_t = 100_000, value_parser = value_parser!(u64).range(1..))]
     keys: u64,
-    /// The number of keys that an earlier fill has written
-    #[arg(long, default_value_t = 0)]
-    filled: u64,
     /// The size of a value
     #[arg(long, default_value_t = 4_000)]
     value_bytes: usize,
-    /// Write values that compress threefold, instead of not at all
-    #[arg(long)]
-    compressible: bool,
-    /// The prefix of the keys that fill writes, without its last slash
-    #[arg(long, default_value = "bench")]
-    directory: String,
     /// The duration of the measurement
     #[arg(long, default_value_t = 5.0)]
     seconds: f64,
-    /// Watchers per key
-    #[arg(long, default_value_t = 1)]
-    watchers: u64,
     /// Puts per second while watching
     #[arg(long, default_value_t = 500, value_parser = value_parser!(u32).range(1..))]
     rate: u32,
@@ -98,17 +77,8 @@ impl Load {
         (client..count).step_by(self.options.clients as usize)
     }
 
-    fn key(&self, number: u64) -> Bytes {
-        key(&self.options.directory, number)
-    }
-
     fn put(&self, key: Bytes) -> pb::PutRequest {
-        let bytes = self.options.value_bytes;
-        let value = match self.options.compressible {
-            true => Bytes::from(random_value(bytes.div_ceil(3)).repeat(3)).slice(..bytes),
-            false => random_value(bytes),
-        };
-        pb::PutRequest { key, value, ..Default::default() }
+        pb::PutRequest { key, value: random_value(self.options.value_bytes), ..Default::default() }
     }
 
     /// Runs a task for each client.
@@ -142,15 +112,11 @@ async fn main() -> Result<()> {
     let report = match load.options.workload {
         Workload::Fill => kv::fill(&load).await,
         Workload::Put => kv::measure(&load, kv::put).await,
-        Workload::HotPut => kv::measure(&load, kv::hot_put).await,
         Workload::Update => kv::update(&load).await,
         Workload::Get => kv::measure(&load, kv::get).await,
-        Workload::Page | Workload::FirstPage => kv::measure(&load, kv::pages).await,
-        Workload::Count => kv::measure(&load, kv::count).await,
+        Workload::Page => kv::measure(&load, kv::pages).await,
+        Workload::Transfer => transfer::measure(&load).await,
         Workload::Watch => watch::measure(&load).await,
-        Workload::OpenWatches => watch::measure_opening(&load).await,
-        Workload::Trail => watch::measure_trail(&load).await,
-        Workload::IdleWatches => watch::stay_idle(&load).await,
         Workload::Leases => leases::measure(&load).await,
     };
     println!("{}", report?);

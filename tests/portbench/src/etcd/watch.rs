@@ -1,4 +1,4 @@
-//! The workloads of watches.
+//! The time from a put to its event, with one watcher for each key.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,20 +6,19 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use drover_etcdtypes::pb::{self, watch_request::RequestUnion};
 use futures::{StreamExt, stream};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Streaming;
 
 use crate::{Load, TIMEOUT, join, key, report};
 
 const DIRECTORY: &str = "watched";
 
-/// Measures the time from a put to its events. Puts follow a schedule, and latencies count from it, so that a stall
-/// delays every put that is due meanwhile.
+/// Puts follow a schedule, and latencies count from it, so that a stall delays every put that is due meanwhile.
 pub async fn measure(load: &Arc<Load>) -> Result<Value> {
     let options = &load.options;
-    ensure!(options.clients <= options.keys * options.watchers, "each stream needs a watcher; lower --clients");
+    ensure!(options.clients <= options.keys, "each stream needs a watcher; lower --clients");
     let puts = (options.seconds * f64::from(options.rate)).round() as u32;
     let streams = load.each_client(|load, client| open(load, client, puts.into())).await?;
     let (began, interval) = (Instant::now(), Duration::from_secs(1) / options.rate);
@@ -37,52 +36,10 @@ pub async fn measure(load: &Arc<Load>) -> Result<Value> {
     report(join(readers).await?.concat(), began.elapsed())
 }
 
-pub async fn measure_opening(load: &Arc<Load>) -> Result<Value> {
-    let (began, mut latencies) = (Instant::now(), Vec::new());
-    while began.elapsed() < load.duration {
-        let sent = Instant::now();
-        open(Arc::clone(load), 0, 0).await?;
-        latencies.push(sent.elapsed());
-        pause().await;
-    }
-    report(latencies, began.elapsed())
-}
-
-/// An event that arrives before its put's response counts as zero.
-pub async fn measure_trail(load: &Arc<Load>) -> Result<Value> {
-    let (mut responses, _) = open(Arc::clone(load), 0, 0).await?;
-    let writer = load.nodes.last().context("there is no endpoint")?;
-    let (began, mut latencies) = (Instant::now(), Vec::new());
-    while began.elapsed() < load.duration {
-        pause().await;
-        writer.call(load.put(key(DIRECTORY, 0))).await?;
-        let answered = Instant::now();
-        ensure!(next(&mut responses).await?.events.len() == 1, "a put must have one event");
-        latencies.push(answered.elapsed());
-    }
-    report(latencies, began.elapsed())
-}
-
-pub async fn stay_idle(load: &Arc<Load>) -> Result<Value> {
-    let streams = load.each_client(|load, client| open(load, client, 0)).await?;
-    println!("ready");
-    sleep(load.duration).await;
-    for (mut responses, _) in streams {
-        let response = timeout(Duration::ZERO, responses.message()).await;
-        ensure!(response.is_err(), "an idle watch responded: {response:?}");
-    }
-    Ok(json!({"count": load.options.keys * load.options.watchers}))
-}
-
-/// Waits for a random time, so that requests do not fall into step with a node's timers.
-async fn pause() {
-    sleep(Duration::from_millis(rand::random_range(50..250))).await;
-}
-
 /// Creates a client's watchers on one stream. Also returns the number of events that they must get.
 async fn open(load: Arc<Load>, client: u64, puts: u64) -> Result<(Streaming<pb::WatchResponse>, u64)> {
     let keys = load.options.keys;
-    let watched: Vec<_> = load.share(client, keys * load.options.watchers).map(|watcher| watcher % keys).collect();
+    let watched: Vec<_> = load.share(client, keys).collect();
     let create = |number| {
         let request = pb::WatchCreateRequest { key: key(DIRECTORY, number), ..Default::default() };
         pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) }

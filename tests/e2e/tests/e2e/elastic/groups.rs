@@ -6,7 +6,7 @@ use drover_client::{GroupId, JobId, NodeId};
 use drover_guards::Place;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::traffic::value;
+use drover_testkit::load::random_value;
 use drover_testkit::wait::wait_until;
 
 use super::{ACTOR, QUICK, converged, nodes_of, set_policy};
@@ -110,7 +110,7 @@ async fn the_lost_target_of_a_move_can_be_removed_with_its_node() {
     set_policy(&client, &[("mode", "off"), ("dead_after", "2s"), QUICK[0]]).await;
     let lost = cluster.add_node(None).await.unwrap();
     for n in 0..40 {
-        client.put(format!("k{n}"), value(64 << 10)).await.unwrap();
+        client.put(format!("k{n}"), random_value(64 << 10)).await.unwrap();
     }
     let run = async |line: &str| {
         let result = tokio::time::timeout(TIMEOUT, cli.run(line)).await.expect(line);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use drover_client::{Client, GroupInfo, NodeId, Role};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::traffic::value;
+use drover_testkit::load::random_value;
 use drover_testkit::wait::wait_until;
 
 use super::{QUICK, converged, nodes_of, planner_actions, set_policy};
@@ -109,7 +109,7 @@ async fn a_large_group_splits_and_merges_again_once_it_is_small() {
     let cluster = Cluster::builder().set("statistics.window_ms", 300).start_alone(None).await.unwrap();
     let client = cluster.client().await.unwrap();
     for n in 0..600 {
-        client.put(format!("k{:03}", n * 77 % 600), value(10_000)).await.unwrap();
+        client.put(format!("k{:03}", n * 77 % 600), random_value(10_000)).await.unwrap();
     }
     let rows = cluster.all_rows(NodeId(1)).await.unwrap();
     set_policy(&client, QUICK).await;

@@ -68,7 +68,7 @@ async fn one_node_shows_the_load_of_another_and_controls_a_job() {
     let (http, client) = (Http::plain(&cluster, 1), cluster.client_of(NodeId(2)).await.unwrap().with_deadline(TIMEOUT));
     all_can_move(&client).await;
     for key in 0..32 {
-        client.put(format!("a{key}"), drover_testkit::traffic::value(512 << 10)).await.unwrap();
+        client.put(format!("a{key}"), drover_testkit::load::random_value(512 << 10)).await.unwrap();
     }
     http.wait("GET /v1/hot-ranges", |hot| hot["ranges"][0]["bytes"].as_u64() > Some(0)).await;
     let has_writes = |point: &Value| point["nodes"] == 3 && point["writes"]["p99_ms"].as_f64() > Some(0.0);
