@@ -8,6 +8,7 @@ use drover_wire::proto::v1;
 use tokio::sync::watch;
 
 use crate::Client;
+use crate::request::millis;
 
 /// Bounds on the timeout of a renewal, so that one hung node cannot use up the lease.
 const MIN_RENEW_TIMEOUT: Duration = Duration::from_secs(1);
@@ -200,10 +201,6 @@ impl Client {
 
 fn decode(v1::Hold { name, at, expires_at, actor, keyspaces }: v1::Hold) -> Hold {
     Hold { name, at: Timestamp::from_raw(at), expires_at: Timestamp::from_raw(expires_at), actor, keyspaces }
-}
-
-pub(crate) fn millis(lease: Duration) -> u64 {
-    u64::try_from(lease.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

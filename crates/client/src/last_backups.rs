@@ -7,7 +7,7 @@ use drover_kv::Error;
 use drover_wire::proto::v1;
 
 use crate::Client;
-use crate::holds::millis;
+use crate::request::millis;
 
 /// The newest complete backup in a repository.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -35,7 +35,7 @@ use tonic::{Request, Status};
 
 use crate::connection::{Connection, Epoch};
 use crate::credentials::Credentials;
-use crate::request::payload_bytes;
+use crate::request::{millis, payload_bytes};
 use crate::session::{NoResponse, Session};
 use crate::token::Bearer;
 use crate::watch::Multiplexer;
@@ -305,7 +305,7 @@ impl Node {
         };
         let reply = session.1.call(call, connected_by, deadline).await;
         match &reply {
-            Ok(_) => self.last_response_ms.store(whole_ms(self.started.elapsed()), Ordering::Relaxed),
+            Ok(_) => self.last_response_ms.store(millis(self.started.elapsed()), Ordering::Relaxed),
             // The node may be a leader that only this client cannot reach, so hints would keep pointing to it.
             Err(NoResponse::Unconnected) if began.elapsed() >= SLOW_CONNECT => self.back_off_if_silent(began),
             Err(NoResponse::Unconnected | NoResponse::NotSent(_) | NoResponse::Lost(_)) => self.back_off(),
@@ -373,7 +373,7 @@ impl Node {
 
     /// Avoids the node for longer if it has not responded after `since`.
     pub(crate) fn back_off_if_silent(&self, since: Instant) {
-        let since = whole_ms(since.saturating_duration_since(self.started));
+        let since = millis(since.saturating_duration_since(self.started));
         if self.last_response_ms.load(Ordering::Relaxed) <= since {
             self.avoid_for(UNRESPONSIVE_BACKOFF);
         }
@@ -387,22 +387,18 @@ impl Node {
 
     fn avoid_for(&self, span: Duration) {
         let until = self.started.elapsed() + span;
-        self.backoff_until_ms.fetch_max(whole_ms(until), Ordering::Relaxed);
+        self.backoff_until_ms.fetch_max(millis(until), Ordering::Relaxed);
     }
 
     pub(crate) fn is_in_backoff(&self) -> bool {
         let until = self.backoff_until_ms.load(Ordering::Relaxed);
-        until != 0 && whole_ms(self.started.elapsed()) < until
+        until != 0 && millis(self.started.elapsed()) < until
     }
 }
 
 fn is_loopback(host: &str) -> bool {
     let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
     host.eq_ignore_ascii_case("localhost") || ip.is_ok_and(|ip| ip.to_canonical().is_loopback())
-}
-
-fn whole_ms(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 impl fmt::Debug for Node {

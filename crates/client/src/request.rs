@@ -1,5 +1,7 @@
 //! Encodes domain requests as session messages.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_kv::{Error, Expectation, Idempotency, Mutation, Reason, Update, WriteKind};
@@ -18,6 +20,11 @@ pub(crate) fn read_options(read_ts: Option<Timestamp>) -> Result<Option<v1::Opti
         return Err(Error::definite(Reason::SnapshotTooOld, message));
     }
     Ok(Some(v1::Options { read_ts: read_ts.map_or(0, Timestamp::raw), ..v1::Options::default() }))
+}
+
+/// A duration in whole milliseconds, saturated.
+pub(crate) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Encodes a TTL. Zero on the wire means no expiry, so a TTL of zero becomes the shortest one, 1 ms.

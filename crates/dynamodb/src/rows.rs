@@ -140,10 +140,7 @@ mod tests {
 
     #[test]
     fn the_keys_are_stable() {
-        let hex = |row: Bytes| {
-            let rest = row.strip_prefix(b"tab\0\x01\0\0\0\0\0\0\0\x07").unwrap();
-            rest.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
-        };
+        let hex = |row: Bytes| drover_keys::format_hex(row.strip_prefix(b"tab\0\x01\0\0\0\0\0\0\0\x07").unwrap());
         assert_eq!(
             rows(&example()).map(hex),
             [

@@ -8,8 +8,8 @@ use drover_guards::{self as guards, Guard};
 
 use crate::text::escape;
 
-/// The exclusive upper bound of an [`Interval`].
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+/// The exclusive upper bound of an [`Interval`]. `Unbounded` sorts above every key.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum End {
     /// Everything strictly below this key.
     Key(Bytes),
@@ -31,23 +31,6 @@ impl End {
         match self {
             End::Key(key) => Some(key),
             End::Unbounded => None,
-        }
-    }
-}
-
-impl PartialOrd for End {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for End {
-    fn cmp(&self, other: &Self) -> Ordering {
-        match (self, other) {
-            (End::Key(a), End::Key(b)) => a.cmp(b),
-            (End::Key(_), End::Unbounded) => Ordering::Less,
-            (End::Unbounded, End::Key(_)) => Ordering::Greater,
-            (End::Unbounded, End::Unbounded) => Ordering::Equal,
         }
     }
 }

@@ -1,19 +1,15 @@
 //! Digests, and the ids that derive from them.
 
 use drover_adapter::node::Txn;
+use drover_keys::format_hex;
 use md5::{Digest, Md5};
 
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    let digit = |nibble: u8| char::from(b"0123456789abcdef"[usize::from(nibble)]);
-    bytes.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]).collect()
-}
-
 pub(crate) fn md5(bytes: &[u8]) -> String {
-    hex(&Md5::digest(bytes))
+    format_hex(&Md5::digest(bytes))
 }
 
 pub(crate) fn sha256(bytes: &[u8]) -> String {
-    hex(ring::digest::digest(&ring::digest::SHA256, bytes).as_ref())
+    format_hex(ring::digest::digest(&ring::digest::SHA256, bytes).as_ref())
 }
 
 /// At most 16 random bytes.
@@ -25,5 +21,5 @@ pub(crate) fn random<const N: usize>(txn: &mut Txn) -> [u8; N] {
 /// Shows random bytes as a version 4 UUID.
 pub(crate) fn uuid(mut id: [u8; 16]) -> String {
     (id[6], id[8]) = (id[6] & 0x0f | 0x40, id[8] & 0x3f | 0x80);
-    [&id[..4], &id[4..6], &id[6..8], &id[8..10], &id[10..]].map(hex).join("-")
+    [&id[..4], &id[4..6], &id[6..8], &id[8..10], &id[10..]].map(format_hex).join("-")
 }

@@ -7,7 +7,7 @@ use drover_kv::Error;
 use drover_wire::proto::v1;
 
 use crate::drive::malformed;
-use crate::holds::millis;
+use crate::request::millis;
 use crate::{Class, Client};
 
 /// An access key that was just issued. The cluster does not show its secret again, and `Debug` leaves it out.

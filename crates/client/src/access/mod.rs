@@ -19,8 +19,8 @@ use prost::Message;
 pub use types::{Grant, Identity, ImportedAccess, NewToken, RoleInfo};
 
 use crate::drive::malformed;
-use crate::holds::millis;
 use crate::membership::request_id;
+use crate::request::millis;
 use crate::{Class, Client, KeyspaceState};
 
 /// The most tokens that a node imports in one call.

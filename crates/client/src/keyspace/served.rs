@@ -5,6 +5,7 @@ use std::time::Duration;
 use drover_kv::Error;
 use drover_wire::proto::v1;
 
+use crate::request::millis;
 use crate::{Client, Keyspace};
 
 /// Options for [`Client::create_served_keyspace`].
@@ -141,8 +142,4 @@ impl Client {
         });
         call.await
     }
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

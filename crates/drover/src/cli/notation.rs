@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use drover_hlc::{PhysicalMs, Timestamp};
+pub use drover_keys::format_hex;
 use drover_keys::{End, Interval, escape, unescape};
 pub use drover_records::parse_hex;
 use serde_json::{Map, Value};
@@ -56,15 +57,6 @@ impl Notation {
             _ => object.insert(format!("{name}_hex"), format_hex(raw).into()),
         };
     }
-}
-
-/// Pairs of hexadecimal digits.
-pub fn format_hex(raw: &[u8]) -> String {
-    use std::fmt::Write;
-    raw.iter().fold(String::with_capacity(raw.len() * 2), |mut out, byte| {
-        write!(out, "{byte:02x}").expect("writing to a string cannot fail");
-        out
-    })
 }
 
 /// The key range of a command.

@@ -46,8 +46,7 @@ impl Order<'_> {
         if !as_text {
             return [(POSITION.into(), Value::L(vec![Value::B(bytes.to_vec())]))].into();
         }
-        let digits = bytes.iter().map(|byte| format!("{byte:02x}"));
-        let position = Value::S(Vec::from_iter(digits).concat());
+        let position = Value::S(drover_keys::format_hex(bytes));
         [(POSITION.into(), if self.is_key(POSITION) { Value::L(vec![position]) } else { position })].into()
     }
 
