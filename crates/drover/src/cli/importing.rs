@@ -13,7 +13,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use rustls::{ClientConfig, RootCertStore};
 
 use super::exit::UsageError;
-use super::interrupt::Signals;
+use super::interrupt::until_signal;
 use super::output::Output;
 use super::{Global, notice};
 
@@ -36,10 +36,7 @@ pub async fn retry<T, E>(is_temporary: fn(&E) -> bool, mut request: impl AsyncFn
 
 /// Runs `work`, and turns Ctrl-C or SIGTERM into an error with an unknown outcome.
 pub async fn interruptible<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
-    let (in_flight, mut signals) = Signals::listen()?;
-    in_flight.set();
-    let done = signals.run_cancellable(work).await;
-    in_flight.clear();
+    let done = until_signal(work).await?;
     done.unwrap_or_else(|| Err(Error::unknown(Reason::TimeoutIndefinite, "interrupted").into()))
 }
 

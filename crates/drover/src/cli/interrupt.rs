@@ -90,9 +90,17 @@ pub async fn change<T>(settle: Settle, request: impl Future<Output = Result<T, E
 pub async fn unless_interrupted<T>(
     request: impl Future<Output = Result<T, Error>>,
 ) -> std::io::Result<Result<T, Error>> {
+    Ok(until_signal(request).await?.unwrap_or_else(|| Err(interrupted_error())))
+}
+
+/// Runs `work` as a change in flight. Returns `None` if a signal has cancelled it.
+///
+/// # Errors
+/// If a signal handler cannot be installed. `work` has not begun.
+pub async fn until_signal<T>(work: impl Future<Output = T>) -> std::io::Result<Option<T>> {
     let (in_flight, mut signals) = Signals::listen()?;
     in_flight.set();
-    let done = signals.run_cancellable(request).await.unwrap_or_else(|| Err(interrupted_error()));
+    let done = signals.run_cancellable(Box::pin(work)).await;
     in_flight.clear();
     Ok(done)
 }

@@ -10,7 +10,7 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use super::args::{RepositoryArgs, SpeedArgs};
 use super::classify;
 use crate::cli::Global;
-use crate::cli::interrupt::Signals;
+use crate::cli::interrupt::until_signal;
 
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -50,10 +50,7 @@ pub async fn run<T>(
     work: impl Future<Output = drover_backup::Result<T>>,
     advice: impl FnOnce(&Id) -> String,
 ) -> anyhow::Result<T> {
-    let (in_flight, mut signals) = Signals::listen()?;
-    in_flight.set();
-    let done = signals.run_cancellable(with_bar(progress, unit, work)).await;
-    in_flight.clear();
+    let done = until_signal(with_bar(progress, unit, work)).await?;
     let error = match done {
         Some(Ok(done)) => return Ok(done),
         Some(Err(error)) => classify(error),

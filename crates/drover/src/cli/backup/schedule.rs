@@ -9,7 +9,7 @@ use super::args::ScheduleArgs;
 use super::job::{Unit, with_bar};
 use super::{classify, close, report, status};
 use crate::cli::exit::UsageError;
-use crate::cli::interrupt::Signals;
+use crate::cli::interrupt::until_signal;
 use crate::cli::output::Output;
 use crate::cli::{Global, format_error, notice};
 
@@ -34,11 +34,7 @@ pub async fn run(global: &Global, args: ScheduleArgs, output: &mut Output) -> an
     let recipients = args.recipients.load()?;
     let (repository, cluster) = args.repository.connect(global, Access::Create).await?;
     let scheduler = Scheduler { global, args, schedule, recipients, repository, cluster };
-    let (in_flight, mut signals) = Signals::listen()?;
-    in_flight.set();
-    let ended = signals.run_cancellable(scheduler.repeat(output)).await;
-    in_flight.clear();
-    ended.transpose()?;
+    until_signal(scheduler.repeat(output)).await?.transpose()?;
     notice("stopped; the same command continues the schedule, and resumes an unfinished backup");
     close(scheduler.repository).await;
     Ok(())

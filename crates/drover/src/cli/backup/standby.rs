@@ -12,7 +12,7 @@ use super::job::{Unit, with_bar};
 use super::keys::IdentityArgs;
 use super::{classify, moment};
 use crate::cli::exit::{Exit, UsageError};
-use crate::cli::interrupt::Signals;
+use crate::cli::interrupt::until_signal;
 use crate::cli::output::Output;
 use crate::cli::{Global, format_error, notice};
 
@@ -72,7 +72,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         Command::Follow { repository, options } => {
             let (runner, mut follower) = options.open(global, &repository).await?;
             follower.start().await.map_err(classify)?;
-            let followed = until_signal(follow(global, &runner, &mut follower, output)).await?;
+            let followed = until_signal(follow(global, &runner, &mut follower, output)).await?.transpose()?;
             notice(match followed {
                 Some(()) => "the cluster was promoted, so there is nothing left to follow",
                 None => "stopped; the cluster stays a standby, and the same command continues",
@@ -86,7 +86,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         }
         Command::Promote { location, instance_credentials, options, .. } => {
             let repository = location.map(|location| RepositoryArgs { location, instance_credentials });
-            let Some(promoted) = until_signal(promote(global, repository, &options)).await? else {
+            let Some(promoted) = until_signal(promote(global, repository, &options)).await?.transpose()? else {
                 let message = "interrupted; repeat the command to complete the promotion";
                 return Err(drover_client::Error::unknown(Reason::TimeoutIndefinite, message).into());
             };
@@ -112,15 +112,6 @@ impl Options {
         let connection = cluster.connection().expect("a real cluster has a connection").clone();
         Ok((runner.clone(), Follower::new(runner, connection, self.source.clone())))
     }
-}
-
-/// Returns `None` if a signal has ended `work`.
-async fn until_signal<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<Option<T>> {
-    let (in_flight, mut signals) = Signals::listen()?;
-    in_flight.set();
-    let ended = signals.run_cancellable(Box::pin(work)).await;
-    in_flight.clear();
-    ended.transpose()
 }
 
 /// Returns once the cluster is promoted. It outlasts every failure, because the alert on the lag reports them.

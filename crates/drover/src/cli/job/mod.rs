@@ -8,12 +8,14 @@ mod watch;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use clap::{Subcommand, ValueEnum};
+use clap::Subcommand;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use drover_client::{
     Client, GroupId, JobAction, JobFilter, JobId, JobPhase, MovePlan, NodeRoom, SplitJob, SplitJobPause,
     SplitJobProgress, SplitJobStatus, has_ended,
 };
 use drover_report::json::{Progress, Refusal, extend};
+use drover_wire::{decode_phase, encode_phase};
 use serde_json::{Map, Value, json};
 pub use watch::watch;
 
@@ -74,8 +76,8 @@ pub struct ListArgs {
     #[arg(long)]
     ended: bool,
     /// Only jobs in one of these phases
-    #[arg(long, value_delimiter = ',', value_name = "PHASE,...")]
-    phase: Vec<Phase>,
+    #[arg(long, value_delimiter = ',', value_name = "PHASE,...", value_parser = phase_parser())]
+    phase: Vec<JobPhase>,
     /// Only jobs that move a range from this group
     #[arg(long, value_name = "GROUP")]
     source: Option<GroupId>,
@@ -87,52 +89,17 @@ pub struct ListArgs {
     limit: Option<usize>,
 }
 
-/// A job phase as a command-line value.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Phase {
-    Planned,
-    Backfill,
-    Fence,
-    DeltaCopy,
-    Cutover,
-    Cleanup,
-    Done,
-    Abandoning,
-    Abandoned,
-    Failed,
-}
-
-impl From<Phase> for JobPhase {
-    fn from(phase: Phase) -> Self {
-        match phase {
-            Phase::Planned => JobPhase::Planned,
-            Phase::Backfill => JobPhase::Backfill,
-            Phase::Fence => JobPhase::Fence,
-            Phase::DeltaCopy => JobPhase::DeltaCopy,
-            Phase::Cutover => JobPhase::Cutover,
-            Phase::Cleanup => JobPhase::Cleanup,
-            Phase::Done => JobPhase::Done,
-            Phase::Abandoning => JobPhase::Abandoning,
-            Phase::Abandoned => JobPhase::Abandoned,
-            Phase::Failed => JobPhase::Failed,
-        }
-    }
+/// Accepts the names that [`phase_name`] prints.
+fn phase_parser() -> impl TypedValueParser<Value = JobPhase> {
+    let phases = drover_catalog::job::JobPhase::ALL;
+    PossibleValuesParser::new(phases.map(|phase| phase.name())).map(move |name| {
+        let phase = phases.into_iter().find(|phase| phase.name() == name);
+        encode_phase(phase.expect("the parser accepts only these names"))
+    })
 }
 
 fn phase_name(phase: JobPhase) -> &'static str {
-    match phase {
-        JobPhase::Unspecified => "?",
-        JobPhase::Planned => "planned",
-        JobPhase::Backfill => "backfill",
-        JobPhase::Fence => "fence",
-        JobPhase::DeltaCopy => "delta-copy",
-        JobPhase::Cutover => "cutover",
-        JobPhase::Cleanup => "cleanup",
-        JobPhase::Done => "done",
-        JobPhase::Abandoning => "abandoning",
-        JobPhase::Abandoned => "abandoned",
-        JobPhase::Failed => "failed",
-    }
+    decode_phase(phase.into()).map_or("?", |phase| phase.name())
 }
 
 pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
@@ -142,7 +109,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         Command::List(args) => {
             let filter = JobFilter {
                 ended: (args.live || args.ended).then_some(args.ended),
-                phases: args.phase.into_iter().map(JobPhase::from).collect(),
+                phases: args.phase,
                 source: args.source,
                 target: args.target,
                 limit: args.limit,
@@ -659,14 +626,6 @@ mod tests {
             assert_eq!(text.lines().nth(1), Some(&*format!("about 1.0 GiB, 5 keys{expect}")));
             let json: Value = serde_json::from_str(&printed(|output| JSON.plan(output, &plan))).unwrap();
             assert_eq!((&json["likely_copy_ms"], &json["copy_ms"]), (&likely_copy_ms.into(), &copy_ms.into()));
-        }
-    }
-
-    #[test]
-    fn phase_names_match_in_flags_and_output() {
-        for phase in Phase::value_variants() {
-            let written = phase.to_possible_value().unwrap();
-            assert_eq!(written.get_name(), phase_name(JobPhase::from(*phase)));
         }
     }
 }

@@ -18,7 +18,7 @@ use serde_json::{Map, Value};
 
 use super::backup::{classify, moment, parse_lease};
 use super::exit::{Exit, UsageError};
-use super::interrupt::{Signals, interrupted_error};
+use super::interrupt::{interrupted_error, until_signal};
 use super::key_names::KeyNames;
 use super::notation::{RangeArgs, YEAR_2001_MS, parse_period, parse_time};
 use super::output::Output;
@@ -309,11 +309,8 @@ impl Job<'_> {
             // A killed process prints no error.
             notice(&format!("writing; if this is interrupted, continue with:\n  {again}"));
         }
-        let (progress, (in_flight, mut signals)) = (Progress::default(), Signals::listen()?);
-        in_flight.set();
-        let done =
-            signals.run_cancellable(with_spinner(&progress, "done", self.revert.run(self.began, &progress))).await;
-        in_flight.clear();
+        let progress = Progress::default();
+        let done = until_signal(with_spinner(&progress, "done", self.revert.run(self.began, &progress))).await?;
         let tally = done.unwrap_or_else(|| Err(interrupted_error().into())).map_err(|error| {
             let advice = format!("the revert is unfinished, and some keys may be written; continue it with `{again}`");
             explain(self.to, error).context(advice)

@@ -13,7 +13,7 @@ use super::plan::Plan;
 use super::{Args, NO_HOLD, PREVIEW_LEASE, ask, hold_name, release_hold, summary};
 use crate::cli::backup::moment;
 use crate::cli::exit::{Exit, UsageError};
-use crate::cli::interrupt::{Signals, interrupted_error};
+use crate::cli::interrupt::{interrupted_error, until_signal};
 use crate::cli::output::Output;
 use crate::cli::{Global, notice};
 
@@ -155,10 +155,7 @@ impl Job<'_> {
         if !global.json {
             notice(&format!("writing; if this is interrupted, continue with:\n  {again}"));
         }
-        let (in_flight, mut signals) = Signals::listen()?;
-        in_flight.set();
-        let done = signals.run_cancellable(self.pass(false, args.list, output)).await;
-        in_flight.clear();
+        let done = until_signal(self.pass(false, args.list, output)).await?;
         let pass = done.unwrap_or_else(|| Err(interrupted_error().into())).map_err(|error| {
             error.context(format!(
                 "the revert is unfinished, and some objects may be written; continue it with `{again}`"
