@@ -109,18 +109,8 @@ impl EntryCache {
 
 #[cfg(test)]
 mod tests {
-    use drover_rafttypes::{LogId, Payload, decode_log_id};
-    use drover_wire::proto::storage::v1 as pb;
-
     use super::*;
-
-    fn log_id(index: u64) -> LogId {
-        decode_log_id(&pb::LogId { term: 1, index })
-    }
-
-    fn blank(index: u64) -> Entry {
-        Entry { log_id: log_id(index), payload: Payload::Blank }
-    }
+    use crate::writer_tests::blank;
 
     fn held(cache: &EntryCache) -> Vec<u64> {
         cache.entries.iter().map(|c| c.entry.log_id.index).collect()

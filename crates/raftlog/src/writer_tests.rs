@@ -124,7 +124,7 @@ fn log_id(index: u64) -> LogId {
     decode_log_id(&pb::LogId { term: 1, index })
 }
 
-fn blank(index: u64) -> Entry {
+pub(crate) fn blank(index: u64) -> Entry {
     Entry { log_id: log_id(index), payload: Payload::Blank }
 }
 

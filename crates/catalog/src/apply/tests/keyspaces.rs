@@ -214,9 +214,7 @@ fn a_drop_frees_the_name_and_the_prefix_but_not_the_id() {
 
 #[test]
 fn nothing_is_logged_below_the_cluster_version() {
-    let mut world = World::new();
-    (1..=3).for_each(|n| drop(world.run(register(n, Version::new(0, 2))).unwrap()));
-    world.stabilize();
+    let mut world = World::at_version(Version::new(0, 2));
     world.run(Kind::Freeze).unwrap();
     (1..=3).for_each(|n| drop(world.run(register(n, V1)).unwrap()));
     world.stabilize();
@@ -229,9 +227,7 @@ fn nothing_is_logged_below_the_cluster_version() {
 
 #[test]
 fn the_timestamp_step_needs_its_cluster_version_and_never_changes() {
-    let mut world = World::new();
-    (1..=3).for_each(|n| drop(world.run(register(n, Version::new(0, 3))).unwrap()));
-    world.stabilize();
+    let world = World::at_version(Version::new(0, 3));
     let refusal = world.catalog.check_loggable(&Kind::Keyspace(Command::SetTimestampStep(Step::MAX)));
     assert!(matches!(refusal, Err(CatalogRefusal::ClusterVersionTooLow { .. })));
 

@@ -61,6 +61,14 @@ impl World {
         world
     }
 
+    /// As [`World::new`], with nodes 1 to 3 registered and stabilized at `version`.
+    fn at_version(version: Version) -> Self {
+        let mut world = Self::new();
+        (1..=3).for_each(|n| drop(world.run(register(n, version)).unwrap()));
+        world.stabilize();
+        world
+    }
+
     /// Keeps all registered nodes serving for the stabilization time.
     pub(crate) fn stabilize(&mut self) {
         self.beat();

@@ -43,9 +43,7 @@ fn the_map_follows_the_counts_without_changing_any_translation() {
 
 #[test]
 fn a_cluster_at_version_0_4_logs_no_quota() {
-    let mut world = World::new();
-    (1..=3).for_each(|n| drop(world.run(register(n, Version::new(0, 4))).unwrap()));
-    world.stabilize();
+    let world = World::at_version(Version::new(0, 4));
     for command in [set("a", Some(1)), measured(1)] {
         let refusal = world.catalog.check_loggable(&Kind::Keyspace(command)).unwrap_err();
         assert!(matches!(refusal, CatalogRefusal::ClusterVersionTooLow { .. }));

@@ -104,9 +104,7 @@ fn no_revision_repeats_after_an_import_or_a_drop() {
 
 #[test]
 fn history_is_held_until_it_is_compacted_too_old_or_turned_off() {
-    let mut world = World::new();
-    (1..=3).for_each(|n| drop(world.run(register(n, Version::new(0, 4))).unwrap()));
-    world.stabilize();
+    let mut world = World::at_version(Version::new(0, 4));
     world.keyspace(create("a", "etcd", 1, false)).unwrap();
     assert_eq!((served(&world).history_ms, served(&world).has_own_history), (0, false));
     world.keyspace(history(60_000)).unwrap();
@@ -151,9 +149,7 @@ fn a_new_keyspace_keeps_a_day_of_its_own_history_and_holds_the_floor_only_on_req
 
 #[test]
 fn nothing_is_logged_below_the_cluster_version() {
-    let mut world = World::new();
-    (1..=3).for_each(|n| drop(world.run(register(n, Version::new(0, 3))).unwrap()));
-    world.stabilize();
+    let mut world = World::at_version(Version::new(0, 3));
     world.keyspace(plain("b")).unwrap();
     let refusal = world.catalog.check_loggable(&Kind::Keyspace(create("a", "etcd", 1, false))).unwrap_err();
     assert!(matches!(refusal, CatalogRefusal::ClusterVersionTooLow { .. }));
