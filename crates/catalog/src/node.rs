@@ -56,8 +56,27 @@ pub struct Audit {
 impl Audit {
     /// The cluster version that introduced the command.
     pub const SINCE: Version = Version::new(0, 6);
-    /// Starts the stored details of such an event, and of no other.
-    pub const MARK: &str = "requested ";
+
+    /// The actions that the catalog's own commands and a recovery record. Apply decides by this list, so a new one must
+    /// differ from every action that a node has ever reported.
+    #[rustfmt::skip]
+    const CATALOG_ACTIONS: &[&str] = &[
+        "bootstrap", "recover", "freeze", "unfreeze", "read-compat", "set-policy", "timestamp-step",
+        "register-node", "drain-node", "decommission-node", "remove-node",
+        "create-group", "activate-group", "retire-group", "remove-group", "pin-group", "transfer-leader",
+        "add-replica", "promote-replica", "remove-replicas", "drop-replica",
+        "split-range", "merge-routes", "start-job", "job", "set-hold", "release-hold", "retire-repository",
+        "create-keyspace", "adopt-keyspace", "import-keyspace", "attach-keyspace", "detach-keyspace", "drop-keyspace",
+        "keyspace", "keyspace-bootstrap", "keyspace-history", "keyspace-legacy", "keyspace-policy", "keyspace-quota",
+        "create-user", "change-user", "delete-user", "create-role", "change-role", "delete-role",
+        "create-token", "extend-token", "import-tokens", "revoke-token",
+        "begin-standby", "cancel-standby", "begin-promotion", "cancel-promotion", "promote",
+    ];
+
+    /// Whether a stored event with this action was reported by a node.
+    pub fn is_reported(action: &str) -> bool {
+        !Self::CATALOG_ACTIONS.contains(&action)
+    }
 }
 
 /// Why the catalog refused a command. Nothing was changed.

@@ -50,6 +50,7 @@ impl Ingress {
             return Ok(());
         }
         let LocalEvent { action, actor, subject, details, .. } = event;
+        debug_assert!(Audit::is_reported(action), "{action} is an action of the catalog");
         let audit = Operation::Audit(Audit { action: action.to_owned(), subject, details });
         front.run_catalog(RequestId::default(), actor, audit, deadline).await.map(drop)
     }

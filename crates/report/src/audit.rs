@@ -60,16 +60,15 @@ pub fn fold(events: Vec<AuditEvent>) -> Vec<Entry> {
     for event in events {
         if event.action == "start-job" {
             moves.insert(event.subject.clone(), Move::open(&mut entries, Some(event.at_unix_ms), event));
-        } else if let Some((phase, step)) = reword(&event, STEPS) {
+        } else if let Some((_, phase, step)) = reword(&event, STEPS) {
             let known = moves.entry(event.subject.clone()).or_insert_with(|| {
                 Move::open(&mut entries, None, AuditEvent { details: "started earlier".to_owned(), ..event })
             });
             (known.phase, known.changed_ms) = (phase, step.at_unix_ms);
             entries[known.index].steps.push(step);
-        } else if let Some((phase, change)) = reword(&event, OPERATOR_EVENTS) {
+        } else if let Some((name, phase, change)) = reword(&event, OPERATOR_EVENTS) {
             if let Some(known) = moves.get_mut(&event.subject) {
-                known.paused =
-                    event.details.starts_with("pause") || known.paused && !event.details.starts_with("resume");
+                known.paused = name == "pause" || known.paused && name != "resume";
                 known.phase = phase;
             }
             entries.push(Entry { event: change, steps: Vec::new() });
@@ -81,13 +80,13 @@ pub fn fold(events: Vec<AuditEvent>) -> Vec<Entry> {
     entries
 }
 
-/// Returns the phase after a job's event and the event in plain words, if it is one of `meanings`.
-fn reword(event: &AuditEvent, meanings: &[(&str, &str)]) -> Option<(String, AuditEvent)> {
+/// Returns the name of a job's event, the phase after it and the event in plain words, if it is one of `meanings`.
+fn reword<'a>(event: &AuditEvent, meanings: &[(&'a str, &str)]) -> Option<(&'a str, String, AuditEvent)> {
     let (name, rest) = event.details.split_once(": ").filter(|_| event.action == "job")?;
-    let (_, meaning) = meanings.iter().find(|(known, _)| *known == name)?;
+    let (name, meaning) = meanings.iter().find(|(known, _)| *known == name)?;
     let (phase, rest) = rest.split_once(", epoch ")?;
     let details = format!("{meaning}{}", rest.trim_start_matches(|c: char| c.is_ascii_digit()));
-    Some((phase.to_owned(), AuditEvent { details, ..event.clone() }))
+    Some((name, phase.to_owned(), AuditEvent { details, ..event.clone() }))
 }
 
 impl Move {

@@ -232,6 +232,7 @@ impl Contents {
 
     fn record_audit(&mut self, actor: &str, note: AuditNote) -> Option<Change> {
         let AuditNote { action, subject, details } = note;
+        debug_assert!(!crate::node::Audit::is_reported(action), "{action} is not among the catalog's actions");
         let (seq, at) = (self.meta.next_audit, self.meta.clock);
         self.meta.next_audit += 1;
         let event = AuditEvent { seq, at, actor: actor.to_owned(), action: action.to_owned(), subject, details };

@@ -104,7 +104,7 @@ impl Attempts {
 /// The newest [`WINDOW`] events, without clients' deletions, which would make way for any number of failures.
 async fn recent_events(services: &Services) -> Result<Vec<AuditEvent>, Error> {
     let read = |limit| services.cluster.audit_events(ListAuditEventsRequest { limit, timeout_ms: 0 });
-    let is_deletion = |event: &AuditEvent| event.details.starts_with(Audit::MARK);
+    let is_deletion = |event: &AuditEvent| Audit::is_reported(&event.action) && !failed_attempt::is_failure(event);
     let mut events = read(WINDOW).await?.events;
     if events.iter().any(is_deletion) {
         events = read(u32::MAX).await?.events;
