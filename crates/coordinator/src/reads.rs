@@ -152,6 +152,8 @@ impl Coordinator {
                     }
                 }
             }
+            // Wait only once every group has responded. The next round then sends just the keys that are still open, at
+            // the same snapshot, so the results of all rounds fit together.
             if let Some((group, error)) = blocked {
                 self.unblock(&error, &mut backoff, &attempts[&group], deadline).await?;
             } else if let Some(group) = misrouted {

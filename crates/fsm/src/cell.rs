@@ -100,6 +100,8 @@ impl StateCell {
     pub(crate) fn commit_batch(&self, prepared: Prepared<'_>) -> Result<Committed, ApplyError> {
         let (records, holders) = (prepared.batch.written_records(), Arc::clone(&prepared.holders));
         let differs = prepared.state.differs_for_readers(&self.state());
+        // Index the batch before writing it, so that no view has a version that the index lacks. Wake the watchers only
+        // after publishing, so that the reads that a hint triggers find the version.
         let has_hints = self.watch.record(&prepared.batch, prepared.state.max_commit_ts)?;
         let committed = self.publish(differs, |before_write| prepared.commit_after(before_write))?;
         if has_hints {

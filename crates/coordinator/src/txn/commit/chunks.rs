@@ -1,8 +1,8 @@
 //! Commits a transaction that is too large for one request.
 //!
 //! It takes the steps of a commit across groups, even in one group, and no entry exceeds a chunk. The decision resolves
-//! only the primary, and lists [spans](crate::txn::spans) for the other locks. The cleanup precedes the response, because
-//! it takes about as long as the prepares, and the caller limits how many such commits run.
+//! only the primary, and lists [spans](crate::txn::spans) for the other locks. The cleanup precedes the response,
+//! because it takes about as long as the prepares, and the caller limits how many such commits run.
 
 use std::time::{Duration, Instant};
 
@@ -70,6 +70,8 @@ impl CommitAttempt<'_> {
     }
 
     pub(super) async fn roll_back_chunks(&self) {
+        // Record the rollback first. Removing the locks takes many entries, and a request that meets one of them can
+        // then resolve it without waiting for its expiry.
         let record = TxnWrite::Rollback(self.rollback(self.primary()));
         let recorded = self.coordinator.txn_step(record, self.step_deadline()).await;
         let unlocked = unlock(self.coordinator, self.undo_step(Vec::new()), self.spans(), self.deadline).await;

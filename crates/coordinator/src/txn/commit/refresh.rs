@@ -72,6 +72,7 @@ impl CommitAttempt<'_> {
                 open.intervals.extend(reads.intervals);
             }
             if let Some(error) = blocked {
+                // Compare ages before waiting: this attempt holds locks, and the other one may be waiting for them.
                 self.may_wait_for(&error)?;
                 let until = self.deadline.min(Instant::now() + RESOLVE_TIMEOUT);
                 match self.coordinator.resolve_blocking_lock(&error, &mut backoff, until).await {
