@@ -38,6 +38,7 @@ mod large;
 pub mod object_scan;
 mod overwrite;
 mod queue;
+#[cfg_attr(clippy, deprecated = "for released programs only", allow(deprecated))]
 mod released;
 mod rewrite;
 mod store;
@@ -50,6 +51,7 @@ use drover_kv::Reason;
 use drover_kv::node::Error;
 pub use forward::{Forwardable, ForwardedCommand};
 pub use job::Done;
+#[allow(deprecated)]
 pub use released::{Command, Job, Result, Store, Txn, Waiting};
 pub use sweep::Layout;
 pub use txn::{Purpose, Row, Savepoint};

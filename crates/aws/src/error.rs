@@ -206,8 +206,8 @@ fn classify(error: &drover_kv::node::Error, dialect: Dialect) -> (u16, &'static 
     }
 }
 
-impl From<drover_kv::Error> for Error {
-    fn from(error: drover_kv::Error) -> Self {
+impl From<drover_kv::PlainError> for Error {
+    fn from(error: drover_kv::PlainError) -> Self {
         drover_kv::node::Error::from(error).into()
     }
 }

@@ -31,16 +31,19 @@ mod error;
 #[doc(hidden)]
 pub mod fuzzing;
 mod head;
+#[allow(deprecated, reason = "`Api` has a released signature")]
 mod hosted;
 mod json;
 mod kombu;
 mod limiter;
 mod params;
 mod query;
+#[allow(deprecated)]
 mod released;
 mod repeat;
 mod response;
 mod server;
+#[allow(deprecated, reason = "`Api` has a released signature")]
 mod service;
 pub mod signature;
 mod tree;

@@ -30,6 +30,8 @@
 //! - A served keyspace is restored whole, never below its recorded cluster version, and attached only after its rows
 //!   are counted.
 
+#![cfg_attr(clippy, allow(deprecated, reason = "uses the released types"))]
+
 mod announce;
 mod catalog;
 mod chain;

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_kv::node::Outcome;
 use drover_kv::node::atomic::Evaluation;
-use drover_kv::{ChangesPage, Entry, Error, Versioned};
+use drover_kv::{ChangesPage, Entry, PlainError, Versioned};
 
 /// Asks whether a read may keep a partial response of this many bytes while it waits for other groups.
-pub type Hold<'a> = &'a (dyn Fn(usize) -> Result<(), Error> + Sync);
+pub type Hold<'a> = &'a (dyn Fn(usize) -> Result<(), PlainError> + Sync);
 
 /// The response to a client request, whether it arrived as a unary call or a session message.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -15,7 +15,7 @@ use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{GroupId, JobId, KeyspaceId};
 use drover_kv::node::{Error, ReadReply, WriteKind};
 use drover_kv::{Idempotency, Limits, Reason};
-use drover_raftgroup::SharedTimestamps;
+use drover_raftgroup::node::SharedTimestamps;
 use drover_wire::node::{GroupOp, GroupReply, Request};
 use drover_wire::{CatalogPart, IdempotencyKey};
 use futures::future::BoxFuture;
@@ -60,7 +60,7 @@ const MAX_CONCURRENT_SETTLES: usize = 256;
 
 impl Coordinator {
     /// Creates a coordinator that uses `dispatcher` and its route cache.
-    pub fn new(dispatcher: Arc<Dispatcher>, timestamps: SharedTimestamps, options: CoordinatorOptions) -> Self {
+    pub fn with(dispatcher: Arc<Dispatcher>, timestamps: SharedTimestamps, options: CoordinatorOptions) -> Self {
         let settling = Arc::new(Semaphore::new(MAX_CONCURRENT_SETTLES));
         let parking = Parking::new(options.parking);
         let (backlog, peers_reserve) = (Backlog::new(options.txn_cleanup_bytes), AtomicBool::new(false));
@@ -309,7 +309,7 @@ impl Coordinator {
     /// All errors are definite.
     pub async fn next_timestamps(&self, count: u32, deadline: Instant) -> Result<Timestamp, Error> {
         let at = self.timestamps.timestamps(count, deadline).await;
-        let at = at.map_err(|error| self.dispatcher().explain(GroupId::DEFAULT, error.into()))?;
+        let at = at.map_err(|error| self.dispatcher().explain(GroupId::DEFAULT, error))?;
         self.note_issued(at);
         Ok(at)
     }
@@ -360,6 +360,7 @@ pub(crate) fn unexpected_response<T: std::fmt::Debug>(answer: &T) -> Error {
 }
 
 #[cfg(test)]
+#[allow(deprecated)]
 mod tests {
     use std::time::Duration;
 

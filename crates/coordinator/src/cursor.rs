@@ -10,7 +10,7 @@
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
-use drover_kv::{Error, Reason};
+use drover_kv::{PlainError, Reason};
 use xxhash_rust::xxh3::Xxh3;
 
 const VERSION: u8 = 1;
@@ -68,7 +68,7 @@ impl Cursor {
     ///
     /// # Errors
     /// [`Reason::CursorInvalid`], definite.
-    pub fn decode(token: &Bytes, request: u64) -> Result<Self, Error> {
+    pub fn decode(token: &Bytes, request: u64) -> Result<Self, PlainError> {
         let cursor = Self::parse(token).ok_or_else(|| invalid("it was not issued by this service or was damaged"))?;
         if cursor.request != request {
             return Err(invalid("it belongs to a request with a different range or options, or to another keyspace"));
@@ -80,7 +80,7 @@ impl Cursor {
     ///
     /// # Errors
     /// [`Reason::CursorInvalid`], definite.
-    pub fn start_of(token: &Bytes) -> Result<Bytes, Error> {
+    pub fn start_of(token: &Bytes) -> Result<Bytes, PlainError> {
         let cursor = Self::parse(token).ok_or_else(|| invalid("it was not issued by this service or was damaged"))?;
         Ok(cursor.next)
     }
@@ -101,9 +101,9 @@ impl Cursor {
     }
 }
 
-fn invalid(why: &str) -> Error {
+fn invalid(why: &str) -> PlainError {
     let message = format!("the cursor cannot be used: {why}; nothing happened, start the scan again without a cursor");
-    Error::definite(Reason::CursorInvalid, message)
+    PlainError::definite(Reason::CursorInvalid, message)
 }
 
 #[cfg(test)]

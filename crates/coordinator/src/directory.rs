@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use drover_fsm::moving::MoveStep;
 use drover_fsm::{decode_move_command, encode_move_facts};
 use drover_keys::{GroupId, NodeId};
-use drover_kv::Reason;
 use drover_kv::node::Error;
+use drover_kv::{PlainError, Reason};
 use drover_raftgroup::Group;
 use drover_wire::GroupDigest;
 use drover_wire::node::{GroupCall, GroupOp, GroupReply};
@@ -92,24 +92,24 @@ impl GroupDirectory {
     /// # Errors
     /// [`Reason::Unavailable`], [`Reason::ReplicaStopped`] or [`Reason::NotLeader`] if there is none, and
     /// [`Reason::RouteMoved`] if the group was removed.
-    pub fn serving(&self, group: GroupId) -> Result<Arc<Group>, drover_kv::Error> {
+    pub fn serving(&self, group: GroupId) -> Result<Arc<Group>, PlainError> {
         match self.replica(group) {
             Some(Replica::Running(replica)) => Ok(replica),
             Some(Replica::Starting) => {
                 let message = format!("the replica of group {group} on this node is starting; nothing happened");
-                Err(drover_kv::Error::definite(Reason::Unavailable, message))
+                Err(PlainError::definite(Reason::Unavailable, message))
             }
             Some(Replica::Stopped(why)) => {
                 let message = format!("the replica of group {group} on this node has stopped: {why}");
-                Err(drover_kv::Error::definite(Reason::ReplicaStopped, message))
+                Err(PlainError::definite(Reason::ReplicaStopped, message))
             }
             // The caller's map is stale. This reason makes it fetch newer routes instead of trying other replicas.
-            None if self.members.read().get(&group).is_some_and(|nodes| nodes.is_empty()) => Err(
-                drover_kv::Error::definite(Reason::RouteMoved, format!("group {group} was removed; nothing happened")),
-            ),
+            None if self.members.read().get(&group).is_some_and(|nodes| nodes.is_empty()) => {
+                Err(PlainError::definite(Reason::RouteMoved, format!("group {group} was removed; nothing happened")))
+            }
             None => {
                 let message = format!("this node has no replica of group {group}; nothing happened");
-                Err(drover_kv::Error::definite(Reason::NotLeader, message))
+                Err(PlainError::definite(Reason::NotLeader, message))
             }
         }
     }
@@ -128,49 +128,53 @@ impl GroupDirectory {
                 }
                 // The rare operations are boxed, so that they do not enlarge the future of every read and write.
                 GroupOp::Digest { index } => {
-                    let (index, digest, rows) = Box::pin(group.digest(index, deadline)).await?;
+                    let (index, digest, rows) = Box::pin(group.digest_at(index, deadline)).await?;
                     GroupReply::Digest(GroupDigest { index, digest, rows })
                 }
                 GroupOp::Describe { intervals } => {
-                    GroupReply::Described(Box::pin(group.describe(&intervals, deadline)).await?)
+                    GroupReply::Described(Box::pin(group.describe_ranges(&intervals, deadline)).await?)
                 }
                 GroupOp::ReadCatalog { part, limit } => {
-                    GroupReply::CatalogRows(Box::pin(group.read_catalog(part, limit, deadline)).await?)
+                    GroupReply::CatalogRows(Box::pin(group.catalog_rows(part, limit, deadline)).await?)
                 }
-                GroupOp::Catalog { command } => GroupReply::Catalog(Box::pin(group.catalog(command, deadline)).await?),
+                GroupOp::Catalog { command } => {
+                    GroupReply::Catalog(Box::pin(group.change_catalog(command, deadline)).await?)
+                }
                 GroupOp::MoveStep { command } => {
                     let command = decode_move_command(command)?;
                     if let MoveStep::ImportChunk(_) | MoveStep::ImportTable(_) = command.step {
                         let message = "move chunks must be sent with ImportRangeVersions; nothing was changed";
                         return Err(Error::definite(Reason::InvalidArgument, message));
                     }
-                    GroupReply::Moved(Box::pin(group.move_step(command, deadline)).await?)
+                    GroupReply::Moved(Box::pin(group.propose_move_step(command, deadline)).await?)
                 }
                 GroupOp::ObserveMove { job } => {
-                    let facts = Box::pin(group.observe_move(job, deadline)).await?;
+                    let facts = Box::pin(group.move_facts(job, deadline)).await?;
                     GroupReply::MoveFacts(encode_move_facts(&facts))
                 }
                 GroupOp::JoinIntervals { interval } => {
-                    GroupReply::Moved(Box::pin(group.join_intervals(interval, deadline)).await?)
+                    GroupReply::Moved(Box::pin(group.join_owned(interval, deadline)).await?)
                 }
                 GroupOp::Keyspace { step, observed_version } => {
-                    Box::pin(group.keyspace_step(step, observed_version, deadline)).await?;
+                    Box::pin(group.propose_keyspace_step(step, observed_version, deadline)).await?;
                     GroupReply::Moved(true)
                 }
-                GroupOp::ForgetJobs { below } => GroupReply::Moved(Box::pin(group.forget_jobs(below, deadline)).await?),
+                GroupOp::ForgetJobs { below } => {
+                    GroupReply::Moved(Box::pin(group.forget_jobs_below(below, deadline)).await?)
+                }
                 GroupOp::SlowWriters { job, epoch, bytes_per_second, duration_ms } => {
                     let duration = Duration::from_millis(duration_ms.into());
-                    GroupReply::Moved(group.slow_writers(job, epoch, bytes_per_second, duration)?)
+                    GroupReply::Moved(group.throttle_writers(job, epoch, bytes_per_second, duration)?)
                 }
                 GroupOp::SumRange { job, armed_at } => {
-                    GroupReply::RangeSum(Box::pin(group.checksum_range(job, armed_at)).await?)
+                    GroupReply::RangeSum(Box::pin(group.base_checksum(job, armed_at)).await?)
                 }
                 GroupOp::DryRunCatalog { command } => {
-                    let (reply, changes) = Box::pin(group.dry_run_catalog(command, deadline)).await?;
+                    let (reply, changes) = Box::pin(group.dry_run(command, deadline)).await?;
                     GroupReply::DryRun { reply, changes }
                 }
                 GroupOp::JobProgress { jobs } => {
-                    group.leadership()?;
+                    group.require_leader()?;
                     GroupReply::JobProgress(self.jobs.get(&jobs))
                 }
             })

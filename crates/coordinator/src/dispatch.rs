@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_keys::{GroupId, NodeId};
-use drover_kv::Reason;
 use drover_kv::node::Error;
+use drover_kv::{PlainError, Reason};
 use drover_transport::{PeerPool, Sent};
 use drover_wire::node::{GroupCall, GroupOp, GroupReply, decode_group_response, encode_group_request};
 use drover_wire::{GroupDigest, take_newer_routes};
@@ -97,8 +97,8 @@ impl From<Error> for CallError {
     }
 }
 
-impl From<drover_kv::Error> for CallError {
-    fn from(error: drover_kv::Error) -> Self {
+impl From<PlainError> for CallError {
+    fn from(error: PlainError) -> Self {
         Error::from(error).into()
     }
 }

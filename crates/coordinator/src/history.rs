@@ -99,7 +99,7 @@ impl Coordinator {
             let routes =
                 self.routes_for_range(Scope::Keyspace(keyspace), &query.interval, &mut is_confirmed, deadline).await?;
             match self.reader(&routes, &mut attempts, deadline).changes(keyspace, &query, &rest).await {
-                Ok(page) => return Ok(self.filter_revert_markers(&query, page, deadline).await?),
+                Ok(page) => return self.filter_revert_markers(&query, page, deadline).await,
                 Err(error) => self.before_retry(error, routes.version(), &mut backoff, &mut attempts, deadline).await?,
             }
         }

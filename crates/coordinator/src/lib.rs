@@ -48,6 +48,7 @@ mod options;
 pub mod parking;
 mod reads;
 mod registry;
+#[cfg_attr(clippy, deprecated = "for released programs only", allow(deprecated))]
 mod released;
 mod retry;
 mod revert_markers;
@@ -69,6 +70,7 @@ pub use job_board::JobBoard;
 pub use join::JoinOutcome;
 pub use options::CoordinatorOptions;
 pub use parking::{Parking, ParkingEvent, ParkingLimits, ParkingObserver};
+#[allow(deprecated)]
 pub use released::{Answer, CallError, Failure, NO_MAJORITY};
 pub use retry::{Repeat, is_misrouted};
 pub use route_cache::{RouteCache, Wanted};

@@ -4,8 +4,9 @@ use std::time::Instant;
 
 use drover_catalog::{CatalogRow, Version};
 use drover_keys::Interval;
+use drover_kv::node::Error;
 use drover_kv::revert_marker::{Form, RevertMarker};
-use drover_kv::{Change, ChangesPage, ChangesQuery, Error, Reason};
+use drover_kv::{Change, ChangesPage, ChangesQuery, Reason};
 use drover_wire::CatalogPart;
 
 use crate::coordinator::Coordinator;

@@ -5,8 +5,8 @@ use std::time::Instant;
 use drover_catalog::keyspace::{KeyspaceCommand, QUOTAS_SINCE, SERVED_SINCE, ServedCommand};
 use drover_catalog::{CatalogCommandKind, CatalogRow, RequestId, Version};
 use drover_keys::KeyspaceId;
-use drover_kv::Reason;
 use drover_kv::node::Error;
+use drover_kv::{PlainError, Reason};
 use drover_wire::CatalogPart;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -19,7 +19,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// `ROUTE_FENCED` if it must wait for a newer map. All errors are definite.
-    pub fn check_sender(&self, sender: Sender, keyspace: KeyspaceId) -> Result<(), drover_kv::Error> {
+    pub fn check_sender(&self, sender: Sender, keyspace: KeyspaceId) -> Result<(), PlainError> {
         sender.check(&self.routes().peek(), keyspace)
     }
 

@@ -64,7 +64,7 @@ impl Coordinator {
 
     async fn issue(&self, count: u32, deadline: Instant) -> Result<Issued, Error> {
         let issued = self.timestamps.issue(count, deadline).await;
-        let issued = issued.map_err(|error| self.dispatcher().explain(GroupId::DEFAULT, error.into()))?;
+        let issued = issued.map_err(|error| self.dispatcher().explain(GroupId::DEFAULT, error))?;
         self.note_issued(issued.first);
         Ok(issued)
     }

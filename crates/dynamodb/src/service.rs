@@ -47,6 +47,7 @@ const OPERATIONS: &[(&str, Operation)] = &[
 ];
 
 /// Describes DynamoDB to the AWS port.
+#[allow(deprecated, reason = "`Api` has a released signature")]
 pub fn api() -> Api {
     let names = OPERATIONS.iter().map(|&(name, _)| name).collect();
     let mut api = Api::new(Dialect::DynamoDb, names, |store| Arc::new(Database::new(store.node())));

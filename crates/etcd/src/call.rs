@@ -7,13 +7,16 @@ use drover_front::node::{Answer, Request};
 use drover_front::{Reader, Session};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
-use drover_txn::{Transaction, TransactionOptions};
+use drover_txn::TransactionOptions;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::held::HeldRows;
 use crate::{Error, Result, Store, View, pb};
+
+/// A transaction on stored keys.
+pub type Transaction = drover_txn::Transaction<drover_kv::node::Error>;
 
 pub(crate) type Requests<T> = BoxStream<'static, Result<T>>;
 pub(crate) type Responses<T> = BoxStream<'static, Result<T>>;
@@ -113,10 +116,10 @@ impl Call {
     where
         F: Future<Output = Result<T>>,
     {
-        let backend = self.session.transactions(self.store.attachment.id(), self.timeout())?;
+        let backend = self.session.backend(self.store.attachment.id(), self.timeout())?;
         let options = TransactionOptions { max_runs: u32::MAX, ..TransactionOptions::default() };
         let (work, held_before) = (&work, self.held.lock().bytes);
-        let (done, txn, start_ts) = drover_txn::run(backend, options, |txn: Transaction| async move {
+        let (done, txn, start_ts) = drover_txn::run_on(backend, options, |txn: Transaction| async move {
             // The previous attempt's rows have been dropped, so this attempt reuses their memory charge.
             self.held.lock().bytes = held_before;
             self.held.lock().deferred.iter_mut().for_each(Vec::clear);

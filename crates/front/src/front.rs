@@ -15,8 +15,8 @@ use drover_coordinator::{Coordinator, Hold};
 use drover_datadir::disk::{DiskState, DiskUse};
 use drover_hlc::Timestamp;
 use drover_keys::{KeyspaceId, NodeId};
-use drover_kv::Reason;
 use drover_kv::node::Error;
+use drover_kv::{PlainError, Reason};
 use drover_metrics::Metrics;
 use drover_wire::node::Request;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -262,22 +262,25 @@ impl Front {
     ///
     /// # Errors
     /// [`Reason::ShuttingDown`], or [`Reason::FailedPrecondition`] if the node needs `drover init`; definite.
-    pub fn check_serving(&self) -> Result<(), drover_kv::Error> {
+    pub fn check_serving(&self) -> Result<(), PlainError> {
         if self.is_disputed() {
             crate::trace::blame_server();
-            return Err(drover_kv::Error::definite(
-                Reason::FailedPrecondition,
-                format!("nothing happened: {DISPUTED}"),
+            return Err(PlainError::definite(Reason::FailedPrecondition, format!("nothing happened: {DISPUTED}")));
+        }
+        if self.is_draining() {
+            return Err(PlainError::definite(
+                Reason::ShuttingDown,
+                "this node is stopping; nothing happened, use another node",
             ));
         }
-        if self.is_draining() { Err(stopping().into()) } else { Ok(()) }
+        Ok(())
     }
 
     /// Admits a write, unless the node is stopping or its disk is full.
     ///
     /// # Errors
     /// [`Reason::ShuttingDown`], [`Reason::DiskFull`]; definite.
-    pub fn may_write(&self) -> Result<(), drover_kv::Error> {
+    pub fn may_write(&self) -> Result<(), PlainError> {
         self.check_serving()?;
         if self.parts.disk.borrow().full { Err(disk_full()) } else { Ok(()) }
     }
@@ -304,13 +307,9 @@ fn is_commit(request: &Request) -> bool {
     matches!(request.inner(), Request::Commit(_))
 }
 
-fn stopping() -> Error {
-    Error::definite(Reason::ShuttingDown, "this node is stopping; nothing happened, use another node")
-}
-
 /// The error for a write to a node with a full disk.
-pub fn disk_full() -> drover_kv::Error {
-    drover_kv::Error::definite(
+pub fn disk_full() -> PlainError {
+    PlainError::definite(
         Reason::DiskFull,
         "the disk of this node is too full to accept writes; nothing happened; free space, or write through another \
          node",

@@ -47,6 +47,7 @@ mod memory;
 #[doc(hidden)]
 pub mod pause;
 mod port;
+#[cfg_attr(clippy, deprecated = "for released programs only", allow(deprecated))]
 mod released;
 mod served;
 mod session;
@@ -61,6 +62,7 @@ pub use front::{DISPUTED, Front, FrontParts, disk_full};
 pub use ingress::Ingress;
 pub use memory::{Memory, Received};
 pub use port::{Connection, Port};
+#[allow(deprecated)]
 pub use released::{Answer, Reply, Request, WatchUpdate, WatchUpdates};
 pub use served::{Attachment, BacklogReporter, Backlogs, Large, PerAttachment, ServedKeyspace};
 pub use session::{Page, Reader, Session};

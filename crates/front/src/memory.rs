@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use drover_kv::Error;
+use drover_kv::PlainError;
 
 use crate::Ingress;
 use crate::activity::Client;
@@ -36,7 +36,7 @@ impl Memory {
     ///
     /// # Errors
     /// `OVERLOADED` if the message does not fit now.
-    pub fn receive(&self, bytes: usize) -> Result<Received, Error> {
+    pub fn receive(&self, bytes: usize) -> Result<Received, PlainError> {
         self.received(self.requests().try_charge(bytes))
     }
 
@@ -45,7 +45,7 @@ impl Memory {
     ///
     /// # Errors
     /// `OVERLOADED` if too many messages wait already.
-    pub async fn receive_or_wait(&self, bytes: usize, buffered: usize) -> Result<Received, Error> {
+    pub async fn receive_or_wait(&self, bytes: usize, buffered: usize) -> Result<Received, PlainError> {
         if let Some(charge) = self.requests().try_charge(bytes) {
             return self.received(Some(charge));
         }
@@ -53,7 +53,7 @@ impl Memory {
         self.received(Box::pin(self.requests().charge(bytes)).await)
     }
 
-    fn received(&self, charge: Option<Charge>) -> Result<Received, Error> {
+    fn received(&self, charge: Option<Charge>) -> Result<Received, PlainError> {
         charge.map(|charge| Received(Arc::new(charge))).ok_or_else(|| self.requests().refuse())
     }
 
@@ -69,7 +69,7 @@ impl Memory {
     }
 
     /// Refuses work that takes no charge while it runs, once unread responses have filled both pools.
-    pub(crate) fn admit_uncharged(&self) -> Result<(), Error> {
+    pub(crate) fn admit_uncharged(&self) -> Result<(), PlainError> {
         let is_full = self.are_responses_overdrawn() && self.are_requests_exhausted();
         if is_full { Err(self.requests().refuse()) } else { Ok(()) }
     }
@@ -78,7 +78,7 @@ impl Memory {
     ///
     /// # Errors
     /// `OVERLOADED` otherwise.
-    pub fn admit_queued(&self) -> Result<(), Error> {
+    pub fn admit_queued(&self) -> Result<(), PlainError> {
         let pool = self.requests();
         if pool.used_bytes() > pool.capacity() / 3 * 2 { Err(pool.refuse()) } else { Ok(()) }
     }
@@ -91,7 +91,7 @@ impl Memory {
     ///
     /// # Errors
     /// `OVERLOADED` if too many responses wait already.
-    pub async fn wait_for_response(&self, bytes: usize) -> Result<Charge, Error> {
+    pub async fn wait_for_response(&self, bytes: usize) -> Result<Charge, PlainError> {
         self.responses().charge(bytes).await.ok_or_else(|| self.responses().refuse())
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use drover_guards::{self as guards, Guard};
-use drover_kv::{Error, Reason};
+use drover_kv::{PlainError, Reason};
 use drover_mvcc::{Digest, DigestScope, MetaKey};
 use tokio::sync::watch;
 
@@ -15,7 +15,7 @@ use crate::handle::Shared;
 const MAX_DIGESTS: usize = 16;
 
 /// The result of a digest, or `None` while it is being computed.
-type Slot = Option<Result<Digest, Error>>;
+type Slot = Option<Result<Digest, PlainError>>;
 
 /// The most recent digests, by log index.
 pub struct DigestCache(watch::Sender<BTreeMap<u64, Slot>>);
@@ -37,7 +37,7 @@ impl DigestCache {
     }
 
     /// Stores the result of a pending digest, unless its slot has been evicted.
-    pub fn complete(&self, index: u64, result: Result<Digest, Error>) {
+    pub fn complete(&self, index: u64, result: Result<Digest, PlainError>) {
         self.0.send_modify(|slots| {
             if let Some(slot) = slots.get_mut(&index) {
                 *slot = Some(result);
@@ -49,13 +49,13 @@ impl DigestCache {
     ///
     /// # Errors
     /// [`Reason::FailedPrecondition`] if no digest was taken at `index` or it was evicted, or the digest's own error.
-    pub async fn wait(&self, index: u64) -> Result<Digest, Error> {
+    pub async fn wait(&self, index: u64) -> Result<Digest, PlainError> {
         let mut slots = self.0.subscribe();
         let ready = slots.wait_for(|slots| !matches!(slots.get(&index), Some(None))).await;
-        let ready = ready.map_err(|_| Error::definite(Reason::ShuttingDown, "the replica is closing"))?;
+        let ready = ready.map_err(|_| PlainError::definite(Reason::ShuttingDown, "the replica is closing"))?;
         match ready.get(&index).cloned().flatten() {
             Some(result) => result,
-            None => Err(Error::definite(
+            None => Err(PlainError::definite(
                 Reason::FailedPrecondition,
                 format!(
                     "no digest of log index {index} is among the last {MAX_DIGESTS} retained; request a new digest"
@@ -68,7 +68,7 @@ impl DigestCache {
 impl Shared {
     /// Hashes a span of a view's data, records, locks and control state, excluding anything GC may drop. Also returns
     /// the next cursor. Blocks.
-    pub(crate) fn hash(&self, view: &View, span: (&[u8], usize)) -> Result<(Digest, Vec<u8>), Error> {
+    pub(crate) fn hash(&self, view: &View, span: (&[u8], usize)) -> Result<(Digest, Vec<u8>), PlainError> {
         // Compactions ignore snapshots, so a later safe point may have removed versions that this digest counts.
         let mut is_intact = true;
         let mut check = || {
@@ -77,12 +77,13 @@ impl Shared {
         };
         match view.snapshot.digest_span(&scopes(view), &[MetaKey::GroupState], span, &mut check) {
             Ok(hashed) if is_intact || !guards::on(Guard::LateDigestAbstains) => Ok(hashed),
-            Ok(_) => {
-                Err(Error::definite(Reason::SnapshotTooOld, "a safe point or a move overtook the digest; try again"))
-            }
+            Ok(_) => Err(PlainError::definite(
+                Reason::SnapshotTooOld,
+                "a safe point or a move overtook the digest; try again",
+            )),
             Err(error) => {
                 self.report_failure(Severity::of(&error), &error.to_string());
-                Err(Error::definite(Reason::ReplicaStopped, format!("the digest failed: {error}")))
+                Err(PlainError::definite(Reason::ReplicaStopped, format!("the digest failed: {error}")))
             }
         }
     }

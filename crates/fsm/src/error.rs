@@ -3,7 +3,7 @@
 use std::io;
 
 use drover_healing::Grade;
-use drover_kv::{Error, Reason, Refusal};
+use drover_kv::{PlainError, Reason, Refusal};
 use drover_mvcc::StoreError;
 
 use crate::state::InvalidState;
@@ -114,13 +114,13 @@ pub enum ReadError {
     /// A gate refused the read.
     Refused(Refusal),
     /// The read failed for any other reason.
-    Failed(Error),
+    Failed(PlainError),
 }
 
 impl ReadError {
     /// Returns the store's failure, if that is why the read failed.
     pub(crate) fn failure(&self) -> Option<(Severity, &str)> {
-        let Self::Failed(Error { reason: Reason::ReplicaStopped, message, .. }) = self else { return None };
+        let Self::Failed(PlainError { reason: Reason::ReplicaStopped, message, .. }) = self else { return None };
         PREFIXES.iter().find_map(|(prefix, severity)| Some((*severity, message.strip_prefix(prefix)?)))
     }
 }
@@ -146,6 +146,6 @@ impl From<ApplyError> for ReadError {
         };
         let prefix = PREFIXES.iter().find(|(_, one)| *one == severity).map_or("", |(prefix, _)| prefix);
         let message = format!("{prefix}{error}; nothing was changed, try another replica");
-        ReadError::Failed(Error::definite(Reason::ReplicaStopped, message))
+        ReadError::Failed(PlainError::definite(Reason::ReplicaStopped, message))
     }
 }

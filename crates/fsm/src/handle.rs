@@ -10,7 +10,7 @@ use drover_guards::{self as guards, Guard};
 use drover_healing::Grade;
 use drover_hlc::Step;
 use drover_keys::{GroupId, Interval, JobId, ShardId};
-use drover_kv::{Error, Reason};
+use drover_kv::{PlainError, Reason};
 use drover_mvcc::{Digest, GcRule, GcRules, GroupStore, StoreError, SweepProgress, TableDir, TableId};
 use drover_rafttypes::{Entry, LogId};
 use drover_seams::blocking::aside;
@@ -25,7 +25,7 @@ use crate::digest::DigestCache;
 use crate::error::{ApplyError, ReadError, Severity};
 use crate::group_dir::GroupDir;
 use crate::moving::TableChunk;
-use crate::reply::ReplySlots;
+use crate::reply::Replies;
 use crate::state::GroupState;
 use crate::watch::WatchIndex;
 
@@ -39,7 +39,7 @@ pub(crate) struct Shared {
     pub(crate) cell: StateCell,
     pub(crate) digests: DigestCache,
     pub(crate) compared: Mutex<Compared>,
-    pub(crate) reply_slots: ReplySlots,
+    pub(crate) replies: Arc<Mutex<Replies>>,
     pub(crate) apply_time: Mutex<Duration>,
     pub(crate) verification: Mutex<(u64, u64)>,
     pub(crate) catalog: watch::Sender<Arc<Catalog>>,
@@ -213,10 +213,10 @@ impl FsmHandle {
     /// # Errors
     /// [`Reason::FailedPrecondition`] if no digest was taken at that entry, or it was evicted;
     /// [`Reason::SnapshotTooOld`] if garbage collection may have overtaken it.
-    pub async fn digest(&self, index: u64) -> Result<Digest, Error> {
+    pub async fn digest(&self, index: u64) -> Result<Digest, PlainError> {
         let mut applied = self.applied_log_id();
         let reached = applied.wait_for(|applied| applied.is_some_and(|id| id.index >= index)).await;
-        reached.map_err(|_| Error::definite(Reason::ShuttingDown, "the replica is closing"))?;
+        reached.map_err(|_| PlainError::definite(Reason::ShuttingDown, "the replica is closing"))?;
         match self.span_digest(index).await {
             Some((digest, _)) => Ok(digest),
             None => self.shared.digests.wait(index).await,

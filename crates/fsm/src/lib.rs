@@ -39,6 +39,8 @@
 //!
 //! This crate knows nothing about leadership, pending writes, the oracle, the network or the Raft log.
 
+#![cfg_attr(test, allow(deprecated, reason = "tests the released types"))]
+
 mod apply;
 mod atomic;
 mod cell;
@@ -63,6 +65,7 @@ pub mod moving;
 mod omitted;
 mod ownership;
 mod read;
+#[cfg_attr(clippy, deprecated = "for released programs only", allow(deprecated))]
 mod released;
 mod remote_locks;
 mod reply;
@@ -96,6 +99,7 @@ pub use read::{
     SCAN_BUDGET_BYTES, SCAN_BUDGET_ROWS, UnfinishedTxn, VERSION_BYTES, ValidationLimits, admit, recheck_snapshot,
 };
 pub use read::{SpanOutcome, Walk, WatchRead};
+#[allow(deprecated)]
 pub use released::{
     Body, Command, Committed, DecodedEntry, Kept, Prepared, TimedWrite, UnsettledTxn, apply_batch,
     decode_import_answer, encode_import_answer, may_become_visible, still_kept, txn_fingerprint,

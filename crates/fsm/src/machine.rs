@@ -22,7 +22,7 @@ use crate::cell::{Current, StateCell};
 use crate::codec::applied::Applied;
 use crate::codec::catalog::node::decode_row;
 use crate::codec::entry::{Command, TimedWrite};
-use crate::codec::{command, kept, state, table};
+use crate::codec::{entry, kept, state, table};
 use crate::comparison::Compared;
 use crate::cost::{Cost, SHORT_BYTES};
 use crate::crash::{MoveCrash, TxnCrash};
@@ -38,7 +38,7 @@ const BATCH_ENTRIES: usize = 256;
 /// A write batch is closed once its cost reaches this many bytes.
 const BATCH_BYTES: usize = 4 << 20;
 
-const _: () = assert!(command::FORMAT > 0 && BATCH_ENTRIES > 0);
+const _: () = assert!(entry::FORMAT > 0 && BATCH_ENTRIES > 0);
 
 type WriteObserver = Box<dyn Fn(&[TimedWrite]) + Send + Sync>;
 
@@ -68,7 +68,7 @@ impl FsmStateMachine {
             durable_imports: Default::default(),
             digests: DigestCache::new(),
             compared: Compared::load(current.home.store())?.into(),
-            reply_slots: Default::default(),
+            replies: Arc::default(),
             apply_time: Default::default(),
             verification: Default::default(),
             catalog: watch::Sender::new(Arc::clone(&current.catalog)),
@@ -142,8 +142,9 @@ impl FsmStateMachine {
         shared.publish_catalog(&committed.catalog);
         shared.applied.send_replace(committed.applied.log_id);
         for ((entry, responder), reply) in pending.entries.iter().zip(pending.responders).zip(committed.replies) {
-            if let Some((responder, command)) = responder {
-                responder.send(shared.reply_slots.deliver(entry.log_id.index, &command, reply));
+            if let Some(responder) = responder {
+                let released = shared.replies.lock().deliver(entry.log_id.index, reply);
+                responder.send(released);
             }
         }
         Ok(())
@@ -202,8 +203,8 @@ fn pinned(state: &GroupState) -> impl Iterator<Item = JobId> {
 struct Pending {
     entries: Vec<DecodedEntry>,
     kept: BTreeMap<u64, KeptHistory>,
-    /// For each entry that this replica proposed, its responder and its encoded command.
-    responders: Vec<Option<(Responder, bytes::Bytes)>>,
+    /// For each entry that this replica proposed, its responder.
+    responders: Vec<Option<Responder>>,
     cost: Cost,
 }
 
@@ -221,7 +222,7 @@ impl Pending {
         self.kept.extend(kept::decode(&entry, &encoded)?.map(|kept| (entry.log_id.index, kept)));
         self.cost.add(&entry, bytes);
         self.entries.push(entry);
-        self.responders.push(responder.map(|responder| (responder, encoded)));
+        self.responders.push(responder);
         Ok(())
     }
 

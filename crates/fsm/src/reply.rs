@@ -1,15 +1,16 @@
 //! Hands the reply to an entry from apply to its proposer.
 //!
 //! openraft's response has the released type [`ApplyReply`], which cannot grow. A proposer therefore opens a
-//! [`ReplySlot`] for its command, learns only the log index from openraft, and takes the reply from the slot. A proposer
-//! without a slot gets the released reply.
+//! [`ReplySlot`], learns the log index from openraft's response, and takes the reply by that index. An index names one
+//! applied entry, so it does not matter whether a command was resent, the leader changed, or the entry was read from
+//! disk.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use drover_catalog::CatalogReply;
 use drover_catalog::node::Refusal;
 use drover_kv::node::OpResult;
-use drover_rafttypes::{ApplyReply, CommandBytes, ControlReply};
+use drover_rafttypes::{ApplyReply, ControlReply};
 use parking_lot::Mutex;
 
 use crate::FsmHandle;
@@ -27,53 +28,62 @@ pub enum Reply {
     Control(ControlReply),
 }
 
-/// Receives the replies to the entries that contain one command, until it is dropped.
+/// The replies that a replica's proposers may still take. Their limit on entries in flight keeps the lists short.
+#[derive(Default)]
+pub(crate) struct Replies {
+    /// By log index.
+    kept: Vec<(u64, Reply)>,
+    /// The index of the newest reply.
+    newest: u64,
+    /// For each open slot, the value of `newest` when it was opened. Ascending.
+    slots: Vec<u64>,
+}
+
+impl Replies {
+    /// Keeps `reply` for the open slots, and returns its released form for openraft to pass on.
+    pub(crate) fn deliver(&mut self, index: u64, reply: Reply) -> ApplyReply {
+        self.newest = index;
+        if !self.slots.is_empty() {
+            self.kept.push((index, reply.clone()));
+        }
+        // Only the node proposes commands whose replies have no released form, and it does not read this one.
+        reply.try_into().unwrap_or(ApplyReply::None)
+    }
+}
+
+/// Keeps the replies to the entries that are applied while it exists.
 pub struct ReplySlot {
-    command: CommandBytes,
-    /// By log index. There can be several, because a resent transaction step may have the same bytes.
-    replies: Mutex<Vec<(u64, Reply)>>,
+    replies: Arc<Mutex<Replies>>,
+    opened_after: u64,
 }
 
 impl ReplySlot {
+    fn open(replies: &Arc<Mutex<Replies>>) -> Self {
+        let Replies { newest, slots, .. } = &mut *replies.lock();
+        slots.push(*newest);
+        Self { replies: Arc::clone(replies), opened_after: *newest }
+    }
+
     /// Takes the reply to the entry at `index`, which openraft has reported as applied.
     pub fn take(&self, index: u64) -> Option<Reply> {
-        self.replies.lock().drain(..).find_map(|(applied, reply)| (applied == index).then_some(reply))
+        let kept = &mut self.replies.lock().kept;
+        kept.iter().position(|(applied, _)| *applied == index).map(|at| kept.remove(at).1)
     }
 }
 
-/// The open slots of one replica. The proposer's limit on entries in flight keeps the list short.
-#[derive(Default)]
-pub(crate) struct ReplySlots(Mutex<Vec<Weak<ReplySlot>>>);
-
-impl ReplySlots {
-    fn open(&self, command: CommandBytes) -> Arc<ReplySlot> {
-        let slot = Arc::new(ReplySlot { command, replies: Mutex::default() });
-        let mut slots = self.0.lock();
-        slots.retain(|slot| slot.strong_count() > 0);
-        slots.push(Arc::downgrade(&slot));
-        slot
-    }
-
-    /// Fills the slots of `command`, and returns what openraft passes on.
-    pub(crate) fn deliver(&self, index: u64, command: &[u8], reply: Reply) -> ApplyReply {
-        let slots = self.0.lock();
-        // The log's cache usually returns the proposer's own buffer, which saves comparing the bytes.
-        let is_same = |slot: &Arc<ReplySlot>| std::ptr::eq(&slot.command.0[..], command) || slot.command.0 == command;
-        let mut waiting = slots.iter().filter_map(Weak::upgrade).filter(is_same);
-        let Some(first) = waiting.next() else {
-            // Only the node proposes commands whose replies have no released form, and it has stopped waiting.
-            return reply.try_into().unwrap_or(ApplyReply::None);
-        };
-        waiting.for_each(|slot| slot.replies.lock().push((index, reply.clone())));
-        first.replies.lock().push((index, reply));
-        ApplyReply::None
+impl Drop for ReplySlot {
+    /// Discards the replies that are older than every other slot. Their proposers have stopped waiting.
+    fn drop(&mut self) {
+        let Replies { kept, slots, .. } = &mut *self.replies.lock();
+        slots.remove(slots.binary_search(&self.opened_after).expect("an open slot is listed"));
+        kept.retain(|(index, _)| slots.first().is_some_and(|oldest| index > oldest));
     }
 }
 
 impl FsmHandle {
-    /// Opens a slot for the reply to `command`. Call it before proposing the command.
-    pub fn reply_slot(&self, command: &CommandBytes) -> Arc<ReplySlot> {
-        self.shared.reply_slots.open(command.clone())
+    /// Opens a slot for the reply to a command. Call it before proposing the command.
+    pub fn reply_slot(&self) -> ReplySlot {
+        ReplySlot::open(&self.shared.replies)
     }
 }
 
@@ -82,14 +92,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_proposer_gets_the_reply_to_its_own_entry() {
-        let slots = ReplySlots::default();
-        let [first, resent, other] = ["a", "a", "b"].map(|command| slots.open(CommandBytes(command.into())));
+    fn a_reply_is_kept_only_while_its_proposer_may_take_it() {
+        let replies = Arc::default();
+        let [abandoned, first] = [(); 2].map(|()| ReplySlot::open(&replies));
         let [done, repeated] = [ControlReply::Done, ControlReply::AlreadyDone].map(Reply::Control);
-        assert_eq!(slots.deliver(1, b"a", done.clone()), ApplyReply::None);
-        assert_eq!(slots.deliver(2, b"a", repeated.clone()), ApplyReply::None);
-        assert_eq!([resent.take(2), first.take(1), other.take(1)], [Some(repeated), Some(done.clone()), None]);
-        drop(other);
-        assert_eq!(slots.deliver(3, b"b", done), ApplyReply::Control(ControlReply::Done));
+        assert_eq!(replies.lock().deliver(1, done.clone()), ApplyReply::Control(ControlReply::Done));
+        replies.lock().deliver(2, done.clone());
+        let resent = ReplySlot::open(&replies);
+        replies.lock().deliver(3, repeated.clone());
+        drop(abandoned);
+        assert_eq!(first.take(2), Some(done.clone()));
+        drop(first);
+        assert_eq!([resent.take(1), resent.take(3)], [None, Some(repeated)]);
+        drop(resent);
+        replies.lock().deliver(4, done);
+        assert!(replies.lock().kept.is_empty());
     }
 }

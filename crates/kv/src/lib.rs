@@ -8,9 +8,12 @@
 //! Clients see every failure as an [`Error`] with a stable [`Reason`] and a [`Certainty`].
 //!
 //! Writes, reads, their results and errors exist twice. A node works on those in `node`, which can grow. Those at the
-//! crate's root are released, and keep their shapes.
+//! crate's root are released, and keep their shapes. For clippy alone, [`Error`] and the `released` modules of the
+//! node's crates are deprecated, so it reports each use of their types and functions inside the node.
 //!
 //! This crate knows nothing about the wire protocol, storage, Raft or time sources.
+
+#![cfg_attr(clippy, allow(deprecated, reason = "uses the released types"))]
 
 mod changes;
 mod error;
@@ -20,6 +23,7 @@ mod limits;
 pub mod node;
 mod outcome;
 mod read;
+#[cfg_attr(clippy, deprecated = "for released programs only")]
 mod released;
 mod reservation;
 #[doc(hidden)]
@@ -30,7 +34,9 @@ pub mod watch;
 mod write;
 
 pub use changes::{Change, ChangesCursor, ChangesPage, ChangesQuery};
-pub use error::{Certainty, Error, Reason};
+#[cfg(not(clippy))]
+pub use error::Error;
+pub use error::{Certainty, Reason};
 pub use keyspace::{KeyspaceStep, Summary};
 pub use limits::Limits;
 pub use outcome::{Refusal, RouteHint};
@@ -41,3 +47,11 @@ pub use txn::{
     Attempt, LockInfo, ReadSet, RollbackCause, TxnDecide, TxnFinish, TxnHeartbeat, TxnId, TxnRef, TxnStatus, Verdict,
 };
 pub use write::{Expectation, Idempotency, Update};
+
+/// The released error, as the name for one that cannot have a detail. A function with a released signature returns it
+/// if it only makes a local check, and `?` turns it into a [`node::Error`]. Never convert the other way.
+pub use error::Error as PlainError;
+
+#[cfg(clippy)]
+#[deprecated = "use `node::Error` inside the node"]
+pub type Error = PlainError;

@@ -2,8 +2,9 @@ use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{End, Interval, NodeId};
 
+use crate::node::Error;
 use crate::txn::KeyRole;
-use crate::watch::{SpanPage, SpanRead, Topic, WatchOp, WatchReply};
+use crate::watch::{SpanPage, SpanRead, Topic, WatchOp};
 use crate::{ChangesCursor, ChangesPage, ChangesQuery, Idempotency, LockInfo, ReadSet, Summary, TxnId, TxnStatus};
 
 /// One read on route keys of one group.
@@ -142,10 +143,11 @@ pub enum ReadReply {
     Scan(ScanPage),
     /// Response to [`ReadOp::Changes`].
     Changes(ChangesPage),
-    /// Response to [`ReadOp::Watch`].
-    Watch(WatchReply),
-    /// Response to [`ReadOp::WatchAhead`]. Without pages, it may arrive as [`WatchReply::Hints`].
-    WatchAhead { term: u64, hints: Vec<(Topic, Timestamp)>, pages: Vec<(SpanRead, SpanPage)> },
+    /// Response to [`WatchOp::Read`], in request order.
+    WatchPages(Vec<Result<SpanPage, Error>>),
+    /// Response to a poll: the leader's term, and the highest new commit timestamp of each topic that has one. Only
+    /// [`ReadOp::WatchAhead`] gets pages.
+    WatchHints { term: u64, hints: Vec<(Topic, Timestamp)>, pages: Vec<(SpanRead, SpanPage)> },
     /// Response to [`ReadOp::LatestCommitTs`]; `None` if no version is known.
     LatestCommitTs(Option<Timestamp>),
     /// Response to [`ReadOp::Refresh`]: nothing has changed.

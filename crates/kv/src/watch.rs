@@ -4,7 +4,8 @@ use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, Interval, NodeId};
 
-use crate::{Error, Versioned};
+use crate::Versioned;
+pub use crate::released::read::WatchReply;
 
 /// What an event costs besides its key and values. An upper bound on its tags, lengths and timestamps.
 pub const EVENT_OVERHEAD_BYTES: usize = 96;
@@ -106,13 +107,4 @@ pub enum WatchOp {
     Read { node: NodeId, spans: Vec<SpanRead> },
     /// Waits briefly for hints, unless the leader has another term than `term`.
     Poll { node: NodeId, term: u64 },
-}
-
-/// The response to a [`WatchOp`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum WatchReply {
-    /// In request order.
-    Pages(Vec<Result<SpanPage, Error>>),
-    /// The leader's term, and the highest new commit timestamp of each topic that has one.
-    Hints { term: u64, hints: Vec<(Topic, Timestamp)> },
 }

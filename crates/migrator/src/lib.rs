@@ -45,6 +45,8 @@ mod migrator;
 mod observation;
 mod overrun;
 mod projection;
+#[cfg_attr(clippy, deprecated = "for released programs only", allow(deprecated))]
+mod released;
 mod report;
 mod respawn;
 mod stall;
@@ -53,6 +55,14 @@ mod tables;
 mod test_job;
 mod throttle;
 
-pub use cluster::{Cluster, ClusterParts};
+pub use cluster::Cluster;
 pub use drover_catalog::job::MigratorOptions;
 pub use migrator::Migrator;
+#[allow(deprecated)]
+pub use released::ClusterParts;
+
+/// What a node gives its migrator. Like `drover_kv::node`, it is internal and can grow.
+#[doc(hidden)]
+pub mod node {
+    pub use crate::cluster::ClusterParts;
+}

@@ -3,12 +3,11 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use drover_guards::{self as guards, Guard};
-use drover_hlc::{Issued, Step, Timestamp};
+use drover_hlc::{Issued, Step};
 use drover_keys::NodeId;
-use drover_kv::{Error, Reason};
-use drover_raftgroup::TimestampSource;
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use futures::future::BoxFuture;
-use futures::{FutureExt, TryFutureExt};
 use parking_lot::{Mutex, RwLock};
 use rand::RngExt;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -32,23 +31,14 @@ pub trait OracleNetwork: Send + Sync + 'static {
     /// Returns the other nodes that may host the oracle, most likely first.
     fn candidates(&self) -> Vec<NodeId>;
 
-    /// Requests timestamps from one node. An error may carry a leader hint.
-    fn ask(&self, node: NodeId, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Timestamp, Error>>;
-
-    /// Like [`OracleNetwork::ask`], for an oracle that may have a step. See [`Oracle::issue`].
-    fn issue(&self, node: NodeId, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
-        self.ask(node, count, deadline).map_ok(Issued::consecutive).boxed()
-    }
-
-    /// Like [`OracleNetwork::issue`], for timestamps that need not be multiples of the step.
-    fn issue_consecutive(
+    /// Calls [`Oracle::issue_spaced`] on another node. An error may carry a leader hint.
+    fn issue(
         &self,
         node: NodeId,
         count: u32,
+        spacing: Spacing,
         deadline: Instant,
-    ) -> BoxFuture<'static, Result<Issued, Error>> {
-        self.issue(node, count, deadline)
-    }
+    ) -> BoxFuture<'_, Result<Issued, Error>>;
 }
 
 struct Waiting {
@@ -104,19 +94,18 @@ pub struct OracleClient {
 
 /// The callers of one spacing. They share no request with the others, so that the step's rate limit delays only its own.
 struct Lane {
-    spacing: Spacing,
     queue: mpsc::UnboundedSender<Waiting>,
     prefetched: Arc<Prefetched>,
 }
 
 impl OracleClient {
     /// Starts a client that uses `network` until a local oracle is attached. Requires a tokio runtime.
-    pub fn start(network: Arc<dyn OracleNetwork>) -> Arc<Self> {
+    pub fn spawn(network: Arc<dyn OracleNetwork>) -> Arc<Self> {
         let local = Arc::<Local>::default();
         let [multiples, consecutive] = [Spacing::Multiples, Spacing::Consecutive].map(|spacing| {
             let ((queue, incoming), prefetched) = (mpsc::unbounded_channel(), Arc::<Prefetched>::default());
             tokio::spawn(gather(incoming, spacing, Arc::clone(&network), Arc::clone(&local), Arc::clone(&prefetched)));
-            Lane { spacing, queue, prefetched }
+            Lane { queue, prefetched }
         });
         Arc::new(Self { local, multiples, consecutive })
     }
@@ -131,19 +120,17 @@ impl OracleClient {
         *self.local.write() = Weak::new();
     }
 
-    /// Like [`TimestampSource::issue`], but ignores the step and its rate limit. Needs cluster version 0.5.
-    pub fn issue_consecutive(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
-        self.request(&self.consecutive, count, deadline).boxed()
-    }
-
-    fn request(
+    /// Calls [`Oracle::issue_spaced`] wherever the oracle is, and retries until `deadline`. [`Spacing::Consecutive`]
+    /// needs cluster version 0.5.
+    pub fn request(
         &self,
-        lane: &Lane,
         count: u32,
+        spacing: Spacing,
         deadline: Instant,
     ) -> impl Future<Output = Result<Issued, Error>> + use<> {
+        let lane = if spacing == Spacing::Multiples { &self.multiples } else { &self.consecutive };
         let local = leading(&self.local);
-        let (spacing, queue, prefetched) = (lane.spacing, lane.queue.clone(), Arc::clone(&lane.prefetched));
+        let (queue, prefetched) = (lane.queue.clone(), Arc::clone(&lane.prefetched));
         async move {
             if !guards::on(Guard::TimestampsNotKept)
                 && let Some(first) = prefetched.take(count)
@@ -166,16 +153,6 @@ impl OracleClient {
                 Err(_) => Err(no_oracle("the deadline passed")),
             }
         }
-    }
-}
-
-impl TimestampSource for OracleClient {
-    fn timestamps(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Timestamp, Error>> {
-        self.request(&self.multiples, count, deadline).map_ok(|issued| issued.first).boxed()
-    }
-
-    fn issue(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
-        self.request(&self.multiples, count, deadline).boxed()
     }
 }
 
@@ -261,11 +238,7 @@ async fn request_with_retry(
         // Try the most likely node first, then the others in turn.
         let node = nodes.get(round as usize % nodes.len().max(1)).copied();
         if let Some(node) = node {
-            let request = match spacing {
-                Spacing::Multiples => network.issue(node, count, attempt_deadline(deadline)),
-                Spacing::Consecutive => network.issue_consecutive(node, count, attempt_deadline(deadline)),
-            };
-            match request.await {
+            match network.issue(node, count, spacing, attempt_deadline(deadline)).await {
                 Ok(issued) => {
                     *last_responder.lock() = Some(node);
                     return Ok(issued);
@@ -305,6 +278,8 @@ async fn back_off(deadline: Instant, ms: u64) -> Result<(), Error> {
 mod tests {
     use std::sync::atomic::AtomicU64;
 
+    use drover_hlc::Timestamp;
+
     use super::*;
 
     /// An oracle on another node that also serves other clients.
@@ -316,7 +291,7 @@ mod tests {
     impl RemoteOracle {
         fn with_client(step: u64) -> (Arc<Self>, Arc<OracleClient>) {
             let oracle = Arc::new(Self { last: AtomicU64::new(0), step: Step::new(step).unwrap() });
-            (Arc::clone(&oracle), OracleClient::start(oracle))
+            (Arc::clone(&oracle), OracleClient::spawn(oracle))
         }
 
         fn take(&self, count: u32) -> Timestamp {
@@ -330,17 +305,13 @@ mod tests {
             vec![NodeId(1)]
         }
 
-        fn ask(&self, _: NodeId, count: u32, _: Instant) -> BoxFuture<'static, Result<Timestamp, Error>> {
-            std::future::ready(Ok(self.take(count))).boxed()
-        }
-
-        fn issue(&self, _: NodeId, count: u32, _: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
-            std::future::ready(Ok(Issued::new(self.take(count), self.step))).boxed()
+        fn issue(&self, _: NodeId, count: u32, _: Spacing, _: Instant) -> BoxFuture<'_, Result<Issued, Error>> {
+            Box::pin(std::future::ready(Ok(Issued::new(self.take(count), self.step))))
         }
     }
 
     async fn first(client: &OracleClient, count: u32) -> u64 {
-        client.issue(count, Instant::now() + Duration::from_secs(30)).await.unwrap().first.raw()
+        client.request(count, Spacing::Multiples, Instant::now() + Duration::from_secs(30)).await.unwrap().first.raw()
     }
 
     #[tokio::test]

@@ -27,10 +27,21 @@ mod client;
 mod clock;
 mod core;
 mod pacer;
+#[cfg_attr(clippy, deprecated = "for released programs only", allow(deprecated))]
+mod released;
 mod service;
 mod voters;
 
-pub use client::{OracleClient, OracleNetwork};
+pub use client::OracleClient;
 pub use core::{CoreError, OracleCore};
+#[allow(deprecated)]
+pub use released::OracleNetwork;
 pub use service::{Oracle, OracleOptions, OracleStats};
 pub use voters::VoterClocks;
+
+/// What a node gives its oracle client. Like `drover_kv::node`, these types are internal and can grow.
+#[doc(hidden)]
+pub mod node {
+    pub use crate::client::OracleNetwork;
+    pub use crate::service::Spacing;
+}

@@ -2,11 +2,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use drover_fsm::{Command, OracleCeiling};
+use drover_fsm::OracleCeiling;
+use drover_fsm::node::Command;
 use drover_guards::{self as guards, Guard, Place};
 use drover_hlc::{Issued, PhysicalMs, Step, Timestamp, WallClock};
 use drover_keys::NodeId;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_raftgroup::{Group, Handover, Leadership, reached};
 use drover_rafttypes::ControlReply;
 use futures::FutureExt;
@@ -26,8 +28,10 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether a request follows the cluster's step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Spacing {
+pub enum Spacing {
+    /// Multiples of the step, whose rate is limited.
     Multiples,
+    /// Ignores the step and its rate limit.
     Consecutive,
 }
 
@@ -164,35 +168,12 @@ impl Oracle {
         self.group.is_leader()
     }
 
-    /// Issues `count` consecutive timestamps and returns the first.
+    /// Issues `count` timestamps. With a `count` of zero, returns the newest issued one.
     ///
     /// # Errors
-    /// [`Reason::NotLeader`] with a hint, [`Reason::Timeout`] if no ceiling can be committed in time,
-    /// [`Reason::InvalidArgument`]; all definite, in the sense that no timestamp was used.
-    pub async fn timestamps(&self, count: u32, deadline: Instant) -> Result<Timestamp, Error> {
-        if count == 0 {
-            return Err(invalid_count(count));
-        }
-        self.issue(count, deadline).await.map(|issued| issued.first)
-    }
-
-    /// Issues `count` timestamps that lie one step apart. With a `count` of zero, returns the newest issued one.
-    ///
-    /// # Errors
-    /// As [`Oracle::timestamps`], or [`Reason::Timeout`] if the step's rate limit delays the request for too long.
-    pub async fn issue(&self, count: u32, deadline: Instant) -> Result<Issued, Error> {
-        self.issue_spaced(count, Spacing::Multiples, deadline).await
-    }
-
-    /// Like [`Oracle::issue`], but ignores the step and its rate limit.
-    ///
-    /// # Errors
-    /// As [`Oracle::timestamps`].
-    pub async fn issue_consecutive(&self, count: u32, deadline: Instant) -> Result<Issued, Error> {
-        self.issue_spaced(count, Spacing::Consecutive, deadline).await
-    }
-
-    pub(crate) async fn issue_spaced(&self, count: u32, spacing: Spacing, deadline: Instant) -> Result<Issued, Error> {
+    /// [`Reason::NotLeader`] with a hint, [`Reason::Timeout`] if no ceiling can be committed in time or the step's rate
+    /// limit delays the request for too long, [`Reason::InvalidArgument`]; all definite, because no timestamp was used.
+    pub async fn issue_spaced(&self, count: u32, spacing: Spacing, deadline: Instant) -> Result<Issued, Error> {
         if count > OracleCore::MAX_COUNT {
             return Err(invalid_count(count));
         }
@@ -201,9 +182,9 @@ impl Oracle {
             Spacing::Consecutive => self.pacer.lock().charge(count, Step::ONE, Instant::now()),
         }
         loop {
-            let leadership = self.group.leadership()?;
+            let leadership = self.group.require_leader()?;
             if guards::on(Guard::OracleProvesLeadership) {
-                self.group.prove_leadership(&leadership, deadline).await?;
+                self.group.confirm_leadership(&leadership, deadline).await?;
             }
             reached(Place::OracleProven).await;
             let raised = self.raised.notified();
@@ -215,7 +196,7 @@ impl Oracle {
                 return Ok(issued);
             }
             self.wanted.notify_one();
-            leadership.wait(deadline, raised).await?;
+            leadership.wait_for(deadline, raised).await?;
         }
     }
 
@@ -225,13 +206,13 @@ impl Oracle {
         if count == 0 || step == Step::ONE {
             return Ok(());
         }
-        let leadership = self.group.leadership()?;
+        let leadership = self.group.require_leader()?;
         let delay = self.pacer.lock().schedule(count, step, Instant::now(), deadline);
         match delay {
             Some(delay) if delay.is_zero() => Ok(()),
-            Some(delay) => leadership.wait(deadline, tokio::time::sleep(delay)).await,
+            Some(delay) => leadership.wait_for(deadline, tokio::time::sleep(delay)).await,
             // An early error would only make the caller retry.
-            None => leadership.wait(deadline, std::future::pending()).await,
+            None => leadership.wait_for(deadline, std::future::pending()).await,
         }
     }
 
@@ -310,7 +291,7 @@ impl Oracle {
         }
         self.publish(&next);
         if let Some(to) = successor
-            && let Err(error) = self.group.transfer_leader(to, Instant::now() + TRANSFER_TIMEOUT).await
+            && let Err(error) = self.group.transfer_leadership(to, Instant::now() + TRANSFER_TIMEOUT).await
         {
             tracing::info!(%to, %error, "cannot transfer the oracle to a node with a correct clock; will retry");
         }
@@ -351,7 +332,7 @@ impl Oracle {
         }
         reached(Place::OracleCeiling).await;
         let command = Command::SetCeiling(ceiling).encode(leadership.term)?;
-        match self.group.propose(leadership, command, deadline).await? {
+        match self.group.propose_control(leadership, command, deadline).await? {
             ControlReply::Done => {}
             // An unchanged ceiling is valid only if it was set in this term.
             ControlReply::AlreadyDone if self.group.fsm().state().oracle_ceiling.term == leadership.term => {}
@@ -388,7 +369,7 @@ impl Oracle {
         if self.with_state(leadership, |_| ()).is_some() {
             return Ok(());
         }
-        self.group.prove_leadership(leadership, deadline).await?;
+        self.group.confirm_leadership(leadership, deadline).await?;
         let previous = self.group.fsm().state().oracle_ceiling.physical;
         let state = TermState::new(Arc::clone(leadership), previous, self.options.ceiling_ahead_ms, Instant::now());
         *self.term_state.lock() = Some(state);
@@ -397,20 +378,21 @@ impl Oracle {
     }
 }
 
-fn invalid_count(count: u32) -> Error {
+pub(crate) fn invalid_count(count: u32) -> Error {
     Error::definite(Reason::InvalidArgument, CoreError::TooMany { count, max: OracleCore::MAX_COUNT }.to_string())
 }
 
+#[allow(deprecated, reason = "`Handover` has a released signature")]
 impl Handover for Oracle {
     /// Stops issuing and lowers the ceiling to the present. If the transfer fails, the next renewal resumes service.
-    fn last_command(&self, leadership: &Leadership) -> Option<Command> {
+    fn last_command(&self, leadership: &Leadership) -> Option<drover_fsm::Command> {
         if !OracleCeiling::can_fall(&self.group.fsm().catalog().borrow()) {
             return None;
         }
         self.with_state(leadership, |state| {
             let now = Instant::now();
             let reading = state.read_clock(self.clock.now(), now, self.options.max_clock_step_ms);
-            Command::SetCeiling(state.surrender(reading.time, now))
+            drover_fsm::Command::SetCeiling(state.surrender(reading.time, now))
         })
     }
 }

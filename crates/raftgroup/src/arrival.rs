@@ -117,7 +117,7 @@ impl Group {
         deadline: Instant,
     ) -> Result<bool, Error> {
         let Ok(_permit) = self.held_requests.try_acquire() else { return Ok(false) };
-        let leadership = self.leadership()?;
+        let leadership = self.require_leader()?;
         self.stats.request_held();
         let mut applied = self.fsm.applied_log_id();
         let activated = async {
@@ -128,10 +128,10 @@ impl Group {
                 }
             }
         };
-        match leadership.wait(until, activated).await {
+        match leadership.wait_for(until, activated).await {
             Ok(()) => Ok(true),
             Err(error) if error.reason == Reason::Timeout && until < deadline => Ok(false),
-            Err(error) => Err(error.into()),
+            Err(error) => Err(error),
         }
     }
 }

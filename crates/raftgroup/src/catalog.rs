@@ -9,7 +9,8 @@ use drover_fsm::node::{Command, Reply};
 use drover_fsm::{MoveCrash, ReadError, catalog_rows, encode_catalog_reply};
 use drover_guards::Moment;
 use drover_keys::Interval;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_rafttypes::ControlReply;
 use drover_wire::{CatalogPart, OwnershipFacts, RangeFacts, catalog_refusal_to_error};
 
@@ -25,8 +26,8 @@ impl Group {
     ///
     /// # Errors
     /// A definite error if the catalog refuses the command; otherwise as for writes.
-    pub async fn catalog(&self, command: Bytes, deadline: Instant) -> Result<Bytes, Error> {
-        let leadership = self.leadership()?;
+    pub async fn change_catalog(&self, command: Bytes, deadline: Instant) -> Result<Bytes, Error> {
+        let leadership = self.require_leader()?;
         let mut command = decode_command(command)?;
         command.now = self.timestamps.timestamps(1, deadline).await?.physical();
         // Apply would refuse the command too, but by then it is in a log that older builds cannot read.
@@ -40,35 +41,35 @@ impl Group {
         to_response(reply)
     }
 
-    /// Evaluates a command without proposing it. Returns the reply that [`Group::catalog`] would give now, and whether
-    /// the command would change anything.
+    /// Evaluates a command without proposing it. Returns the reply that [`Group::change_catalog`] would give now, and
+    /// whether the command would change anything.
     ///
     /// # Errors
-    /// A definite error if the catalog would refuse the command; otherwise as for [`Group::prove_leadership`].
-    pub async fn dry_run_catalog(&self, command: Bytes, deadline: Instant) -> Result<(Bytes, bool), Error> {
-        let leadership = self.leadership()?;
+    /// A definite error if the catalog would refuse the command; otherwise as for [`Group::confirm_leadership`].
+    pub async fn dry_run(&self, command: Bytes, deadline: Instant) -> Result<(Bytes, bool), Error> {
+        let leadership = self.require_leader()?;
         let mut command = decode_command(command)?;
         command.now = self.timestamps.timestamps(1, deadline).await?.physical();
-        self.prove_leadership(&leadership, deadline).await?;
+        self.confirm_leadership(&leadership, deadline).await?;
         let catalog = Arc::clone(&self.fsm.catalog().borrow());
         match catalog.preview(&command) {
             Ok((reply, changes)) => Ok((encode_catalog_reply(&reply), changes)),
-            Err(refusal) => Err(refusal_to_error(&refusal)),
+            Err(refusal) => Err(refusal_to_error(&refusal).into()),
         }
     }
 
     /// Returns up to `limit` current catalog rows in their stored encoding.
     ///
     /// # Errors
-    /// As for [`Group::prove_leadership`].
-    pub async fn read_catalog(
+    /// As for [`Group::confirm_leadership`].
+    pub async fn catalog_rows(
         &self,
         part: CatalogPart,
         limit: u32,
         deadline: Instant,
     ) -> Result<Vec<(Bytes, Bytes)>, Error> {
-        let leadership = self.leadership()?;
-        self.prove_leadership(&leadership, deadline).await?;
+        let leadership = self.require_leader()?;
+        self.confirm_leadership(&leadership, deadline).await?;
         let catalog = Arc::clone(&self.fsm.catalog().borrow());
         Ok(catalog_rows(&catalog, part, usize::try_from(limit).unwrap_or(usize::MAX)))
     }
@@ -76,10 +77,10 @@ impl Group {
     /// Returns the current ownership and approximate size of each interval in this group.
     ///
     /// # Errors
-    /// As for [`Group::prove_leadership`].
-    pub async fn describe(&self, intervals: &[Interval], deadline: Instant) -> Result<Vec<RangeFacts>, Error> {
-        let leadership = self.leadership()?;
-        self.prove_leadership(&leadership, deadline).await?;
+    /// As for [`Group::confirm_leadership`].
+    pub async fn describe_ranges(&self, intervals: &[Interval], deadline: Instant) -> Result<Vec<RangeFacts>, Error> {
+        let leadership = self.require_leader()?;
+        self.confirm_leadership(&leadership, deadline).await?;
         let (state, store) = (self.fsm.state(), self.fsm.store());
         let facts = intervals.iter().map(|interval| {
             let mut facts = RangeFacts::default();
@@ -101,7 +102,7 @@ impl Group {
             Ok(facts)
         });
         let facts: Result<_, ReadError> = read_store(0, intervals.len(), || facts.collect());
-        Ok(facts.map_err(|error| self.read_error(error))?)
+        facts.map_err(|error| self.read_error(error))
     }
 }
 
@@ -110,7 +111,7 @@ fn to_response(reply: Reply) -> Result<Bytes, Error> {
     match reply {
         Reply::Catalog(result) => match *result {
             Ok(reply) => Ok(encode_catalog_reply(&reply)),
-            Err(refusal) => Err(refusal_to_error(&refusal)),
+            Err(refusal) => Err(refusal_to_error(&refusal).into()),
         },
         // The entry was admitted in one term and appended in another, so a retry may succeed. This must not look like a
         // catalog refusal: a registering node would treat that as permanent and stop.

@@ -63,7 +63,7 @@ impl Group {
     ) -> Result<T, Error> {
         let turn = self.sharing.disk_reads.wait(tenant, TURNS.acquire());
         // The wait ends with the leadership, so the queue does not keep a closed replica's store open.
-        let turn = self.leadership()?.wait(deadline, turn).await?.expect("the semaphore is never closed");
+        let turn = self.require_leader()?.wait_for(deadline, turn).await?.expect("the semaphore is never closed");
         let fsm = self.fsm.clone();
         let reading = readers::run(move || {
             // The thread keeps the turn even if the client leaves.

@@ -268,7 +268,7 @@ impl Group {
     /// this leadership. Empty unless this replica leads.
     pub fn follower_silence(&self) -> BTreeMap<NodeId, Duration> {
         use openraft::Instant as _;
-        let Ok(leadership) = self.leadership() else { return BTreeMap::new() };
+        let Ok(leadership) = self.require_leader() else { return BTreeMap::new() };
         // openraft sees responses to entries, but not to probes.
         let acknowledged = self.raft.metrics().borrow_watched().heartbeat.clone();
         let responses = self.contact.responses.lock();

@@ -13,8 +13,8 @@ use drover_fsm::node::{Command, DueRecords, RecordClass};
 use drover_guards::{self as guards, Guard, InjectedBug, Place, is_injected};
 use drover_hlc::Timestamp;
 use drover_keys::GroupId;
-use drover_kv::node::{TxnWrite, WriteKind};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::{Error, TxnWrite, WriteKind};
 use drover_rafttypes::{ControlReply, LogId, TypeConfig};
 use drover_seams::blocking;
 use futures::FutureExt;
@@ -36,14 +36,6 @@ pub type GrantSource = Arc<dyn Fn() -> BoxFuture<'static, Result<Option<Vec<Gran
 
 /// Asks, within a deadline, to collect garbage up to a timestamp. Returns the floor: no hold is or will be below it.
 pub type FloorSource = Arc<dyn Fn(Timestamp, Instant) -> BoxFuture<'static, Result<Timestamp, Error>> + Send + Sync>;
-
-/// Returns a source that always yields `grants`.
-pub fn granted(grants: Vec<Grant>) -> GrantSource {
-    Arc::new(move || {
-        let grants = grants.clone();
-        async move { Ok(Some(grants)) }.boxed()
-    })
-}
 
 /// How long a background task may take before it is deferred to the next round.
 const DUTY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -80,13 +72,8 @@ async fn wait_for_index(applied: &mut watch::Receiver<Option<LogId>>, due: u64) 
 
 impl Group {
     /// Runs the background tasks until `stop` is cancelled. `grants` supplies the group's initial intervals, which are
-    /// proposed once in the group's lifetime. Garbage collection ignores holds.
-    pub fn run_duties(self: Arc<Self>, grants: GrantSource, stop: CancellationToken) -> BoxFuture<'static, ()> {
-        self.run_duties_with_floor(grants, Arc::new(|wanted, _| std::future::ready(Ok(wanted)).boxed()), stop)
-    }
-
-    /// Like [`Group::run_duties`], but collects garbage only as far as `floor` allows.
-    pub fn run_duties_with_floor(
+    /// proposed once in the group's lifetime. Garbage collection goes only as far as `floor` allows.
+    pub fn perform_duties(
         self: Arc<Self>,
         grants: GrantSource,
         floor: FloorSource,
@@ -309,7 +296,7 @@ impl Group {
         let deadline = Instant::now() + DUTY_TIMEOUT;
         // A sleeping leader has applied its log, and proves its leadership if it has something to propose.
         if !leadership.is_asleep() {
-            self.prove_leadership(leadership, deadline).await?;
+            self.confirm_leadership(leadership, deadline).await?;
         }
         if !self.fsm.state().bootstrapped || is_injected(InjectedBug::GrantAgain) {
             let Some(grants) = grants().await? else {
@@ -453,7 +440,7 @@ impl Group {
         command: &Command,
         deadline: Instant,
     ) -> Result<ControlReply, Error> {
-        self.propose(leadership, command.encode(leadership.term)?, deadline).await
+        self.propose_control(leadership, command.encode(leadership.term)?, deadline).await
     }
 }
 

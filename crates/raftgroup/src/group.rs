@@ -8,7 +8,8 @@ use drover_fsm::{FsmHandle, FsmStateMachine};
 use drover_guards::{self as guards, Guard, Place};
 use drover_keys::advice::REPLACE_NODE;
 use drover_keys::{GroupId, JobId, NodeId};
-use drover_kv::{Error, Reason};
+use drover_kv::node::Error;
+use drover_kv::{PlainError, Reason};
 use drover_raftlog::{GroupLog, GroupLogReader};
 use drover_rafttypes::{CommandBytes, ControlReply, Node, TypeConfig};
 use futures::FutureExt;
@@ -106,18 +107,10 @@ pub struct Group {
 
 impl Group {
     /// Recovers a replica from its log and state machine. It takes no part in the group before [`Group::run`].
+    /// A node's replicas have one `sharing`.
     ///
     /// # Errors
     /// If the log or the state machine cannot be read or contradict each other.
-    pub fn open(parts: GroupParts) -> BoxFuture<'static, Result<Arc<Self>, OpenError>> {
-        let sharing = Arc::new(Sharing::new(&parts.options));
-        Self::open_sharing(parts, sharing)
-    }
-
-    /// Like [`Group::open`], for one of several replicas on a node.
-    ///
-    /// # Errors
-    /// As [`Group::open`].
     pub fn open_sharing(parts: GroupParts, sharing: Arc<Sharing>) -> BoxFuture<'static, Result<Arc<Self>, OpenError>> {
         Self::open_now(parts, sharing).boxed()
     }
@@ -239,7 +232,7 @@ impl Group {
     ///
     /// # Errors
     /// If the replica has stopped.
-    pub async fn initialize(&self, voters: BTreeMap<u64, Node>) -> Result<(), Error> {
+    pub async fn initialize_voters(&self, voters: BTreeMap<u64, Node>) -> Result<(), Error> {
         use openraft::errors::{InitializeError, RaftError};
         match self.raft.initialize(voters).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
@@ -283,7 +276,7 @@ impl Group {
         self.raft.server_metrics().borrow_watched().current_leader.map(NodeId).filter(|_| !self.is_withdrawn())
     }
 
-    /// Whether this replica believes that it leads. It may be wrong: see [`Group::prove_leadership`].
+    /// Whether this replica believes that it leads. It may be wrong: see [`Group::confirm_leadership`].
     pub fn is_leader(&self) -> bool {
         self.leadership.load().is_some() && !self.is_withdrawn()
     }
@@ -292,7 +285,7 @@ impl Group {
     ///
     /// # Errors
     /// [`Reason::NotLeader`] with a hint, definite.
-    pub fn leadership(&self) -> Result<Arc<Leadership>, Error> {
+    pub fn require_leader(&self) -> Result<Arc<Leadership>, Error> {
         self.leadership.load_full().filter(|_| !self.is_withdrawn()).ok_or_else(|| self.not_leader())
     }
 
@@ -320,7 +313,7 @@ impl Group {
     ///
     /// # Errors
     /// [`Reason::NotLeader`] or [`Reason::Timeout`]. Both are definite, because a proof has no effect.
-    pub async fn prove_leadership(&self, leadership: &Leadership, deadline: Instant) -> Result<(), Error> {
+    pub async fn confirm_leadership(&self, leadership: &Leadership, deadline: Instant) -> Result<(), Error> {
         self.stats.proof();
         // A proof by lease may not wait at all, so a loop of them would otherwise never yield its worker.
         tokio::task::consume_budget().await;
@@ -336,7 +329,7 @@ impl Group {
             let applied = linearizer.await_ready(&self.raft).await;
             applied.map_err(|error| Error::definite(Reason::ReplicaStopped, format!("the replica stopped: {error}")))
         });
-        leadership.wait(deadline, proof).await?.map(|_| ())
+        leadership.wait_for(deadline, proof).await?.map(|_| ())
     }
 
     /// The usual case of a proof, which needs neither a wait nor a large future.
@@ -400,13 +393,13 @@ impl Group {
     ///
     /// # Errors
     /// The error is definite if the command was not and will not be proposed, and unknown otherwise.
-    pub async fn propose(
+    pub async fn propose_control(
         &self,
         leadership: &Leadership,
         command: CommandBytes,
         deadline: Instant,
     ) -> Result<ControlReply, Error> {
-        Ok(proposal::propose_control(self, leadership, command, deadline, || ()).await.map(|(_, reply)| reply)?)
+        proposal::propose_control(self, leadership, command, deadline, || ()).await.map(|(_, reply)| reply)
     }
 
     /// Waits for this replica's digest at log index `index`, and returns the index, the hash and the row count. On the
@@ -414,7 +407,7 @@ impl Group {
     ///
     /// # Errors
     /// [`Reason::Timeout`] if the index is not applied in time; otherwise as for writes.
-    pub async fn digest(&self, index: u64, deadline: Instant) -> Result<(u64, u128, u64), Error> {
+    pub async fn digest_at(&self, index: u64, deadline: Instant) -> Result<(u64, u128, u64), Error> {
         let index = match index {
             0 => self.take_digest(&Command::TakeDigest { request_id: 0 }, deadline).await?,
             index => index,
@@ -424,7 +417,7 @@ impl Group {
         let taken = taken.map(|taken| {
             taken.unwrap_or_else(|| {
                 let message = format!("the replica was stopped before it took its digest at index {index}");
-                Err(Error::definite(Reason::ReplicaStopped, message))
+                Err(PlainError::definite(Reason::ReplicaStopped, message))
             })
         });
         let digest = taken.map_err(|_| {
@@ -436,7 +429,7 @@ impl Group {
 
     /// Proposes a command that takes a digest, and returns its log index once it is applied. Fails as a write does.
     pub async fn take_digest(&self, command: &Command, deadline: Instant) -> Result<u64, Error> {
-        let leadership = self.leadership()?;
+        let leadership = self.require_leader()?;
         let command = command.encode(leadership.term)?;
         let (index, _) = proposal::propose_control(self, &leadership, command, deadline, || ()).await?;
         Ok(index)

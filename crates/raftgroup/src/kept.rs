@@ -6,7 +6,7 @@ use std::time::Instant;
 use drover_fsm::node::Command;
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_mvcc::KeptHistory;
 use drover_rafttypes::ControlReply;
 use futures::future::BoxFuture;
@@ -51,6 +51,11 @@ impl Group {
             None => KeptHistory::default(),
         };
         let is_needed = !wanted.is_empty() || !self.fsm.store().kept().is_empty();
-        self.propose(leadership, command.encode_keeping(leadership.term, is_needed.then_some(&wanted))?, deadline).await
+        self.propose_control(
+            leadership,
+            command.encode_keeping(leadership.term, is_needed.then_some(&wanted))?,
+            deadline,
+        )
+        .await
     }
 }

@@ -6,11 +6,11 @@ use drover_fsm::check_keyspace_step;
 use drover_fsm::node::Command;
 use drover_hlc::Timestamp;
 use drover_keys::CatalogVersion;
-use drover_kv::node::{ReadOp, ReadReply};
-use drover_kv::{Error, KeyspaceStep, Reason};
+use drover_kv::node::{Error, ReadOp, ReadReply};
+use drover_kv::{KeyspaceStep, Reason};
 use drover_rafttypes::ControlReply;
 use drover_seams::blocking;
-use drover_wire::refusal_to_error;
+use drover_wire::node::refusal_to_error;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
@@ -24,18 +24,18 @@ impl Group {
     ///
     /// # Errors
     /// As for [`Group::serve_write`].
-    pub fn keyspace_step(
+    pub fn propose_keyspace_step(
         &self,
         step: KeyspaceStep,
         observed: CatalogVersion,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<(), Error>> {
         async move {
-            let leadership = self.leadership()?;
+            let leadership = self.require_leader()?;
             // Apply decides. This only keeps a step that waits for a move from filling the log.
             check_keyspace_step(&self.fsm.state(), &step, observed).map_err(|refusal| refusal_to_error(&refusal))?;
             let command = Command::Keyspace(step, observed).encode(leadership.term)?;
-            match self.propose(&leadership, command, deadline).await? {
+            match self.propose_control(&leadership, command, deadline).await? {
                 ControlReply::Done => Ok(()),
                 ControlReply::Gated(refusal) => Err(refusal_to_error(&refusal)),
                 // The entry was appended in another term.
@@ -53,7 +53,7 @@ impl Group {
         op: ReadOp,
         observed: Option<CatalogVersion>,
         deadline: Instant,
-    ) -> Result<ReadReply, drover_kv::node::Error> {
+    ) -> Result<ReadReply, Error> {
         let reply = match op {
             ReadOp::PrimaryGet { keys, mut read_ts } => {
                 let at = Some(read_ts).filter(|at| *at < Timestamp::MAX);

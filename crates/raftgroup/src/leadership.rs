@@ -4,7 +4,8 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use drover_hlc::Timestamp;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use openraft::impls::leader_id_std::LeaderId;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -113,7 +114,7 @@ impl Leadership {
     ///
     /// # Errors
     /// [`Reason::NotLeader`] or [`Reason::Timeout`], both definite: `work` is a wait and has no effect.
-    pub async fn wait<T>(&self, deadline: Instant, work: impl Future<Output = T>) -> Result<T, Error> {
+    pub async fn wait_for<T>(&self, deadline: Instant, work: impl Future<Output = T>) -> Result<T, Error> {
         tokio::select! {
             biased;
             done = work => Ok(done),

@@ -54,6 +54,7 @@ mod proposer;
 mod proven;
 mod read;
 mod readers;
+#[cfg_attr(clippy, deprecated = "for released programs only", allow(deprecated))]
 mod released;
 mod reservations;
 mod retention;
@@ -72,24 +73,32 @@ mod watch;
 mod write;
 mod write_queue;
 
-pub use duties::{FloorSource, GrantSource, granted};
 pub use fair::{Sharing, Tenant};
-pub use group::{Group, GroupParts, GroupRaft, OpenError};
+pub use group::{Group, GroupRaft, OpenError};
 pub use kept::HistorySource;
 #[doc(hidden)]
 pub use leader_watch::LeaderWatch;
 pub use leadership::Leadership;
 pub use link::AnyLink;
 pub use load::{LOAD_WINDOWS, LoadHistory, LoadRecorder, LoadSample};
-pub use membership::ReplicaPlan;
 pub use network::AnyNetwork;
 pub use options::GroupOptions;
 pub use pending::{Footprint, PendingRegistry, PendingWrite, Ticket};
+#[allow(deprecated)]
+pub use released::*;
 #[doc(hidden)]
 pub use reservations::auxiliary_id;
 pub use stats::{GroupStats, GroupStatsSnapshot};
 pub use step::reached;
 pub use suspend::{ClockLead, clock_lead};
-pub use timestamps::{SharedTimestamps, TimestampSource};
 pub use transfer::Handover;
 pub use watch::{WATCH_LEASE, WATCH_POLL_WAIT, WatchBudget};
+
+/// What a node gives its replicas. Like `drover_kv::node`, these types are internal and can grow.
+#[doc(hidden)]
+pub mod node {
+    pub use crate::duties::{FloorSource, GrantSource};
+    pub use crate::group::GroupParts;
+    pub use crate::membership::ReplicaPlan;
+    pub use crate::timestamps::{SharedTimestamps, TimestampSource};
+}

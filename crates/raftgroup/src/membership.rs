@@ -15,7 +15,8 @@ use drover_catalog::{
 };
 use drover_guards::{self as guards, Guard, Place};
 use drover_keys::NodeId;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_rafttypes::{LogId, Node, StoredMembership, TypeConfig};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -50,11 +51,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 impl Group {
     /// Keeps the group's membership in line with `plan` whenever this replica leads. Runs until `stop` is cancelled.
-    pub fn drive_membership(
-        self: Arc<Self>,
-        plan: Arc<dyn ReplicaPlan>,
-        stop: CancellationToken,
-    ) -> BoxFuture<'static, ()> {
+    pub fn follow_plan(self: Arc<Self>, plan: Arc<dyn ReplicaPlan>, stop: CancellationToken) -> BoxFuture<'static, ()> {
         async move {
             loop {
                 let leadership = tokio::select! {
@@ -154,7 +151,7 @@ impl Group {
         // A leader that was deposed without noticing has a stale membership and could report a current voter as
         // removed. After the proof, it sees every member that the group had when it read the catalog.
         if guards::on(Guard::MembersProven) {
-            self.prove_leadership(leadership, deadline).await?;
+            self.confirm_leadership(leadership, deadline).await?;
         }
         // A change that timed out may be in effect but not committed. A new leader could undo it, so do not report it.
         let is_committed = {
@@ -195,7 +192,7 @@ impl Group {
                 let successor = self.most_up_to_date(&voters).ok_or_else(|| {
                     Error::definite(Reason::Unavailable, "no remaining voter can become leader; nothing was changed")
                 })?;
-                self.transfer_leader(successor, deadline).await?;
+                self.transfer_leadership(successor, deadline).await?;
             }
             MembershipStep::ChangeVoters(voters) => {
                 self.check_live_quorum(&voters)?;
@@ -278,7 +275,7 @@ impl Group {
             }
             Ok(())
         };
-        leadership.wait(deadline, cut).await?
+        leadership.wait_for(deadline, cut).await?
     }
 
     /// Changes the membership if it is still the one logged at `since`. Removed voters remain as learners, so that they
@@ -291,7 +288,7 @@ impl Group {
         deadline: Instant,
     ) -> Result<(), Error> {
         let unchanged = Precondition::<TypeConfig>::LastMembershipLogId { last_membership_log_id: since };
-        let changed = leadership.wait(deadline, self.raft.change_membership_if(change, true, [unchanged])).await;
+        let changed = leadership.wait_for(deadline, self.raft.change_membership_if(change, true, [unchanged])).await;
         let changed = changed.map_err(|error| {
             let message =
                 format!("the membership change in group {} was not confirmed; it may still complete", self.id);

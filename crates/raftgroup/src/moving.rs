@@ -9,7 +9,8 @@ use drover_fsm::node::Command;
 use drover_fsm::{MoveCommand, MoveCrash, MoveView, ReadError};
 use drover_guards::Moment;
 use drover_keys::{Interval, JobId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_mvcc::ExportBudget;
 use drover_rafttypes::ControlReply;
 use drover_seams::blocking;
@@ -35,9 +36,9 @@ impl Group {
     ///
     /// # Errors
     /// A definite [`Reason::FailedPrecondition`] if apply refused the step; the move driver then observes the job
-    /// again. Otherwise as for [`Group::propose`].
-    pub async fn move_step(&self, command: MoveCommand, deadline: Instant) -> Result<bool, Error> {
-        let leadership = self.leadership()?;
+    /// again. Otherwise as for [`Group::propose_control`].
+    pub async fn propose_move_step(&self, command: MoveCommand, deadline: Instant) -> Result<bool, Error> {
+        let leadership = self.require_leader()?;
         let crash = MoveCrash::of(&command.step);
         reached(crash.point(Moment::Unproposed)).await;
         // Hold the table file before proposing the entry that names it, so that cleanup cannot remove it in between.
@@ -47,14 +48,14 @@ impl Group {
         // move and lack a hold on this range, so it must not be applied after the activation.
         let is_chunk = matches!(command.step, MoveStep::ImportChunk(_) | MoveStep::ImportTable(_));
         if is_chunk && self.fsm.state().moves.import(command.job).is_some_and(|import| import.armed_at == 0) {
-            drop(leadership.wait(deadline, self.history_source.lock()).await?);
+            drop(leadership.wait_for(deadline, self.history_source.lock()).await?);
         }
         let turn = match &command.step {
             MoveStep::ImportChunk(chunk) => {
                 let applied = || self.fsm.state().moves.import(command.job).cloned();
                 let turn =
                     leadership.chunks.turn(command.job, &chunk.rows, applied, self.fsm.applied_log_id(), deadline);
-                Some(leadership.wait(deadline, turn).await?)
+                Some(leadership.wait_for(deadline, turn).await?)
             }
             MoveStep::Activate(_) => {
                 self.record_arrival(&leadership, command.job);
@@ -71,9 +72,9 @@ impl Group {
     /// anything changed.
     ///
     /// # Errors
-    /// As for [`Group::propose`].
-    pub async fn forget_jobs(&self, below: JobId, deadline: Instant) -> Result<bool, Error> {
-        let leadership = self.leadership()?;
+    /// As for [`Group::propose_control`].
+    pub async fn forget_jobs_below(&self, below: JobId, deadline: Instant) -> Result<bool, Error> {
+        let leadership = self.require_leader()?;
         // Each new leader of the default group repeats this request for all recent jobs.
         if below <= self.fsm.state().moves.horizon {
             return Ok(false);
@@ -85,9 +86,9 @@ impl Group {
     /// checked that the cluster version allows merges.
     ///
     /// # Errors
-    /// As for [`Group::move_step`].
-    pub async fn join_intervals(&self, interval: Interval, deadline: Instant) -> Result<bool, Error> {
-        let leadership = self.leadership()?;
+    /// As for [`Group::propose_move_step`].
+    pub async fn join_owned(&self, interval: Interval, deadline: Instant) -> Result<bool, Error> {
+        let leadership = self.require_leader()?;
         Self::changed(self.raise_safe_points(&leadership, &Command::JoinIntervals(interval), deadline).await?)
     }
 
@@ -115,10 +116,10 @@ impl Group {
     /// Proposes a step that imports rows, and returns the import's progress after it.
     ///
     /// # Errors
-    /// As for [`Group::move_step`].
-    pub async fn import(&self, command: MoveCommand, deadline: Instant) -> Result<ImportJob, Error> {
+    /// As for [`Group::propose_move_step`].
+    pub async fn import_chunk(&self, command: MoveCommand, deadline: Instant) -> Result<ImportJob, Error> {
         let job = command.job;
-        self.move_step(command, deadline).await?;
+        self.propose_move_step(command, deadline).await?;
         // The response came from this replica, so it has applied the step.
         self.fsm.state().moves.import(job).cloned().ok_or_else(|| {
             let message = format!("rows of job {job} were imported, but the copy has since been dropped");
@@ -129,12 +130,12 @@ impl Group {
     /// Returns this group's current state for a job.
     ///
     /// # Errors
-    /// As for [`Group::prove_leadership`].
-    pub async fn observe_move(&self, job: JobId, deadline: Instant) -> Result<MoveFacts, Error> {
-        let leadership = self.leadership()?;
+    /// As for [`Group::confirm_leadership`].
+    pub async fn move_facts(&self, job: JobId, deadline: Instant) -> Result<MoveFacts, Error> {
+        let leadership = self.require_leader()?;
         // The driver chooses its next step from these facts. A deposed leader could report a fence that has since been
         // lifted, or miss one that is in place.
-        self.prove_leadership(&leadership, deadline).await?;
+        self.confirm_leadership(&leadership, deadline).await?;
         let facts = self.with_move_view(move |view| view.facts(job)).await?;
         Ok(MoveFacts { store_is_busy: facts.store_is_busy || self.log.is_reclaiming(), ..facts })
     }
@@ -146,7 +147,7 @@ impl Group {
     /// # Errors
     /// [`Reason::FailedPrecondition`] if the range is not armed here at `armed_at`, or a newer request replaced this
     /// one.
-    pub async fn checksum_range(&self, job: JobId, armed_at: u64) -> Result<BaseChecksum, Error> {
+    pub async fn base_checksum(&self, job: JobId, armed_at: u64) -> Result<BaseChecksum, Error> {
         let superseded = CancellationToken::new();
         if let Some(before) = self.checksums.lock().insert(job, superseded.clone()) {
             // The earlier caller may be gone; a caller on another node gives no notice.
@@ -182,7 +183,10 @@ impl Group {
 
     /// Streams an outgoing range in chunks, from any replica that has applied the requested state. The stream ends
     /// after the last chunk or the first error.
-    pub fn export(self: Arc<Self>, request: ExportRequest) -> impl Stream<Item = Result<Exported, Error>> + Send {
+    pub fn export_chunks(
+        self: Arc<Self>,
+        request: ExportRequest,
+    ) -> impl Stream<Item = Result<Exported, Error>> + Send {
         let budget = ExportBudget {
             bytes: request.budget.bytes.clamp(1, MAX_CHUNK_BYTES),
             scanned_bytes: request.budget.scanned_bytes.clamp(1, MAX_SCANNED_BYTES),

@@ -115,7 +115,7 @@ pub(crate) async fn propose_command(
         let message = "the leadership of the group ended before the command was proposed; nothing happened";
         return Err(Error::definite(Reason::NotLeader, message));
     }
-    let slot = group.fsm().reply_slot(&command);
+    let slot = group.fsm().reply_slot();
     bind_to_term(group.raft().write(command), leadership).responder(responder).await.map_err(|_| stopped())?;
     on_queued();
     let outcome = tokio::select! {

@@ -347,7 +347,7 @@ impl Pipeline {
                 false => timestamps.timestamps(batch.demand.count, deadline).map_ok(Issued::consecutive).right_future(),
             };
             let issued = tokio::select! {
-                issued = request => issued.map_err(Error::from),
+                issued = request => issued,
                 () = batch.leadership.over.cancelled() => Err(Error::definite(
                     Reason::NotLeader,
                     "the leadership of the group ended before the write was proposed; nothing happened",
@@ -378,7 +378,7 @@ impl Pipeline {
         let stamps = match batch.demand.assign(issued, self.last_ts) {
             Ok(stamps) => stamps,
             Err(error) => {
-                batch.fail(&error.into());
+                batch.fail(&error);
                 return None;
             }
         };
@@ -407,13 +407,13 @@ impl Pipeline {
         let command = match Command::Write(operations).encode(batch.leadership.term) {
             Ok(command) => command,
             Err(error) => {
-                batch.fail(&error.into());
+                batch.fail(&error);
                 return None;
             }
         };
         batch.writes.iter().for_each(|write| TxnCrash::trigger(&write.op.kind, Moment::Unproposed));
         let (responder, outcome) = ProgressResponder::complete_only();
-        let slot = self.parts.fsm.reply_slot(&command);
+        let slot = self.parts.fsm.reply_slot();
         // The keys are pending only in this leadership's memory. If this replica were re-elected and appended the entry
         // in a later term, reads in that term would not wait for it.
         let sent = bind_to_term(self.parts.raft.write(command), &batch.leadership).responder(responder).await;

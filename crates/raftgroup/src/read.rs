@@ -131,8 +131,8 @@ impl Group {
                 self.record_load(&Request::changes(&query, &page));
                 Ok(ReadReply::Changes(page))
             }
-            ReadOp::Watch(op) => Ok(Box::pin(self.watch(op, deadline)).await.map(ReadReply::Watch)?),
-            ReadOp::WatchAhead { node, term } => Ok(Box::pin(self.watch_ahead(node, term, deadline)).await?),
+            ReadOp::Watch(op) => Box::pin(self.watch(op, deadline)).await,
+            ReadOp::WatchAhead { node, term } => Box::pin(self.watch_ahead(node, term, deadline)).await,
             ReadOp::Refresh { request, primary } => {
                 // Wait for pending writes up to the commit timestamp before validating. One of them could otherwise
                 // change the read set below that timestamp after the check had passed.
@@ -183,7 +183,7 @@ impl Group {
             return Ok(None);
         }
         let turn = Box::pin(self.sharing.validations.wait(tenant, self.options.validating.acquire()));
-        let turn = self.leadership()?.wait(deadline, turn).await?;
+        let turn = self.require_leader()?.wait_for(deadline, turn).await?;
         Ok(Some(turn.expect("the semaphore is never closed")))
     }
 
@@ -275,13 +275,13 @@ impl Group {
         at: Option<Timestamp>,
         deadline: Instant,
     ) -> Result<bool, Error> {
-        let leadership = self.leadership()?;
-        self.prove_leadership(&leadership, deadline).await?;
+        let leadership = self.require_leader()?;
+        self.confirm_leadership(&leadership, deadline).await?;
         // A new leader does not have its predecessor's entries in its pending set. The proof covers those, because it
         // waits until everything committed is applied.
         let waited = self.wait_for_writes(&leadership, scope, at, deadline).await?;
         if waited {
-            self.prove_leadership(&leadership, deadline).await?;
+            self.confirm_leadership(&leadership, deadline).await?;
         }
         admitted().await;
         Ok(waited)
@@ -293,9 +293,9 @@ impl Group {
         tokio::task::consume_budget().await;
         // Take the time before the proof. Its expiry must count from when it began, or a slow proof could be reused
         // after the voters have elected another leader.
-        let (leadership, now) = (self.leadership()?, Instant::now());
+        let (leadership, now) = (self.require_leader()?, Instant::now());
         if !leadership.proven.covers(snapshot, now) {
-            self.prove_leadership(&leadership, deadline).await?;
+            self.confirm_leadership(&leadership, deadline).await?;
             // An isolated leader thus stops serving by the time that its voters' promises end.
             leadership.proven.record(snapshot, now, now + Duration::from_millis(self.options.lease_margin_ms));
         }
@@ -320,7 +320,7 @@ impl Group {
         if waits {
             self.stats.read_waited();
             for write in &blocking {
-                leadership.wait(deadline, write.resolved(at)).await?;
+                leadership.wait_for(deadline, write.resolved(at)).await?;
             }
         }
         Ok(waits)

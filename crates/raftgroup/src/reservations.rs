@@ -237,7 +237,7 @@ impl Group {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<(), Error>> {
         async move {
-            let leadership = self.leadership()?;
+            let leadership = self.require_leader()?;
             if leadership.reservations.renew(&reservation) {
                 return Ok(());
             }
@@ -256,7 +256,7 @@ impl Group {
                 }
                 self.wait_unlocked(&slot.reservation, observed).await
             };
-            leadership.wait(deadline, slot.ended.run_until_cancelled(drained)).await?.ok_or_else(ended_early)??;
+            leadership.wait_for(deadline, slot.ended.run_until_cancelled(drained)).await?.ok_or_else(ended_early)??;
             unless_granted.disarm();
             Ok(())
         }
@@ -312,7 +312,8 @@ impl Group {
         }
         // Leave time to respond, or the coordinator would have to treat the outcome as unknown.
         let timeout = || deadline.saturating_duration_since(Instant::now()) / 2;
-        let in_flight = leadership.wait(deadline, leadership.reservations.admit_after(&blockers, timeout())).await??;
+        let in_flight =
+            leadership.wait_for(deadline, leadership.reservations.admit_after(&blockers, timeout())).await??;
         // A holder resolves its locks after its release. If they refused this write, it would lose its turn to the next
         // holder, and then meet that one's locks. The write's own checks report any lock or error that remains.
         let observed = op.observed_version;

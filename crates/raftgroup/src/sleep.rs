@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_keys::NodeId;
-use drover_kv::Error;
+use drover_kv::node::Error;
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use rand::RngExt;
@@ -78,7 +78,7 @@ impl Group {
 
     /// Gets a lease if sleep may have let it expire, because Raft accepts no entry without one.
     pub(crate) async fn renew_lease(&self, leadership: &Leadership, deadline: Instant) -> Result<(), Error> {
-        if leadership.may_lack_lease() { Box::pin(self.prove_leadership(leadership, deadline)).await } else { Ok(()) }
+        if leadership.may_lack_lease() { Box::pin(self.confirm_leadership(leadership, deadline)).await } else { Ok(()) }
     }
 
     /// Puts a leader to sleep once it has been idle for `idle_after`. While it sleeps, returns its position and the

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use drover_catalog::keyspace::Keyspaces;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::{Issued, Step, Timestamp};
-use drover_kv::node::{TxnWrite, WriteKind};
-use drover_kv::{Error, Reason, TxnDecide};
+use drover_kv::node::{Error, TxnWrite, WriteKind};
+use drover_kv::{Reason, TxnDecide};
 
 /// The timestamp that one operation needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

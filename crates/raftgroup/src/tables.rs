@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_fsm::moving::MoveStep;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_mvcc::{TableDir, TableHold, TableId};
 use drover_seams::blocking;
 use openraft::async_runtime::WatchReceiver;
@@ -27,7 +28,7 @@ impl Group {
     ///
     /// # Errors
     /// If the disk fails or the file is damaged. The sender must start the file again.
-    pub async fn write_table(&self, id: TableId, offset: u64, data: Bytes) -> Result<u64, Error> {
+    pub async fn write_table_part(&self, id: TableId, offset: u64, data: Bytes) -> Result<u64, Error> {
         let written = self.with_tables(move |tables| tables.append(id, offset, &data)).await;
         written.map_err(|error| self.table_error("store", id, &error))
     }
@@ -36,7 +37,7 @@ impl Group {
     ///
     /// # Errors
     /// If the file is unreadable. If it is lost, this purges the entry, so that the follower gets a snapshot instead.
-    pub async fn read_table(&self, id: TableId, offset: u64, entry_index: u64) -> Result<Bytes, Error> {
+    pub async fn read_table_part(&self, id: TableId, offset: u64, entry_index: u64) -> Result<Bytes, Error> {
         let read = self.with_tables(move |tables| tables.read(id, offset, READ_BYTES)).await;
         if let Err(error) = &read
             && matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidData | ErrorKind::UnexpectedEof)

@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 use drover_fsm::moving::Fence;
 use drover_guards::{self as guards, Guard};
 use drover_keys::{Interval, JobEpoch, JobId};
-use drover_kv::node::{Mutation, TxnWrite, WriteKind};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::{Error, Mutation, TxnWrite, WriteKind};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -192,14 +192,14 @@ impl Group {
     /// # Errors
     /// [`Reason::NotLeader`], or [`Reason::FailedPrecondition`] if the job has no outgoing range here in this epoch or
     /// the range is already fenced. Both are definite.
-    pub fn slow_writers(
+    pub fn throttle_writers(
         &self,
         job: JobId,
         epoch: JobEpoch,
         bytes_per_second: u64,
         duration: Duration,
     ) -> Result<bool, Error> {
-        let leadership = self.leadership()?;
+        let leadership = self.require_leader()?;
         if bytes_per_second == 0 {
             return Ok(leadership.throttle.lift(job, epoch));
         }

@@ -3,8 +3,7 @@ use std::time::Instant;
 
 use drover_catalog::RouteMap;
 use drover_hlc::{Issued, Timestamp};
-use drover_kv::Error;
-use futures::TryFutureExt;
+use drover_kv::node::Error;
 use futures::future::BoxFuture;
 
 /// A group's source of timestamps. The only implementation outside tests calls the cluster's oracle.
@@ -18,19 +17,13 @@ pub trait TimestampSource: Send + Sync + 'static {
     /// Like [`TimestampSource::timestamps`], but returns multiples of the cluster's step. With a `count` of zero,
     /// `first` is at or above all that were issued before this call, and may belong to another caller.
     ///
-    /// The default suits a source that never has a step.
-    ///
     /// # Errors
     /// As [`TimestampSource::timestamps`].
-    fn issue(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
-        Box::pin(self.timestamps(count.max(1), deadline).map_ok(Issued::consecutive))
-    }
+    fn issue(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>>;
 
     /// The map that tells which writes need a multiple of the step. It may be stale. Without one, as below cluster
     /// version 0.5, every operation gets its own multiple.
-    fn routes(&self) -> Option<Arc<RouteMap>> {
-        None
-    }
+    fn routes(&self) -> Option<Arc<RouteMap>>;
 }
 
 /// A shared source.

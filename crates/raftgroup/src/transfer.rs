@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use drover_fsm::Command;
 use drover_keys::NodeId;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_rafttypes::TypeConfig;
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
@@ -14,10 +14,11 @@ use crate::leadership::Leadership;
 use crate::proposal::enqueue_unadmitted;
 
 /// A service on a leader that passes state to its successor through the log.
+#[allow(deprecated, reason = "`Handover` has a released signature")]
 pub trait Handover: Send + Sync {
     /// Returns a command for the successor's log. The transfer may still fail. The command may be lost, but never
     /// follows one whose proposal begins after this call.
-    fn last_command(&self, leadership: &Leadership) -> Option<Command>;
+    fn last_command(&self, leadership: &Leadership) -> Option<drover_fsm::Command>;
 }
 
 impl Group {
@@ -26,8 +27,8 @@ impl Group {
     /// # Errors
     /// If this replica is not the leader, `to` is not a voter or lags, or the deadline passes. The group keeps running
     /// in every case.
-    pub async fn transfer_leader(&self, to: NodeId, deadline: Instant) -> Result<u64, Error> {
-        let leadership = self.leadership()?;
+    pub async fn transfer_leadership(&self, to: NodeId, deadline: Instant) -> Result<u64, Error> {
+        let leadership = self.require_leader()?;
         if !self.raft.voter_ids().any(|voter| voter == to.0) {
             let message = format!("node {to} is not a voter of group {}; nothing was changed", self.id);
             return Err(Error::definite(Reason::UnknownNode, message));
@@ -41,6 +42,7 @@ impl Group {
         let _admission = leadership.hold_admission();
         self.wait_until_matched(to, deadline).await?;
         // The service may pause from here on, so it is asked only once the target is known to keep up.
+        #[allow(deprecated, reason = "`Handover` has a released signature")]
         if let Some(command) =
             leadership.handover.get().and_then(|service| service.upgrade()?.last_command(&leadership))
         {

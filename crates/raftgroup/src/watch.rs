@@ -9,9 +9,9 @@ use drover_fsm::watch::{LEASE_SWEEPS, Segment, WatchIndex};
 use drover_fsm::{FsmHandle, SpanOutcome, Walk};
 use drover_hlc::Timestamp;
 use drover_keys::NodeId;
-use drover_kv::node::ReadReply;
-use drover_kv::watch::{SpanPage, SpanRead, Topic, WatchOp, WatchReply};
-use drover_kv::{Error, ReadSet, Reason};
+use drover_kv::node::{Error, ReadReply};
+use drover_kv::watch::{SpanPage, SpanRead, Topic, WatchOp};
+use drover_kv::{ReadSet, Reason};
 use drover_seams::blocking;
 use tokio::sync::Semaphore;
 
@@ -86,11 +86,14 @@ impl WatchBudget {
 }
 
 impl Group {
-    pub(crate) async fn watch(&self, op: WatchOp, deadline: Instant) -> Result<WatchReply, Error> {
+    pub(crate) async fn watch(&self, op: WatchOp, deadline: Instant) -> Result<ReadReply, Error> {
         match op {
-            WatchOp::Read { node, spans } => self.read_spans(Some(node), &spans, deadline).await.map(WatchReply::Pages),
+            WatchOp::Read { node, spans } => {
+                self.read_spans(Some(node), &spans, deadline).await.map(ReadReply::WatchPages)
+            }
             WatchOp::Poll { node, term } => {
-                self.poll_hints(node, term, deadline).await.map(|(term, hints)| WatchReply::Hints { term, hints })
+                let (term, hints) = self.poll_hints(node, term, deadline).await?;
+                Ok(ReadReply::WatchHints { term, hints, pages: Vec::new() })
             }
         }
     }
@@ -100,7 +103,7 @@ impl Group {
     /// A response without hints tells the node that nothing has changed. So the poll fails as soon as the voters have
     /// been silent for long enough to elect a successor, and the node then looks for that one.
     async fn poll_hints(&self, node: NodeId, term: u64, deadline: Instant) -> Result<(u64, Hints), Error> {
-        let leadership = self.leadership()?;
+        let leadership = self.require_leader()?;
         let wait = if term == leadership.term { WATCH_POLL_WAIT } else { Duration::ZERO };
         let hints = async {
             tokio::select! {
@@ -109,7 +112,7 @@ impl Group {
                 hints = tokio::time::timeout(wait, self.fsm.watch_index().hints(node)) => Ok(hints.unwrap_or_default()),
             }
         };
-        Ok((leadership.term, leadership.wait(deadline, hints).await??))
+        Ok((leadership.term, leadership.wait_for(deadline, hints).await??))
     }
 
     /// Waits until a quorum has been silent for as long as a follower waits at least before it campaigns.
@@ -128,13 +131,13 @@ impl Group {
         let (term, hints) = self.poll_hints(node, term, deadline).await?;
         let spans = if hints.is_empty() { Vec::new() } else { self.fsm.watch_index().take_reads(node) };
         if spans.is_empty() {
-            return Ok(ReadReply::Watch(WatchReply::Hints { term, hints }));
+            return Ok(ReadReply::WatchHints { term, hints, pages: Vec::new() });
         }
         // These reads renew no subscription, or that of a busy span would never end.
         let pages = self.read_spans(None, &spans, deadline.min(Instant::now() + READ_AHEAD_TIMEOUT)).await;
         let pages = spans.into_iter().zip(pages.unwrap_or_default());
         let pages = pages.filter_map(|(span, page)| Some((span, page.ok().filter(|page| !page.events.is_empty())?)));
-        Ok(ReadReply::WatchAhead { term, hints, pages: pages.collect() })
+        Ok(ReadReply::WatchHints { term, hints, pages: pages.collect() })
     }
 
     async fn read_spans(&self, node: Option<NodeId>, spans: &[SpanRead], deadline: Instant) -> Result<Pages, Error> {
@@ -161,7 +164,7 @@ impl Group {
     }
 
     fn start_walk(&self, mut walk: Walk) -> Result<(), Error> {
-        let (leadership, fsm, budget) = (self.leadership()?, self.fsm.clone(), Arc::clone(&self.options.watch));
+        let (leadership, fsm, budget) = (self.require_leader()?, self.fsm.clone(), Arc::clone(&self.options.watch));
         if fsm.watch_index().begin_walk(walk.interval()) {
             tokio::spawn(async move {
                 let segment = leadership.over.run_until_cancelled(budget.walk(&fsm, &mut walk)).await;

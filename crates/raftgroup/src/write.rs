@@ -31,7 +31,7 @@ impl Group {
     }
 
     async fn write_now(&self, mut op: WriteOp, deadline: Instant) -> Result<Outcome, Error> {
-        let leadership = self.leadership()?;
+        let leadership = self.require_leader()?;
         if let WriteKind::Txn(step) = &op.kind
             && let TxnWrite::Decide(decide) = step.as_ref()
             && let Some(routes) = self.timestamps.routes()
@@ -46,7 +46,7 @@ impl Group {
         let _in_flight = self.pass_reservations(&leadership, &op, deadline).await?;
         if matches!(op.kind, WriteKind::DeleteRange { .. }) {
             // The batch boundary is computed from applied state, which must be current.
-            Box::pin(self.prove_leadership(&leadership, deadline)).await?;
+            Box::pin(self.confirm_leadership(&leadership, deadline)).await?;
         }
         let tenant = Tenant::of_write(&op.kind, self.timestamps.routes().as_deref());
         let turn = self.validation_turn(tenant, scans_before_proposal(&op.kind), deadline).await?;

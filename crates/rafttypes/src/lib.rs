@@ -7,6 +7,8 @@
 //!   leader admitted the entry.
 //! - Decoders reject what the encoders cannot produce, and never panic on untrusted input.
 
+#![cfg_attr(clippy, allow(deprecated, reason = "uses the released types"))]
+
 mod codec;
 mod command;
 mod config;

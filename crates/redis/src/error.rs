@@ -101,8 +101,8 @@ impl Error {
     }
 }
 
-impl From<drover_kv::Error> for Error {
-    fn from(error: drover_kv::Error) -> Self {
+impl From<drover_kv::PlainError> for Error {
+    fn from(error: drover_kv::PlainError) -> Self {
         drover_kv::node::Error::from(error).into()
     }
 }

@@ -114,8 +114,8 @@ impl From<store::Error> for Error {
     }
 }
 
-impl From<drover_kv::Error> for Error {
-    fn from(error: drover_kv::Error) -> Self {
+impl From<drover_kv::PlainError> for Error {
+    fn from(error: drover_kv::PlainError) -> Self {
         drover_kv::node::Error::from(error).into()
     }
 }

@@ -36,6 +36,7 @@ pub mod lifecycle;
 pub mod listen;
 pub mod node;
 mod planner;
+#[allow(deprecated)]
 mod released;
 pub mod services;
 pub mod start;

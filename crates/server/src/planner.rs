@@ -80,7 +80,7 @@ impl PlannerDriver {
     /// Definite, if this node does not lead the default group, or at `deadline`.
     pub(crate) async fn fresh_inputs(&self, deadline: Instant) -> Result<MutexGuard<'_, Inputs>, Error> {
         let group = self.nodes.view().directory.serving(GroupId::DEFAULT)?;
-        let observed = self.observe(&group, group.leadership()?.term, true);
+        let observed = self.observe(&group, group.require_leader()?.term, true);
         tokio::time::timeout_at(deadline.into(), observed).await.map_err(|_| {
             Error::definite(Reason::Timeout, "polling the nodes took too long; nothing was changed; allow more time")
         })
@@ -180,7 +180,7 @@ impl PlannerDriver {
             now: PhysicalMs::default(),
             kind: action.command(catalog, term, self.job_options).expect("the action was planned from this catalog"),
         };
-        group.catalog(encode_catalog_command(&command)?, deadline).await?;
+        group.change_catalog(encode_catalog_command(&command)?, deadline).await?;
         match action.step {
             Step::TransferLeader { group, from, to } => self.transfer_leader(group, from, to, deadline).await,
             _ => Ok(()),
@@ -192,8 +192,8 @@ impl PlannerDriver {
         if from == view.node {
             // Run it in its own task, because giving up the default group cancels this one.
             let replica = view.directory.serving(group)?;
-            let transfer = tokio::spawn(async move { replica.transfer_leader(to, deadline).await.map(drop) });
-            return Ok(transfer.await.map_err(|error| Error::unknown(Reason::Internal, error.to_string()))??);
+            let transfer = tokio::spawn(async move { replica.transfer_leadership(to, deadline).await.map(drop) });
+            return transfer.await.map_err(|error| Error::unknown(Reason::Internal, error.to_string()))?;
         }
         let timeout_ms = u32::try_from(ACTION_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
         let request = v1::TransferLeaderRequest { group_id: group.0, to_node: to.0, timeout_ms };

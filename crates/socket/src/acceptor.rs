@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use drover_front::Credentials;
 use drover_front::audit::LocalEvents;
-use drover_kv::{Error, Reason};
+use drover_kv::{PlainError, Reason};
 use drover_tls::{Certificates, HandshakeError, Protocol, Stream, Subject, Throttle};
 use tokio::net::TcpStream;
 
@@ -107,13 +107,13 @@ impl Acceptor {
     }
 
     /// Refuses a plaintext request if the node requires TLS. `how` tells the port's clients how to turn it on.
-    pub fn check_transport(&self, info: &ConnectionInfo, how: &str) -> Result<(), Error> {
+    pub fn check_transport(&self, info: &ConnectionInfo, how: &str) -> Result<(), PlainError> {
         if info.is_tls || !info.enforces {
             return Ok(());
         }
         let cause = "this node requires TLS, but the connection is plaintext";
         self.record_refusal(info, "", cause);
-        Err(Error::definite(
+        Err(PlainError::definite(
             Reason::FailedPrecondition,
             format!("{cause}; nothing was changed. Connect with TLS ({how})"),
         ))

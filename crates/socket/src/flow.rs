@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_front::budget::Charge;
 use drover_front::{Connection, Memory, Received};
-use drover_kv::Error;
+use drover_kv::PlainError;
 use tokio::sync::Semaphore;
 
 use crate::burst::Bodies;
@@ -67,7 +67,7 @@ impl Flow {
         self.chunk(bytes, vec![charge])
     }
 
-    pub(super) async fn receive(&self, bytes: usize, may_wait: bool) -> Result<Received, Error> {
+    pub(super) async fn receive(&self, bytes: usize, may_wait: bool) -> Result<Received, PlainError> {
         match may_wait.then(|| self.waiting_streams.try_acquire()) {
             Some(Ok(_waiting)) => self.memory.receive_or_wait(bytes, self.stream_window_bytes).await,
             Some(Err(_)) | None => self.memory.receive(bytes),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use drover_front::Received;
-use drover_kv::{Error, Reason};
+use drover_kv::{PlainError, Reason};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use tokio::runtime::Handle;
@@ -37,7 +37,7 @@ pub enum ReadError {
         limit: usize,
     },
     /// The node lacks the memory.
-    Overloaded(Error),
+    Overloaded(PlainError),
     /// The connection failed, or the client cancelled the request.
     Broken(hyper::Error),
 }
@@ -260,7 +260,7 @@ impl Inbound {
 fn too_slow() -> ReadError {
     let message = "the request arrived too slowly while this node needed its memory (server.slow_client_timeout_ms); \
                    nothing was changed, try again later";
-    ReadError::Overloaded(Error::definite(Reason::Overloaded, message))
+    ReadError::Overloaded(PlainError::definite(Reason::Overloaded, message))
 }
 
 impl Drop for Inbound {

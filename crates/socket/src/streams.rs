@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 
 use drover_config::node::Server;
 use drover_front::Memory;
-use drover_kv::{Error, Reason};
+use drover_kv::{PlainError, Reason};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http_body_util::BodyExt;
@@ -68,13 +68,13 @@ impl Streams {
     pub fn admit(
         &self,
         response: impl Future<Output = Response<Outbound>> + Send + 'static,
-        refuse: impl FnOnce(Error) -> Response<Outbound>,
+        refuse: impl FnOnce(PlainError) -> Response<Outbound>,
     ) -> BoxFuture<'static, Response<Outbound>> {
         let acquire = |permits: &Arc<Semaphore>| Arc::clone(permits).try_acquire_owned().ok();
         let Some(permit) = acquire(&self.own).or_else(|| acquire(&self.shared)) else {
             let message = "this connection has too many open streams (server.http2_max_streams, \
                            server.http2_shared_streams); nothing was changed; close some, or use another connection";
-            return std::future::ready(refuse(Error::definite(Reason::Overloaded, message).retry_after_ms(100)))
+            return std::future::ready(refuse(PlainError::definite(Reason::Overloaded, message).retry_after_ms(100)))
                 .boxed();
         };
         let limit = Arc::clone(&self.limit);
@@ -92,7 +92,7 @@ impl Streams {
     ///
     /// # Errors
     /// `OVERLOADED` if the call would have to wait while memory is short.
-    pub async fn turn(&self) -> Result<OwnedSemaphorePermit, Error> {
+    pub async fn turn(&self) -> Result<OwnedSemaphorePermit, PlainError> {
         if self.running.available_permits() == 0 {
             self.memory.admit_queued()?;
         }

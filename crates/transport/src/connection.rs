@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_keys::NodeId;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_seams::{blocking, is_simulated, net};
 use drover_tls::{Dialer, Protocol, race};
+use drover_wire::node::status_to_error;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::internal_client::InternalClient;
-use drover_wire::status_to_error;
 use futures::future::try_join4;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;

@@ -1,7 +1,8 @@
 use std::fmt;
 
 use drover_keys::NodeId;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 
 /// Whether a failed call may have reached the peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

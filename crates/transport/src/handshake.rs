@@ -4,7 +4,8 @@ use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_keys::advice::REPLACE_NODE;
 use drover_keys::{ClusterId, NodeId, StoreId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_wire::proto::v1;
 
 use crate::identities::{Identity, PeerIdentities};

@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use drover_hlc::{Issued, Step};
 use drover_keys::{GroupId, NodeId, ReplicaId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_rafttypes::TypeConfig;
+use drover_wire::node::{encode_group_response, error_to_status_bytes};
 use drover_wire::proto::v1;
-use drover_wire::{encode_group_response, error_to_status_bytes};
 use futures::StreamExt;
 use openraft::raft::VoteRequest;
 use prost::Message;
@@ -164,14 +165,7 @@ impl Inbound {
         match Arc::clone(&self.calls).try_acquire_owned() {
             Ok(permit) => {
                 let service = Arc::clone(&self.service);
-                let v1::TimestampRequest { count, pass_on, consecutive } = request;
-                let issued = async move {
-                    timestamps(match consecutive {
-                        true => service.issue_consecutive(count, pass_on).await,
-                        false => service.issue(count, pass_on).await,
-                    })
-                };
-                self.spawn(id, permit, issued);
+                self.spawn(id, permit, async move { timestamps(service.issue(request).await) });
             }
             Err(_) => self.respond(id, timestamps(Err(overloaded()))).await,
         }
@@ -299,7 +293,7 @@ async fn try_raft_call(raft: &dyn RaftEndpoint, request: v1::RaftRequest) -> Res
 mod tests {
     use bytes::Bytes;
     use drover_kv::Certainty;
-    use drover_wire::decode_group_response;
+    use drover_wire::node::decode_group_response;
     use v1::group_request::Body;
 
     use super::*;

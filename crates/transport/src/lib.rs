@@ -17,7 +17,7 @@
 //!
 //! Only the node that opened a connection sends requests on it, so each pair of nodes has two connections.
 //!
-//! On the receiving side, [`InternalServer`] calls into the node through [`NodeService`], and into a group's Raft
+//! On the receiving side, [`InternalServer`] calls into the node through [`node::NodeService`], and into a group's Raft
 //! through [`RaftEndpoint`].
 //!
 //! # Failed calls
@@ -64,6 +64,7 @@ mod pool;
 mod ports;
 mod promises;
 mod rate;
+#[cfg_attr(clippy, deprecated = "for released programs only", allow(deprecated))]
 mod released;
 mod server;
 mod service;
@@ -79,7 +80,15 @@ pub use network::{GroupNetwork, GroupNetworkFactory};
 pub use options::{LeaseTerms, PeerOptions, Tuning};
 pub use pool::PeerPool;
 pub use rate::RateLimit;
+#[allow(deprecated)]
+pub use released::NodeService;
 pub use server::{InternalServer, MAX_PENDING_RESETS, server_builder};
-pub use service::{Held, NodeService, RaftEndpoint, Snapshot};
+pub use service::{Held, RaftEndpoint, Snapshot};
 pub use stamps::Stamps;
 pub use stats::{PeerStats, PeerStatsSnapshot};
+
+/// What a node gives its transport. Like `drover_kv::node`, it is internal and can grow.
+#[doc(hidden)]
+pub mod node {
+    pub use crate::service::NodeService;
+}

@@ -2,7 +2,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_keys::NodeId;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_tls::Dialer;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};

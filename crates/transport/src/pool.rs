@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use drover_hlc::{Issued, Step, Timestamp};
 use drover_keys::{GroupId, NodeId};
-use drover_kv::{Error, Reason};
+use drover_kv::node::Error;
+use drover_kv::{PlainError, Reason};
 use drover_tls::Dialer;
+use drover_wire::node::{status_bytes_to_error, status_to_error};
 use drover_wire::proto::storage::v1::operation::Kind;
 use drover_wire::proto::v1;
-use drover_wire::{status_bytes_to_error, status_to_error};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use parking_lot::{Mutex, RwLock};
@@ -43,7 +44,7 @@ pub struct PeerPool {
     fallbacks: Mutex<BTreeMap<NodeId, FallbackAddresses>>,
     stats: Mutex<BTreeMap<NodeId, Arc<PeerStats>>>,
     /// A fatal error, set when a peer reports that this node's data directory was replaced.
-    pub(crate) replaced: watch::Sender<Option<Error>>,
+    pub(crate) replaced: watch::Sender<Option<PlainError>>,
     /// Cancelled by the first handshake from a node of another cluster.
     pub(crate) other_cluster: CancellationToken,
     pub(crate) leaving: Leaving,
@@ -93,7 +94,7 @@ impl PeerPool {
 
     /// Watches for a peer's report that this node id belongs to a different data directory. The node must then stop:
     /// having lost its votes and its log, it would otherwise start from scratch alongside its former cluster.
-    pub fn replaced(&self) -> watch::Receiver<Option<Error>> {
+    pub fn replaced(&self) -> watch::Receiver<Option<PlainError>> {
         self.replaced.subscribe()
     }
 
@@ -244,33 +245,10 @@ impl PeerPool {
         }
     }
 
-    /// Requests `count` consecutive timestamps from the presumed oracle node, and returns the first. With `pass_on`, a
-    /// node that is not the oracle forwards the request.
+    /// Requests timestamps from the presumed oracle node. With `pass_on`, any other node forwards the request.
     ///
     /// # Errors
     /// If the peer returns an error or does not respond. Losing issued timestamps is harmless.
-    pub async fn timestamps(
-        &self,
-        node: NodeId,
-        count: u32,
-        pass_on: bool,
-        deadline: Instant,
-    ) -> Result<Timestamp, Error> {
-        self.issue(node, count, pass_on, deadline).await.map(|issued| issued.first)
-    }
-
-    /// Like [`PeerPool::timestamps`], with the oracle's step.
-    ///
-    /// # Errors
-    /// As [`PeerPool::timestamps`].
-    pub async fn issue(&self, node: NodeId, count: u32, pass_on: bool, deadline: Instant) -> Result<Issued, Error> {
-        self.ask_oracle(node, v1::TimestampRequest { count, pass_on, consecutive: false }, deadline).await
-    }
-
-    /// Sends any request for timestamps.
-    ///
-    /// # Errors
-    /// As [`PeerPool::timestamps`].
     pub async fn ask_oracle(
         &self,
         node: NodeId,
@@ -294,7 +272,7 @@ impl PeerPool {
     ///
     /// # Errors
     /// If the peer is unreachable or refuses the request. An export changes nothing. A later error ends the stream.
-    pub async fn export_range_versions(
+    pub async fn export_chunks(
         &self,
         node: NodeId,
         request: v1::ExportRangeVersionsRequest,
@@ -312,7 +290,7 @@ impl PeerPool {
     ///
     /// # Errors
     /// If no response arrives or the group refuses the chunk. The error reports whether anything may have changed.
-    pub async fn import_range_versions(
+    pub async fn import_chunk(
         &self,
         node: NodeId,
         mut request: v1::ImportRangeVersionsRequest,
@@ -330,7 +308,7 @@ impl PeerPool {
     ///
     /// # Errors
     /// If no response arrives or the replica refuses. The request is safe to repeat.
-    pub async fn write_table(
+    pub async fn write_table_part(
         &self,
         node: NodeId,
         request: v1::WriteTableRequest,
@@ -345,7 +323,7 @@ impl PeerPool {
     ///
     /// # Errors
     /// If no response arrives or the replica refuses. The request is safe to repeat.
-    pub async fn read_table(
+    pub async fn read_table_part(
         &self,
         node: NodeId,
         request: v1::ReadTableRequest,

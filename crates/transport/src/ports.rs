@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_keys::NodeId;
-use drover_kv::Error;
+use drover_kv::node::Error;
+use drover_wire::node::status_to_error;
 use drover_wire::proto::v1;
-use drover_wire::status_to_error;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use tokio::time::{Instant, timeout_at};

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_keys::{GroupId, NodeId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_seams::blocking;
-use drover_wire::error_to_status;
+use drover_wire::node::error_to_status;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::internal_server::{Internal, InternalServer as TonicInternalServer};
 use futures::StreamExt;
@@ -57,7 +58,7 @@ pub fn server_builder(tuning: &Tuning) -> tonic::transport::Server {
 
 impl InternalServer {
     /// The service of the node that `pool` belongs to.
-    pub fn new(pool: Arc<PeerPool>, service: Arc<dyn NodeService>) -> TonicInternalServer<Self> {
+    pub fn serving(pool: Arc<PeerPool>, service: Arc<dyn NodeService>) -> TonicInternalServer<Self> {
         let limit = pool.options().tuning.max_message_bytes;
         let keep = Duration::from_millis(pool.options().tuning.snapshot_keep_ms);
         let snapshots = Arc::new(Receiver::new(Arc::clone(&service), keep));
@@ -106,7 +107,9 @@ impl Internal for InternalServer {
         let request = request.into_inner();
         let me = self.pool.options();
         if let Some(error) = handshake::replaced(me, &request) {
-            self.pool.replaced.send_if_modified(|known| known.is_none() && known.replace(error.clone()).is_none());
+            self.pool
+                .replaced
+                .send_if_modified(|known| known.is_none() && known.replace(error.clone().into()).is_none());
             return Err(status(error));
         }
         let accepted = match handshake::validate_request(me, &request) {

@@ -1,8 +1,9 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use drover_hlc::{Issued, Timestamp};
+use drover_hlc::Issued;
 use drover_keys::{GroupId, ReplicaId};
+use drover_kv::node::Error;
 use drover_rafttypes::{SnapshotDir, TypeConfig, Vote};
 use drover_wire::proto::v1;
 use futures::StreamExt;
@@ -33,64 +34,36 @@ pub trait NodeService: Send + Sync + 'static {
     /// Serves an operation that was forwarded to this node.
     async fn group_call(&self, request: v1::GroupRequest) -> v1::GroupResponse;
 
-    /// Like [`NodeService::group_call`], for a node that accounts for the memory of queued responses.
-    async fn held_group_call(&self, request: v1::GroupRequest) -> (v1::GroupResponse, Option<Held>) {
-        (self.group_call(request).await, None)
-    }
+    /// Like [`NodeService::group_call`], and accounts for the memory of the response while it is queued.
+    async fn held_group_call(&self, request: v1::GroupRequest) -> (v1::GroupResponse, Option<Held>);
 
-    /// Returns the first of `count` consecutive timestamps if this node is the oracle. Otherwise, with `pass_on`,
-    /// forwards the request to the oracle.
-    async fn timestamps(&self, count: u32, pass_on: bool) -> Result<Timestamp, drover_kv::Error>;
-
-    /// Like [`NodeService::timestamps`], for an oracle that may have a step. A `count` of zero asks for the newest
-    /// issued timestamp.
-    async fn issue(&self, count: u32, pass_on: bool) -> Result<Issued, drover_kv::Error> {
-        self.timestamps(count, pass_on).await.map(Issued::consecutive)
-    }
-
-    /// Like [`NodeService::issue`], for timestamps that need not be multiples of the step.
-    async fn issue_consecutive(&self, count: u32, pass_on: bool) -> Result<Issued, drover_kv::Error> {
-        self.issue(count, pass_on).await
-    }
+    /// Issues timestamps if this node is the oracle. Otherwise, with `pass_on`, forwards the request to the oracle.
+    async fn issue(&self, request: v1::TimestampRequest) -> Result<Issued, Error>;
 
     /// Streams the rows of an outgoing range in chunks.
     fn export(
         &self,
         request: v1::ExportRangeVersionsRequest,
-    ) -> BoxStream<'static, Result<v1::ExportRangeVersionsResponse, drover_kv::Error>>;
+    ) -> BoxStream<'static, Result<v1::ExportRangeVersionsResponse, Error>>;
 
     /// Imports one chunk of an incoming range.
-    async fn import(
-        &self,
-        request: v1::ImportRangeVersionsRequest,
-    ) -> Result<v1::ImportRangeVersionsResponse, drover_kv::Error>;
+    async fn import(&self, request: v1::ImportRangeVersionsRequest) -> Result<v1::ImportRangeVersionsResponse, Error>;
 
     /// Stores part of a table file for an incoming range.
-    async fn write_table(&self, _request: v1::WriteTableRequest) -> Result<v1::WriteTableResponse, drover_kv::Error> {
-        Err(no_tables())
-    }
+    async fn write_table(&self, request: v1::WriteTableRequest) -> Result<v1::WriteTableResponse, Error>;
 
     /// Reads part of a table file for a follower.
-    async fn read_table(&self, _request: v1::ReadTableRequest) -> Result<v1::ReadTableResponse, drover_kv::Error> {
-        Err(no_tables())
-    }
+    async fn read_table(&self, request: v1::ReadTableRequest) -> Result<v1::ReadTableResponse, Error>;
 
     /// Checks that this node has free space for this many more snapshot bytes.
     ///
     /// # Errors
     /// If it does not. The receiver then removes the partial snapshot.
-    fn room_for_snapshot(&self, _bytes: u64) -> Result<(), drover_kv::Error> {
-        Ok(())
-    }
+    fn room_for_snapshot(&self, bytes: u64) -> Result<(), Error>;
 
     /// Returns the directory in which a group's incoming snapshots are assembled. It must be exclusive to the group and
     /// on the same file system as the group's store. The receiver may remove anything in it.
     fn snapshot_staging_dir(&self, group: GroupId) -> PathBuf;
-}
-
-fn no_tables() -> drover_kv::Error {
-    let message = "this node keeps no table files; nothing was changed";
-    drover_kv::Error::definite(drover_kv::Reason::FailedPrecondition, message)
 }
 
 /// The Raft of one group, as its peers see it.

@@ -2,7 +2,8 @@ use std::collections::{HashMap, VecDeque};
 
 use bytes::Bytes;
 use drover_keys::NodeId;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use parking_lot::Mutex;
 use tonic::metadata::{MetadataMap, MetadataValue};
 

@@ -5,18 +5,24 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
-use drover_kv::{Entry, Error, Limits, Reservation, Versioned};
+use drover_kv::{Entry, Error, Limits, Reservation, Versioned, node};
 use drover_wire::ScanPageRequest;
 use futures::future::BoxFuture;
 
 use crate::Commit;
 
 /// The result of a call to a [`Backend`].
-pub type Reply<'a, T> = BoxFuture<'a, Result<T, Error>>;
+pub type Reply<'a, T, E = Error> = BoxFuture<'a, Result<T, E>>;
+
+/// The error type of a [`Backend`].
+pub trait BackendError: Clone + From<node::Error> + Into<node::Error> + Send + 'static {}
+
+impl BackendError for Error {}
+impl BackendError for node::Error {}
 
 /// One user's access to one keyspace. Each call ends within its `timeout`, which may be zero, and retries transient
 /// failures itself. Only a commit may fail with an unknown outcome.
-pub trait Backend: Debug + Send + Sync {
+pub trait Backend<E = Error>: Debug + Send + Sync {
     /// The time allowed for all of [`run()`](crate::run()), or for each call of any other transaction.
     fn timeout(&self) -> Duration;
 
@@ -31,20 +37,20 @@ pub trait Backend: Debug + Send + Sync {
         keys: Vec<Bytes>,
         at: Option<Timestamp>,
         timeout: Duration,
-    ) -> Reply<'_, (Vec<Option<Versioned>>, Timestamp)>;
+    ) -> Reply<'_, (Vec<Option<Versioned>>, Timestamp), E>;
 
     /// Reads one page of a scan. A cursor continues at the snapshot of the page that returned it.
-    fn read_page(&self, request: ScanPageRequest, timeout: Duration) -> Reply<'_, ScanPage>;
+    fn read_page(&self, request: ScanPageRequest, timeout: Duration) -> Reply<'_, ScanPage, E>;
 
     /// Returns a new timestamp, for a transaction that commits without having read.
-    fn fresh_timestamp(&self, timeout: Duration) -> Reply<'_, Timestamp>;
+    fn fresh_timestamp(&self, timeout: Duration) -> Reply<'_, Timestamp, E>;
 
     /// Commits, and returns the commit timestamp. Every attempt must be recorded in [`Commit::attempts`] before it is
     /// sent, and an error is definite only if none of the recorded attempts can apply. [`Commit::send_once`] ensures both.
-    fn commit(&self, commit: Commit, timeout: Duration) -> Reply<'_, Timestamp>;
+    fn commit(&self, commit: Commit, timeout: Duration) -> Reply<'_, Timestamp, E>;
 
     /// Takes or releases a reservation.
-    fn reserve(&self, reservation: Reservation, timeout: Duration) -> Reply<'_, ()>;
+    fn reserve(&self, reservation: Reservation, timeout: Duration) -> Reply<'_, (), E>;
 }
 
 /// One page of a scan.

@@ -3,7 +3,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
-use drover_kv::{Error, Update};
+use drover_kv::Update;
+use drover_kv::node::Error;
 
 /// A transaction's read set and buffered writes.
 #[derive(Debug, Default)]

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
-use drover_kv::{Error, Mutation, ReadSet, Reason};
+use drover_kv::node::Error;
+use drover_kv::{Mutation, ReadSet, Reason};
 
-use crate::{Commit, Transaction};
+use crate::{BackendError, Commit, Transaction};
 
 /// The outcome of one run of a transaction.
 pub(crate) enum RunOutcome {
@@ -17,7 +18,7 @@ pub(crate) enum RunOutcome {
     Failed(Error),
 }
 
-impl Transaction {
+impl<E: BackendError> Transaction<E> {
     /// Commits and returns the commit timestamp. A transaction without writes returns its snapshot timestamp, or zero
     /// if it read nothing either.
     ///
@@ -25,10 +26,10 @@ impl Transaction {
     /// `TXN_CONFLICT` if data that the transaction read has changed, or any write error. If the outcome is unknown, the
     /// message gives the transaction id and primary key for `Client::transaction_status`. Committing a clone again
     /// also returns the outcome.
-    pub async fn commit(self) -> Result<Timestamp, Error> {
+    pub async fn commit(self) -> Result<Timestamp, E> {
         match self.commit_run().await {
             RunOutcome::Committed(commit_ts) => Ok(commit_ts),
-            RunOutcome::Conflict(error) | RunOutcome::Failed(error) => Err(error),
+            RunOutcome::Conflict(error) | RunOutcome::Failed(error) => Err(error.into()),
         }
     }
 
@@ -51,7 +52,7 @@ impl Transaction {
                 return RunOutcome::Conflict(stale);
             }
             if let Some(Err(error)) = self.backend.limits().map(|limits| limits.check_txn(&mutations, &reads)) {
-                return RunOutcome::Failed(error);
+                return RunOutcome::Failed(error.into());
             }
         }
         let start_ts = match begun {
@@ -59,7 +60,7 @@ impl Transaction {
             None => match self.backend.fresh_timestamp(self.timeout()).await {
                 // Store the timestamp so that a repeated commit sends the same transaction.
                 Ok(begun) => *self.inner.lock().start_ts.get_or_insert(begun),
-                Err(error) => return RunOutcome::Failed(error),
+                Err(error) => return RunOutcome::Failed(error.into()),
             },
         };
         if start_ts == Timestamp::ZERO {
@@ -68,7 +69,7 @@ impl Transaction {
             return RunOutcome::Conflict(Error::definite(Reason::TxnTooOld, message));
         }
         let commit = Commit { id: self.id, start_ts, mutations, expiries, reads, attempts: Arc::clone(&self.sent) };
-        let response = self.backend.commit(commit, self.timeout()).await;
+        let response: Result<_, Error> = self.backend.commit(commit, self.timeout()).await.map_err(E::into);
         if response.as_ref().is_err_and(|error| !error.is_unknown()) {
             self.sent.mark_failed();
         }
@@ -99,10 +100,7 @@ impl Transaction {
     /// Reports an unknown outcome, adding the id and primary key that the caller needs to query the status.
     fn unknown_outcome(&self, primary: &Bytes, error: Error) -> RunOutcome {
         let (id, primary) = (self.id, drover_keys::escape(primary));
-        RunOutcome::Failed(Error {
-            message: format!("{}; transaction {id}, primary {primary}", error.message),
-            ..error
-        })
+        RunOutcome::Failed(error.reworded(|message| format!("{message}; transaction {id}, primary {primary}")))
     }
 }
 

@@ -13,6 +13,9 @@
 //!  └ conflicts          whether to run again, and whether to reserve (pure)
 //! ```
 //!
+//! The runner works on the node's error type. Its parameter `E` is the type that the backend and the caller use: the
+//! released one for the client, and the node's for a session, whose errors are therefore never converted.
+//!
 //! # Invariants
 //!
 //! - All reads of a transaction, concurrent ones included, use the snapshot that the first one took.
@@ -21,6 +24,8 @@
 //! - Reservations are advisory. Validation at the commit alone provides serializability.
 //!
 //! This crate knows nothing about connections, routing, keyspaces, users or two-phase commit.
+
+#![cfg_attr(clippy, allow(deprecated, reason = "uses the released types"))]
 
 mod backend;
 mod buffer;
@@ -35,10 +40,10 @@ mod snapshot;
 mod tests;
 mod transaction;
 
-pub use backend::{Backend, Reply, ScanPage};
+pub use backend::{Backend, BackendError, Reply, ScanPage};
 pub use commit::is_conflict;
 pub use options::TransactionOptions;
 pub use request::{Commit, CommitAttempts};
-pub use run::run;
+pub use run::{run, run_on};
 pub use snapshot::{Snapshot, snapshot};
 pub use transaction::{Transaction, TransactionContents, begin};

@@ -6,8 +6,10 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
-use drover_kv::{Error, Mutation, ReadSet, Reason, TxnId, Update};
+use drover_kv::node::Error;
+use drover_kv::{Mutation, ReadSet, Reason, TxnId, Update};
 use drover_wire::{CommitRequest, checked_put};
+use futures::TryFutureExt;
 
 /// A transaction to commit.
 #[derive(Debug)]
@@ -33,15 +35,21 @@ impl Commit {
     /// # Errors
     /// `INVALID_ARGUMENT` for an expiry that is out of range, or an error from `send`. After an attempt with an unknown
     /// outcome, only an error that decides the whole transaction is definite.
-    pub async fn send_once<F>(self, send: impl FnOnce(CommitRequest) -> F) -> Result<Timestamp, Error>
+    pub async fn send_once<F>(self, send: impl FnOnce(CommitRequest) -> F) -> Result<Timestamp, drover_kv::Error>
+    where
+        F: Future<Output = Result<Timestamp, drover_kv::Error>>,
+    {
+        Ok(self.attempt(|request| send(request).err_into()).await?)
+    }
+
+    /// Like [`Commit::send_once`], with the node's error type.
+    #[doc(hidden)]
+    pub async fn attempt<F>(self, send: impl FnOnce(CommitRequest) -> F) -> Result<Timestamp, Error>
     where
         F: Future<Output = Result<Timestamp, Error>>,
     {
         let was_unknown = self.attempts.may_be_committed();
-        let result = match self.next_attempt() {
-            Ok(request) => send(request).await,
-            Err(error) => Err(error),
-        };
+        let result = async { send(self.next_attempt()?).await }.await;
         result.map_err(|error| if was_unknown { after_unknown(error) } else { error })
     }
 
@@ -65,7 +73,7 @@ fn after_unknown(error: Error) -> Error {
         return error;
     }
     let message = format!("an earlier attempt may have committed; the last attempt failed with {error}");
-    Error::unknown(Reason::TimeoutIndefinite, message)
+    Error::unknown(Reason::TimeoutIndefinite, message).caused_by(&error)
 }
 
 /// A transaction's commit attempts across all its commit calls. The calls run one at a time.

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_kv::{Error, Reason, Reservation};
+use drover_kv::node::Error;
+use drover_kv::{Reason, Reservation};
 use rand::RngExt;
 use tokio::time::Instant;
 
 use crate::commit::RunOutcome;
 use crate::conflicts::Conflicts;
-use crate::{Backend, Transaction, TransactionOptions, begin};
+use crate::{Backend, BackendError, Transaction, TransactionOptions};
 
 /// Timeout for releasing a reservation, which otherwise ends with its lease.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -33,14 +34,28 @@ pub async fn run<T, E, W, F>(backend: Arc<dyn Backend>, options: TransactionOpti
 where
     W: Fn(Transaction) -> F,
     F: Future<Output = Result<T, E>>,
-    E: From<Error>,
+    E: From<drover_kv::Error>,
+{
+    run_on(backend, options, work).await
+}
+
+/// Like [`run()`], for a backend with either error type.
+pub async fn run_on<B, T, E, F>(
+    backend: Arc<dyn Backend<B>>,
+    options: TransactionOptions,
+    work: impl Fn(Transaction<B>) -> F,
+) -> Result<T, E>
+where
+    B: BackendError,
+    F: Future<Output = Result<T, E>>,
+    E: From<B>,
 {
     let began = Instant::now();
     let due = began + backend.timeout();
     let remaining = || due.saturating_duration_since(Instant::now());
     let (mut conflicts, mut last_conflict, mut wanted) = (Conflicts::default(), None, None);
     let conflict = loop {
-        let transaction = Transaction { due: Some(due), ..begin(Arc::clone(&backend), None) };
+        let transaction = Transaction::new(Arc::clone(&backend), None, Some(due));
         let reservation = wanted.take().map(|(keys, lease)| Reservation::new(transaction.id, keys, lease));
         let reserved = reservation.is_some();
         if let Some(reservation) = &reservation {
@@ -72,13 +87,13 @@ where
         tokio::time::sleep(pause).await;
     };
     let unit = if conflicts.runs == 1 { "run" } else { "runs" };
-    let message = format!("{} (after {} {unit})", conflict.message, conflicts.runs);
-    Err(Error { message, ..conflict }.into())
+    let conflict = conflict.reworded(|message| format!("{message} (after {} {unit})", conflicts.runs));
+    Err(E::from(B::from(conflict)))
 }
 
-impl Transaction {
+impl<B: BackendError> Transaction<B> {
     /// Awaits the caller's `work` on this transaction, then commits.
-    async fn finish_run<T, E: From<Error>>(&self, work: impl Future<Output = Result<T, E>>) -> Result<T, RunError<E>> {
+    async fn finish_run<T, E: From<B>>(&self, work: impl Future<Output = Result<T, E>>) -> Result<T, RunError<E>> {
         let done = work.await.map_err(|error| {
             let mut inner = self.inner.lock();
             match inner.stale.take() {
@@ -91,9 +106,9 @@ impl Transaction {
             RunOutcome::Committed(_) => Ok(done),
             RunOutcome::Conflict(error) => Err(RunError::Conflict(error)),
             RunOutcome::Failed(error) if error.reason == Reason::Timeout && !error.is_unknown() => {
-                Err(RunError::TimedOut(error.into()))
+                Err(RunError::TimedOut(E::from(B::from(error))))
             }
-            RunOutcome::Failed(error) => Err(RunError::Failed(error.into())),
+            RunOutcome::Failed(error) => Err(RunError::Failed(E::from(B::from(error)))),
         }
     }
 }

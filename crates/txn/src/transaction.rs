@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
-use drover_kv::{Error, Expectation, Reason, ScanLimits, TxnId, Update, Versioned};
+use drover_kv::node::Error;
+use drover_kv::{Expectation, Reason, ScanLimits, TxnId, Update, Versioned};
 use drover_wire::{ReadOptions, ScanPageRequest};
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
@@ -13,15 +14,15 @@ use tokio::time::Instant;
 
 use crate::buffer::Buffer;
 use crate::merge::{Merge, page_rows};
-use crate::{Backend, CommitAttempts};
+use crate::{Backend, BackendError, CommitAttempts};
 
 /// An open transaction. Clones refer to the same transaction.
 ///
 /// Its writes are visible only to its own reads and scans until it commits. If data that it read changes before the
 /// commit, the commit fails and the transaction must run again.
 #[derive(Debug, Clone)]
-pub struct Transaction {
-    pub(crate) backend: Arc<dyn Backend>,
+pub struct Transaction<E = drover_kv::Error> {
+    pub(crate) backend: Arc<dyn Backend<E>>,
     /// Deadline for the whole transaction. If `None`, the backend's timeout applies to each call.
     pub(crate) due: Option<Instant>,
     pub(crate) id: TxnId,
@@ -50,18 +51,16 @@ pub struct TransactionContents {
 
 /// Begins a transaction that the caller commits. It reads at `start_ts`, or at the timestamp of its first read.
 pub fn begin(backend: Arc<dyn Backend>, start_ts: Option<Timestamp>) -> Transaction {
-    Transaction {
-        backend,
-        due: None,
-        id: TxnId(rand::random()),
-        inner: Arc::new(Mutex::new(Buffer { start_ts, ..Buffer::default() })),
-        first_read: Arc::default(),
-        committing: Arc::default(),
-        sent: Arc::default(),
-    }
+    Transaction::new(backend, start_ts, None)
 }
 
-impl Transaction {
+impl<E: BackendError> Transaction<E> {
+    pub(crate) fn new(backend: Arc<dyn Backend<E>>, start_ts: Option<Timestamp>, due: Option<Instant>) -> Self {
+        let inner = Arc::new(Mutex::new(Buffer { start_ts, ..Buffer::default() }));
+        let (first_read, committing, sent) = Default::default();
+        Self { backend, due, id: TxnId(rand::random()), inner, first_read, committing, sent }
+    }
+
     /// The time allowed for a call that starts now.
     pub(crate) fn timeout(&self) -> Duration {
         self.due.map_or_else(|| self.backend.timeout(), |due| due.saturating_duration_since(Instant::now()))
@@ -79,9 +78,7 @@ impl Transaction {
             None => (None, Some(snapshot_lock)),
         }
     }
-}
 
-impl Transaction {
     /// The transaction id, for `Client::transaction_status` after a commit with an unknown outcome.
     pub fn id(&self) -> TxnId {
         self.id
@@ -119,7 +116,7 @@ impl Transaction {
     ///
     /// # Errors
     /// Always definite.
-    pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, Error> {
+    pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, E> {
         let mut values = self.batch_get([key.into()]).await?;
         Ok(values.pop().flatten())
     }
@@ -128,10 +125,7 @@ impl Transaction {
     ///
     /// # Errors
     /// Always definite.
-    pub async fn batch_get(
-        &self,
-        keys: impl IntoIterator<Item = impl Into<Bytes>>,
-    ) -> Result<Vec<Option<Bytes>>, Error> {
+    pub async fn batch_get(&self, keys: impl IntoIterator<Item = impl Into<Bytes>>) -> Result<Vec<Option<Bytes>>, E> {
         let keys: Vec<Bytes> = keys.into_iter().map(Into::into).collect();
         let mut found: BTreeMap<Bytes, Option<Bytes>> = BTreeMap::new();
         {
@@ -157,7 +151,7 @@ impl Transaction {
     ///
     /// # Errors
     /// Always definite.
-    pub async fn scan(&self, interval: Interval, reverse: bool, limit: usize) -> Result<Vec<(Bytes, Bytes)>, Error> {
+    pub async fn scan(&self, interval: Interval, reverse: bool, limit: usize) -> Result<Vec<(Bytes, Bytes)>, E> {
         let (start_ts, _snapshot_lock) = self.read_at().await;
         let own = {
             let inner = self.inner.lock();
@@ -252,13 +246,13 @@ impl Transaction {
     ///
     /// # Errors
     /// Definite. [`Expectation::Version`] is refused for a key that this transaction wrote, which has no version yet.
-    pub async fn update_if(&self, key: impl Into<Bytes>, expect: Expectation, update: Update) -> Result<bool, Error> {
+    pub async fn update_if(&self, key: impl Into<Bytes>, expect: Expectation, update: Update) -> Result<bool, E> {
         let key = key.into();
         let own = self.inner.lock().writes.get(&key).map(value_of);
         let holds = match (&expect, own) {
             (Expectation::Version(_), Some(_)) => {
                 let message = "a key that the transaction has written has no version yet; nothing was changed";
-                return Err(Error::definite(Reason::InvalidArgument, message));
+                return Err(Error::definite(Reason::InvalidArgument, message).into());
             }
             (Expectation::Version(wanted), None) => {
                 self.version(&key).await?.is_some_and(|version| version.commit_ts == *wanted)
@@ -273,7 +267,7 @@ impl Transaction {
         Ok(holds)
     }
 
-    async fn or_get(&self, own: Option<Option<Bytes>>, key: &Bytes) -> Result<Option<Bytes>, Error> {
+    async fn or_get(&self, own: Option<Option<Bytes>>, key: &Bytes) -> Result<Option<Bytes>, E> {
         match own {
             Some(value) => Ok(value),
             None => self.get(key.clone()).await,
@@ -282,12 +276,12 @@ impl Transaction {
 
     /// Reads a key's version in the snapshot, ignoring the transaction's own writes.
     #[doc(hidden)]
-    pub async fn version(&self, key: &Bytes) -> Result<Option<Versioned>, Error> {
+    pub async fn version(&self, key: &Bytes) -> Result<Option<Versioned>, E> {
         Ok(self.read_snapshot(std::slice::from_ref(key)).await?.pop().flatten())
     }
 
     /// Reads `keys` from the snapshot and adds them to the read set.
-    async fn read_snapshot(&self, keys: &[Bytes]) -> Result<Vec<Option<Versioned>>, Error> {
+    async fn read_snapshot(&self, keys: &[Bytes]) -> Result<Vec<Option<Versioned>>, E> {
         let (start_ts, _snapshot_lock) = self.read_at().await;
         let read = self.backend.read_keys(keys.to_vec(), start_ts, self.timeout());
         let (versions, read_ts) = self.record_failure(read.await)?;
@@ -298,11 +292,15 @@ impl Transaction {
     }
 
     /// Records the failures that the retry loop acts on. It cannot inspect the caller's own error type.
-    fn record_failure<T>(&self, read: Result<T, Error>) -> Result<T, Error> {
-        read.inspect_err(|error| match error.reason {
-            Reason::SnapshotTooOld => self.inner.lock().stale = Some(error.clone()),
-            Reason::Timeout => self.inner.lock().timed_out = true,
-            _ => {}
+    fn record_failure<T>(&self, read: Result<T, E>) -> Result<T, E> {
+        read.map_err(|error| {
+            let error: Error = error.into();
+            match error.reason {
+                Reason::SnapshotTooOld => self.inner.lock().stale = Some(error.clone()),
+                Reason::Timeout => self.inner.lock().timed_out = true,
+                _ => {}
+            }
+            error.into()
         })
     }
 }

@@ -1,10 +1,10 @@
 use drover_catalog::CatalogRefusal;
 use drover_catalog::job::JobRefusal;
-use drover_kv::{Error, Reason};
+use drover_kv::{PlainError, Reason};
 
 /// Converts a catalog refusal to a caller-facing error. All are definite: the command had no effect and never will.
-pub fn catalog_refusal_to_error(refusal: &CatalogRefusal) -> Error {
-    Error::definite(reason(refusal), refusal.to_string())
+pub fn catalog_refusal_to_error(refusal: &CatalogRefusal) -> PlainError {
+    PlainError::definite(reason(refusal), refusal.to_string())
 }
 
 fn reason(refusal: &CatalogRefusal) -> Reason {

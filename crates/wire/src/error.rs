@@ -109,7 +109,7 @@ pub fn status_to_error(status: &Status) -> Error {
         _ => Certainty::Unknown,
     };
     let number = |name: &str| info.metadata.get(name).and_then(|text| text.parse::<u64>().ok());
-    // A node before 0.6 sends no detail. The conversion from the released type finds it in the message.
+    #[allow(deprecated, reason = "a node before 0.6 sends no detail, and this conversion finds it in the message")]
     let error = Error::from(drover_kv::Error {
         reason: Reason::parse(&info.reason).unwrap_or_else(|| reason_of(status.code())),
         message: status.message().to_owned(),

@@ -8,7 +8,7 @@
 //!   results to `drover.v1` messages.
 //! - [`encode_operation`] and [`decode_operation`] define how a write is stored in a group's log.
 //! - [`GroupCall`] and [`GroupReply`] are the node-to-node request and reply for one group.
-//! - [`error_to_status`] and its three related functions are the only mapping between [`drover_kv::Error`] and gRPC.
+//! - [`error_to_status`] and its three related functions are the only mapping between errors and gRPC.
 //!   [`refusal_to_error`] is the only mapping from gate refusals to errors.
 //!
 //! # Invariants
@@ -19,6 +19,8 @@
 //! - A status that this mapping did not produce decodes as an error with an unknown outcome.
 //!
 //! This crate knows nothing about sockets, Raft, storage, clocks or configured limits.
+
+#![cfg_attr(test, allow(deprecated, reason = "tests the released types"))]
 
 mod access;
 mod atomics;
@@ -33,6 +35,7 @@ mod keyspace_state;
 mod operation;
 mod range;
 mod refusal;
+#[cfg_attr(clippy, deprecated = "for released programs only", allow(deprecated))]
 mod released;
 mod request;
 mod reservation;
@@ -57,6 +60,7 @@ pub use keyspace_state::{
     encode_freed_prefix, encode_keyspace_location, encode_keyspace_step, encode_keyspaces,
 };
 pub use range::{WireError, decode_key_range, decode_range, encode_key_range, encode_range};
+#[allow(deprecated)]
 pub use released::*;
 pub use request::{IdempotencyKey, ReadOptions, WriteOptions};
 pub use reservation::{decode_reservation, encode_reservation};

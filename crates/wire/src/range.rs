@@ -1,5 +1,5 @@
 use drover_keys::{End, Interval, IntervalError};
-use drover_kv::{Error, Reason};
+use drover_kv::{PlainError, Reason};
 
 use crate::proto::storage::v1 as pb;
 use crate::proto::v1;
@@ -24,19 +24,19 @@ pub enum WireError {
     Range(#[from] IntervalError),
 }
 
-impl From<WireError> for Error {
+impl From<WireError> for PlainError {
     fn from(error: WireError) -> Self {
         let reason = match error {
             WireError::EmptyEnd | WireError::Range(_) => Reason::RangeReversed,
             WireError::Missing(_) | WireError::Malformed(_) | WireError::Contradiction(_) => Reason::InvalidArgument,
         };
-        Error::definite(reason, format!("{error}; nothing was changed"))
+        PlainError::definite(reason, format!("{error}; nothing was changed"))
     }
 }
 
 impl From<WireError> for drover_kv::node::Error {
     fn from(error: WireError) -> Self {
-        Error::from(error).into()
+        PlainError::from(error).into()
     }
 }
 
@@ -104,7 +104,7 @@ mod tests {
             (range("a", Some("a")), "range is empty"),
         ];
         for (range, words) in table {
-            let error = Error::from(decode_key_range(range).unwrap_err());
+            let error = PlainError::from(decode_key_range(range).unwrap_err());
             assert_eq!(error.reason, Reason::RangeReversed);
             assert!(!error.is_unknown());
             assert!(error.message.contains(words), "{error}");

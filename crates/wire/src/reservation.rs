@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use drover_kv::{Error, Reason, Reservation};
+use drover_kv::{PlainError, Reason, Reservation};
 
 use crate::proto::v1;
 use crate::{decode_key_range, decode_txn_id, encode_key_range, encode_txn_id};
@@ -18,13 +18,13 @@ pub fn encode_reservation(reservation: &Reservation) -> v1::Reservation {
 ///
 /// # Errors
 /// If the id or a range is malformed, or there are too many ranges; definite.
-pub fn decode_reservation(reservation: v1::Reservation) -> Result<Reservation, Error> {
+pub fn decode_reservation(reservation: v1::Reservation) -> Result<Reservation, PlainError> {
     let v1::Reservation { txn_id, ranges, lease_ms } = reservation;
     let (count, limit) = (ranges.len(), Reservation::MAX_INTERVALS);
     if count > limit {
         let message =
             format!("the reservation has {count} ranges, the limit is {limit}; nothing was reserved; join some ranges");
-        return Err(Error::definite(Reason::BatchTooLarge, message));
+        return Err(PlainError::definite(Reason::BatchTooLarge, message));
     }
     let intervals = ranges.into_iter().map(|range| decode_key_range(Some(range))).collect::<Result<_, _>>()?;
     Ok(Reservation::new(decode_txn_id(&txn_id)?, intervals, Duration::from_millis(lease_ms.into())))

@@ -46,7 +46,7 @@ pub fn error() -> impl Strategy<Value = Error> {
     let reason = prop::sample::select(Reason::ALL);
     (reason, ".{0,200}", any::<bool>(), option::of(0u64..1 << 50), option::of(any::<u64>())).prop_map(
         |(reason, message, definite, retry_after_ms, leader)| {
-            Error::from(drover_kv::Error {
+            Error::from(drover_kv::PlainError {
                 reason,
                 message,
                 certainty: if definite { Certainty::Definite } else { Certainty::Unknown },

@@ -2,15 +2,13 @@
 
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, NodeId};
-use drover_kv::Error;
-use drover_kv::node::{ReadOp, ReadReply};
-use drover_kv::watch::{EVENT_OVERHEAD_BYTES, Event, Position, SpanPage, SpanRead, Topic, WatchOp, WatchReply};
+use drover_kv::node::{Error, ReadOp, ReadReply};
+use drover_kv::watch::{EVENT_OVERHEAD_BYTES, Event, Position, SpanPage, SpanRead, Topic, WatchOp};
 
+use crate::error::{error_to_status_bytes, status_bytes_to_error};
 use crate::proto::v1::{self, group_request, group_response};
 use crate::txn::{decode_lock, encode_lock};
-use crate::{
-    WireError, decode_range, decode_version, encode_range, encode_version, error_to_status_bytes, status_bytes_to_error,
-};
+use crate::{WireError, decode_range, decode_version, encode_range, encode_version};
 
 /// The credit of a new watch.
 pub const WATCH_CREDIT_BYTES: u64 = 1 << 20;
@@ -81,13 +79,8 @@ pub(crate) fn decode_poll(poll: v1::GroupWatchPoll) -> ReadOp {
     if poll.read_ahead { ReadOp::WatchAhead { node, term } } else { ReadOp::Watch(WatchOp::Poll { node, term }) }
 }
 
-pub(crate) fn encode_reply(reply: WatchReply) -> group_response::Body {
-    match reply {
-        WatchReply::Pages(pages) => group_response::Body::WatchPages(v1::GroupWatchPages {
-            pages: pages.into_iter().map(encode_page).collect(),
-        }),
-        WatchReply::Hints { term, hints } => encode_hints(term, hints, Vec::new()),
-    }
+pub(crate) fn encode_pages(pages: Vec<Result<SpanPage, Error>>) -> group_response::Body {
+    group_response::Body::WatchPages(v1::GroupWatchPages { pages: pages.into_iter().map(encode_page).collect() })
 }
 
 pub(crate) fn encode_hints(
@@ -120,7 +113,7 @@ fn encode_page(page: Result<SpanPage, Error>) -> v1::WatchSpanPage {
 fn decode_page(page: v1::WatchSpanPage) -> Result<Result<SpanPage, Error>, WireError> {
     if !page.error.is_empty() {
         let lock = page.lock.map(decode_lock).transpose()?.map(Box::new);
-        return Ok(Err(Error { lock, ..status_bytes_to_error(&page.error) }));
+        return Ok(Err(status_bytes_to_error(&page.error).with_lock(lock)));
     }
     Ok(Ok(SpanPage {
         events: page.events.into_iter().map(decode_event).collect(),
@@ -130,8 +123,8 @@ fn decode_page(page: v1::WatchSpanPage) -> Result<Result<SpanPage, Error>, WireE
     }))
 }
 
-pub(crate) fn decode_pages(reply: v1::GroupWatchPages) -> Result<WatchReply, WireError> {
-    reply.pages.into_iter().map(decode_page).collect::<Result<_, WireError>>().map(WatchReply::Pages)
+pub(crate) fn decode_pages(reply: v1::GroupWatchPages) -> Result<ReadReply, WireError> {
+    reply.pages.into_iter().map(decode_page).collect::<Result<_, WireError>>().map(ReadReply::WatchPages)
 }
 
 pub(crate) fn decode_hints(reply: v1::GroupWatchHints) -> Result<ReadReply, WireError> {
@@ -144,8 +137,5 @@ pub(crate) fn decode_hints(reply: v1::GroupWatchHints) -> Result<ReadReply, Wire
         let page = decode_page(page)?.map_err(|_| WireError::Contradiction("a page of a poll has an error"))?;
         pages.push((decode_span(span)?, page));
     }
-    Ok(match pages.is_empty() {
-        true => ReadReply::Watch(WatchReply::Hints { term: reply.term, hints }),
-        false => ReadReply::WatchAhead { term: reply.term, hints, pages },
-    })
+    Ok(ReadReply::WatchHints { term: reply.term, hints, pages })
 }

@@ -13,6 +13,7 @@
 //! All pins are unreachable, so the compiler checks them and generates no code.
 
 #![allow(unused, irrefutable_let_patterns, clippy::all, reason = "generated, and checked by the compiler alone")]
+#![cfg_attr(clippy, allow(deprecated, reason = "uses the released types"))]
 
 mod settings;
 

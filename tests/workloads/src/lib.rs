@@ -11,6 +11,8 @@
 //! - An operation counts as refused only after a definite error.
 //! - A value that no workload wrote fails the test.
 
+#![cfg_attr(clippy, allow(deprecated, reason = "uses the released types"))]
+
 mod bank;
 pub mod check;
 mod client;

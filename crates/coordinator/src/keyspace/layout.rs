@@ -5,7 +5,7 @@ use drover_catalog::RouteMap;
 use drover_catalog::keyspace::{FreedPrefix, Keyspace, KeyspaceState, Keyspaces};
 use drover_hlc::Timestamp;
 use drover_keys::{End, Interval, KeyMapping, KeyspaceId, Marker};
-use drover_kv::{Error, Reason};
+use drover_kv::{PlainError, Reason};
 
 use super::location::{Location, Span, is_refused, paused, refusal};
 
@@ -39,7 +39,7 @@ impl<'a> Layout<'a> {
     /// # Errors
     /// [`Reason::FailedPrecondition`] if `routes` does not have it, and [`Reason::RouteFenced`] until the cluster has
     /// reserved its marker; definite.
-    pub fn new(routes: &'a RouteMap, id: KeyspaceId) -> Result<Self, Error> {
+    pub fn new(routes: &'a RouteMap, id: KeyspaceId) -> Result<Self, PlainError> {
         let (keyspaces, marker) = (routes.keyspaces(), marker_of(routes));
         if id == KeyspaceId::DEFAULT {
             return Ok(Self(marker.map_or(Kind::Plain, |marker| Kind::Default(keyspaces, marker))));
@@ -49,7 +49,7 @@ impl<'a> Layout<'a> {
                 "there is no keyspace with id {id}; it may have been dropped; nothing was changed; run `drover \
                  keyspace list`"
             );
-            return Err(Error::definite(Reason::FailedPrecondition, message));
+            return Err(PlainError::definite(Reason::FailedPrecondition, message));
         };
         marker
             .filter(|_| keyspaces.is_reserved())
@@ -57,7 +57,7 @@ impl<'a> Layout<'a> {
             .ok_or_else(paused)
     }
 
-    pub(crate) fn of(routes: &'a RouteMap, scope: Scope) -> Result<Self, Error> {
+    pub(crate) fn of(routes: &'a RouteMap, scope: Scope) -> Result<Self, PlainError> {
         match scope {
             Scope::Keyspace(id) => Self::new(routes, id),
             Scope::RouteKeys => Ok(Self(Kind::Plain)),
@@ -73,7 +73,7 @@ impl<'a> Layout<'a> {
     ///
     /// # Errors
     /// [`Reason::FailedPrecondition`] if the interval lies within a refused prefix; definite.
-    pub fn spans(&self, interval: &Interval) -> Result<Vec<Span<'a>>, Error> {
+    pub fn spans(&self, interval: &Interval) -> Result<Vec<Span<'a>>, PlainError> {
         self.check_interval(interval)?;
         Ok(self.all_spans(interval).filter(|span| !span.location.is_refused()).collect())
     }
@@ -89,7 +89,7 @@ impl<'a> Layout<'a> {
     }
 
     /// Refuses an interval that lies within a refused prefix. Wider ones skip the prefix.
-    pub(crate) fn check_interval(&self, interval: &Interval) -> Result<(), Error> {
+    pub(crate) fn check_interval(&self, interval: &Interval) -> Result<(), PlainError> {
         match self.adopted(interval).next() {
             Some((keyspace, _)) if is_refused(keyspace) && lies_within(interval, keyspace) => Err(refusal(keyspace)),
             Some(_) | None => Ok(()),
@@ -97,7 +97,7 @@ impl<'a> Layout<'a> {
     }
 
     /// Checks that `rest`, the unread part of `whole`, has the same keys at `at` as it had under every earlier map.
-    pub(crate) fn check_range(&self, whole: &Interval, rest: &Interval, at: Timestamp) -> Result<(), Error> {
+    pub(crate) fn check_range(&self, whole: &Interval, rest: &Interval, at: Timestamp) -> Result<(), PlainError> {
         self.check_interval(whole)?;
         self.check_history(rest, at)?;
         // A range within the prefix never skips it, so it has only one answer.
@@ -110,18 +110,18 @@ impl<'a> Layout<'a> {
                     "`drover keyspace legacy {name}` changed the keys of this range at {legacy_since}, after the \
                      snapshot at {at}; nothing was changed; start again at a newer timestamp"
                 );
-                Err(Error::definite(Reason::SnapshotTooOld, message))
+                Err(PlainError::definite(Reason::SnapshotTooOld, message))
             }
         }
     }
 
     /// Refuses a snapshot in which `interval` had keys of a keyspace that was dropped since.
-    pub(crate) fn check_history(&self, interval: &Interval, at: Timestamp) -> Result<(), Error> {
+    pub(crate) fn check_history(&self, interval: &Interval, at: Timestamp) -> Result<(), PlainError> {
         self.check_freed(at, |freed| freed.overlaps(interval))
     }
 
     /// Like [`Layout::check_history`], for any keys. `touches` tells whether a range of default keys has one of them.
-    pub(crate) fn check_freed(&self, at: Timestamp, touches: impl Fn(&Interval) -> bool) -> Result<(), Error> {
+    pub(crate) fn check_freed(&self, at: Timestamp, touches: impl Fn(&Interval) -> bool) -> Result<(), PlainError> {
         let (Kind::Default(all, _) | Kind::Named(_, _, all)) = self.0 else { return Ok(()) };
         let is_affected = |freed: Interval| match self.0 {
             Kind::Named(keyspace, ..) => keyspace.fallback().is_some_and(|fallback| fallback.overlaps(&freed)),
@@ -135,7 +135,7 @@ impl<'a> Layout<'a> {
             "the snapshot at {at} had keys of a keyspace that was dropped (the oldest is {oldest}); nothing was \
              changed; start again at a newer timestamp"
         );
-        Err(Error::definite(Reason::SnapshotTooOld, message))
+        Err(PlainError::definite(Reason::SnapshotTooOld, message))
     }
 
     /// The mappings by which `key` was forwarded to keyspaces that are now dropped. Omits those that have recorded no

@@ -4,7 +4,7 @@ use drover_catalog::RouteMap;
 use drover_catalog::keyspace::{Keyspace, KeyspaceState};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyMapping, KeyspaceId, Marker, escape};
-use drover_kv::{Error, Idempotency, Reason};
+use drover_kv::{Idempotency, PlainError, Reason};
 
 /// Where a user key is stored.
 #[derive(Debug, Clone)]
@@ -93,12 +93,12 @@ impl<'a> Location<'a> {
     }
 
     /// Checks that the key may be read or written now.
-    pub(crate) fn check(&self) -> Result<(), Error> {
+    pub(crate) fn check(&self) -> Result<(), PlainError> {
         self.refused_by().map_or_else(|| self.check_settle(), |keyspace| Err(refusal(keyspace)))
     }
 
     /// Checks that the outcome of earlier work may be looked up now. That is allowed under a refused prefix.
-    pub(crate) fn check_settle(&self) -> Result<(), Error> {
+    pub(crate) fn check_settle(&self) -> Result<(), PlainError> {
         match self.keyspace {
             Some(keyspace) if keyspace.state == KeyspaceState::Dropping => Err(refusal(keyspace)),
             _ if self.is_paused => Err(paused()),
@@ -107,10 +107,10 @@ impl<'a> Location<'a> {
     }
 
     /// Checks that the snapshot at `read_ts` may be read now. An adoption does not copy history below its hold.
-    pub(crate) fn check_snapshot(&self, read_ts: Timestamp) -> Result<(), Error> {
+    pub(crate) fn check_snapshot(&self, read_ts: Timestamp) -> Result<(), PlainError> {
         self.check()?;
         match self.switched().map(|keyspace| keyspace.history_start) {
-            Some(oldest) if read_ts < oldest => Err(Error::definite(
+            Some(oldest) if read_ts < oldest => Err(PlainError::definite(
                 Reason::SnapshotTooOld,
                 format!(
                     "the snapshot at {read_ts} is no longer kept (the oldest is {oldest}); read at a newer timestamp"
@@ -150,7 +150,7 @@ pub(super) fn is_refused(keyspace: &Keyspace) -> bool {
     keyspace.refuse || keyspace.state == KeyspaceState::Dropping
 }
 
-pub(super) fn refusal(keyspace: &Keyspace) -> Error {
+pub(super) fn refusal(keyspace: &Keyspace) -> PlainError {
     let (name, prefix) = (&keyspace.name, escape(keyspace.prefix.as_deref().unwrap_or_default()));
     let advice = match keyspace.state {
         KeyspaceState::Dropping => "wait until the keyspace has been dropped",
@@ -158,11 +158,11 @@ pub(super) fn refusal(keyspace: &Keyspace) -> Error {
     };
     let message =
         format!("the keys under \"{prefix}\" have moved to keyspace \"{name}\"; nothing was changed; {advice}");
-    Error::definite(Reason::FailedPrecondition, message)
+    PlainError::definite(Reason::FailedPrecondition, message)
 }
 
-pub(super) fn paused() -> Error {
+pub(super) fn paused() -> PlainError {
     let message =
         "requests for these keys are paused while a keyspace is created or switched; nothing was changed; retry";
-    Error::definite(Reason::RouteFenced, message)
+    PlainError::definite(Reason::RouteFenced, message)
 }

@@ -5,7 +5,7 @@ use drover_catalog::keyspace::{Keyspace, Served};
 use drover_catalog::standby::Fence;
 use drover_guards::{self as guards, Guard};
 use drover_keys::KeyspaceId;
-use drover_kv::{Error, Reason};
+use drover_kv::{PlainError, Reason};
 
 /// The side from which a request comes. At most one side may write a served keyspace at any time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub enum Sender {
 
 impl Sender {
     /// Checks that the sender may write `keyspace`. A protocol needs the same right to read it.
-    pub(crate) fn check(self, routes: &RouteMap, keyspace: KeyspaceId) -> Result<(), Error> {
+    pub(crate) fn check(self, routes: &RouteMap, keyspace: KeyspaceId) -> Result<(), PlainError> {
         self.check_standby(routes.keyspaces().standby())?;
         let found = routes.keyspaces().get(keyspace.0).and_then(|found| Some((found, found.served.as_ref()?)));
         match (self, found) {
@@ -40,7 +40,7 @@ impl Sender {
     ///
     /// # Errors
     /// A definite `FAILED_PRECONDITION`.
-    pub fn check_standby(self, fence: Option<Fence>) -> Result<(), Error> {
+    pub fn check_standby(self, fence: Option<Fence>) -> Result<(), PlainError> {
         let message = match (self, fence) {
             (Self::Native | Self::Protocol { .. }, None) => return Ok(()),
             (Self::Follower { epoch }, Some(fence)) if fence == (Fence { epoch, is_pending: false }) => return Ok(()),
@@ -53,34 +53,40 @@ impl Sender {
                  see `drover standby status`"
             }
         };
-        Err(Error::definite(Reason::FailedPrecondition, message))
+        Err(PlainError::definite(Reason::FailedPrecondition, message))
     }
 }
 
-fn attached(Keyspace { name, .. }: &Keyspace, Served { protocol, .. }: &Served) -> Error {
+fn attached(Keyspace { name, .. }: &Keyspace, Served { protocol, .. }: &Served) -> PlainError {
     let message = format!(
         "keyspace {name:?} accepts writes only from {protocol} clients; nothing was changed; use such a client, \
          work on a detached copy from `drover restore REPO --keyspace {name} --to-keyspace COPY`, or run `drover \
          keyspace detach {name}`"
     );
-    Error::definite(Reason::FailedPrecondition, message)
+    PlainError::definite(Reason::FailedPrecondition, message)
 }
 
-fn detached(Keyspace { name, .. }: &Keyspace, served: &Served) -> Error {
+fn detached(Keyspace { name, .. }: &Keyspace, served: &Served) -> PlainError {
     let advice = match served.importing {
         true => "wait for its import or restore to finish".to_owned(),
         false => format!("run `drover keyspace attach {name}`"),
     };
-    Error::definite(Reason::FailedPrecondition, format!("keyspace {name:?} is detached; nothing was changed; {advice}"))
+    PlainError::definite(
+        Reason::FailedPrecondition,
+        format!("keyspace {name:?} is detached; nothing was changed; {advice}"),
+    )
 }
 
-fn replaced() -> Error {
-    Error::definite(Reason::Unavailable, "the keyspace was detached during the request; nothing was changed; retry")
+fn replaced() -> PlainError {
+    PlainError::definite(
+        Reason::Unavailable,
+        "the keyspace was detached during the request; nothing was changed; retry",
+    )
 }
 
-fn pending(Keyspace { name, .. }: &Keyspace) -> Error {
+fn pending(Keyspace { name, .. }: &Keyspace) -> PlainError {
     let message = format!("keyspace {name:?} is being attached or detached; nothing was changed; retry");
-    Error::definite(Reason::RouteFenced, message)
+    PlainError::definite(Reason::RouteFenced, message)
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyMapping};
-use drover_kv::Error;
+use drover_kv::PlainError;
 
 use super::{Layout, Span};
 
@@ -27,7 +27,12 @@ impl Layout<'_> {
     /// # Errors
     /// As [`Layout::spans`]; `ROUTE_FENCED` during a pause; `SNAPSHOT_TOO_OLD` if an adoption did not copy the
     /// history from `after` on.
-    pub fn windows(&self, interval: &Interval, after: Timestamp, through: Timestamp) -> Result<Vec<Window>, Error> {
+    pub fn windows(
+        &self,
+        interval: &Interval,
+        after: Timestamp,
+        through: Timestamp,
+    ) -> Result<Vec<Window>, PlainError> {
         self.check_history(interval, after)?;
         let mut windows = Vec::new();
         for span in self.spans(interval)? {
@@ -39,7 +44,7 @@ impl Layout<'_> {
 
 impl Span<'_> {
     /// One window, or two during a copy: the fallback up to the switch, and the primary above it.
-    pub(crate) fn windows(&self, after: Timestamp, through: Timestamp) -> Result<Vec<Window>, Error> {
+    pub(crate) fn windows(&self, after: Timestamp, through: Timestamp) -> Result<Vec<Window>, PlainError> {
         self.location.check_snapshot(after)?;
         let window = |mapping: KeyMapping, after, through| Window {
             stored: mapping.route_interval(&self.keys),

@@ -14,7 +14,7 @@ use drover_catalog::{CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRo
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, Interval, JobId, KeyspaceId};
 use drover_kv::{ChangesPage, Entry, Error, Outcome, Reservation, TxnId, TxnStatus, Versioned, released_methods};
-use drover_raftgroup::Group;
+use drover_raftgroup::{Group, SharedTimestamps};
 use drover_wire::{CatalogPart, CommitRequest, Released, Request, mirror};
 use futures::future::BoxFuture;
 
@@ -22,7 +22,7 @@ use crate::keyspace::{Sender, with_user_keys};
 use crate::parking::{Interest, RouteStatus};
 use crate::txn::{Held, LockSweep, Resolution};
 use crate::watch::{Hub, WatchSpec, Watcher};
-use crate::{Coordinator, Hold, JoinOutcome, node};
+use crate::{Coordinator, CoordinatorOptions, Dispatcher, Hold, JoinOutcome, node};
 
 pub use dispatch::{CallError, Failure};
 
@@ -106,6 +106,10 @@ impl Coordinator {
         async fn tend_locks(self: &Arc<Self>, group: &Group, sweep: &mut LockSweep, deadline: Instant)
             -> () = run_lock_sweep;
         async fn fresh(self: &Self, deadline: Instant) -> Timestamp = next_timestamp;
+    }
+
+    pub fn new(dispatcher: Arc<Dispatcher>, timestamps: SharedTimestamps, options: CoordinatorOptions) -> Self {
+        Self::with(dispatcher, Arc::new(timestamps), options)
     }
 
     pub async fn txn_status(&self, id: TxnId, primary: &Bytes, deadline: Instant) -> Result<TxnStatus, Error> {

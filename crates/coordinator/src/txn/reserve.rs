@@ -86,9 +86,7 @@ impl Coordinator {
         members.retain(|node| peers.is_connected(*node));
         members.sort_by_key(|node| Some(*node) != leader);
         for node in members {
-            match decode_group_response(
-                peers.group_call(node, request.clone(), deadline.into()).await.map_err(drover_kv::Error::from)?,
-            ) {
+            match decode_group_response(peers.group_call(node, request.clone(), deadline.into()).await?) {
                 Err(error)
                     if matches!(error.reason, Reason::NotLeader | Reason::Unavailable | Reason::ReplicaStopped) => {}
                 response => return response.map(|_| ()),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use drover_catalog::Version;
 use drover_keys::{GroupId, NodeId};
 use drover_kv::node::{Error, ReadOp, ReadReply};
-use drover_kv::watch::{SpanPage, SpanRead, WatchOp, WatchReply};
+use drover_kv::watch::{SpanPage, SpanRead, WatchOp};
 use drover_raftgroup::{WATCH_LEASE, WATCH_POLL_WAIT};
 use drover_wire::node::{GroupOp, GroupReply};
 use futures::StreamExt;
@@ -100,9 +100,7 @@ impl Calls {
         let repeat = if spans.iter().any(|span| span.max_bytes > BATCH_BYTES) { Repeat::Never } else { Repeat::Read };
         let op = ReadOp::Watch(WatchOp::Read { node: self.node, spans });
         let pages = match self.call(op, repeat, READ_TIMEOUT).await {
-            Ok(GroupReply::Read(ReadReply::Watch(WatchReply::Pages(pages)))) if pages.len() == replies.len() => {
-                pages.into_iter().map(|page| page.map_err(Error::from)).collect()
-            }
+            Ok(GroupReply::Read(ReadReply::WatchPages(pages))) if pages.len() == replies.len() => pages,
             Ok(other) => vec![Err(unexpected_response(&other)); replies.len()],
             Err(error) => vec![Err(error.for_read()); replies.len()],
         };
@@ -117,8 +115,7 @@ impl Calls {
         loop {
             // With `Repeat::Read`, a lost response would go unnoticed, and the wait would count as latency.
             let (term, hints, pages) = match self.call(self.poll(last_term), Repeat::Never, WATCH_POLL_WAIT * 2).await {
-                Ok(GroupReply::Read(ReadReply::Watch(WatchReply::Hints { term, hints }))) => (term, hints, Vec::new()),
-                Ok(GroupReply::Read(ReadReply::WatchAhead { term, hints, pages })) => (term, hints, pages),
+                Ok(GroupReply::Read(ReadReply::WatchHints { term, hints, pages })) => (term, hints, pages),
                 failed => {
                     tracing::debug!(group = %self.group, ?failed, "a poll for hints failed");
                     last_term = 0;

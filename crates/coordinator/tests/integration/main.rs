@@ -1,5 +1,6 @@
 //! Integration tests of `drover-coordinator`.
 
+#![cfg_attr(clippy, allow(deprecated, reason = "uses the released types"))]
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "test helpers may panic and print")]
 #![allow(clippy::disallowed_methods, reason = "tests may read the clock")]
 

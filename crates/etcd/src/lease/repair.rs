@@ -12,10 +12,10 @@ use bytes::Bytes;
 use drover_etcdtypes::row::{self, Envelope, Lease, REPAIR_KEY};
 use drover_keys::{End, Interval};
 use drover_kv::Entry;
-use drover_txn::Transaction;
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::read_latest;
+use crate::call::Transaction;
 use crate::{Call, Result, Store};
 
 const PAGE_ROWS: u64 = 1_024;

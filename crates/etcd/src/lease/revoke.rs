@@ -7,12 +7,12 @@ use drover_etcdtypes::row::{Envelope, all_user_keys, index_key, index_range, ind
 use drover_hlc::Timestamp;
 use drover_keys::Marker;
 use drover_kv::{Expectation, Limits};
-use drover_txn::Transaction;
 use futures::future::BoxFuture;
 use tonic::Code;
 
 use super::inspect::attached_keys;
 use super::{ITEM_BYTES, conceal_keys, read_lease, swap};
+use crate::call::Transaction;
 use crate::{Call, Error, Result, View, pb};
 
 /// After this many conflicts, a revocation closes the lease, so that no more keys can be attached to it.

@@ -42,7 +42,7 @@ impl Activity {
         let (node, slow, clients) = (dispatcher.node(), Arc::clone(&self), Arc::clone(&self));
         dispatcher.peers().serve_port(SLOW_PORT, move |_, question| {
             let answer = decode(question).map(|request| slow.slow_commands(node, &request));
-            Box::pin(ready(answer.map(|answer| Some(answer.encode_to_vec().into())).map_err(Into::into)))
+            Box::pin(ready(answer.map(|answer| Some(answer.encode_to_vec().into()))))
         });
         dispatcher.peers().serve_port(CLIENTS_PORT, move |_, _| {
             Box::pin(ready(Ok(Some(clients.loads(node).encode_to_vec().into()))))

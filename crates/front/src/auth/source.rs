@@ -12,6 +12,7 @@ use drover_kv::node::Error;
 use drover_wire::CatalogPart;
 
 #[doc(hidden)]
+#[allow(deprecated)]
 pub use crate::released::{cluster_version, read};
 
 /// Timeout for reading the revision. It is short, so that the next poll soon finds a new leader.
@@ -33,11 +34,11 @@ pub(super) async fn poll(coordinator: Arc<Coordinator>, known: Option<u64>) -> R
     // Any change proves the cluster version, which never falls.
     let (first_row, _) = match known {
         Some(1..) => rows(&coordinator, 1, deadline).await?,
-        Some(0) | None => read(&coordinator, 1, deadline).await?,
+        Some(0) | None => read_access(&coordinator, 1, deadline).await?,
     };
     let access = match known == Some(first_row.revision) {
         true => None,
-        false => Some(read(&coordinator, u32::MAX, Instant::now() + FETCH_TIMEOUT).await?),
+        false => Some(read_access(&coordinator, u32::MAX, Instant::now() + FETCH_TIMEOUT).await?),
     };
     Ok(Reading { access, cluster_time })
 }

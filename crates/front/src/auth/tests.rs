@@ -190,7 +190,7 @@ async fn a_token_expires_without_the_catalog_and_ends_its_streams() {
     let node = Node::start();
     let ada = node.bearer(&node.issue(30_000)).await.unwrap();
     node.cut_off_for(30 * SECOND);
-    assert!(ada.revoked(Operation::AUTHENTICATED).await.message.contains("has expired"));
+    assert!(ada.until_revoked(Operation::AUTHENTICATED).await.message.contains("has expired"));
 }
 
 #[tokio::test]

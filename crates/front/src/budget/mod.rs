@@ -18,7 +18,7 @@ mod reservation;
 
 use std::sync::Arc;
 
-use drover_kv::{Error, Reason};
+use drover_kv::{PlainError, Reason};
 use tokio::sync::Semaphore;
 
 pub use pool::{Charge, Pool, SMALL_BYTES};
@@ -73,8 +73,8 @@ impl Budget {
     }
 }
 
-fn overloaded() -> Error {
+fn overloaded() -> PlainError {
     let message = "this node has no memory for more requests and responses (limits.inflight_bytes); nothing was \
                    changed, try again later";
-    Error::definite(Reason::Overloaded, message).retry_after_ms(20)
+    PlainError::definite(Reason::Overloaded, message).retry_after_ms(20)
 }

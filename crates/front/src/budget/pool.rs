@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
-use drover_kv::Error;
+use drover_kv::PlainError;
 use tokio::sync::{Mutex, Notify, Semaphore};
 
 use super::overloaded;
@@ -198,7 +198,7 @@ impl Pool {
     }
 
     /// Counts a message that did not fit, and returns its error.
-    pub fn refuse(&self) -> Error {
+    pub fn refuse(&self) -> PlainError {
         self.node.refused.fetch_add(1, SeqCst);
         overloaded()
     }

@@ -7,7 +7,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use drover_kv::Error;
+use drover_kv::PlainError;
 use parking_lot::Mutex;
 
 use super::{Charge, Pool, SMALL_BYTES, overloaded};
@@ -74,7 +74,7 @@ impl<'a> Reservation<'a> {
     ///
     /// # Errors
     /// A definite `OVERLOADED` at the deadline.
-    pub async fn ready(&self, deadline: Instant) -> Result<(), Error> {
+    pub async fn ready(&self, deadline: Instant) -> Result<(), PlainError> {
         let Some(bytes) = self.state.lock().wanted.take() else { return Ok(()) };
         // Boxed, so that requests that never wait stay small.
         let charge = Box::pin(tokio::time::timeout_at(deadline.into(), self.pool.charge(bytes))).await;
@@ -87,7 +87,7 @@ impl<'a> Reservation<'a> {
     ///
     /// # Errors
     /// If it does not fit. The run must end, and [`Reservation::must_repeat`] is true.
-    pub fn hold(&self, bytes: usize) -> Result<(), Error> {
+    pub fn hold(&self, bytes: usize) -> Result<(), PlainError> {
         let mut state = self.state.lock();
         if bytes > state.held.as_ref().map_or(0, Charge::bytes) {
             // Release first: the old charge may be what fills the pool.

@@ -1,5 +1,6 @@
 //! Requests and watches, with the types of release 0.5.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -7,6 +8,7 @@ use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
 use drover_kv::watch::Event;
 use drover_kv::{Error, Reservation, TxnId, TxnStatus, released_methods};
+use drover_txn::Backend;
 use drover_wire::{CommitRequest, Released, mirror};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
@@ -51,6 +53,8 @@ impl Session {
         async fn check(
             self: &Self, keyspace: KeyspaceId, reads: &[Interval], writes: &[Interval], timeout: Option<Duration>
         ) -> () = authorize_ranges;
+        sync fn transactions(self: &Self, keyspace: KeyspaceId, timeout: Option<Duration>)
+            -> Arc<dyn Backend> = backend;
         async fn timestamp(self: &Self, timeout: Option<Duration>) -> Timestamp = next_timestamp;
         async fn newest_timestamp(self: &Self, timeout: Option<Duration>) -> Timestamp = latest_timestamp;
         async fn abort(

@@ -64,13 +64,7 @@ impl Attachment {
             if self.has_version(FORWARDS_SINCE).await != Ok(true) {
                 return Ok(None);
             }
-            Ok(self
-                .front()
-                .coordinator()
-                .dispatcher()
-                .peers()
-                .ask_port_once(node, &self.port(), question, deadline)
-                .await?)
+            self.front().coordinator().dispatcher().peers().ask_port_once(node, &self.port(), question, deadline).await
         })
     }
 

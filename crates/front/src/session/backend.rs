@@ -1,4 +1,4 @@
-//! Runs whole transactions on a session, with the same runner as the Rust client. That runner has the released types.
+//! Runs whole transactions on a session, with the same runner as the Rust client.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,10 +7,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::KeyspaceId;
-use drover_kv::{Error, Reason, Reservation, Versioned};
-use drover_txn::{Backend, Commit, Reply, ScanPage};
+use drover_kv::node::Error;
+use drover_kv::{Reason, Reservation, Versioned};
+use drover_txn::{Backend, BackendError, Commit, Reply, ScanPage};
+#[allow(deprecated)]
 use drover_wire::{Released, ScanPageRequest};
-use futures::{FutureExt, TryFutureExt};
+use futures::TryFutureExt;
 
 use crate::Session;
 use crate::node::{Answer, Request};
@@ -22,23 +24,21 @@ struct InKeyspace {
 }
 
 impl Session {
-    /// The backend for [`drover_txn::run`] and [`drover_txn::begin`]. Each read and the commit is a request of this
-    /// session. Memory is charged only while a request runs, so the protocol must bound what a transaction keeps.
+    /// The backend for [`drover_txn::run_on`]. Each read and the commit is a request of this session.
+    /// Memory is charged only while a request runs, so the protocol must bound what a transaction keeps.
     ///
     /// # Errors
     /// If the node is still starting.
-    pub fn transactions(&self, keyspace: KeyspaceId, timeout: Option<Duration>) -> Result<Arc<dyn Backend>, Error> {
+    pub fn backend<E>(&self, keyspace: KeyspaceId, timeout: Option<Duration>) -> Result<Arc<dyn Backend<E>>, Error>
+    where
+        E: BackendError,
+    {
         Ok(Arc::new(InKeyspace { session: self.clone(), keyspace, timeout: self.front()?.allowed(0, timeout) }))
     }
 }
 
-impl InKeyspace {
-    async fn execute(&self, request: Request, timeout: Duration) -> Result<Answer, Error> {
-        Ok(self.session.run(request.in_keyspace(self.keyspace), Some(timeout)).await.map(|reply| reply.answer)?)
-    }
-}
-
-impl Backend for InKeyspace {
+#[allow(deprecated, reason = "the runner's requests have released types")]
+impl<E: BackendError> Backend<E> for InKeyspace {
     fn timeout(&self) -> Duration {
         self.timeout
     }
@@ -48,11 +48,11 @@ impl Backend for InKeyspace {
         keys: Vec<Bytes>,
         read_ts: Option<Timestamp>,
         timeout: Duration,
-    ) -> Reply<'_, (Vec<Option<Versioned>>, Timestamp)> {
+    ) -> Reply<'_, (Vec<Option<Versioned>>, Timestamp), E> {
         Box::pin(self.session.reader(self.keyspace, Some(timeout)).at(read_ts).get_all(keys).err_into())
     }
 
-    fn read_page(&self, scan: ScanPageRequest, timeout: Duration) -> Reply<'_, ScanPage> {
+    fn read_page(&self, scan: ScanPageRequest, timeout: Duration) -> Reply<'_, ScanPage, E> {
         Box::pin(async move {
             let mut scan = scan.into_node();
             let page = self.session.reader(self.keyspace, Some(timeout)).page(&mut scan).await?;
@@ -60,20 +60,22 @@ impl Backend for InKeyspace {
         })
     }
 
-    fn fresh_timestamp(&self, timeout: Duration) -> Reply<'_, Timestamp> {
+    fn fresh_timestamp(&self, timeout: Duration) -> Reply<'_, Timestamp, E> {
         Box::pin(self.session.next_timestamp(Some(timeout)).err_into())
     }
 
-    fn commit(&self, commit: Commit, timeout: Duration) -> Reply<'_, Timestamp> {
-        Box::pin(commit.send_once(move |request| {
-            self.execute(Request::Commit(request.into_node()), timeout).map(|answer| match answer? {
+    fn commit(&self, commit: Commit, timeout: Duration) -> Reply<'_, Timestamp, E> {
+        let attempt = commit.attempt(move |request| async move {
+            let request = Request::Commit(request.into_node()).in_keyspace(self.keyspace);
+            match self.session.run(request, Some(timeout)).await?.answer {
                 Answer::Committed(commit_ts) => Ok(commit_ts),
                 _ => Err(unexpected()),
-            })
-        }))
+            }
+        });
+        Box::pin(attempt.err_into())
     }
 
-    fn reserve(&self, reservation: Reservation, timeout: Duration) -> Reply<'_, ()> {
+    fn reserve(&self, reservation: Reservation, timeout: Duration) -> Reply<'_, (), E> {
         Box::pin(self.session.reserve_ranges(self.keyspace, reservation, Some(timeout)).map_ok(drop).err_into())
     }
 }

@@ -155,5 +155,5 @@ impl<'a> Reader<'a> {
 }
 
 fn unexpected() -> Error {
-    super::backend::unexpected().for_read().into()
+    super::backend::unexpected().for_read()
 }

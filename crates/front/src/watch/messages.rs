@@ -6,9 +6,9 @@ use bytes::Bytes;
 use drover_coordinator::watch::{MIN_PROGRESS, WatchSpec};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
-use drover_kv::Limits;
 use drover_kv::node::Error;
 use drover_kv::watch::Event;
+use drover_kv::{Limits, PlainError};
 use drover_wire::WireError;
 
 const DEFAULT_PROGRESS: Duration = Duration::from_secs(5);
@@ -90,7 +90,7 @@ impl WatchRequest {
     }
 
     /// A request that the protocol could not decode. It is refused in its turn, like any other invalid request.
-    pub fn malformed(error: impl Into<drover_kv::Error>) -> Self {
+    pub fn malformed(error: impl Into<PlainError>) -> Self {
         Self::new(Err(Error::from(error.into())))
     }
 

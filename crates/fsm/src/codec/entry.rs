@@ -2,8 +2,8 @@
 
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{CatalogVersion, Interval, JobEpoch, JobId, RouteId, ShardId};
-use drover_kv::node::{WriteKind, WriteOp};
-use drover_kv::{Error, KeyspaceStep, Reason, TxnId};
+use drover_kv::node::{Error, WriteKind, WriteOp};
+use drover_kv::{KeyspaceStep, Reason, TxnId};
 use drover_rafttypes::CommandBytes;
 use drover_wire::node::try_map;
 use drover_wire::node::{decode_operation, encode_operation};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{GroupId, JobId};
-use drover_kv::{Error, Reason};
+use drover_kv::{PlainError, Reason};
 use drover_mvcc::{CopyMark, CopyMarks, ExportBudget, RowKind};
 use drover_wire::proto::v1;
 use prost::Message;
@@ -50,7 +50,7 @@ pub fn encode_export(request: &ExportRequest) -> v1::ExportRangeVersionsRequest 
 ///
 /// # Errors
 /// A definite error if the message is malformed.
-pub fn decode_export(message: v1::ExportRangeVersionsRequest) -> Result<ExportRequest, Error> {
+pub fn decode_export(message: v1::ExportRangeVersionsRequest) -> Result<ExportRequest, PlainError> {
     let rows = match message.rows.ok_or_else(|| malformed("the export request selects no rows"))? {
         Rows::Copied(v1::ExportCopied { kind, after }) => {
             ExportRows::Copied { kind: decode_kind(kind).map_err(malformed)?, after }
@@ -69,7 +69,7 @@ pub fn decode_export(message: v1::ExportRangeVersionsRequest) -> Result<ExportRe
     })
 }
 
-fn decode_marks(copied: Vec<v1::CopyMark>) -> Result<CopyMarks, Error> {
+fn decode_marks(copied: Vec<v1::CopyMark>) -> Result<CopyMarks, PlainError> {
     let mut marks = CopyMarks::default();
     for v1::CopyMark { kind, to, listed } in copied {
         let kind = decode_kind(kind).map_err(malformed)?;
@@ -99,7 +99,7 @@ pub fn encode_exported(exported: &Exported) -> v1::ExportRangeVersionsResponse {
 ///
 /// # Errors
 /// A definite error if the message is malformed.
-pub fn decode_exported(message: v1::ExportRangeVersionsResponse) -> Result<Exported, Error> {
+pub fn decode_exported(message: v1::ExportRangeVersionsResponse) -> Result<Exported, PlainError> {
     Ok(Exported {
         chunk: decode_chunk(message.chunk.ok_or_else(|| malformed("the response has no chunk"))?).map_err(malformed)?,
         done: message.done,
@@ -118,7 +118,7 @@ pub fn encode_import_request(group: GroupId, command: &MoveCommand) -> v1::Impor
 ///
 /// # Errors
 /// A definite error if the message is malformed or the step is not an import chunk.
-pub fn decode_import_request(message: v1::ImportRangeVersionsRequest) -> Result<MoveCommand, Error> {
+pub fn decode_import_request(message: v1::ImportRangeVersionsRequest) -> Result<MoveCommand, PlainError> {
     let command = message.command.ok_or_else(|| malformed("the import request has no command"))?;
     let command = super::moving::decode(command).map_err(malformed)?;
     match command.step {
@@ -136,9 +136,9 @@ pub fn encode_import_response(import: &ImportJob) -> v1::ImportRangeVersionsResp
 ///
 /// # Errors
 /// If the message is malformed. The outcome is unknown: the chunk may have been imported.
-pub fn decode_import_response(message: v1::ImportRangeVersionsResponse) -> Result<ImportJob, Error> {
+pub fn decode_import_response(message: v1::ImportRangeVersionsResponse) -> Result<ImportJob, PlainError> {
     let import = message.import.ok_or_else(|| "the import state is missing".to_owned()).and_then(decode_import);
-    import.map_err(|why| Error::unknown(Reason::Internal, format!("cannot decode the import response: {why}")))
+    import.map_err(|why| PlainError::unknown(Reason::Internal, format!("cannot decode the import response: {why}")))
 }
 
 /// Encodes a group's state for one job.
@@ -158,7 +158,7 @@ pub fn encode_move_facts(facts: &MoveFacts) -> Bytes {
 ///
 /// # Errors
 /// A definite error if the message is malformed.
-pub fn decode_move_facts(bytes: Bytes) -> Result<MoveFacts, Error> {
+pub fn decode_move_facts(bytes: Bytes) -> Result<MoveFacts, PlainError> {
     let message = v1::MoveFacts::decode(bytes).map_err(malformed)?;
     let source = |source: v1::MoveSource| {
         let at = Timestamp::from_raw;
@@ -178,9 +178,9 @@ pub fn decode_move_facts(bytes: Bytes) -> Result<MoveFacts, Error> {
     })
 }
 
-fn malformed(why: impl std::fmt::Display) -> Error {
+fn malformed(why: impl std::fmt::Display) -> PlainError {
     let message = format!("cannot decode a range copy message from another node: {why}; nothing was changed");
-    Error::definite(Reason::Internal, message)
+    PlainError::definite(Reason::Internal, message)
 }
 
 // Name in release 0.2.

@@ -1,6 +1,6 @@
 //! `drover.storage.v1.Command.kept_history`: the history that a command must keep when it raises safe points.
 
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_mvcc::KeptHistory;
 use drover_rafttypes::CommandBytes;
 use drover_wire::proto::storage::v1 as pb;

@@ -23,4 +23,5 @@ pub mod table;
 pub mod txn;
 
 #[doc(hidden)]
+#[allow(deprecated)]
 pub use crate::released::{command, record};

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, RouteId, ShardId};
-use drover_kv::{Error, Reason};
+use drover_kv::{PlainError, Reason};
 use drover_mvcc::{RawRow, RowChecksum, RowKind};
 use drover_wire::proto::storage::v1 as pb;
 use drover_wire::{decode_range, encode_range};
@@ -63,11 +63,11 @@ pub fn encode_move_command(command: &MoveCommand) -> Bytes {
 ///
 /// # Errors
 /// A definite error if the message is malformed.
-pub fn decode_move_command(bytes: Bytes) -> Result<MoveCommand, Error> {
+pub fn decode_move_command(bytes: Bytes) -> Result<MoveCommand, PlainError> {
     let command = pb::MoveCommand::decode(bytes).map_err(|error| error.to_string()).and_then(decode);
     command.map_err(|why| {
         let message = format!("cannot decode the move step: {why}; nothing was changed");
-        Error::definite(Reason::InvalidArgument, message)
+        PlainError::definite(Reason::InvalidArgument, message)
     })
 }
 

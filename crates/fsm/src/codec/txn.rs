@@ -10,6 +10,7 @@ use prost::Message;
 use super::marker::Marker;
 use crate::ApplyError;
 #[doc(hidden)]
+#[allow(deprecated)]
 pub use crate::released::stored::Lock;
 
 /// A transaction's outcome, as recorded by the group that owns its primary.

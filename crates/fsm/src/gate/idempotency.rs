@@ -50,6 +50,7 @@ pub(crate) fn known_result(
 }
 
 #[doc(hidden)]
+#[allow(deprecated)]
 pub use crate::released::stored::{Verdict, check, check as judge};
 
 #[cfg(test)]

@@ -167,6 +167,7 @@ pub fn should_write_marker(marker: &TxnMarker, existing: Option<&TxnMarker>) -> 
 }
 
 #[doc(hidden)]
+#[allow(deprecated)]
 pub use crate::released::stored::{holds, lock};
 
 // Names in release 0.2.

@@ -37,7 +37,7 @@ use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, Interval, LogicalKey};
-use drover_kv::{Error, Reason, Versioned};
+use drover_kv::{PlainError, Reason, Versioned};
 use drover_mvcc::Stored;
 
 use crate::cell::View;
@@ -195,7 +195,7 @@ fn not_too_old(at: Timestamp, oldest: Timestamp) -> Result<(), ReadError> {
     if at >= oldest {
         return Ok(());
     }
-    Err(ReadError::Failed(Error::definite(
+    Err(ReadError::Failed(PlainError::definite(
         Reason::SnapshotTooOld,
         format!("the snapshot at {at} is no longer kept (the oldest is {oldest}); read at a newer timestamp"),
     )))

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use drover_catalog::job::BaseChecksum;
 use drover_hlc::Timestamp;
 use drover_keys::JobId;
-use drover_kv::{Error, Reason};
+use drover_kv::{PlainError, Reason};
 use drover_mvcc::{
     ChecksumScan, CopyMarks, ExportBudget, ExportChunk, MetaKey, RowChecksum, RowKind, StoreSnapshot, TrackedChunk,
 };
@@ -83,7 +83,7 @@ impl MoveView {
         let owned = self.state.owned.iter().find(|owned| owned.interval == source.interval);
         let owned = owned.ok_or_else(|| {
             let message = format!("job {} is moving a range that matches no interval owned by this group", source.job);
-            ReadError::Failed(Error::definite(Reason::Internal, message))
+            ReadError::Failed(PlainError::definite(Reason::Internal, message))
         })?;
         Ok(SourceFacts {
             job: source.clone(),
@@ -121,7 +121,7 @@ impl MoveView {
         source.ok_or_else(|| {
             let message =
                 format!("job {job} is not armed at log index {armed_at} on this replica (not yet, or no longer)");
-            ReadError::Failed(Error::definite(Reason::FailedPrecondition, message))
+            ReadError::Failed(PlainError::definite(Reason::FailedPrecondition, message))
         })
     }
 
@@ -159,7 +159,7 @@ impl MoveView {
         let source = self.armed(job, armed_at)?;
         if let Some(at) = sealed_at.filter(|at| !source.is_sealed_at(*at)) {
             let message = format!("job {job} is not sealed at log index {at} on this replica (not yet, or no longer)");
-            return Err(ReadError::Failed(Error::definite(Reason::FailedPrecondition, message)));
+            return Err(ReadError::Failed(PlainError::definite(Reason::FailedPrecondition, message)));
         }
         Ok(self.snapshot.export_tracked(source.shard, job, from, marks, budget)?)
     }

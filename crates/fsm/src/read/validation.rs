@@ -11,7 +11,7 @@ use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, Interval};
 use drover_kv::node::TxnCommit;
-use drover_kv::{Error, Reason};
+use drover_kv::{PlainError, Reason};
 use drover_mvcc::{RecordKind, Stored};
 
 use super::Admitted;
@@ -62,7 +62,7 @@ impl ValidationBudget {
     }
 
     /// Counts a key whose newest version is at or below the snapshot.
-    fn count(&mut self, key: Bytes, version: (Timestamp, Stored), start_ts: Timestamp) -> Result<(), Error> {
+    fn count(&mut self, key: Bytes, version: (Timestamp, Stored), start_ts: Timestamp) -> Result<(), PlainError> {
         let ValidationLimits { max_rows, max_keys } = self.limits;
         self.keys += 1;
         self.rows += u64::from(conditions::live(Some(version), start_ts).is_some());
@@ -80,7 +80,7 @@ impl ValidationBudget {
         } else {
             return Ok(());
         };
-        Err(Error::definite(Reason::BatchTooLarge, message))
+        Err(PlainError::definite(Reason::BatchTooLarge, message))
     }
 }
 

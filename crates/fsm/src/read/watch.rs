@@ -4,7 +4,7 @@ use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{LogicalKey, NodeId};
 use drover_kv::watch::{Event, Position, SpanPage, SpanRead};
-use drover_kv::{Error, Reason};
+use drover_kv::{PlainError, Reason};
 
 use super::{Admitted, Walk};
 use crate::cell::View;
@@ -138,7 +138,7 @@ fn fetch(admitted: &Admitted<'_>, read: &SpanRead, segment: Segment, newest: Tim
 fn event(admitted: &Admitted<'_>, position: Position, with_previous: bool) -> Result<Event, ReadError> {
     let missing = || {
         let message = format!("an indexed version at {} is not stored; nothing happened", position.ts);
-        ReadError::Failed(Error::definite(Reason::Internal, message))
+        ReadError::Failed(PlainError::definite(Reason::Internal, message))
     };
     let shard = admitted.owned.iter().find(|owned| owned.interval.contains(&position.key)).ok_or_else(missing)?.shard;
     let key = LogicalKey::plain(position.key.clone());

@@ -53,7 +53,7 @@ mirror! {
 
 impl Command {
     pub fn encode(&self, admitted_term: u64) -> Result<CommandBytes, Error> {
-        self.clone().into_node().encode(admitted_term)
+        Ok(self.clone().into_node().encode(admitted_term)?)
     }
 
     pub fn decode(index: u64, bytes: &CommandBytes) -> Result<(u64, Command), ApplyError> {

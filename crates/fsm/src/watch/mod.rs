@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, NodeId};
-use drover_kv::Error;
+use drover_kv::PlainError;
 use drover_kv::watch::{SpanRead, Topic};
 use drover_mvcc::{Batch, StoreError};
 use parking_lot::Mutex;
@@ -74,7 +74,7 @@ impl WatchIndex {
         node: Option<NodeId>,
         read: &SpanRead,
         owned: &[OwnedInterval],
-    ) -> Result<(Listing, Timestamp), Error> {
+    ) -> Result<(Listing, Timestamp), PlainError> {
         let mut spans = self.spans.lock();
         self.is_active.store(true, SeqCst);
         let written = Timestamp::from_raw(self.written.load(SeqCst));

@@ -8,7 +8,7 @@ use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, Interval, NodeId};
 use drover_kv::watch::{EVENT_OVERHEAD_BYTES, Position, SpanRead, Topic};
-use drover_kv::{Error, Reason};
+use drover_kv::{PlainError, Reason};
 
 use super::span_table::{SpanId, SpanTable};
 use super::walked::Walked;
@@ -150,7 +150,7 @@ impl Spans {
         read: &SpanRead,
         acquired: CatalogVersion,
         start: Timestamp,
-    ) -> Result<(Listing, Timestamp), Error> {
+    ) -> Result<(Listing, Timestamp), PlainError> {
         let id = self.table.get(&read.interval).map_or_else(|| self.insert(&read.interval), Ok)?;
         let span = self.spans.get_mut(&id).expect("the table lists only existing spans");
         if span.acquired.replace(acquired) != Some(acquired) {
@@ -165,10 +165,10 @@ impl Spans {
         Ok((span.list(read, self.walked.read(id, &read.from)), span.newest()))
     }
 
-    fn insert(&mut self, interval: &Interval) -> Result<SpanId, Error> {
+    fn insert(&mut self, interval: &Interval) -> Result<SpanId, PlainError> {
         if self.span_bytes >= MAX_SPAN_BYTES {
             let message = "too many distinct ranges of the group are watched; nothing happened, try again later";
-            return Err(Error::definite(Reason::Overloaded, message));
+            return Err(PlainError::definite(Reason::Overloaded, message));
         }
         let own_bytes = SPAN_BYTES + interval.start().len() + interval.end().as_key().map_or(0, Bytes::len);
         self.span_bytes += own_bytes;

@@ -6,8 +6,6 @@ use super::Detail;
 use crate::{Certainty, LockInfo, Reason};
 
 /// The error of a request inside a node: the fields of [`crate::Error`], and a [`Detail`].
-///
-/// Functions whose errors never have a detail may return the released type, which `?` converts to this one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}: {message}", self.name())]
 #[non_exhaustive]

@@ -3,7 +3,7 @@
 
 mod error;
 mod methods;
-mod read;
+pub(crate) mod read;
 mod txn;
 mod write;
 

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
 
-use crate::watch::{WatchOp, WatchReply};
+use crate::watch::{SpanPage, Topic, WatchOp};
 use crate::{
-    ChangesCursor, ChangesPage, ChangesQuery, Idempotency, LockInfo, RefreshRequest, ScanLimits, ScanPage, Summary,
-    TxnId, TxnStatus, Versioned,
+    ChangesCursor, ChangesPage, ChangesQuery, Error, Idempotency, LockInfo, RefreshRequest, ScanLimits, ScanPage,
+    Summary, TxnId, TxnStatus, Versioned,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,4 +51,10 @@ pub enum ReadReply {
     Locks { locks: Vec<LockInfo>, resume: Option<Bytes> },
     HasOutcome(bool),
     Summary { value: u64, cursor: Option<ChangesCursor> },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WatchReply {
+    Pages(Vec<Result<SpanPage, Error>>),
+    Hints { term: u64, hints: Vec<(Topic, Timestamp)> },
 }

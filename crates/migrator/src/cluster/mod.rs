@@ -24,12 +24,13 @@ use drover_keys::{GroupId, Interval, JobEpoch, JobId, NodeId};
 use drover_kv::Reason;
 use drover_kv::node::Error;
 use drover_raftgroup::reached;
-use drover_transport::{NodeService, PeerPool};
+use drover_transport::PeerPool;
+use drover_transport::node::NodeService;
 use drover_wire::node::{GroupOp, GroupReply};
 use drover_wire::proto::v1::{ImportRangeVersionsRequest, ImportRangeVersionsResponse};
+use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, FuturesUnordered};
-use futures::{StreamExt, TryStreamExt};
 
 use crate::throttle::WriteLimit;
 
@@ -73,7 +74,7 @@ pub struct Cluster {
 
 impl Cluster {
     /// Creates the client.
-    pub fn new(parts: ClusterParts) -> Arc<Self> {
+    pub fn with(parts: ClusterParts) -> Arc<Self> {
         Arc::new(Self { parts })
     }
 
@@ -238,13 +239,13 @@ impl Cluster {
         let message = encode_export(request);
         let mut chunks = match node == self.parts.node {
             true => self.parts.here.export(message),
-            false => self.parts.peers.export_range_versions(node, message, deadline.into()).await?,
+            false => self.parts.peers.export_chunks(node, message, deadline.into()).await?,
         };
         let first = chunks.next().await.ok_or_else(|| {
             Error::definite(Reason::Internal, format!("node {node} exported no chunk of group {}", request.group))
         })??;
         let chunks = stream::iter([Ok(first)]).chain(chunks);
-        Ok(chunks.and_then(|exported| std::future::ready(decode_exported(exported))).err_into().boxed())
+        Ok(chunks.map(|exported| Ok(decode_exported(exported?)?)).boxed())
     }
 
     /// Imports a chunk on the group's leader. The target accepts each chunk only once, so an unknown outcome is not
@@ -301,11 +302,11 @@ impl Cluster {
         deadline: Instant,
     ) -> Result<ImportRangeVersionsResponse, Error> {
         if node != self.parts.node {
-            return Ok(self.parts.peers.import_range_versions(node, request, deadline.into()).await?);
+            return self.parts.peers.import_chunk(node, request, deadline.into()).await;
         }
         let timeout_ms = deadline.saturating_duration_since(Instant::now()).as_millis();
         let timeout_ms = u32::try_from(timeout_ms).unwrap_or(u32::MAX);
-        Ok(self.parts.here.import(ImportRangeVersionsRequest { timeout_ms, ..request }).await?)
+        self.parts.here.import(ImportRangeVersionsRequest { timeout_ms, ..request }).await
     }
 
     /// The node to send to in order to reach `node`. Without a direct connection, rotates through the connected
@@ -392,4 +393,5 @@ fn unexpected_response(answer: &GroupReply) -> Error {
 }
 
 #[cfg(test)]
+#[allow(deprecated)]
 mod tests;

@@ -11,7 +11,9 @@ use drover_keys::{CatalogVersion, ClusterId, ReplicaId, RouteId, ShardId, StoreI
 use drover_kv::Error;
 use drover_mvcc::{ExportBudget, RowChecksum};
 use drover_raftgroup::TimestampSource;
-use drover_transport::{InternalServer, LeaseTerms, PeerIdentities, PeerOptions, RaftEndpoint, Tuning, server_builder};
+use drover_transport::{
+    InternalServer, LeaseTerms, NodeService, PeerIdentities, PeerOptions, RaftEndpoint, Tuning, server_builder,
+};
 use drover_wire::node::{decode_group_request, encode_group_response};
 use drover_wire::proto::v1;
 use tokio::net::TcpListener;
@@ -20,6 +22,7 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::*;
+use crate::ClusterParts;
 
 const ME: NodeId = NodeId(1);
 const PEERS: [NodeId; 3] = [NodeId(2), NodeId(3), NodeId(4)];

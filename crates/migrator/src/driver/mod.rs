@@ -113,7 +113,7 @@ impl Driver {
     ) -> Result<Option<StepResult>, Error> {
         // Boxed: the nested borrows are too deep for a spawned task's type.
         let proven: BoxFuture<'_, _> =
-            Box::pin(self.group.prove_leadership(&self.leadership, Instant::now() + OBSERVE_TIMEOUT));
+            Box::pin(self.group.confirm_leadership(&self.leadership, Instant::now() + OBSERVE_TIMEOUT));
         proven.await?;
         // Read the catalog only after the proof, which waits for apply. A new leader could otherwise act on a phase
         // that the job has already left.

@@ -58,9 +58,9 @@ impl Round<'_> {
             let deadline = (began + CHUNK_TIMEOUT * streams as u32).into();
             let response = match node == parts.node {
                 true => tokio::time::timeout_at(deadline, parts.here.write_table(request)).await.unwrap_or_else(|_| {
-                    Err(Error::definite(Reason::Timeout, "writing a table file timed out; no row was changed").into())
+                    Err(Error::definite(Reason::Timeout, "writing a table file timed out; no row was changed"))
                 }),
-                false => parts.peers.write_table(node, request, deadline).await,
+                false => parts.peers.write_table_part(node, request, deadline).await,
             };
             offset = response?.received_bytes;
             if offset < id.bytes {

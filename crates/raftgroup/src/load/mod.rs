@@ -21,7 +21,7 @@ use crate::leadership::Leadership;
 impl Group {
     /// The load that this replica has served recently. `None` if it does not lead, or statistics are disabled.
     pub fn load_history(&self) -> Option<LoadHistory> {
-        let leadership = self.leadership().ok()?;
+        let leadership = self.require_leader().ok()?;
         let recorder = leadership.load.as_ref()?.lock();
         Some(recorder.history(leadership.began.elapsed()))
     }

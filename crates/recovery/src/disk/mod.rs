@@ -13,6 +13,7 @@ mod replay;
 mod rewrite;
 pub mod summary;
 #[cfg(test)]
+#[allow(deprecated)]
 mod tests;
 
 use std::io;

@@ -171,7 +171,7 @@ mod tests {
     async fn only_a_node_keeps_the_actor_that_it_sent() {
         let port = Ingress::new(Arc::default(), Authority::new(false), 0).transient_port("test", 1);
         let stamp = async |subject| {
-            let session = port.connect().await?.authenticate(Credentials::tls(None, Some(&subject))).await.unwrap();
+            let session = port.connect().await?.log_in(Credentials::tls(None, Some(&subject))).await.unwrap();
             Admitted { session: Some(session), method: &METHODS["/drover.v1.Compat/Freeze"] }.actor_stamp()
         };
         assert!(stamp(Subject::Node).await.is_none());

@@ -83,8 +83,8 @@ fn status_of(error: &Error) -> StatusCode {
     }
 }
 
-impl From<drover_kv::Error> for ApiError {
-    fn from(error: drover_kv::Error) -> Self {
+impl From<drover_kv::PlainError> for ApiError {
+    fn from(error: drover_kv::PlainError) -> Self {
         Error::from(error).into()
     }
 }

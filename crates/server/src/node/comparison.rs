@@ -59,10 +59,13 @@ pub async fn run(
             if is_due
                 && !rests_until.contains_key(&id)
                 && *version.borrow() >= SINCE
-                && let Ok(leadership) = group.leadership()
+                && let Ok(leadership) = group.require_leader()
             {
                 let deadline = began + interval.clamp(MAX_SILENCE, SPAN_TIMEOUT);
-                match leadership.wait(deadline, Box::pin(compare(dispatcher, group, before, now_ms, deadline))).await {
+                match leadership
+                    .wait_for(deadline, Box::pin(compare(dispatcher, group, before, now_ms, deadline)))
+                    .await
+                {
                     Ok(Some(after)) if after.disputed_in.is_some() || after.majority_index != 0 => {}
                     Ok(Some(after)) if !after.cursor.is_empty() => pause = Duration::ZERO,
                     Ok(None) if Instant::now() < deadline => tracing::debug!(group = %id, "a span was not compared"),
@@ -83,7 +86,7 @@ async fn compare(
     now_ms: u64,
     deadline: Instant,
 ) -> Option<Comparison> {
-    let leadership = group.leadership().ok()?;
+    let leadership = group.require_leader().ok()?;
     let mut round = collect(dispatcher, &group, &before, deadline).await?;
     let suspects = round.suspects();
     if !suspects.is_empty() {
@@ -92,7 +95,7 @@ async fn compare(
     }
     let after = round.verdict(before, now_ms);
     let command = Command::RecordComparison(after.clone()).encode(leadership.term).ok()?;
-    group.propose(&leadership, command, deadline).await.ok().map(|_| after)
+    group.propose_control(&leadership, command, deadline).await.ok().map(|_| after)
 }
 
 /// Makes the replicas hash the next span. Returns `None` if a voter that is up gives no digest, or the voters change.

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_datadir::DataDir;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_tls::Dialer;
 use drover_wire::proto::v1::IdentifyRequest;
 use drover_wire::proto::v1::internal_client::InternalClient;

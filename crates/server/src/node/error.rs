@@ -18,7 +18,7 @@ pub enum NodeError {
     Listen(#[from] ListenError),
     /// The configuration does not yield a valid initial catalog.
     #[error("bootstrap: {0}")]
-    Bootstrap(#[from] drover_kv::Error),
+    Bootstrap(#[from] drover_kv::PlainError),
     /// The data directory cannot be used.
     #[error(transparent)]
     Data(#[from] DataDirError),
@@ -44,7 +44,7 @@ pub enum NodeError {
     },
     /// The cluster rejected this node.
     #[error("the cluster refuses this node: {0}")]
-    Refused(drover_kv::Error),
+    Refused(drover_kv::PlainError),
     /// An essential component failed or exited.
     #[error("{0}")]
     Failed(String),
@@ -69,6 +69,10 @@ pub enum Resume {
 }
 
 impl NodeError {
+    pub(crate) fn refused(error: drover_kv::node::Error) -> Self {
+        Self::Refused(error.into())
+    }
+
     pub(crate) fn restart(why: String, resume: Option<Resume>) -> Self {
         Self::Io { what: "this node must restart", source: std::io::Error::other(Restart { why, resume }) }
     }
@@ -93,15 +97,15 @@ impl NodeError {
 pub(super) async fn fail(
     server: tokio::task::JoinHandle<()>,
     log: &NodeLog,
-    announced: tokio::task::JoinHandle<Option<drover_kv::Error>>,
-    mut replaced: tokio::sync::watch::Receiver<Option<drover_kv::Error>>,
+    announced: tokio::task::JoinHandle<Option<drover_kv::node::Error>>,
+    mut replaced: tokio::sync::watch::Receiver<Option<drover_kv::PlainError>>,
     reversion: Reversion,
     data: &DataDir,
     peers: &PeerPool,
 ) -> NodeError {
     let refused = async {
         match announced.await {
-            Ok(Some(error)) => NodeError::Refused(error),
+            Ok(Some(error)) => NodeError::refused(error),
             // The node is being stopped.
             Ok(None) => std::future::pending().await,
             Err(error) => NodeError::Failed(format!("the node's heartbeat task failed: {error}")),

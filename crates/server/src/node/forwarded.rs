@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use drover_front::budget::{Budget, Charge, Reservation, SMALL_BYTES, signature};
-use drover_kv::Error;
-use drover_transport::NodeService;
+use drover_kv::node::Error;
+use drover_transport::node::NodeService;
 use drover_wire::proto::storage::v1::operation::Kind;
 use drover_wire::proto::v1::{self, group_request, group_response};
 use prost::Message;

@@ -9,8 +9,10 @@ use std::time::{Duration, Instant};
 use drover_catalog::{CatalogCommandKind, CatalogReply, HISTORY_SINCE, HoldCommand, RequestId};
 use drover_coordinator::Coordinator;
 use drover_hlc::Timestamp;
-use drover_kv::{Error, Reason};
-use drover_raftgroup::{FloorSource, Group, GroupOptions};
+use drover_kv::Reason;
+use drover_kv::node::Error;
+use drover_raftgroup::node::FloorSource;
+use drover_raftgroup::{Group, GroupOptions};
 use futures::FutureExt;
 
 use super::millis;

@@ -9,9 +9,11 @@ use drover_coordinator::Coordinator;
 use drover_datadir::disk::DiskState;
 use drover_guards::{self as guards, Guard};
 use drover_keys::{GroupId, NodeId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_mvcc::KeptHistory;
-use drover_raftgroup::{HistorySource, SharedTimestamps};
+use drover_raftgroup::HistorySource;
+use drover_raftgroup::node::SharedTimestamps;
 use futures::FutureExt;
 use parking_lot::Mutex;
 

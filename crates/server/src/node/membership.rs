@@ -6,8 +6,8 @@ use std::time::Instant;
 use drover_catalog::{CatalogCommandKind, CatalogRow, GroupDescriptor, RequestId, Topology};
 use drover_coordinator::Coordinator;
 use drover_keys::{GroupId, NodeId};
-use drover_kv::Error;
-use drover_raftgroup::ReplicaPlan;
+use drover_kv::node::Error;
+use drover_raftgroup::node::ReplicaPlan;
 use drover_wire::CatalogPart;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -49,7 +49,6 @@ impl ReplicaPlan for CatalogPlan {
 
     fn tell(&self, kind: CatalogCommandKind, deadline: Instant) -> BoxFuture<'_, Result<(), Error>> {
         let id = RequestId(rand::rng().random());
-        async move { Ok(self.coordinator.change_catalog(id, self.actor.clone(), kind, deadline).await.map(drop)?) }
-            .boxed()
+        async move { self.coordinator.change_catalog(id, self.actor.clone(), kind, deadline).await.map(drop) }.boxed()
     }
 }

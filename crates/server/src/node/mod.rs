@@ -62,7 +62,7 @@ use drover_datadir::untrusted::Untrusted;
 use drover_datadir::{DataDir, Role, StartRecord};
 use drover_front::{Front, FrontParts, WatchLimits};
 use drover_oracle::OracleClient;
-use drover_raftgroup::SharedTimestamps;
+use drover_raftgroup::node::SharedTimestamps;
 use drover_raftlog::{LogOptions, NodeLog};
 use drover_seams::files::Anchor;
 use drover_seams::{blocking, is_simulated};
@@ -157,7 +157,7 @@ pub(crate) async fn run_node(
     tokio::spawn(ports.stop.clone().run_until_cancelled_owned(following));
     let (process, addresses) = (duplicate::identify(&data), data.known_nodes());
     if !addresses.is_empty() && addresses.iter().all(|address| address != config.advertised_grpc().as_str()) {
-        duplicate::refuse(&process, ports.tls.dialer(), &seeds(&config, &data)).await.map_err(NodeError::Refused)?;
+        duplicate::refuse(&process, ports.tls.dialer(), &seeds(&config, &data)).await.map_err(NodeError::refused)?;
     }
     // Open the log first, so that replica records always imply that a log exists.
     let Some((log, found)) = rejoin::open_log(&config, &data, open_log, &mut ports, &shutdown).await? else {
@@ -216,11 +216,11 @@ pub(crate) async fn run_node(
         Arc::clone(&clock),
     );
     let oracle =
-        OracleClient::start(Arc::new(OraclePeers::new(config.node.id, Arc::clone(&directory), Arc::clone(&peers))));
+        OracleClient::spawn(Arc::new(OraclePeers::new(config.node.id, Arc::clone(&directory), Arc::clone(&peers))));
     let dispatcher = Dispatcher::new(config.node.id, Arc::clone(&directory), Arc::clone(&peers), Arc::clone(&routes));
     let source = NodeTimestamps::new(Arc::clone(&oracle), Arc::clone(&routes));
     let timestamps: SharedTimestamps = Arc::new(Observed::new(source.clone(), Arc::clone(&clock)));
-    let coordinator = Coordinator::new(Arc::new(dispatcher), Arc::clone(&timestamps), coordinator_options(&config));
+    let coordinator = Coordinator::with(Arc::new(dispatcher), Arc::clone(&timestamps), coordinator_options(&config));
     let parking = Arc::clone(&metrics);
     coordinator.parking().observe(Arc::new(move |event| parking.parking.record(event)));
     let front = Front::new(FrontParts {

@@ -11,19 +11,21 @@ use drover_front::budget::Budget;
 use drover_front::disk_full;
 use drover_fsm::codec::table;
 use drover_fsm::{decode_export, decode_import_request, encode_exported, encode_import_response};
-use drover_hlc::{Issued, Timestamp};
+use drover_hlc::Issued;
 use drover_keys::{CatalogVersion, GroupId, NodeId, ReplicaId};
-use drover_kv::node::{ReadReply, WriteKind};
-use drover_kv::{Error, KeyspaceStep, Reason};
+use drover_kv::node::{Error, ReadReply, WriteKind};
+use drover_kv::{KeyspaceStep, Reason};
 use drover_mvcc::TableId;
-use drover_oracle::{Oracle, OracleNetwork};
-use drover_transport::{Held, NodeService, PeerPool, RaftEndpoint, Sent};
+use drover_oracle::Oracle;
+use drover_oracle::node::{OracleNetwork, Spacing};
+use drover_transport::node::NodeService;
+use drover_transport::{Held, PeerPool, RaftEndpoint, Sent};
 use drover_wire::node::{GroupOp, GroupReply, decode_group_request, encode_group_response};
 use drover_wire::proto::{storage, v1};
 use drover_wire::{decode_reservation, encode_route_delta};
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
-use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
+use futures::{FutureExt, StreamExt, TryStreamExt};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
@@ -113,8 +115,8 @@ impl PeerService {
         result.unwrap_or_else(|error| {
             encode_group_response(Err(match error.sent {
                 // Retryable whatever the cause: another node may reach the leader.
-                Sent::NotSent => Error::definite(Reason::Unavailable, format!("{error}; nothing happened")).into(),
-                Sent::Unknown => Error::from(error).into(),
+                Sent::NotSent => Error::definite(Reason::Unavailable, format!("{error}; nothing happened")),
+                Sent::Unknown => error.into(),
             }))
         })
     }
@@ -136,24 +138,6 @@ impl PeerService {
     /// Sets or clears the local oracle.
     pub fn set_oracle(&self, oracle: Option<Arc<Oracle>>) {
         *self.oracle.write() = oracle;
-    }
-
-    async fn serve_timestamps(&self, request: v1::TimestampRequest) -> Result<Issued, Error> {
-        let deadline = Instant::now() + TIMESTAMP_TIMEOUT;
-        if request.pass_on
-            && let Some(oracle) = self.remote_leader(GroupId::DEFAULT)
-        {
-            let request = v1::TimestampRequest { pass_on: false, ..request };
-            return self.peers.ask_oracle(oracle, request, deadline.into()).await;
-        }
-        let oracle = self.oracle.read().clone();
-        let issued = match oracle {
-            Some(oracle) if request.consecutive => oracle.issue_consecutive(request.count, deadline).await?,
-            Some(oracle) => oracle.issue(request.count, deadline).await?,
-            None => return Err(Error::definite(Reason::NotLeader, "this node has no replica of the default group")),
-        };
-        self.clock.observe(issued.first);
-        Ok(issued)
     }
 }
 
@@ -193,11 +177,8 @@ impl NodeService for PeerService {
         let result = match call {
             Ok(call) if self.is_too_full_for(&call.op) => {
                 // A follower names the leader, which may have space.
-                self.directory
-                    .serving(call.group)
-                    .and_then(|group| group.leadership())
-                    .and(Err(disk_full()))
-                    .map_err(drover_kv::node::Error::from)
+                let group = self.directory.serving(call.group).map_err(Error::from);
+                group.and_then(|group| group.require_leader()).and(Err(disk_full().into()))
             }
             Ok(call) => {
                 let deadline = Instant::now() + Duration::from_millis(u64::from(call.timeout_ms));
@@ -223,24 +204,29 @@ impl NodeService for PeerService {
         }
         match forwarded::serve(self, &self.budget, request).await {
             Ok((response, charge)) => (response, Some(Box::new(charge) as Held)),
-            Err(error) => (encode_group_response(Err(error.into())), None),
+            Err(error) => (encode_group_response(Err(error)), None),
         }
     }
 
     fn room_for_snapshot(&self, bytes: u64) -> Result<(), Error> {
-        if self.disk.borrow().has_space(bytes) { Ok(()) } else { Err(disk_full()) }
+        if self.disk.borrow().has_space(bytes) { Ok(()) } else { Err(disk_full().into()) }
     }
 
-    async fn timestamps(&self, count: u32, pass_on: bool) -> Result<Timestamp, Error> {
-        self.issue(count, pass_on).await.map(|issued| issued.first)
-    }
-
-    async fn issue(&self, count: u32, pass_on: bool) -> Result<Issued, Error> {
-        self.serve_timestamps(v1::TimestampRequest { count, pass_on, consecutive: false }).await
-    }
-
-    async fn issue_consecutive(&self, count: u32, pass_on: bool) -> Result<Issued, Error> {
-        self.serve_timestamps(v1::TimestampRequest { count, pass_on, consecutive: true }).await
+    async fn issue(&self, request: v1::TimestampRequest) -> Result<Issued, Error> {
+        let deadline = Instant::now() + TIMESTAMP_TIMEOUT;
+        if request.pass_on
+            && let Some(oracle) = self.remote_leader(GroupId::DEFAULT)
+        {
+            let request = v1::TimestampRequest { pass_on: false, ..request };
+            return self.peers.ask_oracle(oracle, request, deadline.into()).await;
+        }
+        let Some(oracle) = self.oracle.read().clone() else {
+            return Err(Error::definite(Reason::NotLeader, "this node has no replica of the default group"));
+        };
+        let spacing = if request.consecutive { Spacing::Consecutive } else { Spacing::Multiples };
+        let issued = oracle.issue_spaced(request.count, spacing, deadline).await?;
+        self.clock.observe(issued.first);
+        Ok(issued)
     }
 
     fn export(
@@ -249,8 +235,8 @@ impl NodeService for PeerService {
     ) -> BoxStream<'static, Result<v1::ExportRangeVersionsResponse, Error>> {
         let found = decode_export(request).and_then(|request| Ok((self.directory.serving(request.group)?, request)));
         match found {
-            Ok((group, request)) => group.export(request).map_ok(|chunk| encode_exported(&chunk)).boxed(),
-            Err(error) => stream::iter([Err(error)]).boxed(),
+            Ok((group, request)) => group.export_chunks(request).map_ok(|chunk| encode_exported(&chunk)).boxed(),
+            Err(error) => stream::iter([Err(error.into())]).boxed(),
         }
     }
 
@@ -260,27 +246,27 @@ impl NodeService for PeerService {
         let _in_flight = self.calls.token();
         if may_forward && let Some(leader) = self.remote_leader(GroupId(request.group_id)) {
             let request = v1::ImportRangeVersionsRequest { pass_on: false, ..request };
-            return self.peers.import_range_versions(leader, request, deadline.into()).await;
+            return self.peers.import_chunk(leader, request, deadline.into()).await;
         }
         if self.disk.borrow().full {
-            return Err(disk_full());
+            return Err(disk_full().into());
         }
         let group = self.directory.serving(GroupId(request.group_id))?;
-        let import = group.import(decode_import_request(request)?, deadline).await?;
+        let import = group.import_chunk(decode_import_request(request)?, deadline).await?;
         Ok(encode_import_response(&import))
     }
 
     async fn write_table(&self, request: v1::WriteTableRequest) -> Result<v1::WriteTableResponse, Error> {
         if self.disk.borrow().full {
-            return Err(disk_full());
+            return Err(disk_full().into());
         }
         let (group, id) = (self.directory.serving(GroupId(request.group_id))?, table_id(request.file)?);
-        Ok(v1::WriteTableResponse { received_bytes: group.write_table(id, request.offset, request.data).await? })
+        Ok(v1::WriteTableResponse { received_bytes: group.write_table_part(id, request.offset, request.data).await? })
     }
 
     async fn read_table(&self, request: v1::ReadTableRequest) -> Result<v1::ReadTableResponse, Error> {
         let (group, id) = (self.directory.serving(GroupId(request.group_id))?, table_id(request.file)?);
-        Ok(v1::ReadTableResponse { data: group.read_table(id, request.offset, request.entry_index).await? })
+        Ok(v1::ReadTableResponse { data: group.read_table_part(id, request.offset, request.entry_index).await? })
     }
 
     fn snapshot_staging_dir(&self, group: GroupId) -> PathBuf {
@@ -333,25 +319,6 @@ impl OraclePeers {
     pub fn new(node: NodeId, directory: Arc<GroupDirectory>, peers: Arc<PeerPool>) -> Self {
         Self { node, directory, peers }
     }
-
-    fn send(
-        &self,
-        node: NodeId,
-        request: v1::TimestampRequest,
-        deadline: Instant,
-    ) -> BoxFuture<'static, Result<Issued, Error>> {
-        let peers = Arc::clone(&self.peers);
-        async move {
-            match peers.ask_oracle(node, request, deadline.into()).await {
-                // This node cannot reach the oracle, but the peer that sent the hint may be able to forward.
-                Err(error) if error.leader_hint.is_some_and(|oracle| !peers.is_connected(oracle)) => {
-                    peers.ask_oracle(node, v1::TimestampRequest { pass_on: true, ..request }, deadline.into()).await
-                }
-                result => result,
-            }
-        }
-        .boxed()
-    }
 }
 
 impl OracleNetwork for OraclePeers {
@@ -363,20 +330,24 @@ impl OracleNetwork for OraclePeers {
         nodes
     }
 
-    fn ask(&self, node: NodeId, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Timestamp, Error>> {
-        self.issue(node, count, deadline).map_ok(|issued| issued.first).boxed()
-    }
-
-    fn issue(&self, node: NodeId, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
-        self.send(node, v1::TimestampRequest { count, pass_on: false, consecutive: false }, deadline)
-    }
-
-    fn issue_consecutive(
+    fn issue(
         &self,
         node: NodeId,
         count: u32,
+        spacing: Spacing,
         deadline: Instant,
-    ) -> BoxFuture<'static, Result<Issued, Error>> {
-        self.send(node, v1::TimestampRequest { count, pass_on: false, consecutive: true }, deadline)
+    ) -> BoxFuture<'_, Result<Issued, Error>> {
+        let (peers, deadline) = (&self.peers, deadline.into());
+        let request = v1::TimestampRequest { count, pass_on: false, consecutive: spacing == Spacing::Consecutive };
+        async move {
+            match peers.ask_oracle(node, request, deadline).await {
+                // This node cannot reach the oracle, but the peer that sent the hint may be able to forward.
+                Err(error) if error.leader_hint.is_some_and(|oracle| !peers.is_connected(oracle)) => {
+                    peers.ask_oracle(node, v1::TimestampRequest { pass_on: true, ..request }, deadline).await
+                }
+                result => result,
+            }
+        }
+        .boxed()
     }
 }

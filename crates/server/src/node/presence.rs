@@ -11,11 +11,12 @@ use drover_catalog::{
 };
 use drover_coordinator::Coordinator;
 use drover_keys::{ClusterId, NodeId, StoreId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_tls::Dialer;
+use drover_wire::node::status_to_error;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
-use drover_wire::status_to_error;
 use rand::RngExt;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -216,7 +217,7 @@ pub async fn announce(
         {
             with_ports = !me.ports.is_empty() && *cluster_version >= Some(PORTS_SINCE);
         }
-        let result = result.map(drop).map_err(Error::from);
+        let result = result.map(drop);
         let result = match next_action(registered, result.as_ref().err()) {
             Next::Retry if !registered => tokio::select! {
                 () = stop.cancelled() => return None,

@@ -98,7 +98,7 @@ pub fn start(
     let reservations = ReservationsServer::new(ReservationService);
     let txn = TxnServer::new(TxnService::with(Sessions::FromPort, Arc::clone(&front)))
         .max_decoding_message_size(message_bytes);
-    let internal = InternalServer::new(Arc::clone(&peers), peer_service);
+    let internal = InternalServer::serving(Arc::clone(&peers), peer_service);
     let (health, health_service) = tonic_health::server::health_reporter();
     let described = || {
         tonic_reflection::server::Builder::configure()

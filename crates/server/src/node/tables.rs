@@ -9,7 +9,7 @@ use drover_datadir::disk::DiskState;
 use drover_front::disk_full;
 use drover_fsm::codec::table;
 use drover_keys::NodeId;
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_mvcc::TableId;
 use drover_raftgroup::Group;
 use drover_rafttypes::TypeConfig;
@@ -77,11 +77,11 @@ impl TableFetcher {
         let mut offset = self.group.fsm().tables().keep_through(id, entry_index);
         while offset < id.bytes {
             if self.disk.borrow().exhausted {
-                return Err(disk_full());
+                return Err(disk_full().into());
             }
             let request = v1::ReadTableRequest { group_id, file, offset, entry_index };
-            let response = self.peers.read_table(leader, request, Instant::now() + READ_TIMEOUT).await?;
-            offset = self.group.write_table(id, offset, response.data).await?;
+            let response = self.peers.read_table_part(leader, request, Instant::now() + READ_TIMEOUT).await?;
+            offset = self.group.write_table_part(id, offset, response.data).await?;
         }
         Ok(())
     }

@@ -7,9 +7,10 @@ use std::time::Instant;
 use drover_catalog::{RouteMap, Version};
 use drover_coordinator::RouteCache;
 use drover_hlc::{Issued, Timestamp};
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_oracle::OracleClient;
-use drover_raftgroup::TimestampSource;
+use drover_oracle::node::Spacing;
+use drover_raftgroup::node::TimestampSource;
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 
@@ -31,21 +32,19 @@ impl NodeTimestamps {
         self.exempts.store(version >= EXEMPTIONS_SINCE, Ordering::Relaxed);
     }
 
-    fn exempt(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
-        match self.exempts.load(Ordering::Relaxed) {
-            true => self.oracle.issue_consecutive(count, deadline),
-            false => self.oracle.issue(count, deadline),
-        }
+    /// The spacing for a caller that needs no multiple of the step.
+    fn exempt(&self) -> Spacing {
+        if self.exempts.load(Ordering::Relaxed) { Spacing::Consecutive } else { Spacing::Multiples }
     }
 }
 
 impl TimestampSource for NodeTimestamps {
     fn timestamps(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Timestamp, Error>> {
-        self.exempt(count, deadline).map_ok(|issued| issued.first).boxed()
+        self.oracle.request(count, self.exempt(), deadline).map_ok(|issued| issued.first).boxed()
     }
 
     fn issue(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
-        if count == 0 { self.exempt(0, deadline) } else { self.oracle.issue(count, deadline) }
+        self.oracle.request(count, if count == 0 { self.exempt() } else { Spacing::Multiples }, deadline).boxed()
     }
 
     fn routes(&self) -> Option<Arc<RouteMap>> {

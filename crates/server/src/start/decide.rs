@@ -5,7 +5,8 @@ use std::fmt;
 
 use drover_config::Address;
 use drover_keys::{ClusterId, StoreId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_tls::Dialer;
 
 /// A node that belongs to no cluster.

@@ -5,12 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_config::Address;
 use drover_keys::{ClusterId, NodeId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_report::health::WAITING_TO_JOIN;
 use drover_tls::Dialer;
+use drover_wire::node::status_to_error;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
-use drover_wire::status_to_error;
 
 use super::decide::{self, Candidate, State};
 use super::probe;
@@ -57,7 +58,7 @@ pub(super) async fn run(
                 for member in probes.iter().filter(|probe| matches!(probe.state, State::Member(id) if id == cluster)) {
                     match register(&member.dialer, &member.address, request(cluster)).await {
                         Ok(node) => return Ok((cluster, node)),
-                        Err(error) if is_permanent(&error) => return Err(NodeError::Refused(error)),
+                        Err(error) if is_permanent(&error) => return Err(NodeError::refused(error)),
                         Err(error) if error.reason == Reason::WrongNode => report(format!(
                             "{WAITING_TO_JOIN} {cluster}: {}. If this is that node, mount its volume. If it replaces that \
                              node, it joins within 30 s",

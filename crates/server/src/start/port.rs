@@ -132,5 +132,5 @@ async fn call(mut request: Request<Body>, calls: Calls) -> Result<Response<Body>
     if request.headers().contains_key(CLUSTER_HEADER) {
         error.reason = Reason::WrongCluster;
     }
-    Ok(error_to_status(&error.into()).into_http())
+    Ok(error_to_status(&error).into_http())
 }

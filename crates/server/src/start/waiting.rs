@@ -8,12 +8,14 @@ use drover_config::Address;
 use drover_config::node::Config;
 use drover_datadir::Role;
 use drover_keys::{ClusterId, NodeId, StoreId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_tls::Dialer;
+use drover_wire::CLUSTER_HEADER;
+use drover_wire::node::{error_to_status, status_to_error};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::init_client::InitClient;
 use drover_wire::proto::v1::init_server::Init;
-use drover_wire::{CLUSTER_HEADER, error_to_status, status_to_error};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -126,8 +128,8 @@ impl Waiting {
     /// The error for every request that needs a cluster.
     pub fn unavailable(&self) -> Error {
         let activity = self.activity.lock();
-        let retry_after_ms = [STARTING, FOUNDING].contains(&activity.as_str()).then_some(RETRY_AFTER_MS);
-        Error { retry_after_ms, ..Error::definite(Reason::Unavailable, format!("this node is {activity}")) }
+        let error = Error::definite(Reason::Unavailable, format!("this node is {activity}"));
+        if [STARTING, FOUNDING].contains(&activity.as_str()) { error.retry_after_ms(RETRY_AFTER_MS) } else { error }
     }
 
     fn report(&self, now: String) {

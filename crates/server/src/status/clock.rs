@@ -6,9 +6,9 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use drover_catalog::RouteMap;
 use drover_hlc::{Hlc, Issued, PhysicalMs, Timestamp, WallClock};
 use drover_keys::NodeId;
-use drover_kv::Error;
+use drover_kv::node::Error;
 use drover_oracle::VoterClocks;
-use drover_raftgroup::{SharedTimestamps, TimestampSource};
+use drover_raftgroup::node::{SharedTimestamps, TimestampSource};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 

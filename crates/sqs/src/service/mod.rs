@@ -34,6 +34,7 @@ const MAX_SKIPPING: Duration = Duration::from_secs(*WAIT_S.end());
 const RECEIVERS: Option<u8> = Some(0);
 
 /// Describes SQS to the AWS port.
+#[allow(deprecated, reason = "`Api` has a released signature")]
 pub fn api() -> Api {
     Api::new(Dialect::Sqs, OPERATIONS.iter().map(|operation| operation.name).collect(), |store| {
         Arc::new(Sqs { store: store.node(), suspended: Suspended::default(), task_started: Notify::new() })

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use drover_guards::Place;
 use drover_keys::{GroupId, NodeId, ReplicaId};
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_rafttypes::{SnapshotDir, SnapshotMeta, Vote, decode_snapshot_meta, encode_vote};
 use drover_seams::blocking::{aside, reached};
 use drover_wire::proto::storage::v1 as pb;

@@ -7,7 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_keys::NodeId;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_seams::blocking;
 use drover_wire::proto::v1;
 use tokio::time::{sleep, timeout};
@@ -48,7 +49,7 @@ impl PeerPool {
         }
         match verdict.borrow().clone() {
             Some(Verdict::Reverted(error)) => distrust(error.message),
-            Some(Verdict::Duplicate(error)) => drop(self.replaced.send_replace(Some(error))),
+            Some(Verdict::Duplicate(error)) => drop(self.replaced.send_replace(Some(error.into()))),
             None => {}
         }
         if let Ok(Err(error)) = blocking::aside(move || stamps.save(&[])).await {

@@ -13,7 +13,8 @@ use std::path::Path;
 
 use drover_guards::{self as guards, Guard};
 use drover_keys::NodeId;
-use drover_kv::{Error, Reason};
+use drover_kv::Reason;
+use drover_kv::node::Error;
 use drover_seams::files::Anchor;
 use drover_wire::proto::v1;
 use parking_lot::Mutex;

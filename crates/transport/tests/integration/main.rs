@@ -1,5 +1,6 @@
 //! Nodes that talk to each other over real sockets.
 
+#![cfg_attr(clippy, allow(deprecated, reason = "uses the released types"))]
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod calls;

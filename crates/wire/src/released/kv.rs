@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use drover_kv::node::{self, KeyRole, TxnUpdate};
+use drover_kv::watch::WatchReply;
 use drover_kv::{
     Mutation, Outcome, ReadOp, ReadReply, ScanRequest, TxnCommit, TxnPrepare, TxnResolve, TxnRollback, TxnWrite,
     Update, WriteKind, WriteOp,
@@ -97,7 +98,23 @@ mirror! {
 
 mirror! {
     enum ReadReply => node::ReadReply {
-        Get { version, read_ts }, BatchGet { versions }, Scan(page), Changes(page), Watch(reply), LatestCommitTs(at),
+        Get { version, read_ts }, BatchGet { versions }, Scan(page), Changes(page), LatestCommitTs(at),
         Refreshed, TxnStatus(status), Locks { locks, resume }, HasOutcome(found), Summary { value, cursor }
+    }
+    into_node {
+        Self::Watch(WatchReply::Pages(pages)) => {
+            node::ReadReply::WatchPages(pages.into_iter().map(|page| Ok(page?)).collect())
+        }
+        Self::Watch(WatchReply::Hints { term, hints }) => {
+            node::ReadReply::WatchHints { term, hints, pages: Vec::new() }
+        }
+    }
+    from_node {
+        node::ReadReply::WatchPages(pages) => {
+            Self::Watch(WatchReply::Pages(pages.into_iter().map(|page| Ok(page?)).collect()))
+        }
+        node::ReadReply::WatchHints { term, hints, pages } if pages.is_empty() => {
+            Self::Watch(WatchReply::Hints { term, hints })
+        }
     }
 }

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_catalog::{Catalog, CatalogCommand, CatalogReply, CatalogRow, GroupPlacement, Policy};
-use drover_kv::{Error, Reason};
+use drover_kv::{PlainError, Reason};
 use drover_wire::CatalogPart;
 use drover_wire::proto::storage::v1 as pb;
 use prost::Message;
@@ -32,7 +32,7 @@ use prost::Message;
 ///
 /// # Errors
 /// [`Reason::InvalidArgument`], definite, for a command that no catalog would accept.
-pub fn encode_catalog_command(sent: &CatalogCommand) -> Result<Bytes, Error> {
+pub fn encode_catalog_command(sent: &CatalogCommand) -> Result<Bytes, PlainError> {
     node::encode_command(&sent.clone().into())
 }
 
@@ -40,7 +40,7 @@ pub fn encode_catalog_command(sent: &CatalogCommand) -> Result<Bytes, Error> {
 ///
 /// # Errors
 /// [`Reason::InvalidArgument`], definite, if the bytes are not a command that this build knows.
-pub fn decode_catalog_command(bytes: Bytes) -> Result<CatalogCommand, Error> {
+pub fn decode_catalog_command(bytes: Bytes) -> Result<CatalogCommand, PlainError> {
     let message = pb::CatalogCommand::decode(bytes).map_err(|error| error.to_string());
     message.and_then(command::decode).map_err(node::undecodable)
 }
@@ -103,8 +103,8 @@ pub fn catalog_rows(catalog: &Catalog, part: CatalogPart, limit: usize) -> Vec<(
 ///
 /// # Errors
 /// [`Reason::Internal`] if this build cannot decode the row. The error is definite because reads change nothing.
-pub fn decode_catalog_row(key: &[u8], value: Bytes) -> Result<CatalogRow, Error> {
-    row::decode(key, value).map_err(|error| Error::definite(Reason::Internal, error.to_string()))
+pub fn decode_catalog_row(key: &[u8], value: Bytes) -> Result<CatalogRow, PlainError> {
+    row::decode(key, value).map_err(|error| PlainError::definite(Reason::Internal, error.to_string()))
 }
 
 /// Encodes a reply as a `drover.storage.v1.CatalogReply` to send to another node.
@@ -116,10 +116,10 @@ pub fn encode_catalog_reply(sent: &CatalogReply) -> Bytes {
 ///
 /// # Errors
 /// [`Reason::Internal`], with an unknown outcome, if the bytes are not a reply that this build knows.
-pub fn decode_catalog_reply(bytes: Bytes) -> Result<CatalogReply, Error> {
+pub fn decode_catalog_reply(bytes: Bytes) -> Result<CatalogReply, PlainError> {
     let message = pb::CatalogReply::decode(bytes).map_err(|error| error.to_string());
     message.and_then(|message| reply::decode(Some(message))).map_err(|why| {
         let message = format!("cannot decode the catalog's reply: {why}; the command may have been applied");
-        Error::unknown(Reason::Internal, message)
+        PlainError::unknown(Reason::Internal, message)
     })
 }

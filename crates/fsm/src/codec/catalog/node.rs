@@ -4,7 +4,7 @@ use bytes::Bytes;
 use drover_catalog::RequestId;
 use drover_catalog::node::{Audit, Command, Key, KeyspaceHold, Operation, Refusal, Row};
 use drover_hlc::Timestamp;
-use drover_kv::{Error, Reason};
+use drover_kv::{PlainError, Reason};
 use drover_wire::catalog_refusal_to_error;
 use drover_wire::proto::storage::v1 as pb;
 use pb::catalog_command::Kind;
@@ -83,7 +83,7 @@ pub(crate) fn from_message(message: pb::CatalogCommand) -> Result<Command, Strin
 ///
 /// # Errors
 /// [`Reason::InvalidArgument`], definite, for a command that no catalog would accept.
-pub fn encode_command(command: &Command) -> Result<Bytes, Error> {
+pub fn encode_command(command: &Command) -> Result<Bytes, PlainError> {
     command.check().map_err(|refusal| catalog_refusal_to_error(&refusal))?;
     Ok(to_message(command).encode_to_vec().into())
 }
@@ -92,17 +92,20 @@ pub fn encode_command(command: &Command) -> Result<Bytes, Error> {
 ///
 /// # Errors
 /// [`Reason::InvalidArgument`], definite, if the bytes are not a command that this build knows.
-pub fn decode_command(bytes: Bytes) -> Result<Command, Error> {
+pub fn decode_command(bytes: Bytes) -> Result<Command, PlainError> {
     let message = pb::CatalogCommand::decode(bytes).map_err(|error| error.to_string());
     message.and_then(from_message).map_err(undecodable)
 }
 
-pub(super) fn undecodable(why: String) -> Error {
-    Error::definite(Reason::InvalidArgument, format!("cannot decode the catalog command: {why}; nothing was changed"))
+pub(super) fn undecodable(why: String) -> PlainError {
+    PlainError::definite(
+        Reason::InvalidArgument,
+        format!("cannot decode the catalog command: {why}; nothing was changed"),
+    )
 }
 
 /// The definite error that the sender of a refused command gets.
-pub fn refusal_to_error(refusal: &Refusal) -> Error {
+pub fn refusal_to_error(refusal: &Refusal) -> PlainError {
     match refusal {
         Refusal::Base(refusal) => catalog_refusal_to_error(refusal),
     }

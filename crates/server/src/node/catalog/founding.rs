@@ -13,8 +13,10 @@ use drover_coordinator::Coordinator;
 use drover_fsm::{Grant, encode_catalog_command};
 use drover_hlc::PhysicalMs;
 use drover_keys::{CatalogVersion, ClusterId, GroupId};
-use drover_kv::{Error, Reason};
-use drover_raftgroup::{GrantSource, Group};
+use drover_kv::node::Error;
+use drover_kv::{PlainError, Reason};
+use drover_raftgroup::Group;
+use drover_raftgroup::node::GrantSource;
 use drover_tls::Dialer;
 use drover_wire::CatalogPart;
 use drover_wire::proto::v1;
@@ -82,7 +84,7 @@ pub fn founding_grants(group: GroupId, coordinator: Arc<Coordinator>) -> GrantSo
 ///
 /// # Errors
 /// If the configuration does not yield a valid command.
-pub fn creation(config: &Config, version: Option<Version>) -> Result<CatalogCommand, Error> {
+pub fn creation(config: &Config, version: Option<Version>) -> Result<CatalogCommand, PlainError> {
     let bootstrap = &config.bootstrap;
     let routes = bootstrap.assigned_routes().into_iter().map(|route| Route {
         id: route.route,
@@ -133,8 +135,8 @@ pub async fn create(group: Arc<Group>, command: CatalogCommand, stop: Cancellati
             _ = group.led() => {}
         }
         let created = match encode_catalog_command(&command) {
-            Ok(bytes) => group.catalog(bytes, Instant::now() + ATTEMPT_TIMEOUT).await.map(drop),
-            Err(error) => Err(error),
+            Ok(bytes) => group.change_catalog(bytes, Instant::now() + ATTEMPT_TIMEOUT).await.map(drop),
+            Err(error) => Err(error.into()),
         };
         match created {
             Ok(()) => tracing::info!(group = %GroupId::DEFAULT, "the catalog was created from the configuration"),

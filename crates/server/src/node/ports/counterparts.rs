@@ -40,6 +40,6 @@ impl Counterparts {
             }
             self.may_ask.store(true, Ordering::Relaxed);
         }
-        Ok(self.peers.ask_port(node, self.port, question, deadline.into()).await?)
+        self.peers.ask_port(node, self.port, question, deadline.into()).await
     }
 }

@@ -19,7 +19,6 @@ use drover_keys::GroupId;
 use drover_kv::Reason;
 use drover_kv::node::Error;
 use drover_transport::PeerPool;
-use futures::TryFutureExt;
 use futures::future::join_all;
 use prost::Message;
 
@@ -36,7 +35,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
 pub async fn run(front: Arc<Front>, peers: Arc<PeerPool>) {
     // The front keeps the pool and the metrics.
     let (asked, scraped) = (Arc::downgrade(&front), Arc::downgrade(&front));
-    peers.serve_port(PORT, move |_, question| Box::pin(answer(asked.upgrade(), question).err_into()));
+    peers.serve_port(PORT, move |_, question| Box::pin(answer(asked.upgrade(), question)));
     front.metrics().on_scrape(move |metrics| {
         let Some(front) = scraped.upgrade() else { return };
         let map = leads(&front).then(|| front.coordinator().routes().current());

@@ -11,7 +11,8 @@ use drover_catalog::{GroupDescriptor, Topology};
 use drover_config::BootstrapGroup;
 use drover_config::node::Config;
 use drover_keys::{GroupId, NodeId, ReplicaId};
-use drover_raftgroup::{Group, ReplicaPlan};
+use drover_raftgroup::Group;
+use drover_raftgroup::node::ReplicaPlan;
 use drover_rafttypes::Node;
 use tokio_util::sync::CancellationToken;
 
@@ -74,7 +75,7 @@ impl Replicas {
             () = stop.cancelled() => {}
             may = may_found => match may {
                 true => {
-                    if let Err(error) = group.initialize(voters).await {
+                    if let Err(error) = group.initialize_voters(voters).await {
                         tracing::error!(group = %id, %error, "the group cannot be founded");
                     }
                 }
@@ -108,7 +109,7 @@ impl Replicas {
             }
         };
         if let Some(Some(address)) = stop.run_until_cancelled(address_if_founder).await
-            && let Err(error) = group.initialize([(self.node.0, Node::new(address, replica))].into()).await
+            && let Err(error) = group.initialize_voters([(self.node.0, Node::new(address, replica))].into()).await
             && !stop.is_cancelled()
         {
             tracing::error!(group = %group.id(), %error, "the group cannot be founded");

@@ -14,11 +14,13 @@ use drover_fsm::{FsmHandle, FsmStateMachine};
 use drover_guards::{self as guards, Guard};
 use drover_healing::{Action, Grade};
 use drover_keys::{GroupId, ReplicaId};
-use drover_migrator::{Cluster, ClusterParts, Migrator};
+use drover_migrator::node::ClusterParts;
+use drover_migrator::{Cluster, Migrator};
 use drover_oracle::Oracle;
-use drover_raftgroup::{AnyNetwork, Group, GroupParts, ReplicaPlan};
+use drover_raftgroup::node::{GroupParts, ReplicaPlan};
+use drover_raftgroup::{AnyNetwork, Group};
 use drover_seams::blocking;
-use drover_transport::NodeService;
+use drover_transport::node::NodeService;
 use futures::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::storage::RaftLogStorage;
@@ -153,7 +155,7 @@ impl Replicas {
             self.parts.service.set_oracle(Some(Arc::clone(&oracle)));
             self.parts.time.oracle.attach(&oracle);
             tasks.spawn(oracle.run(stop.clone()));
-            let cluster = Cluster::new(ClusterParts {
+            let cluster = Cluster::with(ClusterParts {
                 node: self.node,
                 coordinator: Arc::clone(&self.parts.coordinator),
                 peers: Arc::clone(&self.parts.peers),
@@ -179,10 +181,10 @@ impl Replicas {
         }
         let grants = catalog::founding_grants(id, Arc::clone(&self.parts.coordinator));
         let floor = gc_floor::source(Arc::clone(&self.parts.coordinator), &self.options);
-        tasks.spawn(Arc::clone(&group).run_duties_with_floor(grants, floor, stop.clone()));
+        tasks.spawn(Arc::clone(&group).perform_duties(grants, floor, stop.clone()));
         let plan = CatalogPlan::new(id, self.node, Arc::clone(&self.parts.coordinator), &self.parts.caches.topology);
         let plan: Arc<dyn ReplicaPlan> = Arc::new(plan);
-        tasks.spawn(Arc::clone(&group).drive_membership(plan, stop.clone()));
+        tasks.spawn(Arc::clone(&group).follow_plan(plan, stop.clone()));
         let containing = Arc::clone(&self).contain_damage(Arc::clone(&group), record.id);
         tasks.spawn(stop.clone().run_until_cancelled_owned(containing).map(drop));
         self.watch(&group, record.id, &stop).await;

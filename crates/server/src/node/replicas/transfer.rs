@@ -72,7 +72,7 @@ impl Replicas {
             tried.insert(to);
             tokio::select! {
                 biased;
-                transferred = group.transfer_leader(to, deadline) => match transferred {
+                transferred = group.transfer_leadership(to, deadline) => match transferred {
                     Ok(_) => return tracing::info!(group = %id, %to, "leadership transferred"),
                     Err(error) => tracing::info!(group = %id, %to, %error, "leadership transfer failed"),
                 },

@@ -183,7 +183,7 @@ impl ClusterService {
         let replica = self.directory.running(group).ok_or_else(|| {
             Error::definite(Reason::ReplicaStopped, "the replica on this node has stopped; nothing was changed")
         })?;
-        let term = replica.transfer_leader(NodeId(request.to_node), Instant::now() + timeout).await?;
+        let term = replica.transfer_leadership(NodeId(request.to_node), Instant::now() + timeout).await?;
         Ok(v1::TransferLeaderResponse { leader: request.to_node, term })
     }
 

@@ -29,7 +29,7 @@ pub fn cases() -> Vec<Case> {
     let reply = |reply| Ok(GroupReply::Read(ReadReply::Watch(reply)));
     let poll = drover_kv::node::ReadOp::WatchAhead { node, term: 2 };
     let (hints, pages) = (vec![(topic, ts(5))], vec![(span.clone(), page.clone())]);
-    let ahead = drover_kv::node::ReadReply::WatchAhead { term: 2, hints, pages };
+    let ahead = drover_kv::node::ReadReply::WatchHints { term: 2, hints, pages };
     vec![
         key_roles::call(
             "GroupRequest/watch_poll ahead",
