@@ -1,4 +1,4 @@
-//! Shared tooling for tests, the demo and benchmarks: clusters of real processes, and faults to inject into them.
+//! Shared tooling for tests and the demo: clusters of real processes, and faults to inject into them.
 //!
 //! # Model
 //!
@@ -19,6 +19,8 @@
 //! - No child process outlives the test process, however it exits.
 //! - Nothing here retries to make a test pass.
 
+#![cfg_attr(clippy, allow(deprecated, reason = "uses the released types"))]
+
 pub mod cluster;
 pub mod etcd;
 pub mod ledger;
@@ -29,7 +31,6 @@ pub mod net;
 pub mod preload;
 mod reference;
 pub mod terminal;
-pub mod traffic;
 pub mod valkey;
 pub mod wait;
 
