@@ -136,8 +136,7 @@ build_programs() {
     target="$(target_dir)"
     BIN="$target/$profile"
     options+=("${@/#/--bin=}")
-    [[ "$*" != *redis* ]] || options+=(--features drover-testkit/redis)
-    [[ ! "$*" =~ (aws|etcd|resp|s3)-bench|relay ]] || options+=(--package drover-port-bench)
+    [[ ! "$*" =~ (aws|etcd|resp|s3)-bench ]] || options+=(--package drover-port-bench)
     if [[ "$profile" == dist ]]; then
         step "build" cargo build --locked --profile dist "${options[@]}"
         return
