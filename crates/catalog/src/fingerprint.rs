@@ -57,13 +57,11 @@ impl Canonical {
                 self.bootstrap(bootstrap);
             }
             Kind::SplitRange { expected_version, route, key } => {
-                self.tag(2);
-                self.numbers([expected_version.0, route.0]);
+                self.tagged(2, [expected_version.0, route.0]);
                 self.field(key);
             }
             Kind::RegisterNode(node) => {
-                self.tag(3);
-                self.numbers([node.node.map_or(0, |id| id.0)]);
+                self.tagged(3, [node.node.map_or(0, |id| id.0)]);
                 self.field(&node.store.0);
                 self.field(node.address.as_bytes());
                 self.field(node.admin_address.as_bytes());
@@ -71,58 +69,37 @@ impl Canonical {
                 self.names(&node.capabilities);
             }
             Kind::Heartbeat(heartbeat) => {
-                self.tag(4);
-                self.numbers([heartbeat.node.0, heartbeat.serving.into()]);
+                self.tagged(4, [heartbeat.node.0, heartbeat.serving.into()]);
                 self.field(&heartbeat.store.0);
                 self.version(heartbeat.version);
                 self.names(&heartbeat.capabilities);
             }
-            Kind::DrainNode { node, on } => {
-                self.tag(5);
-                self.numbers([node.0, (*on).into()]);
-            }
-            Kind::RemoveNode { node } => {
-                self.tag(6);
-                self.numbers([node.0]);
-            }
-            Kind::AddReplica { group, node } => {
-                self.tag(7);
-                self.numbers([group.0, node.0]);
-            }
+            Kind::DrainNode { node, on } => self.tagged(5, [node.0, (*on).into()]),
+            Kind::RemoveNode { node } => self.tagged(6, [node.0]),
+            Kind::AddReplica { group, node } => self.tagged(7, [group.0, node.0]),
             Kind::RemoveReplicas { group, nodes } => {
-                self.tag(8);
-                self.numbers([group.0]);
+                self.tagged(8, [group.0]);
                 self.nodes(nodes);
             }
-            Kind::PromoteReplica { group, node, replica } => {
-                self.tag(9);
-                self.numbers([group.0, node.0, replica.0]);
-            }
-            Kind::DropReplica { group, node, replica } => {
-                self.tag(10);
-                self.numbers([group.0, node.0, replica.0]);
-            }
+            Kind::PromoteReplica { group, node, replica } => self.tagged(9, [group.0, node.0, replica.0]),
+            Kind::DropReplica { group, node, replica } => self.tagged(10, [group.0, node.0, replica.0]),
             Kind::Freeze => self.tag(11),
             Kind::Unfreeze => self.tag(12),
             Kind::ReadCompat => self.tag(13),
             Kind::StartJob(start) => {
-                self.tag(14);
-                self.numbers([start.expected_version.0, start.route.0, start.target.0]);
+                self.tagged(14, [start.expected_version.0, start.route.0, start.target.0]);
                 self.interval(&start.interval);
                 // Exclude the options. The gateway node fills in defaults, and a retry may reach a node with different
                 // ones.
             }
             Kind::StartMerge { expected_version, route, neighbour, options: _ } => {
-                self.tag(30);
-                self.numbers([expected_version.0, route.0, neighbour.0]);
+                self.tagged(30, [expected_version.0, route.0, neighbour.0])
             }
             Kind::MergeRoutes { expected_version, left, right } => {
-                self.tag(31);
-                self.numbers([expected_version.0, left.0, right.0]);
+                self.tagged(31, [expected_version.0, left.0, right.0])
             }
             Kind::JobEvent { job, epoch, event } => {
-                self.tag(15);
-                self.numbers([job.0, epoch.is_some().into(), epoch.map_or(0, |epoch| epoch.0)]);
+                self.tagged(15, [job.0, epoch.is_some().into(), epoch.map_or(0, |epoch| epoch.0)]);
                 self.event(event);
             }
             Kind::Found { bootstrap, .. } => {
@@ -143,13 +120,9 @@ impl Canonical {
                 self.tag(42);
                 self.field(&token.hash.0);
             }
-            Kind::Access(AccessCommand::RevokeToken(id)) => {
-                self.tag(43);
-                self.numbers([id.0]);
-            }
+            Kind::Access(AccessCommand::RevokeToken(id)) => self.tagged(43, [id.0]),
             Kind::Access(AccessCommand::ExtendToken { id, ttl_ms }) => {
-                self.tag(44);
-                self.numbers([id.0, ttl_ms.unwrap_or(u64::MAX)]);
+                self.tagged(44, [id.0, ttl_ms.unwrap_or(u64::MAX)])
             }
             Kind::Access(AccessCommand::ImportTokens(tokens)) => {
                 self.tag(45);
@@ -160,8 +133,7 @@ impl Canonical {
                 self.placement(command);
             }
             Kind::Planned(planned) => {
-                self.tag(18);
-                self.numbers([planned.term, planned.policy_revision]);
+                self.tagged(18, [planned.term, planned.policy_revision]);
                 self.kind(&planned.kind);
             }
         }
@@ -176,10 +148,7 @@ impl Canonical {
 
     fn placement(&mut self, command: &PlacementCommand) {
         match command {
-            PlacementCommand::SetPolicy { setting, value } => {
-                self.numbers([1, *value]);
-                self.field(setting.name().as_bytes());
-            }
+            PlacementCommand::SetPolicy { setting, value } => self.named([1, *value], setting.name()),
             // The leader chooses the nodes of an unpinned group, and may choose others for a retry.
             PlacementCommand::CreateGroup { pinned: false, .. } => self.numbers([2]),
             PlacementCommand::CreateGroup { pinned: true, nodes, .. } => {
@@ -198,22 +167,10 @@ impl Canonical {
     fn hold(&mut self, command: &HoldCommand) {
         match command {
             // The gateway node chose the timestamp, and chooses another for a retry.
-            HoldCommand::Set { name, or_later: true, lease_ms, .. } => {
-                self.numbers([1, *lease_ms]);
-                self.field(name.as_bytes());
-            }
-            HoldCommand::Set { name, at, or_later: false, lease_ms } => {
-                self.numbers([2, at.raw(), *lease_ms]);
-                self.field(name.as_bytes());
-            }
-            HoldCommand::Release { name } => {
-                self.numbers([3]);
-                self.field(name.as_bytes());
-            }
-            HoldCommand::RetireRepository(label) => {
-                self.numbers([4]);
-                self.field(label.as_bytes());
-            }
+            HoldCommand::Set { name, or_later: true, lease_ms, .. } => self.named([1, *lease_ms], name),
+            HoldCommand::Set { name, at, or_later: false, lease_ms } => self.named([2, at.raw(), *lease_ms], name),
+            HoldCommand::Release { name } => self.named([3], name),
+            HoldCommand::RetireRepository(label) => self.named([4], label),
             // Their replies are not recorded.
             HoldCommand::RecordBackup(_) | HoldCommand::Renew { .. } | HoldCommand::AdvanceFloor { .. } => {}
         }
@@ -222,22 +179,14 @@ impl Canonical {
     fn keyspace(&mut self, command: &KeyspaceCommand) {
         match command {
             KeyspaceCommand::Create { name, prefix, adopt } => {
-                self.numbers([1, adopt.map_or(2, u64::from)]);
-                self.field(name.as_bytes());
+                self.named([1, adopt.map_or(2, u64::from)], name);
                 self.field(prefix.as_deref().unwrap_or_default());
             }
             KeyspaceCommand::Adopt { name, max_pause_ms, max_bytes_per_second: rate } => {
-                self.numbers([2, max_pause_ms.unwrap_or(0), rate.is_some().into(), rate.unwrap_or(0)]);
-                self.field(name.as_bytes());
+                self.named([2, max_pause_ms.unwrap_or(0), rate.is_some().into(), rate.unwrap_or(0)], name)
             }
-            KeyspaceCommand::SetLegacy { name, refuse } => {
-                self.numbers([3, (*refuse).into()]);
-                self.field(name.as_bytes());
-            }
-            KeyspaceCommand::Drop { name } => {
-                self.numbers([4]);
-                self.field(name.as_bytes());
-            }
+            KeyspaceCommand::SetLegacy { name, refuse } => self.named([3, (*refuse).into()], name),
+            KeyspaceCommand::Drop { name } => self.named([4], name),
             KeyspaceCommand::SetPolicy { adopt } => self.numbers([5, (*adopt).into()]),
             KeyspaceCommand::Served(command) => self.served(command),
             // Their replies are not recorded.
@@ -254,26 +203,15 @@ impl Canonical {
     fn served(&mut self, command: &ServedCommand) {
         match command {
             ServedCommand::Create { name, protocol, clock: _, importing, history_ms } => {
-                self.numbers([6, (*importing).into(), *history_ms]);
-                self.field(name.as_bytes());
+                self.named([6, (*importing).into(), *history_ms], name);
                 self.field(protocol.as_bytes());
             }
             ServedCommand::Attach { name, restart, force } => {
-                self.numbers([7, restart.map_or(u64::MAX, |(last, _)| last.cast_unsigned()), (*force).into()]);
-                self.field(name.as_bytes());
+                self.named([7, restart.map_or(u64::MAX, |(last, _)| last.cast_unsigned()), (*force).into()], name)
             }
-            ServedCommand::Detach { name } => {
-                self.numbers([8]);
-                self.field(name.as_bytes());
-            }
-            ServedCommand::SetHistory { name, history_ms } => {
-                self.numbers([9, *history_ms]);
-                self.field(name.as_bytes());
-            }
-            ServedCommand::SetQuota { name, bytes } => {
-                self.numbers([10, bytes.unwrap_or(0)]);
-                self.field(name.as_bytes());
-            }
+            ServedCommand::Detach { name } => self.named([8], name),
+            ServedCommand::SetHistory { name, history_ms } => self.named([9, *history_ms], name),
+            ServedCommand::SetQuota { name, bytes } => self.named([10, bytes.unwrap_or(0)], name),
             ServedCommand::Compacted { .. } | ServedCommand::Measured { .. } => {}
         }
     }
@@ -282,8 +220,7 @@ impl Canonical {
         match event {
             JobEvent::Begin => self.tag(1),
             JobEvent::Scanned(base) => {
-                self.tag(2);
-                self.numbers([base.armed_at, (base.hash >> 64) as u64, base.hash as u64, base.rows]);
+                self.tagged(2, [base.armed_at, (base.hash >> 64) as u64, base.hash as u64, base.rows])
             }
             JobEvent::Carve => self.tag(3),
             JobEvent::Fence { copied } => {
@@ -314,10 +251,7 @@ impl Canonical {
             JobEvent::Pause => self.tag(16),
             JobEvent::Resume => self.tag(17),
             JobEvent::Freed => self.tag(20),
-            JobEvent::Held(pause) => {
-                self.tag(18);
-                self.numbers([pause.fence.into(), pause.write_us, pause.read_us]);
-            }
+            JobEvent::Held(pause) => self.tagged(18, [pause.fence.into(), pause.write_us, pause.read_us]),
             JobEvent::Adjust(to) => {
                 self.tag(19);
                 let options = [to.max_pause_ms.map(u64::from), to.max_bytes_per_second];
@@ -386,6 +320,16 @@ impl Canonical {
 
     fn tag(&mut self, tag: u8) {
         self.0.push(tag);
+    }
+
+    fn tagged<const N: usize>(&mut self, tag: u8, numbers: [u64; N]) {
+        self.tag(tag);
+        self.numbers(numbers);
+    }
+
+    fn named<const N: usize>(&mut self, numbers: [u64; N], name: &str) {
+        self.numbers(numbers);
+        self.field(name.as_bytes());
     }
 
     fn numbers<const N: usize>(&mut self, numbers: [u64; N]) {

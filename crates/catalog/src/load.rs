@@ -115,10 +115,7 @@ impl Catalog {
     /// # Errors
     /// The first violated invariant.
     pub fn validate(&self) -> Result<(), InvalidCatalog> {
-        match &self.contents {
-            Some(contents) => contents.validate(),
-            None => Ok(()),
-        }
+        self.contents.as_ref().map_or(Ok(()), Contents::validate)
     }
 }
 

@@ -150,7 +150,7 @@ pub enum CatalogRefusal {
     )]
     VersionTooLow { version: Version, high_water: Version },
     /// The node still holds replicas.
-    #[error("node {node} holds replicas of {}; nothing was changed; remove them first", names(.groups))]
+    #[error("node {node} holds replicas of {}; nothing was changed; remove them first", names("group", .groups))]
     NodeInUse { node: NodeId, groups: BTreeSet<GroupId> },
 
     /// No group has this id.
@@ -232,7 +232,7 @@ pub enum CatalogRefusal {
     #[error(
         "all nodes that are live or hold replicas must support {capability:?}, but {} {} not known to support it; \
          nothing was changed. Upgrade and start them first",
-        node_names(.nodes), if .nodes.len() == 1 { "is" } else { "are" }
+        names("node", .nodes), if .nodes.len() == 1 { "is" } else { "are" }
     )]
     CapabilityMissing { capability: &'static str, nodes: BTreeSet<NodeId> },
     /// Nodes may still run, or roll back to, builds that do not support the command.
@@ -250,14 +250,10 @@ pub enum CatalogRefusal {
     NoClusterVersion,
 }
 
-fn names(groups: &BTreeSet<GroupId>) -> String {
-    let list: Vec<String> = groups.iter().map(GroupId::to_string).collect();
-    format!("group{} {}", if list.len() == 1 { "" } else { "s" }, list.join(", "))
-}
-
-fn node_names(nodes: &BTreeSet<NodeId>) -> String {
-    let list: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
-    format!("node{} {}", if list.len() == 1 { "" } else { "s" }, list.join(", "))
+/// Lists ids after their noun, as in "node 1" or "nodes 1, 2".
+fn names(noun: &str, ids: &BTreeSet<impl ToString>) -> String {
+    let list: Vec<String> = ids.iter().map(ToString::to_string).collect();
+    format!("{noun}{} {}", if list.len() == 1 { "" } else { "s" }, list.join(", "))
 }
 
 fn state_name(state: ReplicaState) -> &'static str {

@@ -18,14 +18,10 @@ const MAX_DIGESTS: usize = 16;
 type Slot = Option<Result<Digest, PlainError>>;
 
 /// The most recent digests, by log index.
+#[derive(Default)]
 pub struct DigestCache(watch::Sender<BTreeMap<u64, Slot>>);
 
 impl DigestCache {
-    /// Creates an empty cache.
-    pub fn new() -> Self {
-        Self(watch::Sender::new(BTreeMap::new()))
-    }
-
     /// Marks the digest at `index` as pending.
     pub fn begin(&self, index: u64) {
         self.0.send_modify(|slots| {
@@ -102,7 +98,7 @@ mod tests {
     #[test]
     fn the_oldest_digest_is_evicted() {
         futures::executor::block_on(async {
-            let cache = DigestCache::new();
+            let cache = DigestCache::default();
             for index in 1..=MAX_DIGESTS as u64 + 1 {
                 cache.begin(index);
                 cache.complete(index, Ok(Digest { hash: u128::from(index), rows: 0 }));
@@ -117,7 +113,7 @@ mod tests {
     #[test]
     fn wait_blocks_until_a_pending_digest_completes() {
         futures::executor::block_on(async {
-            let cache = DigestCache::new();
+            let cache = DigestCache::default();
             cache.begin(7);
             let (digest, ()) = futures::join!(cache.wait(7), async { cache.complete(7, Ok(Digest::default())) });
             assert_eq!(digest, Ok(Digest::default()));

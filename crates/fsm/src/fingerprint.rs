@@ -97,10 +97,7 @@ impl Canonical {
         self.field(value);
         match ttl_ms {
             None => self.tag(0),
-            Some(ttl_ms) => {
-                self.tag(1);
-                self.number(ttl_ms);
-            }
+            Some(ttl_ms) => self.tagged(1, &[ttl_ms]),
         }
     }
 
@@ -150,10 +147,7 @@ impl Canonical {
                 self.tag(3);
                 self.field(value);
             }
-            Expectation::Version(commit_ts) => {
-                self.tag(4);
-                self.number(commit_ts.raw());
-            }
+            Expectation::Version(commit_ts) => self.tagged(4, &[commit_ts.raw()]),
         }
     }
 }

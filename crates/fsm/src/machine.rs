@@ -66,7 +66,7 @@ impl FsmStateMachine {
             dir,
             tables: Arc::new(TableDir::open(tables)?),
             durable_imports: Default::default(),
-            digests: DigestCache::new(),
+            digests: DigestCache::default(),
             compared: Compared::load(current.home.store())?.into(),
             replies: Arc::default(),
             apply_time: Default::default(),

@@ -105,9 +105,8 @@ impl GroupState {
         if let Some(source) = self.moves.sources.iter().find(|source| !owned(&source.interval)) {
             return Err(InvalidState::MovesForeign(source.interval.to_string()));
         }
-        let ascends = |pair: &&[OwnedInterval]| match pair[0].interval.end().as_key() {
-            Some(end) => end <= pair[1].interval.start(),
-            None => false,
+        let ascends = |pair: &&[OwnedInterval]| {
+            pair[0].interval.end().as_key().is_some_and(|end| end <= pair[1].interval.start())
         };
         match self.owned.windows(2).find(|pair| !ascends(pair)) {
             Some(pair) => Err(InvalidState::NotAscending {

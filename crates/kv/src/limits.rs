@@ -42,11 +42,10 @@ impl Limits {
     /// # Errors
     /// [`Reason::KeyEmpty`], [`Reason::KeyTooLarge`]; definite.
     pub fn check_key(&self, key: &[u8]) -> Result<(), Error> {
-        match key.len() {
-            0 => Err(Error::definite(Reason::KeyEmpty, "the key is empty; keys have at least 1 byte")),
-            n if n > self.key_bytes => Err(too_large(Reason::KeyTooLarge, "the key", n, self.key_bytes)),
-            _ => Ok(()),
+        if key.is_empty() {
+            return Err(Error::definite(Reason::KeyEmpty, "the key is empty; keys have at least 1 byte"));
         }
+        check_size(Reason::KeyTooLarge, "the key", key.len(), self.key_bytes)
     }
 
     /// Refuses oversized values.
@@ -54,10 +53,7 @@ impl Limits {
     /// # Errors
     /// [`Reason::ValueTooLarge`]; definite.
     pub fn check_value(&self, value: &[u8]) -> Result<(), Error> {
-        match value.len() {
-            n if n > self.value_bytes => Err(too_large(Reason::ValueTooLarge, "the value", n, self.value_bytes)),
-            _ => Ok(()),
-        }
+        check_size(Reason::ValueTooLarge, "the value", value.len(), self.value_bytes)
     }
 
     /// Refuses requests that are too large as a whole.
@@ -65,10 +61,7 @@ impl Limits {
     /// # Errors
     /// [`Reason::BatchTooLarge`]; definite.
     pub fn check_batch(&self, bytes: usize) -> Result<(), Error> {
-        if bytes > self.batch_bytes {
-            return Err(too_large(Reason::BatchTooLarge, "the request", bytes, self.batch_bytes));
-        }
-        Ok(())
+        check_size(Reason::BatchTooLarge, "the request", bytes, self.batch_bytes)
     }
 
     /// Checks the number and size of the keys in a read request.
@@ -90,11 +83,8 @@ impl Limits {
     /// # Errors
     /// [`Reason::BatchTooLarge`]; definite.
     pub fn check_response(&self, bytes: usize) -> Result<(), Error> {
-        if bytes > self.batch_bytes {
-            let error = too_large(Reason::BatchTooLarge, "the response", bytes, self.batch_bytes);
-            return Err(Error { message: format!("{}; request fewer keys at a time", error.message), ..error });
-        }
-        Ok(())
+        check_size(Reason::BatchTooLarge, "the response", bytes, self.batch_bytes)
+            .map_err(|error| Error { message: format!("{}; request fewer keys at a time", error.message), ..error })
     }
 
     /// Refuses oversized bounds. An empty bound is valid and means the start of the key space.
@@ -108,11 +98,7 @@ impl Limits {
 
     pub(crate) fn check_bound(&self, bound: &[u8]) -> Result<(), Error> {
         // The successor of a maximum-length key is one byte longer.
-        let limit = self.key_bytes + 1;
-        match bound.len() {
-            n if n > limit => Err(too_large(Reason::KeyTooLarge, "a range bound", n, limit)),
-            _ => Ok(()),
-        }
+        check_size(Reason::KeyTooLarge, "a range bound", bound.len(), self.key_bytes + 1)
     }
 
     /// Checks a write against all limits.
@@ -183,8 +169,11 @@ impl Limits {
     }
 }
 
-fn too_large(reason: Reason, what: &str, size: usize, limit: usize) -> Error {
-    Error::definite(reason, format!("{what} has {size} bytes, the limit is {limit} bytes; nothing was changed"))
+fn check_size(reason: Reason, what: &str, size: usize, limit: usize) -> Result<(), Error> {
+    if size <= limit {
+        return Ok(());
+    }
+    Err(Error::definite(reason, format!("{what} has {size} bytes, the limit is {limit} bytes; nothing was changed")))
 }
 
 #[cfg(test)]

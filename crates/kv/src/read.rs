@@ -1,6 +1,6 @@
 use bytes::Bytes;
 use drover_hlc::Timestamp;
-use drover_keys::{End, Interval, NodeId};
+use drover_keys::{Interval, NodeId};
 
 use crate::node::Error;
 use crate::txn::KeyRole;
@@ -114,10 +114,7 @@ impl ScanCursor {
     /// Creates a cursor whose next row is `key`.
     pub fn before(key: Bytes, reverse: bool) -> Self {
         // Reverse cursors are exclusive, so use the successor of `key` to include `key` itself.
-        match (reverse, Interval::point(key.clone()).end()) {
-            (true, End::Key(above)) => Self(above.clone()),
-            (true, End::Unbounded) | (false, _) => Self(key),
-        }
+        if reverse { Self([&key[..], &[0]].concat().into()) } else { Self(key) }
     }
 }
 

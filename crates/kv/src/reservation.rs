@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_keys::{End, Interval};
+use drover_keys::Interval;
 
 use crate::TxnId;
 
@@ -40,7 +40,7 @@ impl Reservation {
         while intervals.len() > Self::MAX_INTERVALS || (intervals.len() > 1 && bytes(&intervals) > Self::MAX_BYTES) {
             intervals = intervals.chunks(2).map(|pair| pair[0].hull(&pair[pair.len() - 1])).collect();
         }
-        Self { id, intervals: intervals.iter().map(copied).collect(), lease: lease.min(Self::MAX_LEASE) }
+        Self { id, intervals: intervals.iter().map(Interval::detached).collect(), lease: lease.min(Self::MAX_LEASE) }
     }
 
     /// The request that ends this reservation.
@@ -83,14 +83,10 @@ fn bytes(intervals: &[Interval]) -> usize {
     intervals.iter().map(|interval| interval.start().len() + interval.end().as_key().map_or(0, Bytes::len)).sum()
 }
 
-/// Copies the bounds. Slices would keep the whole message in memory.
-fn copied(interval: &Interval) -> Interval {
-    let end = interval.end().as_key().map_or(End::Unbounded, |end| End::Key(Bytes::copy_from_slice(end)));
-    Interval::new(Bytes::copy_from_slice(interval.start()), end).expect("the bounds come from an interval")
-}
-
 #[cfg(test)]
 mod tests {
+    use drover_keys::End;
+
     use super::*;
 
     #[test]

@@ -385,7 +385,7 @@ impl<'a> Batch<'a> {
     /// Returns the lock on a row.
     pub fn lock(&self, shard: ShardId, key: &LogicalKey) -> Result<Option<Bytes>, StoreError> {
         let row = key_prefix(shard, key);
-        if !self.locks.contains_key(&row) && self.store.derived().lacks_lock(&row, self.began_at) {
+        if !self.locks.contains_key(&row) && self.store.derived().locks.lacks(&row, self.began_at) {
             return Ok(None);
         }
         self.get(Family::Locks, &self.locks, &row)

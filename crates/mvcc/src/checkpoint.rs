@@ -48,9 +48,8 @@ pub fn inspect_checkpoint(dir: &Path) -> Result<CheckpointInfo, StoreError> {
     let mut rows = 0;
     let (started, mut read, mut pause_at) = (Instant::now(), 0, INSPECT_STRIDE);
     let view = View::latest(&db);
-    let everything = PhysicalRange { lower: Vec::new(), upper: None };
     for family in Family::ALL {
-        view.each(family, &everything, Caching::Bypass, |key, value| {
+        view.each(family, &PhysicalRange::ALL, Caching::Bypass, |key, value| {
             rows += 1;
             check_row(family, key, value)?;
             read += (key.len() + value.len()) as u64;

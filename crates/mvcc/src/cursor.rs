@@ -1,5 +1,6 @@
 //! Cursors over sorted rows: in RocksDB, in an uncommitted batch, or merged from both.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, btree_map};
 
 use crate::bounds::PhysicalRange;
@@ -110,23 +111,14 @@ pub(crate) struct MergedCursor<O, U> {
     pub under: U,
 }
 
-enum Side {
-    Over,
-    Under,
-    Both,
-}
-
 impl<O: Cursor, U: Cursor> MergedCursor<O, U> {
-    fn side(&self) -> Option<Side> {
+    /// Compares the key of `over` with that of `under`. An exhausted cursor sorts last.
+    fn order(&self) -> Option<Ordering> {
         match (self.over.entry(), self.under.entry()) {
             (None, None) => None,
-            (Some(_), None) => Some(Side::Over),
-            (None, Some(_)) => Some(Side::Under),
-            (Some((over, _)), Some((under, _))) => Some(match over.cmp(under) {
-                std::cmp::Ordering::Less => Side::Over,
-                std::cmp::Ordering::Greater => Side::Under,
-                std::cmp::Ordering::Equal => Side::Both,
-            }),
+            (Some(_), None) => Some(Ordering::Less),
+            (None, Some(_)) => Some(Ordering::Greater),
+            (Some((over, _)), Some((under, _))) => Some(over.cmp(under)),
         }
     }
 }
@@ -138,10 +130,10 @@ impl<O: Cursor, U: Cursor> Cursor for MergedCursor<O, U> {
     }
 
     fn next(&mut self) {
-        match self.side() {
-            Some(Side::Over) => self.over.next(),
-            Some(Side::Under) => self.under.next(),
-            Some(Side::Both) => {
+        match self.order() {
+            Some(Ordering::Less) => self.over.next(),
+            Some(Ordering::Greater) => self.under.next(),
+            Some(Ordering::Equal) => {
                 self.over.next();
                 self.under.next();
             }
@@ -152,9 +144,9 @@ impl<O: Cursor, U: Cursor> Cursor for MergedCursor<O, U> {
     fn entry(&self) -> Option<(&[u8], &[u8])> {
         // Do not mistake a failed cursor for an exhausted one.
         self.status().ok()?;
-        match self.side()? {
-            Side::Over | Side::Both => self.over.entry(),
-            Side::Under => self.under.entry(),
+        match self.order()? {
+            Ordering::Less | Ordering::Equal => self.over.entry(),
+            Ordering::Greater => self.under.entry(),
         }
     }
 

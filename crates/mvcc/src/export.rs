@@ -191,7 +191,7 @@ pub(crate) fn tracked(
         chunk.next = number + 1;
         scanned += key.len() + entry.len();
         if !marks.cover(kind, row, number) && seen.insert((kind, Bytes::copy_from_slice(row))) {
-            let value = view.get_uncached(kind.family(), &with_shard(shard, row))?;
+            let value = view.get_with(kind.family(), &with_shard(shard, row), Caching::Bypass)?;
             let row = RawRow { kind, key: Bytes::copy_from_slice(row), value };
             bytes += row.bytes();
             chunk.rows.push(row);

@@ -123,15 +123,7 @@ impl EffectiveRules {
 }
 
 /// Creates one filter per compaction.
-pub(crate) struct GcFilterFactory {
-    state: Arc<GcState>,
-}
-
-impl GcFilterFactory {
-    pub fn new(state: Arc<GcState>) -> Self {
-        Self { state }
-    }
-}
+pub(crate) struct GcFilterFactory(pub Arc<GcState>);
 
 const FILTER_NAME: &CStr = c"drover.gc";
 
@@ -139,7 +131,7 @@ impl CompactionFilterFactory for GcFilterFactory {
     type Filter = GcFilter;
 
     fn create(&mut self, _context: CompactionFilterContext) -> GcFilter {
-        GcFilter { rules: self.state.effective(), ranker: Ranker::default() }
+        GcFilter { rules: self.0.effective(), ranker: Ranker::default() }
     }
 
     fn name(&self) -> &CStr {
@@ -153,8 +145,8 @@ pub(crate) struct GcFilter {
     ranker: Ranker,
 }
 
-impl GcFilter {
-    fn decide(&mut self, key: &[u8], value: &[u8]) -> CompactionDecision {
+impl CompactionFilter for GcFilter {
+    fn filter(&mut self, _level: u32, key: &[u8], value: &[u8]) -> CompactionDecision {
         // Keep undecodable rows, so that readers report them.
         let Ok((prefix, raw)) = split_versioned_key(key) else { return CompactionDecision::Keep };
         match self.ranker.rank(prefix, Timestamp::from_raw(raw), |prefix| self.rules.of(prefix)) {
@@ -164,12 +156,6 @@ impl GcFilter {
             }
             Rank::Base(_) | Rank::Live => CompactionDecision::Keep,
         }
-    }
-}
-
-impl CompactionFilter for GcFilter {
-    fn filter(&mut self, _level: u32, key: &[u8], value: &[u8]) -> CompactionDecision {
-        self.decide(key, value)
     }
 
     fn name(&self) -> &CStr {
@@ -196,7 +182,7 @@ mod tests {
 
     fn filter(state: &Arc<GcState>) -> GcFilter {
         let context = CompactionFilterContext { is_full_compaction: true, is_manual_compaction: false };
-        GcFilterFactory::new(state.clone()).create(context)
+        GcFilterFactory(state.clone()).create(context)
     }
 
     /// Versions of plain keys.
@@ -215,7 +201,7 @@ mod tests {
     }
 
     fn compacted(mut filter: GcFilter, rows: &Rows) -> Rows {
-        let left = |(key, stored): (&Vec<u8>, &Stored)| match filter.decide(key, &stored.encode()) {
+        let left = |(key, stored): (&Vec<u8>, &Stored)| match filter.filter(0, key, &stored.encode()) {
             CompactionDecision::Keep => Some((key.clone(), stored.clone())),
             CompactionDecision::Remove => None,
             CompactionDecision::Change(to) => Some((key.clone(), Stored::decode(to).unwrap())),
@@ -306,7 +292,7 @@ mod tests {
         fn arbitrary_rows_never_panic(key: Vec<u8>, value: Vec<u8>) {
             let state = Arc::new(GcState::default());
             state.publish(&rules(u64::MAX, false), true);
-            filter(&state).decide(&key, &value);
+            filter(&state).filter(0, &key, &value);
         }
     }
 }

@@ -109,13 +109,10 @@ fn remove_tree(path: &Path) -> Result<(), StoreError> {
 
 /// Makes the files of a flat directory durable.
 fn sync_tree(dir: &Path) -> Result<(), StoreError> {
-    let failed = |path: &Path| {
-        let path = path.to_owned();
-        move |e| StoreError::io("syncing", &path, &e)
-    };
-    for entry in fs::read_dir(dir).map_err(failed(dir))? {
-        let path = entry.map_err(failed(dir))?.path();
-        File::open(&path).and_then(|f| f.sync_all()).map_err(failed(&path))?;
+    let failed = |e| StoreError::io("syncing", dir, &e);
+    for entry in fs::read_dir(dir).map_err(failed)? {
+        let path = entry.map_err(failed)?.path();
+        File::open(&path).and_then(|f| f.sync_all()).map_err(|e| StoreError::io("syncing", &path, &e))?;
     }
     sync_dir(dir)
 }

@@ -8,10 +8,9 @@ use drover_keys::memcomparable;
 use crate::bounds::PhysicalRange;
 use crate::engine::Family;
 use crate::error::StoreError;
+use crate::row::without_shard;
 use crate::store::GroupStore;
 use crate::view::{Caching, View};
-
-const SHARD_BYTES: usize = 8;
 
 /// A visitor that receives each lock's route key and value.
 pub type LockVisit<'a> = dyn FnMut(Bytes, Bytes) -> ControlFlow<()> + 'a;
@@ -23,7 +22,7 @@ pub(crate) fn visit_lock(
     visit: &mut LockVisit<'_>,
 ) -> Result<ControlFlow<()>, StoreError> {
     let Some(lock) = lock else { return Ok(ControlFlow::Continue(())) };
-    let rest = key.get(SHARD_BYTES..).unwrap_or_default();
+    let rest = without_shard(key);
     let (route_key, _) =
         memcomparable::decode(rest).map_err(|error| StoreError::bad_row(Family::Locks.name(), key, error))?;
     Ok(visit(route_key.into(), lock))
@@ -36,7 +35,7 @@ pub(crate) fn each_lock(
     range: &PhysicalRange,
     mut visit: impl FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, StoreError>,
 ) -> Result<Option<()>, StoreError> {
-    let keys = store.derived().lock_keys(range, view.sequence());
+    let keys = store.derived().locks.list(range, view.sequence());
     let Some(keys) = keys else { return view.each(Family::Locks, range, Caching::Fill, visit) };
     for key in keys {
         if let Some(lock) = view.get(Family::Locks, &key)?

@@ -96,8 +96,7 @@ impl Ranker {
         safe_point_of: impl FnOnce(&[u8]) -> Option<Timestamp>,
     ) -> Rank {
         if self.prefix != prefix || prefix.is_empty() {
-            self.prefix.clear();
-            self.prefix.extend_from_slice(prefix);
+            prefix.clone_into(&mut self.prefix);
             self.safe_point = safe_point_of(prefix);
             self.base_seen = false;
         }

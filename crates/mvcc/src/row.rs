@@ -133,13 +133,9 @@ pub struct RowChecksum {
 impl RowChecksum {
     /// Returns the checksum of one row.
     pub fn of(kind: RowKind, key: &[u8], value: &[u8]) -> RowChecksum {
-        let mut buffer = Vec::with_capacity(5 + key.len() + value.len());
-        buffer.push(kind.tag());
         // Keys are far below 4 GiB: requests are limited to a few KiB.
-        buffer.extend_from_slice(&(key.len() as u32).to_be_bytes());
-        buffer.extend_from_slice(key);
-        buffer.extend_from_slice(value);
-        RowChecksum { hash: xxh3_128(&buffer), rows: 1 }
+        let key_len = (key.len() as u32).to_be_bytes();
+        RowChecksum { hash: xxh3_128(&[&[kind.tag()], &key_len[..], key, value].concat()), rows: 1 }
     }
 
     /// Returns the checksum delta of changing a row from `old` to `new`.

@@ -85,10 +85,7 @@ pub(crate) fn split(key: &[u8]) -> Result<(&[u8], Timestamp), StoreError> {
 /// Returns the physical key of the version of `prefix` at `at`. Seeking to it finds the newest version at or below
 /// `at`.
 pub(crate) fn version_key(prefix: &[u8], at: Timestamp) -> Vec<u8> {
-    let mut key = Vec::with_capacity(prefix.len() + 8);
-    key.extend_from_slice(prefix);
-    key.extend_from_slice(&version_stamp(at));
-    key
+    [prefix, &version_stamp(at)].concat()
 }
 
 /// Returns the timestamp suffix of a version's key, inverted so that newer versions sort first.
@@ -126,8 +123,7 @@ pub(crate) fn forward<C: Cursor, V>(
             break;
         }
         let (head, commit_ts) = split(key)?;
-        prefix.clear();
-        prefix.extend_from_slice(head);
+        head.clone_into(&mut prefix);
         let row = RowPrefix::decode(head)?;
         if row.family != KeyFamily::PLAIN {
             cursor.seek(&row.route_end(&prefix));
@@ -222,8 +218,7 @@ pub(crate) fn reverse<V>(
     // Each iteration starts on the oldest version of the highest remaining key.
     while let Some((key, _)) = rows.item() {
         let (head, commit_ts) = split(key)?;
-        prefix.clear();
-        prefix.extend_from_slice(head);
+        head.clone_into(&mut prefix);
         let row = RowPrefix::decode(head)?;
         if row.family != KeyFamily::PLAIN {
             prefix.truncate(row.route_len);

@@ -32,8 +32,7 @@ fn sorted(mut ranges: Vec<PhysicalRange>) -> Vec<PhysicalRange> {
 }
 
 fn gaps_with_rows(view: &View<'_>, family: Family, ranges: &[PhysicalRange]) -> Result<u64, StoreError> {
-    let everything = PhysicalRange { lower: Vec::new(), upper: None };
-    let mut rows = view.rows(family, &everything, Caching::Bypass);
+    let mut rows = view.rows(family, &PhysicalRange::ALL, Caching::Bypass);
     let mut found = 0;
     rows.seek_to_first();
     while let Some(key) = rows.key() {

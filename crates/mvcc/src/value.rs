@@ -44,8 +44,10 @@ impl Stored {
     /// Encodes the version for storage.
     pub fn encode(&self) -> Vec<u8> {
         match self {
-            Stored::Put { value, expire_at: None } => framed(PUT, &[], value),
-            Stored::Put { value, expire_at: Some(expiry) } => framed(PUT_EXPIRING, &expiry.raw().to_be_bytes(), value),
+            Stored::Put { value, expire_at: None } => [&[PUT], &value[..]].concat(),
+            Stored::Put { value, expire_at: Some(expiry) } => {
+                [&[PUT_EXPIRING], &expiry.raw().to_be_bytes()[..], value].concat()
+            }
             Stored::Tombstone => vec![TOMBSTONE],
         }
     }
@@ -96,14 +98,6 @@ pub(crate) fn absent_from(bytes: &[u8]) -> Option<Timestamp> {
         Some((&PUT_EXPIRING, rest)) => Some(Timestamp::from_raw(u64::from_be_bytes(*rest.first_chunk()?))),
         _ => is_tombstone(bytes).then_some(Timestamp::ZERO),
     }
-}
-
-fn framed(header: u8, expiry: &[u8], value: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(1 + expiry.len() + value.len());
-    out.push(header);
-    out.extend_from_slice(expiry);
-    out.extend_from_slice(value);
-    out
 }
 
 #[cfg(test)]

@@ -68,12 +68,8 @@ impl<'a> View<'a> {
         self.get_with(family, key, Caching::Fill)
     }
 
-    /// Like [`View::get`], but does not fill the block cache. For callers that read many rows once each.
-    pub fn get_uncached(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.get_with(family, key, Caching::Bypass)
-    }
-
-    fn get_with(&self, family: Family, key: &[u8], caching: Caching) -> Result<Option<Bytes>, StoreError> {
+    /// Like [`View::get`]. A caller that reads many rows once each should bypass the block cache.
+    pub fn get_with(&self, family: Family, key: &[u8], caching: Caching) -> Result<Option<Bytes>, StoreError> {
         look_up(|tier| {
             let mut options = self.read_options();
             options.set_read_tier(tier);

@@ -59,10 +59,8 @@ impl EntryCache {
 
     /// Drops the entries after `index`, or all entries if it is `None`.
     pub fn truncate_after(&mut self, index: Option<u64>) {
-        while self.entries.back().is_some_and(|c| Some(c.entry.log_id.index) > index) {
-            if let Some(dropped) = self.entries.pop_back() {
-                self.bytes -= dropped.weight;
-            }
+        while let Some(dropped) = self.entries.pop_back_if(|c| Some(c.entry.log_id.index) > index) {
+            self.bytes -= dropped.weight;
         }
     }
 

@@ -20,14 +20,10 @@ use crate::record::Records;
 /// After a write fails for any group, every fallible method returns a [`LogError`] wrapped in an [`io::Error`].
 #[derive(Debug)]
 pub struct GroupLog {
-    reader: GroupLogReader,
+    pub(crate) reader: GroupLogReader,
 }
 
 impl GroupLog {
-    pub(crate) fn new(reader: GroupLogReader) -> Self {
-        Self { reader }
-    }
-
     /// Returns the group's id.
     pub fn id(&self) -> GroupId {
         self.reader.cell.id

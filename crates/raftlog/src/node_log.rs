@@ -68,7 +68,7 @@ impl NodeLog {
         Ok(match Mark::open(dir)? {
             None if rewrite::is_staged(dir)? => LogDir::Used,
             None => LogDir::Nothing,
-            Some(mark) if mark.batch() == 0 => LogDir::Unused,
+            Some(mark) if mark.batch == 0 => LogDir::Unused,
             Some(_) => LogDir::Used,
         })
     }
@@ -123,7 +123,7 @@ impl NodeLog {
     pub fn group(&self, id: GroupId) -> GroupLog {
         let mut cells = self.shared.cells.lock();
         let cell = cells.entry(id).or_insert_with(|| new_cell(id, &Recovered::default(), &self.shared.options));
-        GroupLog::new(GroupLogReader { shared: self.shared.clone(), cell: cell.clone(), omits_commands: false })
+        GroupLog { reader: GroupLogReader { shared: self.shared.clone(), cell: cell.clone(), omits_commands: false } }
     }
 
     /// Sets whether the log frees the files of purged entries even within [`LogOptions::reclaim_bytes`]. Each call with

@@ -88,16 +88,12 @@ fn encode(message: &impl Message) -> Vec<u8> {
     buf
 }
 
-fn body(mut record: Bytes) -> Result<Bytes, RecordError> {
+fn decode<M: Message + Default>(mut record: Bytes) -> Result<M, RecordError> {
     match record.first() {
         None => Err(RecordError::Empty),
-        Some(&FORMAT) => Ok(record.split_off(1)),
+        Some(&FORMAT) => M::decode(record.split_off(1)).map_err(|e| RecordError::Malformed(e.to_string())),
         Some(&other) => Err(RecordError::Format(other)),
     }
-}
-
-fn decode<M: Message + Default>(record: Bytes) -> Result<M, RecordError> {
-    M::decode(body(record)?).map_err(|e| RecordError::Malformed(e.to_string()))
 }
 
 /// Encodes a vote.

@@ -84,12 +84,9 @@ impl Evaluator<'_> {
         if let JobEvent::Adjust(to) = event {
             job.options.adjusted(to).check().map_err(|why| CatalogRefusal::BadJobOptions { why })?;
         }
-        let whole =
-            *event == JobEvent::Carve && self.contents.routes.route_of(job.interval.start()).interval == job.interval;
-        let own_route = match whole {
-            true => self.contents.routes.route_of(job.interval.start()).id,
-            false => meta.next_route,
-        };
+        let route = self.contents.routes.route_of(job.interval.start());
+        let is_whole = *event == JobEvent::Carve && route.interval == job.interval;
+        let own_route = if is_whole { route.id } else { meta.next_route };
         let next_version = CatalogVersion(meta.version.0 + 1);
         let context = JobContext { now: self.now, next_version, own_route, next_shard: meta.next_shard };
         let Some(next) = job.after(epoch, event, &context)? else {
@@ -182,7 +179,7 @@ impl Evaluator<'_> {
 }
 
 /// Formats an interval for messages and audit events.
-fn format_interval(interval: &Interval) -> String {
+pub(super) fn format_interval(interval: &Interval) -> String {
     let end = interval.end().as_key().map_or("the end".to_owned(), |end| format_key(end));
     format!("{} to {end}", format_key(interval.start()))
 }

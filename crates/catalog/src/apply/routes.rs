@@ -1,13 +1,11 @@
 //! Route commands. Each carries the catalog version it expects and produces the next version.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use drover_keys::{CatalogVersion, End, Interval, Marker, RouteId};
 
+use super::jobs::format_interval;
 use super::{AuditNote, Decision, Evaluator, PendingReply, format_key};
-use crate::row::CatalogRow;
-use crate::{CatalogRefusal, CatalogReply, Route, RouteDelta, RouteMap, Split};
+use crate::{CatalogRefusal, CatalogReply, Route, RouteMap, Split};
 
 impl Evaluator<'_> {
     pub(super) fn split(&self, expected: CatalogVersion, id: RouteId, key: &Bytes) -> Result<Decision, CatalogRefusal> {
@@ -24,21 +22,14 @@ impl Evaluator<'_> {
         let interval = part(key, route.interval.end().clone());
         let right = Route { id: meta.next_route, interval, ..route.clone() };
         let version = CatalogVersion(meta.version.0 + 1);
-        let delta = RouteDelta { version, removed: Vec::new(), upserted: vec![left.clone(), right.clone()] };
-        let routes = self.contents.routes.apply(&delta).expect("the halves cover the original route");
-
         let details = format!("cut at {}, route {} from there on, version {version}", format_key(key), right.id);
         let note = AuditNote { action: "split-range", subject: format!("route {id}"), details };
         let reply = CatalogReply::Split(Box::new(Split { version, left: left.clone(), right: right.clone() }));
         let mut plan = self.plan(PendingReply::Ready(reply), Some(note));
-        plan.meta.version = version;
         plan.meta.next_route = RouteId(right.id.0 + 1);
-        plan.routes = Some(routes);
         self.forget_boundary(&mut plan, key);
-        plan.put(CatalogRow::Route(left))
-            .put(CatalogRow::Route(right))
-            .put(CatalogRow::Delta(Arc::new(delta)))
-            .decided()
+        self.change_routes(&mut plan, Vec::new(), vec![left, right]);
+        plan.decided()
     }
 
     /// A key in a keyspace is stored behind the marker or, for an alias, behind its prefix.
@@ -70,12 +61,9 @@ impl RouteMap {
     pub fn holder(&self, id: RouteId, key: &[u8]) -> Result<&Route, CatalogRefusal> {
         let holder = self.route_of(key);
         if holder.id != id {
-            let Some(route) = self.route(id) else {
-                return Err(CatalogRefusal::UnknownRoute { route: id });
-            };
+            let route = self.route(id).ok_or(CatalogRefusal::UnknownRoute { route: id })?;
             if route.interval.end().as_key().is_none_or(|end| end != key) {
-                let end = route.interval.end().as_key().map_or("the end".to_owned(), |end| format_key(end));
-                let keys = format!("{} to {end}", format_key(route.interval.start()));
+                let keys = format_interval(&route.interval);
                 return Err(CatalogRefusal::KeyOutside { route: id, keys, key: format_key(key), holder: holder.id });
             }
         }

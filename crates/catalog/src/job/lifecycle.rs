@@ -62,6 +62,11 @@ pub enum JobEvent {
 }
 
 impl JobEvent {
+    /// Creates a failure event, truncating a long reason.
+    pub fn fail(why: &str) -> Self {
+        JobEvent::Fail { why: truncate_reason(why) }
+    }
+
     /// The event's display name. Apply writes it to the audit log, so it must not change between releases.
     pub fn name(&self) -> &'static str {
         match self {
@@ -258,20 +263,9 @@ fn record_pause(job: &mut SplitJob, pause: JobPause) {
     }
 }
 
-impl JobEvent {
-    /// Creates a failure event, truncating a long reason.
-    pub fn fail(why: &str) -> Self {
-        JobEvent::Fail { why: truncate_reason(why) }
-    }
-}
-
 /// Truncates `text` to [`MAX_FAILURE_REASON_BYTES`] at a character boundary.
 fn truncate_reason(text: &str) -> String {
-    let mut end = text.len().min(MAX_FAILURE_REASON_BYTES);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    text[..end].to_owned()
+    text[..text.floor_char_boundary(MAX_FAILURE_REASON_BYTES)].to_owned()
 }
 
 #[cfg(test)]

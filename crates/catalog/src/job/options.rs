@@ -17,16 +17,17 @@ impl JobAdjustment {
         let mut adjustment = Self::default();
         for (name, value) in named {
             let number = value.parse::<u64>().ok().filter(|_| value.bytes().all(|byte| byte.is_ascii_digit()));
-            let Some(number) = number.filter(|_| Self::NAMES.contains(&name)) else {
-                return Err(match Self::NAMES.contains(&name) {
-                    true => format!("option {name} is {value:?}; it must be a whole number"),
-                    false => format!("there is no option {name:?}; valid options are {}", Self::NAMES.join(" and ")),
-                });
-            };
+            let number = number.ok_or_else(|| format!("option {name} is {value:?}; it must be a whole number"));
             match name {
                 // Saturate on overflow. The range check rejects the value anyway.
-                MAX_PAUSE_MS => adjustment.max_pause_ms = Some(u32::try_from(number).unwrap_or(u32::MAX)),
-                _ => adjustment.max_bytes_per_second = Some(number),
+                MAX_PAUSE_MS => adjustment.max_pause_ms = Some(u32::try_from(number?).unwrap_or(u32::MAX)),
+                MAX_BYTES_PER_SECOND => adjustment.max_bytes_per_second = Some(number?),
+                _ => {
+                    return Err(format!(
+                        "there is no option {name:?}; valid options are {}",
+                        Self::NAMES.join(" and ")
+                    ));
+                }
             }
         }
         Ok(adjustment)

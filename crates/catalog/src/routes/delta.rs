@@ -60,8 +60,7 @@ fn runs(routes: &[Route]) -> Result<Vec<Run>, DeltaError> {
                 return Err(DeltaError::Overlap { first: last.id, second: route.id, at: escape(start) });
             }
             if run.interval.end().as_key() == Some(start) {
-                run.interval = Interval::new(run.interval.start().clone(), route.interval.end().clone())
-                    .expect("the run ends with a non-empty route");
+                run.interval = run.interval.hull(&route.interval);
                 run.routes.push(route);
                 continue;
             }

@@ -37,7 +37,7 @@ use crate::codec::applied::Applied;
 use crate::codec::entry::Command;
 use crate::codec::state;
 use crate::holders::LockHolders;
-use crate::moving::{MoveStep, TableChunk};
+use crate::moving::{MoveStep, TableChunk, note_tracked, tracked_ranges};
 use crate::ownership::OwnershipChange;
 use crate::reply::Reply;
 use crate::state::GroupState;
@@ -203,10 +203,10 @@ pub(crate) fn apply_keeping<'a>(
         changes: Vec::new(),
     };
     work.batch.set_max_commit_ts(state.max_commit_ts);
-    work.track();
+    work.batch.set_tracking(tracked_ranges(state));
     for entry in entries {
         let reply = work.apply(entry, kept.get(&entry.log_id.index))?;
-        work.note_tracked();
+        note_tracked(&mut work.state, work.batch.tracking());
         work.replies.push(reply);
         work.applied.log_id = Some(entry.log_id);
     }

@@ -9,7 +9,7 @@ use drover_rafttypes::ControlReply;
 use super::Prepared;
 use crate::ApplyError;
 use crate::codec::entry::MoveCommand;
-use crate::moving::{MoveStep, MovedRows, Stop, apply_step, note_tracked, tracked_ranges};
+use crate::moving::{MoveStep, MovedRows, Stop, apply_step};
 use crate::ownership::OwnershipChange;
 
 impl MovedRows for Batch<'_> {
@@ -63,15 +63,5 @@ impl Prepared<'_> {
             Err(Stop::Refused(refusal)) => Ok(ControlReply::Refused(format!("{refusal}; nothing was changed"))),
             Err(Stop::Fatal(error)) => Err(error.into()),
         }
-    }
-
-    /// Makes the batch track writes to outgoing ranges.
-    pub(super) fn track(&mut self) {
-        self.batch.set_tracking(tracked_ranges(&self.state));
-    }
-
-    /// Copies the batch's tracker counters into the group state.
-    pub(super) fn note_tracked(&mut self) {
-        note_tracked(&mut self.state, self.batch.tracking());
     }
 }

@@ -148,15 +148,12 @@ impl ImportJob {
     /// interval and tracked writes come last. Returns `None` for tracked writes, which arrive in write order and may
     /// already exist here.
     pub(crate) fn frontier(&self, rows: &ChunkRows) -> Option<Frontier> {
-        match rows {
-            ChunkRows::Copied { kind: kind @ RowKind::Version, .. } => {
-                Some(Frontier { kind: *kind, key: self.versions.cursor.clone() })
-            }
-            ChunkRows::Copied { kind: kind @ RowKind::Record, .. } => {
-                Some(Frontier { kind: *kind, key: self.records.cursor.clone() })
-            }
-            ChunkRows::Tracked { .. } => None,
-        }
+        let ChunkRows::Copied { kind, .. } = *rows else { return None };
+        let stream = match kind {
+            RowKind::Version => &self.versions,
+            RowKind::Record => &self.records,
+        };
+        Some(Frontier { kind, key: stream.cursor.clone() })
     }
 
     /// Validates a chunk and advances the cursors past it. The caller then imports the rows and updates `highest`.

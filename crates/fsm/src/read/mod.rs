@@ -284,8 +284,8 @@ mod tests {
             let (observed, limits) = (Self::OBSERVED, Limits::default());
             [
                 handle.get_in(view, &"k".into(), At::Ts(ts(15)), observed).map(|_| ()),
-                handle.batch_get_in(view, &["k".into()], ts(15), observed, &limits).map(|_| ()),
-                handle.scan_in(view, &request, observed).map(|_| ()),
+                handle.batch_get_with(view, &["k".into()], ts(15), observed, &limits, conditions::live).map(|_| ()),
+                handle.scan_with(view, &request, observed, None).map(|_| ()),
             ]
         }
     }

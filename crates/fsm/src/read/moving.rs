@@ -67,10 +67,7 @@ impl MoveView {
     pub fn facts(&self, job: JobId) -> Result<MoveFacts, ReadError> {
         let moves = &self.state.moves;
         let retired = moves.is_retired(job);
-        let source = match moves.source(job) {
-            Some(source) => Some(self.source_facts(source)?),
-            None => None,
-        };
+        let source = moves.source(job).map(|source| self.source_facts(source)).transpose()?;
         Ok(MoveFacts {
             retired,
             source,

@@ -89,18 +89,7 @@ impl FsmHandle {
         observed: Option<CatalogVersion>,
         limits: &Limits,
     ) -> Result<Vec<Option<Versioned>>, ReadError> {
-        self.batch_get_in(&self.view(), keys, at, observed, limits)
-    }
-
-    pub(super) fn batch_get_in(
-        &self,
-        view: &View,
-        keys: &[Bytes],
-        at: Timestamp,
-        observed: Option<CatalogVersion>,
-        limits: &Limits,
-    ) -> Result<Vec<Option<Versioned>>, ReadError> {
-        self.batch_get_with(view, keys, at, observed, limits, live)
+        self.batch_get_with(&self.view(), keys, at, observed, limits, live)
     }
 
     pub(super) fn batch_get_with(

@@ -20,16 +20,7 @@ impl FsmHandle {
     /// # Errors
     /// See [`FsmHandle::get`].
     pub fn scan_page(&self, request: &ScanRequest, observed: Option<CatalogVersion>) -> Result<ScanPage, ReadError> {
-        self.scan_in(&self.view(), request, observed)
-    }
-
-    pub(super) fn scan_in(
-        &self,
-        view: &View,
-        request: &ScanRequest,
-        observed: Option<CatalogVersion>,
-    ) -> Result<ScanPage, ReadError> {
-        self.scan_with(view, request, observed, None)
+        self.scan_with(&self.view(), request, observed, None)
     }
 
     /// With a `visibility`, the page may also have dead keys, so none are skipped.

@@ -16,7 +16,7 @@ const KEY_BYTES: usize = 96;
 const MAX_RELEASED: usize = 256;
 const NEVER: Sequence = Sequence(u64::MAX);
 
-pub(super) struct LockKeys {
+pub(crate) struct LockKeys {
     /// With the write that released each lock.
     keys: BTreeMap<Bytes, Sequence>,
     released: VecDeque<(Bytes, Sequence)>,

@@ -57,7 +57,7 @@ pub(crate) struct Derived {
     pub recent: RecentWrites,
     heads: HeadCache,
     runs: Runs,
-    locks: LockKeys,
+    pub locks: LockKeys,
     pub usage: Usage,
 }
 
@@ -99,15 +99,6 @@ impl Derived {
             self.locks = LockKeys::default();
         }
         self.locks.written(locks, count, sequence);
-    }
-
-    /// See [`LockKeys::list`].
-    pub fn lock_keys(&self, range: &PhysicalRange, snapshot: Sequence) -> Option<Vec<Bytes>> {
-        self.locks.list(range, snapshot)
-    }
-
-    pub fn lacks_lock(&self, key: &[u8], snapshot: Sequence) -> bool {
-        self.locks.lacks(key, snapshot)
     }
 
     /// Records a range deletion.

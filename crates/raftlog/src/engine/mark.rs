@@ -68,8 +68,10 @@ pub struct Mark {
     path: PathBuf,
     /// Sequence number of the last record written, per kind.
     written: [AtomicU64; 2],
-    batch: u64,
-    rewritten: RewrittenEnd,
+    /// The last durable batch, as recorded when the mark was opened.
+    pub batch: u64,
+    /// The durable end of the rewrite files, as recorded when the mark was opened.
+    pub rewritten: RewrittenEnd,
 }
 
 impl Mark {
@@ -114,16 +116,6 @@ impl Mark {
         };
         let file = create().map_err(|error| LogError::io(Place::file(&path), "create", error))?;
         Ok(Mark { file, path, written: Default::default(), batch: 0, rewritten: RewrittenEnd::default() })
-    }
-
-    /// Returns the last durable batch, as recorded when the mark was opened.
-    pub fn batch(&self) -> u64 {
-        self.batch
-    }
-
-    /// Returns the durable end of the rewrite files, as recorded when the mark was opened.
-    pub fn rewritten(&self) -> RewrittenEnd {
-        self.rewritten
     }
 
     /// Records that a batch is durable.
@@ -239,11 +231,11 @@ mod tests {
             let end = RewrittenEnd { file: batch, offset: batch * 100 };
             mark.record_rewritten(end).unwrap();
             let found = Mark::open(dir.path()).unwrap().unwrap();
-            assert_eq!((found.batch(), found.rewritten()), (batch * 10, end));
+            assert_eq!((found.batch, found.rewritten), (batch * 10, end));
         }
         let mark = Mark::open(dir.path()).unwrap().unwrap();
         mark.record_batch(60).unwrap();
-        assert_eq!(Mark::open(dir.path()).unwrap().unwrap().batch(), 60);
+        assert_eq!(Mark::open(dir.path()).unwrap().unwrap().batch, 60);
     }
 
     proptest! {

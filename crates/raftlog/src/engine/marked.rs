@@ -16,44 +16,23 @@ use crate::error::{LogError, Place};
 /// The reserved group id under which engines store the last batch number. Real group ids start at one.
 pub const META_GROUP: GroupId = GroupId(0);
 
-/// Like [`LogEngine`], but stores a sequence number with each batch.
+/// Like [`LogEngine`], but stores a sequence number with each batch. Methods of the same name have the same contract.
 pub trait RawEngine: Send + Sync {
     /// Like [`LogEngine::write`], but also stores the batch number.
-    ///
-    /// # Errors
-    /// As [`LogEngine::write`].
     fn write(&self, changes: &[(GroupId, Change)], batch: u64) -> Result<u64, LogError>;
 
-    /// As [`LogEngine::read`].
-    ///
-    /// # Errors
-    /// As [`LogEngine::read`].
     fn read(&self, group: GroupId, range: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, LogError>;
 
-    /// As [`LogEngine::groups`].
-    ///
-    /// # Errors
-    /// As [`LogEngine::groups`].
     fn groups(&self) -> Result<Vec<GroupId>, LogError>;
 
-    /// As [`LogEngine::recover`].
-    ///
-    /// # Errors
-    /// As [`LogEngine::recover`].
     fn recover(&self, group: GroupId) -> Result<Recovered, LogError>;
 
-    /// As [`LogEngine::reclaim`].
-    ///
-    /// # Errors
-    /// As [`LogEngine::reclaim`].
     fn reclaim(&self) -> Result<Vec<GroupId>, LogError> {
         Ok(Vec::new())
     }
 
-    /// As [`LogEngine::set_short_of_space`].
     fn set_short_of_space(&self, _is_short: bool) {}
 
-    /// As [`LogEngine::files`].
     fn files(&self) -> Vec<LogFile> {
         Vec::new()
     }
@@ -101,13 +80,13 @@ impl<E: RawEngine> MarkedEngine<E> {
         if guards::on(Guard::LogEndNoted)
             && let Some(mark) = &recorded
         {
-            check_rewritten(dir, mark.rewritten(), E::rewritten_end(dir)?)?;
+            check_rewritten(dir, mark.rewritten, E::rewritten_end(dir)?)?;
         }
         let engine = open()?;
         let found = engine.last_batch()?;
         let mark = match recorded {
-            Some(mark) if found < mark.batch() && guards::on(Guard::LogEndNoted) => {
-                return Err(LogError::CutOff { place: engine.end(), found, durable: mark.batch() });
+            Some(mark) if found < mark.batch && guards::on(Guard::LogEndNoted) => {
+                return Err(LogError::CutOff { place: engine.end(), found, durable: mark.batch });
             }
             Some(mark) => mark,
             None if found == 0 => Mark::create(dir)?,
@@ -116,7 +95,7 @@ impl<E: RawEngine> MarkedEngine<E> {
                 return Err(LogError::corrupt(Place::file(dir), detail));
             }
         };
-        let rewritten = Mutex::new(mark.rewritten());
+        let rewritten = Mutex::new(mark.rewritten);
         Ok(Self { engine, dir: dir.to_owned(), mark, rewritten, batches: AtomicU64::new(found) })
     }
 }

@@ -138,10 +138,9 @@ pub fn verify(engine: &dyn LogEngine, group: GroupId, window: &Window) -> Result
 
 /// Checks that `entries` is non-empty and consecutive from the start of `range`.
 fn check_read(group: GroupId, range: &Range<u64>, entries: &[Entry]) -> Result<(), LogError> {
-    let consecutive = entries.iter().zip(range.start..).all(|(entry, index)| entry.log_id.index == index);
-    if entries.is_empty() || !consecutive {
-        let found: Option<u64> = entries.iter().zip(range.start..).find(|(e, i)| e.log_id.index != *i).map(|(_, i)| i);
-        let missing = found.unwrap_or(range.start);
+    let gap = entries.iter().zip(range.start..).find(|(entry, index)| entry.log_id.index != *index);
+    if entries.is_empty() || gap.is_some() {
+        let missing = gap.map_or(range.start, |(_, index)| index);
         return Err(LogError::corrupt(Place::group(group), format!("entry {missing} is missing")));
     }
     Ok(())

@@ -186,7 +186,8 @@ fn convert(place: Place, doing: &'static str, error: raft_engine::Error) -> LogE
 fn add(batch: &mut LogBatch, group: GroupId, change: &Change) -> raft_engine::Result<()> {
     match change {
         Change::Append(records) => {
-            let slots: Vec<Slot> = records.iter().map(|(index, record)| Slot::to_write(index, record)).collect();
+            let slots: Vec<Slot> =
+                records.iter().map(|(index, record)| Slot { index, record, ..Slot::default() }).collect();
             batch.add_entries::<Slot>(group.0, &slots)?;
         }
         Change::Purge { through } => batch.add_command(group.0, Command::Compact { index: through + 1 }),
@@ -209,10 +210,7 @@ impl RawEngine for RaftEngineLog {
             *self.spare_batch.lock() = Some(batch);
             Ok(written)
         });
-        if written.is_err() {
-            self.broken.store(true, Ordering::Release);
-        }
-        Ok(written? as u64)
+        Ok(written.inspect_err(|_| self.broken.store(true, Ordering::Release))? as u64)
     }
 
     fn read(&self, group: GroupId, range: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, LogError> {
@@ -280,12 +278,6 @@ struct Slot {
     record: Bytes,
     entry: Option<Entry>,
     unknown: UnknownFields,
-}
-
-impl Slot {
-    fn to_write(index: u64, record: Bytes) -> Self {
-        Self { index, record, ..Self::default() }
-    }
 }
 
 impl MessageExt for Slot {

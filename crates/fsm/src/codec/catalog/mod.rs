@@ -49,6 +49,8 @@ pub fn decode_catalog_command(bytes: Bytes) -> Result<CatalogCommand, PlainError
 /// rows that they concern. Defaults are left out, so there are none below cluster version 0.3.
 pub fn catalog_rows(catalog: &Catalog, part: CatalogPart, limit: usize) -> Vec<(Bytes, Bytes)> {
     let stored = |row: CatalogRow| (Bytes::from(row::encode_key(&row.key())), row::encode(&row));
+    let registry = catalog.keyspace_registry().cloned().map(CatalogRow::Registry);
+    let keyspace_rows = registry.into_iter().chain(catalog.keyspaces().cloned().map(CatalogRow::Keyspace));
     match part {
         CatalogPart::Meta => {
             let meta = catalog.meta().map(|meta| CatalogRow::Meta(Box::new(meta.clone())));
@@ -74,17 +76,11 @@ pub fn catalog_rows(catalog: &Catalog, part: CatalogPart, limit: usize) -> Vec<(
         CatalogPart::LastBackups => {
             catalog.last_backups().cloned().map(CatalogRow::LastBackup).map(stored).take(limit).collect()
         }
-        CatalogPart::Keyspaces => {
-            let registry = catalog.keyspace_registry().cloned().map(CatalogRow::Registry);
-            let records = catalog.keyspaces().cloned().map(CatalogRow::Keyspace);
-            registry.into_iter().chain(records).map(stored).take(limit).collect()
-        }
+        CatalogPart::Keyspaces => keyspace_rows.map(stored).take(limit).collect(),
         CatalogPart::Access => {
             let rows = catalog.access().into_iter().flat_map(|access| access.rows());
             // Grants name their keyspaces, so both must come from one state.
-            let registry = catalog.keyspace_registry().cloned().map(CatalogRow::Registry);
-            let keyspaces = registry.into_iter().chain(catalog.keyspaces().cloned().map(CatalogRow::Keyspace));
-            rows.map(CatalogRow::Access).chain(keyspaces).map(stored).take(limit).collect()
+            rows.map(CatalogRow::Access).chain(keyspace_rows).map(stored).take(limit).collect()
         }
         CatalogPart::Audit => {
             let newest = catalog.audit().rev().take(limit).cloned();
