@@ -4,13 +4,12 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use bytes::Bytes;
-use drover_catalog::{CatalogRow, Version};
+use drover_catalog::Version;
 use drover_guards::{self as guards, Guard};
 use drover_keys::KeyspaceId;
 use drover_kv::node::atomic::{AtomicOp, Change, Evaluation};
 use drover_kv::node::{Detail, Error, Outcome, WriteKind};
 use drover_kv::{Idempotency, Reason};
-use drover_wire::CatalogPart;
 
 use crate::answer::Hold;
 use crate::coordinator::{Coordinator, unexpected_response};
@@ -60,17 +59,13 @@ impl Coordinator {
     }
 
     async fn check_atomics(&self, deadline: Instant) -> Result<(), Error> {
-        match self.catalog_rows(CatalogPart::Meta, 1, deadline).await?.first() {
-            Some(CatalogRow::Meta(meta)) if meta.cluster_version >= Some(ATOMICS_SINCE) => {
-                self.has_atomics.store(true, Ordering::Relaxed);
-                Ok(())
-            }
-            _ => {
-                let advice = "nothing was changed; use compare-and-set, or finish the upgrade";
-                let message = format!("atomic operations need cluster version {ATOMICS_SINCE}; {advice}");
-                Err(Error::definite(Reason::FailedPrecondition, message).with_detail(Detail::AtomicsUnsupported))
-            }
+        if self.read_meta(deadline).await?.and_then(|meta| meta.cluster_version) < Some(ATOMICS_SINCE) {
+            let advice = "nothing was changed; use compare-and-set, or finish the upgrade";
+            let message = format!("atomic operations need cluster version {ATOMICS_SINCE}; {advice}");
+            return Err(Error::definite(Reason::FailedPrecondition, message).with_detail(Detail::AtomicsUnsupported));
         }
+        self.has_atomics.store(true, Ordering::Relaxed);
+        Ok(())
     }
 }
 

@@ -7,7 +7,9 @@ use std::time::Instant;
 use bytes::Bytes;
 use drover_catalog::job::JobProgress;
 use drover_catalog::node::{Command, Operation, Row};
-use drover_catalog::{CatalogCommand, CatalogCommandKind, CatalogReply, CatalogRow, RequestId};
+use drover_catalog::{
+    CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow, Meta, RequestId, Version,
+};
 use drover_fsm::codec::catalog::node::{decode_row, encode_command};
 use drover_fsm::{decode_catalog_reply, encode_catalog_command};
 use drover_guards::{self as guards, Guard};
@@ -51,7 +53,7 @@ pub struct Coordinator {
     /// Likewise for holds, changes and absolute expiry.
     pub(crate) has_history: AtomicBool,
     /// The highest cluster version that this node has seen, if it has seen any.
-    pub(crate) cluster_version: parking_lot::Mutex<Option<drover_catalog::Version>>,
+    pub(crate) cluster_version: parking_lot::Mutex<Option<Version>>,
 }
 
 /// Maximum number of transactions that a node settles concurrently after their deadlines. A group without a quorum can
@@ -182,6 +184,14 @@ impl Coordinator {
                 rows.map_err(|error| Error::definite(Reason::Internal, error.to_string()))
             }
             other => Err(unexpected_response(&other)),
+        }
+    }
+
+    /// Reads the catalog's current settings and versions. There are none before the bootstrap.
+    pub(crate) async fn read_meta(&self, deadline: Instant) -> Result<Option<Box<Meta>>, Error> {
+        match self.all_catalog_rows(CatalogPart::Meta, 1, deadline).await?.into_iter().find_map(Row::into_base) {
+            Some(CatalogRow::Meta(meta)) => Ok(Some(meta)),
+            _ => Ok(None),
         }
     }
 
@@ -352,6 +362,13 @@ impl Coordinator {
         })?;
         Ok(Some(Idempotency { key, not_after }))
     }
+}
+
+/// Returns `meta` if its cluster version is at least `required`.
+pub(crate) fn require_version(meta: Option<Box<Meta>>, required: Version) -> Result<Box<Meta>, CatalogRefusal> {
+    let meta = meta.ok_or(CatalogRefusal::NotBootstrapped)?;
+    let have = meta.cluster_version;
+    if have >= Some(required) { Ok(meta) } else { Err(CatalogRefusal::ClusterVersionTooLow { required, have }) }
 }
 
 pub(crate) fn unexpected_response<T: std::fmt::Debug>(answer: &T) -> Error {

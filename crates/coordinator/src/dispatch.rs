@@ -15,7 +15,7 @@ use rand::RngExt;
 use crate::attempt_timeout::AttemptTimeout;
 use crate::leaders::Leaders;
 use crate::opaque::Opaque;
-use crate::retry::{Failure, Next, Repeat, Suspicion, at_deadline, decide, parking_rejected, preserve_unknown};
+use crate::retry::{Failure, Next, Repeat, Suspicion, at_deadline, decide, preserve_unknown};
 use crate::tenants::Tenants;
 use crate::{GroupDirectory, RouteCache};
 
@@ -54,7 +54,7 @@ impl Attempts {
 
     /// The error to return when the parking queue rejects the operation.
     pub(crate) fn parking_rejected(&self, error: Error) -> Error {
-        parking_rejected(self.unknown, error)
+        preserve_unknown(self.unknown, error)
     }
 
     /// The error to return when the next attempt fails before it is sent.

@@ -11,7 +11,7 @@ use drover_kv::node::{Error, ReadOp, ReadReply};
 use drover_kv::{ChangesCursor, ChangesPage, ChangesQuery, Reason};
 use drover_wire::{CatalogPart, catalog_refusal_to_error};
 
-use crate::coordinator::{Coordinator, unexpected_response};
+use crate::coordinator::{Coordinator, require_version, unexpected_response};
 use crate::dispatch::{Attempts, CallError};
 use crate::keyspace::{Layout, Scope, Span, merge, to_user_keys, within_one_route};
 use crate::routing::{Backoff, Reader, unexpected};
@@ -37,16 +37,11 @@ impl Coordinator {
         if self.has_history.load(Ordering::Relaxed) {
             return Ok(None);
         }
-        Ok(match self.catalog_rows(CatalogPart::Meta, 1, deadline).await?.first() {
-            Some(CatalogRow::Meta(meta)) if meta.cluster_version >= Some(HISTORY_SINCE) => {
-                self.has_history.store(true, Ordering::Relaxed);
-                None
-            }
-            Some(CatalogRow::Meta(meta)) => {
-                Some(CatalogRefusal::ClusterVersionTooLow { required: HISTORY_SINCE, have: meta.cluster_version })
-            }
-            _ => Some(CatalogRefusal::NotBootstrapped),
-        })
+        let refusal = require_version(self.read_meta(deadline).await?, HISTORY_SINCE).err();
+        if refusal.is_none() {
+            self.has_history.store(true, Ordering::Relaxed);
+        }
+        Ok(refusal)
     }
 
     /// Returns the garbage collection floor, or zero if there is none yet, and the first `limit` holds. Those of all

@@ -2,14 +2,14 @@
 
 use std::time::Instant;
 
-use drover_catalog::{CatalogRefusal, CatalogRow, PLACEMENT_SINCE, Route};
+use drover_catalog::{PLACEMENT_SINCE, Route};
 use drover_keys::CatalogVersion;
 use drover_kv::node::{Error, ReadOp};
 use drover_kv::{ChangesQuery, Reason};
+use drover_wire::catalog_refusal_to_error;
 use drover_wire::node::{GroupOp, GroupReply};
-use drover_wire::{CatalogPart, catalog_refusal_to_error};
 
-use crate::coordinator::{Coordinator, unexpected_response};
+use crate::coordinator::{Coordinator, require_version, unexpected_response};
 use crate::dispatch::{Attempts, CallError};
 use crate::retry::Repeat;
 
@@ -85,13 +85,7 @@ impl Coordinator {
     /// # Errors
     /// If it does not, or the catalog cannot be read; definite.
     pub async fn require_merges(&self, deadline: Instant) -> Result<CatalogVersion, Error> {
-        let refusal = match self.catalog_rows(CatalogPart::Meta, 1, deadline).await?.first() {
-            Some(CatalogRow::Meta(meta)) if meta.cluster_version >= Some(PLACEMENT_SINCE) => return Ok(meta.version),
-            Some(CatalogRow::Meta(meta)) => {
-                CatalogRefusal::ClusterVersionTooLow { required: PLACEMENT_SINCE, have: meta.cluster_version }
-            }
-            _ => CatalogRefusal::NotBootstrapped,
-        };
-        Err(catalog_refusal_to_error(&refusal).into())
+        let meta = require_version(self.read_meta(deadline).await?, PLACEMENT_SINCE);
+        Ok(meta.map_err(|refusal| catalog_refusal_to_error(&refusal))?.version)
     }
 }

@@ -164,11 +164,6 @@ pub fn at_deadline(unknown: bool, last: Option<&Failure>) -> Error {
     if let Some(Failure::Answered(cause)) = last { error.caused_by(cause) } else { error }
 }
 
-/// The error to return when the parking queue rejects a request. `unknown` is true if an attempt may have been logged.
-pub fn parking_rejected(unknown: bool, error: Error) -> Error {
-    preserve_unknown(unknown, error)
-}
-
 /// After an attempt with an unknown outcome, only a result from apply is definite.
 pub(crate) fn preserve_unknown(unknown: bool, error: Error) -> Error {
     let from_apply = matches!(error.reason, Reason::IdempotencySettled | Reason::IdempotencyReused);
@@ -305,7 +300,7 @@ mod tests {
     #[test]
     fn a_parking_rejection_is_definite_only_without_an_unknown_attempt() {
         for unknown in [false, true] {
-            let error = parking_rejected(unknown, Error::definite(Reason::Unavailable, "full").retry_after_ms(50));
+            let error = preserve_unknown(unknown, Error::definite(Reason::Unavailable, "full").retry_after_ms(50));
             assert_eq!((error.reason, error.is_unknown()), (Reason::Unavailable, unknown));
             assert_eq!(error.retry_after_ms, Some(50));
         }

@@ -2,12 +2,11 @@
 
 use std::time::Instant;
 
-use drover_catalog::{CatalogRow, Version};
+use drover_catalog::Version;
 use drover_keys::Interval;
 use drover_kv::node::Error;
 use drover_kv::revert_marker::{Form, RevertMarker};
 use drover_kv::{Change, ChangesPage, ChangesQuery, Reason};
-use drover_wire::CatalogPart;
 
 use crate::coordinator::Coordinator;
 
@@ -25,9 +24,8 @@ impl Coordinator {
         if query.with_revert_markers && *self.cluster_version.lock() >= Some(HIDDEN_SINCE) {
             page.hides_revert_markers = true;
         } else if query.with_revert_markers {
-            let rows = self.catalog_rows(CatalogPart::Meta, 1, deadline).await?;
-            page.hides_revert_markers =
-                matches!(rows.first(), Some(CatalogRow::Meta(meta)) if meta.cluster_version >= Some(HIDDEN_SINCE));
+            let version = self.read_meta(deadline).await?.and_then(|meta| meta.cluster_version);
+            page.hides_revert_markers = version >= Some(HIDDEN_SINCE);
         } else {
             refuse_old_revert(&query.interval, &page.changes)?;
             page.changes.retain(|change| hidden_marker(change).is_none());

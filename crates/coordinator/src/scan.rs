@@ -276,15 +276,9 @@ fn beyond(interval: &Interval, part: &Interval, reverse: bool) -> Result<Option<
     let edge = if reverse {
         (part.start() != interval.start()).then(|| part.start().clone())
     } else {
-        match part.end() {
-            End::Key(end) if part.end() != interval.end() => Some(end.clone()),
-            End::Key(_) | End::Unbounded => None,
-        }
+        part.end().as_key().filter(|_| part.end() != interval.end()).cloned()
     };
-    match edge {
-        None => Ok(None),
-        Some(edge) => remaining(interval, Some(edge), reverse),
-    }
+    if edge.is_some() { remaining(interval, edge, reverse) } else { Ok(None) }
 }
 
 #[cfg(test)]

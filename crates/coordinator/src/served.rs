@@ -3,11 +3,10 @@
 use std::time::Instant;
 
 use drover_catalog::keyspace::{KeyspaceCommand, QUOTAS_SINCE, SERVED_SINCE, ServedCommand};
-use drover_catalog::{CatalogCommandKind, CatalogRow, RequestId, Version};
+use drover_catalog::{CatalogCommandKind, RequestId, Version};
 use drover_keys::KeyspaceId;
 use drover_kv::node::Error;
 use drover_kv::{PlainError, Reason};
-use drover_wire::CatalogPart;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
@@ -68,17 +67,9 @@ impl Coordinator {
         .boxed()
     }
 
-    /// Checks that the cluster version allows served keyspaces, or other `features` of the same release.
-    pub(crate) async fn check_served_version(&self, features: &str, deadline: Instant) -> Result<(), Error> {
-        self.check_features(features, SERVED_SINCE, deadline).await
-    }
-
-    async fn check_features(&self, features: &str, since: Version, deadline: Instant) -> Result<(), Error> {
-        let version = match self.catalog_rows(CatalogPart::Meta, 1, deadline).await?.first() {
-            Some(CatalogRow::Meta(meta)) => meta.cluster_version,
-            _ => None,
-        };
-        match version {
+    /// Checks that the cluster version is at least `since`. The error names the `features` that need it.
+    pub(crate) async fn check_features(&self, features: &str, since: Version, deadline: Instant) -> Result<(), Error> {
+        match self.read_meta(deadline).await?.and_then(|meta| meta.cluster_version) {
             Some(version) if version >= since => Ok(()),
             Some(version) => {
                 let message = format!(

@@ -3,14 +3,14 @@
 use std::time::Instant;
 
 use drover_catalog::keyspace::{KeyspaceCommand, STEP_SINCE};
-use drover_catalog::{CatalogCommandKind, CatalogRefusal, CatalogRow, RequestId};
+use drover_catalog::{CatalogCommandKind, RequestId};
 use drover_hlc::{Issued, Step, Timestamp};
 use drover_keys::GroupId;
 use drover_kv::Reason;
 use drover_kv::node::{Error, Mutation};
-use drover_wire::{CatalogPart, catalog_refusal_to_error};
+use drover_wire::catalog_refusal_to_error;
 
-use crate::coordinator::Coordinator;
+use crate::coordinator::{Coordinator, require_version};
 
 impl Coordinator {
     /// Sets the cluster's timestamp step, unless it has one. Returns the step in force and a fresh multiple of it.
@@ -24,15 +24,8 @@ impl Coordinator {
             Error::definite(Reason::InvalidArgument, message)
         })?;
         // An older leader could not decode the command.
-        let have = match self.catalog_rows(CatalogPart::Meta, 1, deadline).await?.first() {
-            Some(CatalogRow::Meta(meta)) => meta.cluster_version,
-            _ => return Err(catalog_refusal_to_error(&CatalogRefusal::NotBootstrapped).into()),
-        };
-        if have < Some(STEP_SINCE) {
-            return Err(
-                catalog_refusal_to_error(&CatalogRefusal::ClusterVersionTooLow { required: STEP_SINCE, have }).into()
-            );
-        }
+        let meta = self.read_meta(deadline).await?;
+        require_version(meta, STEP_SINCE).map_err(|refusal| catalog_refusal_to_error(&refusal))?;
         let command = CatalogCommandKind::Keyspace(KeyspaceCommand::SetTimestampStep(step));
         // Replies to this command are not recorded, so it needs no id.
         self.change_catalog(RequestId::default(), "oracle".to_owned(), command, deadline).await?;

@@ -185,18 +185,14 @@ impl Coordinator {
     fn check_ttl(&self, kind: &WriteKind) -> Result<(), Error> {
         match kind {
             WriteKind::Put { ttl_ms, .. } => self.check_ttl_ms(*ttl_ms),
-            WriteKind::CompareAndSet { update, .. } => self.check_update(update),
+            WriteKind::CompareAndSet { update, .. } => match update {
+                Update::Put { ttl_ms, .. } => self.check_ttl_ms(*ttl_ms),
+                Update::Delete => Ok(()),
+            },
             WriteKind::Atomic { op, .. } => self.check_ttl_ms(op.ttl_ms),
             WriteKind::Delete { .. } | WriteKind::DeleteRange { .. } | WriteKind::Settle { .. } | WriteKind::Txn(_) => {
                 Ok(())
             }
-        }
-    }
-
-    pub(crate) fn check_update(&self, update: &Update) -> Result<(), Error> {
-        match update {
-            Update::Put { ttl_ms, .. } => self.check_ttl_ms(*ttl_ms),
-            Update::Delete => Ok(()),
         }
     }
 

@@ -106,15 +106,9 @@ impl Migrator {
                 });
             }
             let next = respawn.next(now);
-            let again = async {
-                match next {
-                    Some(next) => tokio::time::sleep_until(next).await,
-                    None => std::future::pending().await,
-                }
-            };
             tokio::select! {
                 changed = catalog.changed() => if changed.is_err() { return },
-                () = again => {}
+                () = tokio::time::sleep_until(next.unwrap_or(now)), if next.is_some() => {}
                 Some(ended) = drivers.join_next_with_id() => {
                     let (id, why) = match ended {
                         Ok((id, ())) => (id, None),

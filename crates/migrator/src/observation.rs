@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use drover_catalog::job::{ImportView, JobPhase, Observed, SourceView, SplitJob};
-use drover_fsm::moving::{Fence, MoveFacts, SourceJob};
+use drover_fsm::moving::{Fence, ImportJob, MoveFacts, SourceJob};
 use drover_hlc::{PhysicalMs, Timestamp};
 use tokio::time::Instant;
 
@@ -67,12 +67,16 @@ impl TrackerProgress {
 }
 
 impl Observation {
+    /// The target's copy, if the target responded and has one.
+    pub(crate) fn import(&self) -> Option<&ImportJob> {
+        self.target.as_ref()?.import.as_ref()
+    }
+
     /// The backlog of tracked writes, as rows and estimated bytes.
     pub(crate) fn backlog(&self) -> (u64, u64) {
         let source = self.source.as_ref().and_then(|facts| facts.source.as_ref());
-        let import = self.target.as_ref().and_then(|facts| facts.import.as_ref());
         let listed = source.map(|source| TrackerSize::of(&source.job)).unwrap_or_default();
-        listed.backlog(import.map_or(0, |import| import.tracked))
+        listed.backlog(self.import().map_or(0, |import| import.tracked))
     }
 
     /// Whether the source or target leader is flushing, compacting or deleting log files. Only a probe detects busy
@@ -118,7 +122,7 @@ impl Observation {
     /// The tracker's size and the copy's position, or `None` if either is unknown.
     pub(crate) fn tracker_progress(&self) -> Option<TrackerProgress> {
         let listed = TrackerSize::of(&self.source.as_ref()?.source.as_ref()?.job);
-        let copied_rows = self.target.as_ref()?.import.as_ref()?.tracked;
+        let copied_rows = self.import()?.tracked;
         Some(TrackerProgress { listed, copied_rows })
     }
 

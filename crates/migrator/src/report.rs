@@ -27,7 +27,7 @@ pub(crate) struct Report<'a> {
 impl Report<'_> {
     /// The job's progress before it runs `step`.
     pub(crate) fn before(&self, observation: &Observation, step: &JobStep, now: Instant) -> JobProgress {
-        let import = observation.target.as_ref().and_then(|facts| facts.import.as_ref());
+        let import = observation.import();
         let (tracked_left, backlog_bytes) = observation.backlog();
         let (bytes_copied, bytes_total) = self.sizes(import, backlog_bytes);
         let projected = observation.projected(self.measures);

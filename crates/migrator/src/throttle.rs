@@ -52,15 +52,9 @@ impl Throttle {
                 tracing::debug!(%job, %error, "failed to send the write limit to the source leader");
             }
             held = current;
-            let again = async {
-                match held {
-                    Some(_) => tokio::time::sleep(RENEW_INTERVAL).await,
-                    None => std::future::pending().await,
-                }
-            };
             tokio::select! {
                 changed = wanted.changed() => if changed.is_err() { return },
-                () = again => {}
+                () = tokio::time::sleep(RENEW_INTERVAL), if held.is_some() => {}
             }
         }
     }

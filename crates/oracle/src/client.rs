@@ -249,26 +249,24 @@ async fn request_with_retry(
                     if let Some(leader) = error.leader_hint.filter(|leader| *leader != node) {
                         hint = Some(leader);
                         round = 0;
-                        back_off(deadline, 1).await.map_err(|_| no_oracle(&last))?;
+                        back_off(deadline, 1, &last).await?;
                         continue;
                     }
                 }
             }
         }
         round += 1;
-        if Instant::now() >= deadline {
-            return Err(no_oracle(&last));
-        }
-        back_off(deadline, 10).await.map_err(|_| no_oracle(&last))?;
+        back_off(deadline, 10, &last).await?;
     }
 }
 
-/// Sleeps for about `ms` milliseconds, with jitter so that callers do not retry in lockstep.
-async fn back_off(deadline: Instant, ms: u64) -> Result<(), Error> {
+/// Sleeps for about `ms` milliseconds, with jitter so that callers do not retry in lockstep. Fails with the `last`
+/// error instead if the sleep would reach the deadline.
+async fn back_off(deadline: Instant, ms: u64, last: &str) -> Result<(), Error> {
     let jitter = Duration::from_micros(rand::rng().random_range(ms * 500..=ms * 1_500));
     let wake = Instant::now() + jitter;
     if wake >= deadline {
-        return Err(no_oracle("the deadline passed"));
+        return Err(no_oracle(last));
     }
     tokio::time::sleep_until(wake.into()).await;
     Ok(())

@@ -124,8 +124,8 @@ impl Group {
             return Err(OpenError::LogMissing { applied });
         }
         let incomplete = incomplete::find(&mut parts).await.map_err(OpenError::Log)?;
-        let (sending, streams) = (parts.network.sending(), parts.network.streams());
-        let (contact, lease_check) = (parts.network.contact(), parts.network.lease_check.take());
+        let (sending, streams) = (parts.network.sending.clone(), parts.network.streams.clone());
+        let (contact, lease_check) = (Arc::clone(&parts.network.contact), parts.network.lease_check.take());
         let log = parts.log.get_log_reader().await;
         parts.log.omit_large_commands();
         parts.state_machine.read_omitted_commands_from(log.clone());

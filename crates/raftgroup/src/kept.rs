@@ -51,11 +51,7 @@ impl Group {
             None => KeptHistory::default(),
         };
         let is_needed = !wanted.is_empty() || !self.fsm.store().kept().is_empty();
-        self.propose_control(
-            leadership,
-            command.encode_keeping(leadership.term, is_needed.then_some(&wanted))?,
-            deadline,
-        )
-        .await
+        let command = command.encode_keeping(leadership.term, is_needed.then_some(&wanted))?;
+        self.propose_control(leadership, command, deadline).await
     }
 }

@@ -142,9 +142,9 @@ impl<L: RaftNetworkV2<TypeConfig, SnapshotData = SnapshotDir>> Link for L {
 /// A type-erased network.
 pub struct AnyNetwork {
     network: Box<dyn Network>,
-    sending: Sending,
-    streams: Streams,
-    contact: Arc<Contact>,
+    pub(crate) sending: Sending,
+    pub(crate) streams: Streams,
+    pub(crate) contact: Arc<Contact>,
     pub(crate) lease_check: Option<LeaseCheck>,
 }
 
@@ -212,25 +212,13 @@ impl AnyNetwork {
         Self { lease_check: Some(check), ..self }
     }
 
-    pub(crate) fn sending(&self) -> Sending {
-        self.sending.clone()
-    }
-
-    pub(crate) fn streams(&self) -> Streams {
-        self.streams.clone()
-    }
-
-    pub(crate) fn contact(&self) -> Arc<Contact> {
-        Arc::clone(&self.contact)
-    }
-
     fn link(&self, target: u64, link: Box<dyn Link>) -> AnyLink {
         AnyLink {
             link,
             target,
             for_heartbeats: false,
-            contact: self.contact(),
-            sending: self.sending(),
+            contact: Arc::clone(&self.contact),
+            sending: self.sending.clone(),
             left_behind: self.streams.to(target),
         }
     }

@@ -177,8 +177,7 @@ impl PendingRegistry {
     /// The writes that are pending right now and that a read of `interval` at `at` (`None`: latest) has to wait for.
     pub fn blocking(&self, interval: &Interval, at: Option<Timestamp>) -> Vec<PendingWrite> {
         let inner = self.inner.lock();
-        let over = |pending: &Interval| pending.overlaps(interval);
-        let ranges = inner.ranges.iter().filter(|(pending, _)| over(pending)).map(|(_, write)| write);
+        let ranges = inner.ranges.iter().filter(|(pending, _)| pending.overlaps(interval)).map(|(_, write)| write);
         let bounds =
             (Bound::Included(interval.start()), interval.end().as_key().map_or(Bound::Unbounded, Bound::Excluded));
         let keys = inner.keys.range::<Bytes, _>(bounds).flat_map(|(_, writes)| writes);

@@ -19,7 +19,7 @@ use drover_fsm::node::{Command, Reply, TimedWrite};
 use drover_guards::{self as guards, Guard, Moment, Place};
 use drover_hlc::{Issued, Step, Timestamp};
 use drover_kv::Reason;
-use drover_kv::node::{Error, OpResult, Outcome, TxnWrite, WriteKind, WriteOp};
+use drover_kv::node::{Error, Outcome, TxnWrite, WriteKind, WriteOp};
 use futures::stream::{FuturesOrdered, FuturesUnordered};
 use futures::{FutureExt, StreamExt, TryFutureExt, future::BoxFuture};
 use openraft::impls::ProgressResponder;
@@ -157,10 +157,14 @@ impl Batch {
     /// Fails a batch that was not and will not be proposed.
     fn fail(self, error: &Error) {
         unblock(&self.leadership, self.ticket);
-        for write in self.writes {
-            // A caller that timed out has already received its error.
-            let _ = write.reply.send(Err(error.clone()));
-        }
+        fail_all(self.writes, error);
+    }
+}
+
+fn fail_all(writes: Vec<Queued>, error: &Error) {
+    for write in writes {
+        // A caller that timed out has already received its error.
+        let _ = write.reply.send(Err(error.clone()));
     }
 }
 
@@ -303,9 +307,7 @@ impl Pipeline {
         queue.add_riders(&mut writes, &self.parts.options, now);
         let Some(leadership) = self.parts.leadership.load_full() else {
             let error = Error::definite(Reason::NotLeader, "this replica does not lead the group; nothing happened");
-            for write in writes {
-                let _ = write.reply.send(Err(error.clone()));
-            }
+            fail_all(writes, &error);
             return None;
         };
         if writes.is_empty() {
@@ -452,30 +454,22 @@ impl Pipeline {
                 if !guards::on(Guard::PendingWhileUnknown) {
                     batch.leadership.pending.remove(batch.ticket);
                 }
-                for write in batch.writes {
-                    let _ = write.reply.send(Err(error.clone()));
-                }
+                fail_all(batch.writes, &error);
             }
             ProposalOutcome::Applied(_, Reply::Writes(results)) if results.len() == batch.writes.len() => {
                 batch.writes.iter().for_each(|write| TxnCrash::trigger(&write.op.kind, Moment::Applied));
                 batch.leadership.pending.remove(batch.ticket);
                 for (write, result) in batch.writes.into_iter().zip(results) {
-                    let _ = write.reply.send(to_response(result));
+                    let _ = write.reply.send(result.map_err(|refusal| drover_wire::node::refusal_to_error(&refusal)));
                 }
             }
             ProposalOutcome::Applied(_, other) => {
                 batch.leadership.pending.remove(batch.ticket);
                 tracing::error!(reply = ?other, "unexpected apply reply to a write batch");
-                for write in batch.writes {
-                    let _ = write.reply.send(Err(unknown("the replica's reply does not match the request")));
-                }
+                fail_all(batch.writes, &unknown("the replica's reply does not match the request"));
             }
         }
     }
-}
-
-fn to_response(result: OpResult) -> Result<Outcome, Error> {
-    result.map_err(|refusal| drover_wire::node::refusal_to_error(&refusal))
 }
 
 /// Returns the footprint of each write that gets a timestamp, in entry order. Readers derive a lower bound on that

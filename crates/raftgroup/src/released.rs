@@ -39,10 +39,6 @@ pub trait TimestampSource: Send + Sync + 'static {
     fn issue(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
         self.timestamps(count.max(1), deadline).map_ok(Issued::consecutive).boxed()
     }
-
-    fn routes(&self) -> Option<Arc<RouteMap>> {
-        None
-    }
 }
 
 impl node::TimestampSource for SharedTimestamps {
@@ -55,7 +51,7 @@ impl node::TimestampSource for SharedTimestamps {
     }
 
     fn routes(&self) -> Option<Arc<RouteMap>> {
-        (**self).routes()
+        None
     }
 }
 

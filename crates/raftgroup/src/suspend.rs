@@ -23,9 +23,7 @@ impl Observation {
     /// Records one reading. Returns whether it shows a new suspension.
     fn note(&mut self, lead: Duration, now: Instant, lease: Duration) -> bool {
         let suspended = lead > self.lead + TOLERANCE;
-        if lead > self.lead {
-            self.lead = lead;
-        }
+        self.lead = self.lead.max(lead);
         if suspended {
             self.distrust_until = Some(now + lease);
         }

@@ -144,27 +144,16 @@ fn is_throttled(kind: &WriteKind) -> bool {
         | WriteKind::Atomic { .. }
         | WriteKind::DeleteRange { .. } => true,
         WriteKind::Settle { .. } => false,
-        WriteKind::Txn(step) => match step.as_ref() {
-            TxnWrite::Commit(_) | TxnWrite::Prepare(_) => true,
-            TxnWrite::Decide(_)
-            | TxnWrite::Resolve(_)
-            | TxnWrite::Rollback(_)
-            | TxnWrite::Heartbeat(_)
-            | TxnWrite::Finish(_) => false,
-        },
+        WriteKind::Txn(step) => !step.ends_a_transaction(),
     }
 }
 
 /// Whether the transaction may already hold locks elsewhere, so that delaying it would block other requests. Such a
 /// write still counts against the rate for later writes.
 fn may_hold_locks(kind: &WriteKind) -> bool {
-    match kind {
-        WriteKind::Txn(step) => match step.as_ref() {
-            TxnWrite::Prepare(prepare) => !prepare.mutations.iter().any(|mutation| mutation.key == prepare.primary),
-            _ => false,
-        },
-        _ => false,
-    }
+    let WriteKind::Txn(step) = kind else { return false };
+    let TxnWrite::Prepare(prepare) = step.as_ref() else { return false };
+    !prepare.mutations.iter().any(|mutation| mutation.key == prepare.primary)
 }
 
 fn writes_into(kind: &WriteKind, interval: &Interval) -> bool {

@@ -10,7 +10,7 @@ use drover_catalog::Version;
 use drover_keys::{GroupId, ReplicaId};
 use drover_rafttypes::TypeConfig;
 use drover_wire::proto::v1;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError, Unreachable};
@@ -64,20 +64,19 @@ struct Flow<S> {
     in_flight: VecDeque<InFlight>,
 }
 
-/// Runs a replication stream to a peer, if it is known. `connect` bounds the wait for a connection.
+/// Runs a replication stream to a peer, if it is known.
 pub(crate) fn stream_append<S>(
     peer: Result<Arc<Peer>, CallError>,
     to: (GroupId, ReplicaId),
     floor: VersionFloor,
     tuning: Tuning,
     requests: S,
-    connect: Duration,
 ) -> BoxStream<'static, Item>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
     let start = async move {
-        match Flow::open(peer, to, floor, tuning, requests, connect).await {
+        match Flow::open(peer, to, floor, tuning, requests).await {
             Err(error) => stream::once(async { Err(error) }).boxed(),
             Ok(flow) => stream::unfold(Some(Box::new(flow)), |flow| async move { flow?.next().await }).boxed(),
         }
@@ -95,9 +94,9 @@ where
         floor: VersionFloor,
         tuning: Tuning,
         requests: S,
-        connect: Duration,
     ) -> Result<Self, RPCError<TypeConfig>> {
         let peer = peer.map_err(unreachable)?;
+        let connect = Duration::from_millis(tuning.connect_timeout_ms);
         let connection = peer.connection(Instant::now() + connect).await.map_err(unreachable)?;
         let stream = connection.bulk.open_stream().ok_or_else(lost)?;
         let open = stream.message(LinkBody::AppendOpen(v1::AppendOpen { group_id: group.0, replica_id: replica.0 }));
@@ -148,14 +147,15 @@ where
                 }
                 () = tokio::time::sleep_until(oldest.unwrap_or_else(Instant::now) + stall(&self.tuning)),
                     if oldest.is_some() => return Some((Err(unreachable("an append timed out")), None)),
-                capacity = wait(&mut self.reserving), if self.reserving.is_some() => {
+                Some(capacity) = OptionFuture::from(self.reserving.as_mut()) => {
                     self.reserving = None;
                     match capacity {
                         Ok((capacity, slot)) => self.send(capacity, slot),
                         Err(_) => return Some((Err(lost()), None)),
                     }
                 }
-                request = next_request(&mut self.requests), if self.outgoing.is_empty() && self.requests.is_some() => {
+                Some(request) = OptionFuture::from(self.requests.as_mut().map(S::next)),
+                    if self.outgoing.is_empty() => {
                     match request {
                         Some(request) => self.enqueue(request),
                         None => self.requests = None,
@@ -203,23 +203,9 @@ where
     fn handle_response(&mut self, response: Option<v1::AppendResponse>) -> Item {
         let response = response.ok_or_else(lost)?;
         let Some(request) = self.in_flight.pop_front() else {
-            return Err(refused(&MessageError::Remote(response.error)));
+            return Err(unreachable(MessageError::Remote(response.error)));
         };
-        Ok(decode_stream_result(&response, request.span).map_err(|error| refused(&error))?.map_err(Into::into))
-    }
-}
-
-async fn wait(reserving: &mut Option<BoxFuture<'static, Reservation>>) -> Reservation {
-    match reserving {
-        Some(reserving) => reserving.await,
-        None => std::future::pending().await,
-    }
-}
-
-async fn next_request<S: Stream + Unpin>(requests: &mut Option<S>) -> Option<S::Item> {
-    match requests {
-        Some(requests) => requests.next().await,
-        None => std::future::pending().await,
+        Ok(decode_stream_result(&response, request.span).map_err(unreachable)?.map_err(Into::into))
     }
 }
 
@@ -231,11 +217,7 @@ fn lost() -> RPCError<TypeConfig> {
     RPCError::Network(NetworkError::from_string("the connection was lost"))
 }
 
+/// An error that makes openraft back off, which also suits an invalid response or a missing replica.
 fn unreachable(error: impl ToString) -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::from_string(error))
-}
-
-/// Maps an invalid response or a missing replica to an error that makes openraft back off.
-fn refused(error: &MessageError) -> RPCError<TypeConfig> {
-    unreachable(error)
 }

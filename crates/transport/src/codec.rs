@@ -43,12 +43,8 @@ impl AppendSpan {
     }
 }
 
-fn missing<T>(value: Option<T>, what: &'static str) -> Result<T, CodecError> {
-    value.ok_or(CodecError::Missing(what))
-}
-
 fn vote_of(vote: Option<&pb::Vote>) -> Result<Vote, CodecError> {
-    Ok(decode_vote(missing(vote, "vote")?))
+    Ok(decode_vote(vote.ok_or(CodecError::Missing("vote"))?))
 }
 
 /// Decodes a vote that must belong to an elected leader.

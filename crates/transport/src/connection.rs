@@ -3,7 +3,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_keys::NodeId;
 use drover_kv::Reason;
 use drover_kv::node::Error;
 use drover_seams::{blocking, is_simulated, net};
@@ -19,13 +18,12 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use crate::handshake;
-use crate::identities::PeerIdentities;
 use crate::link::Link;
-use crate::options::{PeerOptions, Tuning};
+use crate::options::Tuning;
 use crate::outbox::Frames;
-use crate::promises::{Promise, Promises};
+use crate::peer::Connector;
+use crate::promises::Promise;
 use crate::sessions;
-use crate::stats::PeerStats;
 
 /// A connection to one peer, with the handshake completed and the links open. A lost connection is replaced, never
 /// repaired.
@@ -52,40 +50,24 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Connects to the first IP address of `address` at which node `to` responds. The caller must apply a timeout.
-    pub(crate) async fn open(
-        dialer: &Dialer,
-        address: &str,
-        to: NodeId,
-        me: &PeerOptions,
-        identities: &Arc<PeerIdentities>,
-        promises: &Arc<Promises>,
-        stats: &Arc<PeerStats>,
-    ) -> Result<Self, Error> {
-        let endpoint = endpoint(address, &me.tuning).map_err(|error| {
+    /// Connects to the first IP address of `address` at which the peer responds. The caller must apply a timeout.
+    pub(crate) async fn open(connector: &Connector, address: &str) -> Result<Self, Error> {
+        let endpoint = endpoint(address, &connector.me.tuning).map_err(|error| {
             let message = format!("{address:?} is not a valid address: {error}; nothing was changed");
             Error::definite(Reason::InvalidArgument, message)
         })?;
-        let dialers = dialer.resolve(address).await.map_err(|error| unavailable(address, &error))?;
+        let dialers = connector.dialer.resolve(address).await.map_err(|error| unavailable(address, &error))?;
         let attempt = |dialer: Dialer| {
             let endpoint = endpoint.clone();
-            async move {
-                Self::establish(connect(&dialer, address, endpoint).await?, to, me, identities, promises, stats).await
-            }
+            async move { Self::establish(connector, connect(&dialer, address, endpoint).await?).await }
         };
         let attempts = dialers.into_iter().map(attempt).collect();
         race(attempts, |error| error.reason != Reason::Unavailable).await
     }
 
     /// Performs the handshake and opens the links.
-    async fn establish(
-        channel: Channel,
-        to: NodeId,
-        me: &PeerOptions,
-        identities: &Arc<PeerIdentities>,
-        promises: &Arc<Promises>,
-        stats: &Arc<PeerStats>,
-    ) -> Result<Self, Error> {
+    async fn establish(connector: &Connector, channel: Channel) -> Result<Self, Error> {
+        let &Connector { node: to, ref me, ref identities, ref promises, ref stats, .. } = connector;
         let mut client = InternalClient::new(channel)
             .max_decoding_message_size(me.tuning.max_message_bytes)
             .max_encoding_message_size(me.tuning.max_message_bytes);

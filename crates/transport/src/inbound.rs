@@ -11,11 +11,9 @@ use drover_hlc::{Issued, Step};
 use drover_keys::{GroupId, NodeId, ReplicaId};
 use drover_kv::Reason;
 use drover_kv::node::Error;
-use drover_rafttypes::TypeConfig;
 use drover_wire::node::{encode_group_response, error_to_status_bytes};
 use drover_wire::proto::v1;
 use futures::StreamExt;
-use openraft::raft::VoteRequest;
 use prost::Message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
@@ -263,9 +261,7 @@ async fn try_raft_call(raft: &dyn RaftEndpoint, request: v1::RaftRequest) -> Res
     use v1::raft_request::Body as RequestBody;
     use v1::raft_response::Body as ResponseBody;
     let text = |error: &dyn std::fmt::Display| error.to_string();
-    let decode_vote = |request: &v1::VoteRequest| -> Result<VoteRequest<TypeConfig>, String> {
-        codec::decode_vote_request(request).map_err(|e| e.to_string())
-    };
+    let decode_vote = |request: &v1::VoteRequest| codec::decode_vote_request(request).map_err(|e| text(&e));
     match request.body.ok_or_else(|| text(&MessageError::Inconsistent("the request has no body")))? {
         RequestBody::Append(request) => {
             let request = codec::decode_append(request).map_err(|e| text(&e))?;

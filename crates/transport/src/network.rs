@@ -131,7 +131,7 @@ impl GroupNetwork {
                 v1::raft_response::Body::Error(error) => Err(unreachable(&MessageError::Remote(error))),
                 body => Ok(body),
             },
-            Ok(_) => Err(unreachable(&MessageError::Inconsistent("the peer's response does not match the request"))),
+            Ok(_) => Err(wrong_body()),
             Err(error) => Err(self.failed(error, what, limit)),
         }
     }
@@ -200,15 +200,8 @@ impl RaftNetworkV2<TypeConfig> for GroupNetwork {
             return stream_append_sequential(self, input, option);
         }
         let tuning = self.pool.options().tuning.clone();
-        let connect = Duration::from_millis(tuning.connect_timeout_ms);
-        let responses = append_stream::stream_append(
-            self.pool.peer(self.node),
-            (self.group, self.replica),
-            self.floor.clone(),
-            tuning,
-            input,
-            connect,
-        );
+        let (peer, to) = (self.pool.peer(self.node), (self.group, self.replica));
+        let responses = append_stream::stream_append(peer, to, self.floor.clone(), tuning, input);
         Box::pin(async move {
             let responses: BoxStream<'s, _> = responses;
             Ok(responses)

@@ -155,13 +155,13 @@ impl Peer {
 }
 
 /// The task that connects to the peer and reconnects after a failure.
-struct Connector {
-    dialer: Dialer,
-    node: NodeId,
-    me: Arc<PeerOptions>,
-    identities: Arc<PeerIdentities>,
-    promises: Arc<Promises>,
-    stats: Arc<PeerStats>,
+pub(crate) struct Connector {
+    pub(crate) dialer: Dialer,
+    pub(crate) node: NodeId,
+    pub(crate) me: Arc<PeerOptions>,
+    pub(crate) identities: Arc<PeerIdentities>,
+    pub(crate) promises: Arc<Promises>,
+    pub(crate) stats: Arc<PeerStats>,
     shared: Arc<Shared>,
 }
 
@@ -261,9 +261,7 @@ impl Connector {
 
     async fn attempt(&self, address: &str) -> Result<Connection, Error> {
         let limit = Duration::from_millis(self.me.tuning.connect_timeout_ms);
-        let attempt =
-            Connection::open(&self.dialer, address, self.node, &self.me, &self.identities, &self.promises, &self.stats);
-        timeout(limit, attempt).await.unwrap_or_else(|_| {
+        timeout(limit, Connection::open(self, address)).await.unwrap_or_else(|_| {
             Err(Error::definite(
                 Reason::Unavailable,
                 format!("no connection to {address} within {} ms; nothing was changed", limit.as_millis()),

@@ -111,8 +111,7 @@ impl Pending {
                 let _ = responses.send(response);
                 true
             }
-            (Some(Slot::Stream { .. }), _) => false,
-            (Some(Slot::Call { sent: false, .. }), _) => false,
+            (Some(Slot::Stream { .. } | Slot::Call { sent: false, .. }), _) => false,
             (Some(Slot::Call { .. }), body) => {
                 if let Some(Slot::Call { response, .. }) = table.slots.remove(&message.id) {
                     let _ = response.send(Ok(body));

@@ -14,8 +14,10 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
+use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
+use tonic::Response;
 
 use crate::CallError;
 use crate::identities::PeerIdentities;
@@ -279,10 +281,8 @@ impl PeerPool {
         deadline: Instant,
     ) -> Result<BoxStream<'static, Result<v1::ExportRangeVersionsResponse, Error>>, Error> {
         let connection = self.peer(node)?.connection(deadline).await?;
-        let mut client = connection.client();
-        let result = timeout_at(deadline, client.export_range_versions(connection.request(request))).await;
-        let chunks = result.map_err(|_| timed_out(node))?.map_err(|status| status_to_error(&status))?.into_inner();
-        Ok(chunks.map_err(|status| status_to_error(&status)).boxed())
+        let result = timeout_at(deadline, connection.client().export_range_versions(connection.request(request))).await;
+        Ok(into_response(node, result)?.map_err(|status| status_to_error(&status)).boxed())
     }
 
     /// Sends a chunk of a range copy to the presumed leader of the target group. Sets the request's timeout to the time
@@ -298,10 +298,8 @@ impl PeerPool {
     ) -> Result<v1::ImportRangeVersionsResponse, Error> {
         request.timeout_ms = millis_until(deadline);
         let connection = self.peer(node)?.connection(deadline).await?;
-        let mut client = connection.client();
-        let result = timeout_at(deadline, client.import_range_versions(connection.request(request))).await;
-        let response = result.map_err(|_| timed_out(node))?;
-        response.map(tonic::Response::into_inner).map_err(|status| status_to_error(&status))
+        let result = timeout_at(deadline, connection.client().import_range_versions(connection.request(request))).await;
+        into_response(node, result)
     }
 
     /// Sends part of a table file to a replica.
@@ -316,7 +314,7 @@ impl PeerPool {
     ) -> Result<v1::WriteTableResponse, Error> {
         let connection = self.peer(node)?.connection(deadline).await?;
         let result = timeout_at(deadline, connection.client().write_table(connection.request(request))).await;
-        result.map_err(|_| timed_out(node))?.map(tonic::Response::into_inner).map_err(|status| status_to_error(&status))
+        into_response(node, result)
     }
 
     /// Fetches part of a table file from a replica.
@@ -331,7 +329,7 @@ impl PeerPool {
     ) -> Result<v1::ReadTableResponse, Error> {
         let connection = self.peer(node)?.connection(deadline).await?;
         let result = timeout_at(deadline, connection.client().read_table(connection.request(request))).await;
-        result.map_err(|_| timed_out(node))?.map(tonic::Response::into_inner).map_err(|status| status_to_error(&status))
+        into_response(node, result)
     }
 
     /// Returns the openraft network for a group.
@@ -390,8 +388,10 @@ pub(crate) fn millis_until(deadline: Instant) -> u32 {
     u32::try_from(deadline.saturating_duration_since(Instant::now()).as_millis()).unwrap_or(u32::MAX)
 }
 
-pub(crate) fn timed_out(node: NodeId) -> Error {
-    CallError::unknown(node, Reason::TimeoutIndefinite, "timed out waiting for a response").into()
+/// Unwraps the result of a gRPC call with a deadline.
+pub(crate) fn into_response<T>(node: NodeId, result: Result<tonic::Result<Response<T>>, Elapsed>) -> Result<T, Error> {
+    let timed_out = |_| CallError::unknown(node, Reason::TimeoutIndefinite, "timed out waiting for a response");
+    result.map_err(timed_out)?.map(Response::into_inner).map_err(|status| status_to_error(&status))
 }
 
 fn unexpected_response(node: NodeId) -> CallError {

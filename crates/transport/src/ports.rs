@@ -6,14 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_keys::NodeId;
 use drover_kv::node::Error;
-use drover_wire::node::status_to_error;
 use drover_wire::proto::v1;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use tokio::time::{Instant, timeout_at};
 
 use crate::PeerPool;
-use crate::pool::{millis_until, timed_out};
+use crate::pool::{into_response, millis_until};
 
 /// How many peers are asked to forward a question to a node that this one cannot reach.
 const MAX_RELAYS: usize = 3;
@@ -91,6 +90,6 @@ impl PeerPool {
         let connection = self.peer(node)?.connection(deadline).await?;
         request.timeout_ms = millis_until(deadline);
         let result = timeout_at(deadline, connection.client().ask_port(connection.request(request))).await;
-        Ok(result.map_err(|_| timed_out(node))?.map_err(|status| status_to_error(&status))?.into_inner().answer)
+        Ok(into_response(node, result)?.answer)
     }
 }

@@ -16,6 +16,8 @@ use crate::jobs::{decode_job_progress, encode_job_progress};
 use crate::keyspace_state::{decode_keyspace_step, encode_keyspace_step};
 use crate::operation::{decode_operation, encode_operation};
 use crate::proto::v1;
+use crate::proto::v1::group_read_catalog::Part;
+use crate::proto::v1::group_written::Outcome as Written;
 use crate::range::{decode_range, encode_range, interval};
 use crate::response::{key_value, maybe_version};
 use crate::routes::decode_route_delta;
@@ -199,15 +201,15 @@ pub fn encode_group_request(call: &GroupCall) -> v1::GroupRequest {
         GroupOp::Catalog { command } => (None, Body::Catalog(command.clone())),
         GroupOp::ReadCatalog { part, limit } => {
             let (part, newest_job) = match part {
-                CatalogPart::Meta => (v1::group_read_catalog::Part::Meta, 0),
-                CatalogPart::Nodes => (v1::group_read_catalog::Part::Nodes, 0),
-                CatalogPart::Groups => (v1::group_read_catalog::Part::Groups, 0),
-                CatalogPart::Holds => (v1::group_read_catalog::Part::Holds, 0),
-                CatalogPart::LastBackups => (v1::group_read_catalog::Part::LastBackups, 0),
-                CatalogPart::Keyspaces => (v1::group_read_catalog::Part::Keyspaces, 0),
-                CatalogPart::Access => (v1::group_read_catalog::Part::Access, 0),
-                CatalogPart::Audit => (v1::group_read_catalog::Part::Audit, 0),
-                CatalogPart::Jobs { newest } => (v1::group_read_catalog::Part::Jobs, newest.0),
+                CatalogPart::Meta => (Part::Meta, 0),
+                CatalogPart::Nodes => (Part::Nodes, 0),
+                CatalogPart::Groups => (Part::Groups, 0),
+                CatalogPart::Holds => (Part::Holds, 0),
+                CatalogPart::LastBackups => (Part::LastBackups, 0),
+                CatalogPart::Keyspaces => (Part::Keyspaces, 0),
+                CatalogPart::Access => (Part::Access, 0),
+                CatalogPart::Audit => (Part::Audit, 0),
+                CatalogPart::Jobs { newest } => (Part::Jobs, newest.0),
             };
             (None, Body::ReadCatalog(v1::GroupReadCatalog { part: part.into(), limit: *limit, newest_job }))
         }
@@ -282,17 +284,17 @@ pub fn decode_group_request(request: v1::GroupRequest) -> Result<GroupCall, Wire
         },
         Body::Catalog(command) => GroupOp::Catalog { command },
         Body::ReadCatalog(v1::GroupReadCatalog { part, limit, newest_job }) => {
-            let part = match v1::group_read_catalog::Part::try_from(part) {
-                Ok(v1::group_read_catalog::Part::Meta) => CatalogPart::Meta,
-                Ok(v1::group_read_catalog::Part::Nodes) => CatalogPart::Nodes,
-                Ok(v1::group_read_catalog::Part::Groups) => CatalogPart::Groups,
-                Ok(v1::group_read_catalog::Part::Holds) => CatalogPart::Holds,
-                Ok(v1::group_read_catalog::Part::LastBackups) => CatalogPart::LastBackups,
-                Ok(v1::group_read_catalog::Part::Keyspaces) => CatalogPart::Keyspaces,
-                Ok(v1::group_read_catalog::Part::Access) => CatalogPart::Access,
-                Ok(v1::group_read_catalog::Part::Audit) => CatalogPart::Audit,
-                Ok(v1::group_read_catalog::Part::Jobs) => CatalogPart::Jobs { newest: JobId(newest_job) },
-                Ok(v1::group_read_catalog::Part::Unspecified) | Err(_) => {
+            let part = match Part::try_from(part) {
+                Ok(Part::Meta) => CatalogPart::Meta,
+                Ok(Part::Nodes) => CatalogPart::Nodes,
+                Ok(Part::Groups) => CatalogPart::Groups,
+                Ok(Part::Holds) => CatalogPart::Holds,
+                Ok(Part::LastBackups) => CatalogPart::LastBackups,
+                Ok(Part::Keyspaces) => CatalogPart::Keyspaces,
+                Ok(Part::Access) => CatalogPart::Access,
+                Ok(Part::Audit) => CatalogPart::Audit,
+                Ok(Part::Jobs) => CatalogPart::Jobs { newest: JobId(newest_job) },
+                Ok(Part::Unspecified) | Err(_) => {
                     return Err(WireError::Malformed("part of the catalog"));
                 }
             };
@@ -563,55 +565,47 @@ fn decode_page(scanned: v1::GroupScanned) -> Result<ScanPage, WireError> {
     })
 }
 
-fn encode_outcome(outcome: Outcome) -> v1::group_written::Outcome {
+fn encode_outcome(outcome: Outcome) -> Written {
     match outcome {
-        Outcome::Written { commit_ts } => v1::group_written::Outcome::CommitTs(commit_ts.raw()),
+        Outcome::Written { commit_ts } => Written::CommitTs(commit_ts.raw()),
         Outcome::CompareFailed { current } => {
-            v1::group_written::Outcome::CompareFailed(v1::GroupCompareFailed { current: current.map(encode_version) })
+            Written::CompareFailed(v1::GroupCompareFailed { current: current.map(encode_version) })
         }
         Outcome::RangeDeleted { commit_ts, deleted, resume } => {
-            v1::group_written::Outcome::RangeDeleted(v1::GroupRangeDeleted {
-                commit_ts: commit_ts.raw(),
-                deleted,
-                resume,
-            })
+            Written::RangeDeleted(v1::GroupRangeDeleted { commit_ts: commit_ts.raw(), deleted, resume })
         }
-        Outcome::Atomic { commit_ts, evaluation } => {
-            v1::group_written::Outcome::Atomic(encode_atomic_outcome(commit_ts, evaluation))
-        }
-        Outcome::Settled => v1::group_written::Outcome::Settled(v1::Unit {}),
-        Outcome::TxnCommitted { commit_ts } => v1::group_written::Outcome::TxnCommitted(commit_ts.raw()),
-        Outcome::TxnLocked { expire_at, changes_at } => v1::group_written::Outcome::TxnLocked(v1::GroupTxnLocked {
+        Outcome::Atomic { commit_ts, evaluation } => Written::Atomic(encode_atomic_outcome(commit_ts, evaluation)),
+        Outcome::Settled => Written::Settled(v1::Unit {}),
+        Outcome::TxnCommitted { commit_ts } => Written::TxnCommitted(commit_ts.raw()),
+        Outcome::TxnLocked { expire_at, changes_at } => Written::TxnLocked(v1::GroupTxnLocked {
             expire_at: expire_at.raw(),
             changes_at: changes_at.map(Timestamp::raw),
         }),
-        Outcome::TxnRolledBack => v1::group_written::Outcome::TxnRolledBack(v1::Unit {}),
-        Outcome::TxnOtherPrimary { primary } => v1::group_written::Outcome::TxnOtherPrimary(primary),
-        Outcome::TxnResolved => v1::group_written::Outcome::TxnResolved(v1::Unit {}),
+        Outcome::TxnRolledBack => Written::TxnRolledBack(v1::Unit {}),
+        Outcome::TxnOtherPrimary { primary } => Written::TxnOtherPrimary(primary),
+        Outcome::TxnResolved => Written::TxnResolved(v1::Unit {}),
     }
 }
 
-fn decode_outcome(outcome: v1::group_written::Outcome) -> Result<Outcome, WireError> {
+fn decode_outcome(outcome: Written) -> Result<Outcome, WireError> {
     Ok(match outcome {
-        v1::group_written::Outcome::CommitTs(raw) => Outcome::Written { commit_ts: Timestamp::from_raw(raw) },
-        v1::group_written::Outcome::CompareFailed(failed) => {
-            Outcome::CompareFailed { current: failed.current.map(decode_version) }
-        }
-        v1::group_written::Outcome::RangeDeleted(deleted) => Outcome::RangeDeleted {
+        Written::CommitTs(raw) => Outcome::Written { commit_ts: Timestamp::from_raw(raw) },
+        Written::CompareFailed(failed) => Outcome::CompareFailed { current: failed.current.map(decode_version) },
+        Written::RangeDeleted(deleted) => Outcome::RangeDeleted {
             commit_ts: Timestamp::from_raw(deleted.commit_ts),
             deleted: deleted.deleted,
             resume: deleted.resume,
         },
-        v1::group_written::Outcome::Atomic(atomic) => decode_atomic_outcome(atomic)?,
-        v1::group_written::Outcome::Settled(v1::Unit {}) => Outcome::Settled,
-        v1::group_written::Outcome::TxnCommitted(raw) => Outcome::TxnCommitted { commit_ts: Timestamp::from_raw(raw) },
-        v1::group_written::Outcome::TxnLocked(locked) => Outcome::TxnLocked {
+        Written::Atomic(atomic) => decode_atomic_outcome(atomic)?,
+        Written::Settled(v1::Unit {}) => Outcome::Settled,
+        Written::TxnCommitted(raw) => Outcome::TxnCommitted { commit_ts: Timestamp::from_raw(raw) },
+        Written::TxnLocked(locked) => Outcome::TxnLocked {
             expire_at: Timestamp::from_raw(locked.expire_at),
             changes_at: locked.changes_at.map(Timestamp::from_raw),
         },
-        v1::group_written::Outcome::TxnRolledBack(v1::Unit {}) => Outcome::TxnRolledBack,
-        v1::group_written::Outcome::TxnOtherPrimary(primary) => Outcome::TxnOtherPrimary { primary },
-        v1::group_written::Outcome::TxnResolved(v1::Unit {}) => Outcome::TxnResolved,
+        Written::TxnRolledBack(v1::Unit {}) => Outcome::TxnRolledBack,
+        Written::TxnOtherPrimary(primary) => Outcome::TxnOtherPrimary { primary },
+        Written::TxnResolved(v1::Unit {}) => Outcome::TxnResolved,
     })
 }
 

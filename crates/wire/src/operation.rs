@@ -6,6 +6,8 @@ use drover_kv::{Expectation, Idempotency};
 use crate::WireError;
 use crate::atomics::{decode_atomic, encode_atomic};
 use crate::proto::storage::v1 as pb;
+use crate::proto::storage::v1::compare_and_set_op::Expect;
+use crate::proto::storage::v1::operation::Kind;
 use crate::range::{decode_range, encode_range};
 use crate::txn::{decode_step, decode_update, encode_step, encode_update};
 
@@ -40,66 +42,58 @@ pub fn decode_operation(op: pb::Operation) -> Result<(WriteOp, Timestamp), WireE
     Ok((op_out, Timestamp::from_raw(op.commit_ts)))
 }
 
-fn encode_kind(kind: &WriteKind) -> pb::operation::Kind {
+fn encode_kind(kind: &WriteKind) -> Kind {
     match kind {
         WriteKind::Put { key, value, ttl_ms } => {
-            pb::operation::Kind::Put(pb::PutOp { key: key.clone(), value: value.clone(), ttl_ms: *ttl_ms })
+            Kind::Put(pb::PutOp { key: key.clone(), value: value.clone(), ttl_ms: *ttl_ms })
         }
-        WriteKind::Delete { key } => pb::operation::Kind::Delete(pb::DeleteOp { key: key.clone() }),
+        WriteKind::Delete { key } => Kind::Delete(pb::DeleteOp { key: key.clone() }),
         WriteKind::CompareAndSet { key, expect, update } => {
             let (put_value, ttl_ms) = encode_update(update);
             let expect = Some(encode_expectation(expect));
-            pb::operation::Kind::CompareAndSet(pb::CompareAndSetOp { key: key.clone(), expect, put_value, ttl_ms })
+            Kind::CompareAndSet(pb::CompareAndSetOp { key: key.clone(), expect, put_value, ttl_ms })
         }
-        WriteKind::DeleteRange { interval, resume } => pb::operation::Kind::DeleteRange(pb::DeleteRangeOp {
-            range: Some(encode_range(interval)),
-            resume: resume.clone(),
-        }),
-        WriteKind::Settle { key } => pb::operation::Kind::Settle(pb::SettleOp { key: key.clone() }),
-        WriteKind::Atomic { key, op } => pb::operation::Kind::Atomic(encode_atomic(key.clone(), op)),
+        WriteKind::DeleteRange { interval, resume } => {
+            Kind::DeleteRange(pb::DeleteRangeOp { range: Some(encode_range(interval)), resume: resume.clone() })
+        }
+        WriteKind::Settle { key } => Kind::Settle(pb::SettleOp { key: key.clone() }),
+        WriteKind::Atomic { key, op } => Kind::Atomic(encode_atomic(key.clone(), op)),
         WriteKind::Txn(step) => encode_step(step),
     }
 }
 
-fn decode_kind(kind: pb::operation::Kind) -> Result<WriteKind, WireError> {
+fn decode_kind(kind: Kind) -> Result<WriteKind, WireError> {
     Ok(match kind {
-        pb::operation::Kind::Put(pb::PutOp { key, value, ttl_ms }) => WriteKind::Put { key, value, ttl_ms },
-        pb::operation::Kind::Delete(pb::DeleteOp { key }) => WriteKind::Delete { key },
-        pb::operation::Kind::CompareAndSet(op) => {
+        Kind::Put(pb::PutOp { key, value, ttl_ms }) => WriteKind::Put { key, value, ttl_ms },
+        Kind::Delete(pb::DeleteOp { key }) => WriteKind::Delete { key },
+        Kind::CompareAndSet(op) => {
             let update = decode_update(op.put_value, op.ttl_ms)?;
             let expect = decode_expectation(op.expect.ok_or(WireError::Missing("expect"))?)?;
             WriteKind::CompareAndSet { key: op.key, expect, update }
         }
-        pb::operation::Kind::Atomic(op) => decode_atomic(op).map(|(key, op)| WriteKind::Atomic { key, op })?,
-        pb::operation::Kind::DeleteRange(op) => {
-            WriteKind::DeleteRange { interval: decode_range(op.range)?, resume: op.resume }
-        }
-        pb::operation::Kind::Settle(pb::SettleOp { key }) => WriteKind::Settle { key },
-        step => match decode_step(step)? {
-            Some(step) => WriteKind::Txn(Box::new(step)),
-            None => return Err(WireError::Missing("operation kind")),
-        },
+        Kind::Atomic(op) => decode_atomic(op).map(|(key, op)| WriteKind::Atomic { key, op })?,
+        Kind::DeleteRange(op) => WriteKind::DeleteRange { interval: decode_range(op.range)?, resume: op.resume },
+        Kind::Settle(pb::SettleOp { key }) => WriteKind::Settle { key },
+        step => WriteKind::Txn(Box::new(decode_step(step)?)),
     })
 }
 
-fn encode_expectation(expect: &Expectation) -> pb::compare_and_set_op::Expect {
+fn encode_expectation(expect: &Expectation) -> Expect {
     match expect {
-        Expectation::Absent => pb::compare_and_set_op::Expect::Absent(true),
-        Expectation::Present => pb::compare_and_set_op::Expect::Present(true),
-        Expectation::Value(value) => pb::compare_and_set_op::Expect::Value(value.clone()),
-        Expectation::Version(ts) => pb::compare_and_set_op::Expect::Version(ts.raw()),
+        Expectation::Absent => Expect::Absent(true),
+        Expectation::Present => Expect::Present(true),
+        Expectation::Value(value) => Expect::Value(value.clone()),
+        Expectation::Version(ts) => Expect::Version(ts.raw()),
     }
 }
 
-fn decode_expectation(expect: pb::compare_and_set_op::Expect) -> Result<Expectation, WireError> {
+fn decode_expectation(expect: Expect) -> Result<Expectation, WireError> {
     match expect {
-        pb::compare_and_set_op::Expect::Absent(true) => Ok(Expectation::Absent),
-        pb::compare_and_set_op::Expect::Present(true) => Ok(Expectation::Present),
-        pb::compare_and_set_op::Expect::Absent(false) | pb::compare_and_set_op::Expect::Present(false) => {
-            Err(WireError::Malformed("expect"))
-        }
-        pb::compare_and_set_op::Expect::Value(value) => Ok(Expectation::Value(value)),
-        pb::compare_and_set_op::Expect::Version(raw) => Ok(Expectation::Version(Timestamp::from_raw(raw))),
+        Expect::Absent(true) => Ok(Expectation::Absent),
+        Expect::Present(true) => Ok(Expectation::Present),
+        Expect::Absent(false) | Expect::Present(false) => Err(WireError::Malformed("expect")),
+        Expect::Value(value) => Ok(Expectation::Value(value)),
+        Expect::Version(raw) => Ok(Expectation::Version(Timestamp::from_raw(raw))),
     }
 }
 

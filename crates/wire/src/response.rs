@@ -4,6 +4,7 @@ use drover_kv::node::{Error, Outcome};
 use drover_kv::{Entry, Reason, Versioned};
 
 use crate::proto::v1;
+use crate::proto::v1::settle_response::Verdict;
 use crate::version::{encode_version, raw_ts};
 
 /// Builds the `Get` response. `read_ts` is `None` if the latest value was served.
@@ -81,13 +82,11 @@ pub fn delete_range_response(deleted: u64, cursor: Option<Bytes>, commit_ts: Tim
 pub fn settle_response(outcome: &Outcome) -> Result<v1::SettleResponse, Error> {
     let (verdict, succeeded, commit_ts) = match outcome {
         Outcome::Written { commit_ts } | Outcome::RangeDeleted { commit_ts, .. } => {
-            (v1::settle_response::Verdict::Applied, true, commit_ts.raw())
+            (Verdict::Applied, true, commit_ts.raw())
         }
-        Outcome::Atomic { commit_ts, .. } => {
-            (v1::settle_response::Verdict::Applied, commit_ts.is_some(), raw_ts(*commit_ts))
-        }
-        Outcome::CompareFailed { .. } => (v1::settle_response::Verdict::Applied, false, 0),
-        Outcome::Settled => (v1::settle_response::Verdict::Never, false, 0),
+        Outcome::Atomic { commit_ts, .. } => (Verdict::Applied, commit_ts.is_some(), raw_ts(*commit_ts)),
+        Outcome::CompareFailed { .. } => (Verdict::Applied, false, 0),
+        Outcome::Settled => (Verdict::Never, false, 0),
         Outcome::TxnCommitted { .. }
         | Outcome::TxnLocked { .. }
         | Outcome::TxnRolledBack

@@ -110,10 +110,8 @@ fn decode_group(group: v1::GroupTopology) -> Result<GroupDescriptor, WireError> 
     }
     let next_replica = ReplicaId(group.next_replica_id);
     let decoded = GroupDescriptor { id: GroupId(group.group_id), replicas, next_replica };
-    match decoded.validate() {
-        Ok(()) => Ok(decoded),
-        Err(_) => Err(WireError::Malformed("replicas of a group")),
-    }
+    decoded.validate().map_err(|_| WireError::Malformed("replicas of a group"))?;
+    Ok(decoded)
 }
 
 #[cfg(test)]

@@ -209,10 +209,10 @@ pub(crate) fn encode_step(step: &TxnWrite) -> pb::operation::Kind {
     }
 }
 
-/// Decodes a logged transaction step. Returns `None` for other operations.
-pub(crate) fn decode_step(kind: pb::operation::Kind) -> Result<Option<TxnWrite>, WireError> {
+/// Decodes a logged transaction step, and refuses any other operation.
+pub(crate) fn decode_step(kind: pb::operation::Kind) -> Result<TxnWrite, WireError> {
     use pb::operation::Kind;
-    Ok(Some(match kind {
+    Ok(match kind {
         Kind::TxnCommit(op) => TxnWrite::Commit(TxnCommit {
             txn: decode_ref(op.txn)?,
             start_ts: ts(op.start_ts),
@@ -259,10 +259,8 @@ pub(crate) fn decode_step(kind: pb::operation::Kind) -> Result<Option<TxnWrite>,
         | Kind::CompareAndSet(_)
         | Kind::Atomic(_)
         | Kind::DeleteRange(_)
-        | Kind::Settle(_) => {
-            return Ok(None);
-        }
-    }))
+        | Kind::Settle(_) => return Err(WireError::Missing("operation kind")),
+    })
 }
 
 pub(crate) fn encode_refresh(refresh: &RefreshRequest, primary: Option<Bytes>) -> v1::GroupTxnRefresh {

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use drover_catalog::{CatalogRefusal, CatalogRow, RouteMap};
+use drover_catalog::{CatalogRefusal, RouteMap};
 use drover_keys::{CatalogVersion, Interval, KeyspaceId};
 use drover_kv::Reason;
 use drover_kv::node::Error;
+use drover_wire::catalog_refusal_to_error;
 use drover_wire::node::Request;
-use drover_wire::{CatalogPart, catalog_refusal_to_error};
 
 use super::location::is_refused;
 use super::{Layout, Scope};
@@ -24,10 +24,8 @@ impl Coordinator {
     /// # Errors
     /// If the catalog cannot be read, or its routes do not arrive in time; definite.
     pub async fn confirmed_routes(&self, deadline: Instant) -> Result<Arc<RouteMap>, Error> {
-        let version = match self.catalog_rows(CatalogPart::Meta, 1, deadline).await?.first() {
-            Some(CatalogRow::Meta(meta)) => meta.version,
-            _ => return Err(catalog_refusal_to_error(&CatalogRefusal::NotBootstrapped).into()),
-        };
+        let meta = self.read_meta(deadline).await?;
+        let version = meta.ok_or_else(|| catalog_refusal_to_error(&CatalogRefusal::NotBootstrapped))?.version;
         if self.routes().current().version() < version {
             self.routes_after(CatalogVersion(version.0 - 1), deadline).await?;
         }

@@ -49,11 +49,9 @@ impl Target {
                     // Its outcome may be recorded in a keyspace that was dropped.
                     let kept = layout.check_freed(start_ts, |freed| freed.contains(&target.key));
                     kept.map_err(|error| Error::from(error).with_reason(Reason::TxnTooOld))?;
-                }
-                if let TxnWrite::Rollback(TxnRollback { start_ts, .. }) = **step
-                    && let Some(former) = location.pinned_txn(start_ts)
-                {
-                    target.mapping = former;
+                    if let Some(former) = location.pinned_txn(start_ts) {
+                        target.mapping = former;
+                    }
                 }
             }
         }

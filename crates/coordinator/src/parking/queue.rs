@@ -75,7 +75,6 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// Creates an empty queue.
     pub fn new(limits: ParkingLimits) -> Self {
         let evaluated = CatalogVersion::default();
         Self { limits, waiting: BTreeMap::new(), bytes: 0, arrivals: 0, evaluated, step: None }

@@ -177,9 +177,13 @@ impl Coordinator {
 
 #[doc(hidden)]
 impl Hub {
-    released_methods! {
-        boxed fn watch(self: &Arc<Self>, spec: WatchSpec, after: Option<Timestamp>, deadline: Instant)
-            -> Watcher = open_watch;
+    pub fn watch(
+        self: &Arc<Self>,
+        spec: WatchSpec,
+        after: Option<Timestamp>,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Watcher, Error>> {
+        Box::pin(async move { Ok(self.open_watch_at(spec, after, None, deadline).await?) })
     }
 
     pub async fn cut_off(&self) -> Error {

@@ -142,11 +142,7 @@ impl Coordinator {
             let op = GroupOp::Read { op: ReadOp::Locks { interval, limit }, observed_version: Some(version) };
             match self.dispatcher().send_routed(route.group, op, Repeat::Read, &mut attempts, deadline).await {
                 Ok(GroupReply::Read(ReadReply::Locks { locks, resume })) => {
-                    let next = match route.interval.end() {
-                        End::Key(end) => Some(end.clone()),
-                        End::Unbounded => None,
-                    };
-                    return Ok((locks, resume.or(next)));
+                    return Ok((locks, resume.or(route.interval.end().as_key().cloned())));
                 }
                 Ok(other) => return Err(unexpected_response(&other)),
                 Err(CallError::Failed(error) | CallError::Blocked(error)) => return Err(error),
@@ -258,9 +254,7 @@ impl Coordinator {
                 .map(|held| self.resolve_locks(held, false, deadline.min(Instant::now() + STEP_TIMEOUT)))
                 .buffer_unordered(RESOLVE_CONCURRENCY);
             while let Some(resolved) = resolved.next().await {
-                if let Err(error) = resolved {
-                    ended = Err(error);
-                }
+                ended = resolved.and(ended);
             }
             has_more = !sweep.locks.is_empty() && Instant::now() < deadline;
         }
@@ -316,9 +310,7 @@ impl Coordinator {
             })
             .buffer_unordered(RESOLVE_CONCURRENCY);
         while let Some(finished) = finished.next().await {
-            if let Err(error) = finished {
-                ended = Err(error);
-            }
+            ended = finished.and(ended);
         }
         ended
     }

@@ -18,7 +18,6 @@ pub struct Part {
 }
 
 impl Part {
-    /// The written keys.
     pub fn keys(&self) -> Vec<Bytes> {
         self.mutations.iter().map(|mutation| mutation.key.clone()).collect()
     }
@@ -97,7 +96,6 @@ pub fn partition_keys(routes: &RouteMap, keys: &[Bytes]) -> BTreeMap<GroupId, Ve
     parts
 }
 
-/// Partitions keys by route.
 pub fn partition_keys_by_route(routes: &RouteMap, keys: &[Bytes]) -> Vec<Vec<Bytes>> {
     let mut parts: BTreeMap<RouteId, Vec<Bytes>> = BTreeMap::new();
     for key in keys {

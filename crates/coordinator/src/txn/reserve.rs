@@ -3,13 +3,13 @@
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use drover_catalog::{CatalogRow, RouteMap, Version};
+use drover_catalog::{RouteMap, Version};
 use drover_keys::{CatalogVersion, GroupId, Interval, KeyspaceId};
 use drover_kv::node::Error;
 use drover_kv::{ReadSet, Reason, Reservation};
+use drover_wire::encode_reservation;
 use drover_wire::node::decode_group_response;
 use drover_wire::proto::v1;
-use drover_wire::{CatalogPart, encode_reservation};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 
@@ -99,16 +99,12 @@ impl Coordinator {
         if self.peers_reserve.load(Ordering::Relaxed) {
             return Ok(());
         }
-        match self.catalog_rows(CatalogPart::Meta, 1, deadline).await?.first() {
-            Some(CatalogRow::Meta(meta)) if meta.cluster_version >= Some(RESERVATIONS_SINCE) => {
-                self.peers_reserve.store(true, Ordering::Relaxed);
-                Ok(())
-            }
-            _ => {
-                let message = format!("reservations on other nodes require cluster version {RESERVATIONS_SINCE}");
-                Err(Error::definite(Reason::FailedPrecondition, message))
-            }
+        if self.read_meta(deadline).await?.and_then(|meta| meta.cluster_version) < Some(RESERVATIONS_SINCE) {
+            let message = format!("reservations on other nodes require cluster version {RESERVATIONS_SINCE}");
+            return Err(Error::definite(Reason::FailedPrecondition, message));
         }
+        self.peers_reserve.store(true, Ordering::Relaxed);
+        Ok(())
     }
 }
 

@@ -77,9 +77,7 @@ impl Coordinator {
             // Resolve each route separately, so that an error on a moving route does not fail the others.
             for keys in partition_keys_by_route(&self.routes().current(), keys) {
                 let resolve = TxnResolve { txn, start_ts, verdict, keys, primary: Some(lock.primary.clone()) };
-                if let Err(error) = self.resolve_keys(resolve, deadline).await {
-                    ended = Err(error);
-                }
+                ended = self.resolve_keys(resolve, deadline).await.and(ended);
             }
             ended
         }

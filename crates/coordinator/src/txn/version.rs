@@ -2,11 +2,10 @@
 
 use std::time::Instant;
 
-use drover_catalog::{CatalogRow, Version};
+use drover_catalog::Version;
 use drover_guards::{self as guards, Guard};
 use drover_keys::GroupId;
 use drover_kv::node::{Error, KeyRole, TxnWrite};
-use drover_wire::CatalogPart;
 
 use crate::coordinator::Coordinator;
 
@@ -37,10 +36,8 @@ impl Coordinator {
         if let Some(known) = self.known_key_roles() {
             return Ok(known);
         }
-        let version = match Box::pin(self.catalog_rows(CatalogPart::Meta, 1, deadline)).await?.first() {
-            Some(CatalogRow::Meta(meta)) => meta.cluster_version.unwrap_or_default(),
-            _ => Version::default(),
-        };
+        let meta = Box::pin(self.read_meta(deadline)).await?;
+        let version = meta.and_then(|meta| meta.cluster_version).unwrap_or_default();
         self.note_cluster_version(version);
         Ok(version >= KEY_ROLES_SINCE)
     }

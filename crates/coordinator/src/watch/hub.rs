@@ -96,20 +96,11 @@ impl Hub {
         Arc::new(Self { coordinator, lookups, buffers, buffer_bytes, registry, is_suspect, reads, cut_off })
     }
 
-    /// Starts a watch above `after`, or from now. The caller must have passed [`Coordinator::require_history`].
+    /// Starts a watch above `after`, or from now. It needs no round trip if the caller has just read the timestamp
+    /// `now`. The caller must have passed [`Coordinator::require_history`].
     ///
     /// # Errors
     /// If `after` has not been issued, or the range cannot be read in this keyspace; definite.
-    pub fn open_watch(
-        self: &Arc<Self>,
-        spec: WatchSpec,
-        after: Option<Timestamp>,
-        deadline: Instant,
-    ) -> BoxFuture<'_, Result<Watcher, Error>> {
-        self.open_watch_at(spec, after, None, deadline)
-    }
-
-    /// Like [`Hub::open_watch`], but needs no round trip if the caller has just read the timestamp `now`.
     pub fn open_watch_at(
         self: &Arc<Self>,
         spec: WatchSpec,

@@ -99,8 +99,7 @@ impl Driver {
         catalog: &watch::Receiver<Arc<Catalog>>,
     ) -> Result<(), Error> {
         let source = source(job, observation)?;
-        let import =
-            observation.target.as_ref().and_then(|facts| facts.import.as_ref()).ok_or_else(|| missing_state(job))?;
+        let import = observation.import().ok_or_else(|| missing_state(job))?;
         let copy = Some((source.job.armed_at, import.shard));
         if state.marks.0 != copy {
             state.marks = (copy, Arc::default());

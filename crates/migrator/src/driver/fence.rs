@@ -103,8 +103,7 @@ impl Driver {
         observation: &Observation,
         measures: &mut Measurements,
     ) -> Result<(), Error> {
-        let import =
-            observation.target.as_ref().and_then(|facts| facts.import.as_ref()).ok_or_else(|| missing_state(job))?;
+        let import = observation.import().ok_or_else(|| missing_state(job))?;
         let rows = ChunkRows::Tracked { from: import.tracked, to: import.tracked, rows: Vec::new() };
         let chunk = Chunk { armed_at: source(job, observation)?.job.armed_at, rows, close: None };
         let command = MoveCommand { job: job.id, epoch: job.epoch, step: MoveStep::ImportChunk(chunk) };

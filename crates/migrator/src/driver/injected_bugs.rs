@@ -51,11 +51,7 @@ impl Driver {
                 self.cluster.event(job.id, older, failure, Instant::now() + STEP_TIMEOUT).await
             }
             JobStep::HandOver if is_injected(InjectedBug::LateChunk) => {
-                let import = observation
-                    .target
-                    .as_ref()
-                    .and_then(|facts| facts.import.as_ref())
-                    .ok_or_else(|| missing_state(job))?;
+                let import = observation.import().ok_or_else(|| missing_state(job))?;
                 let rows = ChunkRows::Tracked { from: import.tracked, to: import.tracked, rows: Vec::new() };
                 let chunk = Chunk { armed_at: import.armed_at, rows, close: Some(RowChecksum::default()) };
                 let command = MoveCommand { job: job.id, epoch: job.epoch, step: MoveStep::ImportChunk(chunk) };

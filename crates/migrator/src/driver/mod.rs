@@ -150,7 +150,7 @@ impl Driver {
         if missed.is_some_and(|time| time >= LASTING_MISS) && self.raise_budget(job, state, catalog).await? {
             return Ok(Some(StepResult::Next));
         }
-        let import = observation.target.as_ref().and_then(|facts| facts.import.as_ref());
+        let import = observation.import();
         let is_growing = matches!(job.phase, JobPhase::Backfill | JobPhase::Failed);
         if is_growing && state.size.is_none() && import.is_some_and(|import| !import.versions.done) {
             // Used for progress reports, the choice of table files, and the disk space that other moves must leave free.

@@ -115,7 +115,7 @@ impl DriverState {
         options: &MigratorOptions,
         now: Instant,
     ) -> Option<String> {
-        let import = observation.target.as_ref().and_then(|facts| facts.import.as_ref());
+        let import = observation.import();
         let signals = ProgressSignals {
             advanced: import.is_some() && import != self.last_import.as_ref(),
             failing: self.failing.as_deref(),

@@ -147,7 +147,7 @@ impl Driver {
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     async fn transfer_ownership(&self, job: &SplitJob, observation: &Observation) -> Result<(), Error> {
         let SourceFacts { history_start, txn_horizon, record_horizon, .. } = *source(job, observation)?;
-        let highest = observation.target.as_ref().and_then(|facts| Some(facts.import.as_ref()?.highest));
+        let highest = observation.import().map(|import| import.highest);
         let fresh = self.cluster.fresh_timestamp(Instant::now() + STEP_TIMEOUT).await?;
         let floor_ts = fresh.max(highest.ok_or_else(|| missing_state(job))?);
         // Store the terms in the catalog with the handover. Any later driver can then activate the target with the same

@@ -92,12 +92,8 @@ fn join_oracle(round: &mut Round) {
 }
 
 fn propose(round: &mut Round, rule: Rule, Transfer { group, from, to }: Transfer, need: String) {
-    round.propose(
-        rule,
-        Subject::Group(group.id),
-        need,
-        Ok(Step::TransferLeader { group: group.id, from: from.id, to: to.id }),
-    );
+    let step = Step::TransferLeader { group: group.id, from: from.id, to: to.id };
+    round.propose(rule, Subject::Group(group.id), need, Ok(step));
 }
 
 /// The transfers for balance, which stay within the leader's place in `leader_zones`.

@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_catalog::RouteMap;
-use drover_catalog::keyspace::Keyspaces;
+use drover_catalog::keyspace::{Keyspaces, SERVED_SINCE};
 use drover_fsm::node::txn_fingerprint;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
@@ -192,7 +192,7 @@ impl Coordinator {
         }
         // A protocol's keyspace already implies the cluster version.
         if not_after.is_some() && sender == Sender::Native {
-            let allowed = self.check_served_version("transactions with a not_after", deadline).await;
+            let allowed = self.check_features("transactions with a not_after", SERVED_SINCE, deadline).await;
             allowed.map_err(|error| Attempts::after(request.number > 1).failed_before_sending(error))?;
         }
         self.commit_with_retries(sender, keyspace, &request, not_after, is_chunked, deadline).await

@@ -11,7 +11,8 @@ use drover_fsm::Grant;
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId, Interval, NodeId, ReplicaId, RouteId, ShardId};
 use drover_kv::{Error, Outcome, ReadOp, ReadReply, Reason, WriteOp};
-use drover_raftgroup::{AnyNetwork, ClockLead, Group, GroupOptions, GroupParts, GroupRaft};
+use drover_raftgroup::node::GroupParts;
+use drover_raftgroup::{AnyNetwork, ClockLead, Group, GroupOptions, GroupRaft};
 use drover_raftlog::gate::FsyncGate;
 use drover_raftlog::{LogOptions, NodeLog};
 use drover_rafttypes::{Node, SnapshotDir, TypeConfig, Vote};
@@ -26,7 +27,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::{Script, Source, observed, open_state, put};
+use super::{Script, Source, observed, open_group, open_state, put};
 
 const GROUP: GroupId = GroupId(2);
 
@@ -189,7 +190,7 @@ impl Cluster {
         let dir = self.dir.join(id.to_string());
         let (log, disk) = drover_raftlog::gate::open(&create_dir(&dir).join("log"), LogOptions::default()).unwrap();
         let (state_machine, fsm) = open_state(&dir, GROUP).await;
-        let group = Group::open(GroupParts {
+        let group = open_group(GroupParts {
             group: GROUP,
             node: NodeId(id),
             log: log.group(GROUP),

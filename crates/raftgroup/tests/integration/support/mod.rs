@@ -10,17 +10,19 @@ use std::time::{Duration, Instant};
 
 use drover_catalog::RouteMap;
 use drover_fsm::{Command, FsmHandle, FsmStateMachine, Grant};
-use drover_hlc::Timestamp;
+use drover_hlc::{Issued, Timestamp};
 use drover_keys::{CatalogVersion, ClusterId, GroupId, Interval, NodeId, ReplicaId, RouteId, ShardId, StoreId};
+use drover_kv::node::Error as NodeError;
 use drover_kv::{Error, Idempotency, Outcome, ReadOp, ReadReply, Reason, WriteKind, WriteOp};
 use drover_mvcc::{StoreEnv, StoreEnvOptions, StoreError};
-use drover_raftgroup::{AnyNetwork, FloorSource, Group, GroupOptions, GroupParts, OpenError, TimestampSource};
+use drover_raftgroup::node::{GroupParts, TimestampSource};
+use drover_raftgroup::{AnyNetwork, FloorSource, Group, GroupOptions, OpenError, Sharing};
 use drover_raftlog::gate::FsyncGate;
 use drover_raftlog::{LogOptions, NodeLog};
 use drover_rafttypes::{Entry, Node, Payload};
 use drover_transport::{PeerIdentities, PeerOptions, PeerPool};
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -87,7 +89,11 @@ impl TimestampSource for Source {
         self.0.routes.lock().clone()
     }
 
-    fn timestamps(&self, count: u32, _deadline: Instant) -> BoxFuture<'static, Result<Timestamp, Error>> {
+    fn issue(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, NodeError>> {
+        self.timestamps(count.max(1), deadline).map_ok(Issued::consecutive).boxed()
+    }
+
+    fn timestamps(&self, count: u32, _deadline: Instant) -> BoxFuture<'static, Result<Timestamp, NodeError>> {
         let (script, number) = (Arc::clone(&self.0), self.0.requests());
         script.requests.send_modify(|requests| *requests += 1);
         let mut held = script.held.subscribe();
@@ -135,6 +141,12 @@ async fn open_state(dir: &Path, group: GroupId) -> (FsmStateMachine, FsmHandle) 
     }
 }
 
+/// Opens a replica as the only one of its node.
+fn open_group(parts: GroupParts) -> BoxFuture<'static, Result<Arc<Group>, OpenError>> {
+    let sharing = Arc::new(Sharing::new(&parts.options));
+    Group::open_sharing(parts, sharing)
+}
+
 pub fn observed() -> Option<CatalogVersion> {
     Some(CatalogVersion::FIRST)
 }
@@ -177,7 +189,7 @@ impl Fixture {
             PeerIdentities::open(dir.join("peers")).unwrap(),
         );
         let script = Script::new();
-        let group = Group::open(GroupParts {
+        let group = open_group(GroupParts {
             group: id,
             node: NodeId(1),
             log: log.group(id),
