@@ -54,7 +54,7 @@ pub use job::Done;
 #[allow(deprecated)]
 pub use released::{Command, Job, Result, Store, Txn, Waiting};
 pub use sweep::Layout;
-pub use txn::{Purpose, Row, Savepoint};
+pub use txn::{Page, Purpose, Row, Savepoint, remainder};
 
 /// What a protocol builds on. These report the node's error, which can grow; their released namesakes at the crate's root
 /// only wrap them.

@@ -49,6 +49,7 @@ pub struct Store {
     pub(crate) origin: Mutex<Origin>,
     pub(crate) wait_queues: Mutex<WaitQueues<Box<dyn Attempt>>>,
     pub(crate) hints: mpsc::Sender<Interval>,
+    /// The ranges that committed transactions of this node have [discarded](crate::node::Txn::discard).
     pub(crate) discarded: tokio::sync::Mutex<mpsc::Receiver<Interval>>,
     pub(crate) timers: Timers,
     pub(crate) maintenance: mpsc::Sender<(Bytes, Bytes)>,
@@ -268,11 +269,6 @@ impl Store {
     /// Waits for the arguments of a call of [`request_maintenance`](crate::node::Txn::request_maintenance) on this node.
     pub async fn maintenance_request(&self) -> (Bytes, Bytes) {
         self.maintenance_requests.lock().await.recv().await.expect("the store keeps a sender")
-    }
-
-    /// Waits for a range that a committed transaction of this node has [discarded](crate::node::Txn::discard).
-    pub(crate) async fn discarded(&self) -> Interval {
-        self.discarded.lock().await.recv().await.expect("the store keeps a sender")
     }
 
     /// Whether the node's cached policy lets `session` write `key`. The cache may be stale, so before refusing a

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use drover_catalog::keyspace::Revisions;
+use drover_config::node::Config;
 use drover_etcdtypes::row::{Envelope, user_key};
 use drover_front::{Attachment, PerAttachment, ServedKeyspace};
 use drover_keys::{NodeId, escape};
@@ -67,14 +68,10 @@ impl Store {
 pub(crate) struct Stores(PerAttachment<Option<Arc<Store>>>, pb::ResponseHeader);
 
 impl Stores {
-    pub fn new(
-        keyspace: ServedKeyspace,
-        cluster_id: u64,
-        member_id: u64,
-        max_txn_ops: usize,
-        txn_max_age: Duration,
-    ) -> Self {
+    pub fn new(config: &Config, keyspace: ServedKeyspace) -> Self {
+        let (cluster_id, member_id) = (config.cluster.id.0.as_slice().get_u64(), config.node.id.0);
         let header = pb::ResponseHeader { cluster_id, member_id, revision: 0, raft_term: RAFT_TERM };
+        let (max_txn_ops, txn_max_age) = (config.etcd.max_txn_ops as usize, config.txn.max_age);
         let store = move |attachment| {
             Some(Arc::new(Store { max_txn_ops, txn_max_age, header, ..Store::without_port(attachment)? }))
         };

@@ -7,7 +7,6 @@ use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_kv::{Entry, ScanLimits, Versioned};
-use drover_wire::node::ScanPageRequest;
 
 use crate::{Call, Error, Result, pb};
 
@@ -65,15 +64,11 @@ impl<'a> View<'a> {
     pub async fn scan(
         self,
         interval: &Interval,
-        reverse: bool,
         limit: u64,
         mut take: impl FnMut(Vec<Entry>) -> Result<()>,
     ) -> Result<bool> {
-        let mut request = ScanPageRequest {
-            reverse,
-            limits: ScanLimits { rows: limit, bytes: 0 },
-            ..self.reader().scan(interval.clone())
-        };
+        let mut request = self.reader().scan(interval.clone());
+        request.limits = ScanLimits { rows: limit, bytes: 0 };
         loop {
             let Page { entries, count, .. } = self.reader().page(&mut request).await?;
             take(entries)?;

@@ -12,17 +12,7 @@ pub fn format(number: f64, digits: usize) -> String {
     if let Some(integer) = exact_integer(number).filter(|n| (1..10u64.pow(digits as u32)).contains(&n.unsigned_abs())) {
         return integer.to_string();
     }
-    let scientific = format!("{number:.*e}", digits - 1);
-    let (mantissa, exponent) = scientific.split_once('e').expect("the format has an exponent");
-    let exponent: i32 = exponent.parse().expect("an exponent is an integer");
-    match usize::try_from(digits as i32 - 1 - exponent) {
-        Ok(decimals) if exponent >= -4 => trim_zeros(&format!("{number:.decimals$}")).to_owned(),
-        _ => format!("{}e{exponent:+03}", trim_zeros(mantissa)),
-    }
-}
-
-fn trim_zeros(text: &str) -> &str {
-    if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { text }
+    drover_resp::format_significant(number, digits)
 }
 
 /// Converts as a C cast does on x86-64, which gives the lowest integer for any number that is out of range.

@@ -12,6 +12,7 @@ use drover_config::node::Config;
 use drover_front::{Attachment, BacklogReporter, Backlogs};
 use drover_keys::Interval;
 
+use crate::commands::stream::Id;
 use crate::rows::{self, Kind, Map, Span, damaged};
 use crate::{Context, Db, Error, Reply, Result, dispatch, glob};
 
@@ -159,10 +160,7 @@ fn count(reply: &Reply) -> Option<u64> {
 fn first_id(reply: &Reply) -> Option<Bytes> {
     match reply {
         Reply::Array(items) => first_id(items.first()?),
-        Reply::Bulk(text) => {
-            let (ms, sequence) = str::from_utf8(text).ok()?.split_once('-')?;
-            Some([ms.parse().ok()?, sequence.parse().ok()?].map(u64::to_be_bytes).concat().into())
-        }
+        Reply::Bulk(text) => Id::parse(text).ok().map(Id::encode),
         _ => None,
     }
 }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::fmt::Display;
 
 use drover_front::trace::{self, RequestResult};
-use drover_kv::Reason;
+use drover_kv::{Reason, node};
 
 use crate::Reply;
 use crate::args::quoted;
@@ -20,7 +20,7 @@ pub(crate) enum Error {
     /// An error that Redis has too. The text starts with its code.
     Redis(Cow<'static, str>),
     /// A denial, a limit or a failure of the cluster.
-    Cluster(drover_kv::node::Error),
+    Cluster(node::Error),
 }
 
 impl Error {
@@ -52,7 +52,7 @@ impl Error {
 
     /// A refusal that Redis does not have, such as a limit. It is [fatal](Error::is_fatal).
     pub fn fatal(message: impl Into<String>) -> Self {
-        Self::Cluster(drover_kv::node::Error::definite(Reason::FailedPrecondition, message))
+        Self::Cluster(node::Error::definite(Reason::FailedPrecondition, message))
     }
 
     /// Whether the enclosing `EXEC` or script must have no effect. Programs do not expect a command to fail where it
@@ -93,7 +93,7 @@ impl Error {
     }
 
     /// The reply of a command in a transaction, or the error that rolls its whole job back.
-    pub fn into_reply(self) -> Result<Reply, drover_kv::node::Error> {
+    pub fn into_reply(self) -> Result<Reply, node::Error> {
         match (self.is_fatal(), self) {
             (true, Self::Cluster(error)) => Err(error),
             (_, error) => Ok(error.into()),
@@ -103,12 +103,12 @@ impl Error {
 
 impl From<drover_kv::PlainError> for Error {
     fn from(error: drover_kv::PlainError) -> Self {
-        drover_kv::node::Error::from(error).into()
+        node::Error::from(error).into()
     }
 }
 
-impl From<drover_kv::node::Error> for Error {
-    fn from(error: drover_kv::node::Error) -> Self {
+impl From<node::Error> for Error {
+    fn from(error: node::Error) -> Self {
         Self::Cluster(error)
     }
 }
@@ -124,14 +124,10 @@ impl From<Error> for Reply {
 }
 
 /// Makes a denial name what the client sent, instead of a range of rows.
-pub(crate) fn denied(
-    grant: &str,
-    what: &str,
-    name: &[u8],
-) -> impl FnOnce(drover_kv::node::Error) -> drover_kv::node::Error {
+pub(crate) fn denied(grant: &str, what: &str, name: &[u8]) -> impl FnOnce(node::Error) -> node::Error {
     move |error| match error.is_permission_denied() {
         false => error,
-        true => drover_kv::node::Error::permission_denied(format!(
+        true => node::Error::permission_denied(format!(
             "this user has no {grant} grant on {what} '{}'; the command changed nothing; `drover user whoami` shows the \
              user's roles and grants",
             quoted(name)
@@ -139,7 +135,7 @@ pub(crate) fn denied(
     }
 }
 
-fn code(error: &drover_kv::node::Error) -> &'static str {
+fn code(error: &node::Error) -> &'static str {
     match error.reason {
         _ if error.is_unknown() => "ERR",
         _ if error.is_permission_denied() => "NOPERM",

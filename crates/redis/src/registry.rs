@@ -186,27 +186,16 @@ impl Entry {
 impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { id, remote, local, opened, .. } = self;
-        let Status {
-            user,
-            name,
-            library,
-            library_version,
-            db,
-            protocol,
-            channels,
-            shard_channels,
-            patterns,
-            queued,
-            redirect,
-            command,
-            unblock,
-            ..
-        } = &*self.status.lock();
-        let flags =
-            [('P', channels + shard_channels + patterns > 0), ('x', queued.is_some()), ('b', unblock.is_some())];
-        let flags = flags.into_iter().chain([('t', redirect.is_some())]);
-        let flags: String = flags.filter_map(|(flag, is_set)| is_set.then_some(flag)).collect();
-        let (command, active) = command.unwrap_or(("NULL", *opened));
+        let status = self.status.lock();
+        let Status { name, library, library_version, db, channels, shard_channels, patterns, .. } = &*status;
+        let flags = [
+            ('P', channels + shard_channels + patterns > 0),
+            ('x', status.queued.is_some()),
+            ('b', status.unblock.is_some()),
+            ('t', status.redirect.is_some()),
+        ];
+        let flags: String = flags.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)).collect();
+        let (command, active) = status.command.unwrap_or(("NULL", *opened));
         writeln!(
             f,
             "id={id} addr={remote} laddr={local} name={name} age={} idle={} flags={} db={db} sub={channels} \
@@ -215,10 +204,10 @@ impl fmt::Display for Entry {
             opened.elapsed().as_secs(),
             active.elapsed().as_secs(),
             if flags.is_empty() { "N" } else { &flags },
-            queued.map_or(-1, usize::cast_signed),
-            user.as_deref().unwrap_or(DEFAULT_USER),
-            redirect.unwrap_or(-1),
-            *protocol as u8,
+            status.queued.map_or(-1, usize::cast_signed),
+            status.user.as_deref().unwrap_or(DEFAULT_USER),
+            status.redirect.unwrap_or(-1),
+            status.protocol as u8,
         )
     }
 }

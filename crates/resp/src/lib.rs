@@ -26,7 +26,7 @@ mod reply;
 mod tests;
 
 pub use client::Client;
-pub use double::format_double;
+pub use double::{format_double, format_significant};
 pub use encoder::{Encoder, Protocol, encode_command};
 pub use line::ProtocolError;
 pub use parser::{Limit, Parser};

@@ -1,18 +1,9 @@
 //! The lines and integers that commands and replies consist of.
 
-use std::fmt;
-
 /// Bytes that are not RESP, or exceed a limit. The rest of the stream cannot be read.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("Protocol error: {0}")]
 pub struct ProtocolError(pub(crate) String);
-
-impl fmt::Display for ProtocolError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Protocol error: {}", self.0)
-    }
-}
-
-impl std::error::Error for ProtocolError {}
 
 impl From<&str> for ProtocolError {
     fn from(cause: &str) -> Self {

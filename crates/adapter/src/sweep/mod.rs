@@ -115,7 +115,8 @@ struct Sweeper<'a> {
 impl Sweeper<'_> {
     async fn follow_hints(&self) {
         loop {
-            self.follow(self.store.discarded().await).await;
+            let hint = self.store.discarded.lock().await.recv().await.expect("the store keeps a sender");
+            self.follow(hint).await;
         }
     }
 

@@ -37,6 +37,7 @@ use drover_kv::{Limits, Reason, Versioned};
 use expiring::Expiring;
 use neighbours::Neighbours;
 pub(crate) use postponed::{DELAY_MS, Expiry};
+pub use ranges::{Page, remainder};
 use snapshot::Snapshot;
 pub use space::Purpose;
 use writes::Writes;

@@ -21,6 +21,9 @@ const PAGE_REQUESTS: usize = 4;
 /// budget.
 type Visitor<'a> = dyn FnMut(&Bytes, &Row) -> ControlFlow<(), usize> + Send + 'a;
 
+/// Some items of a range, and its unread part.
+pub type Page<T> = (Vec<T>, Option<Interval>);
+
 /// How to read a range.
 #[derive(Clone, Copy)]
 struct Walk {
@@ -63,12 +66,7 @@ impl Txn {
 
     /// Returns the first rows, and the part of `range` that is still unread. The page ends at `limit` rows, after 1 MiB, or
     /// after a few requests. It may thus be empty if many rows are deleted or expired, but the rest always shrinks.
-    pub async fn page(
-        &mut self,
-        range: Interval,
-        reverse: bool,
-        limit: usize,
-    ) -> Result<(Vec<(Bytes, Row)>, Option<Interval>)> {
+    pub async fn page(&mut self, range: Interval, reverse: bool, limit: usize) -> Result<Page<(Bytes, Row)>> {
         let (mut rows, mut bytes, mut last) = (Vec::new(), 0, None);
         let mut visit = |key: &Bytes, row: &Row| {
             rows.push((key.clone(), row.clone()));
@@ -92,12 +90,7 @@ impl Txn {
     }
 
     /// Like [`Txn::page`], with one request and without the values. The keys are not charged.
-    pub async fn key_page(
-        &mut self,
-        range: Interval,
-        reverse: bool,
-        limit: usize,
-    ) -> Result<(Vec<Bytes>, Option<Interval>)> {
+    pub async fn key_page(&mut self, range: Interval, reverse: bool, limit: usize) -> Result<Page<Bytes>> {
         let mut keys = Vec::new();
         let mut visit = |key: &Bytes, _: &Row| {
             keys.push(key.clone());
@@ -192,7 +185,7 @@ impl Txn {
 }
 
 /// What is left of `range` after a scan has read `part`.
-fn remainder(range: &Interval, part: &Interval, reverse: bool) -> Option<Interval> {
+pub fn remainder(range: &Interval, part: &Interval, reverse: bool) -> Option<Interval> {
     match reverse {
         false => Interval::new(part.end().as_key()?.clone(), range.end().clone()).ok(),
         true => Interval::new(range.start().clone(), End::Key(part.start().clone())).ok(),

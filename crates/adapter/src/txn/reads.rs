@@ -55,7 +55,7 @@ impl Txn {
             }
             let (mut rows, mut places, mut missing) = (Vec::with_capacity(keys.len()), Vec::new(), Vec::new());
             for (place, key) in keys.iter().enumerate() {
-                let known = self.writes.rows().get(key).map(Option::as_ref).or_else(|| self.cache.get(key));
+                let known = self.known(key);
                 if known.is_none() && key.len() <= self.limits.key_bytes {
                     places.push(place);
                     missing.push(key.clone());

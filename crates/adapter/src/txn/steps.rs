@@ -72,7 +72,7 @@ impl Txn {
 
     /// Whether the transaction knows, without a read, that the row does not exist.
     pub(crate) fn is_known_absent(&self, key: &Bytes) -> bool {
-        self.writes.rows().get(key).map(Option::as_ref).or_else(|| self.cache.get(key)) == Some(None)
+        self.known(key) == Some(None)
     }
 
     /// When a row was last written, if the transaction has read it and has not changed it.

@@ -1,6 +1,5 @@
 //! `LeaseTimeToLive` and `LeaseLeases`.
 
-use bytes::Bytes;
 use drover_etcdtypes::row::{
     CLOCK_KEY, Lease, index_range, indexed_key, lease_id, lease_range, renewal_key, renewal_range, user_key,
 };
@@ -21,8 +20,9 @@ pub(crate) async fn time_to_live(
         return Ok(pb::LeaseTimeToLiveResponse { header: call.header().await?, id, ttl: -1, ..Default::default() });
     };
     let renewal = Renewal::decode(row)?;
+    let clock = view.get(CLOCK_KEY.into()).await?.as_ref().map(Clock::of).unwrap_or_default();
     // etcd rounds down, so even a new lease reports one second less than its TTL. Subtract a millisecond to match.
-    let remaining_ms = read_clock(view).await?.remaining_ms(renewal, view.at).saturating_sub(1);
+    let remaining_ms = clock.remaining_ms(renewal, view.at).saturating_sub(1);
     let [ttl, granted_ttl] = [remaining_ms, renewal.ttl_ms].map(|ms| (ms / 1_000).cast_signed());
     let mut keys = Vec::new();
     if request.keys {
@@ -36,7 +36,7 @@ pub(crate) async fn time_to_live(
 /// Lists the leases in the order of their expiry, as etcd does. A closed lease counts until its keys are deleted.
 pub(crate) async fn leases(call: &Call, _: pb::LeaseLeasesRequest) -> Result<pb::LeaseLeasesResponse> {
     let (view, lease_rows, mut found) = (call.now().await?, lease_range(), Vec::new());
-    view.scan(&lease_rows.hull(&renewal_range()), false, 0, |rows| {
+    view.scan(&lease_rows.hull(&renewal_range()), 0, |rows| {
         for row in rows {
             let Some(id) = lease_id(&row.key) else { continue };
             let expiry_ms = if !lease_rows.contains(&row.key) {
@@ -61,16 +61,11 @@ pub(crate) async fn leases(call: &Call, _: pb::LeaseLeasesRequest) -> Result<pb:
 /// The stored keys of a lease, as [`Call::check`] takes them.
 pub(super) async fn attached_keys(view: View<'_>, id: i64) -> Result<Vec<Interval>> {
     let mut keys = Vec::new();
-    view.scan(&index_range(id), false, 0, |rows| {
+    view.scan(&index_range(id), 0, |rows| {
         view.call.hold(rows.iter().map(|row| 2 * row.key.len() + ITEM_BYTES).sum())?;
         keys.extend(rows.iter().filter_map(|row| indexed_key(&row.key)).map(Interval::point));
         Ok(())
     })
     .await?;
     Ok(keys)
-}
-
-async fn read_clock(view: View<'_>) -> Result<Clock> {
-    let row = view.get(Bytes::from_static(CLOCK_KEY)).await?;
-    Ok(row.as_ref().map(Clock::of).unwrap_or_default())
 }

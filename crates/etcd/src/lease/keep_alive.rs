@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::queue::{Queue, Slot};
-use super::{finish_revocation, read_latest, swap};
+use super::{finish_revocation, swap};
 use crate::{Call, Error, PROTOCOL, Requests, Responses, Result, pb};
 
 /// The renewals that one stream runs at once. 10,000 ten-second leases need this many if each takes 85 ms.
@@ -124,7 +124,7 @@ async fn renew(call: &Call, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
 }
 
 pub(super) async fn try_renew(call: &Call, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
-    if let Some(row) = read_latest(call, renewal_key(id)).await? {
+    if let Some(row) = call.reader().get(renewal_key(id)).await? {
         let ttl = Lease::decode(row.value.clone())?.ttl_seconds;
         // Rewrite the same value: the new commit timestamp is the renewal. Comparing the value instead of the version
         // lets concurrent renewals all succeed.

@@ -49,7 +49,7 @@ use drover_etcdtypes::row::{Lease, lease_key};
 use drover_front::node::{Answer, Request};
 use drover_hlc::Timestamp;
 use drover_kv::node::{Outcome, WriteKind};
-use drover_kv::{Expectation, Update, Versioned};
+use drover_kv::{Expectation, Update};
 
 use crate::{Call, Error, Result, View};
 
@@ -67,11 +67,6 @@ async fn read_lease(view: View<'_>, id: i64) -> Result<Option<Lease>> {
     Ok(view.get(lease_key(id)).await?.map(|row| Lease::decode(row.value)).transpose()?)
 }
 
-/// Reads the latest version of a row, without asking the timestamp oracle.
-async fn read_latest(call: &Call, key: Bytes) -> Result<Option<Versioned>> {
-    Ok(call.reader().get(key).await?)
-}
-
 /// A compare-and-set that writes a row, or deletes it if `value` is `None`. Returns the commit timestamp if the
 /// expectation held. It takes no new space, so it is among the last writes to be refused as a disk fills up.
 ///
@@ -84,7 +79,7 @@ async fn swap(call: &Call, key: Bytes, expect: Expectation, value: Option<Bytes>
     let resend = async {
         tokio::time::sleep(RESEND_AFTER).await;
         // A read finds the new leader. If the leader is only slow, the read waits for the first write.
-        read_latest(&call, key).await?;
+        call.reader().get(key).await?;
         write().await
     };
     let answer = tokio::select! {

@@ -26,7 +26,7 @@ use super::pace::HEARTBEAT_MS;
 use super::reaper::{Reaper, Task};
 use super::repair::repair;
 use super::revoke::expire;
-use super::{finish_revocation, legacy, read_latest, swap};
+use super::{finish_revocation, legacy, swap};
 use crate::{Call, Error, Result, Store};
 
 /// The time between a standby's reads of the clock row.
@@ -77,7 +77,7 @@ impl ObservedClock {
 /// node.
 async fn stand_by(store: &Arc<Store>, id: u64) -> Result<ObservedClock> {
     let (mut seen, mut polls, mut first) = (ObservedClock::now(None), 0, None);
-    while let Some(row) = read_latest(&Call::background(store), CLOCK_KEY.into()).await? {
+    while let Some(row) = Call::background(store).reader().get(CLOCK_KEY.into()).await? {
         let version = Some(row.commit_ts);
         (seen, polls) = if seen.version == version { (seen, polls + 1) } else { (ObservedClock::now(version), 0) };
         let Clock { reaper, now_ms, .. } = Clock::of(&row);
@@ -141,7 +141,7 @@ async fn load(call: &Call, id: u64, seen: ObservedClock) -> Result<Option<(Reape
     }
     let (mut reaper, keys) = (Reaper::new(id, clock.as_ref()), lease_range().hull(&renewal_range()));
     debug_assert!(keys.contains(CLOCK_KEY));
-    view.scan(&keys, false, 0, |rows| {
+    view.scan(&keys, 0, |rows| {
         rows.into_iter().for_each(|row| observe(&mut reaper, &row.key, Some(row.version), seen.elapsed_ms()));
         Ok(())
     })

@@ -14,7 +14,6 @@ use drover_keys::{End, Interval};
 use drover_kv::Entry;
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::read_latest;
 use crate::call::Transaction;
 use crate::{Call, Result, Store};
 
@@ -41,11 +40,11 @@ pub(super) async fn repair(store: &Arc<Store>) {
 /// Repairs one page of `keys`, and returns the range that remains.
 async fn repair_page(store: &Arc<Store>, keys: &Interval) -> Result<Option<Interval>> {
     let (call, done) = (Call::background(store), row::encode_mark(store.revisions.floor));
-    if read_latest(&call, REPAIR_KEY.into()).await?.is_some_and(|found| found.value == done) {
+    if call.reader().get(REPAIR_KEY.into()).await?.is_some_and(|found| found.value == done) {
         return Ok(None);
     }
     let (mut subjects, mut next) = (Vec::new(), Vec::new());
-    let scan = call.now().await?.scan(keys, false, PAGE_ROWS, |rows| {
+    let scan = call.now().await?.scan(keys, PAGE_ROWS, |rows| {
         for row in rows {
             next = [&row.key[..], &[0]].concat();
             subjects.extend(subject(row));

@@ -149,7 +149,7 @@ impl Batch {
         // The lease and each of its keys take two deletes and one read.
         let max_keys = (txn_mutations / 2).min(txn_reads).saturating_sub(1).max(1);
         let (mut batch, mut bytes) = (Self { id, keys: Vec::new(), is_last: true }, RESERVED_BYTES);
-        view.scan(&index_range(id), false, max_keys as u64 + 1, |rows| {
+        view.scan(&index_range(id), max_keys as u64 + 1, |rows| {
             for row in rows {
                 bytes += 3 * (row.key.len() + Marker::OVERHEAD_BYTES);
                 batch.is_last &= batch.keys.is_empty() || batch.keys.len() < max_keys && bytes <= batch_bytes;

@@ -1,6 +1,5 @@
 //! Runs one call, whether it arrived as gRPC or as JSON.
 
-use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
@@ -11,7 +10,7 @@ use drover_front::Operation;
 use drover_front::budget::{Charge, SMALL_BYTES};
 use drover_front::trace::{self, Command, RequestResult};
 use drover_socket::grpc;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use hyper::HeaderMap;
 use hyper::header::USER_AGENT;
@@ -200,12 +199,6 @@ impl RequestHead<'_> {
         let (node, stopping) = (Arc::clone(self.node), self.connection.server.listener.stopping().child_token());
         let (store, caller) = (Arc::clone(&call.store), call.session.caller().clone());
         let (requires_leader, timeout) = (self.requires_leader(), self.timeout);
-        let expired = async move {
-            match timeout {
-                Some(timeout) => sleep(timeout).await,
-                None => pending().await,
-            }
-        };
         let revoked = async move {
             loop {
                 let error = Error::from(caller.until_revoked(Operation::AUTHENTICATED).await);
@@ -215,6 +208,7 @@ impl RequestHead<'_> {
             }
         };
         async move {
+            let expired = OptionFuture::from(timeout.map(sleep));
             tokio::select! {
                 biased;
                 () = stopping.cancelled() => Error::STOPPED,
@@ -222,7 +216,7 @@ impl RequestHead<'_> {
                     Error::new(Code::Unavailable, "etcdserver: the keyspace was detached; see `drover keyspace list`")
                 }
                 () = node.leader_lost(), if requires_leader => Error::NO_LEADER,
-                () = expired => Error::new(Code::DeadlineExceeded, "context deadline exceeded"),
+                Some(()) = expired => Error::new(Code::DeadlineExceeded, "context deadline exceeded"),
                 error = revoked => error,
             }
         }

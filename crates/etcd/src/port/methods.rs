@@ -94,27 +94,6 @@ macro_rules! waiting {
     };
 }
 
-macro_rules! following {
-    ($request:ident, $run:path) => {
-        method!($request, Handler::Following(|call, bytes| Ok(many($run(call, decode::<$request>(&bytes)?)))))
-    };
-}
-
-macro_rules! streaming {
-    ($request:ident, $run:path) => {
-        method!($request, Handler::Streaming(|call, requests| many($run(call, decoded::<$request>(requests)))))
-    };
-}
-
-macro_rules! watching {
-    ($request:ident, $run:path) => {
-        method!(
-            $request,
-            Handler::Watching(|call, requests, on_outage| many($run(call, decoded::<$request>(requests), on_outage)))
-        )
-    };
-}
-
 #[rustfmt::skip]
 pub(crate) static METHODS: &[Row] = &[
     row("/etcdserverpb.KV/Range", &["kv/range"], listing!(RangeRequest, kv::range)),
@@ -123,12 +102,13 @@ pub(crate) static METHODS: &[Row] = &[
     row("/etcdserverpb.KV/DeleteRange", &["kv/deleterange"], listing!(DeleteRangeRequest, kv::delete_range)),
     row("/etcdserverpb.KV/Txn", &["kv/txn"], listing!(TxnRequest, kv::txn)),
     row("/etcdserverpb.KV/Compact", &["kv/compaction"], unary!(CompactionRequest, kv::compact)),
-    row("/etcdserverpb.Watch/Watch", &["watch"], watching!(WatchRequest, watch::watch)),
+    row("/etcdserverpb.Watch/Watch", &["watch"], method!(WatchRequest,
+        Handler::Watching(|call, requests, on_outage| many(watch::watch(call, decoded(requests), on_outage))))),
     row("/etcdserverpb.Lease/LeaseGrant", &["lease/grant"], unary!(LeaseGrantRequest, lease::grant)),
     row("/etcdserverpb.Lease/LeaseRevoke", &["lease/revoke", "kv/lease/revoke"],
         unary!(LeaseRevokeRequest, lease::revoke)),
-    row("/etcdserverpb.Lease/LeaseKeepAlive", &["lease/keepalive"],
-        streaming!(LeaseKeepAliveRequest, lease::keep_alive)),
+    row("/etcdserverpb.Lease/LeaseKeepAlive", &["lease/keepalive"], method!(LeaseKeepAliveRequest,
+        Handler::Streaming(|call, requests| many(lease::keep_alive(call, decoded(requests)))))),
     row("/etcdserverpb.Lease/LeaseTimeToLive", &["lease/timetolive", "kv/lease/timetolive"],
         unary!(LeaseTimeToLiveRequest, lease::time_to_live)),
     row("/etcdserverpb.Lease/LeaseLeases", &["lease/leases", "kv/lease/leases"],
@@ -138,7 +118,8 @@ pub(crate) static METHODS: &[Row] = &[
     row("/v3electionpb.Election/Campaign", &["election/campaign"], waiting!(CampaignRequest, concurrency::campaign)),
     row("/v3electionpb.Election/Proclaim", &["election/proclaim"], unary!(ProclaimRequest, concurrency::proclaim)),
     row("/v3electionpb.Election/Leader", &["election/leader"], unary!(LeaderRequest, concurrency::leader)),
-    row("/v3electionpb.Election/Observe", &["election/observe"], following!(LeaderRequest, concurrency::observe)),
+    row("/v3electionpb.Election/Observe", &["election/observe"], method!(LeaderRequest,
+        Handler::Following(|call, bytes| Ok(many(concurrency::observe(call, decode(&bytes)?)))))),
     row("/v3electionpb.Election/Resign", &["election/resign"], unary!(ResignRequest, concurrency::resign)),
     row("/etcdserverpb.Cluster/MemberList", &["cluster/member/list"], local!(MemberListRequest, cluster::members)),
     row("/etcdserverpb.Cluster/MemberAdd", &["cluster/member/add"], Err("use `drover server --join`")),

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::Duration;
 
-use bytes::Buf;
 use drover_config::EtcdVersion;
 use drover_config::node::Config;
 use drover_front::ServedKeyspace;
@@ -49,13 +48,7 @@ impl Node {
     pub fn new(config: &Config, keyspace: ServedKeyspace, cluster: Box<dyn Cluster>) -> Self {
         Self {
             keyspace: config.etcd_keyspace().to_owned(),
-            stores: Stores::new(
-                keyspace,
-                config.cluster.id.0.as_slice().get_u64(),
-                config.node.id.0,
-                config.etcd.max_txn_ops as usize,
-                config.txn.max_age,
-            ),
+            stores: Stores::new(config, keyspace),
             cluster,
             enforces: config.enforces_authentication(),
             version: config.etcd.version,

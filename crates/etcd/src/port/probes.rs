@@ -35,7 +35,6 @@ pub(super) fn http(connection: &Connection, head: &Parts) -> Option<Response<Out
         (connection.server.node().ok(), has("serializable=true") || has("exclude=linearizable_read"));
     let health = if is_local { Ok(()) } else { health(&connection.server) };
     let has_alarm = || !has("exclude=NOSPACE") && node.is_some_and(|node| !node.stores.full_nodes().is_empty());
-    let lacks_leader = health == Err(Error::NO_LEADER);
     let (ok, unavailable) = (StatusCode::OK, StatusCode::SERVICE_UNAVAILABLE);
     // etcd also serves each check under its own path. Drover never reports a learner or the alarm `CORRUPT`, so those
     // checks always pass.
@@ -44,28 +43,20 @@ pub(super) fn http(connection: &Connection, head: &Parts) -> Option<Response<Out
         "/readyz/serializable_read" | "/readyz/linearizable_read" => "/readyz",
         path => path,
     };
+    let unhealthy = |reason: &str| (unavailable, JSON, json!({ "health": "false", "reason": reason }).to_string());
     let (status, kind, text) = match (path, health) {
         _ if head.method != Method::GET && head.method != Method::HEAD => return None,
         ("/version", _) => {
             let version = connection.server.version;
             (ok, JSON, format!(r#"{{"etcdserver":"{version}","etcdcluster":"{}"}}"#, version.of_cluster()))
         }
-        ("/health", _) if has_alarm() => {
-            (unavailable, JSON, json!({ "health": "false", "reason": "ALARM NOSPACE" }).to_string())
-        }
-        ("/health", _) if lacks_leader => {
-            (unavailable, JSON, json!({ "health": "false", "reason": "RAFT NO LEADER" }).to_string())
-        }
+        ("/health", _) if has_alarm() => unhealthy("ALARM NOSPACE"),
+        ("/health", Err(error)) if error == Error::NO_LEADER => unhealthy("RAFT NO LEADER"),
+        ("/health", Err(error)) => unhealthy(&error.message),
         ("/health", Ok(())) => (ok, JSON, json!({ "health": "true", "reason": "" }).to_string()),
-        ("/health", Err(error)) => {
-            (unavailable, JSON, json!({ "health": "false", "reason": error.message }).to_string())
-        }
-        ("/readyz", health) => match health {
-            Ok(()) if has("verbose") && !is_local => (ok, TEXT, "[+]linearizable_read ok\nok\n".to_owned()),
-            Ok(()) => (ok, TEXT, "ok\n".to_owned()),
-            Err(error) => (unavailable, TEXT, format!("[-]linearizable_read failed: {}\n", error.message)),
-        },
-        ("/livez", _) => (ok, TEXT, "ok\n".to_owned()),
+        ("/readyz", Err(error)) => (unavailable, TEXT, format!("[-]linearizable_read failed: {}\n", error.message)),
+        ("/readyz", _) if has("verbose") && !is_local => (ok, TEXT, "[+]linearizable_read ok\nok\n".to_owned()),
+        ("/readyz" | "/livez", _) => (ok, TEXT, "ok\n".to_owned()),
         _ => return None,
     };
     Some(whole(&connection.flow, status, kind, text.into()))

@@ -6,7 +6,6 @@
 
 mod idle;
 
-use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +18,7 @@ use drover_front::{Session, pause};
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_kv::Reason;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 pub(crate) use idle::{Poll, Polls};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -194,15 +193,10 @@ async fn created(client: &Client) -> Arc<Store> {
 /// event.
 async fn stopped(client: &Client, deadline: Option<Instant>) -> Reply {
     let mut blocked = client.blocked();
-    let timeout = async {
-        match deadline {
-            Some(deadline) => sleep_until(deadline).await,
-            None => pending().await,
-        }
-    };
+    let timeout = OptionFuture::from(deadline.map(sleep_until));
     tokio::select! {
         reply = blocked.unblocked() => reply.unwrap_or(Reply::NullArray),
-        () = timeout => Reply::NullArray,
+        Some(()) = timeout => Reply::NullArray,
         () = client.left.cancelled() => NO_REPLY,
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::rows::{Kind, Map, Span};
+use crate::rows::{Kind, Map, Pairs, Span};
 use crate::{Args, Db, Error, Reply, Result};
 
 /// The memory of an element in a result, besides its bytes.
@@ -61,7 +61,7 @@ pub(super) async fn ranked(
     (span, len): (&Span, u64),
     ranks: Range<u64>,
     from: End,
-) -> Result<Vec<(Bytes, Bytes)>> {
+) -> Result<Pairs> {
     let nearer = End::nearer(&ranks, len);
     let Range { start, end } = nearer.orient(ranks, len);
     let mut pairs = map.page(db, span, nearer.is_back(), start, (end - start) as usize).await?;

@@ -8,7 +8,7 @@ use super::collection;
 use super::sample::Sample;
 use super::string::add_floats;
 use crate::args::{parse_float, parse_integer};
-use crate::rows::{Kind, Map, Span};
+use crate::rows::{Kind, Map, Pairs, Span};
 use crate::{Args, Db, Error, Reply, Result, cursor};
 
 async fn open(db: &mut Db<'_>, name: &[u8]) -> Result<Map> {
@@ -33,10 +33,7 @@ async fn set_fields(db: &mut Db<'_>, mut args: Args<'_>, command: &str) -> Resul
     let mut hash = open(db, name).await?;
     let (old_len, old_values) = (hash.len(), hash.get_many(db, &fields).await?);
     for ((field, value), old) in pairs.into_iter().zip(old_values) {
-        match old {
-            Some(_) => hash.update(db, field, value).await?,
-            None => hash.insert(db, field, value).await?,
-        }
+        hash.write(db, field, value, old.is_none()).await?;
     }
     let added = hash.len() - old_len;
     hash.save(db).await?;
@@ -118,7 +115,7 @@ pub(crate) async fn hgetall(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
     Ok(Reply::Map(pairs(db, args).await?.into_iter().map(|(field, value)| (field.into(), value.into())).collect()))
 }
 
-async fn pairs(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Vec<(Bytes, Bytes)>> {
+async fn pairs(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Pairs> {
     open(db, args.next()?).await?.range(db, &Span::all(), false, usize::MAX).await
 }
 

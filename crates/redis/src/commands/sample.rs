@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::collection::{ELEMENT_BYTES, End, distinct};
-use crate::rows::{Map, Span, damaged};
+use crate::rows::{Map, Pairs, Span, damaged};
 use crate::{Args, Db, Error, Reply, Result};
 
 /// One scan reads all of a sample whose ranks are closer than this on average.
@@ -42,7 +42,7 @@ impl Sample {
     }
 
     /// Draws uniformly from `span`, which has `len` elements.
-    pub async fn draw(self, db: &mut Db<'_>, map: &Map, span: &Span, len: u64) -> Result<Vec<(Bytes, Bytes)>> {
+    pub async fn draw(self, db: &mut Db<'_>, map: &Map, span: &Span, len: u64) -> Result<Pairs> {
         let count = self.count.unwrap_or(1);
         let size = count.unsigned_abs() as usize;
         let ranks = if count < 0 && len > 0 {
@@ -71,7 +71,7 @@ fn distinct_ranks(db: &mut Db<'_>, len: u64, count: usize) -> Result<Vec<u64>> {
 }
 
 /// The element at each of `ranks` in `span`, which has `len` elements.
-async fn read_ranks(db: &mut Db<'_>, map: &Map, span: &Span, len: u64, ranks: &[u64]) -> Result<Vec<(Bytes, Bytes)>> {
+async fn read_ranks(db: &mut Db<'_>, map: &Map, span: &Span, len: u64, ranks: &[u64]) -> Result<Pairs> {
     let (Some(&low), Some(&high)) = (ranks.iter().min(), ranks.iter().max()) else { return Ok(Vec::new()) };
     let end = End::nearer(&(low..high + 1), len);
     let distances: Vec<_> = ranks.iter().map(|&rank| end.orient(rank..rank + 1, len).start).collect();

@@ -62,11 +62,6 @@ impl Abandonment {
         self.left.cancelled().await;
         sleep_until(self.after).await;
     }
-
-    fn error() -> drover_kv::node::Error {
-        let message = "the connection ended while the command waited; nothing was changed; send it again";
-        drover_kv::node::Error::definite(Reason::Unavailable, message)
-    }
 }
 
 struct InContext<W> {
@@ -84,7 +79,8 @@ impl<W: Work> Command<Reply> for InContext<W> {
             // A large command runs even if it is abandoned. Otherwise it would never finish for a client that times out
             // and resends it.
             if abandonment.has_happened() && !txn.is_large() {
-                return Err(Abandonment::error());
+                let message = "the connection ended while the command waited; nothing was changed; send it again";
+                return Err(drover_kv::node::Error::definite(Reason::Unavailable, message));
             }
             admission.begin(context);
             let reply = work.run(&mut Db::new(txn, context)).await.or_else(Error::into_reply)?;

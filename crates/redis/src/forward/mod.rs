@@ -25,7 +25,7 @@ use crate::dispatch::work::Work;
 use crate::dispatch::{self, Admission};
 use crate::multi::Transaction;
 use crate::redeliver::Claim;
-use crate::{Context, Db, Node, Reply, Result};
+use crate::{Context, Db, Node, Reply};
 
 pub(crate) fn encode(context: &Context, unit: Unit) -> Bytes {
     let recording = context.claim.as_ref().map(|claim| claim.recording.clone());
@@ -81,16 +81,6 @@ enum Task {
     Retry(Retry),
 }
 
-impl Task {
-    async fn run(&self, db: &mut Db<'_>) -> Result<Option<Reply>> {
-        match self {
-            Self::Single(command) => dispatch::call(db, command).await.map(Some),
-            Self::Exec(transaction) => transaction.run(db).await.map(Some),
-            Self::Retry(retry) => retry.attempt(db).await,
-        }
-    }
-}
-
 struct Forwarded {
     task: Task,
     context: Context,
@@ -100,7 +90,12 @@ impl Command<Option<Bytes>> for Forwarded {
     fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::node::Result<Option<Bytes>>> {
         Box::pin(async move {
             let mut db = Db::new(txn, &self.context);
-            let (result, changes) = (self.task.run(&mut db).await, dispatch::take_changes(&self.context));
+            let result = match &self.task {
+                Task::Single(command) => dispatch::call(&mut db, command).await.map(Some),
+                Task::Exec(transaction) => transaction.run(&mut db).await.map(Some),
+                Task::Retry(retry) => retry.attempt(&mut db).await,
+            };
+            let changes = dispatch::take_changes(&self.context);
             let Some(reply) = result.or_else(|error| error.into_reply().map(Some))? else { return Ok(None) };
             let too_deep = || drover_kv::node::Error::definite(Reason::ValueTooLarge, "the reply cannot be forwarded");
             let reply = Value::of(reply, 0).ok_or_else(too_deep)?;

@@ -12,7 +12,7 @@ use super::mirrors;
 use super::topic::{Mode, SWITCH_CHANNEL, Topic};
 use crate::args::quoted;
 use crate::error::denied;
-use crate::{Args, Db, Error, Reply, Result, glob};
+use crate::{Args, Db, Error, Reply, Result, glob, server};
 
 const SHARDS_SINCE: Version = Version::new(0, 5);
 const HELP: [&str; 6] = [
@@ -60,9 +60,7 @@ pub(crate) async fn pubsub(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply>
         ("channels" | "shardchannels", [pattern]) => {
             channels(db, mode, &Topic::new(Mode::Pattern, pattern)?.name).await
         }
-        ("channels" | "shardchannels", _) => Err(Error::new(format_args!(
-            "unknown subcommand or wrong number of arguments for '{given}'. Try PUBSUB HELP."
-        ))),
+        ("channels" | "shardchannels", _) => Err(server::bad_arguments("PUBSUB", &given)),
         ("numsub" | "shardnumsub", names) => subscribers(db, mode, names).await,
         ("numpat", []) => Ok(topics(db, Mode::Pattern).await?.len().into()),
         ("help", []) => Ok(Reply::array(HELP.map(Reply::simple))),

@@ -93,12 +93,10 @@ impl Page {
             *counts = Counts::default();
         }
         for Change { is_pattern, is_shard, name, keyspace, count } in self.changes {
-            let mode = if is_pattern {
-                Mode::Pattern
-            } else if is_shard {
-                Mode::Shard
-            } else {
-                Mode::Channel
+            let mode = match (is_pattern, is_shard) {
+                (true, _) => Mode::Pattern,
+                (_, true) => Mode::Shard,
+                _ => Mode::Channel,
             };
             counts.set((Topic { mode, name: Bytes::from(name) }, KeyspaceId(keyspace)), count);
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_front::Caller;
-use drover_front::budget::Pool;
+use drover_front::budget::{Charge, Pool};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
 
@@ -116,8 +116,7 @@ impl Registry {
                 if inbox.bytes() > capacity / 2 {
                     inbox.fail(TOO_SLOW);
                 }
-                let _charges = (Arc::clone(&shared), self.unsent.force(DELIVERY_BYTES));
-                inbox.push(Delivery { topic: topic.clone(), message: message.clone(), commit_ts: at, _charges });
+                inbox.push(self.delivery(topic, message, at, &shared));
             }
         }
     }
@@ -127,15 +126,14 @@ impl Registry {
         let shared = Arc::new(self.unsent.force(message.bytes()));
         for (topic, subscribers) in self.matching(message) {
             for Subscriber { inbox, .. } in subscribers.values() {
-                let _charges = (Arc::clone(&shared), self.unsent.force(DELIVERY_BYTES));
-                inbox.push(Delivery {
-                    topic: topic.clone(),
-                    message: message.clone(),
-                    commit_ts: Timestamp::MAX,
-                    _charges,
-                });
+                inbox.push(self.delivery(topic, message, Timestamp::MAX, &shared));
             }
         }
+    }
+
+    fn delivery(&self, topic: &Topic, message: &Message, commit_ts: Timestamp, shared: &Arc<Charge>) -> Delivery {
+        let _charges = (Arc::clone(shared), self.unsent.force(DELIVERY_BYTES));
+        Delivery { topic: topic.clone(), message: message.clone(), commit_ts, _charges }
     }
 
     /// Disconnects the subscribers that have lost a grant.

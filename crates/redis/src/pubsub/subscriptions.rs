@@ -159,15 +159,9 @@ async fn begin(client: &mut Client, names: Args<'_>, mode: Mode, verb: &'static 
         replies.push(confirmation(verb, Some(name.clone()), client.subscriptions.confirmed(mode) + added.len()));
     }
     let keyspace = node.databases.existing(client.db).await?.map_or(NEW_KEYSPACE, |store| store.attachment().id());
-    for topic in &added {
-        if topic.is_public() {
-            continue;
-        }
-        session.authorize_ranges(keyspace, &[topic.rows()], &[], None).await.map_err(denied(
-            "read",
-            "the channel",
-            &topic.name,
-        ))?;
+    for topic in added.iter().filter(|topic| !topic.is_public()) {
+        let checked = session.authorize_ranges(keyspace, &[topic.rows()], &[], None).await;
+        checked.map_err(denied("read", "the channel", &topic.name))?;
     }
 
     let (id, killed, this) = (client.entry.id, client.killed.clone(), &mut client.subscriptions);

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_adapter::Row;
 use drover_adapter::node::{Result, Store};
+use drover_adapter::{Page, Row};
 use drover_keys::Interval;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
@@ -205,9 +205,6 @@ async fn apply(store: &Arc<Store>, segment: &Segment, step: Step) -> Result<usiz
     })
     .await
 }
-
-/// Some items of a range, and its unread part.
-type Page<T> = (Vec<T>, Option<Interval>);
 
 async fn segments(store: &Arc<Store>, range: Interval, limit: usize) -> Result<Page<Segment>> {
     let (rows, rest) = page(store, range, false, limit).await?;

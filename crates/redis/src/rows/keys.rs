@@ -1,7 +1,7 @@
 //! Reads, writes and lists metadata rows.
 
 use bytes::Bytes;
-use drover_adapter::Row;
+use drover_adapter::{Page, Row};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, memcomparable};
 use drover_kv::Reason;
@@ -52,6 +52,11 @@ pub(crate) fn next_meta_key(next: &Bytes) -> Option<Bytes> {
         Ok((_, length)) if length < next.len() => Interval::prefix(next.slice(..length)).end().as_key().cloned(),
         _ => Some(next.clone()),
     }
+}
+
+/// The part of `range` from the [`next_meta_key`] on, if the scan has a `next` row.
+pub(crate) fn remaining_keys(range: &Interval, next: Option<&Bytes>) -> Option<Interval> {
+    Interval::new(next_meta_key(next?)?, range.end().clone()).ok()
 }
 
 /// The stored name of the key whose metadata row this is. `None` for any other row.
@@ -149,14 +154,9 @@ impl Db<'_> {
     /// the range. The rest starts after the last key's elements, so no collection costs more than one page.
     ///
     /// The names are not added to the read set or charged as memory, and long ones have their short form.
-    pub async fn names(
-        &mut self,
-        range: Interval,
-        rows: usize,
-    ) -> drover_adapter::node::Result<(Vec<Bytes>, Option<Interval>)> {
+    pub async fn names(&mut self, range: Interval, rows: usize) -> drover_adapter::node::Result<Page<Bytes>> {
         let (keys, rest) = self.txn.key_page(range.clone(), false, rows).await?;
-        let next = rest.as_ref().map(Interval::start).and_then(next_meta_key);
         let names = keys.iter().filter_map(|key| name_of(key)).collect();
-        Ok((names, next.and_then(|next| Interval::new(next, range.end().clone()).ok())))
+        Ok((names, remaining_keys(&range, rest.as_ref().map(Interval::start))))
     }
 }

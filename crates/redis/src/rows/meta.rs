@@ -13,7 +13,7 @@ use bytes::{Buf, Bytes};
 
 use super::codec::{put_bytes, put_extents, put_integer, take_bytes, take_extents, take_integer};
 use super::tree::Tree;
-use super::{Generation, damaged, name};
+use super::{Generation, Pairs, damaged, name};
 use crate::{Error, Result};
 
 const LARGE: u8 = 0x10;
@@ -47,7 +47,7 @@ pub(crate) type TypeState = [u64; 6];
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Elements {
     /// In the metadata row, ascending.
-    Inline(Vec<(Bytes, Bytes)>),
+    Inline(Pairs),
     Rows(Tree),
 }
 

@@ -55,7 +55,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use drover_adapter::Version;
 use drover_keys::{End, Interval, memcomparable};
-pub(crate) use keys::{expiry, is_inline, name_of, next_meta_key};
+pub(crate) use keys::{expiry, is_inline, name_of, next_meta_key, remaining_keys};
 pub(crate) use map::{Chunk, HAS_GAPS, MAX_REWRITTEN_BYTES, Map, PAGE_BYTES, Pages, Position, StoredString};
 pub(crate) use meta::{KeyMeta, Kind, decode_string, encode_string};
 pub(crate) use name::{KEPT_BYTES, is_long, is_short_form, meta_key, meta_keys, plain_key};
@@ -70,6 +70,9 @@ pub(crate) const SINCE_0_5: Version = Version::new(0, 5);
 pub(crate) const SINCE_0_6: Version = Version::new(0, 6);
 
 type Generation = [u8; 8];
+
+/// Elements and their values.
+pub(crate) type Pairs = Vec<(Bytes, Bytes)>;
 
 /// A callback for each element and its value. `Continue(n)` charges the `n` bytes that it kept.
 type Visitor<'a> = dyn FnMut(Bytes, &Bytes) -> ControlFlow<(), usize> + Send + 'a;

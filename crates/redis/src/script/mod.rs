@@ -26,7 +26,7 @@ use drover_lua::{Writes, sha1_hex};
 pub(crate) use run::{eval, eval_ro, evalsha, evalsha as evalsha_ro};
 use tokio::time::Instant;
 
-use crate::{Args, Client, Error, Reply, Result};
+use crate::{Args, Client, Error, Reply, Result, server};
 
 const PREFIX: &[u8] = b"\0\0s";
 const NAME_BYTES: usize = 40;
@@ -86,7 +86,7 @@ fn is_flush_mode(mut args: Args<'_>) -> bool {
 }
 
 async fn authorize(client: &Client, command: &'static str) -> Result<()> {
-    Ok(client.session()?.caller().authorize_operation(Operation::new(command, &[Privilege::Script])).await?)
+    server::require(client, Operation::new(command, &[Privilege::Script])).await
 }
 
 async fn validate(source: Bytes) -> Result<()> {

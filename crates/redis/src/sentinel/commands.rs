@@ -16,6 +16,8 @@ const SINCE: Version = Version::new(0, 5);
 /// How long a command waits for the first choice of a node that has just started.
 const FIRST_CHOICE_TIMEOUT: Duration = Duration::from_secs(4);
 const NO_SUCH_MASTER: Error = Error::fixed("ERR No such master with that name");
+const SUBCOMMANDS: &str =
+    "ckquorum failover get-master-addr-by-name help master masters myid replicas sentinels slaves";
 const HELP: [&str; 9] = [
     "SENTINEL <subcommand> [<arg> ...]. Subcommands are:",
     "CKQUORUM <master-name>",
@@ -53,19 +55,9 @@ pub(crate) async fn sentinel(client: &mut Client, mut args: Args<'_>) -> Result<
             named(node, args).await?;
             fail_over(node).await
         }
-        (
-            "help"
-            | "myid"
-            | "masters"
-            | "master"
-            | "get-master-addr-by-name"
-            | "replicas"
-            | "slaves"
-            | "sentinels"
-            | "ckquorum"
-            | "failover",
-            _,
-        ) => Err(Error::arity(&format!("sentinel|{subcommand}"))),
+        (known, _) if SUBCOMMANDS.split(' ').any(|name| name == known) => {
+            Err(Error::arity(&format!("sentinel|{subcommand}")))
+        }
         _ => Err(unknown_subcommand("SENTINEL", &given[0])),
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use drover_adapter::Row;
 use drover_adapter::node::Store;
 use drover_front::Session;
-use drover_keys::{Interval, KeyspaceId, memcomparable};
+use drover_keys::KeyspaceId;
 use futures::future::join_all;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -109,11 +109,7 @@ async fn count(node: &Node, index: u8, state: &watch::Sender<State>) -> Result<D
         let page = reader.page(&mut scan).await?;
         // Cap each page's time, so that a wait for an election does not delay the next count.
         (busy, tally.pages) = (busy + began.elapsed().min(WAIT), tally.pages + 1);
-        for row in page
-            .entries
-            .iter()
-            .filter(|row| memcomparable::decode(&row.key).is_ok_and(|(_, used)| used == row.key.len()))
-        {
+        for row in page.entries.iter().filter(|row| rows::name_of(&row.key).is_some()) {
             // A postponed row is stored beyond its expiry.
             let expire_at = Row::from(row.version.clone()).expire_at;
             if expire_at.is_some_and(|at| at <= page.read_ts) {
@@ -126,11 +122,7 @@ async fn count(node: &Node, index: u8, state: &watch::Sender<State>) -> Result<D
                     u128::from(at.physical().unix_ms().saturating_sub(page.read_ts.physical().unix_ms()));
             }
         }
-        rest = page
-            .end
-            .as_ref()
-            .and_then(rows::next_meta_key)
-            .and_then(|next| Interval::new(next, range.end().clone()).ok());
+        rest = rows::remaining_keys(&range, page.end.as_ref());
         state.send_modify(|state| {
             if state.attachment == identity(&store) && (rest.is_none() || tally.keys > state.tally.keys) {
                 state.tally = tally;

@@ -61,6 +61,10 @@ pub(crate) fn unknown_subcommand(command: &str, subcommand: &[u8]) -> Error {
     Error::new(format_args!("unknown subcommand '{}'. Try {command} HELP.", crate::args::quoted(subcommand)))
 }
 
+pub(crate) fn bad_arguments(command: &str, subcommand: &str) -> Error {
+    Error::new(format_args!("unknown subcommand or wrong number of arguments for '{subcommand}'. Try {command} HELP."))
+}
+
 fn unsupported(command: &str, subcommand: &str) -> Error {
     Error::new(format_args!("unknown subcommand '{subcommand}'; Drover does not support it. Try {command} HELP."))
 }

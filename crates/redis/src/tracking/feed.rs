@@ -7,14 +7,13 @@ use drover_adapter::Row;
 use drover_adapter::node::Store;
 use drover_front::WatchRequest;
 use drover_hlc::Timestamp;
-use drover_keys::{Interval, memcomparable};
 use futures::TryStreamExt;
 use futures::future::try_join_all;
 use tokio::time::{sleep, timeout};
 
 use super::table::Table;
 use super::{Key, redirect};
-use crate::rows::{meta_key, next_meta_key, with_prefix};
+use crate::rows::{meta_key, name_of, remaining_keys, with_prefix};
 use crate::{Error, Node, Result};
 
 /// The longest wait for a timestamp and for the watches to reach it. Two of them and a `CHECK_INTERVAL` bound how long a
@@ -158,7 +157,7 @@ async fn scan(node: &Node, db: u8, store: &Store) -> Result<Infallible> {
             let Some(key) = key_of(db, &entry.key) else { continue };
             table.add_expiry(&key, Row::from(entry.version).expire_at);
         }
-        match page.end.as_ref().and_then(next_meta_key).and_then(|next| Interval::new(next, range.end().clone()).ok()) {
+        match remaining_keys(&range, page.end.as_ref()) {
             Some(rest) => table.database(db).unscanned[0].0 = rest,
             None => drop(table.database(db).unscanned.pop_front()),
         }
@@ -167,5 +166,5 @@ async fn scan(node: &Node, db: u8, store: &Store) -> Result<Infallible> {
 
 /// Returns `None` unless `row` is a metadata row.
 fn key_of(db: u8, row: &[u8]) -> Option<Key> {
-    memcomparable::decode(row).ok().filter(|(_, used)| *used == row.len()).map(|(name, _)| (db, meta_key(&name)))
+    name_of(row).map(|name| (db, meta_key(&name)))
 }

@@ -5,13 +5,13 @@ mod revert;
 
 use bytes::Bytes;
 use drover_adapter::node::Txn;
-use drover_keys::{Interval, memcomparable};
+use drover_keys::Interval;
 use drover_kv::Reason;
 use drover_objects::{Object, ObjectEntry, Page, Revert, RevertedObject, Snapshot, View};
 use futures::TryFutureExt;
 use futures::future::BoxFuture;
 
-use crate::rows::next_meta_key;
+use crate::rows::{name_of, next_meta_key};
 use crate::{Context, Db, Error, Result};
 
 const PAGE_ROWS: usize = 1024;
@@ -71,8 +71,8 @@ fn db(txn: &mut Txn) -> Db<'_> {
 async fn metas(txn: &mut Txn, range: &Interval) -> Result<Page<(Bytes, Bytes)>> {
     let ((rows, rest), mut metas) = (txn.page(range.clone(), false, PAGE_ROWS).await?, Vec::new());
     for (key, _) in rows {
-        if let Some((name, _)) = memcomparable::decode(&key).ok().filter(|(_, used)| *used == key.len()) {
-            metas.push((key, db(txn).whole_name(name.into()).await?));
+        if let Some(name) = name_of(&key) {
+            metas.push((key, db(txn).whole_name(name).await?));
         }
     }
     Ok((metas, rest.and_then(|rest| next_meta_key(rest.start())).filter(|next| range.contains(next))))

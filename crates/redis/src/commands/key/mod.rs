@@ -14,14 +14,13 @@ pub(crate) use inspect::{memory, object, type_};
 pub(crate) use listing::{dbsize, keys, randomkey, scan};
 pub(crate) use {del as unlink, exists as touch};
 
+use crate::commands::collection::distinct;
 use crate::commands::stream::copy_groups;
 use crate::rows::{KeyMeta, Kind, Map};
 use crate::{Args, Db, Error, Reply, Result, databases};
 
 pub(crate) async fn del(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    let mut names = args.to_vec();
-    names.sort_unstable();
-    names.dedup();
+    let names = distinct(&args);
     db.void_pops(&names).await?;
     let summaries = db.summaries(&names, true).await?;
     for (name, summary) in names.iter().zip(&summaries) {

@@ -17,7 +17,7 @@ use bytes::Bytes;
 
 use super::position::{self, DIGIT_BYTES, between, ceiling, floor, integer};
 use crate::commands::collection::{ELEMENT_BYTES, End, ranked, should_rebuild};
-use crate::rows::{HAS_GAPS, Kind, Map, Span, damaged, successor};
+use crate::rows::{HAS_GAPS, Kind, Map, Pairs, Span, damaged, successor};
 use crate::{Db, Result};
 
 /// Indexes in the map's type state.
@@ -83,7 +83,7 @@ impl List {
         Ok(self.pairs(db, indexes, from).await?.into_iter().map(|(_, value)| value).collect())
     }
 
-    async fn pairs(&self, db: &mut Db<'_>, mut indexes: Range<u64>, from: End) -> Result<Vec<(Bytes, Bytes)>> {
+    async fn pairs(&self, db: &mut Db<'_>, mut indexes: Range<u64>, from: End) -> Result<Pairs> {
         let count = (indexes.end - indexes.start) as usize;
         if self.has_gaps() {
             let pairs = Box::pin(ranked(db, &self.0, (&self.span(), self.len()), indexes, from)).await?;
@@ -133,7 +133,7 @@ impl List {
 
     pub async fn set(&mut self, db: &mut Db<'_>, index: u64, value: Bytes) -> Result<()> {
         let element = self.position(db, index).await?;
-        self.0.update(db, element, value).await
+        self.0.write(db, element, value, false).await
     }
 
     pub async fn push(&mut self, db: &mut Db<'_>, end: End, values: &[Bytes]) -> Result<()> {

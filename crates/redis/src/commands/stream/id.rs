@@ -11,7 +11,7 @@ const INVALID: Error = Error::fixed("ERR Invalid stream ID specified as stream c
 
 /// Milliseconds in the upper half, and a sequence number in the lower.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Id(u128);
+pub(crate) struct Id(u128);
 
 impl Id {
     pub const MIN: Self = Self(0);

@@ -2,9 +2,10 @@
 
 use super::groups::{self, Directory};
 use super::trim::BLOCK_ENTRIES;
-use super::{Id, Stream, bad_arguments};
+use super::{Id, Stream};
 use crate::args::quoted;
 use crate::rows::Span;
+use crate::server::bad_arguments;
 use crate::{Args, Db, Error, Reply, Result};
 
 /// The entries that `FULL` shows by default.

@@ -21,13 +21,13 @@ mod write;
 use bytes::Bytes;
 pub(crate) use entry::describe_entry;
 pub(crate) use groups::{copy_groups, xack, xautoclaim, xclaim, xgroup, xpending, xreadgroup};
-use id::Id;
+pub(crate) use id::Id;
 pub(crate) use info::xinfo;
 pub(crate) use read::{Options as ReadOptions, Read, xlen, xrange, xread, xrevrange};
 pub(crate) use write::{xadd, xdel, xsetid, xtrim};
 
 use crate::rows::{Kind, Map, Span};
-use crate::{Db, Error, Reply, Result};
+use crate::{Db, Reply, Result};
 
 struct Stream {
     map: Map,
@@ -76,8 +76,4 @@ impl Stream {
 
 fn fields(fields: impl IntoIterator<Item = (&'static str, Reply)>) -> Reply {
     Reply::Map(fields.into_iter().map(|(name, value)| (Reply::bulk(name), value)).collect())
-}
-
-fn bad_arguments(command: &str, subcommand: &str) -> Error {
-    Error::new(format_args!("unknown subcommand or wrong number of arguments for '{subcommand}'. Try {command} HELP."))
 }

@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use drover_adapter::node::Overwrite;
+pub(crate) use msetnx as setnx;
 pub(crate) use number::{add_floats, decr, decrby, incr, incrby, incrbyfloat};
 use options::{Expiry, Options, Unit};
 
@@ -114,10 +115,6 @@ pub(crate) fn as_overwrite(command: &str, args: &[Bytes]) -> Option<Overwrite> {
     let fits =
         !is_long(name) && value.len() < MAX_REWRITTEN_BYTES && ttl_ms.is_none_or(|ms| ms <= MAX_OVERWRITE_TTL_MS);
     fits.then(|| Overwrite::new(meta_key(name), encode_string(value), ttl_ms))
-}
-
-pub(crate) async fn setnx(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    msetnx(db, args).await
 }
 
 pub(crate) async fn setex(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {

@@ -103,10 +103,8 @@ impl SortedSet {
         let value = Bytes::copy_from_slice(&encode_score(score));
         if let Some(old) = old {
             self.0.delete(db, &by_score(old, member)).await?;
-            self.0.update(db, by_member(member), value).await?;
-        } else {
-            self.0.insert(db, by_member(member), value).await?;
         }
+        self.0.write(db, by_member(member), value, old.is_none()).await?;
         self.0.insert(db, by_score(score, member), Bytes::new()).await
     }
 

@@ -36,11 +36,6 @@ impl Map {
         self.write(db, element, value, true).await
     }
 
-    /// Changes an element that is known to be present.
-    pub async fn update(&mut self, db: &mut Db<'_>, element: Bytes, value: Bytes) -> Result<()> {
-        self.write(db, element, value, false).await
-    }
-
     /// Removes an element that is known to be present.
     pub async fn delete(&mut self, db: &mut Db<'_>, element: &Bytes) -> Result<()> {
         self.is_changed = true;
@@ -177,7 +172,8 @@ impl Map {
         Ok(())
     }
 
-    async fn write(&mut self, db: &mut Db<'_>, element: Bytes, value: Bytes, is_new: bool) -> Result<()> {
+    /// Adds or changes an element. The caller must know whether it `is_new`.
+    pub async fn write(&mut self, db: &mut Db<'_>, element: Bytes, value: Bytes, is_new: bool) -> Result<()> {
         // Check inline elements too. One that does not fit a row would keep the map from ever moving to rows.
         self.check_length(db, element.len()).await?;
         self.is_changed = true;

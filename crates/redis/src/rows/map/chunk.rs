@@ -10,7 +10,7 @@ use super::{ELEMENT_BYTES, Map};
 use crate::rows::meta::TypeState;
 use crate::rows::name::Location;
 use crate::rows::nested::FAMILY;
-use crate::rows::{KeyMeta, Kind, Span, keys, successor};
+use crate::rows::{KeyMeta, Kind, Pairs, Span, keys, successor};
 use crate::{Db, Result};
 
 const CHUNK_ELEMENTS: usize = 1024;
@@ -44,7 +44,7 @@ pub(super) enum Content {
         kinds: Vec<Kind>,
         type_state: TypeState,
         len: u64,
-        pairs: Vec<(Bytes, Bytes)>,
+        pairs: Pairs,
     },
 }
 
@@ -102,12 +102,7 @@ impl Db<'_> {
 
 impl Map {
     /// Up to `limit` elements from `start` on, and where the others start if there may be any.
-    pub async fn first_chunk(
-        &self,
-        db: &mut Db<'_>,
-        start: Bytes,
-        limit: usize,
-    ) -> Result<(Vec<(Bytes, Bytes)>, Option<Bytes>)> {
+    pub async fn first_chunk(&self, db: &mut Db<'_>, start: Bytes, limit: usize) -> Result<(Pairs, Option<Bytes>)> {
         let (mut pairs, mut bytes, mut rest) = (Vec::new(), 0, None);
         let mut visit = |element: Bytes, value: &Bytes| {
             bytes += ELEMENT_BYTES + element.len() + value.len();

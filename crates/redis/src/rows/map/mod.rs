@@ -26,7 +26,7 @@ use super::index::node::Change;
 use super::meta::{Elements, TypeState};
 use super::name::Location;
 use super::nested::FAMILY;
-use super::{Generation, Kind, Span, Visitor, directed, keys};
+use super::{Generation, Kind, Pairs, Span, Visitor, directed, keys};
 use crate::{Db, Error, Result};
 
 const INLINE_BYTES: usize = 2048;
@@ -163,25 +163,12 @@ impl Map {
     }
 
     /// The first or last `limit` elements of `span` and their values, in the order of the scan.
-    pub async fn range(
-        &self,
-        db: &mut Db<'_>,
-        span: &Span,
-        reverse: bool,
-        limit: usize,
-    ) -> Result<Vec<(Bytes, Bytes)>> {
+    pub async fn range(&self, db: &mut Db<'_>, span: &Span, reverse: bool, limit: usize) -> Result<Pairs> {
         self.page(db, span, reverse, 0, limit).await
     }
 
     /// Like [`Map::range`], after `skip` elements. Skipping takes no memory.
-    pub async fn page(
-        &self,
-        db: &mut Db<'_>,
-        span: &Span,
-        reverse: bool,
-        skip: u64,
-        limit: usize,
-    ) -> Result<Vec<(Bytes, Bytes)>> {
+    pub async fn page(&self, db: &mut Db<'_>, span: &Span, reverse: bool, skip: u64, limit: usize) -> Result<Pairs> {
         if limit == 0 || skip >= self.len() {
             return Ok(Vec::new());
         }

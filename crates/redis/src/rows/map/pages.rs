@@ -201,10 +201,7 @@ impl<'a> StoredString<'a> {
         };
         let elements: Vec<_> = pages.keys().copied().map(element).collect();
         for (old, (index, page)) in map.get_many(db, &elements).await?.into_iter().zip(pages) {
-            match old {
-                Some(_) => map.update(db, element(index), page.into()).await?,
-                None => map.insert(db, element(index), page.into()).await?,
-            }
+            map.write(db, element(index), page.into(), old.is_none()).await?;
         }
         (map.type_state[LENGTH], map.is_changed) = (len as u64, true);
         map.save(db).await

@@ -3,12 +3,11 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use drover_adapter::Row;
 use drover_adapter::node::Txn;
-use drover_keys::{End, Interval};
+use drover_adapter::{Row, remainder};
+use drover_keys::Interval;
 
 use super::{Content, Node, Part, Place, Tree};
-use crate::rows::span::successor;
 use crate::rows::{Span, Visitor, damaged, directed};
 use crate::{Error, Result};
 
@@ -114,7 +113,7 @@ impl Tree {
             let Node { label, content: Content::Branch(id, extents) } = node? else { return Err(damaged()) };
             path.extend_from_slice(&key[level.prefix.len()..]);
             path.extend_from_slice(&label);
-            stack.extend(beyond(&rows, key, reverse).map(|rest| (rest, level, depth)));
+            stack.extend(remainder(&rows, &Interval::point(key), reverse).map(|rest| (rest, level, depth)));
             let below = self.below(meta_key, &id);
             let parts = span.after(&path).map(|span| below.parts(txn, &extents, &span)).unwrap_or_default();
             stack.extend(directed(parts.into_iter(), !reverse).map(|part| (part.rows, below.clone(), path.len())));
@@ -185,12 +184,4 @@ fn too_wide() -> Error {
         "this key has an element from before limits.key_bytes was lowered, which cannot be read; nothing was changed; \
          delete the key, or restore a backup with the earlier limit",
     )
-}
-
-/// The rows that a scan reaches after `key`.
-fn beyond(rows: &Interval, key: Bytes, reverse: bool) -> Option<Interval> {
-    match reverse {
-        false => Interval::new(successor(&key), rows.end().clone()).ok(),
-        true => Interval::new(rows.start().clone(), End::Key(key)).ok(),
-    }
 }

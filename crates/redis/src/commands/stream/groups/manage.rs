@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{Group, Id, Pending, Stream, no_group};
 use crate::args::quoted;
-use crate::commands::stream::bad_arguments;
+use crate::server::bad_arguments;
 use crate::{Args, Db, Error, Reply, Result};
 
 const HELP: [&str; 6] = [

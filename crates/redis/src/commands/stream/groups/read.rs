@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::{Delivery, Group, Id, Pending, Stream, lag, open};
 use crate::commands::stream::entry;
 use crate::commands::stream::read::{Options, by_stream};
+use crate::rows::Pairs;
 use crate::{Args, Db, Error, Reply, Result};
 
 /// Without `COUNT`, a read of new entries ends at these sizes. A whole backlog could exceed the limits on every try.
@@ -65,7 +66,7 @@ async fn read_new(
     ids.into_iter().zip(entries).map(|(id, (_, value))| entry::reply(db, id, value).map(Some)).collect()
 }
 
-async fn entries_after(db: &mut Db<'_>, stream: &Stream, id: Id, options: &Options<'_>) -> Result<Vec<(Bytes, Bytes)>> {
+async fn entries_after(db: &mut Db<'_>, stream: &Stream, id: Id, options: &Options<'_>) -> Result<Pairs> {
     if let Some(count) = options.count {
         return stream.map.range(db, &id.after(), false, count).await;
     }
