@@ -102,6 +102,11 @@ pub enum DataDirError {
 }
 
 impl DataDirError {
+    /// Converts the error of `doing` something to `path`.
+    pub(super) fn io(doing: &'static str, path: &Path) -> impl Fn(io::Error) -> Self + Copy {
+        move |source| Self::Io { doing, path: path.to_owned(), source }
+    }
+
     pub(super) fn identity(root: &Path, source: IdentityError) -> Self {
         Self::Identity { root: root.to_owned(), source }
     }

@@ -22,9 +22,9 @@ pub(crate) struct Home {
 impl Home {
     /// Creates `root` if necessary and locks it.
     pub fn open(root: &Path) -> Result<Self, DataDirError> {
-        let failed = |doing| move |source| DataDirError::Io { doing, path: root.to_owned(), source };
-        durable::create_dir_all(root).map_err(failed("create"))?;
-        let anchor = std::path::absolute(root).and_then(|path| Anchor::open(&path)).map_err(failed("open"))?;
+        durable::create_dir_all(root).map_err(DataDirError::io("create", root))?;
+        let anchor =
+            std::path::absolute(root).and_then(|path| Anchor::open(&path)).map_err(DataDirError::io("open", root))?;
         Ok(Self { root: root.to_owned(), anchor, is_entered: false, _lock: DirLock::acquire(root)? })
     }
 

@@ -163,21 +163,20 @@ impl DataDir {
     /// Creates the missing subdirectories.
     fn with_layout(self) -> Result<Self, DataDirError> {
         let root = self.root();
-        let failed = |doing| move |source| DataDirError::Io { doing, path: root.to_owned(), source };
         self.check_ownership()?;
         if !root.join(GROUPS).exists() {
             // The operator may have made the empty directory. The warning below covers a failure that matters.
             let _ = modes::close(root);
         }
         for dir in [RAFTLOG, GROUPS, SNAPSHOTS] {
-            durable::create_dir_all(&root.join(dir)).map_err(failed("create subdirectories in"))?;
+            durable::create_dir_all(&root.join(dir)).map_err(DataDirError::io("create subdirectories in", root))?;
         }
         if modes::is_open(root) {
             let path = self.anchor().path().display();
             tracing::warn!("other users have access to the data directory; run `chmod -R o-rwx {path}`");
         }
         // A killed process may have created or renamed an entry without syncing it.
-        durable::sync_dir(root).map_err(failed("sync"))?;
+        durable::sync_dir(root).map_err(DataDirError::io("sync", root))?;
         Ok(self)
     }
 
@@ -266,8 +265,7 @@ impl DataDir {
     /// # Errors
     /// [`DataDirError::LogLost`].
     pub fn expect_log(&self, log: LogDir) -> Result<(), DataDirError> {
-        let path = self.root().join(REPLICAS);
-        let recorded = path.try_exists().map_err(|source| DataDirError::Io { doing: "look for", path, source })?;
+        let recorded = self.has(REPLICAS)?;
         match log {
             LogDir::Nothing if recorded || self.is_initialized()? => {
                 Err(DataDirError::LogLost { path: self.raftlog() })
@@ -288,15 +286,11 @@ impl DataDir {
     ) -> Result<ReplicaRecords, DataDirError> {
         let is_initialized = self.is_initialized()?;
         let used = is_initialized || log == LogDir::Used || !self.groups()?.is_empty();
-        let path = self.root().join(REPLICAS);
         let mut founding = founding.into_iter().peekable();
-        if !self.may_be_new && !used && founding.peek().is_some() {
-            let recorded = path.try_exists();
-            if !recorded.map_err(|source| DataDirError::Io { doing: "look for", path: path.clone(), source })? {
-                return Err(DataDirError::NothingToGoOnWith { root: self.anchor().path().to_owned() });
-            }
+        if !self.may_be_new && !used && founding.peek().is_some() && !self.has(REPLICAS)? {
+            return Err(DataDirError::NothingToGoOnWith { root: self.anchor().path().to_owned() });
         }
-        let records = ReplicaRecords::open(path, founding, used)?;
+        let records = ReplicaRecords::open(self.root().join(REPLICAS), founding, used)?;
         if !is_initialized {
             let path = self.root().join(IDENTITY);
             fs::rename(self.root().join(NEW_IDENTITY), &path)
@@ -308,7 +302,11 @@ impl DataDir {
 
     /// Whether a first start has created the log and recorded the replicas.
     fn is_initialized(&self) -> Result<bool, DataDirError> {
-        let path = self.root().join(IDENTITY);
+        self.has(IDENTITY)
+    }
+
+    fn has(&self, name: &str) -> Result<bool, DataDirError> {
+        let path = self.root().join(name);
         path.try_exists().map_err(|source| DataDirError::Io { doing: "look for", path, source })
     }
 
@@ -389,15 +387,14 @@ impl DataDir {
 
 fn read_promise(root: &Path) -> Result<u64, DataDirError> {
     let path = root.join(PROMISE);
-    let promise = match fs::read(&path) {
+    match fs::read(&path) {
         Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).trim().parse().unwrap_or_else(|_| {
             tracing::warn!(assumed_ms = ASSUMED_PROMISE_MS, "the promise file is damaged");
             ASSUMED_PROMISE_MS
         })),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
-        Err(error) => Err(error),
-    };
-    promise.map_err(|source| DataDirError::Io { doing: "read", path, source })
+        Err(source) => Err(DataDirError::Io { doing: "read", path, source }),
+    }
 }
 
 /// Parses a `nodes` file. Returns no addresses if it is not UTF-8.
@@ -444,22 +441,16 @@ fn create_identity(root: &Path, cluster: ClusterId, node: NodeId) -> Result<Iden
 fn write_identity(root: &Path, cluster: ClusterId, node: NodeId, store: StoreId) -> Result<Identity, DataDirError> {
     let path = root.join(NEW_IDENTITY);
     let identity = Identity { format: DIRECTORY_FORMAT, cluster, node, store };
-    match durable::write(&path, &identity.encode()) {
-        Ok(()) => Ok(identity),
-        Err(source) => Err(DataDirError::Io { doing: "write", path, source }),
-    }
+    durable::write(&path, &identity.encode()).map_err(DataDirError::io("write", &path))?;
+    Ok(identity)
 }
 
 /// Checks that a directory without an identity holds only files that a first start may leave, or `allowed` ones.
 fn refuse_foreign(root: &Path, allowed: &[&str]) -> Result<(), DataDirError> {
-    let failed = |doing, path: &Path| {
-        let path = path.to_owned();
-        move |source: io::Error| DataDirError::Io { doing, path, source }
-    };
     // A first start that was interrupted leaves at most the temporary file; file systems make `lost+found`.
     let ours = [DirLock::FILE, "identity.new.tmp", "lost+found"];
-    for entry in fs::read_dir(root).map_err(failed("list", root))? {
-        let name = entry.map_err(failed("list", root))?.file_name();
+    for entry in fs::read_dir(root).map_err(DataDirError::io("list", root))? {
+        let name = entry.map_err(DataDirError::io("list", root))?.file_name();
         if !ours.iter().chain(allowed).chain(&links::PROBES).any(|ours| name == *ours) {
             return Err(DataDirError::NoIdentity { root: root.to_owned(), found: name.to_string_lossy().into_owned() });
         }

@@ -40,7 +40,6 @@ impl Opened {
 
     /// Creates `root` if necessary and locks it.
     pub fn open(root: &Path) -> Result<Self, DataDirError> {
-        let failed = |doing| move |source| DataDirError::Io { doing, path: root.to_owned(), source };
         let home = Home::open(root)?;
         if let Some(identity) = read_identity(root)? {
             return owned(home, identity, false).map(Self::Owned);
@@ -50,7 +49,7 @@ impl Opened {
         let pending = Identity { format: DIRECTORY_FORMAT, cluster: ClusterId([0; 16]), node: NodeId(0), store };
         home.check_root()?;
         // Write it again even if it exists, because a killed process may not have synced it.
-        durable::write(&root.join(PENDING), &pending.encode()).map_err(failed("write to"))?;
+        durable::write(&root.join(PENDING), &pending.encode()).map_err(DataDirError::io("write to", root))?;
         Ok(Self::Empty(NewDataDir { home, store }))
     }
 }

@@ -123,11 +123,7 @@ impl ReplicaRecords {
 }
 
 fn write(path: &Path, records: &BTreeMap<GroupId, ReplicaRecord>) -> Result<(), DataDirError> {
-    durable::write(path, &encode(records)).map_err(|source| DataDirError::Io {
-        doing: "write",
-        path: path.to_owned(),
-        source,
-    })
+    durable::write(path, &encode(records)).map_err(DataDirError::io("write", path))
 }
 
 /// Encodes the file.

@@ -24,11 +24,7 @@ struct Shared {
 pub struct Received(pub(crate) Arc<Charge>);
 
 impl Memory {
-    pub(crate) fn new(ingress: Arc<Ingress>) -> Self {
-        Self::of(ingress, None)
-    }
-
-    pub(crate) fn of(ingress: Arc<Ingress>, client: Option<Client>) -> Self {
+    pub(crate) fn new(ingress: Arc<Ingress>, client: Option<Client>) -> Self {
         Self(Arc::new(Shared { responses: Arc::new(ingress.budget().connection_responses()), ingress, client }))
     }
 

@@ -26,7 +26,7 @@ impl Port {
     /// Admits an accepted socket. `None` means that the port is full, and the socket must be closed.
     pub async fn connect(&self) -> Option<Connection> {
         let (slot, client) = (self.slots.admit().await?, Client::new(&self.ingress.activity, self.name));
-        Some(Connection { slot, memory: Memory::of(Arc::clone(&self.ingress), Some(client)) })
+        Some(Connection { slot, memory: Memory::new(Arc::clone(&self.ingress), Some(client)) })
     }
 }
 

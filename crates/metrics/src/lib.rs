@@ -35,7 +35,7 @@ use drover_keys::NodeId;
 use parking_lot::Mutex;
 use prometheus::core::Collector;
 use prometheus::{
-    Encoder, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
+    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
     TextEncoder,
 };
 
@@ -270,9 +270,7 @@ impl Metrics {
         let in_seconds: Vec<_> = families.iter().filter_map(seconds::convert).collect();
         families.extend(in_seconds);
         families.sort_by(|a, b| a.name().cmp(b.name()));
-        let mut out = Vec::new();
-        TextEncoder::new().encode(&families, &mut out)?;
-        String::from_utf8(out).map_err(|error| prometheus::Error::Msg(error.to_string()))
+        TextEncoder::new().encode_to_string(&families)
     }
 }
 

@@ -44,6 +44,5 @@ mod status;
 pub mod tls;
 
 #[doc(hidden)]
-#[doc(hidden)]
 pub use drover_mvcc::disable_perf_counters;
 pub use released::{auth, config, datadir, disk, durable, health, metrics};

@@ -94,7 +94,7 @@ impl Front {
     pub fn embedded_session(self: &Arc<Self>) -> Session {
         let ingress = Ingress::new(Arc::default(), Authority::new(false), usize::MAX / 2);
         assert!(ingress.front.set(Arc::clone(self)).is_ok(), "the ingress is new");
-        Session::new(Caller::anonymous(), Memory::new(ingress))
+        Session::new(Caller::anonymous(), Memory::new(ingress, None))
     }
 
     pub fn may_settle(&self) -> Result<(), Error> {

@@ -31,7 +31,7 @@ struct Shared {
 
 impl Attachment {
     pub(super) fn new(ingress: &Arc<Ingress>, front: &Arc<Front>, id: u32, served: Served) -> Self {
-        let (front, memory) = (Arc::clone(front), Memory::new(Arc::clone(ingress)));
+        let (front, memory) = (Arc::clone(front), Memory::new(Arc::clone(ingress), None));
         Self(Arc::new(Shared { front, id: KeyspaceId(id), served, memory }))
     }
 
@@ -98,12 +98,14 @@ impl Attachment {
     /// Confines a session to this attachment. It may then write the keyspace as far as its caller's grants allow, and
     /// needs no grant for keys that start with `00 00`.
     pub fn bind(&self, session: &Session) -> Session {
-        Session::new(session.caller().bound(Binding::client(self.clone())), session.memory().clone())
+        let binding = Binding { attachment: self.clone(), for_update: false, is_background: false };
+        Session::new(session.caller().bound(binding), session.memory().clone())
     }
 
     /// A bound session for the protocol's own tasks. It may read and write the whole keyspace, and nothing else.
     pub fn background(&self) -> Session {
-        Session::new(Caller::anonymous().bound(Binding::background(self.clone())), self.0.memory.clone())
+        let binding = Binding { attachment: self.clone(), for_update: false, is_background: true };
+        Session::new(Caller::anonymous().bound(binding), self.0.memory.clone())
     }
 
     pub(super) fn memory(&self) -> &Memory {

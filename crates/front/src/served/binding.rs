@@ -22,14 +22,6 @@ pub(crate) struct Binding {
 }
 
 impl Binding {
-    pub(super) fn client(attachment: Attachment) -> Self {
-        Self { attachment, for_update: false, is_background: false }
-    }
-
-    pub(super) fn background(attachment: Attachment) -> Self {
-        Self { attachment, for_update: false, is_background: true }
-    }
-
     /// Refuses what lies outside the attachment, and returns what the policy must allow.
     pub(crate) fn confine<'a>(&self, footprint: Footprint<'a>) -> Result<Footprint<'a>, Error> {
         self.attachment.check().inspect_err(|_| crate::trace::blame_server())?;

@@ -109,14 +109,8 @@ impl<'a> Delivery<'a> {
         self.authorize()?;
         // One request at a time, or a series of them could postpone the response forever.
         if self.requested.is_none() && self.control.wants_progress.swap(false, SeqCst) {
-            match self
-                .stream
-                .watches
-                .front
-                .coordinator()
-                .next_timestamp((Instant::now() + TIMESTAMP_TIMEOUT).into())
-                .await
-            {
+            let coordinator = self.stream.watches.front.coordinator();
+            match coordinator.next_timestamp((Instant::now() + TIMESTAMP_TIMEOUT).into()).await {
                 Ok(now) => {
                     self.watcher.want(now);
                     self.requested = Some(now);

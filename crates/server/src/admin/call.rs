@@ -27,13 +27,8 @@ pub struct Call {
 }
 
 impl Call {
-    pub fn new(
-        services: Arc<Services>,
-        session: Session,
-        actor: String,
-        headers: &HeaderMap,
-        may_reach_keys: bool,
-    ) -> Self {
+    pub fn new(services: Arc<Services>, session: Session, headers: &HeaderMap, may_reach_keys: bool) -> Self {
+        let actor = actor_of(&session);
         let request_id = match headers.get(IDEMPOTENCY_KEY).filter(|key| !key.is_empty()) {
             Some(key) => digest(&SHA256, &[actor.as_bytes(), key.as_bytes()].join(&0)).as_ref()[..16].to_vec(),
             None => rand::random::<[u8; 16]>().to_vec(),
@@ -50,4 +45,8 @@ impl Call {
     pub fn deadline(&self, timeout_ms: u32) -> Instant {
         self.services.nodes.view().front.deadline(timeout_ms, None)
     }
+}
+
+pub(super) fn actor_of(session: &Session) -> String {
+    session.caller().name().unwrap_or("http").to_owned()
 }

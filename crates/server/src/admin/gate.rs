@@ -11,13 +11,13 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use drover_front::trace::{Command, NATIVE, RequestResult};
-use drover_front::{Connection, Operation, Session};
+use drover_front::{Connection, Operation};
 use drover_kv::Reason;
 use drover_kv::node::Error;
 
 use super::Api;
 use super::attempts::Attempt;
-use super::call::Call;
+use super::call::{Call, actor_of};
 use super::error::{ApiError, Failed};
 use super::origin::check_same_origin;
 use crate::access::{credentials, operation_of};
@@ -106,28 +106,22 @@ async fn admit(
             api.origins.check(info, headers, &api.tls.names()).map_err(forbidden)?;
             check_same_origin(info, headers).map_err(forbidden)?;
             let session = connection.log_in(credentials(info, headers)).await?;
-            let actor = actor_of(&session);
             if let Some(attempt) = attempt {
-                attempt.actor = Some(actor.clone());
+                attempt.actor = Some(actor_of(&session));
             }
             session.caller().authorize_operation(operation_of(method)?).await?;
             let may_reach_keys = api.origins.check_may_reach_keys(info, headers).is_ok();
-            return Ok(Some(Call::new(api.services()?, session, actor, headers, may_reach_keys)));
+            return Ok(Some(Call::new(api.services()?, session, headers, may_reach_keys)));
         }
         Rule::Keys => {
             api.origins.check_may_reach_keys(info, headers).map_err(forbidden)?;
             api.origins.check(info, headers, &api.tls.names()).map_err(forbidden)?;
             check_same_origin(info, headers).map_err(forbidden)?;
             let session = connection.log_in_for(credentials(info, headers), Some(Operation::AUTHENTICATED)).await?;
-            let actor = actor_of(&session);
-            return Ok(Some(Call::new(api.services()?, session, actor, headers, true)));
+            return Ok(Some(Call::new(api.services()?, session, headers, true)));
         }
     }
     Ok(None)
-}
-
-fn actor_of(session: &Session) -> String {
-    session.caller().name().unwrap_or("http").to_owned()
 }
 
 fn forbidden(why: &str) -> ApiError {

@@ -24,7 +24,7 @@ use super::direct::DirectCall;
 use super::inbound::{Messages, RequestBody};
 use super::outbound;
 use crate::access::{admit, command_name};
-use crate::services::{Call, check_cluster_header, grpc_timeout, kv, unread};
+use crate::services::{Call, check_cluster_header, kv, unread};
 
 pub(super) async fn serve(
     connection: Arc<Connection>,
@@ -48,14 +48,11 @@ pub(super) async fn serve(
 
 async fn within_deadline(
     connection: &Arc<Connection>,
-    mut request: Request<RequestBody>,
+    request: Request<RequestBody>,
     slot: &Slot,
 ) -> Result<Response<Outbound>, Status> {
-    let mut head = tonic::Request::new(());
-    *head.metadata_mut() = MetadataMap::from_headers(std::mem::take(request.headers_mut()));
-    check_cluster_header(connection.server.cluster, head.metadata())?;
-    let (timeout, backstop) = grpc_timeout(head.metadata()).map(grpc::stagger).unzip();
-    *request.headers_mut() = head.into_parts().0.into_headers();
+    check_cluster_header(connection.server.cluster, request.headers())?;
+    let (timeout, backstop) = grpc::timeout(request.headers()).map(grpc::stagger).unzip();
     let routed = std::pin::pin!(route(connection, request, timeout, slot));
     match backstop {
         Some(backstop) => tokio::time::timeout(backstop, routed).await.map_err(|_| deadline_passed())?,

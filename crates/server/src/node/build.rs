@@ -16,17 +16,9 @@ static STAMP: [u8; STAMP_BYTES] = stamp(concat!(env!("CARGO_PKG_VERSION_MAJOR"),
 
 const fn stamp(version: &str) -> [u8; STAMP_BYTES] {
     let mut stamp = [b' '; STAMP_BYTES];
-    let mut at = 0;
-    while at < LABEL.len() {
-        stamp[at] = LABEL[at];
-        at += 1;
-    }
-    let version = version.as_bytes();
-    let mut digit = 0;
-    while digit < version.len() {
-        stamp[at + digit] = version[digit];
-        digit += 1;
-    }
+    let (label, rest) = stamp.split_at_mut(LABEL.len());
+    label.copy_from_slice(LABEL);
+    rest.split_at_mut(version.len()).0.copy_from_slice(version.as_bytes());
     stamp
 }
 

@@ -19,6 +19,7 @@ use super::health::set_health;
 use super::peers::PeerService;
 use super::replicas::{Replicas, Successors};
 use crate::lifecycle::Drain;
+use crate::services::balance::read_policy;
 use crate::status::Nodes;
 
 /// Timeout for notifying peers of the shutdown and learning which of them keep running.
@@ -64,10 +65,8 @@ impl Node {
         if !self.replicas.leads() {
             return Vec::new();
         }
-        let deadline = Instant::now() + CATALOG_TIMEOUT;
-        let rows = self.front.coordinator().catalog_rows(CatalogPart::Meta, u32::MAX, deadline).await;
-        let listed = |row| if let CatalogRow::Policy(policy) = row { policy.leader_zones } else { Vec::new() };
-        let zones: Vec<String> = rows.into_iter().flatten().flat_map(listed).collect();
+        let read = read_policy(&self.front, Instant::now() + CATALOG_TIMEOUT).await;
+        let zones = read.map(|(policy, _)| policy.leader_zones).unwrap_or_default();
         let statuses = if zones.is_empty() { Vec::new() } else { self.nodes.all().await };
         let is_fit = |node: &&v1::NodeStatus| !node.disk_full && !node.disk_stalled && !node.disk_failing;
         let in_zone = |zone: &String| {

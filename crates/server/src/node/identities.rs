@@ -17,7 +17,6 @@ use drover_seams::blocking;
 use drover_transport::{IdentityError, PeerIdentities, PeerPool};
 use drover_wire::CatalogPart;
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 
 /// Timeout for one catalog read.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -47,32 +46,17 @@ pub async fn may_stamp(mut registered: watch::Receiver<bool>, mut cluster: watch
     }
 }
 
-/// Records the store ids of unknown peers as they appear in `newest`, until `stop`.
-pub async fn learn(
-    coordinator: Arc<Coordinator>,
-    peers: Arc<PeerPool>,
-    mut newest: watch::Receiver<Arc<Topology>>,
-    stop: CancellationToken,
-) {
+/// Records the store ids of unknown peers as they appear in `newest`. Runs until it is dropped.
+pub async fn learn(coordinator: Arc<Coordinator>, peers: Arc<PeerPool>, mut newest: watch::Receiver<Arc<Topology>>) {
     let me = peers.options().node_id;
     loop {
         let known = Arc::clone(&newest.borrow_and_update());
         let all_known = known.nodes.keys().all(|node| *node == me || peers.identities().get(*node).is_some());
-        let introduced = async {
-            match all_known {
-                true => Ok(()),
-                false => introduce(&coordinator, &peers).await,
-            }
-        };
-        let introduced = tokio::select! {
-            () = stop.cancelled() => return,
-            introduced = introduced => introduced,
-        };
+        let introduced = if all_known { Ok(()) } else { introduce(&coordinator, &peers).await };
         if let Err(error) = &introduced {
             tracing::debug!(%error, "cannot load the peers' store ids from the catalog yet");
         }
         tokio::select! {
-            () = stop.cancelled() => return,
             changed = newest.changed() => if changed.is_err() { return },
             () = tokio::time::sleep(RETRY_DELAY), if introduced.is_err() => {}
         }

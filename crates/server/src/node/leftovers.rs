@@ -22,15 +22,11 @@ pub fn expire(snapshots: &Path, keep: Duration, stop: CancellationToken) {
     if found.is_empty() {
         return;
     }
-    tokio::spawn(async move {
-        tokio::select! {
-            () = stop.cancelled() => {}
-            () = tokio::time::sleep(keep) => {
-                // The only possible error is a panic, which the panic hook reports.
-                let _ = blocking::aside(move || remove_untouched(&found)).await;
-            }
-        }
-    });
+    tokio::spawn(stop.run_until_cancelled_owned(async move {
+        tokio::time::sleep(keep).await;
+        // The only possible error is a panic, which the panic hook reports.
+        let _ = blocking::aside(move || remove_untouched(&found)).await;
+    }));
 }
 
 /// Lists the non-empty staging directories. Deletes interrupted installations, which must start over.

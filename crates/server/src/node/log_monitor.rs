@@ -23,7 +23,7 @@ use tokio::time::sleep;
 
 use super::purge;
 use super::reversion::{Cause, Reversion};
-use crate::status::Nodes;
+use crate::status::{Nodes, index};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a rewrite that has failed.
@@ -132,7 +132,7 @@ impl LogMonitor {
             // A stopped replica purges when it opens again, and its entries go when it is replaced.
             let mut is_purged = false;
             if let Replica::Running(group) = replica {
-                let applied = purge::index(*group.fsm().applied_log_id().borrow());
+                let applied = index(*group.fsm().applied_log_id().borrow());
                 // A purge would make the receiver of a snapshot need another.
                 let leaves_followers = unreadable.contains(&id) && sending.iter().all(|one| one.group_id != id.0);
                 let through = if leaves_followers { applied } else { purge::unneeded(&group, applied) };

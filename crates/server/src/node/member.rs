@@ -19,7 +19,9 @@ use drover_wire::proto::v1;
 use drover_wire::proto::v1::init_server::Init;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
+
+use crate::services::Reply;
 
 pub(crate) struct Member {
     cluster: ClusterId,
@@ -84,20 +86,14 @@ impl Member {
 
 #[tonic::async_trait]
 impl Init for Member {
-    async fn init_cluster(
-        &self,
-        _request: Request<v1::InitClusterRequest>,
-    ) -> Result<Response<v1::InitClusterResponse>, Status> {
+    async fn init_cluster(&self, _request: Request<v1::InitClusterRequest>) -> Reply<v1::InitClusterResponse> {
         blocking::here(|| self.change(&[Role::Unconfirmed, Role::Disputed], Role::Founder)).map_err(|error| {
             error_to_status(&Error::unknown(Reason::Internal, format!("{error}; fix the node's disk and retry")))
         })?;
         Ok(Response::new(v1::InitClusterResponse { cluster_id: self.cluster.to_string(), created: false }))
     }
 
-    async fn get_start_state(
-        &self,
-        _request: Request<v1::GetStartStateRequest>,
-    ) -> Result<Response<v1::GetStartStateResponse>, Status> {
+    async fn get_start_state(&self, _request: Request<v1::GetStartStateRequest>) -> Reply<v1::GetStartStateResponse> {
         Ok(Response::new(v1::GetStartStateResponse { cluster_id: self.cluster.to_string(), ..Default::default() }))
     }
 }

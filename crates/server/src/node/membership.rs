@@ -3,17 +3,17 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use drover_catalog::{CatalogCommandKind, CatalogRow, GroupDescriptor, RequestId, Topology};
+use drover_catalog::{CatalogCommandKind, GroupDescriptor, RequestId, Topology};
 use drover_coordinator::Coordinator;
 use drover_keys::{GroupId, NodeId};
 use drover_kv::node::Error;
 use drover_raftgroup::node::ReplicaPlan;
-use drover_wire::CatalogPart;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use rand::RngExt;
 use tokio::sync::watch;
 
+use crate::services::read_groups;
 use crate::status::topology::TopologyCache;
 
 /// The catalog's desired membership for one group.
@@ -37,14 +37,8 @@ impl ReplicaPlan for CatalogPlan {
     }
 
     fn wanted(&self, deadline: Instant) -> BoxFuture<'_, Result<Option<GroupDescriptor>, Error>> {
-        async move {
-            let rows = self.coordinator.catalog_rows(CatalogPart::Groups, u32::MAX, deadline).await?;
-            Ok(rows.into_iter().find_map(|row| match row {
-                CatalogRow::Group(found) if found.id == self.group => Some(found),
-                _ => None,
-            }))
-        }
-        .boxed()
+        async move { Ok(read_groups(&self.coordinator, deadline).await?.into_iter().find(|one| one.id == self.group)) }
+            .boxed()
     }
 
     fn tell(&self, kind: CatalogCommandKind, deadline: Instant) -> BoxFuture<'_, Result<(), Error>> {

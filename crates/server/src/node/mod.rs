@@ -74,7 +74,6 @@ use tokio_util::sync::CancellationToken;
 use crate::lifecycle::{Ended, Shutdown};
 use crate::planner::PlannerDriver;
 use crate::status::Nodes;
-use crate::status::clock::Observed;
 use crate::status::topology::{self, TopologyCache};
 use crate::tls::NodeTls;
 
@@ -215,11 +214,11 @@ pub(crate) async fn run_node(
         data.snapshots(),
         Arc::clone(&clock),
     );
-    let oracle =
-        OracleClient::spawn(Arc::new(OraclePeers::new(config.node.id, Arc::clone(&directory), Arc::clone(&peers))));
+    let network = OraclePeers { node: config.node.id, directory: Arc::clone(&directory), peers: Arc::clone(&peers) };
+    let oracle = OracleClient::spawn(Arc::new(network));
     let dispatcher = Dispatcher::new(config.node.id, Arc::clone(&directory), Arc::clone(&peers), Arc::clone(&routes));
-    let source = NodeTimestamps::new(Arc::clone(&oracle), Arc::clone(&routes));
-    let timestamps: SharedTimestamps = Arc::new(Observed::new(source.clone(), Arc::clone(&clock)));
+    let source = NodeTimestamps::new(Arc::clone(&oracle), Arc::clone(&routes), Arc::clone(&clock));
+    let timestamps: SharedTimestamps = source.clone();
     let coordinator = Coordinator::with(Arc::new(dispatcher), Arc::clone(&timestamps), coordinator_options(&config));
     let parking = Arc::clone(&metrics);
     coordinator.parking().observe(Arc::new(move |event| parking.parking.record(event)));
@@ -275,25 +274,17 @@ pub(crate) async fn run_node(
     observe(&view);
     serve::export(&metrics, &log, &peers, &directory, watch.subscribe(), clock);
     metrics.on_scrape(move |metrics| metrics.disk_stalled.set((*disk_stalled.borrow()).into()));
-    let announced = presence::announce(
-        presence::Announcement {
-            node: config.node.id,
-            store: data.store_id(),
-            process,
-            address: config.advertised_grpc().as_str().to_owned(),
-            admin_address: config.advertised_admin().as_str().to_owned(),
-            version,
-            cluster: config.cluster.id,
-            seeds: seeds(&config, &data),
-            dialer: tls.dialer().clone(),
-            recovered: data.was_recovered(),
-            ports: ports::capabilities(&config, tls.dialer().is_tls()),
-        },
-        Arc::clone(front.coordinator()),
-        view.clone(),
-        known,
-        stop.clone(),
-    );
+    let announcement = presence::Announcement {
+        view: view.clone(),
+        store: data.store_id(),
+        process,
+        version,
+        cluster: config.cluster.id,
+        seeds: seeds(&config, &data),
+        recovered: data.was_recovered(),
+        ports: ports::capabilities(&config, tls.dialer().is_tls()),
+    };
+    let announced = stop.clone().run_until_cancelled_owned(presence::announce(announcement, known));
     let configured = config.bootstrap.nodes.iter().map(|node| (node.id, node.grpc.as_str().to_owned()));
     let nodes = Nodes::new(config.cluster.id, view, configured);
     let events = Arc::clone(ingress.events());
@@ -387,14 +378,9 @@ pub(crate) async fn run_node(
     tokio::spawn(stop.clone().run_until_cancelled_owned(saving));
     tokio::spawn(topology::persist_addresses(caches.topology.subscribe(), Arc::clone(&data), stop.clone()));
     let (coordinator, newest) = (Arc::clone(front.coordinator()), caches.topology.subscribe());
-    tokio::spawn(identities::learn(coordinator, Arc::clone(&pool), newest, stop.clone()));
-    tokio::spawn(catalog::follow_nodes(
-        me,
-        seeds(&config, &data),
-        caches,
-        Arc::clone(front.coordinator()),
-        stop.clone(),
-    ));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(identities::learn(coordinator, Arc::clone(&pool), newest)));
+    let following = catalog::follow_nodes(me, seeds(&config, &data), caches, Arc::clone(front.coordinator()));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(following));
     ports::report::save(&config, &data);
     replicas.start(&stop).await;
     tokio::spawn(Arc::clone(&replicas).reconcile_loop(stop.clone()));

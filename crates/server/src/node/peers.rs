@@ -15,13 +15,12 @@ use drover_hlc::Issued;
 use drover_keys::{CatalogVersion, GroupId, NodeId, ReplicaId};
 use drover_kv::node::{Error, ReadReply, WriteKind};
 use drover_kv::{KeyspaceStep, Reason};
-use drover_mvcc::TableId;
 use drover_oracle::Oracle;
 use drover_oracle::node::{OracleNetwork, Spacing};
 use drover_transport::node::NodeService;
 use drover_transport::{Held, PeerPool, RaftEndpoint, Sent};
 use drover_wire::node::{GroupOp, GroupReply, decode_group_request, encode_group_response};
-use drover_wire::proto::{storage, v1};
+use drover_wire::proto::v1;
 use drover_wire::{decode_reservation, encode_route_delta};
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
@@ -31,6 +30,7 @@ use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
 use super::{NodeClock, forwarded};
+use crate::services::invalid;
 
 /// Timeout for serving a peer's timestamp request.
 const TIMESTAMP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -260,23 +260,20 @@ impl NodeService for PeerService {
         if self.disk.borrow().full {
             return Err(disk_full().into());
         }
-        let (group, id) = (self.directory.serving(GroupId(request.group_id))?, table_id(request.file)?);
+        let (group, id) =
+            (self.directory.serving(GroupId(request.group_id))?, table::decode_id(request.file).map_err(invalid)?);
         Ok(v1::WriteTableResponse { received_bytes: group.write_table_part(id, request.offset, request.data).await? })
     }
 
     async fn read_table(&self, request: v1::ReadTableRequest) -> Result<v1::ReadTableResponse, Error> {
-        let (group, id) = (self.directory.serving(GroupId(request.group_id))?, table_id(request.file)?);
+        let (group, id) =
+            (self.directory.serving(GroupId(request.group_id))?, table::decode_id(request.file).map_err(invalid)?);
         Ok(v1::ReadTableResponse { data: group.read_table_part(id, request.offset, request.entry_index).await? })
     }
 
     fn snapshot_staging_dir(&self, group: GroupId) -> PathBuf {
         self.snapshots.join(group.to_string())
     }
-}
-
-fn table_id(file: Option<storage::v1::TableId>) -> Result<TableId, Error> {
-    table::decode_id(file)
-        .map_err(|why| Error::definite(Reason::InvalidArgument, format!("{why}; nothing was changed")))
 }
 
 /// The disk space that a request needs.
@@ -309,16 +306,9 @@ fn disk_use(op: &GroupOp) -> DiskUse {
 
 /// The oracle client's network, backed by the peer pool.
 pub struct OraclePeers {
-    node: NodeId,
-    directory: Arc<GroupDirectory>,
-    peers: Arc<PeerPool>,
-}
-
-impl OraclePeers {
-    /// Creates a network that sends requests through `peers`.
-    pub fn new(node: NodeId, directory: Arc<GroupDirectory>, peers: Arc<PeerPool>) -> Self {
-        Self { node, directory, peers }
-    }
+    pub node: NodeId,
+    pub directory: Arc<GroupDirectory>,
+    pub peers: Arc<PeerPool>,
 }
 
 impl OracleNetwork for OraclePeers {

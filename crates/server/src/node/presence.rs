@@ -1,7 +1,6 @@
 //! Registers the node in the catalog at startup, then sends periodic heartbeats.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -9,20 +8,18 @@ use drover_catalog::{
     CHANGES_REPLICAS, CatalogCommandKind, CatalogReply, Heartbeat, MOVES_RANGES, PORTS_SINCE, RegisterNode, RequestId,
     Version,
 };
-use drover_coordinator::Coordinator;
-use drover_keys::{ClusterId, NodeId, StoreId};
+use drover_keys::{ClusterId, StoreId};
 use drover_kv::Reason;
 use drover_kv::node::Error;
-use drover_tls::Dialer;
 use drover_wire::node::status_to_error;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use rand::RngExt;
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 
 use crate::dial::{all_addresses, connect_to_peer};
-use crate::status::{Check, Readiness};
+use crate::services::software_version;
+use crate::status::{Check, NodeView, Readiness};
 
 /// This build's capabilities. Some commands require a capability on every node.
 pub const CAPABILITIES: &[&str] = &["catalog", "split", CHANGES_REPLICAS, MOVES_RANGES];
@@ -37,18 +34,13 @@ const SEED_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The details that a node registers.
-#[derive(Debug, Clone)]
 pub struct Announcement {
-    /// The node id.
-    pub node: NodeId,
+    /// Has the id and the addresses of the node, and its readiness.
+    pub view: NodeView,
     /// The id of the data directory.
     pub store: StoreId,
     /// Distinguishes this process from one that runs on a copy of that directory.
     pub process: v1::IdentifyRequest,
-    /// The gRPC address for clients and peers.
-    pub address: String,
-    /// The HTTP address for health and metrics.
-    pub admin_address: String,
     /// The build's compatibility version.
     pub version: Version,
     /// The configured cluster id.
@@ -56,8 +48,6 @@ pub struct Announcement {
     /// Addresses for registering through the client API when the peer protocol fails. Peers that know another store id
     /// for this node reject its peer traffic, so the catalog's reason cannot reach it that way.
     pub seeds: Vec<String>,
-    /// Connects to the seeds.
-    pub dialer: Dialer,
     /// Whether the node went through a recovery, so that its seeds may still belong to the old cluster.
     pub recovered: bool,
     /// The capabilities that advertise its protocol ports.
@@ -71,10 +61,10 @@ impl Announcement {
 
     fn register(&self) -> CatalogCommandKind {
         CatalogCommandKind::RegisterNode(RegisterNode {
-            node: Some(self.node),
+            node: Some(self.view.node),
             store: self.store,
-            address: self.address.clone(),
-            admin_address: self.admin_address.clone(),
+            address: self.view.grpc_address.clone(),
+            admin_address: self.view.admin_address.clone(),
             version: self.version,
             capabilities: Self::capabilities(),
         })
@@ -82,25 +72,22 @@ impl Announcement {
 
     /// Registers through the client API, trying each seed in turn.
     async fn register_by_seed(&self, id: RequestId, actor: &str) -> Result<(), Error> {
-        super::duplicate::refuse(&self.process, &self.dialer, &self.seeds).await?;
+        super::duplicate::refuse(&self.process, self.view.tls.dialer(), &self.seeds).await?;
         let mut last = Error::definite(Reason::Unavailable, "no other node is configured");
         // Another cluster may have reused a seed's address. That is fatal only if it is true of every seed.
         let (mut foreign, mut others) = (None, 0);
-        let seeds = all_addresses(&self.dialer, &self.seeds).await;
+        let seeds = all_addresses(self.view.tls.dialer(), &self.seeds).await;
         for (dialer, seed) in &seeds {
             let request = v1::RegisterNodeRequest {
                 store_id: Bytes::copy_from_slice(&self.store.0),
-                grpc_address: self.address.clone(),
-                admin_address: self.admin_address.clone(),
-                version: Some(v1::SoftwareVersion {
-                    major: self.version.major.into(),
-                    minor: self.version.minor.into(),
-                }),
+                grpc_address: self.view.grpc_address.clone(),
+                admin_address: self.view.admin_address.clone(),
+                version: Some(software_version(self.version)),
                 capabilities: Self::capabilities().into_iter().collect(),
                 request_id: Bytes::copy_from_slice(&id.0),
                 actor: actor.to_owned(),
                 timeout_ms: u32::try_from(SEED_TIMEOUT.as_millis()).unwrap_or(u32::MAX),
-                node_id: self.node.0,
+                node_id: self.view.node.0,
                 cluster_id: self.cluster.to_string(),
             };
             let call = async {
@@ -134,7 +121,7 @@ impl Announcement {
     fn heartbeat(&self, serving: bool, with_ports: bool) -> CatalogCommandKind {
         let ports = self.ports.iter().filter(|_| with_ports).cloned();
         CatalogCommandKind::Heartbeat(Heartbeat {
-            node: self.node,
+            node: self.view.node,
             store: self.store,
             version: self.version,
             capabilities: ports.chain(Self::capabilities()).collect(),
@@ -189,28 +176,19 @@ fn next_action(registered: bool, error: Option<&Error>) -> Next {
     }
 }
 
-/// Registers the node, sets `known` on success, and sends heartbeats. Returns `None` on `stop`, or the error if the
-/// cluster rejects the node permanently.
-pub async fn announce(
-    me: Announcement,
-    coordinator: Arc<Coordinator>,
-    readiness: impl Readiness,
-    known: watch::Sender<bool>,
-    stop: CancellationToken,
-) -> Option<Error> {
+/// Registers the node, sets `known` on success, and sends heartbeats. Returns only if the cluster rejects the node
+/// permanently.
+pub async fn announce(me: Announcement, known: watch::Sender<bool>) -> Error {
     let (mut registered, mut with_ports) = (false, false);
-    let actor = format!("node {}", me.node);
+    let actor = format!("node {}", me.view.node);
     loop {
         let kind = match registered {
-            true => me.heartbeat(readiness.checks().iter().all(|check| check.ok), with_ports),
+            true => me.heartbeat(me.view.checks().iter().all(|check| check.ok), with_ports),
             false => me.register(),
         };
         let id = RequestId(rand::rng().random());
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
-        let result = tokio::select! {
-            () = stop.cancelled() => return None,
-            result = coordinator.change_catalog(id, actor.clone(), kind, deadline) => result,
-        };
+        let result = me.view.front.coordinator().change_catalog(id, actor.clone(), kind, deadline).await;
         let had_ports = with_ports;
         if let Ok(CatalogReply::Registered { cluster_version, .. } | CatalogReply::Heard { cluster_version, .. }) =
             &result
@@ -219,10 +197,7 @@ pub async fn announce(
         }
         let result = result.map(drop);
         let result = match next_action(registered, result.as_ref().err()) {
-            Next::Retry if !registered => tokio::select! {
-                () = stop.cancelled() => return None,
-                result = me.register_by_seed(id, &actor) => result,
-            },
+            Next::Retry if !registered => me.register_by_seed(id, &actor).await,
             _ => result,
         };
         let pause = match next_action(registered, result.as_ref().err()) {
@@ -236,12 +211,10 @@ pub async fn announce(
                 registered = false;
                 Duration::ZERO
             }
-            Next::Stop => return result.err(),
+            Next::Stop => return result.expect_err("only an error stops the node"),
         };
-        tokio::select! {
-            () = stop.cancelled() => return None,
-            () = tokio::time::sleep(pause.mul_f64(rand::rng().random_range(0.8..1.2))) => {}
-        }
+        let jitter = rand::rng().random_range(0.8..1.2);
+        tokio::time::sleep(pause.mul_f64(jitter)).await;
     }
 }
 

@@ -3,18 +3,15 @@
 use std::time::Duration;
 
 use drover_raftgroup::Group;
-use drover_rafttypes::LogId;
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
+
+use crate::status::index;
 
 /// Timeout for Raft to take note of a flush, or to purge.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The log is not kept for a follower that has been silent this long.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
-
-pub(super) fn index(log_id: Option<LogId>) -> u64 {
-    log_id.map_or(0, |log_id| log_id.index)
-}
 
 /// The highest index up to `wanted` that no live follower needs.
 pub(super) fn unneeded(group: &Group, wanted: u64) -> u64 {

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use drover_catalog::{BalanceMode, CatalogRow, GroupDescriptor, PolicySetting, Topology};
+use drover_catalog::{BalanceMode, GroupDescriptor, PolicySetting, Topology};
 use drover_keys::NodeId;
-use drover_wire::CatalogPart;
 
 use super::NodeView;
+use crate::services::balance::read_policy;
 use crate::status::{Check, REPAIR_CHECK, Readiness};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -37,15 +37,8 @@ impl<R> Succession<R> {
     pub async fn follow(self) {
         let (mut topology, mut idle, mut before) = (self.view.topology.subscribe(), Duration::ZERO, Arc::default());
         while topology.wait_for(|known| inherited(known, &self.view).next().is_some()).await.is_ok() {
-            let read = self.view.front.coordinator().catalog_rows(
-                CatalogPart::Meta,
-                u32::MAX,
-                Instant::now() + CATALOG_TIMEOUT,
-            );
             // Without the catalog, the cluster can spare no further node anyway.
-            if let Ok(rows) = read.await {
-                let stored = |row| if let CatalogRow::Policy(policy) = row { Some(policy) } else { None };
-                let policy = rows.into_iter().find_map(stored).unwrap_or_default();
+            if let Ok((policy, _)) = read_policy(&self.view.front, Instant::now() + CATALOG_TIMEOUT).await {
                 // Any group counts, because its change may hold the slot that this repair waits for.
                 let known = self.view.topology.current();
                 let has_changed = known.groups != std::mem::replace(&mut before, Arc::clone(&known)).groups;

@@ -6,7 +6,6 @@ use tonic::Request;
 
 use super::call::{Reply, Sessions, respond, timeout_of};
 
-/// `drover.v1.Activity`.
 pub(crate) struct ActivityService;
 
 #[tonic::async_trait]

@@ -19,7 +19,6 @@ use tonic::Request;
 use super::call::{Reply, Sessions, respond};
 use super::command::{actor, deadline, request_id, require_version, unexpected_reply};
 
-/// `drover.v1.Auth`.
 pub(crate) struct AuthService(pub(crate) Arc<Front>, pub(crate) Arc<Authority>);
 
 impl AuthService {

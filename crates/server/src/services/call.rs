@@ -51,11 +51,7 @@ impl Sessions {
     }
 
     /// Runs a unary data call, and converts its answer with `encode`.
-    pub async fn execute<M, R>(
-        &self,
-        request: Request<M>,
-        encode: fn(Answer) -> Result<R, Error>,
-    ) -> Result<Response<R>, Status>
+    pub async fn execute<M, R>(&self, request: Request<M>, encode: fn(Answer) -> Result<R, Error>) -> Reply<R>
     where
         drover_front::node::Request: TryFrom<M, Error = WireError>,
     {

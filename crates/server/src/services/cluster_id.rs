@@ -4,7 +4,7 @@ use drover_keys::ClusterId;
 use drover_kv::Reason;
 use drover_kv::node::Error;
 use drover_wire::node::error_to_status;
-use hyper::header::HeaderName;
+use hyper::header::{HeaderMap, HeaderName};
 use tonic::Status;
 
 /// Refuses a caller that expects another cluster. A node that followed another cluster's catalog would delete replicas
@@ -21,12 +21,12 @@ pub(super) fn check_cluster(cluster: ClusterId, requested: &str) -> Result<(), E
 pub fn require_cluster(
     cluster: ClusterId,
 ) -> impl Fn(tonic::Request<()>) -> Result<tonic::Request<()>, Status> + Clone {
-    move |request| check_cluster_header(cluster, request.metadata()).map(|()| request)
+    move |request| check_cluster_header(cluster, request.metadata().as_ref()).map(|()| request)
 }
 
 /// Refuses a request whose metadata names another cluster.
-pub(crate) fn check_cluster_header(cluster: ClusterId, metadata: &tonic::metadata::MetadataMap) -> Result<(), Status> {
+pub(crate) fn check_cluster_header(cluster: ClusterId, headers: &HeaderMap) -> Result<(), Status> {
     static NAME: HeaderName = HeaderName::from_static(drover_wire::CLUSTER_HEADER);
-    let Some(expected) = metadata.as_ref().get(&NAME) else { return Ok(()) };
+    let Some(expected) = headers.get(&NAME) else { return Ok(()) };
     check_cluster(cluster, &String::from_utf8_lossy(expected.as_bytes())).map_err(|error| error_to_status(&error))
 }

@@ -17,7 +17,10 @@ pub(super) fn deadline(timeout_ms: u32) -> Instant {
     Instant::now() + timeout
 }
 
-/// Parses a request id.
+pub(crate) fn invalid(why: impl std::fmt::Display) -> Error {
+    Error::definite(Reason::InvalidArgument, format!("{why}; nothing was changed"))
+}
+
 pub(super) fn request_id(bytes: &Bytes) -> Result<RequestId, Error> {
     let id: [u8; 16] = bytes.as_ref().try_into().map_err(|_| {
         let message = format!("request_id has {} bytes; send 16, the same in every attempt", bytes.len());

@@ -89,8 +89,7 @@ fn build_response(
     })
 }
 
-/// Converts a version to its protobuf message.
-pub(super) fn software_version(version: Version) -> v1::SoftwareVersion {
+pub(crate) fn software_version(version: Version) -> v1::SoftwareVersion {
     v1::SoftwareVersion { major: u32::from(version.major), minor: u32::from(version.minor) }
 }
 

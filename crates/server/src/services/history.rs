@@ -18,7 +18,6 @@ use super::call::{Reply, Sessions, grpc_timeout, respond};
 use super::command::{actor, request_id, unexpected_reply};
 use super::last_backups;
 
-/// `drover.v1.History`.
 pub(crate) struct HistoryService(pub(crate) Arc<Front>);
 
 impl HistoryService {

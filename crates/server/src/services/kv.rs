@@ -7,11 +7,11 @@ use drover_front::Front;
 use drover_kv::Reason;
 use drover_kv::node::{Error, Outcome};
 use drover_wire::proto::v1::{self, kv_server::Kv};
-use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
-use tonic::{Response, Status, Streaming};
+use tonic::{Request, Response, Streaming};
 
-use super::{Sessions, multiplex};
+use super::call::{Reply, ReplyStream, Sessions};
+use super::multiplex;
 
 /// `drover.v1.Kv`.
 pub struct KvService {
@@ -20,7 +20,6 @@ pub struct KvService {
 }
 
 impl KvService {
-    /// Creates the service.
     pub(crate) fn with(sessions: Sessions, front: Arc<Front>) -> Self {
         Self { sessions, front }
     }
@@ -114,78 +113,57 @@ pub(super) fn commit(answer: Answer) -> Result<v1::TxnCommitResponse, Error> {
 
 #[tonic::async_trait]
 impl Kv for KvService {
-    async fn get(&self, request: tonic::Request<v1::GetRequest>) -> Result<Response<v1::GetResponse>, Status> {
+    async fn get(&self, request: Request<v1::GetRequest>) -> Reply<v1::GetResponse> {
         self.sessions.execute(request, get).await
     }
 
-    async fn batch_get(
-        &self,
-        request: tonic::Request<v1::BatchGetRequest>,
-    ) -> Result<Response<v1::BatchGetResponse>, Status> {
+    async fn batch_get(&self, request: Request<v1::BatchGetRequest>) -> Reply<v1::BatchGetResponse> {
         self.sessions.execute(request, batch_get).await
     }
 
-    async fn put(&self, request: tonic::Request<v1::PutRequest>) -> Result<Response<v1::PutResponse>, Status> {
+    async fn put(&self, request: Request<v1::PutRequest>) -> Reply<v1::PutResponse> {
         self.sessions.execute(request, put).await
     }
 
-    async fn delete(&self, request: tonic::Request<v1::DeleteRequest>) -> Result<Response<v1::DeleteResponse>, Status> {
+    async fn delete(&self, request: Request<v1::DeleteRequest>) -> Reply<v1::DeleteResponse> {
         self.sessions.execute(request, delete).await
     }
 
-    async fn compare_and_set(
-        &self,
-        request: tonic::Request<v1::CompareAndSetRequest>,
-    ) -> Result<Response<v1::CompareAndSetResponse>, Status> {
+    async fn compare_and_set(&self, request: Request<v1::CompareAndSetRequest>) -> Reply<v1::CompareAndSetResponse> {
         self.sessions.execute(request, compare_and_set).await
     }
 
-    async fn increment(
-        &self,
-        request: tonic::Request<v1::IncrementRequest>,
-    ) -> Result<Response<v1::IncrementResponse>, Status> {
+    async fn increment(&self, request: Request<v1::IncrementRequest>) -> Reply<v1::IncrementResponse> {
         self.sessions.execute(request, atomic).await
     }
 
-    async fn append(
-        &self,
-        request: tonic::Request<v1::AppendValueRequest>,
-    ) -> Result<Response<v1::AppendValueResponse>, Status> {
+    async fn append(&self, request: Request<v1::AppendValueRequest>) -> Reply<v1::AppendValueResponse> {
         self.sessions.execute(request, atomic).await
     }
 
-    async fn swap(&self, request: tonic::Request<v1::SwapRequest>) -> Result<Response<v1::SwapResponse>, Status> {
+    async fn swap(&self, request: Request<v1::SwapRequest>) -> Reply<v1::SwapResponse> {
         self.sessions.execute(request, atomic).await
     }
 
-    async fn scan(&self, request: tonic::Request<v1::ScanRequest>) -> Result<Response<v1::ScanResponse>, Status> {
+    async fn scan(&self, request: Request<v1::ScanRequest>) -> Reply<v1::ScanResponse> {
         self.sessions.execute(request, scan).await
     }
 
-    async fn delete_range(
-        &self,
-        request: tonic::Request<v1::DeleteRangeRequest>,
-    ) -> Result<Response<v1::DeleteRangeResponse>, Status> {
+    async fn delete_range(&self, request: Request<v1::DeleteRangeRequest>) -> Reply<v1::DeleteRangeResponse> {
         self.sessions.execute(request, delete_range).await
     }
 
-    async fn latest_commit_ts(
-        &self,
-        request: tonic::Request<v1::LatestCommitTsRequest>,
-    ) -> Result<Response<v1::LatestCommitTsResponse>, Status> {
+    async fn latest_commit_ts(&self, request: Request<v1::LatestCommitTsRequest>) -> Reply<v1::LatestCommitTsResponse> {
         self.sessions.execute(request, latest_commit_ts).await
     }
 
-    async fn settle(&self, request: tonic::Request<v1::SettleRequest>) -> Result<Response<v1::SettleResponse>, Status> {
+    async fn settle(&self, request: Request<v1::SettleRequest>) -> Reply<v1::SettleResponse> {
         self.sessions.execute(request, settle).await
     }
 
-    type SessionStream = BoxStream<'static, Result<v1::SessionResponse, Status>>;
+    type SessionStream = ReplyStream<v1::SessionResponse>;
 
-    async fn session(
-        &self,
-        request: tonic::Request<Streaming<v1::SessionRequest>>,
-    ) -> Result<Response<Self::SessionStream>, Status> {
+    async fn session(&self, request: Request<Streaming<v1::SessionRequest>>) -> Reply<Self::SessionStream> {
         let session = self.sessions.of(&request)?;
         let requests = request.into_inner().map_ok(|request| (request, None)).boxed();
         Ok(Response::new(

@@ -27,7 +27,6 @@ use super::jobs::{Jobs, all_jobs, job_of};
 use super::ranges::route_message;
 use crate::status::Nodes;
 
-/// `drover.v1.Merge`.
 pub(crate) struct MergeService {
     front: Arc<Front>,
     jobs: Jobs,

@@ -46,12 +46,14 @@ pub mod unread;
 pub(crate) mod versions;
 pub(crate) mod watch;
 
-pub(crate) use call::{Call, Sessions, grpc_timeout};
+pub(crate) use call::{Call, Reply, Sessions, respond};
 pub use cluster::ClusterService;
-pub(crate) use cluster::membership::read_audit;
+pub(crate) use cluster::membership::{groups as read_groups, read_audit};
 pub(crate) use cluster_id::check_cluster_header;
 pub use cluster_id::require_cluster;
+pub(crate) use command::invalid;
 pub use compat::CompatService;
+pub(crate) use compat::software_version;
 pub use distribution::DistributionService;
 pub use kv::KvService;
 pub use txn::TxnService;

@@ -152,12 +152,14 @@ async fn execute(
     memory: Option<Received>,
 ) -> (v1::SessionAnswer, Option<Charge>) {
     let id = call.id;
-    let Some(kind) = call.call.as_ref().map(Kind::of) else {
+    let Some(inner) = &call.call else {
         let error = Error::from(drover_wire::WireError::Missing("call"));
         let answer = Some(session_answer::Answer::Error(error_to_status_bytes(&error)));
         return (v1::SessionAnswer { id, leader_hint: 0, answer }, None);
     };
-    let key = call.call.as_ref().and_then(key_of);
+    let (key, pack) = (key_of(inner), packer(inner));
+    let may_run_after_pause =
+        matches!(inner, Call::Get(_) | Call::BatchGet(_) | Call::Scan(_) | Call::LatestCommitTs(_) | Call::Settle(_));
     let request = Request::try_from(call);
     let keyspace = request.as_ref().map(Request::keyspace).unwrap_or_default();
     let allowed = request.as_ref().ok().and_then(Request::timeout_ms);
@@ -165,7 +167,7 @@ async fn execute(
     let mut command = Command::start(session.memory(), NATIVE, "");
     let work = pin!(async {
         trace::identify(&session);
-        if !matches!(kind, Kind::Get | Kind::BatchGet | Kind::Scan | Kind::LatestCommitTs | Kind::Settle) {
+        if !may_run_after_pause {
             pause::check()?;
         }
         session.run_received(request?, left, memory).await
@@ -175,7 +177,7 @@ async fn execute(
     // Hints for keys outside the grants would reveal where routes begin.
     let key = key.filter(|_| result.is_ok() || session.caller().sees_all_keys());
     let (answer, charge) = result
-        .and_then(|reply| Ok((kind.pack(reply.answer)?, reply.charge)))
+        .and_then(|reply| Ok((pack(reply.answer)?, reply.charge)))
         .unwrap_or_else(|error| (session_answer::Answer::Error(error_to_status_bytes(&error)), None));
     let charge = charge.or_else(|| Some(session.memory().charge_response(QUEUED_BYTES + answer.encoded_len())));
     let leader_hint = key.and_then(|key| front.leader_hint_in(keyspace, &key)).map_or(0, |node| node.0);
@@ -205,60 +207,23 @@ fn key_of(call: &Call) -> Option<Bytes> {
     }
 }
 
-/// The response type that a call expects.
-#[derive(Clone, Copy)]
-enum Kind {
-    Get,
-    BatchGet,
-    Put,
-    Delete,
-    CompareAndSet,
-    Increment,
-    Append,
-    Swap,
-    Scan,
-    DeleteRange,
-    LatestCommitTs,
-    Settle,
-    Commit,
-}
-
-impl Kind {
-    fn of(call: &Call) -> Self {
-        match call {
-            Call::Get(_) => Kind::Get,
-            Call::BatchGet(_) => Kind::BatchGet,
-            Call::Put(_) => Kind::Put,
-            Call::Delete(_) => Kind::Delete,
-            Call::CompareAndSet(_) => Kind::CompareAndSet,
-            Call::Increment(_) => Kind::Increment,
-            Call::Append(_) => Kind::Append,
-            Call::Swap(_) => Kind::Swap,
-            Call::Scan(_) => Kind::Scan,
-            Call::DeleteRange(_) => Kind::DeleteRange,
-            Call::LatestCommitTs(_) => Kind::LatestCommitTs,
-            Call::Settle(_) => Kind::Settle,
-            Call::Commit(_) => Kind::Commit,
-        }
-    }
-
-    fn pack(self, answer: Answer) -> Result<session_answer::Answer, Error> {
-        use session_answer::Answer as Packed;
-        match self {
-            Kind::Get => kv::get(answer).map(Packed::Get),
-            Kind::BatchGet => kv::batch_get(answer).map(Packed::BatchGet),
-            Kind::Put => kv::put(answer).map(Packed::Put),
-            Kind::Delete => kv::delete(answer).map(Packed::Delete),
-            Kind::CompareAndSet => kv::compare_and_set(answer).map(Packed::CompareAndSet),
-            Kind::Increment => kv::atomic(answer).map(Packed::Increment),
-            Kind::Append => kv::atomic(answer).map(Packed::Append),
-            Kind::Swap => kv::atomic(answer).map(Packed::Swap),
-            Kind::Scan => kv::scan(answer).map(Packed::Scan),
-            Kind::DeleteRange => kv::delete_range(answer).map(Packed::DeleteRange),
-            Kind::LatestCommitTs => kv::latest_commit_ts(answer).map(Packed::LatestCommitTs),
-            Kind::Settle => kv::settle(answer).map(Packed::Settle),
-            Kind::Commit => kv::commit(answer).map(Packed::Commit),
-        }
+/// The function that converts an answer to the response that `call` expects.
+fn packer(call: &Call) -> fn(Answer) -> Result<session_answer::Answer, Error> {
+    use session_answer::Answer as Packed;
+    match call {
+        Call::Get(_) => |answer| kv::get(answer).map(Packed::Get),
+        Call::BatchGet(_) => |answer| kv::batch_get(answer).map(Packed::BatchGet),
+        Call::Put(_) => |answer| kv::put(answer).map(Packed::Put),
+        Call::Delete(_) => |answer| kv::delete(answer).map(Packed::Delete),
+        Call::CompareAndSet(_) => |answer| kv::compare_and_set(answer).map(Packed::CompareAndSet),
+        Call::Increment(_) => |answer| kv::atomic(answer).map(Packed::Increment),
+        Call::Append(_) => |answer| kv::atomic(answer).map(Packed::Append),
+        Call::Swap(_) => |answer| kv::atomic(answer).map(Packed::Swap),
+        Call::Scan(_) => |answer| kv::scan(answer).map(Packed::Scan),
+        Call::DeleteRange(_) => |answer| kv::delete_range(answer).map(Packed::DeleteRange),
+        Call::LatestCommitTs(_) => |answer| kv::latest_commit_ts(answer).map(Packed::LatestCommitTs),
+        Call::Settle(_) => |answer| kv::settle(answer).map(Packed::Settle),
+        Call::Commit(_) => |answer| kv::commit(answer).map(Packed::Commit),
     }
 }
 

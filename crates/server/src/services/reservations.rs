@@ -8,7 +8,6 @@ use tonic::{Request, Response, Status};
 
 use super::call::{Sessions, respond, timeout_of};
 
-/// `drover.v1.Reservations`.
 pub(crate) struct ReservationService;
 
 #[tonic::async_trait]

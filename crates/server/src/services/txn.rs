@@ -8,14 +8,15 @@ use drover_front::Front;
 use drover_hlc::Timestamp;
 use drover_keys::KeyspaceId;
 use drover_kv::node::Error;
-use drover_kv::{Attempt, Reason, TxnId, TxnStatus};
+use drover_kv::{Attempt, TxnId, TxnStatus};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::txn_server::Txn;
 use drover_wire::proto::v1::txn_state::Kind;
 use drover_wire::{decode_txn_id, encode_txn_id};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
-use super::call::{Sessions, grpc_timeout, respond, timeout_of};
+use super::call::{Reply, Sessions, grpc_timeout, respond, timeout_of};
+use super::command::invalid;
 use super::kv;
 
 /// Default number of locks per page.
@@ -28,7 +29,6 @@ pub struct TxnService {
 }
 
 impl TxnService {
-    /// Creates the service.
     pub(crate) fn with(sessions: Sessions, front: Arc<Front>) -> Self {
         Self { sessions, front }
     }
@@ -60,21 +60,16 @@ fn prepared(mut txn: PreparedTxn, routes: &RouteMap) -> v1::PreparedTxn {
 
 /// Parses a transaction id.
 pub(super) fn id(bytes: &[u8]) -> Result<TxnId, Error> {
-    decode_txn_id(bytes).map_err(|_| {
-        let message = format!("a transaction id has 16 bytes, not {}; nothing was changed", bytes.len());
-        Error::definite(Reason::InvalidArgument, message)
-    })
+    decode_txn_id(bytes).map_err(|_| invalid(format!("a transaction id has 16 bytes, not {}", bytes.len())))
 }
 
-async fn respond_with_state(
-    status: impl Future<Output = Result<TxnStatus, Error>>,
-) -> Result<Response<v1::TxnState>, Status> {
+async fn respond_with_state(status: impl Future<Output = Result<TxnStatus, Error>>) -> Reply<v1::TxnState> {
     respond(status.await.map(|status| state(&status)))
 }
 
 #[tonic::async_trait]
 impl Txn for TxnService {
-    async fn begin(&self, request: Request<v1::TxnBeginRequest>) -> Result<Response<v1::TxnBeginResponse>, Status> {
+    async fn begin(&self, request: Request<v1::TxnBeginRequest>) -> Reply<v1::TxnBeginResponse> {
         let begun =
             self.sessions.of(&request)?.next_timestamp(timeout_of(&request, request.get_ref().timeout_ms)).await;
         respond(
@@ -82,35 +77,32 @@ impl Txn for TxnService {
         )
     }
 
-    async fn commit(&self, request: Request<v1::TxnCommitRequest>) -> Result<Response<v1::TxnCommitResponse>, Status> {
+    async fn commit(&self, request: Request<v1::TxnCommitRequest>) -> Reply<v1::TxnCommitResponse> {
         self.sessions.execute(request, kv::commit).await
     }
 
-    async fn abort(&self, request: Request<v1::TxnAbortRequest>) -> Result<Response<v1::TxnState>, Status> {
+    async fn abort(&self, request: Request<v1::TxnAbortRequest>) -> Reply<v1::TxnState> {
         let (session, timeout) = (self.sessions.of(&request)?, timeout_of(&request, request.get_ref().timeout_ms));
         let v1::TxnAbortRequest { txn_id, primary, start_ts, keyspace_id, .. } = request.into_inner();
         let (keyspace, start_ts) = (KeyspaceId(keyspace_id), Timestamp::from_raw(start_ts));
         respond_with_state(async { session.abort_txn(keyspace, id(&txn_id)?, primary, start_ts, timeout).await }).await
     }
 
-    async fn heartbeat(&self, request: Request<v1::TxnHeartbeatRequest>) -> Result<Response<v1::TxnState>, Status> {
+    async fn heartbeat(&self, request: Request<v1::TxnHeartbeatRequest>) -> Reply<v1::TxnState> {
         let (session, timeout) = (self.sessions.of(&request)?, timeout_of(&request, request.get_ref().timeout_ms));
         let v1::TxnHeartbeatRequest { txn_id, primary, keyspace_id, .. } = request.into_inner();
         let keyspace = KeyspaceId(keyspace_id);
         respond_with_state(async { session.extend_txn(keyspace, id(&txn_id)?, primary, timeout).await }).await
     }
 
-    async fn status(&self, request: Request<v1::TxnStatusRequest>) -> Result<Response<v1::TxnState>, Status> {
+    async fn status(&self, request: Request<v1::TxnStatusRequest>) -> Reply<v1::TxnState> {
         let (session, timeout) = (self.sessions.of(&request)?, timeout_of(&request, request.get_ref().timeout_ms));
         let v1::TxnStatusRequest { txn_id, primary, keyspace_id, .. } = request.into_inner();
         let keyspace = KeyspaceId(keyspace_id);
         respond_with_state(async { session.read_txn_status(keyspace, id(&txn_id)?, primary, timeout).await }).await
     }
 
-    async fn list_prepared(
-        &self,
-        request: Request<v1::ListPreparedRequest>,
-    ) -> Result<Response<v1::ListPreparedResponse>, Status> {
+    async fn list_prepared(&self, request: Request<v1::ListPreparedRequest>) -> Reply<v1::ListPreparedResponse> {
         let deadline = self.front.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
         let v1::ListPreparedRequest { limit_locks, cursor, .. } = request.into_inner();
         let limit = if limit_locks == 0 { LOCKS_PER_PAGE } else { limit_locks };
@@ -123,7 +115,7 @@ impl Txn for TxnService {
         }))
     }
 
-    async fn resolve(&self, request: Request<v1::TxnResolveRequest>) -> Result<Response<v1::TxnState>, Status> {
+    async fn resolve(&self, request: Request<v1::TxnResolveRequest>) -> Reply<v1::TxnState> {
         let deadline = self.front.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
         let v1::TxnResolveRequest { txn_id, force, .. } = request.into_inner();
         let resolved = async {

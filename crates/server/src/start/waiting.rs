@@ -12,18 +12,19 @@ use drover_kv::Reason;
 use drover_kv::node::Error;
 use drover_tls::Dialer;
 use drover_wire::CLUSTER_HEADER;
-use drover_wire::node::{error_to_status, status_to_error};
+use drover_wire::node::status_to_error;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::init_client::InitClient;
 use drover_wire::proto::v1::init_server::Init;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
 use super::decide::{self, Candidate, InitStep};
 use super::{StartError, join, probe};
 use crate::dial::connect_to_peer;
+use crate::services::{Reply, respond};
 use crate::status::{Check, Readiness};
 use crate::tls::NodeTls;
 
@@ -190,17 +191,11 @@ impl Readiness for Arc<Waiting> {
 
 #[tonic::async_trait]
 impl Init for Waiting {
-    async fn init_cluster(
-        &self,
-        request: Request<v1::InitClusterRequest>,
-    ) -> Result<Response<v1::InitClusterResponse>, Status> {
-        self.init(request).await.map(Response::new).map_err(|error| error_to_status(&error))
+    async fn init_cluster(&self, request: Request<v1::InitClusterRequest>) -> Reply<v1::InitClusterResponse> {
+        respond(self.init(request).await)
     }
 
-    async fn get_start_state(
-        &self,
-        _request: Request<v1::GetStartStateRequest>,
-    ) -> Result<Response<v1::GetStartStateResponse>, Status> {
+    async fn get_start_state(&self, _request: Request<v1::GetStartStateRequest>) -> Reply<v1::GetStartStateResponse> {
         Ok(Response::new(match *self.finished.borrow() {
             Some((cluster, _)) => v1::GetStartStateResponse { cluster_id: cluster.to_string(), ..Default::default() },
             None => v1::GetStartStateResponse {

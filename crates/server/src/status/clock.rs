@@ -1,14 +1,11 @@
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use drover_catalog::RouteMap;
-use drover_hlc::{Hlc, Issued, PhysicalMs, Timestamp, WallClock};
+use drover_hlc::{Hlc, PhysicalMs, Timestamp, WallClock};
 use drover_keys::NodeId;
-use drover_kv::node::Error;
 use drover_oracle::VoterClocks;
-use drover_raftgroup::node::{SharedTimestamps, TimestampSource};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
@@ -99,35 +96,6 @@ impl VoterClocks for Nodes {
             Some(PhysicalMs::default().saturating_add_ms(status.clock_unix_ms))
         }
         .boxed()
-    }
-}
-
-/// A timestamp source that reports each result to the node's clock.
-pub struct Observed {
-    source: SharedTimestamps,
-    clock: Arc<NodeClock>,
-}
-
-impl Observed {
-    /// Wraps `source` so that `clock` observes its timestamps.
-    pub fn new(source: SharedTimestamps, clock: Arc<NodeClock>) -> Self {
-        Self { source, clock }
-    }
-}
-
-impl TimestampSource for Observed {
-    fn timestamps(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Timestamp, Error>> {
-        let (request, clock) = (self.source.timestamps(count, deadline), Arc::clone(&self.clock));
-        request.inspect(move |result| result.iter().for_each(|first| clock.observe(*first))).boxed()
-    }
-
-    fn issue(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
-        let (request, clock) = (self.source.issue(count, deadline), Arc::clone(&self.clock));
-        request.inspect(move |result| result.iter().for_each(|issued| clock.observe(issued.first))).boxed()
-    }
-
-    fn routes(&self) -> Option<Arc<RouteMap>> {
-        self.source.routes()
     }
 }
 

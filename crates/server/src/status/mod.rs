@@ -28,5 +28,5 @@ pub use nodes::Nodes;
 pub(crate) use readiness::REPAIR_CHECK;
 pub use readiness::{Check, Readiness, ReadinessReport, ReadinessSlot};
 pub(crate) use statistics::busiest_range;
-pub(crate) use view::leads_majority;
 pub use view::{NodeView, sample};
+pub(crate) use view::{index, leads_majority};

@@ -225,28 +225,21 @@ impl Nodes {
     }
 
     async fn fetch_status(&self, node: NodeId, address: &str, statistics: bool) -> v1::NodeStatus {
-        let mut client = match self.client(address) {
-            Ok(client) => client,
-            Err(error) => return unknown(node, address, error),
-        };
+        self.ask_status(node, address, statistics).await.unwrap_or_else(|error| unknown(node, address, error))
+    }
+
+    async fn ask_status(&self, node: NodeId, address: &str, statistics: bool) -> Result<v1::NodeStatus, String> {
+        let mut client = self.client(address)?;
         let timeout = if statistics { STATUS_TIMEOUT + StatisticsReporter::TIMEOUT } else { STATUS_TIMEOUT };
-        let pending = tokio::time::timeout(
-            timeout,
-            client.get_node_status(v1::GetNodeStatusRequest { statistics, traffic: false }),
-        )
-        .await;
-        match pending.map(|answer| answer.map(Response::into_inner)) {
-            Ok(Ok(v1::GetNodeStatusResponse { cluster_id, .. })) if cluster_id != self.cluster.to_string() => {
-                unknown(node, address, format!("it belongs to another cluster ({cluster_id})"))
-            }
-            Ok(Ok(answer)) => match answer.node {
-                Some(status) if status.node_id == node.0 => status,
-                Some(other) => unknown(node, address, format!("node {} is there now", other.node_id)),
-                None => unknown(node, address, "the response is empty".to_owned()),
-            },
-            Ok(Err(status)) => unknown(node, address, status.message().to_owned()),
-            Err(_) => unknown(node, address, format!("no response within {} s", timeout.as_secs_f32())),
+        let call = client.get_node_status(v1::GetNodeStatusRequest { statistics, traffic: false });
+        let late = |_| format!("no response within {} s", timeout.as_secs_f32());
+        let answer = tokio::time::timeout(timeout, call).await.map_err(late)?;
+        let answer = answer.map_err(|status| status.message().to_owned())?.into_inner();
+        if answer.cluster_id != self.cluster.to_string() {
+            return Err(format!("it belongs to another cluster ({})", answer.cluster_id));
         }
+        let status = answer.node.ok_or("the response is empty")?;
+        if status.node_id == node.0 { Ok(status) } else { Err(format!("node {} is there now", status.node_id)) }
     }
 }
 

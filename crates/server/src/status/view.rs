@@ -187,7 +187,7 @@ pub fn leads_majority(group: &Group) -> bool {
     group.is_leader() && group.last_contact().is_some_and(|silent| silent <= contact_timeout(group))
 }
 
-fn index(log_id: Option<LogId>) -> u64 {
+pub fn index(log_id: Option<LogId>) -> u64 {
     log_id.map_or(0, |log_id| log_id.index)
 }
 

@@ -51,7 +51,6 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct CatalogCaches {
     /// The cluster whose catalog the node follows.
     pub cluster: ClusterId,
-    /// The routes.
     pub routes: Arc<RouteCache>,
     /// Nodes and replicas.
     pub topology: Arc<TopologyCache>,
@@ -82,18 +81,11 @@ pub async fn follow_replica(group: Arc<Group>, node: NodeId, caches: CatalogCach
     caches.replica_is_current.send_replace(false);
 }
 
-/// Updates the caches from other nodes whenever the local replica is absent or stale, until `stop`. Uses `seeds` to
-/// discover the cluster.
-pub async fn follow_nodes(
-    me: String,
-    seeds: Vec<String>,
-    caches: CatalogCaches,
-    coordinator: Arc<Coordinator>,
-    stop: CancellationToken,
-) {
+/// Updates the caches from other nodes whenever the local replica is absent or stale. Uses `seeds` to discover the
+/// cluster. Runs until it is dropped.
+pub async fn follow_nodes(me: String, seeds: Vec<String>, caches: CatalogCaches, coordinator: Arc<Coordinator>) {
     let confirmed = watch::Sender::new(false);
     tokio::select! {
-        () = stop.cancelled() => {}
         () = check_caches(&coordinator, &caches, &confirmed) => {}
         () = watch_sources(&me, &seeds, &caches, confirmed.subscribe()) => {}
     }

@@ -15,7 +15,8 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::storage::RaftLogStorage;
 use tokio::sync::watch;
 
-use crate::node::purge::{flush_and_purge, index, unneeded};
+use crate::node::purge::{flush_and_purge, unneeded};
+use crate::status::index;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The entries of all replicas may take the reserve divided by this, and so may their garbage.

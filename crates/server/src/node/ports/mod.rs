@@ -1,6 +1,5 @@
 //! The node's ports, which stay open from before it has an id until it exits.
 
-mod counterparts;
 mod directory;
 mod etcd;
 mod redis;

@@ -1,23 +1,28 @@
 //! Tells the Redis port about the cluster.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
+use drover_catalog::Version;
 use drover_config::KeyspaceName;
 use drover_config::node::Config;
+use drover_front::source::read_version;
 use drover_keys::{KeyspaceId, NodeId};
 use drover_kv::node::Error;
 use drover_redis::{Host, PROTOCOL, Server};
 use drover_socket::Bound;
+use drover_transport::PeerPool;
 use futures::TryFutureExt;
 use futures::future::BoxFuture;
 
 use super::Started;
-use super::counterparts::Counterparts;
 use super::directory::Directory;
 use crate::connections::ConnectionLimits;
 use crate::status::{NodeView, Readiness, busiest_range};
+
+const QUESTIONS_SINCE: Version = Version::new(0, 5);
 
 pub(super) fn start(
     config: &Config,
@@ -32,7 +37,8 @@ pub(super) fn start(
                 view: nodes.view().clone(),
                 keyspace: config.redis.keyspace.as_ref().map_or(PROTOCOL, KeyspaceName::as_str).to_owned(),
                 directory: Directory::default(),
-                counterparts: Counterparts::new(PROTOCOL, peers, &nodes.view().front),
+                peers: Arc::clone(peers),
+                may_ask: AtomicBool::new(false),
             };
             server.serve(config, keyspaces.remove(0), Box::new(host));
             // The server keeps the pool.
@@ -50,7 +56,9 @@ struct ThisNode {
     view: NodeView,
     keyspace: String,
     directory: Directory,
-    counterparts: Counterparts,
+    peers: Arc<PeerPool>,
+    /// Set for good once the cluster version is high enough.
+    may_ask: AtomicBool,
 }
 
 impl Host for ThisNode {
@@ -65,11 +73,20 @@ impl Host for ThisNode {
     }
 
     fn peers(&self) -> Vec<NodeId> {
-        self.counterparts.nodes()
+        self.peers.nodes()
     }
 
+    /// Returns `None` if the node does not serve the port, or the cluster version is too low to ask.
     fn ask(&self, node: NodeId, question: Bytes, deadline: Instant) -> BoxFuture<'_, Result<Option<Bytes>, Error>> {
-        Box::pin(self.counterparts.ask(node, question, deadline))
+        Box::pin(async move {
+            if !self.may_ask.load(Ordering::Relaxed) {
+                if read_version(self.view.front.coordinator(), deadline).await? < Some(QUESTIONS_SINCE) {
+                    return Ok(None);
+                }
+                self.may_ask.store(true, Ordering::Relaxed);
+            }
+            self.peers.ask_port(node, PROTOCOL, question, deadline.into()).await
+        })
     }
 
     fn advertised(&self) -> BoxFuture<'_, Result<Vec<(NodeId, String)>, Error>> {

@@ -16,13 +16,13 @@ use drover_catalog::{CatalogCommandKind, RequestId, RouteMap};
 use drover_front::Front;
 use drover_hlc::Timestamp;
 use drover_keys::GroupId;
-use drover_kv::Reason;
 use drover_kv::node::Error;
 use drover_transport::PeerPool;
 use futures::future::join_all;
 use prost::Message;
 
 use self::parts::{Answer, Counts, Question};
+use crate::services::invalid;
 use crate::status::leads_majority;
 
 /// The name under which nodes answer a [`Question`].
@@ -73,8 +73,7 @@ fn leads(front: &Front) -> bool {
 
 async fn answer(front: Option<Arc<Front>>, question: Bytes) -> Result<Option<Bytes>, Error> {
     let Some(front) = front else { return Ok(None) };
-    let Question { now, usage } = Question::decode(question)
-        .map_err(|error| Error::definite(Reason::InvalidArgument, format!("{error}; nothing was changed")))?;
+    let Question { now, usage } = Question::decode(question).map_err(invalid)?;
     front.set_quota_usage(usage);
     Ok(Some(local::report(&front, Timestamp::from_raw(now)).await.encode_to_vec().into()))
 }

@@ -59,11 +59,9 @@ use bootstrap::voters;
 
 /// The components that replicas share with the rest of the node.
 pub struct ReplicaParts {
-    /// The data directory.
     pub data: Arc<DataDir>,
     /// The directory of the stores, as it was when the node started.
     pub stores: Arc<Anchor>,
-    /// The durable records of the local replicas.
     pub records: Arc<ReplicaRecords>,
     /// The marks of the replicas that have failed.
     pub untrusted: Arc<Untrusted>,
@@ -71,7 +69,6 @@ pub struct ReplicaParts {
     pub nodes: Arc<Nodes>,
     /// The Raft log that all replicas share.
     pub log: Arc<NodeLog>,
-    /// Serves the peers of this node.
     pub service: Arc<PeerService>,
     /// The registry through which requests find local replicas.
     pub directory: Arc<GroupDirectory>,
@@ -89,7 +86,6 @@ pub struct ReplicaParts {
     pub planner: Arc<PlannerDriver>,
     /// Receives evidence that the data directory has lost entries.
     pub reversion: Reversion,
-    /// Clocks and timestamp sources.
     pub time: TimeParts,
     /// Whether stores compact only during explicit flushes, for deterministic simulation.
     pub stores_in_step: bool,
@@ -103,7 +99,6 @@ pub struct TimeParts {
     pub oracle: Arc<OracleClient>,
     /// The timestamp source for groups.
     pub timestamps: SharedTimestamps,
-    /// The wall clock.
     pub wall: Arc<dyn WallClock>,
     /// The wall clocks of the other nodes.
     pub voter_clocks: Arc<dyn VoterClocks>,

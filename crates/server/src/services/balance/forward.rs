@@ -11,7 +11,7 @@ use tonic::Request;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 
-use super::BalanceService;
+use super::{BalanceService, read_policy};
 use crate::services::call::Reply;
 use crate::services::command::deadline;
 
@@ -94,7 +94,7 @@ impl BalanceService {
         };
         loop {
             // This read waits out an election and finds the leader.
-            self.read_policy(deadline).await?;
+            read_policy(&view.front, deadline).await?;
             let result = match view.front.coordinator().dispatcher().believed_leader(GroupId::DEFAULT) {
                 Some(leader) if leader != view.node => {
                     self.nodes.call(leader, message.clone(), deadline, &forward).await

@@ -23,6 +23,7 @@ use drover_catalog::{
     Catalog, CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow, LEADER_ZONES,
     LEADER_ZONES_SINCE, PLACEMENT_SINCE, PlacementCommand, Policy, PolicySetting, RequestId, Version,
 };
+use drover_front::Front;
 use drover_keys::{GroupId, NodeId, RouteId};
 use drover_kv::Reason;
 use drover_kv::node::Error;
@@ -33,30 +34,17 @@ use drover_wire::{CatalogPart, WireError, catalog_refusal_to_error};
 pub(crate) use forward::Sender;
 
 use crate::planner::{Inputs, PlannerDriver};
-use crate::services::command::{actor, deadline, request_id, unexpected_reply};
+use crate::services::command::{actor, deadline, invalid, request_id, require_version, unexpected_reply};
 use crate::status::Nodes;
 
-/// `drover.v1.Balance`.
 pub(crate) struct BalanceService {
     pub(crate) nodes: Arc<Nodes>,
     pub(crate) planner: Arc<PlannerDriver>,
 }
 
 impl BalanceService {
-    async fn read_policy(&self, deadline: Instant) -> Result<(Policy, Option<Version>), Error> {
-        let (mut policy, mut cluster_version) = (Policy::default(), None);
-        for row in self.nodes.view().front.coordinator().catalog_rows(CatalogPart::Meta, u32::MAX, deadline).await? {
-            match row {
-                CatalogRow::Meta(meta) => cluster_version = meta.cluster_version,
-                CatalogRow::Policy(row) => policy = row,
-                _ => {}
-            }
-        }
-        Ok((policy, cluster_version))
-    }
-
     pub async fn policy(&self, request: v1::GetPolicyRequest) -> Result<v1::BalancePolicy, Error> {
-        let (policy, cluster_version) = self.read_policy(deadline(request.timeout_ms)).await?;
+        let (policy, cluster_version) = read_policy(&self.nodes.view().front, deadline(request.timeout_ms)).await?;
         let setting = |&setting: &PolicySetting| v1::BalanceSetting {
             name: setting.name().to_owned(),
             value: policy_text::format(setting, policy.get(setting)),
@@ -91,8 +79,8 @@ impl BalanceService {
     async fn set_leader_zones(&self, request: v1::SetPolicyRequest) -> Result<v1::BalanceChange, Error> {
         let (id, deadline) = (request_id(&request.request_id)?, deadline(request.timeout_ms));
         let zones = request.value.split_terminator(',').map(|zone| zone.trim().to_owned()).collect();
-        self.check_version(LEADER_ZONES_SINCE, deadline).await?;
         let front = &self.nodes.view().front;
+        require_version(front, LEADER_ZONES_SINCE, deadline).await?;
         changed(front.run_catalog(id, actor(request.actor), Operation::LeaderZones(zones), deadline).await?)
     }
 
@@ -148,8 +136,7 @@ impl BalanceService {
         let id = request_id(&request.request_id)?;
         let named: BTreeSet<NodeId> = request.node_ids.iter().copied().map(NodeId).collect();
         if named.len() < request.node_ids.len() {
-            let message = "a node is named twice, but holds at most one replica of a group; nothing was changed";
-            return Err(Error::definite(Reason::InvalidArgument, message));
+            return Err(invalid("a node is named twice, but holds at most one replica of a group"));
         }
         let create = |(founder, nodes)| PlacementCommand::CreateGroup { founder, nodes, pinned: !named.is_empty() };
         let mut command = create((named.first().copied().unwrap_or(NodeId(0)), named.clone()));
@@ -202,18 +189,22 @@ impl BalanceService {
         command: PlacementCommand,
         deadline: Instant,
     ) -> Result<CatalogReply, Error> {
-        self.check_version(PLACEMENT_SINCE, deadline).await?;
+        require_version(&self.nodes.view().front, PLACEMENT_SINCE, deadline).await?;
         self.nodes.view().front.run_catalog(id, actor(named), CatalogCommandKind::Placement(command), deadline).await
     }
+}
 
-    /// A leader that runs an older release must not be sent a command that it cannot decode.
-    async fn check_version(&self, required: Version, deadline: Instant) -> Result<(), Error> {
-        let (_, have) = self.read_policy(deadline).await?;
-        if have < Some(required) {
-            return Err(catalog_refusal_to_error(&CatalogRefusal::ClusterVersionTooLow { required, have }).into());
+/// Reads the balance policy and the cluster version.
+pub(crate) async fn read_policy(front: &Front, deadline: Instant) -> Result<(Policy, Option<Version>), Error> {
+    let (mut policy, mut cluster_version) = (Policy::default(), None);
+    for row in front.coordinator().catalog_rows(CatalogPart::Meta, u32::MAX, deadline).await? {
+        match row {
+            CatalogRow::Meta(meta) => cluster_version = meta.cluster_version,
+            CatalogRow::Policy(row) => policy = row,
+            _ => {}
         }
-        Ok(())
     }
+    Ok((policy, cluster_version))
 }
 
 /// Returns the catalog's refusal of `command`, or else whether it is a new change that the planner should check too.

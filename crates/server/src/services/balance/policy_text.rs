@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use drover_catalog::{BalanceMode, LEADER_ZONES, PolicySetting, PolicyUnit};
-use drover_kv::Reason;
 use drover_kv::node::Error;
+
+use crate::services::invalid;
 
 /// Maximum length of a name or a value.
 const MAX_TEXT_BYTES: usize = 64;
@@ -13,9 +14,8 @@ const MAX_TEXT_BYTES: usize = 64;
 /// Parses a setting's name and value.
 ///
 /// # Errors
-/// [`Reason::InvalidArgument`], with the allowed names or values.
+/// `INVALID_ARGUMENT`, with the allowed names or values.
 pub fn parse(name: &str, text: &str) -> Result<(PolicySetting, u64), Error> {
-    let invalid = |why: String| Error::definite(Reason::InvalidArgument, format!("{why}; nothing was changed"));
     if name.len().max(text.len()) > MAX_TEXT_BYTES {
         return Err(invalid(format!("a setting's name and value have at most {MAX_TEXT_BYTES} bytes each")));
     }

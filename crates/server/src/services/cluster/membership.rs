@@ -17,7 +17,7 @@ use drover_wire::{CatalogPart, catalog_refusal_to_error, encode_replicas};
 
 use super::{ClusterService, leaders};
 use crate::services::cluster_id::check_cluster;
-use crate::services::command::{actor, deadline, request_id, unexpected_reply};
+use crate::services::command::{actor, deadline, invalid, request_id, unexpected_reply};
 use crate::services::compat::software_version;
 use crate::services::failed_attempt;
 
@@ -246,7 +246,6 @@ fn group_info(coordinator: &Coordinator, group: &GroupDescriptor) -> v1::GroupIn
 
 /// Parses a registration request.
 pub fn registration(request: v1::RegisterNodeRequest) -> Result<RegisterNode, Error> {
-    let invalid = |what: &str| Error::definite(Reason::InvalidArgument, format!("{what}; nothing was changed"));
     Ok(RegisterNode {
         node: (request.node_id != 0).then_some(NodeId(request.node_id)),
         store: request

@@ -59,7 +59,6 @@ pub struct ClusterService {
 }
 
 impl ClusterService {
-    /// Creates the service.
     pub(crate) fn with(
         sessions: Sessions,
         cluster: ClusterId,

@@ -18,6 +18,8 @@ use drover_wire::proto::v1::{self, list_split_jobs_request::Which};
 use drover_wire::{decode_phase, encode_phase};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::services::invalid;
+
 const TOKEN_VERSION: u8 = 2;
 /// The version, the filter hash and the last job id.
 const TOKEN_BYTES: usize = 17;
@@ -43,10 +45,7 @@ impl JobFilter {
             Ok(Which::Unspecified) => None,
             Ok(Which::Live) => Some(false),
             Ok(Which::Ended) => Some(true),
-            Err(_) => {
-                let message = format!("unknown job selector {}; nothing was changed", request.which);
-                return Err(Error::definite(Reason::InvalidArgument, message));
-            }
+            Err(_) => return Err(invalid(format!("unknown job selector {}", request.which))),
         };
         let phases = request.phases.iter().map(|phase| decode_phase(*phase)).collect::<Result<_, _>>()?;
         let group = |id: u64| (id != 0).then_some(GroupId(id));

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use drover_catalog::{CatalogCommandKind, CatalogReply, RequestId};
-use drover_keys::{GroupId, Interval};
+use drover_keys::GroupId;
 use drover_kv::Reason;
 use drover_kv::node::Error;
 use drover_wire::proto::v1;
@@ -108,23 +108,18 @@ impl Jobs {
             // The refusal may be due to an unavailable group, so wait only briefly.
             Err(_) => self.size(route.group, &interval, soon).await.ok(),
         };
-        let bytes = size.map(|size| size.files);
-        (plan.approximate_bytes, plan.row_bytes) = (bytes, size.map(|size| size.rows));
+        (plan.approximate_bytes, plan.row_bytes) = size.map(|size| (size.files, size.rows)).unzip();
         if let Some(size) = size {
             let rows = self.front.coordinator().catalog_rows(all_jobs(), u32::MAX, deadline).await?;
             let earlier = rows.iter().filter_map(job_of).filter_map(|job| Some((job.changed, job.copied?)));
             plan.copy_ms = options.copy_ms(size.rows);
             plan.likely_copy_ms = likely_copy_ms(size.rows, &options, earlier);
+            // Known only if one scan page can count all live keys.
+            plan.keys = self.front.coordinator().row_count(interval, soon).await.ok().flatten();
         }
-        plan.keys = if bytes.is_some() { self.keys(interval, soon).await } else { None };
         plan.rooms = self.target_space(target, None, deadline).await?.0;
         evaluated?;
         check_space(target, size.unwrap_or_default(), &plan.rooms)
-    }
-
-    /// The number of live keys, if one scan page can count them all.
-    async fn keys(&self, interval: Interval, deadline: Instant) -> Option<u64> {
-        self.front.coordinator().row_count(interval, deadline).await.ok().flatten()
     }
 }
 

@@ -30,9 +30,8 @@ use drover_kv::Reason;
 use drover_kv::node::Error;
 use drover_wire::proto::v1;
 
-use crate::services::command::{actor, request_id, unexpected_reply};
+use crate::services::command::{actor, invalid, request_id, unexpected_reply};
 
-/// `drover.v1.Keyspaces`.
 pub(crate) struct KeyspacesService(pub(crate) Arc<Front>);
 
 impl KeyspacesService {
@@ -143,8 +142,7 @@ impl KeyspacesService {
     }
 
     async fn record(&self, name: &str, deadline: Instant) -> Result<Arc<KeyspaceRecord>, Error> {
-        check_name(name)
-            .map_err(|why| Error::definite(Reason::InvalidArgument, format!("{why}; nothing was changed")))?;
+        check_name(name).map_err(invalid)?;
         let (_, records) = self.0.coordinator().read_keyspaces(deadline).await?;
         records.into_iter().find(|record| record.keyspace.name == name).ok_or_else(|| {
             let message = format!("there is no keyspace {name:?}; nothing was changed; see `drover keyspace list`");

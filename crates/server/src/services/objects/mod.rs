@@ -21,6 +21,8 @@ use drover_kv::node::Error;
 use drover_objects::{PAGE_BYTES, Result, Snapshot, View};
 use drover_protocols::{self as protocols, Protocol};
 
+use super::command::invalid;
+
 pub(crate) fn views() -> impl Iterator<Item = (&'static Protocol, &'static dyn View)> {
     [
         (&protocols::ETCD, drover_etcd::view()),
@@ -58,7 +60,7 @@ impl ObjectsService {
         if matches!(name, "" | "default") {
             return Err(refuse("no protocol serves keyspace default".to_owned(), "name one such as redis or etcd"));
         }
-        drover_catalog::keyspace::check_name(name).map_err(request::invalid)?;
+        drover_catalog::keyspace::check_name(name).map_err(invalid)?;
         let _page = session.memory().receive(PAGE_BYTES)?;
         let routes = Box::pin(self.front.coordinator().confirmed_routes(self.front.deadline(0, None))).await?;
         let served = routes.keyspaces().named(name).ok_or_else(unknown)?.served.as_ref().ok_or_else(native)?;
@@ -87,7 +89,7 @@ impl Opened {
         for bound in [&names.start()[..], end].into_iter().filter(|bound| !bound.is_empty()) {
             self.snapshot.attachment.limits().check_key(bound)?;
         }
-        self.protocol.object_rows(names).ok_or_else(|| request::invalid("the name is empty"))
+        self.protocol.object_rows(names).ok_or_else(|| invalid("the name is empty"))
     }
 
     /// Checks that the caller may read these objects, and perhaps write them.
@@ -112,7 +114,7 @@ impl Opened {
     fn check_item(&self, item: &[u8]) -> Result<()> {
         match item.is_empty() || self.view.has_items() {
             true => Ok(()),
-            false => Err(request::invalid(format!("the objects of {} have no items", self.protocol.name))),
+            false => Err(invalid(format!("the objects of {} have no items", self.protocol.name))),
         }
     }
 }

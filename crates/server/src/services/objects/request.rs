@@ -2,14 +2,10 @@
 
 use bytes::Bytes;
 use drover_keys::{End, Interval};
-use drover_kv::Reason;
-use drover_kv::node::Error;
 use drover_objects::Result;
 use drover_wire::proto::v1::RevertObjectsRequest;
 
-pub fn invalid(why: impl std::fmt::Display) -> Error {
-    Error::definite(Reason::InvalidArgument, format!("{why}; nothing was changed"))
-}
+use crate::services::invalid;
 
 pub fn optional(field: Bytes) -> Option<Bytes> {
     Some(field).filter(|field| !field.is_empty())

@@ -85,10 +85,7 @@ pub(crate) fn busiest_range(view: &NodeView, keyspaces: &[KeyspaceId]) -> Option
     let (mut histories, mut busiest) = (BTreeMap::new(), None);
     for stored in keyspaces.iter().filter_map(|id| map.keyspaces().primary(id.0)) {
         for route in map.intersecting(&stored) {
-            let group = match view.directory.replica(route.group) {
-                Some(Replica::Running(group)) if group.is_leader() => group,
-                _ => continue,
-            };
+            let Some(group) = view.directory.running(route.group).filter(|group| group.is_leader()) else { continue };
             let history = histories.entry(route.group).or_insert_with(|| {
                 let mut history = group.load_history()?;
                 history.samples.sort_unstable_by(|a, b| a.key.cmp(&b.key));

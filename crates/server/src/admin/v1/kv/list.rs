@@ -12,8 +12,8 @@ use drover_kv::Entry;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
+use super::Store;
 use super::fields::{KeyVersion, QueryKey};
-use super::{Store, first_keys};
 use crate::admin::call::Call;
 use crate::admin::error::ApiError;
 use crate::admin::v1::fields::{InQuery, Key, limit};
@@ -75,7 +75,7 @@ pub async fn list_keys(Extension(call): Extension<Call>, query: InQuery<ListQuer
             walk.listing.next = Some(Key(part.start().clone()));
             break;
         }
-        let mut scan = first_keys(part.clone(), SCAN_ROWS, snapshot);
+        let mut scan = store.first_keys(part.clone(), SCAN_ROWS, snapshot);
         let Page { entries, read_ts, .. } = store.reader().page(&mut scan).await?;
         snapshot = Some(read_ts);
         walk.add(entries, scan.cursor.as_ref().map(Cursor::start_of).transpose()?.map_or(part.end().clone(), End::Key));

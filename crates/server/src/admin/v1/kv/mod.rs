@@ -29,7 +29,6 @@ use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
 use drover_kv::node::Error;
 use drover_kv::{Reason, ScanLimits};
-use drover_wire::ReadOptions;
 use drover_wire::node::ScanPageRequest;
 use serde::Serialize;
 
@@ -65,6 +64,12 @@ impl Store {
     fn reader(&self) -> Reader<'_> {
         self.call.session.reader(self.keyspace, None)
     }
+
+    /// A scan of the first `rows` keys, without their values.
+    fn first_keys(&self, interval: Interval, rows: u32, read_ts: Option<Timestamp>) -> ScanPageRequest {
+        let limits = ScanLimits { rows: rows.into(), bytes: PAGE_BYTES };
+        ScanPageRequest { keys_only: true, limits, ..self.reader().at(read_ts).scan(interval) }
+    }
 }
 
 impl Call {
@@ -86,22 +91,6 @@ struct Charged {
 impl AsRef<[u8]> for Charged {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
-    }
-}
-
-/// A scan of the first `rows` keys, without their values.
-fn first_keys(interval: Interval, rows: u32, read_ts: Option<Timestamp>) -> ScanPageRequest {
-    let (limits, options) =
-        (ScanLimits { rows: rows.into(), bytes: PAGE_BYTES }, ReadOptions { read_ts, timeout_ms: None });
-    ScanPageRequest {
-        prefixes_only: false,
-        interval,
-        reverse: false,
-        keys_only: true,
-        count_only: false,
-        limits,
-        cursor: None,
-        options,
     }
 }
 

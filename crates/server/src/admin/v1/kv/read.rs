@@ -10,8 +10,8 @@ use drover_wire::node::ScanPageRequest;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
+use super::Store;
 use super::fields::{Hex, KeyVersion, QueryKey, Ts};
-use super::{Store, first_keys};
 use crate::admin::call::Call;
 use crate::admin::error::ApiError;
 use crate::admin::v1::fields::{InQuery, limit};
@@ -93,9 +93,10 @@ pub async fn scan_keys(Extension(call): Extension<Call>, query: InQuery<ScanQuer
         }
     };
     let (reverse, keys_only) = (query.reverse == Some(true), query.keys_only == Some(true));
-    let first = first_keys(interval, limit(query.limit.unwrap_or(100), 1_000)?, query.at.map(|at| at.0));
-    let mut scan = ScanPageRequest { reverse, keys_only, cursor: query.cursor.map(|cursor| cursor.0), ..first };
+    let rows = limit(query.limit.unwrap_or(100), 1_000)?;
     let store = Store::open(call, query.keyspace.as_deref()).await?;
+    let first = store.first_keys(interval, rows, query.at.map(|at| at.0));
+    let mut scan = ScanPageRequest { reverse, keys_only, cursor: query.cursor.map(|cursor| cursor.0), ..first };
     let Page { entries, read_ts, .. } = store.reader().page(&mut scan).await?;
     let entries = entries.into_iter().map(|Entry { key, version }| match keys_only {
         true => KeyVersion::without_value(key, &version),
