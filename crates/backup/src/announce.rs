@@ -16,8 +16,7 @@ impl Runner {
         let (chosen, id) = (label.map_or_else(|| self.default_label(job), str::to_owned), job.id.to_string());
         match retry!(client.record_backup(&chosen, &id, job.at, period)) {
             Ok(()) => Ok(()),
-            Err(error) if error.is_unauthenticated() || error.is_permission_denied() => Err(error.into()),
-            Err(error) if error.reason == Reason::FailedPrecondition && label.is_none() => Ok(()),
+            Err(error) if error.reason == Reason::FailedPrecondition && !error.is_denial() && label.is_none() => Ok(()),
             Err(error) => Err(error.into()),
         }
     }

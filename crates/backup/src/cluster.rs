@@ -11,7 +11,7 @@ use drover_client::{
     AdoptOptions, AttachOptions, Change, ChangesCursor, ChangesQuery, Client, CompatAction, Entry, Error, GroupId,
     Interval, KeyspaceOptions, KeyspaceState, Reason, ScanQuery, ServedOptions, Timestamp, Transaction,
 };
-use futures::stream::{self, BoxStream, StreamExt};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 
 use crate::format::block::between;
 use crate::plan::locate;
@@ -214,6 +214,12 @@ impl Connection {
         };
         changed.map(drop)
     }
+}
+
+/// The first live row of an interval.
+pub(crate) async fn first_row(cluster: &dyn Cluster, keys: &Interval, at: Timestamp) -> Result<Option<Row>, Error> {
+    let pages = cluster.read(Read::new(keys.clone(), at, None));
+    pages.try_filter_map(|page| std::future::ready(Ok(page.into_iter().next()))).try_next().await
 }
 
 pub(crate) fn is_temporary(error: &Error) -> bool {

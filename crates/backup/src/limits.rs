@@ -49,8 +49,7 @@ impl Connection {
         let mut warnings = Vec::new();
         for (name, bytes) in quotas {
             let Err(error) = retry!(self.client.set_keyspace_quota(&name, Some(bytes), &self.actor)) else { continue };
-            if error.reason != Reason::FailedPrecondition || error.is_unauthenticated() || error.is_permission_denied()
-            {
+            if error.reason != Reason::FailedPrecondition || error.is_denial() {
                 return Err(error.into());
             }
             // The cluster lacks the keyspace, or its version is too low.

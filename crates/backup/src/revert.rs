@@ -9,6 +9,7 @@ use drover_kv::revert_marker::RevertMarker;
 use futures::TryStreamExt;
 use tokio::task::JoinSet;
 
+use crate::cluster::first_row;
 use crate::error::refuse;
 use crate::markers::Markers;
 use crate::patch::{Patcher, get_some};
@@ -80,7 +81,7 @@ impl Revert {
         }
         // Ids are never reused, so an old key is proof, unless it may have come from a prefix.
         let existed = match keyspace.prefix.is_empty() {
-            true => self.had_keys().await?,
+            true => first_row(&*self.cluster, &self.range, to).await?.is_some(),
             false => (1..=to.raw()).contains(&keyspace.switch_ts),
         };
         if existed {
@@ -91,16 +92,6 @@ impl Revert {
             events => Some(events?),
         };
         check_existed(name, &keyspace.prefix, to, events.as_deref())
-    }
-
-    async fn had_keys(&self) -> Result<bool> {
-        let mut pages = self.cluster.read(Read::new(self.range.clone(), self.to, None));
-        while let Some(page) = pages.try_next().await? {
-            if !page.is_empty() {
-                return Ok(true);
-            }
-        }
-        Ok(false)
     }
 
     /// Makes a run take back the writes of this revert, except on keys that have changed again since. The range may

@@ -144,7 +144,7 @@ pub async fn move_range(
         on_status(&status);
         bytes = status.progress.as_ref().map_or(0, |progress| progress.bytes_copied).max(bytes);
         let eta = status.progress.as_ref().and_then(|progress| progress.eta_ms).map(Duration::from_millis);
-        let record = status.job.unwrap_or(empty_job(job));
+        let record = status.job.unwrap_or_default();
         let phase = record.phase();
         closed.observe((sent, start + now), phase, record.fences);
         if has_left_backfill(phase) {
@@ -163,10 +163,6 @@ pub async fn move_range(
         tokio::time::sleep(if eta.is_some_and(|eta| eta > SLOW_POLL_ETA) { SLOW_POLL_INTERVAL } else { POLL_INTERVAL })
             .await;
     }
-}
-
-fn empty_job(job: JobId) -> SplitJob {
-    SplitJob { job_id: job.0, ..SplitJob::default() }
 }
 
 async fn begin(

@@ -1,6 +1,7 @@
 //! `drover server`: one node in the foreground.
 
 use std::ffi::OsString;
+use std::fmt::Display;
 use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -181,27 +182,23 @@ fn serve(args: ServerArgs, expect_cluster: Option<ClusterId>) -> anyhow::Result<
     if let Some(parent) = args.parent {
         exit_with_parent(parent)?;
     }
+    let usage = |why: &dyn Display| -> anyhow::Result<ExitCode> {
+        notice(&format!("drover server: {why}"));
+        Ok(ExitCode::from(USAGE))
+    };
     let env = match variables(std::env::vars_os()) {
         Ok(env) => env,
-        Err(error) => {
-            notice(&format!("drover server: {error}"));
-            return Ok(ExitCode::from(USAGE));
-        }
+        Err(error) => return usage(&error),
     };
     let sources = Sources { file: args.file, env, flags: args.flags };
     let startup = match Startup::load(&sources, &args.short_flags) {
         Ok(Startup::WithoutIds(_)) if args.found => {
-            notice(
-                "drover server: --found needs node.id, cluster.id and [bootstrap]; nothing was started. Omit it, and \
-                 run `drover init` if the node asks for it",
-            );
-            return Ok(ExitCode::from(USAGE));
+            let why = "--found needs node.id, cluster.id and [bootstrap]; nothing was started. Omit it, and run \
+                       `drover init` if the node asks for it";
+            return usage(&why);
         }
         Ok(startup) => startup,
-        Err(error) => {
-            notice(&format!("drover server: {error}"));
-            return Ok(ExitCode::from(USAGE));
-        }
+        Err(error) => return usage(&error),
     };
     let mut options = StartOptions::default();
     (options.found, options.expect_cluster) = (args.found, expect_cluster);

@@ -302,9 +302,7 @@ impl Runner {
 
 /// Whether a read with wider bounds may succeed.
 fn refuses_bounds(error: &drover_client::Error) -> bool {
-    matches!(error.reason, Reason::KeyTooLarge | Reason::FailedPrecondition)
-        && !error.is_unauthenticated()
-        && !error.is_permission_denied()
+    matches!(error.reason, Reason::KeyTooLarge | Reason::FailedPrecondition) && !error.is_denial()
 }
 
 fn lost_hold() -> Error {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use drover_client::{End, Interval};
 
+use super::lanes::split;
 use crate::Row;
 
 /// Maximum size of a batch's keys and values, unless it has only one row.
@@ -56,13 +57,9 @@ impl Batcher {
     }
 
     fn cut(&mut self, key: &Bytes) -> Batch {
-        let all = &self.open.interval;
-        let [below, rest] = [(all.start(), End::Key(key.clone())), (key, all.end().clone())]
-            .map(|(start, end)| Interval::new(start.clone(), end).expect("keys ascend within the target"));
-        Batch {
-            interval: below,
-            ..std::mem::replace(&mut self.open, Batch { interval: rest, rows: Vec::new(), bytes: 0 })
-        }
+        let (below, rest) = split(&self.open.interval, key).expect("keys ascend within the target");
+        let full = std::mem::replace(&mut self.open, Batch { interval: rest, rows: Vec::new(), bytes: 0 });
+        Batch { interval: below, ..full }
     }
 
     pub fn finish(self) -> Batch {

@@ -37,7 +37,8 @@ pub fn segments(job: &RestoreJob, piece: &Piece, routes: &[(Bytes, GroupId)]) ->
     segments
 }
 
-fn split(keys: &Interval, at: &Bytes) -> Option<(Interval, Interval)> {
+/// The keys below `at` and those from it on, unless either part is empty.
+pub fn split(keys: &Interval, at: &Bytes) -> Option<(Interval, Interval)> {
     let below = Interval::new(keys.start().clone(), End::Key(at.clone())).ok()?;
     Some((below, Interval::new(at.clone(), keys.end().clone()).ok()?))
 }

@@ -22,12 +22,13 @@ use drover_keys::escape;
 use futures::{StreamExt, TryStreamExt, stream};
 
 use crate::chain::{PartFile, part_files};
+use crate::cluster::first_row;
 use crate::error::refuse;
 use crate::format::fact::Fact;
 use crate::format::note::{InPlace, Note};
 use crate::plan::pieces::{Piece, Pieces};
 use crate::plan::restore as plan;
-use crate::{Backup, Damage, Id, Keyspace, Keyspaces, Outcome, Read, RestoreJob, Result, Row, Runner, Settings, Tally};
+use crate::{Backup, Damage, Id, Keyspace, Keyspaces, Outcome, RestoreJob, Result, Row, Runner, Settings, Tally};
 
 const MANIFESTS_AT_ONCE: usize = 16;
 
@@ -240,13 +241,7 @@ impl Runner {
     async fn first_row(&self, keyspace: Option<&str>, target: &Interval) -> Result<Option<Row>> {
         let at = self.cluster.now().await?;
         let cluster = self.in_keyspace(keyspace).await?.cluster;
-        let mut pages = cluster.read(Read::new(target.clone(), at, None));
-        while let Some(page) = pages.try_next().await? {
-            if let Some(row) = page.into_iter().next() {
-                return Ok(Some(row));
-            }
-        }
-        Ok(None)
+        Ok(first_row(&*cluster, target, at).await?)
     }
 
     /// Returns the parts of each piece and the settings, after checking that they exist.

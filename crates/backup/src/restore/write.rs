@@ -230,13 +230,8 @@ impl Target {
                 is_missing[index] = false;
             }
         }
-        Ok(batch
-            .rows
-            .iter()
-            .zip(is_missing)
-            .filter(|(_, is_missing)| *is_missing)
-            .map(|(row, _)| row.clone())
-            .collect())
+        let missing = batch.rows.iter().zip(is_missing).filter(|(_, is_missing)| *is_missing);
+        Ok(missing.map(|(row, _)| row.clone()).collect())
     }
 }
 

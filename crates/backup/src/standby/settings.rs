@@ -86,8 +86,7 @@ impl Update {
 /// Ignores the catalog's refusal to delete something, which mostly means that an earlier attempt has.
 fn unless_gone(result: Result<(), drover_client::Error>) -> Result<()> {
     match result {
-        Err(error) if error.reason != Reason::FailedPrecondition => Err(error.into()),
-        Err(error) if error.is_permission_denied() || error.is_unauthenticated() => Err(error.into()),
+        Err(error) if error.reason != Reason::FailedPrecondition || error.is_denial() => Err(error.into()),
         _ => Ok(()),
     }
 }

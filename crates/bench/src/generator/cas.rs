@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::PREFILL_PARALLEL;
 use super::keys::key;
-use super::target::{Hit, Target};
+use super::target::Target;
 use super::txn::Execution;
 
 /// Marks a version that must be read before the next write.
@@ -29,7 +29,7 @@ impl Versions {
     }
 
     /// Writes a key if it still has the cached version, and returns the send time with the result. If another client
-    /// wrote the key first, the result is `Hit::No` and the next attempt rereads the version, outside the measurement.
+    /// wrote the key first, the result is a miss and the next attempt rereads the version, outside the measurement.
     pub async fn compare_and_set(
         &self,
         target: &Target,
@@ -47,22 +47,13 @@ impl Versions {
         let version = known.load(Ordering::Relaxed);
         let started = Instant::now();
         let result = target.compare_and_set(client, key(number), version, value).await;
-        let hit = match result {
-            Ok(Some(written)) => {
-                // If another client updated the cache meanwhile, keep its newer entry.
-                let _ = known.compare_exchange(version, written, Ordering::Relaxed, Ordering::Relaxed);
-                Ok(Hit::Yes)
-            }
-            Ok(None) => {
-                known.store(UNKNOWN, Ordering::Relaxed);
-                Ok(Hit::No)
-            }
-            Err(error) => {
-                known.store(UNKNOWN, Ordering::Relaxed);
-                Err(error)
-            }
-        };
-        (started, hit.map(|hit| Execution { hit, runs: 1 }))
+        if let Ok(Some(written)) = result {
+            // If another client updated the cache meanwhile, keep its newer entry.
+            let _ = known.compare_exchange(version, written, Ordering::Relaxed, Ordering::Relaxed);
+        } else {
+            known.store(UNKNOWN, Ordering::Relaxed);
+        }
+        (started, result.map(|written| Execution { hit: written.is_some(), runs: 1 }))
     }
 }
 
@@ -73,7 +64,7 @@ pub async fn read_modify_write(target: &Target, client: usize, key: Bytes, value
         runs += 1;
         let version = target.version(client, key.clone()).await?;
         if target.compare_and_set(client, key.clone(), version, value.clone()).await?.is_some() {
-            return Ok(Execution { hit: Hit::when(version > 0), runs });
+            return Ok(Execution { hit: version > 0, runs });
         }
     }
 }

@@ -2,7 +2,6 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
-use super::target::Hit;
 use super::txn::Execution;
 
 /// Upper bound of the latency histograms, in microseconds.
@@ -92,7 +91,7 @@ impl Sample {
             Ok(Execution { hit, runs }) => {
                 let latency_us = u64::try_from(latency.as_micros()).unwrap_or(LONGEST_US);
                 self.latencies_us[kind as usize].saturating_record(latency_us);
-                self.missed += u64::from(hit == Hit::No);
+                self.missed += u64::from(!hit);
                 self.runs += if kind.is_transaction() { runs } else { 0 };
             }
             Err(error) => {
@@ -162,7 +161,7 @@ mod tests {
     #[test]
     fn samples_add_up_and_failures_have_no_latency() {
         let mut report = Report::new(Duration::from_secs(2)).unwrap();
-        for (ms, hit) in [(1, Hit::Yes), (3, Hit::No)] {
+        for (ms, hit) in [(1, true), (3, false)] {
             let mut sample = Sample::new().unwrap();
             sample.record(Kind::Get, Duration::from_millis(ms), Ok(Execution { hit, runs: 1 }));
             sample.record(Kind::Put, Duration::from_millis(900), Err(anyhow::anyhow!("broken {ms}")));
@@ -181,7 +180,7 @@ mod tests {
         let mut report = Report::new(Duration::from_secs(1)).unwrap();
         let mut sample = Sample::new().unwrap();
         for runs in [1, 1, 3] {
-            sample.record(Kind::Bank, Duration::from_millis(1), Ok(Execution { hit: Hit::Yes, runs }));
+            sample.record(Kind::Bank, Duration::from_millis(1), Ok(Execution { hit: true, runs }));
         }
         report.add(&sample).unwrap();
         assert_eq!(report.abort_share(), Some(1.0 - 3.0 / 5.0));
@@ -190,7 +189,7 @@ mod tests {
     #[test]
     fn latency_saturates_at_the_histogram_bound() {
         let mut sample = Sample::new().unwrap();
-        sample.record(Kind::Put, Duration::MAX, Ok(Execution { hit: Hit::Yes, runs: 1 }));
+        sample.record(Kind::Put, Duration::MAX, Ok(Execution { hit: true, runs: 1 }));
         assert_eq!(sample.latencies_us[Kind::Put as usize].len(), 1);
     }
 }

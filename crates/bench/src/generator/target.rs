@@ -8,21 +8,6 @@ use super::etcd::Etcd;
 use super::keys::END;
 use super::unary::Unary;
 
-/// Whether a request had its intended effect.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Hit {
-    /// The request found its key or applied its write.
-    Yes,
-    /// The result was negative: a failed comparison or an absent key.
-    No,
-}
-
-impl Hit {
-    pub fn when(found: bool) -> Hit {
-        if found { Hit::Yes } else { Hit::No }
-    }
-}
-
 /// The system that is measured. Cheap to clone; clones share connections.
 #[derive(Clone)]
 #[non_exhaustive]
@@ -50,13 +35,12 @@ impl Target {
     }
 
     /// Writes a key; the `client`'s number spreads unary clients over the endpoints.
-    pub(super) async fn put(&self, client: usize, key: Bytes, value: Bytes) -> anyhow::Result<Hit> {
+    pub(super) async fn put(&self, client: usize, key: Bytes, value: Bytes) -> anyhow::Result<()> {
         match self {
-            Target::Drover(drover) => drover.put(key, value).await.map(drop)?,
-            Target::Unary(unary) => unary.put(client, key, value).await?,
-            Target::Etcd(etcd) => etcd.put(client, key, value).await?,
+            Target::Drover(drover) => Ok(drover.put(key, value).await.map(drop)?),
+            Target::Unary(unary) => unary.put(client, key, value).await,
+            Target::Etcd(etcd) => etcd.put(client, key, value).await,
         }
-        Ok(Hit::Yes)
     }
 
     /// Reads up to `limit` rows from `start`, linearizably, and returns their number.

@@ -12,7 +12,6 @@ use rand::rngs::StdRng;
 
 use super::keys::{Keys, key};
 use super::report::Kind;
-use super::target::Hit;
 
 /// Initial balance of each account.
 const OPENING_BALANCE: u64 = 1_000;
@@ -99,7 +98,8 @@ fn nth(spans: &[Range<u64>], mut index: u64) -> u64 {
 /// A transaction's result and the number of attempts it took.
 #[derive(Debug)]
 pub struct Execution {
-    pub hit: Hit,
+    /// False for a negative result, such as a failed comparison or an absent key.
+    pub hit: bool,
     pub runs: u64,
 }
 
@@ -144,10 +144,10 @@ impl Transactions {
             Ok::<_, Error>(found.iter().all(Option::is_some))
         };
         let all_found = self.client.transaction(work).await?;
-        Ok(Execution { hit: Hit::when(all_found), runs: runs.into_inner() })
+        Ok(Execution { hit: all_found, runs: runs.into_inner() })
     }
 
-    /// Transfers money between two accounts. Reports [`Hit::No`] if the funds are insufficient.
+    /// Transfers money between two accounts. Reports a miss if the funds are insufficient.
     pub async fn transfer(&self, from: u64, to: u64, amount: u64) -> anyhow::Result<Execution> {
         let accounts = [self.account(from), self.account(to)];
         let runs = AtomicU64::new(0);
@@ -158,11 +158,11 @@ impl Transactions {
                 bail!("an account has no balance");
             };
             if from_balance < amount {
-                return Ok(Hit::No);
+                return Ok(false);
             }
             txn.put(accounts[0].clone(), (from_balance - amount).to_be_bytes().to_vec());
             txn.put(accounts[1].clone(), (to_balance + amount).to_be_bytes().to_vec());
-            Ok(Hit::Yes)
+            Ok(true)
         };
         let hit = self.client.transaction(work).await?;
         Ok(Execution { hit, runs: runs.into_inner() })

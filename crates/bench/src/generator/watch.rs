@@ -91,7 +91,7 @@ async fn send(target: &Target, watchers: u32, rate: u32, puts: u32, start: Insta
     let put = |number: u32| async move {
         let mut value = micros_since(start).to_be_bytes().to_vec();
         value.resize(VALUE_BYTES, 0);
-        target.put(number as usize, key(number % watchers), value.into()).await.map(drop)
+        target.put(number as usize, key(number % watchers), value.into()).await
     };
     due.try_for_each_concurrent(MAX_PUTS_IN_FLIGHT, put).await
 }

@@ -10,7 +10,7 @@ use super::cas::{self, Versions};
 use super::keys::{Keys, key};
 use super::mix::Mix;
 use super::report::Kind;
-use super::target::{Hit, Target};
+use super::target::Target;
 use super::txn::{self, Execution, Transactions};
 
 /// The longest scan of YCSB E.
@@ -82,15 +82,15 @@ impl Workload {
             return Ok(versions.compare_and_set(target, client, number, value).await);
         }
         let (key, started) = (key(number), Instant::now());
-        let found = |count: u64| Hit::when(count > 0);
+        let found = |count: u64| count > 0;
         let hit = match kind {
             Kind::Rmw => return Ok((started, cas::read_modify_write(target, client, key, value).await)),
             Kind::Get => target.version(client, key).await.map(found),
             Kind::Scan => target.scan(client, key, random.random_range(1..=MAX_SCAN_ROWS)).await.map(found),
-            Kind::Put | Kind::Insert => target.put(client, key, value).await,
+            Kind::Put | Kind::Insert => target.put(client, key, value).await.map(|()| true),
             // The prefilled values are not numbers, so each counter lies beside its key.
             Kind::Increment if let Target::Drover(drover) = target => {
-                drover.increment([&key[..], b"/count"].concat(), 1).await.map(|_| Hit::Yes).map_err(Into::into)
+                drover.increment([&key[..], b"/count"].concat(), 1).await.map(|_| true).map_err(Into::into)
             }
             Kind::Increment | Kind::Cas | Kind::TxnOne | Kind::TxnTwo | Kind::Bank => {
                 anyhow::bail!("this client cannot run {kind:?}")

@@ -53,10 +53,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
     let client = global.connect().await?;
     let mut set = async |name: &str, value: &str, done: &str| {
         let changed = change(Settle::Again, client.set_balance_policy(name, value, &global.actor())).await?;
-        match global.json {
-            true => output.json(&json!({ "name": name, "value": value, "changed": changed }))?,
-            false => output.line(done)?,
-        }
+        global.print(output, done, json!({ "name": name, "value": value, "changed": changed }))?;
         anyhow::Ok(())
     };
     match command {

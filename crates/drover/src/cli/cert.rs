@@ -150,10 +150,8 @@ pub fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Re
         Command::Client { user, issue } => vec![issue.run(dir, &Holder::user(&user).map_err(UsageError)?)?],
         Command::ClusterKey { overwrite } => {
             let file = Authority::new(dir, None).create_cluster_key(existing(overwrite))?.display().to_string();
-            match global.json {
-                true => output.json(&serde_json::json!({ "file": file }))?,
-                false => output.line(&format!("created {file}; copy it to every node, beside node.key"))?,
-            }
+            let text = format!("created {file}; copy it to every node, beside node.key");
+            global.print(output, &text, serde_json::json!({ "file": file }))?;
             return Ok(Exit::Done);
         }
         Command::Revoke(revoke) => return revoke.run(global, dir, output),

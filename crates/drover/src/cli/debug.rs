@@ -51,10 +51,8 @@ pub async fn run(global: &Global, Command::Bundle { file }: Command, output: &mu
     files.push(("missing.txt".to_owned(), missing.iter().flat_map(|line| [line.as_str(), "\n"]).collect()));
     create(&path, &files, now.timestamp()).with_context(|| format!("cannot create {}", path.display()))?;
     missing.iter().for_each(|line| notice(&format!("warning: no report from {line}")));
-    match global.json {
-        true => output.json(&json!({ "file": path.to_string_lossy(), "missing": missing }))?,
-        false => output.line(&format!("wrote {}", path.display()))?,
-    }
+    let text = format!("wrote {}", path.display());
+    global.print(output, &text, json!({ "file": path.to_string_lossy(), "missing": missing }))?;
     Ok(Exit::Done)
 }
 

@@ -88,10 +88,8 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
 /// Prints how many keys a delete would remove. `place` ends the sentence.
 pub async fn dry_run(global: &Global, interval: Interval, place: &str, output: &mut Output) -> anyhow::Result<Exit> {
     let keys = global.connect().await?.count(interval, None).await?;
-    match global.json {
-        true => output.json(&json!({ "dry_run": true, "count": keys, "deleted": 0 }))?,
-        false => output.line(&format!("{keys} keys would be deleted {place}"))?,
-    }
+    let text = format!("{keys} keys would be deleted {place}");
+    global.print(output, &text, json!({ "dry_run": true, "count": keys, "deleted": 0 }))?;
     Ok(Exit::Done)
 }
 

@@ -51,6 +51,11 @@ impl Exit {
     pub const ALL: [Exit; 8] =
         [Exit::Done, Exit::No, Exit::Usage, Exit::Unknown, Exit::Refused, Exit::Local, Exit::JobFailed, Exit::LockLost];
 
+    /// Fails if a success could not be printed. A closed pipe counts as success, so it must not replace a failure.
+    pub fn after_printing(self, printed: io::Result<()>) -> io::Result<Exit> {
+        if self == Exit::Done { printed.map(|()| self) } else { Ok(self) }
+    }
+
     /// The exit code.
     pub fn code(self) -> u8 {
         match self {

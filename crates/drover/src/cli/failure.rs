@@ -1,6 +1,6 @@
 //! Error reporting: text on standard error, and a JSON object for scripts.
 
-use drover_client::{Certainty, Error, Reason};
+use drover_client::{Error, Reason};
 use serde_json::{Map, Value, json};
 
 use super::exit::{Exit, UsageError};
@@ -89,7 +89,7 @@ fn failure_json(syntax: Syntax<'_>, error: &anyhow::Error, end: Exit) -> Value {
         if let Some(detail) = error.detail_name() {
             insert("detail", detail.into());
         }
-        insert("certainty", certainty(error).into());
+        insert("certainty", if error.is_unknown() { "unknown" } else { "definite" }.into());
         insert("retry", retry(error, settle).into());
         if let Some(ms) = error.retry_after_ms {
             insert("retry_after_ms", ms.into());
@@ -103,13 +103,6 @@ fn failure_json(syntax: Syntax<'_>, error: &anyhow::Error, end: Exit) -> Value {
     }
     insert("message", format_error(error).into());
     json!({ "error": object, "exit_code": end.code() })
-}
-
-fn certainty(error: &Error) -> &'static str {
-    match error.certainty {
-        Certainty::Definite => "definite",
-        Certainty::Unknown => "unknown",
-    }
 }
 
 /// The `retry` field: whether and when to run the command again.

@@ -91,10 +91,8 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
     match command {
         Command::TransferLeader { group, to } => {
             let now = change(Settle::Again, client.transfer_leader(group, to)).await?;
-            match global.json {
-                true => output.json(&json!({ "group_id": group.0, "leader": now.leader.0, "term": now.term }))?,
-                false => output.line(&format!("node {} leads group {group} in term {}", now.leader, now.term))?,
-            }
+            let text = format!("node {} leads group {group} in term {}", now.leader, now.term);
+            global.print(output, &text, json!({ "group_id": group.0, "leader": now.leader.0, "term": now.term }))?;
             Ok(Exit::Done)
         }
         Command::List => {
@@ -105,26 +103,23 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         Command::Create { nodes, no_wait } => {
             let group = change(check_advice(), client.create_group(&nodes, &global.actor())).await?;
             let state = if no_wait { "creating" } else { wait_while(&client, group, "creating").await? };
-            print_state(global.json, output, group, state)?;
+            print_state(global, output, group, state)?;
             Ok(if no_wait || state == "active" { Exit::Done } else { Exit::No })
         }
         Command::Remove { group, no_wait, undo } => {
             change(check_advice(), client.remove_group(group, !undo, &global.actor())).await?;
             let state = if no_wait && !undo { "retiring" } else { wait_while(&client, group, "retiring").await? };
-            print_state(global.json, output, group, state)?;
+            print_state(global, output, group, state)?;
             Ok(if no_wait || undo || state == "removed" { Exit::Done } else { Exit::No })
         }
         Command::Pin { group, undo } => {
             let changed = change(Settle::Again, client.pin_group(group, !undo, &global.actor())).await?;
-            match global.json {
-                true => output.json(&json!({ "group": group.0, "pinned": !undo, "changed": changed }))?,
-                false => output.line(&format!("group {group} is {}pinned", if undo { "not " } else { "" }))?,
-            }
+            let text = format!("group {group} is {}pinned", if undo { "not " } else { "" });
+            global.print(output, &text, json!({ "group": group.0, "pinned": !undo, "changed": changed }))?;
             Ok(Exit::Done)
         }
         Command::AddReplica { group, node, no_wait } => {
-            let actor = global.actor();
-            let mut info = change(check_advice(), client.add_replica(group, node, &actor)).await?;
+            let mut info = change(check_advice(), client.add_replica(group, node, &global.actor())).await?;
             let added =
                 info.replicas.iter().find(|replica| replica.node_id == node.0).map(|replica| replica.replica_id);
             let mut end = Exit::Done;
@@ -145,9 +140,8 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             Ok(end)
         }
         Command::RemoveReplica { group, nodes, no_wait } => {
-            let actor = global.actor();
             let warnings = super::health::removal_warnings(&client, group, &nodes).await;
-            let mut info = change(check_advice(), client.remove_replicas(group, &nodes, &actor)).await?;
+            let mut info = change(check_advice(), client.remove_replicas(group, &nodes, &global.actor())).await?;
             warnings.iter().for_each(|warning| notice(warning));
             if !no_wait {
                 let what = format!("group {group}: replicas are leaving");
@@ -176,11 +170,8 @@ async fn wait_while(client: &Client, group: GroupId, state: &str) -> Result<&'st
     wait_for_planner(client, poll).await
 }
 
-fn print_state(as_json: bool, output: &mut Output, group: GroupId, state: &str) -> std::io::Result<()> {
-    match as_json {
-        true => output.json(&json!({ "group": group.0, "state": state })),
-        false => output.line(&format!("group {group} is {state}")),
-    }
+fn print_state(global: &Global, output: &mut Output, group: GroupId, state: &str) -> std::io::Result<()> {
+    global.print(output, &format!("group {group} is {state}"), json!({ "group": group.0, "state": state }))
 }
 
 /// Advises how to check whether a membership change took effect.

@@ -35,12 +35,12 @@ pub async fn run(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {
         Err(error) => unreachable(&error).ok_or(error)?,
     };
     let printed = if global.json { output.json(&health) } else { print(output, &health) };
-    match health.verdict {
-        Verdict::Healthy => Ok(printed.map(|()| Exit::Done)?),
-        // A closed pipe counts as success, so it must not replace these codes.
-        Verdict::Degraded => Ok(Exit::No),
-        _ => Ok(Exit::Refused),
-    }
+    let exit = match health.verdict {
+        Verdict::Healthy => Exit::Done,
+        Verdict::Degraded => Exit::No,
+        _ => Exit::Refused,
+    };
+    Ok(exit.after_printing(printed)?)
 }
 
 pub async fn connect_and_fetch(global: &Global) -> anyhow::Result<Report> {

@@ -115,10 +115,7 @@ impl History<'_> {
         let is_deleted = value.is_none() && object.is_none();
         if self.global.json {
             let mut fields = object.map(objects::json).unwrap_or_default();
-            notation.add_json(&mut fields, "key", key);
-            if let Some(value) = value {
-                notation.add_json(&mut fields, "value", value);
-            }
+            fields.extend(notation.entry_json(key, value.as_ref()));
             fields.insert("deleted".to_owned(), is_deleted.into());
             fields.insert("commit_ts".to_owned(), commit_ts.to_string().into());
             fields.insert("time".to_owned(), time(commit_ts).into());

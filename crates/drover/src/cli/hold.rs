@@ -51,10 +51,8 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
                 (Vec::from_iter(keyspaces.iter().map(String::as_str)), at.or(old.as_ref().map(|old| old.at)));
             let hold = change(settle, client.set_hold_in(&keyspaces, &name, at, lease, &actor)).await?;
             let scope = if keyspaces.is_empty() { String::new() } else { format!(" in {}", covered(&hold)) };
-            match global.json {
-                true => output.json(&to_json(&hold))?,
-                false => output.line(&format!("{name} holds {} until {}{scope}", hold.at, expiry(&hold)))?,
-            }
+            let text = format!("{name} holds {} until {}{scope}", hold.at, expiry(&hold));
+            global.print(output, &text, to_json(&hold))?;
         }
         Command::List if global.json => {
             let listed = client.holds().await?;

@@ -34,6 +34,11 @@ pub async fn retry<T, E>(is_temporary: fn(&E) -> bool, mut request: impl AsyncFn
     }
 }
 
+/// Whether a retry can overcome an error of a Redis or DynamoDB port.
+pub fn is_temporary(error: &Error) -> bool {
+    error.reason == Reason::Unavailable
+}
+
 /// Runs `work`, and turns Ctrl-C or SIGTERM into an error with an unknown outcome.
 pub async fn interruptible<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     let done = until_signal(work).await?;

@@ -12,7 +12,7 @@ use drover_client::{
     Versioned, WriteAnswer, WriteKind, WriteOptions,
 };
 use indicatif::ProgressBar;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::exit::{Exit, UsageError};
 use super::interrupt::change;
@@ -320,11 +320,7 @@ pub fn row_line(notation: Notation, key: &[u8], value: &[u8]) -> String {
 
 /// One row as JSON.
 pub fn row_json(notation: Notation, key: &[u8], version: &Versioned, keys_only: bool) -> Value {
-    let mut object = Map::new();
-    notation.add_json(&mut object, "key", key);
-    if !keys_only {
-        notation.add_json(&mut object, "value", &version.value);
-    }
+    let mut object = notation.entry_json(key, (!keys_only).then_some(&version.value));
     object.insert("commit_ts".to_owned(), version.commit_ts.to_string().into());
     if let Some(expire_at) = version.expire_at {
         object.insert("expire_at".to_owned(), expire_at.to_string().into());
@@ -334,8 +330,7 @@ pub fn row_json(notation: Notation, key: &[u8], version: &Versioned, keys_only: 
 
 /// An absent key as JSON.
 pub fn no_value_json(notation: Notation, key: &[u8]) -> Value {
-    let mut object = Map::new();
-    notation.add_json(&mut object, "key", key);
+    let mut object = notation.entry_json(key, None);
     object.insert("value".to_owned(), Value::Null);
     Value::Object(object)
 }
@@ -377,25 +372,16 @@ async fn write(global: &Global, kind: WriteKind, output: &mut Output) -> anyhow:
 
 /// Prints the result of a count.
 pub fn print_count(global: &Global, output: &mut Output, rows: u64) -> anyhow::Result<Exit> {
-    match global.json {
-        true => output.json(&json!({ "count": rows }))?,
-        false => output.line(&rows.to_string())?,
-    }
+    global.print(output, &rows.to_string(), json!({ "count": rows }))?;
     Ok(Exit::Done)
 }
 
 /// Prints the result of a single-key write.
 pub fn print_written(global: &Global, output: &mut Output, key: &[u8], response: WriteAnswer) -> anyhow::Result<Exit> {
-    let written = |output: &mut Output, commit_ts: Timestamp| {
-        match global.json {
-            true => output.json(&json!({ "commit_ts": commit_ts.to_string() })),
-            false => output.line(&format!("done at {commit_ts}")),
-        }?;
-        anyhow::Ok(Exit::Done)
-    };
     match response {
         WriteAnswer::Written { commit_ts } | WriteAnswer::Compared(CompareAndSet::Written { commit_ts }) => {
-            written(output, commit_ts)
+            global.print(output, &format!("done at {commit_ts}"), json!({ "commit_ts": commit_ts.to_string() }))?;
+            Ok(Exit::Done)
         }
         WriteAnswer::Compared(CompareAndSet::Failed { current }) => {
             let notation = global.notation();
@@ -457,17 +443,12 @@ async fn scan(global: &Global, range: &RangeArgs, args: &ScanOptions, output: &m
 
 /// Prints the outcome of a settled write.
 pub fn print_settled(global: &Global, output: &mut Output, settled: Settled) -> anyhow::Result<Exit> {
-    let (verdict, commit_ts) = match settled {
-        Settled::Applied { commit_ts } => ("applied", Some(commit_ts.to_string())),
-        Settled::CompareFailed => ("comparison failed", None),
-        Settled::Never => ("never", None),
+    let (verdict, commit_ts, text) = match settled {
+        Settled::Applied { commit_ts } => ("applied", Some(commit_ts), format!("it happened, at {commit_ts}")),
+        Settled::CompareFailed => ("comparison failed", None, "its comparison failed; nothing was written".to_owned()),
+        Settled::Never => ("never", None, "it did not happen and never will".to_owned()),
     };
-    let text = match settled {
-        Settled::Applied { commit_ts } => format!("it happened, at {commit_ts}"),
-        Settled::CompareFailed => "its comparison failed; nothing was written".to_owned(),
-        Settled::Never => "it did not happen and never will".to_owned(),
-    };
-    let object = json!({ "verdict": verdict, "commit_ts": commit_ts });
+    let object = json!({ "verdict": verdict, "commit_ts": commit_ts.map(|at| at.to_string()) });
     print_verdict(global, output, settled == Settled::Never, object, &text)?;
     Ok(if commit_ts.is_some() { Exit::Done } else { Exit::No })
 }

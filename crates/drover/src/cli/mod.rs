@@ -88,6 +88,7 @@ use failure::{Syntax, print_failure, report_error};
 pub use lock::{signals, watchdog};
 use notation::Notation;
 use output::Output;
+use serde_json::Value;
 
 const ENDPOINTS_ADVICE: &str = "; name a running node in --endpoints or DROVER_ENDPOINTS";
 
@@ -129,6 +130,11 @@ pub struct Global {
 impl Global {
     fn notation(&self) -> Notation {
         if self.hex { Notation::Hex } else { Notation::Escaped }
+    }
+
+    /// Prints a result as one line of text, or with `--json` as `object`.
+    fn print(&self, output: &mut Output, text: &str, object: Value) -> std::io::Result<()> {
+        if self.json { output.json(&object) } else { output.line(text) }
     }
 
     /// The name for the audit log: `--actor`, or else the local user.

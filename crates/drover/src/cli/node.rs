@@ -55,30 +55,23 @@ pub enum Command {
 }
 
 pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
-    let command = match command {
+    let connect = global.connect();
+    match command {
         Command::Join(args) => return super::join::run(global, args, output).await,
         Command::CanStop(args) => return super::can_stop::run(global, args, output).await,
-        command => command,
-    };
-    let client = global.connect().await?;
-    match command {
-        Command::Join(_) | Command::CanStop(_) => unreachable!("handled above"),
         Command::List => {
+            let client = connect.await?;
             let nodes = client.nodes().await?;
             list(global.json, output, &nodes, super::health::healing(&client).await.as_ref())?;
         }
         Command::Drain { node, undo } => {
-            let changed = change(check_advice(), client.drain_node(node, !undo, &global.actor())).await?;
-            match global.json {
-                true => output.json(&json!({ "node": node.0, "draining": !undo, "changed": changed }))?,
-                false => {
-                    let verb = if undo { "gets replicas again" } else { "gets no new replicas" };
-                    let before = if changed { "" } else { ", as before" };
-                    output.line(&format!("node {node} {verb}{before}"))?;
-                }
-            }
+            let changed = change(check_advice(), connect.await?.drain_node(node, !undo, &global.actor())).await?;
+            let verb = if undo { "gets replicas again" } else { "gets no new replicas" };
+            let text = format!("node {node} {verb}{}", if changed { "" } else { ", as before" });
+            global.print(output, &text, json!({ "node": node.0, "draining": !undo, "changed": changed }))?;
         }
         Command::Decommission { node, no_wait, undo } => {
+            let client = connect.await?;
             let warnings = if undo { Vec::new() } else { super::health::decommission_warnings(&client, node).await };
             change(check_advice(), client.decommission_node(node, !undo, &global.actor())).await?;
             warnings.iter().for_each(|warning| super::notice(warning));
@@ -93,11 +86,8 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             return Ok(if waits && !removed { Exit::No } else { Exit::Done });
         }
         Command::Remove { node } => {
-            change(check_advice(), client.remove_node(node, &global.actor())).await?;
-            match global.json {
-                true => output.json(&json!({ "node": node.0, "removed": true }))?,
-                false => output.line(&format!("node {node} was removed"))?,
-            }
+            change(check_advice(), connect.await?.remove_node(node, &global.actor())).await?;
+            global.print(output, &format!("node {node} was removed"), json!({ "node": node.0, "removed": true }))?;
         }
     }
     Ok(Exit::Done)

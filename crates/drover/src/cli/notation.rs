@@ -57,6 +57,26 @@ impl Notation {
             _ => object.insert(format!("{name}_hex"), format_hex(raw).into()),
         };
     }
+
+    /// A JSON object with a key, and with its value if there is one.
+    pub fn entry_json(self, key: &[u8], value: Option<&Bytes>) -> Map<String, Value> {
+        let mut object = Map::new();
+        self.add_json(&mut object, "key", key);
+        if let Some(value) = value {
+            self.add_json(&mut object, "value", value);
+        }
+        object
+    }
+
+    /// A JSON object with the start of a range, and with its end if there is one.
+    pub fn range_json(self, range: &Interval) -> Map<String, Value> {
+        let mut object = Map::new();
+        self.add_json(&mut object, "start", range.start());
+        if let Some(end) = range.end().as_key() {
+            self.add_json(&mut object, "end", end);
+        }
+        object
+    }
 }
 
 /// The key range of a command.

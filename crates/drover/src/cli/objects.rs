@@ -104,9 +104,8 @@ async fn show(
         }
         for entry in &page.entries {
             if global.json {
-                let mut fields = Map::from_iter([attributes_json(&entry.attributes)]);
-                notation.add_json(&mut fields, "key", &entry.key);
-                notation.add_json(&mut fields, "value", &entry.value);
+                let mut fields = notation.entry_json(&entry.key, Some(&entry.value));
+                fields.extend([attributes_json(&entry.attributes)]);
                 output.json(&fields)?;
             } else {
                 let [key, value] = [&entry.key, &entry.value].map(|bytes| notation.format(bytes));

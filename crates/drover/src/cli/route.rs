@@ -10,7 +10,8 @@ use drover_client::{
     JobId, MoveRequest, MoveWhat, Ownership, Reason, Route, RouteEvent, RouteEventKind, RouteId, RouteState, Routes,
     Timestamp,
 };
-use serde_json::{Map, Value, json};
+use drover_report::json::{extend, present};
+use serde_json::{Value, json};
 
 use super::exit::{Exit, UsageError};
 use super::interrupt::unless_interrupted;
@@ -347,27 +348,18 @@ impl Printer {
     }
 
     fn json_route(&self, route: &Route) -> Value {
-        let mut object = Map::new();
+        let mut object = self.keys.bounds_json(&route.start, route.end.as_deref());
         object.insert("route".to_owned(), route.route_id.into());
-        self.keys.add_json(&mut object, "start", &route.start);
-        if let Some(end) = &route.end {
-            self.keys.add_json(&mut object, "end", end);
-        }
         object.insert("group".to_owned(), route.group_id.into());
         object.insert("shard".to_owned(), route.shard_id.into());
         object.insert("state".to_owned(), state(route).into());
-        if route.leader != 0 {
-            object.insert("leader".to_owned(), route.leader.into());
-        }
-        if let Some(version) = route.acquired_version {
-            object.insert("acquired_version".to_owned(), version.into());
-        }
-        if let Some(bytes) = route.row_bytes {
-            object.insert("row_bytes".to_owned(), bytes.into());
-        }
-        if let Some(bytes) = route.approximate_bytes {
-            object.insert("approximate_bytes".to_owned(), bytes.into());
-        }
+        let known = [
+            ("leader", present(route.leader)),
+            ("acquired_version", route.acquired_version),
+            ("row_bytes", route.row_bytes),
+            ("approximate_bytes", route.approximate_bytes),
+        ];
+        object.extend(known.into_iter().filter_map(|(name, number)| Some((name.to_owned(), number?.into()))));
         Value::Object(object)
     }
 
@@ -381,7 +373,7 @@ impl Printer {
             vec![
                 route.route_id.to_string(),
                 self.keys.format(&route.start),
-                route.end.as_ref().map_or_else(|| "-".to_owned(), |end| self.keys.format(end)),
+                self.keys.format_end(route.end.as_deref()),
                 route.group_id.to_string(),
                 route.shard_id.to_string(),
                 state(route),
@@ -409,7 +401,7 @@ impl Printer {
             Some(owned) => output.line(&format!(
                 "the group owns [{}, {}) since version {}; floor {}, history from {}, safe point {}",
                 self.keys.format(&owned.start),
-                owned.end.as_ref().map_or_else(|| "-".to_owned(), |end| self.keys.format(end)),
+                self.keys.format_end(owned.end.as_deref()),
                 owned.acquired_version,
                 Timestamp::from_raw(owned.floor_ts),
                 Timestamp::from_raw(owned.history_start),
@@ -419,20 +411,14 @@ impl Printer {
     }
 
     fn json_ownership(&self, owned: &Ownership) -> Value {
-        let mut object = Map::new();
-        self.keys.add_json(&mut object, "start", &owned.start);
-        if let Some(end) = &owned.end {
-            self.keys.add_json(&mut object, "end", end);
-        }
-        let numbers = [
-            ("shard", owned.shard_id),
-            ("acquired_version", owned.acquired_version),
-            ("floor_ts", owned.floor_ts),
-            ("history_start", owned.history_start),
-            ("safe_point", owned.safe_point),
-        ];
-        object.extend(numbers.map(|(name, number)| (name.to_owned(), number.into())));
-        Value::Object(object)
+        let fields = json!({
+            "shard": owned.shard_id,
+            "acquired_version": owned.acquired_version,
+            "floor_ts": owned.floor_ts,
+            "history_start": owned.history_start,
+            "safe_point": owned.safe_point,
+        });
+        extend(self.keys.bounds_json(&owned.start, owned.end.as_deref()), fields)
     }
 
     /// Prints an event. Returns the version to resume from, if the event completes one.

@@ -5,6 +5,7 @@ use std::num::NonZeroUsize;
 
 use bytesize::ByteSize;
 use drover_client::{HotKey, HotRoute, RouteStatistics, SplitPoint};
+use drover_report::json::extend;
 use serde_json::{Value, json};
 
 use super::Global;
@@ -54,7 +55,7 @@ fn table(output: &mut Output, routes: &[HotRoute], keys: &RouteKeys) -> io::Resu
         vec![
             route.route_id.to_string(),
             keys.format(&route.start),
-            route.end.as_ref().map_or_else(|| "-".to_owned(), |end| keys.format(end)),
+            keys.format_end(route.end.as_deref()),
             route.group_id.to_string(),
             or_unknown(hot.leader),
             or_unknown(statistics.recent_load),
@@ -102,9 +103,5 @@ fn json_route(hot: &HotRoute, keys: &RouteKeys) -> Value {
         "tail_split": statistics.tail_split.map(split),
         "hot_key": statistics.hot_key.map(hot_key),
     });
-    let object = with_key(object, "start", &route.start);
-    match &route.end {
-        Some(end) => with_key(object, "end", end),
-        None => object,
-    }
+    extend(keys.bounds_json(&route.start, route.end.as_deref()), object)
 }

@@ -43,6 +43,21 @@ impl RouteKeys {
         }
     }
 
+    /// Formats the end of a range, which may be unbounded.
+    pub fn format_end(&self, end: Option<&[u8]>) -> String {
+        end.map_or_else(|| "-".to_owned(), |end| self.format(end))
+    }
+
+    /// A JSON object with the start of a range, and with its end if there is one.
+    pub fn bounds_json(&self, start: &[u8], end: Option<&[u8]>) -> Map<String, Value> {
+        let mut object = Map::new();
+        self.add_json(&mut object, "start", start);
+        if let Some(end) = end {
+            self.add_json(&mut object, "end", end);
+        }
+        object
+    }
+
     /// Adds the route key as [`Notation::add_json`] does, and its keyspace and key as `FIELD_in`.
     pub fn add_json(&self, object: &mut Map<String, Value>, field: &str, route_key: &[u8]) {
         self.notation.add_json(object, field, route_key);

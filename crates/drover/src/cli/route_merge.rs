@@ -52,10 +52,8 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
         }
         Err(error) if args.dry_run && is_refusal(&error) => {
             let (reason, message) = (error.reason.to_string(), error.message);
-            match global.json {
-                true => output.json(&json!({ "refusal": Refusal::from(MoveRefusal { reason, message }) }))?,
-                false => output.line(&format!("would be refused: {reason}: {message}"))?,
-            }
+            let text = format!("would be refused: {reason}: {message}");
+            global.print(output, &text, json!({ "refusal": Refusal::from(MoveRefusal { reason, message }) }))?;
             Ok(Exit::No)
         }
         Err(error) => Err(error.into()),
@@ -74,7 +72,7 @@ async fn merge(
     options: MergeOptions,
     output: &mut Output,
 ) -> anyhow::Result<Exit> {
-    let (json, actor) = (global.json, global.actor());
+    let actor = global.actor();
     let (mut waiting, mut has_begun) = (String::new(), false);
     loop {
         // Each step follows from the routes and jobs, so it is safe to repeat until an outage ends.
@@ -104,10 +102,7 @@ async fn merge(
                 }
             }
             MergeProgress::Waiting(why) if why != waiting => {
-                match json {
-                    true => output.json(&json!({ "waiting": why }))?,
-                    false => output.line(&format!("waiting: {why}"))?,
-                }
+                global.print(output, &format!("waiting: {why}"), json!({ "waiting": why }))?;
                 output.flush()?;
                 waiting = why;
             }

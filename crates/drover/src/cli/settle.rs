@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use drover_client::{Client, Error, Idempotency, Timestamp, TxnId};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::Global;
 use super::compat::format_time;
@@ -71,24 +71,20 @@ impl Settle {
 
     /// The command and its individual arguments as JSON.
     pub fn json(&self, command: Option<String>) -> Option<Value> {
-        let mut object: Map<String, Value> = match self {
-            Settle::Write { key, idempotency } => [
-                ("key_hex", format_hex(key)),
-                ("idempotency_key", format_hex(&idempotency.key)),
-                ("not_after", idempotency.not_after.to_string()),
-            ]
-            .map(|(name, text)| (name.to_owned(), text.into()))
-            .into_iter()
-            .collect(),
-            Settle::Txn { id, primary } => [("transaction", id.to_string()), ("primary_hex", format_hex(primary))]
-                .map(|(name, text)| (name.to_owned(), text.into()))
-                .into_iter()
-                .collect(),
-            Settle::Check(_) => Map::new(),
+        let command = command?;
+        Some(match self {
+            Settle::Write { key, idempotency } => json!({
+                "command": command,
+                "key_hex": format_hex(key),
+                "idempotency_key": format_hex(&idempotency.key),
+                "not_after": idempotency.not_after.to_string(),
+            }),
+            Settle::Txn { id, primary } => {
+                json!({ "command": command, "transaction": id.to_string(), "primary_hex": format_hex(primary) })
+            }
+            Settle::Check(_) => json!({ "command": command }),
             Settle::Again | Settle::AgainUntil(_) => return None,
-        };
-        object.insert("command".to_owned(), json!(command?));
-        Some(object.into())
+        })
     }
 
     /// The advice as text. `command` is in the caller's syntax.

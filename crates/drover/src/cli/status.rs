@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use drover_client::{ClusterStatus, NodeStatus, ReplicaStatus, Role};
+use drover_client::{NodeStatus, ReplicaStatus, Role};
 use drover_report::health::balance_summary;
 use drover_report::json::{self, extend};
 use indicatif::HumanBytes;
@@ -24,9 +24,9 @@ pub async fn run(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {
 
 /// What `drover status --json` prints.
 pub fn to_json(Report { status, policy, health, .. }: &Report) -> Value {
-    let mut object = status_json(status);
-    object["balance"] = json!(policy.as_ref().map(balance::policy_json));
-    extend(health, object)
+    let nodes: Vec<_> = status.nodes.iter().map(node_json).collect();
+    let balance = policy.as_ref().map(balance::policy_json);
+    extend(health, json!({ "cluster_id": status.cluster_id, "nodes": nodes, "balance": balance }))
 }
 
 /// Prints the verdict, then nodes, ports, groups and leaders.
@@ -162,10 +162,6 @@ fn lag(leader: u64, replica: &ReplicaStatus) -> String {
     let entries = |entries: Option<u64>| entries.map_or("?".to_owned(), |entries| entries.to_string());
     let lags = lags(leader, replica).into_iter().map(|(node, lag)| format!("{node}:{}", entries(lag)));
     lags.collect::<Vec<_>>().join(" ")
-}
-
-fn status_json(status: &ClusterStatus) -> Value {
-    json!({ "cluster_id": status.cluster_id, "nodes": status.nodes.iter().map(node_json).collect::<Vec<_>>() })
 }
 
 fn node_json(node: &NodeStatus) -> Value {

@@ -15,6 +15,7 @@ use serde_json::{Map, Value, json};
 
 use super::exit::{Exit, UsageError};
 use super::interrupt::{Signals, change, interrupted_error};
+use super::kv::{no_value_json, row_line};
 use super::notation::Notation;
 use super::output::Output;
 use super::settle::{Settle, print_verdict};
@@ -239,16 +240,9 @@ async fn perform(txn: &Transaction, operations: &[Operation]) -> Result<ScriptRe
 fn print(global: &Global, output: &mut Output, key: &[u8], value: Option<&Bytes>) -> std::io::Result<()> {
     let notation = global.notation();
     match (global.json, value) {
-        (true, value) => {
-            let mut row = Map::new();
-            notation.add_json(&mut row, "key", key);
-            match value {
-                Some(value) => notation.add_json(&mut row, "value", value),
-                None => drop(row.insert("value".to_owned(), Value::Null)),
-            }
-            output.json(&row)
-        }
-        (false, Some(value)) => output.line(&format!("{}\t{}", notation.format(key), notation.format(value))),
+        (true, Some(_)) => output.json(&notation.entry_json(key, value)),
+        (true, None) => output.json(&no_value_json(notation, key)),
+        (false, Some(value)) => output.line(&row_line(notation, key, value)),
         (false, None) => output.line(&notation.format(key)),
     }
 }

@@ -67,10 +67,7 @@ async fn atomic(global: &Global, key: Bytes, op: Atomic, output: &mut Output) ->
         AtomicAnswer::Swapped { previous, .. } => return kv::print_found(global, output, &key, previous),
         other => anyhow::bail!("the write was applied, with the unexpected result {other:?}"),
     };
-    match global.json {
-        true => output.json(&json!({ name: result, "commit_ts": commit_ts }))?,
-        false => output.line(&result.to_string())?,
-    }
+    global.print(output, &result.to_string(), json!({ name: result, "commit_ts": commit_ts }))?;
     Ok(Exit::Done)
 }
 

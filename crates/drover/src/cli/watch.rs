@@ -100,10 +100,8 @@ pub async fn run(global: &Global, Args { key, range, options }: Args, output: &m
     let (mut resolved, mut waiter) = (if options.initial { Timestamp::ZERO } else { start }, Waiter::default());
     loop {
         if options.progress && resolved != Timestamp::ZERO {
-            match global.json {
-                true => output.json(&json!({ "type": "resolved", "timestamp": resolved.to_string() }))?,
-                false => output.line(&format!("{resolved}\tresolved"))?,
-            }
+            let text = format!("{resolved}\tresolved");
+            global.print(output, &text, json!({ "type": "resolved", "timestamp": resolved.to_string() }))?;
         }
         output.flush()?;
         if resolved == until {

@@ -26,10 +26,8 @@ async fn apply(
     call: impl Future<Output = Result<&'static str, Error>>,
 ) -> anyhow::Result<Exit> {
     let outcome = change(Settle::Check(format!("{noun} list")), call).await?;
-    match global.json {
-        true => output.json(&json!({ noun.replace('-', "_"): name, "outcome": outcome }))?,
-        false => output.line(&format!("{noun} {name}: {outcome}"))?,
-    }
+    let text = format!("{noun} {name}: {outcome}");
+    global.print(output, &text, json!({ noun.replace('-', "_"): name, "outcome": outcome }))?;
     Ok(Exit::Done)
 }
 

@@ -8,7 +8,7 @@ use drover_backup::{
     Backup, Catalog, Created, Damage, Pruned, Repaired, Restore, RestoreJob, Restored, State, Verified,
 };
 use drover_client::{Interval, Timestamp};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::cli::compat::format_time;
 use crate::cli::output::Output;
@@ -39,15 +39,6 @@ fn keys_text(global: &Global, keyspace: Option<&str>, range: &Interval) -> Strin
     range_text(global, range) + &keyspace.map(|name| format!(" of {name}")).unwrap_or_default()
 }
 
-fn range_json(global: &Global, range: &Interval) -> Map<String, Value> {
-    let mut object = Map::new();
-    global.notation().add_json(&mut object, "start", range.start());
-    if let Some(end) = range.end().as_key() {
-        global.notation().add_json(&mut object, "end", end);
-    }
-    object
-}
-
 fn damage_json<'a>(damage: impl IntoIterator<Item = &'a Damage>) -> Value {
     damage.into_iter().map(|found| json!({ "file": found.file, "reason": found.reason })).collect()
 }
@@ -67,7 +58,7 @@ fn backup_json(global: &Global, catalog: &Catalog, backup: &Backup) -> Value {
         "cluster": job.cluster,
         "keyspace": job.keyspace,
         "keyspaces": job.keyspace_names().collect::<Vec<_>>(),
-        "range": range_json(global, &job.range),
+        "range": global.notation().range_json(&job.range),
         "at": job.at.to_string(),
         "time": time(job.at),
         "parts": summary.map(|summary| summary.parts),
@@ -86,10 +77,10 @@ fn restore_json(global: &Global, job: &RestoreJob, state: State, rows: u64) -> V
         "state": state.name(),
         "backup": job.backup,
         "cluster": job.cluster,
-        "range": range_json(global, &job.range),
+        "range": global.notation().range_json(&job.range),
         "keyspace": job.keyspace,
         "to_keyspace": job.to_keyspace,
-        "target": range_json(global, &job.target),
+        "target": global.notation().range_json(&job.target),
         "at": job.at.to_string(),
         "time": time(job.at),
         "rows": rows,

@@ -59,6 +59,8 @@ pub enum Command {
 #[derive(Debug, clap::Args)]
 pub struct Options {
     /// Use the backups of this cluster [default: the one that the standby follows, or that has the newest backup]
+    ///
+    /// If two clusters write backups to the repository, `promote` and a first `follow` refuse to run without it.
     #[arg(long, value_name = "CLUSTER_ID")]
     source: Option<String>,
     #[command(flatten)]
@@ -92,13 +94,9 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             };
             let Promoted { source, backup, at, warnings } = promoted;
             warnings.iter().for_each(|warning| notice(&format!("warning: {warning}")));
-            match global.json {
-                true => output.json(&json!({ "source": source, "backup": backup, "backup_time": at.to_string() }))?,
-                false => output.line(&format!(
-                    "promoted with the data of backup {backup} of cluster {source}, as of {}",
-                    moment(at)
-                ))?,
-            }
+            let text = format!("promoted with the data of backup {backup} of cluster {source}, as of {}", moment(at));
+            let object = json!({ "source": source, "backup": backup, "backup_time": at.to_string() });
+            global.print(output, &text, object)?;
         }
     }
     Ok(Exit::Done)
@@ -152,20 +150,11 @@ async fn follow(global: &Global, runner: &Runner, follower: &mut Follower, outpu
 
 fn print_applied(global: &Global, applied: &Applied, output: &mut Output) -> std::io::Result<()> {
     let Applied { backup, rows, compared, .. } = applied;
-    if global.json {
-        let (id, at) = (backup.id.to_string(), backup.at.to_string());
-        output.json(
-            &json!({ "source": backup.cluster, "backup": id, "backup_time": at, "rows": rows, "compared": compared }),
-        )?;
-    } else {
-        let how = if *compared { "compared" } else { "changed" };
-        output.line(&format!(
-            "applied backup {} of cluster {}, as of {}: {rows} rows {how}",
-            backup.id,
-            backup.cluster,
-            moment(backup.at)
-        ))?;
-    }
+    let (id, source, how) = (&backup.id, &backup.cluster, if *compared { "compared" } else { "changed" });
+    let text = format!("applied backup {id} of cluster {source}, as of {}: {rows} rows {how}", moment(backup.at));
+    let at = backup.at.to_string();
+    let object = json!({ "source": source, "backup": id, "backup_time": at, "rows": rows, "compared": compared });
+    global.print(output, &text, object)?;
     output.flush()
 }
 

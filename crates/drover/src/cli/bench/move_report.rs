@@ -37,7 +37,7 @@ fn megabytes_per_second(bytes: u64, took: Duration) -> f64 {
     bytes as f64 / MEGABYTE as f64 / took.as_secs_f64()
 }
 
-fn ms(us: u64) -> String {
+pub fn ms(us: u64) -> String {
     format!("{:.2}", us as f64 / 1_000.0)
 }
 

@@ -144,7 +144,8 @@ async fn groups(client: &Client, interval: &Interval, to: Option<GroupId>) -> an
 }
 
 async fn fill(client: &Client, rows: &Arc<Rows>) -> anyhow::Result<Loaded> {
-    let bar = bytes_bar("loading", rows.bytes());
+    let bar = ProgressBar::new(rows.bytes()).with_message("loading");
+    bar.set_style(style("{msg:16} {bar:30} {bytes}/{total_bytes} eta {eta}"));
     let began = Instant::now();
     let progress = bar.clone();
     load(client, rows, move |bytes| progress.inc(bytes)).await.map_err(|error| anyhow!("loading: {error}"))?;
@@ -212,10 +213,6 @@ async fn remove(client: &Client, interval: &Interval) -> anyhow::Result<()> {
     client.delete_range(interval.clone(), |_| bar.tick()).await.context("removing the rows")?;
     bar.finish_and_clear();
     Ok(())
-}
-
-fn bytes_bar(what: &'static str, bytes: u64) -> ProgressBar {
-    ProgressBar::new(bytes).with_message(what).with_style(style("{msg:16} {bar:30} {bytes}/{total_bytes} eta {eta}"))
 }
 
 fn style(template: &str) -> ProgressStyle {

@@ -1,6 +1,7 @@
 use drover_bench::generator::Report;
 use serde_json::{Map, Value, json};
 
+use super::move_report::ms;
 use super::usage::Usage;
 use super::{Args, ClientKind, Output, System};
 
@@ -23,16 +24,9 @@ impl Measurement {
             return output.json(&self.json(args));
         }
         let rows = self.report.kinds().map(|(kind, latencies)| {
-            let ms = |quantile| format!("{:.2}", latencies.value_at_quantile(quantile) as f64 / 1_000.0);
-            vec![
-                kind.name().to_owned(),
-                latencies.len().to_string(),
-                format!("{:.0}", self.report.per_second(latencies.len())),
-                ms(0.5),
-                ms(0.99),
-                ms(0.999),
-                ms(1.0),
-            ]
+            let at = |quantile| ms(latencies.value_at_quantile(quantile));
+            let (count, per_second) = (latencies.len().to_string(), self.report.per_second(latencies.len()));
+            vec![kind.name().to_owned(), count, format!("{per_second:.0}"), at(0.5), at(0.99), at(0.999), at(1.0)]
         });
         output.table(&["request", "count", "per second", "p50 ms", "p99 ms", "p99.9 ms", "max ms"], rows.collect())?;
         output.line(&format!("{} failed, {} with a negative result", self.report.failed, self.report.missed()))?;

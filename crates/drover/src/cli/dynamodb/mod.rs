@@ -96,12 +96,7 @@ pub async fn run(global: &Global, Command::Import(args): Command, output: &mut O
         "state": state, "message": message, "items": counts.items, "table_items": stored,
         "files_without_manifest": unchecked,
     });
-    let printed = if global.json { output.json(&report) } else { output.line(&message) };
-    // A closed pipe must not turn a failure into success.
-    match printed.and_then(|()| output.flush()) {
-        Err(error) if exit == Exit::Done => Err(error.into()),
-        _ => Ok(exit),
-    }
+    Ok(exit.after_printing(global.print(output, &message, report).and_then(|()| output.flush()))?)
 }
 
 fn check(files: &[DataFile], schema: &Schema) -> Result<Counts> {

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::schema::Schema;
 use crate::cli::Global;
 use crate::cli::exit::UsageError;
-use crate::cli::importing::retry;
+use crate::cli::importing::{is_temporary, retry};
 
 pub struct Table {
     client: Client,
@@ -112,8 +112,4 @@ impl Table {
             _ => Error::definite(Reason::FailedPrecondition, error.to_string()),
         }
     }
-}
-
-fn is_temporary(error: &Error) -> bool {
-    error.reason == Reason::Unavailable
 }

@@ -57,12 +57,9 @@ pub async fn run(global: &Global, args: &ExportArgs, output: &mut Output) -> Res
         Ok(last) => (last.keys.len(), last.leases.len(), last.revision),
         Err(error) => return fail(global, output, error),
     };
-    match global.json {
-        true => output.json(&json!({ "state": "exported", "keys": keys, "leases": leases, "revision": revision }))?,
-        false => {
-            output.line(&format!("exported and verified {keys} keys and {leases} leases; point the clients at etcd"))?
-        }
-    }
+    let text = format!("exported and verified {keys} keys and {leases} leases; point the clients at etcd");
+    let object = json!({ "state": "exported", "keys": keys, "leases": leases, "revision": revision });
+    global.print(output, &text, object)?;
     output.flush()?;
     Ok(Exit::Done)
 }

@@ -35,7 +35,7 @@ pub struct Member {
     login: Option<pb::AuthenticateRequest>,
     /// The client with the current token.
     authenticated: RefCell<Option<Client>>,
-    cluster_id: u64,
+    pub cluster_id: u64,
     newest: Cell<i64>,
     page_keys: Cell<usize>,
 }
@@ -79,10 +79,6 @@ impl Member {
     /// Whether this is a port of that Drover cluster.
     pub fn is_in(&self, cluster: ClusterId) -> bool {
         cluster.0.starts_with(&self.cluster_id.to_be_bytes())
-    }
-
-    pub fn cluster_id(&self) -> u64 {
-        self.cluster_id
     }
 
     pub async fn revision(&self) -> Result<i64> {

@@ -55,7 +55,7 @@ pub struct Mirror<'a> {
     target: &'a Target,
     bar: &'a ProgressBar,
     feed: Feed<'a>,
-    revision: i64,
+    pub revision: i64,
 }
 
 impl<'a> Mirror<'a> {
@@ -66,10 +66,6 @@ impl<'a> Mirror<'a> {
         show_phase(bar, "copying {bar:30} {pos}/{len} keys eta {eta}");
         mirror.pass(Mode::Copy).await?;
         Ok(mirror)
-    }
-
-    pub fn revision(&self) -> i64 {
-        self.revision
     }
 
     /// Applies etcd's changes until `end`. It draws nothing, because that would erase what the operator types.

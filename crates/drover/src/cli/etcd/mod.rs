@@ -59,7 +59,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> Resu
     }
     let mut has_begun = false;
     let work = async {
-        let target = Target::claim(&client, name, source.cluster_id(), args.timestamp_step, global.actor()).await?;
+        let target = Target::claim(&client, name, source.cluster_id, args.timestamp_step, global.actor()).await?;
         has_begun = true;
         let totals = import(global, &args, &source, &target, output).await?;
         Ok((totals, target.attach(totals.revision).await?))
@@ -120,7 +120,7 @@ async fn import(
             loop {
                 if !args.cut_over {
                     // The import matters more than a reader that has left.
-                    let _ = bar.suspend(|| announce(global, args, mirror.revision(), output));
+                    let _ = bar.suspend(|| announce(global, args, mirror.revision, output));
                 }
                 mirror.follow_until(&mut confirmation).await?;
                 confirmation.set(confirmed(args));

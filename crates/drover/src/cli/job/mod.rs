@@ -14,7 +14,7 @@ use drover_client::{
     Client, GroupId, JobAction, JobFilter, JobId, JobPhase, MovePlan, NodeRoom, SplitJob, SplitJobPause,
     SplitJobProgress, SplitJobStatus, has_ended,
 };
-use drover_report::json::{Progress, Refusal, extend};
+use drover_report::json::{Progress, Refusal, extend, present};
 use drover_wire::{decode_phase, encode_phase};
 use serde_json::{Map, Value, json};
 pub use watch::watch;
@@ -239,19 +239,11 @@ impl Printer {
         Self { keys: RouteKeys::new(global, client), json: global.json }
     }
 
-    fn end(&self, end: Option<&bytes::Bytes>) -> String {
-        end.map_or_else(|| "-".to_owned(), |end| self.keys.format(end))
-    }
-
     fn json_job(&self, job: &SplitJob) -> Map<String, Value> {
-        let mut object = Map::new();
+        let mut object = self.keys.bounds_json(&job.start, job.end.as_deref());
         object.insert("job".to_owned(), job.job_id.into());
         object.insert("phase".to_owned(), phase_name(job.phase()).into());
         object.insert("paused".to_owned(), job.paused.into());
-        self.keys.add_json(&mut object, "start", &job.start);
-        if let Some(end) = &job.end {
-            self.keys.add_json(&mut object, "end", end);
-        }
         let numbers = [
             ("epoch", job.epoch),
             ("from_route", job.from_route),
@@ -267,9 +259,11 @@ impl Printer {
         ];
         object.extend(numbers.map(|(name, number)| (name.to_owned(), number.into())));
         object.insert("actor".to_owned(), job.actor.clone().into());
-        let known = [("rows", job.rows), ("own_route", (job.own_route != 0).then_some(job.own_route)), {
-            ("handed_over_version", (job.handed_over_version != 0).then_some(job.handed_over_version))
-        }];
+        let known = [
+            ("rows", job.rows),
+            ("own_route", present(job.own_route)),
+            ("handed_over_version", present(job.handed_over_version)),
+        ];
         object.extend(known.into_iter().filter_map(|(name, number)| Some((name.to_owned(), number?.into()))));
         let pause = |pause: &SplitJobPause| {
             let SplitJobPause { fence, write_us, read_us, by_catalog } = *pause;
@@ -323,7 +317,7 @@ impl Printer {
                 job.job_id.to_string(),
                 format!("{}{}", phase_name(job.phase()), if is_paused(job) { " (paused)" } else { "" }),
                 self.keys.format(&job.start),
-                self.end(job.end.as_ref()),
+                self.keys.format_end(job.end.as_deref()),
                 job.source_group.to_string(),
                 job.target_group.to_string(),
                 progress.map_or_else(|| "-".to_owned(), copied),
@@ -342,7 +336,7 @@ impl Printer {
         }
         let Some(job) = &status.job else { return Ok(()) };
         output.line(&headline(job))?;
-        let (start, end) = (self.keys.format(&job.start), self.end(job.end.as_ref()));
+        let (start, end) = (self.keys.format(&job.start), self.keys.format_end(job.end.as_deref()));
         output.line(&format!("range [{start}, {end}) of route {}", job.from_route))?;
         let (pause, limit) = (job.max_pause_ms, rate(job.max_bytes_per_second));
         output.line(&format!("maximum write pause {pause} ms, copied at {limit}"))?;
@@ -385,7 +379,7 @@ impl Printer {
         if self.json {
             return output.json(&self.json_plan(plan));
         }
-        let (start, end) = (self.keys.format(&plan.start), self.end(plan.end.as_ref()));
+        let (start, end) = (self.keys.format(&plan.start), self.keys.format_end(plan.end.as_deref()));
         let source = if plan.source_group == 0 { "?".to_owned() } else { plan.source_group.to_string() };
         output.line(&format!("would move [{start}, {end}) from group {source} to group {}", plan.target_group))?;
         if let Some(bytes) = plan.row_bytes.or(plan.approximate_bytes) {
@@ -419,29 +413,22 @@ impl Printer {
     }
 
     fn json_plan(&self, plan: &MovePlan) -> Value {
-        let mut object = Map::new();
-        self.keys.add_json(&mut object, "start", &plan.start);
-        if let Some(end) = &plan.end {
-            self.keys.add_json(&mut object, "end", end);
-        }
         let space = |space: &NodeRoom| {
             let error = (!space.error.is_empty()).then_some(&space.error);
             json!({ "node": space.node_id, "free_bytes": space.free_bytes, "reserve_bytes": space.reserve_bytes, "pending_bytes": space.pending_bytes, "error": error })
         };
-        let rooms: Vec<Value> = plan.rooms.iter().map(space).collect();
-        let values = [
-            ("source_group", (plan.source_group != 0).then_some(plan.source_group).into()),
-            ("target_group", plan.target_group.into()),
-            ("approximate_bytes", plan.approximate_bytes.into()),
-            ("row_bytes", plan.row_bytes.into()),
-            ("keys", plan.keys.into()),
-            ("copy_ms", plan.copy_ms.into()),
-            ("likely_copy_ms", plan.likely_copy_ms.into()),
-            ("nodes", rooms.into()),
-            ("refusal", json!(plan.refusal.clone().map(Refusal::from))),
-        ];
-        object.extend(values.map(|(name, value): (&str, Value)| (name.to_owned(), value)));
-        Value::Object(object)
+        let fields = json!({
+            "source_group": present(plan.source_group),
+            "target_group": plan.target_group,
+            "approximate_bytes": plan.approximate_bytes,
+            "row_bytes": plan.row_bytes,
+            "keys": plan.keys,
+            "copy_ms": plan.copy_ms,
+            "likely_copy_ms": plan.likely_copy_ms,
+            "nodes": plan.rooms.iter().map(space).collect::<Value>(),
+            "refusal": plan.refusal.clone().map(Refusal::from),
+        });
+        extend(self.keys.bounds_json(&plan.start, plan.end.as_deref()), fields)
     }
 }
 

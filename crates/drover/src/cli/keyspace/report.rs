@@ -61,21 +61,14 @@ pub fn status(global: &Global, output: &mut Output, status: &KeyspacesStatus) ->
 }
 
 pub fn policy(global: &Global, output: &mut Output, adopt: bool) -> io::Result<()> {
-    match adopt {
-        _ if global.json => output.json(&json!({ "adopt": adopt })),
-        true => output.line("a new keyspace adopts its prefix by default"),
-        false => output.line("a new keyspace is an alias of its prefix by default"),
-    }
+    let default = if adopt { "adopts its prefix" } else { "is an alias of its prefix" };
+    global.print(output, &format!("a new keyspace {default} by default"), json!({ "adopt": adopt }))
 }
 
 pub fn dropped(global: &Global, output: &mut Output, name: &str, is_gone: bool) -> io::Result<()> {
-    match is_gone {
-        _ if global.json => {
-            output.json(&json!({ "name": name, "state": if is_gone { "dropped" } else { "dropping" } }))
-        }
-        true => output.line(&format!("{name}: dropped")),
-        false => output.line(&format!("{name}: dropping; to follow it: drover keyspace status")),
-    }
+    let (state, advice) =
+        if is_gone { ("dropped", "") } else { ("dropping", "; to follow it: drover keyspace status") };
+    global.print(output, &format!("{name}: {state}{advice}"), json!({ "name": name, "state": state }))
 }
 
 fn summary(notation: Notation, keyspace: &Keyspace) -> String {

@@ -50,10 +50,8 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     source.check().context("nothing was written")?;
     let Counts { rows, malformed } = write::run(&client, source, args.parallel.into()).await?;
     let written = rows - malformed;
-    match global.json {
-        true => output.json(&json!({ "rows": rows, "written": written, "malformed": malformed }))?,
-        false => output.line(&format!("{written} of {rows} rows written, {malformed} malformed"))?,
-    }
+    let text = format!("{written} of {rows} rows written, {malformed} malformed");
+    global.print(output, &text, json!({ "rows": rows, "written": written, "malformed": malformed }))?;
     Ok(if malformed == 0 { Exit::Done } else { Exit::Local })
 }
 

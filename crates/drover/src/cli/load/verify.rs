@@ -51,14 +51,9 @@ pub async fn run(global: &Global, source: &Source, output: &mut Output) -> anyho
         bar.inc(keys.len() as u64);
     }
     drop(bar);
-    match global.json {
-        true => {
-            output.json(&json!({ "keys": keys, "missing": missing, "different": different, "malformed": malformed }))?
-        }
-        false => output.line(&format!(
-            "{keys} keys compared: {missing} missing, {different} different; {malformed} malformed lines"
-        ))?,
-    }
+    let text = format!("{keys} keys compared: {missing} missing, {different} different; {malformed} malformed lines");
+    let object = json!({ "keys": keys, "missing": missing, "different": different, "malformed": malformed });
+    global.print(output, &text, object)?;
     Ok(match (missing + different, malformed) {
         (0, 0) => Exit::Done,
         (0, _) => Exit::Local,

@@ -150,10 +150,7 @@ async fn hold(
         return Err(LockLost(guard.lost().await).into());
     }
     let Some((program, arguments)) = args.command.split_first() else {
-        match global.json {
-            true => output.json(&json!({ "token": guard.token().to_string() }))?,
-            false => output.line(&guard.token().to_string())?,
-        }
+        global.print(output, &guard.token().to_string(), json!({ "token": guard.token().to_string() }))?;
         output.flush()?;
         return tokio::select! {
             _ = signals.next() => Ok(None),

@@ -9,7 +9,7 @@ use indicatif::{ProgressBar, ProgressFinish};
 use super::args::ExportArgs;
 use super::endpoint::{Endpoint, Side};
 use super::inventory::{DATABASES, is_older};
-use super::pass::{Copier, Pass, is_temporary};
+use super::pass::{Copier, Pass};
 use super::reply::{Result, refusal};
 use super::report::{Finding, Report};
 use super::server::Server;
@@ -17,7 +17,7 @@ use super::writes::Writes;
 use super::{MAX_SKEW_MS, SKEWED, copy, warn_of_notifications};
 use crate::cli::Global;
 use crate::cli::exit::Exit;
-use crate::cli::importing::{interruptible, retry, show_phase};
+use crate::cli::importing::{interruptible, is_temporary, retry, show_phase};
 use crate::cli::output::Output;
 
 /// The default of `proto-max-bulk-len`, which everything in Drover fits.

@@ -14,12 +14,12 @@ use tokio::time::Instant;
 use super::args::ImportArgs;
 use super::feed::{Changes, Feed};
 use super::inventory::Inventory;
-use super::pass::{Copier, Outcome, Pass, Place, Places, is_temporary};
+use super::pass::{Copier, Outcome, Pass, Place, Places};
 use super::reply::{Result, refusal};
 use super::report::{Finding, Report};
 use super::server::command;
 use crate::cli::Global;
-use crate::cli::importing::{POLL_INTERVAL, announce, confirmed, retry};
+use crate::cli::importing::{POLL_INTERVAL, announce, confirmed, is_temporary, retry};
 use crate::cli::output::Output;
 
 /// The import has caught up if a round is this short, or no shorter than the last.

@@ -35,14 +35,14 @@ use feed::Feed;
 use follow::Follower;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use inventory::{DATABASES, Inventory};
-use pass::{Copier, Pass, is_temporary};
+use pass::{Copier, Pass};
 use reply::{Result, refusal};
 use report::{Finding, Report};
 use server::{Info, Server};
 
 use super::Global;
 use super::exit::{Exit, UsageError};
-use super::importing::{interruptible, retry};
+use super::importing::{interruptible, is_temporary, retry};
 use super::output::Output;
 
 /// Expiries are copied as points in time, so a larger difference between the clocks would distort short TTLs.

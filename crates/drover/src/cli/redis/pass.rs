@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use drover_client::Reason;
 use drover_resp::Reply;
 use indicatif::ProgressBar;
 
@@ -11,7 +10,7 @@ use super::patch::{Patch, Stop};
 use super::reader::{Piece, Reader, TOO_LARGE, is_oversized};
 use super::reply::{self, Result, field, integer, words};
 use super::server::{Key, PAGE_KEYS, Server};
-use crate::cli::importing::{retry, show_key};
+use crate::cli::importing::{is_temporary, retry, show_key};
 use crate::cli::notice;
 
 /// The error of an expiry that was read as a TTL.
@@ -71,10 +70,6 @@ pub struct Copier {
     /// The types of the keys that only patches have written. A plain copy of a changing key has gaps that no patch would find.
     pub patched: BTreeMap<Place, String>,
     pub bar: ProgressBar,
-}
-
-pub fn is_temporary(error: &drover_client::Error) -> bool {
-    error.reason == Reason::Unavailable
 }
 
 impl Copier {

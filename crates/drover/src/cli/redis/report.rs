@@ -84,11 +84,7 @@ impl Report {
     pub fn print_as(&self, global: &Global, verdict: (Exit, &str, &str), output: &mut Output) -> io::Result<Exit> {
         let (exit, state, summary) = verdict;
         let printed = if global.json { self.json(global, state, summary, output) } else { self.text(summary, output) };
-        // A closed pipe must not turn a failure into success.
-        match printed.and_then(|()| output.flush()) {
-            Err(error) if exit == Exit::Done => Err(error),
-            _ => Ok(exit),
-        }
+        exit.after_printing(printed.and_then(|()| output.flush()))
     }
 
     fn json(&self, global: &Global, state: &str, message: &str, output: &mut Output) -> io::Result<()> {

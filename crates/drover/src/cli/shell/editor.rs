@@ -79,12 +79,9 @@ impl Editor {
     /// Appends a line to the history file immediately, so a killed shell loses nothing. Stops using the file after a
     /// write error.
     fn remember(&mut self, line: &str) {
-        let Some(path) = &self.history else {
-            let _ = self.editor.add_history_entry(line);
-            return;
-        };
-        let kept = self.editor.add_history_entry(line).and_then(|_| self.editor.append_history(path));
-        if let Err(error) = kept {
+        let added = self.editor.add_history_entry(line);
+        let Some(path) = &self.history else { return };
+        if let Err(error) = added.and_then(|_| self.editor.append_history(path)) {
             notice(&format!("no longer saving history to {}: {error}", path.display()));
             self.history = None;
         }

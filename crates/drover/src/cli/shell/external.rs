@@ -49,19 +49,10 @@ pub const COMMANDS: [&str; 32] = [
 
 /// Removes a leading `drover`, and a `kv` before a command that the shell has itself.
 pub fn without_prefix(words: &[String]) -> &[String] {
+    let words = if words.len() > 1 && words[0] == "drover" { &words[1..] } else { words };
+    let is_own = |name: &str| ["get", "put", "delete", "cas", "scan", "count", "settle"].contains(&name);
     match words {
-        [first, _, ..] if first == "drover" => strip_kv(&words[1..]),
-        _ => strip_kv(words),
-    }
-}
-
-fn strip_kv(words: &[String]) -> &[String] {
-    match words {
-        [kv, name, ..]
-            if kv == "kv" && ["get", "put", "delete", "cas", "scan", "count", "settle"].contains(&name.as_str()) =>
-        {
-            &words[1..]
-        }
+        [kv, name, ..] if kv == "kv" && is_own(name) => &words[1..],
         _ => words,
     }
 }

@@ -44,7 +44,6 @@ use std::path::PathBuf;
 
 use action::Action;
 use complete::Completion;
-use drover_client::Client;
 use editor::{Editor, Typed};
 use interrupt::{Interrupted, Interrupts};
 use script::Script;
@@ -75,21 +74,16 @@ enum Flow {
 
 pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<Exit> {
     let interactive = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-    if interactive {
-        // Open the editor first, so that an unusable --history file fails before anything is sent.
-        let editor = open_editor(&args)?;
-        let session = Session::new(connect(global).await?, global, Interrupts::listen(interactive)?, interactive);
-        return run_interactive(global, editor, session, output).await;
-    }
-    let session = Session::new(connect(global).await?, global, Interrupts::listen(interactive)?, interactive);
-    run_script(global, Script::read(BufReader::new(std::io::stdin())), session, output).await
-}
-
-/// Connects and fetches the cluster's time, which the idempotency keys of writes need.
-async fn connect(global: &Global) -> anyhow::Result<Client> {
+    // Open the editor first, so that an unusable --history file fails before anything is sent.
+    let editor = interactive.then(|| open_editor(&args)).transpose()?;
     let client = global.connect().await?;
+    // The idempotency keys of writes need the cluster's time.
     kv::learn_time(&client).await;
-    Ok(client)
+    let session = Session::new(client, global, Interrupts::listen(interactive)?, interactive);
+    match editor {
+        Some(editor) => run_interactive(global, editor, session, output).await,
+        None => run_script(global, Script::read(BufReader::new(std::io::stdin())), session, output).await,
+    }
 }
 
 /// Opens the editor. Falls back to in-memory history if the default file is unusable.
@@ -180,13 +174,8 @@ async fn run_script(
                 let end = exit_for(&error);
                 // `Done` here means a broken pipe, which is not reported.
                 if end != Exit::Done {
-                    report_error(
-                        &session.global,
-                        Syntax::Shell(global.notation()),
-                        output,
-                        &error.context(format!("line {}", script.number())),
-                        end,
-                    )?;
+                    let error = error.context(format!("line {}", script.number));
+                    report_error(&session.global, Syntax::Shell(global.notation()), output, &error, end)?;
                 }
                 break end;
             }

@@ -26,8 +26,7 @@ impl Session {
         let (value, object) = match &self.open {
             Some(open) => {
                 let value = self.interrupts.run_cancellable(open.txn.get(key.clone())).await.ok_or(Interrupted)??;
-                let mut object = self.key_object(&key);
-                value.iter().for_each(|value| notation.add_json(&mut object, "value", value));
+                let object = notation.entry_json(&key, value.as_ref());
                 (value, Value::from(object))
             }
             None => {
@@ -47,7 +46,7 @@ impl Session {
             self.print_negative(output, &format!("{} has no value", notation.format(&key)), object)?;
             return Ok(Exit::No);
         };
-        self.print_result(output, &notation.format(&value), object)?;
+        self.global.print(output, &notation.format(&value), object)?;
         Ok(Exit::Done)
     }
 
@@ -60,10 +59,7 @@ impl Session {
             let found =
                 self.interrupts.run_cancellable(open.txn.scan(interval, reverse, limit)).await.ok_or(Interrupted)??;
             for (key, value) in found {
-                let mut object = self.key_object(&key);
-                if !keys_only {
-                    self.global.notation().add_json(&mut object, "value", &value);
-                }
+                let object = self.global.notation().entry_json(&key, (!keys_only).then_some(&value));
                 self.row(&mut rows, &key, &value, object.into(), output)?;
             }
         } else {

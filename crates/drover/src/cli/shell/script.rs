@@ -8,7 +8,8 @@ use tokio::sync::mpsc;
 /// A line reader with its own thread, so that reads never block the runtime.
 pub struct Script {
     lines: mpsc::Receiver<std::io::Result<Vec<u8>>>,
-    number: u64,
+    /// The 1-based number of the last line returned.
+    pub number: u64,
 }
 
 impl Script {
@@ -23,11 +24,6 @@ impl Script {
             }
         });
         Self { lines, number: 0 }
-    }
-
-    /// The 1-based number of the last line returned.
-    pub fn number(&self) -> u64 {
-        self.number
     }
 
     /// Returns the next line, or `None` at the end of the input.
@@ -54,7 +50,7 @@ mod tests {
         let mut script = Script::read(Cursor::new(b"get a\n\nlast".to_vec()));
         for (number, line) in (1..).zip(["get a", "", "last"]) {
             assert_eq!(script.next().await.unwrap().as_deref(), Some(line));
-            assert_eq!(script.number(), number);
+            assert_eq!(script.number, number);
         }
         assert_eq!(script.next().await.unwrap(), None);
         let mut script = Script::read(Cursor::new(b"get \xff\n".to_vec()));

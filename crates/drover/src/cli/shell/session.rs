@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use drover_client::{Client, Error, Timestamp, TransactionStatus, TxnId};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::super::exit::{Exit, UsageError};
 use super::super::interrupt::interrupted_error;
@@ -115,24 +115,9 @@ impl Session {
         end
     }
 
-    /// Prints a command's result as text or JSON.
-    pub(super) fn print_result(&self, output: &mut Output, text: &str, object: Value) -> std::io::Result<()> {
-        match self.global.json {
-            true => output.json(&object),
-            false => output.line(text),
-        }
-    }
-
     /// Formats bytes in the session's notation.
     pub(super) fn format(&self, raw: &[u8]) -> String {
         self.global.notation().format(raw)
-    }
-
-    /// A JSON object that contains `key`.
-    pub(super) fn key_object(&self, key: &[u8]) -> Map<String, Value> {
-        let mut object = Map::new();
-        self.global.notation().add_json(&mut object, "key", key);
-        object
     }
 
     /// Prints a negative result. The text goes to standard error, as it does outside the shell.
@@ -151,11 +136,8 @@ impl Session {
         self.open = Some(OpenTransaction::now(txn, read_only));
         let at = at.map(|at| at.to_string());
         let text = format!("transaction {id}{}", if read_only { ", read only" } else { "" });
-        self.print_result(
-            output,
-            &text,
-            json!({ "transaction": id.to_string(), "read_only": read_only, "snapshot": at }),
-        )?;
+        let object = json!({ "transaction": id.to_string(), "read_only": read_only, "snapshot": at });
+        self.global.print(output, &text, object)?;
         Ok(Exit::Done)
     }
 
@@ -169,7 +151,7 @@ impl Session {
     fn abort(&mut self, output: &mut Output) -> anyhow::Result<Exit> {
         let dropped = self.open.as_ref().map(|open| (open.txn.id(), open.txn.contents().writes.len()));
         if let (Some((id, writes)), Some(text)) = (dropped, self.abandon()) {
-            self.print_result(output, &text, json!({ "aborted": id.to_string(), "writes_dropped": writes }))?;
+            self.global.print(output, &text, json!({ "aborted": id.to_string(), "writes_dropped": writes }))?;
         }
         Ok(Exit::Done)
     }
@@ -195,7 +177,7 @@ impl Session {
             Some(at) => format!("committed at {at}"),
             None => "nothing was read or written".to_owned(),
         };
-        self.print_result(output, &text, json!({ "transaction": id.to_string(), "commit_ts": at }))?;
+        self.global.print(output, &text, json!({ "transaction": id.to_string(), "commit_ts": at }))?;
         Ok(Exit::Done)
     }
 

@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use drover_client::{End, Interval, Transaction, TransactionContents, TxnId, Update};
-use serde_json::{Map, Value, json};
+use drover_report::json::extend;
+use serde_json::{Value, json};
 
 use super::super::notation::Notation;
 use super::super::output::Output;
@@ -96,36 +97,21 @@ fn contents_json(
     contents: &TransactionContents,
     age: Duration,
 ) -> Value {
-    let write = |(key, update): &(bytes::Bytes, Update)| {
-        let mut row = Map::new();
-        notation.add_json(&mut row, "key", key);
-        match update {
-            Update::Put { value, ttl_ms } => {
-                notation.add_json(&mut row, "value", value);
-                row.extend(ttl_ms.map(|ms| ("ttl_ms".to_owned(), ms.into())));
-            }
-            Update::Delete => drop(row.insert("deleted".to_owned(), true.into())),
+    let write = |(key, update): &(bytes::Bytes, Update)| match update {
+        Update::Put { value, ttl_ms: None } => notation.entry_json(key, Some(value)).into(),
+        Update::Put { value, ttl_ms: Some(ms) } => {
+            extend(notation.entry_json(key, Some(value)), json!({ "ttl_ms": ms }))
         }
-        Value::from(row)
-    };
-    let named = |name: &str, raw: &[u8]| {
-        let mut row = Map::new();
-        notation.add_json(&mut row, name, raw);
-        row
-    };
-    let range = |range: &Interval| {
-        let mut row = named("start", range.start());
-        row.extend(range.end().as_key().map(|end| named("end", end)).unwrap_or_default());
-        Value::from(row)
+        Update::Delete => extend(notation.entry_json(key, None), json!({ "deleted": true })),
     };
     json!({
         "transaction": id.to_string(),
         "read_only": read_only,
         "age_ms": u64::try_from(age.as_millis()).unwrap_or(u64::MAX),
         "snapshot": contents.start_ts.map(|start_ts| start_ts.to_string()),
-        "writes": contents.writes.iter().map(write).collect::<Vec<_>>(),
-        "read_keys": contents.read_keys.iter().map(|key| named("key", key)).collect::<Vec<_>>(),
-        "read_ranges": contents.read_intervals.iter().map(range).collect::<Vec<_>>(),
+        "writes": contents.writes.iter().map(write).collect::<Value>(),
+        "read_keys": contents.read_keys.iter().map(|key| notation.entry_json(key, None)).collect::<Vec<_>>(),
+        "read_ranges": contents.read_intervals.iter().map(|range| notation.range_json(range)).collect::<Vec<_>>(),
     })
 }
 

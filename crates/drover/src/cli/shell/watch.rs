@@ -49,23 +49,22 @@ impl Watch {
         let mut polls = 0;
         loop {
             polls += 1;
-            let woken = tokio::select! {
+            let mut woken = tokio::select! {
                 biased;
                 seen = health::fetch(client) => { self.show(global, output, polls, seen)?; Woken::Time }
                 () = interrupts.next() => Woken::Interrupt,
                 () = enter(self.interactive) => Woken::Enter,
             };
-            if woken == Woken::Time && self.times.is_some_and(|times| polls >= times) {
-                return Ok(Exit::Done);
-            }
-            let woken = match woken {
-                Woken::Time => tokio::select! {
+            if woken == Woken::Time {
+                if self.times.is_some_and(|times| polls >= times) {
+                    return Ok(Exit::Done);
+                }
+                woken = tokio::select! {
                     () = tokio::time::sleep(self.every) => Woken::Time,
                     () = interrupts.next() => Woken::Interrupt,
                     () = enter(self.interactive) => Woken::Enter,
-                },
-                ended => ended,
-            };
+                };
+            }
             match woken {
                 Woken::Time => {}
                 Woken::Interrupt if !self.interactive => return Err(Interrupted.into()),

@@ -31,7 +31,7 @@ impl Session {
     fn buffered(&self, output: &mut Output) -> anyhow::Result<Exit> {
         let writes = self.open.as_ref().map_or(0, |open| open.txn.contents().writes.len());
         let text = format!("buffered until commit, {} so far", count(writes, "write", "writes"));
-        self.print_result(output, &text, json!({ "kept": true, "writes": writes }))?;
+        self.global.print(output, &text, json!({ "kept": true, "writes": writes }))?;
         Ok(Exit::Done)
     }
 
@@ -59,11 +59,7 @@ impl Session {
             Some(value) => format!("not as expected: the value is {}", self.format(value)),
             None => "not as expected: the key has no value".to_owned(),
         };
-        let row = current.map(|value| {
-            let mut row = self.key_object(&key);
-            self.global.notation().add_json(&mut row, "value", &value);
-            row
-        });
+        let row = current.map(|value| self.global.notation().entry_json(&key, Some(&value)));
         self.print_negative(output, &text, json!({ "succeeded": false, "current": row }))?;
         Ok(Exit::No)
     }

@@ -13,10 +13,11 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use futures::future::OptionFuture;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use super::process::{Launch, NodeProcess, NodeSpec};
 use super::ready;
+use crate::cli::notice;
 
 /// Delay between a node's exit and its restart.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
@@ -87,14 +88,14 @@ async fn watch(
 ) -> anyhow::Result<()> {
     let addresses = nodes.iter().map(|node| (node.spec.id, node.spec.admin.clone())).collect();
     let mut readiness = std::pin::pin!(ready::wait_all(addresses, options.ready_timeout));
-    let (mut all_ready, mut restart_at) = (false, None);
+    let (mut all_ready, mut restart_at) = (false, None::<Instant>);
     loop {
         let event = tokio::select! {
             biased;
             () = signals.stop.recv() => Event::Stop,
             Some(_) = OptionFuture::from(signals.hangup.as_mut().map(Signal::recv)) => Event::Stop,
             _ = signals.child.recv() => Event::ChildChanged,
-            () = sleep_until(restart_at) => Event::RestartDue,
+            Some(()) = OptionFuture::from(restart_at.map(sleep_until)) => Event::RestartDue,
             ready = &mut readiness, if !all_ready => Event::Ready(ready),
         };
         match event {
@@ -105,11 +106,11 @@ async fn watch(
                 announce.announce(&running(nodes), true)?;
                 if let Some(node) = nodes.first() {
                     let scheme = if node.spec.certs_dir.is_some() { "https" } else { "http" };
-                    crate::cli::notice(&format!("drover dev: the console is at {scheme}://{}/", node.spec.admin));
+                    notice(&format!("drover dev: the console is at {scheme}://{}/", node.spec.admin));
                     for (port, address) in &node.spec.ports {
                         let (clients, scheme) =
                             (port.clients, port.schemes[usize::from(node.spec.certs_dir.is_some())]);
-                        crate::cli::notice(&format!("drover dev: {clients} clients connect to {scheme}://{address}"));
+                        notice(&format!("drover dev: {clients} clients connect to {scheme}://{address}"));
                     }
                 }
             }
@@ -125,7 +126,7 @@ async fn watch(
                 restart_at = None;
                 for node in nodes.iter_mut().filter(|node| node.pid().is_none()) {
                     node.restart(options.launch)?;
-                    crate::cli::notice(&format!("drover dev: restarted node {}", node.spec.id));
+                    notice(&format!("drover dev: restarted node {}", node.spec.id));
                 }
                 if all_ready {
                     announce.announce(&running(nodes), false)?;
@@ -145,7 +146,7 @@ fn reap(nodes: &mut [NodeProcess], all_ready: bool, restart: bool) -> anyhow::Re
         if !all_ready && !restart {
             bail!("node {id} exited before it was ready ({status}); {}", node.log_tail());
         }
-        crate::cli::notice(&format!("drover dev: node {id} exited ({status}); {}", node.log_tail()));
+        notice(&format!("drover dev: node {id} exited ({status}); {}", node.log_tail()));
     }
     if any && !restart && nodes.iter().all(|node| node.pid().is_none()) {
         bail!("all nodes have exited");
@@ -163,7 +164,7 @@ async fn stop(nodes: &mut [NodeProcess], signals: &mut Signals) {
     loop {
         for node in nodes.iter_mut() {
             if let Err(error) = node.reap() {
-                crate::cli::notice(&format!("drover dev: {error:#}"));
+                notice(&format!("drover dev: {error:#}"));
             }
         }
         if nodes.iter().all(|node| node.pid().is_none()) {
@@ -172,28 +173,17 @@ async fn stop(nodes: &mut [NodeProcess], signals: &mut Signals) {
         tokio::select! {
             _ = signals.child.recv() => {}
             () = signals.stop.recv() => break,
-            () = tokio::time::sleep_until(deadline) => break,
+            () = sleep_until(deadline) => break,
         }
     }
     for node in nodes.iter_mut().filter(|node| node.pid().is_some()) {
-        crate::cli::notice(&format!(
-            "drover dev: killing node {}; its log is {}",
-            node.spec.id,
-            node.spec.log.display()
-        ));
+        notice(&format!("drover dev: killing node {}; its log is {}", node.spec.id, node.spec.log.display()));
         node.kill();
     }
 }
 
 fn running(nodes: &[NodeProcess]) -> Vec<(&NodeSpec, Option<u32>)> {
     nodes.iter().map(|node| (&node.spec, node.pid())).collect()
-}
-
-async fn sleep_until(when: Option<Instant>) {
-    match when {
-        Some(when) => tokio::time::sleep_until(when).await,
-        None => std::future::pending().await,
-    }
 }
 
 impl Signals {
