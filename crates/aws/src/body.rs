@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use drover_front::{Memory, Received};
+use drover_keys::format_hex;
 use drover_kv::Reason;
 use drover_socket::{Inbound, ReadError};
 use flate2::bufread::MultiGzDecoder;
@@ -18,7 +19,7 @@ use crate::head::RequestHead;
 use crate::json::Plan;
 use crate::limiter::LargeBodyLimiter;
 use crate::query::form::Form;
-use crate::signature::{hex, sha256_hex};
+use crate::signature::sha256_hex;
 use crate::tree::Paths;
 use crate::unverified::{UnverifiedBodies, UnverifiedBody};
 use crate::{Error, Result};
@@ -116,7 +117,7 @@ pub(crate) async fn read_unverified<'a>(
             digest.update(&part);
             text.append(&part);
         }
-        Ok((text, hex(digest.finish().as_ref())))
+        Ok((text, format_hex(digest.finish().as_ref())))
     };
     let read = timeout(UNVERIFIED_TIMEOUT, reading).await;
     read.map_err(|_| overloaded("the connection's first signed request did not arrive in 30 s"))?

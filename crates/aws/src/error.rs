@@ -19,7 +19,8 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 const MAX_MESSAGE_BYTES: usize = 2048;
 
 /// An error of either service.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
+#[error("{}", self.message())]
 pub struct Error(pub(crate) Box<Details>);
 
 #[derive(Debug, Clone, PartialEq)]
@@ -223,14 +224,6 @@ impl From<drover_kv::node::Error> for Error {
         Self::of(Kind::Cluster(error), message)
     }
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.message())
-    }
-}
-
-impl std::error::Error for Error {}
 
 #[cfg(test)]
 mod tests {

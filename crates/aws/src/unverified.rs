@@ -7,7 +7,8 @@
 //! arrive, and the oldest are evicted when the buffer is full.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard};
+
+use parking_lot::Mutex;
 
 use crate::body::MAX_BODY_BYTES;
 
@@ -28,15 +29,11 @@ struct Bodies {
 impl UnverifiedBodies {
     /// Starts a body of at most `max_bytes`.
     pub fn start(&self, max_bytes: usize) -> UnverifiedBody<'_> {
-        let mut bodies = self.lock();
+        let mut bodies = self.0.lock();
         bodies.last_id += 1;
         let id = bodies.last_id;
         bodies.by_age.insert(id, Vec::new());
         UnverifiedBody { unverified: self, id, max_bytes }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Bodies> {
-        self.0.lock().expect("no holder of the lock panics")
     }
 }
 
@@ -49,7 +46,7 @@ pub(crate) struct UnverifiedBody<'a> {
 
 impl UnverifiedBody<'_> {
     pub fn append(&self, part: &[u8]) {
-        let bodies = &mut *self.unverified.lock();
+        let bodies = &mut *self.unverified.0.lock();
         let Some(text) = bodies.by_age.get_mut(&self.id) else { return };
         let (before, capacity) = (text.capacity(), (text.len() + part.len()).next_power_of_two().min(self.max_bytes));
         text.reserve_exact(capacity.saturating_sub(text.len()));
@@ -63,12 +60,12 @@ impl UnverifiedBody<'_> {
     }
 
     pub fn kept_bytes(&self) -> usize {
-        self.unverified.lock().by_age.get(&self.id).map_or(0, Vec::len)
+        self.unverified.0.lock().by_age.get(&self.id).map_or(0, Vec::len)
     }
 
     /// Returns `None` if the body was discarded.
     pub fn take(&self) -> Option<Vec<u8>> {
-        let mut bodies = self.unverified.lock();
+        let mut bodies = self.unverified.0.lock();
         bodies.by_age.remove(&self.id).inspect(|text| bodies.bytes -= text.capacity())
     }
 }
@@ -94,6 +91,6 @@ mod tests {
         bodies[..2].iter().for_each(|body| body.append(b"}"));
         assert_eq!([bodies[0].take(), bodies[1].take()], [None, Some(b"{}".to_vec())]);
         drop(bodies);
-        assert_eq!(unverified.lock().bytes, 0);
+        assert_eq!(unverified.0.lock().bytes, 0);
     }
 }

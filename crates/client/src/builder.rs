@@ -7,7 +7,7 @@ use drover_kv::{Error, Limits, Reason};
 
 use crate::credentials::Credentials;
 use crate::node::{Caller, Node, normalize};
-use crate::{Client, RetryPolicy};
+use crate::{Client, RetryPolicy, refresh};
 
 /// Whether retryable writes carry an idempotency key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -59,75 +59,65 @@ impl ClientBuilder {
     /// Sets the seed nodes, as `host:port` or `http://host:port`. One reachable node is enough. List several so that
     /// the client can start while some are down.
     #[must_use]
-    pub fn endpoints<I: IntoIterator<Item = S>, S: Into<String>>(mut self, endpoints: I) -> Self {
-        self.endpoints = endpoints.into_iter().map(Into::into).collect();
-        self
+    pub fn endpoints<I: IntoIterator<Item = S>, S: Into<String>>(self, endpoints: I) -> Self {
+        Self { endpoints: endpoints.into_iter().map(Into::into).collect(), ..self }
     }
 
     /// Disables node discovery and sends every request through one of the endpoints, whichever node is the leader. This
     /// costs a hop, and the client stalls when the endpoints do. Default: off.
     #[must_use]
-    pub fn only_these_endpoints(mut self) -> Self {
-        self.only_endpoints = true;
-        self
+    pub fn only_these_endpoints(self) -> Self {
+        Self { only_endpoints: true, ..self }
     }
 
     /// Sets the total time for a call, including retries, up to one day. Default: 10 s.
     #[must_use]
-    pub fn deadline(mut self, deadline: Duration) -> Self {
-        self.deadline = deadline;
-        self
+    pub fn deadline(self, deadline: Duration) -> Self {
+        Self { deadline, ..self }
     }
 
     /// Sets the retry policy. Default: retry until the deadline.
     #[must_use]
-    pub fn retry(mut self, retry: RetryPolicy) -> Self {
-        self.retry = retry;
-        self
+    pub fn retry(self, retry: RetryPolicy) -> Self {
+        Self { retry, ..self }
     }
 
     /// Sets the maximum number of calls in flight. Further calls queue. Default: 8,192.
     #[must_use]
-    pub fn max_in_flight(mut self, calls: usize) -> Self {
-        self.max_in_flight = calls.clamp(1, tokio::sync::Semaphore::MAX_PERMITS);
-        self
+    pub fn max_in_flight(self, calls: usize) -> Self {
+        Self { max_in_flight: calls.clamp(1, tokio::sync::Semaphore::MAX_PERMITS), ..self }
     }
 
     /// Sets whether writes carry idempotency keys. Default: on.
     #[must_use]
-    pub fn idempotency_keys(mut self, keys: IdempotencyKeys) -> Self {
-        self.idempotency = keys;
-        self
+    pub fn idempotency_keys(self, keys: IdempotencyKeys) -> Self {
+        Self { idempotency: keys, ..self }
     }
 
     /// Sets how long after its deadline a write with an unknown outcome can be settled. This is also how far the local
     /// clock may lag the cluster's until the client learns the cluster time. Default: 2 minutes.
     #[must_use]
-    pub fn settle_window(mut self, window: Duration) -> Self {
-        self.settle_window = window;
-        self
+    pub fn settle_window(self, window: Duration) -> Self {
+        Self { settle_window: window, ..self }
     }
 
     /// Sets the timeout for [`connect`](Self::connect) and for later connections to a node. Default: 5 s.
     #[must_use]
-    pub fn connect_timeout(mut self, timeout: Duration) -> Self {
-        self.connect_timeout = timeout;
-        self
+    pub fn connect_timeout(self, timeout: Duration) -> Self {
+        Self { connect_timeout: timeout, ..self }
     }
 
     /// Sets size limits that the client checks before sending. Default: none. Servers enforce their own limits and
     /// report them in the error. The client always rejects a request that exceeds the maximum message size.
     #[must_use]
-    pub fn limits(mut self, limits: Limits) -> Self {
-        self.limits = Some(limits);
-        self
+    pub fn limits(self, limits: Limits) -> Self {
+        Self { limits: Some(limits), ..self }
     }
 
     /// Makes any other cluster refuse this client. Default: the cluster that it reaches first.
     #[must_use]
-    pub fn expect_cluster(mut self, cluster: ClusterId) -> Self {
-        self.expected_cluster = Some(cluster);
-        self
+    pub fn expect_cluster(self, cluster: ClusterId) -> Self {
+        Self { expected_cluster: Some(cluster), ..self }
     }
 
     /// Connects and fetches the routes. Waits for a node that is founding a cluster or starting.
@@ -137,7 +127,13 @@ impl ClientBuilder {
     /// every endpoint, `UNAVAILABLE` if no endpoint responds in time, `WRONG_CLUSTER` if
     /// the endpoints belong to several clusters or not to the expected one. Definite.
     pub async fn connect(self) -> Result<Client, Error> {
-        Client::start(self).await
+        let (nodes, caller) = self.seeds()?;
+        let (topology, complete) = refresh::connect(&nodes, &self, &caller).await?;
+        let client = Client::with_topology(self, topology, caller);
+        if !complete {
+            client.inner.refresh.notify_one();
+        }
+        Ok(client)
     }
 
     /// The distinct endpoints, of which there is at least one, and the caller that they share.

@@ -14,8 +14,7 @@ use tokio::time::Instant;
 
 use crate::drive::{Inner, PendingCall, malformed};
 use crate::node::Caller;
-use crate::range_delete::{self, RangeProgress};
-use crate::request::{read_options, write_call};
+use crate::request::{millis, read_options, write_call};
 use crate::topology::Topology;
 use crate::{Class, ClientBuilder, Scan, ScanQuery, refresh};
 
@@ -86,16 +85,6 @@ pub struct WriteOptions {
     pub cursor: Bytes,
 }
 
-/// Unwraps the response variant that matches the call, or returns an error.
-macro_rules! expect_response {
-    ($response:expr, $variant:ident) => {
-        match $response {
-            Answer::$variant(response) => Ok(response),
-            _ => Err(malformed(Class::Read, concat!("an unexpected response to ", stringify!($variant)))),
-        }
-    };
-}
-
 fn optional_ts(raw: u64) -> Option<Timestamp> {
     (raw != 0).then(|| Timestamp::from_raw(raw))
 }
@@ -112,16 +101,6 @@ impl Client {
     /// Returns a builder with default settings. Finish it with [`ClientBuilder::connect`].
     pub fn builder() -> ClientBuilder {
         ClientBuilder::default()
-    }
-
-    pub(crate) async fn start(settings: ClientBuilder) -> Result<Client, Error> {
-        let (nodes, caller) = settings.seeds()?;
-        let (topology, complete) = refresh::connect(&nodes, &settings, &caller).await?;
-        let client = Self::with_topology(settings, topology, caller);
-        if !complete {
-            client.inner.refresh.notify_one();
-        }
-        Ok(client)
     }
 
     pub(crate) fn with_topology(settings: ClientBuilder, topology: Topology, caller: Caller) -> Client {
@@ -155,10 +134,6 @@ impl Client {
         self.inner.settings.limits.as_ref().map_or(Ok(()), check)
     }
 
-    fn check_key(&self, key: &Bytes) -> Result<(), Error> {
-        self.check(|limits| limits.check_key(key))
-    }
-
     /// Reads the latest value of a key, or `None` if it has none. The read is linearizable.
     ///
     /// # Errors
@@ -176,9 +151,11 @@ impl Client {
     }
 
     async fn get_as_of(&self, key: Bytes, at: Option<Timestamp>) -> Result<Option<Versioned>, Error> {
-        self.check_key(&key)?;
+        self.check(|limits| limits.check_key(&key))?;
         let call = Call::Get(v1::GetRequest { key: key.clone(), options: read_options(at)? });
-        let response = expect_response!(self.read(call, key).await?, Get)?;
+        let Answer::Get(response) = self.read(call, key).await? else {
+            return Err(malformed(Class::Read, "an unexpected response to Get"));
+        };
         Ok(response.version.map(decode_version))
     }
 
@@ -191,7 +168,9 @@ impl Client {
         let first = keys.first().cloned().unwrap_or_default();
         let expected = keys.len();
         let call = Call::BatchGet(v1::BatchGetRequest { keys, options: read_options(at)? });
-        let response = expect_response!(self.read(call, first).await?, BatchGet)?;
+        let Answer::BatchGet(response) = self.read(call, first).await? else {
+            return Err(malformed(Class::Read, "an unexpected response to BatchGet"));
+        };
         if response.versions.len() != expected {
             return Err(malformed(Class::Read, "the wrong number of values for the requested keys"));
         }
@@ -217,8 +196,7 @@ impl Client {
         value: impl Into<Bytes>,
         ttl: Duration,
     ) -> Result<Timestamp, Error> {
-        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1);
-        self.write_one(WriteKind::Put { key: key.into(), value: value.into(), ttl_ms: Some(ttl_ms) }).await
+        self.write_one(WriteKind::Put { key: key.into(), value: value.into(), ttl_ms: Some(millis(ttl).max(1)) }).await
     }
 
     /// Deletes a key; returns the commit timestamp. Deleting an absent key succeeds.
@@ -314,17 +292,7 @@ impl Client {
                 commit_ts: optional_ts(batch.commit_ts),
             },
             Answer::Settle(settled) => WriteAnswer::Settled(decode_settled(&settled)?),
-            Answer::Error(_)
-            | Answer::Get(_)
-            | Answer::BatchGet(_)
-            | Answer::Increment(_)
-            | Answer::Append(_)
-            | Answer::Swap(_)
-            | Answer::Scan(_)
-            | Answer::LatestCommitTs(_)
-            | Answer::Commit(_) => {
-                return Err(malformed(Class::NamedWrite, "an unexpected response to a write"));
-            }
+            _ => return Err(malformed(Class::NamedWrite, "an unexpected response to a write")),
         })
     }
 
@@ -334,7 +302,7 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn learn_time(&self) -> Result<(), Error> {
-        self.begin_timestamp().await.map(drop)
+        self.now().await.map(drop)
     }
 
     /// Generates an idempotency key for one write, valid from now for the deadline plus the settle window.
@@ -391,30 +359,17 @@ impl Client {
         Ok(rows)
     }
 
-    /// Deletes every key in the interval, in batches. Each batch is atomic, but the whole delete is not: keys written
-    /// to an already deleted part of the interval remain. `progress` runs after each batch. The deadline applies to
-    /// each batch.
-    ///
-    /// # Errors
-    /// The certainty refers to the failed batch. Earlier batches stay applied; `progress` has reported them and the
-    /// message counts them. Call this again to delete the rest.
-    pub async fn delete_range(
-        &self,
-        interval: Interval,
-        progress: impl FnMut(&RangeProgress),
-    ) -> Result<RangeProgress, Error> {
-        range_delete::run(self, interval, progress).await
-    }
-
     /// The commit timestamp of the newest version of a key, deletions included; `None` if no version is known.
     ///
     /// # Errors
     /// Always definite.
     pub async fn latest_commit_ts(&self, key: impl Into<Bytes>) -> Result<Option<Timestamp>, Error> {
         let key = key.into();
-        self.check_key(&key)?;
+        self.check(|limits| limits.check_key(&key))?;
         let call = Call::LatestCommitTs(v1::LatestCommitTsRequest { key: key.clone(), options: read_options(None)? });
-        let response = expect_response!(self.read(call, key).await?, LatestCommitTs)?;
+        let Answer::LatestCommitTs(response) = self.read(call, key).await? else {
+            return Err(malformed(Class::Read, "an unexpected response to LatestCommitTs"));
+        };
         Ok(optional_ts(response.commit_ts))
     }
 }

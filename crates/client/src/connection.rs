@@ -3,7 +3,7 @@
 //! When the node behind it fails requests, the client dials the address again. It keeps the new connection only if that
 //! reaches another node. Requests in flight finish on the old one.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use drover_wire::proto::v1::cluster_client::ClusterClient;
@@ -32,21 +32,18 @@ pub(crate) struct Connection {
     caller: Caller,
     link: Mutex<Link>,
     redials: AtomicU64,
-    /// Whether a node advertises the address, which then leads to no other.
-    is_direct: AtomicBool,
     /// When the next search may start. Locked throughout a search.
     next_search: tokio::sync::Mutex<Instant>,
 }
 
 impl Connection {
     /// Connects on first use.
-    pub(crate) fn new(endpoint: Endpoint, caller: &Caller, is_direct: bool) -> Self {
+    pub(crate) fn new(endpoint: Endpoint, caller: &Caller) -> Self {
         Self {
             link: Mutex::new(caller.link(endpoint.clone())),
             endpoint,
             caller: caller.clone(),
             redials: AtomicU64::new(0),
-            is_direct: AtomicBool::new(is_direct),
             next_search: tokio::sync::Mutex::new(Instant::now()),
         }
     }
@@ -57,14 +54,6 @@ impl Connection {
 
     pub(crate) fn epoch(&self) -> Epoch {
         Epoch { redials: self.redials.load(Ordering::Acquire), renewals: self.caller.renewals() }
-    }
-
-    pub(crate) fn is_direct(&self) -> bool {
-        self.is_direct.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn set_direct(&self) {
-        self.is_direct.store(true, Ordering::Relaxed);
     }
 
     /// Looks for another node behind the address, unless one was found after `failed`. Returns the one that it finds.

@@ -83,7 +83,7 @@ impl Credentials {
 
     pub(crate) fn bearer(&self) -> Result<Option<Arc<Bearer>>, Error> {
         let bearer = self.token.as_ref().map(|token| match token {
-            Token::Text(token) => Bearer::fixed(token).map_err(invalid),
+            Token::Text(token) => Bearer::new(token, None).map_err(invalid),
             Token::File(path) => {
                 Bearer::from_file(path).map_err(|why| invalid(format!("cannot use the token file: {why}")))
             }

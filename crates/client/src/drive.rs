@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use crate::connection::Epoch;
 use crate::diagnosis::{LostMajority, is_unavailable};
 use crate::node::{Caller, LARGE_CALL_BYTES, Node};
-use crate::request::{set_attempt, set_timeout};
+use crate::request::{millis, set_attempt, set_timeout};
 use crate::retry::final_error;
 use crate::session::NoResponse;
 use crate::topology::Topology;
@@ -112,13 +112,12 @@ impl Inner {
     /// Generates an idempotency key for a write that must complete within `deadline`.
     pub(crate) fn new_idempotency(&self, deadline: Duration) -> Idempotency {
         let key: [u8; 16] = rand::random();
-        let window = deadline.saturating_add(self.settings.settle_window);
-        let window_ms = u64::try_from(window.as_millis()).unwrap_or(u64::MAX);
+        let window_ms = millis(deadline.saturating_add(self.settings.settle_window));
         // Prefer cluster time, which the servers check `not_after` against. A slow clock would get every write refused,
         // and a fast one would make the servers keep the record too long.
         let now_ms = match self.cluster_origin_ms.load(Ordering::Relaxed) {
             0 => SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64),
-            origin_ms => origin_ms.saturating_add(self.uptime_ms()),
+            origin_ms => origin_ms.saturating_add(millis(self.began.elapsed())),
         };
         let not_after = PhysicalMs::default().saturating_add_ms(now_ms).saturating_add_ms(window_ms);
         Idempotency { key: Bytes::copy_from_slice(&key), not_after: Timestamp::new(not_after, 0) }
@@ -143,11 +142,7 @@ impl Inner {
     }
 
     fn origin_ms_from(&self, now: Timestamp) -> u64 {
-        now.physical().unix_ms().saturating_sub(self.uptime_ms())
-    }
-
-    fn uptime_ms(&self) -> u64 {
-        u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
+        now.physical().unix_ms().saturating_sub(millis(self.began.elapsed()))
     }
 
     /// Sends the call and retries until it succeeds, fails permanently or reaches `deadline`.
@@ -472,7 +467,6 @@ fn effect(class: Class) -> &'static str {
     }
 }
 
-/// Builds the error for a malformed response.
 pub(crate) fn malformed(class: Class, what: &str) -> drover_kv::Error {
     let message = format!("the server sent {what}; {}", effect(class));
     match class {

@@ -3,7 +3,7 @@
 use drover_hlc::Timestamp;
 use drover_keys::ClusterId;
 use drover_kv::Error;
-use drover_wire::proto::v1::GetNodeStatusRequest;
+use drover_wire::proto::v1::{GetNodeStatusRequest, TxnBeginRequest};
 
 use crate::drive::malformed;
 use crate::{Class, Client};
@@ -25,6 +25,10 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn now(&self) -> Result<Timestamp, Error> {
-        self.begin_timestamp().await
+        let call = self
+            .read_any_node(|node, timeout_ms| async move { node.txn().begin(TxnBeginRequest { timeout_ms }).await });
+        let now = Timestamp::from_raw(call.await?.start_ts);
+        self.inner.set_cluster_time(now);
+        Ok(now)
     }
 }

@@ -1,6 +1,6 @@
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use arc_swap::ArcSwapOption;
 use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
 use drover_tls::Dialer;
+use drover_wire::MAX_MESSAGE_BYTES;
 use drover_wire::proto::v1::SessionAnswer;
 use drover_wire::proto::v1::activity_client::ActivityClient;
 use drover_wire::proto::v1::auth_client::AuthClient;
@@ -72,12 +73,7 @@ pub(crate) struct Caller {
 
 impl Caller {
     pub(crate) fn new(credentials: &Credentials) -> Result<Self, Error> {
-        Ok(Self {
-            cluster: Arc::default(),
-            bearer: credentials.bearer()?,
-            dialer: credentials.dialer()?,
-            follower: None,
-        })
+        Ok(Self { bearer: credentials.bearer()?, dialer: credentials.dialer()?, ..Self::default() })
     }
 
     /// A new channel, which connects on first use.
@@ -145,6 +141,8 @@ pub(crate) struct Node {
     cluster_id: OnceLock<String>,
     /// Whether the user configured this address. An endpoint is kept even if the cluster does not advertise it.
     is_endpoint: bool,
+    /// Whether a node advertises the address, which then leads to no other.
+    is_direct: AtomicBool,
     connection: Connection,
     session: ArcSwapOption<(Epoch, Session)>,
     opening: Mutex<()>,
@@ -199,7 +197,8 @@ impl Node {
             id: AtomicU64::new(id.map_or(0, |id| id.0)),
             cluster_id: OnceLock::new(),
             is_endpoint: id.is_none(),
-            connection: Connection::new(endpoint, caller, id.is_some()),
+            is_direct: AtomicBool::new(id.is_some()),
+            connection: Connection::new(endpoint, caller),
             session: ArcSwapOption::empty(),
             opening: Mutex::new(()),
             watches: Mutex::default(),
@@ -225,7 +224,6 @@ impl Node {
         self.is_endpoint
     }
 
-    /// The cluster id that the node first reported.
     pub(crate) fn cluster_id(&self) -> Option<&str> {
         self.cluster_id.get().map(String::as_str)
     }
@@ -240,27 +238,27 @@ impl Node {
     }
 
     pub(crate) fn auth(&self) -> AuthClient<Link> {
-        AuthClient::new(self.connection.link()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
+        AuthClient::new(self.connection.link()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn balance(&self) -> BalanceClient<Link> {
-        BalanceClient::new(self.connection.link()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
+        BalanceClient::new(self.connection.link()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn cluster(&self) -> ClusterClient<Link> {
-        ClusterClient::new(self.connection.link()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
+        ClusterClient::new(self.connection.link()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn diagnostics(&self) -> DiagnosticsClient<Link> {
-        DiagnosticsClient::new(self.connection.link()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
+        DiagnosticsClient::new(self.connection.link()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn distribution(&self) -> DistributionClient<Link> {
-        DistributionClient::new(self.connection.link()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
+        DistributionClient::new(self.connection.link()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn keyspaces(&self) -> KeyspacesClient<Link> {
-        KeyspacesClient::new(self.connection.link()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
+        KeyspacesClient::new(self.connection.link()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn activity(&self) -> ActivityClient<Link> {
@@ -272,19 +270,19 @@ impl Node {
     }
 
     pub(crate) fn compat(&self) -> CompatClient<Link> {
-        CompatClient::new(self.connection.link()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
+        CompatClient::new(self.connection.link()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn txn(&self) -> TxnClient<Link> {
-        TxnClient::new(self.connection.link()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
+        TxnClient::new(self.connection.link()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn history(&self) -> HistoryClient<Link> {
-        HistoryClient::new(self.connection.link()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
+        HistoryClient::new(self.connection.link()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn objects(&self) -> ObjectsClient<Link> {
-        ObjectsClient::new(self.connection.link()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
+        ObjectsClient::new(self.connection.link()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn reservations(&self) -> ReservationsClient<Link> {
@@ -347,12 +345,12 @@ impl Node {
 
     /// Records that the node advertises this address.
     pub(crate) fn set_direct(&self) {
-        self.connection.set_direct();
+        self.is_direct.store(true, Ordering::Relaxed);
     }
 
     /// Starts to look for another node behind this address, if it may be a load balancer's.
     pub(crate) fn start_redial(self: &Arc<Self>, failed: Epoch) -> Option<JoinHandle<()>> {
-        let node = (!self.connection.is_direct()).then(|| Arc::clone(self))?;
+        let node = (!self.is_direct.load(Ordering::Relaxed)).then(|| Arc::clone(self))?;
         Some(tokio::spawn(async move {
             if let Some(found) = node.connection.search(failed).await {
                 node.set_id(NodeId(found.node_id));

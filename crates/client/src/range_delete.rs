@@ -16,37 +16,44 @@ pub struct RangeProgress {
     pub cursor: Option<Bytes>,
 }
 
-pub(crate) async fn run(
-    client: &Client,
-    interval: Interval,
-    mut progress: impl FnMut(&RangeProgress),
-) -> Result<RangeProgress, Error> {
-    let mut so_far = RangeProgress::default();
-    loop {
-        let kind = WriteKind::DeleteRange { interval: interval.clone(), resume: None };
-        let options = WriteOptions { idempotency: None, cursor: so_far.cursor.take().unwrap_or_default() };
-        match client.write(kind, options).await.map_err(|error| with_progress(error, &so_far))? {
-            WriteAnswer::RangeDeleted { deleted, cursor, .. } => {
-                so_far.deleted += deleted;
-                so_far.batches += 1;
-                so_far.cursor = cursor;
+impl Client {
+    /// Deletes every key in the interval, in batches. Each batch is atomic, but the whole delete is not: keys written
+    /// to an already deleted part of the interval remain. `progress` runs after each batch. The deadline applies to
+    /// each batch.
+    ///
+    /// # Errors
+    /// The certainty refers to the failed batch. Earlier batches stay applied; `progress` has reported them and the
+    /// message counts them. Call this again to delete the rest.
+    pub async fn delete_range(
+        &self,
+        interval: Interval,
+        mut progress: impl FnMut(&RangeProgress),
+    ) -> Result<RangeProgress, Error> {
+        let mut so_far = RangeProgress::default();
+        loop {
+            let kind = WriteKind::DeleteRange { interval: interval.clone(), resume: None };
+            let options = WriteOptions { idempotency: None, cursor: so_far.cursor.take().unwrap_or_default() };
+            match self.write(kind, options).await.map_err(|error| with_progress(error, &so_far))? {
+                WriteAnswer::RangeDeleted { deleted, cursor, .. } => {
+                    so_far.deleted += deleted;
+                    so_far.batches += 1;
+                    so_far.cursor = cursor;
+                }
+                _ => return Err(malformed(Class::NamedWrite, "an unexpected response to a range delete")),
             }
-            _ => return Err(malformed(Class::NamedWrite, "an unexpected response to a range delete")),
-        }
-        progress(&so_far);
-        if so_far.cursor.is_none() {
-            return Ok(so_far);
+            progress(&so_far);
+            if so_far.cursor.is_none() {
+                return Ok(so_far);
+            }
         }
     }
 }
 
 fn with_progress(error: Error, so_far: &RangeProgress) -> Error {
     let RangeProgress { deleted, batches, .. } = so_far;
-    match batches {
-        0 => error,
-        _ => {
-            let message = format!("{}; {deleted} keys were deleted by {batches} earlier batches", error.message);
-            Error { message, ..error }
-        }
+    if *batches == 0 {
+        return error;
     }
+    let message = format!("{}; {deleted} keys were deleted by {batches} earlier batches", error.message);
+    Error { message, ..error }
 }

@@ -96,7 +96,7 @@ async fn topology_from(
     let (first, complete) = tokio::join!(first_routes(known), identify_majority(known, settings.connect_timeout));
     let (from, routes, locations) = first?;
     pin_cluster(known, &from, caller).await?;
-    let topology = Topology::new(known.to_vec(), &routes).with_locations(locations);
+    let topology = Topology::new(known.to_vec(), &routes, locations);
     if settings.only_endpoints || topology.knows_all_leaders() {
         return Ok((topology, complete));
     }
@@ -159,7 +159,7 @@ async fn refresh(inner: &Inner) -> Result<Option<Streaming<NodeMap>>, Error> {
     let (from, routes, locations) = first_routes(known.nodes()).await?;
     pin_cluster(known.nodes(), &from, &inner.caller).await?;
     // Publish the routes before waiting for nodes that may hang.
-    let topology = Arc::new(Topology::new(known.nodes().to_vec(), &routes).with_locations(locations));
+    let topology = Arc::new(Topology::new(known.nodes().to_vec(), &routes, locations));
     inner.topology.store(Arc::clone(&topology));
     identify(topology.nodes()).await;
     let (nodes, changes) = match inner.settings.only_endpoints {
@@ -200,35 +200,28 @@ pub(crate) async fn refresh_loop(inner: Weak<Inner>, hints: Arc<Notify>) {
 }
 
 async fn bounded<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-    match tokio::time::timeout(CALL_TIMEOUT, call).await {
-        Ok(result) => result,
-        Err(_) => Err(Status::deadline_exceeded("timed out")),
-    }
+    tokio::time::timeout(CALL_TIMEOUT, call).await.map_err(|_| Status::deadline_exceeded("timed out"))?
 }
 
 /// Queries all nodes concurrently and returns the first to respond, with its routes. A server without the
 /// `Distribution` service counts as having no routes.
 async fn first_routes(nodes: &[Arc<Node>]) -> Result<(Arc<Node>, Vec<Route>, Locations), Error> {
-    let calls = nodes.iter().map(|node| {
-        Box::pin(async move {
-            match bounded(all_routes(node, false, CALL_TIMEOUT_MS)).await {
-                Ok((map, locations)) => Ok((Arc::clone(node), map.routes, locations)),
-                Err(status) if status.code() == Code::Unimplemented => {
-                    Ok((Arc::clone(node), Vec::new(), Locations::default()))
-                }
-                Err(status) => Err((node.address(), status)),
+    let calls = nodes.iter().map(|node| async move {
+        match bounded(all_routes(node, false, CALL_TIMEOUT_MS)).await {
+            Ok((map, locations)) => Ok((Arc::clone(node), map.routes, locations)),
+            Err(status) if status.code() == Code::Unimplemented => {
+                Ok((Arc::clone(node), Vec::new(), Locations::default()))
             }
-        })
+            Err(status) => Err((node.address(), status)),
+        }
     });
-    let mut calls: Vec<_> = calls.collect();
+    let mut calls: FuturesUnordered<_> = calls.collect();
     let mut failures = Vec::new();
-    while !calls.is_empty() {
-        let (result, _, rest) = futures::future::select_all(calls).await;
+    while let Some(result) = calls.next().await {
         match result {
             Ok(first) => return Ok(first),
             Err(failure) => failures.push(failure),
         }
-        calls = rest;
     }
     Err(connect_error(&failures).into())
 }

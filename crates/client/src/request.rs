@@ -32,7 +32,6 @@ fn encode_ttl(ttl_ms: Option<u64>) -> u64 {
     ttl_ms.map_or(0, |ttl_ms| ttl_ms.max(1))
 }
 
-/// The `Options` of a write.
 pub(crate) fn write_options(idempotency: Option<&Idempotency>) -> Option<v1::Options> {
     let mut options = v1::Options::default();
     if let Some(idempotency) = idempotency {
@@ -129,7 +128,6 @@ pub(crate) fn set_timeout(call: &mut Call, timeout_ms: u32) {
     }
 }
 
-/// Sets the call's keyspace.
 pub(crate) fn set_keyspace(call: &mut Call, keyspace_id: u32) {
     match call {
         Call::Commit(request) => request.keyspace_id = keyspace_id,

@@ -47,44 +47,38 @@ impl ScanQuery {
 
     /// Reads the snapshot at `at`.
     #[must_use]
-    pub fn at(mut self, at: Timestamp) -> Self {
-        self.at = Some(at);
-        self
+    pub fn at(self, at: Timestamp) -> Self {
+        Self { at: Some(at), ..self }
     }
 
     /// Scans in descending key order.
     #[must_use]
-    pub fn reverse(mut self) -> Self {
-        self.reverse = true;
-        self
+    pub fn reverse(self) -> Self {
+        Self { reverse: true, ..self }
     }
 
     /// Omits the values.
     #[must_use]
-    pub fn keys_only(mut self) -> Self {
-        self.keys_only = true;
-        self
+    pub fn keys_only(self) -> Self {
+        Self { keys_only: true, ..self }
     }
 
     /// Only counts rows. Pages have no entries.
     #[must_use]
-    pub fn count_only(mut self) -> Self {
-        self.count_only = true;
-        self
+    pub fn count_only(self) -> Self {
+        Self { count_only: true, ..self }
     }
 
     /// Returns at most `rows` rows in total. Zero means no limit.
     #[must_use]
-    pub fn limit(mut self, rows: u64) -> Self {
-        self.limit = rows;
-        self
+    pub fn limit(self, rows: u64) -> Self {
+        Self { limit: rows, ..self }
     }
 
     /// Limits each page to `rows` rows and `bytes` bytes of keys and values. Zero uses the server's limit.
     #[must_use]
-    pub fn page(mut self, rows: u64, bytes: u64) -> Self {
-        self.page = ScanLimits { rows, bytes };
-        self
+    pub fn page(self, rows: u64, bytes: u64) -> Self {
+        Self { page: ScanLimits { rows, bytes }, ..self }
     }
 }
 

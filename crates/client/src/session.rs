@@ -14,7 +14,7 @@ use drover_kv::{Error, Reason};
 use drover_wire::proto::v1::kv_client::KvClient;
 use drover_wire::proto::v1::session_call::Call;
 use drover_wire::proto::v1::{SessionAnswer, SessionCall, SessionRequest, SessionResponse};
-use drover_wire::status_to_error;
+use drover_wire::{MAX_MESSAGE_BYTES, status_to_error};
 use futures::Stream;
 use parking_lot::Mutex;
 use slab::Slab;
@@ -28,7 +28,6 @@ use crate::request::payload_bytes;
 const MAX_BATCH_CALLS: usize = 512;
 /// A message takes no more calls once it reaches this size. A single call may be larger.
 const MAX_BATCH_BYTES: usize = 256 << 10;
-pub(crate) use drover_wire::MAX_MESSAGE_BYTES;
 
 /// Why a call got no response.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -116,47 +115,22 @@ impl State {
         (!calls.is_empty()).then_some(SessionRequest { calls })
     }
 
-    /// Fails all waiting calls after the server rejected an oversized message. The server responded to every earlier
-    /// message and read no later one, so no waiting call has applied. The largest sent call gets the error, because the
-    /// rest of its message is small in comparison.
-    fn fail_oversized(&mut self, error: Error) {
+    /// Closes the stream, and tells each waiting caller whether its call may have applied.
+    fn close(&mut self, end: End) {
+        let why = match &end {
+            End::Lost(why) | End::Unusable(why) => why.clone(),
+            End::Refused(error) | End::Unread(error) => error.message.as_str().into(),
+        };
         let sent = self.waiting.iter().filter(|(_, waiting)| waiting.call.is_none());
         let largest = sent.max_by_key(|(_, waiting)| waiting.bytes).map(|(slot, _)| slot);
-        let why: Arc<str> = error.message.as_str().into();
-        let mut error = Some(error);
-        for (slot, waiting) in std::mem::take(&mut self.waiting) {
-            let refused = error.take_if(|_| Some(slot) == largest).map(|error| NoResponse::Refused(Box::new(error)));
-            // The caller may have stopped waiting.
-            let _ = waiting.reply.send(Err(refused.unwrap_or_else(|| NoResponse::NotSent(why.clone()))));
-        }
-        self.close(why);
-    }
-
-    /// Fails all waiting calls with `error`. The server responded to every call that it read.
-    fn fail_unread(&mut self, error: &Error) {
-        for waiting in self.waiting.drain() {
-            // The caller may have stopped waiting.
-            let _ = waiting.reply.send(Err(NoResponse::Refused(Box::new(error.clone()))));
-        }
-        self.close(error.message.as_str().into());
-    }
-
-    /// Fails all waiting calls as unsent, because the server read none of them.
-    fn fail_unsent(&mut self, why: Arc<str>) {
-        for waiting in self.waiting.drain() {
-            // The caller may have stopped waiting.
-            let _ = waiting.reply.send(Err(NoResponse::NotSent(why.clone())));
-        }
-        self.close(why);
-    }
-
-    /// Closes the stream and reports to each waiting caller whether its call was sent.
-    fn close(&mut self, why: Arc<str>) {
         self.queue.clear();
-        for waiting in self.waiting.drain() {
-            let reply = match waiting.call {
-                Some(_) => NoResponse::NotSent(why.clone()),
-                None => NoResponse::Lost(why.clone()),
+        for (slot, waiting) in std::mem::take(&mut self.waiting) {
+            let reply = match &end {
+                End::Lost(_) if waiting.call.is_none() => NoResponse::Lost(why.clone()),
+                // The largest sent call gets the error, because the rest of its message is small in comparison.
+                End::Refused(error) if Some(slot) == largest => NoResponse::Refused(Box::new(error.clone())),
+                End::Unread(error) => NoResponse::Refused(Box::new(error.clone())),
+                End::Lost(_) | End::Refused(_) | End::Unusable(_) => NoResponse::NotSent(why.clone()),
             };
             // The caller may have stopped waiting.
             let _ = waiting.reply.send(Err(reply));
@@ -171,9 +145,11 @@ impl State {
 /// Why a stream has ended.
 enum End {
     Lost(Arc<str>),
-    /// A message was too large for the server.
+    /// A message was too large for the server. It responded to every earlier message and read no later one, so no
+    /// waiting call has applied.
     Refused(Error),
-    /// The server had no capacity for the connection or a message, or refused the credentials or plaintext.
+    /// The server had no capacity for the connection or a message, or refused the credentials or plaintext. It
+    /// responded to every call that it read.
     Unread(Error),
     /// The server belongs to another cluster or cannot verify the credentials, and read no waiting call.
     Unusable(Arc<str>),
@@ -210,12 +186,7 @@ struct Shared {
 impl Shared {
     fn close(&self, end: End) {
         self.ended.store(true, Ordering::Relaxed);
-        match end {
-            End::Lost(why) => self.state.lock().close(why),
-            End::Refused(error) => self.state.lock().fail_oversized(error),
-            End::Unread(error) => self.state.lock().fail_unread(&error),
-            End::Unusable(why) => self.state.lock().fail_unsent(why),
-        }
+        self.state.lock().close(end);
     }
 }
 
@@ -427,7 +398,7 @@ mod tests {
         state.next_batch().unwrap();
         let (_, mut unsent) = queued(&mut state, get(2 * MAX_BATCH_BYTES));
         let error = Error::definite(Reason::BatchTooLarge, "too large");
-        state.fail_oversized(error.clone());
+        state.close(End::Refused(error.clone()));
         assert_eq!(large.try_recv().unwrap(), Err(NoResponse::Refused(Box::new(error))));
         for answer in [&mut small, &mut behind, &mut unsent] {
             assert_eq!(answer.try_recv().unwrap(), Err(NoResponse::NotSent("too large".into())));
@@ -455,7 +426,7 @@ mod tests {
         let (_, mut unsent) = queued(&mut state, get(1));
         let refusal = drover_wire::error_to_status(&Error::definite(Reason::WrongCluster, "another one"));
         let End::Unusable(why) = End::from(&refusal) else { panic!("{refusal:?}") };
-        state.fail_unsent(why);
+        state.close(End::Unusable(why));
         for answer in [&mut sent, &mut unsent] {
             assert_eq!(answer.try_recv().unwrap(), Err(NoResponse::NotSent("another one".into())));
         }

@@ -27,10 +27,6 @@ pub(crate) struct Bearer {
 }
 
 impl Bearer {
-    pub(crate) fn fixed(token: &str) -> io::Result<Arc<Self>> {
-        Self::new(token, None)
-    }
-
     /// Polls a regular file until the result is dropped. A pipe is read once.
     pub(crate) fn from_file(path: &Path) -> io::Result<Arc<Self>> {
         let file = path.is_file().then(|| std::path::absolute(path)).transpose()?;
@@ -39,7 +35,7 @@ impl Bearer {
         Ok(bearer)
     }
 
-    fn new(token: &str, file: Option<PathBuf>) -> io::Result<Arc<Self>> {
+    pub(crate) fn new(token: &str, file: Option<PathBuf>) -> io::Result<Arc<Self>> {
         let header = ArcSwap::from_pointee(header(token)?);
         Ok(Arc::new(Self { header, renewals: AtomicU64::new(0), file, is_failing: Mutex::new(false) }))
     }
@@ -121,7 +117,7 @@ mod tests {
 
     #[test]
     fn only_a_whole_token_of_the_same_user_replaces_the_token() {
-        let bearer = Bearer::fixed("drv_1_secret_a_b").unwrap();
+        let bearer = Bearer::new("drv_1_secret_a_b", None).unwrap();
         for token in ["drv_2_sec", "drv_2_secret_a", "drv_2_secret_zoe"] {
             bearer.replace(header(token).unwrap()).unwrap_err();
         }

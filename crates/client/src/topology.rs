@@ -40,7 +40,7 @@ pub(crate) struct Topology {
 
 impl Topology {
     /// Builds a snapshot. Keys below the first route have no cached leader.
-    pub(crate) fn new(nodes: Vec<Arc<Node>>, routes: &[Route]) -> Self {
+    pub(crate) fn new(nodes: Vec<Arc<Node>>, routes: &[Route], locations: Locations) -> Self {
         let mut slots: HashMap<u64, usize> = HashMap::new();
         let mut leaders = Vec::new();
         let mut entries: Vec<RouteEntry> = routes
@@ -55,7 +55,7 @@ impl Topology {
             .collect();
         entries.sort_by(|a, b| a.start.cmp(&b.start));
         let by_id = by_id(&nodes);
-        Self { routes: entries, leaders, locations: Locations::default(), nodes, by_id, next: AtomicUsize::new(0) }
+        Self { routes: entries, leaders, locations, nodes, by_id, next: AtomicUsize::new(0) }
     }
 
     /// Returns a copy with the same routes and leaders but different nodes.
@@ -70,10 +70,6 @@ impl Topology {
             by_id,
             next: AtomicUsize::new(0),
         }
-    }
-
-    pub(crate) fn with_locations(self, locations: Locations) -> Self {
-        Self { locations, ..self }
     }
 
     pub(crate) fn nodes(&self) -> &[Arc<Node>] {
@@ -159,7 +155,11 @@ mod tests {
     fn three_groups() -> Topology {
         let nodes = (1..=3).map(node).collect();
         // Unsorted on purpose; group 7 has two routes.
-        Topology::new(nodes, &[route("m", 8, 2), route("", 7, 1), route("t", 7, 1), route("p", 9, 0)])
+        Topology::new(
+            nodes,
+            &[route("m", 8, 2), route("", 7, 1), route("t", 7, 1), route("p", 9, 0)],
+            Locations::default(),
+        )
     }
 
     fn picked(topology: &Topology, key: &str) -> u64 {
@@ -225,7 +225,7 @@ mod tests {
         }
         leader.back_off();
         assert_ne!(topology.pick(b"m", None).unwrap().id(), leader.id());
-        let alone = Topology::new(vec![leader.clone()], &[]);
+        let alone = Topology::new(vec![leader.clone()], &[], Locations::default());
         assert_eq!(alone.pick(b"m", Some(&leader)).unwrap().id(), leader.id());
     }
 }

@@ -17,13 +17,6 @@ const NODES: &str = "bootstrap.nodes";
 const GROUPS: &str = "bootstrap.groups";
 const ROUTES: &str = "bootstrap.routes";
 
-/// Which lists were parsed, so that references to them can be checked.
-#[derive(Debug, Clone, Copy)]
-struct Known {
-    nodes: bool,
-    groups: bool,
-}
-
 /// A node of the new cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BootstrapNode {
@@ -112,16 +105,15 @@ impl Bootstrap {
         if joins {
             return;
         }
-        // Skip references to a list that failed to parse: it might contain the referenced ids.
-        let known = Known { nodes: !self.nodes.is_empty(), groups: !self.groups.is_empty() };
-        if known.nodes {
+        // A list that failed to parse is empty. References to it are not checked: it might contain their ids.
+        if !self.nodes.is_empty() {
             self.check_nodes(this_node, reader);
         }
-        if known.groups {
-            self.check_groups(known, reader);
+        if !self.groups.is_empty() {
+            self.check_groups(reader);
         }
         if !self.routes.is_empty() {
-            self.check_routes(known, reader);
+            self.check_routes(reader);
         }
     }
 
@@ -148,7 +140,7 @@ impl Bootstrap {
         }
     }
 
-    fn check_groups(&self, known: Known, reader: &mut Reader<'_>) {
+    fn check_groups(&self, reader: &mut Reader<'_>) {
         let mut ids = BTreeSet::new();
         for (i, group) in self.groups.iter().enumerate() {
             if group.id == GroupId(0) {
@@ -166,7 +158,7 @@ impl Bootstrap {
                     let message = format!("node {node} is listed twice");
                     reader.refuse(format!("bootstrap.groups[{i}].replicas"), message);
                 }
-                if known.nodes && self.node(*node).is_none() {
+                if !self.nodes.is_empty() && self.node(*node).is_none() {
                     let message = format!("node {node} is not in bootstrap.nodes");
                     reader.refuse(format!("bootstrap.groups[{i}].replicas"), message);
                 }
@@ -178,9 +170,9 @@ impl Bootstrap {
         }
     }
 
-    fn check_routes(&self, known: Known, reader: &mut Reader<'_>) {
+    fn check_routes(&self, reader: &mut Reader<'_>) {
         for (i, route) in self.routes.iter().enumerate() {
-            if known.groups && !self.groups.iter().any(|group| group.id == route.group) {
+            if !self.groups.is_empty() && !self.groups.iter().any(|group| group.id == route.group) {
                 let message = format!("group {} is not in bootstrap.groups", route.group);
                 reader.refuse(format!("bootstrap.routes[{i}].group"), message);
             }
@@ -224,7 +216,6 @@ impl<'a, 'i> Fields<'a, 'i> {
         Ok(fields)
     }
 
-    /// Records an error for a field.
     fn refuse(&mut self, name: &str, span: Range<usize>, message: impl Into<String>) {
         self.bad.push(BadValue::new(span, message).inside(&format!(".{name}")));
     }

@@ -12,6 +12,13 @@ pub use crate::startup::{Startup, WithoutIds};
 pub use crate::table::{Config, Log, Node, Server};
 use crate::{Address, ConfigError, Sources, rules};
 
+/// Maximum ratio of message size to payload size. Even a one-byte key needs a tag and a length.
+const MESSAGE_TO_PAYLOAD: usize = 4;
+/// Encoding overhead per key of a transaction: tags, lengths, an expectation and a TTL.
+const KEY_OVERHEAD_BYTES: usize = 64;
+/// Allowance for the other request fields, and for small requests that a client batches into the same message.
+const REQUEST_OVERHEAD_BYTES: usize = 1 << 20;
+
 impl Config {
     /// Loads the configuration from the file, variables and flags. It must set the ids; see [`Startup`].
     ///
@@ -56,9 +63,7 @@ impl Config {
             false => format!("http://{}/", self.advertised_admin()),
         }
     }
-}
 
-impl Config {
     /// The request limits as a [`drover_kv::Limits`].
     pub fn request_limits(&self) -> drover_kv::Limits {
         let bytes = |size: ByteSize| usize::try_from(size.0).unwrap_or(usize::MAX);
@@ -72,16 +77,7 @@ impl Config {
             txn_reads: number(self.txn.max_reads),
         }
     }
-}
 
-/// Maximum ratio of message size to payload size. Even a one-byte key needs a tag and a length.
-const MESSAGE_TO_PAYLOAD: usize = 4;
-/// Encoding overhead per key of a transaction: tags, lengths, an expectation and a TTL.
-const KEY_OVERHEAD_BYTES: usize = 64;
-/// Allowance for the other request fields, and for small requests that a client batches into the same message.
-const REQUEST_OVERHEAD_BYTES: usize = 1 << 20;
-
-impl Config {
     /// The largest client message that the node decodes, in bytes. It fits any request of up to twice the limits, so
     /// the error for such a request can name the limit and the excess.
     pub fn message_bytes(&self) -> usize {

@@ -31,6 +31,7 @@ enum Raw<'i> {
 }
 
 /// The raw values and the problems found so far.
+#[derive(Default)]
 pub(super) struct Reader<'i> {
     file: Option<(&'i Path, &'i str)>,
     given: BTreeMap<&'static str, Raw<'i>>,
@@ -42,23 +43,13 @@ pub(super) struct Reader<'i> {
     suggested: BTreeSet<String>,
     /// Required settings that may be missing.
     optional: &'static [&'static str],
-    /// False if the file has a TOML syntax error.
-    is_parsed: bool,
+    has_syntax_error: bool,
 }
 
 impl<'i> Reader<'i> {
     /// Reads the file, if any, then the variables, then the flags. Later sources override earlier ones.
     pub fn new(file: Option<(&'i Path, &'i str)>, sources: &Sources) -> Self {
-        let mut reader = Self {
-            file,
-            given: BTreeMap::new(),
-            origins: BTreeMap::new(),
-            problems: Vec::new(),
-            invalid: BTreeSet::new(),
-            suggested: BTreeSet::new(),
-            optional: &[],
-            is_parsed: true,
-        };
+        let mut reader = Self { file, ..Self::default() };
         reader.read_file();
         reader.read_variables(&sources.env);
         for (path, text) in &sources.flags {
@@ -119,10 +110,9 @@ impl<'i> Reader<'i> {
 
     /// Whether the file, if any, is valid TOML.
     pub fn is_parsed(&self) -> bool {
-        self.is_parsed
+        !self.has_syntax_error
     }
 
-    /// Returns all recorded problems.
     pub fn into_problems(self) -> Vec<Problem> {
         self.problems
     }
@@ -178,7 +168,7 @@ impl<'i> Reader<'i> {
     /// Records a missing required setting, unless it appears to be present under a misspelled name.
     pub fn report_missing(&mut self, path: &str) {
         let section = path.split('.').next().unwrap_or(path);
-        if !self.is_parsed || self.suggested.contains(path) || self.suggested.contains(section) {
+        if self.has_syntax_error || self.suggested.contains(path) || self.suggested.contains(section) {
             return;
         }
         let message = table::find(path).map(missing).unwrap_or_default();
@@ -195,8 +185,7 @@ impl<'i> Reader<'i> {
             Ok(value) => Some(value),
             Err(all) => {
                 for bad in all {
-                    let origin = self.file_position(&bad.span);
-                    self.problems.push(Problem { field: format!("{path}{}", bad.at), origin, message: bad.message });
+                    self.refuse_at(&bad.span, &format!("{path}{}", bad.at), bad.message);
                 }
                 None
             }
@@ -233,10 +222,8 @@ impl<'i> Reader<'i> {
         let root = match DeTable::parse(text) {
             Ok(root) => root.into_inner(),
             Err(error) => {
-                self.is_parsed = false;
-                let origin = self.file_position(&error.span().unwrap_or(0..0));
-                let message = error.message().to_owned();
-                self.problems.push(Problem { field: String::new(), origin, message });
+                self.has_syntax_error = true;
+                self.refuse_at(&error.span().unwrap_or(0..0), "", error.message().to_owned());
                 return;
             }
         };

@@ -1,6 +1,7 @@
 //! Constraints between settings. A violation names the setting to change and the values involved. A constraint is
 //! skipped if any of its settings is invalid.
 
+use std::fmt::Display;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -15,7 +16,10 @@ pub(super) fn check(config: &Config, reader: &mut Reader<'_>) {
     keyspaces(config, reader);
     tls(config, reader);
     elections(config, reader);
-    sizes(config, reader);
+    batches(config, reader);
+    storage(config, reader);
+    validation(config, reader);
+    windows(config, reader);
     s3(config, reader);
     times(config, reader);
     migration(config, reader);
@@ -111,109 +115,68 @@ fn elections(config: &Config, reader: &mut Reader<'_>) {
     );
 }
 
-fn sizes(config: &Config, reader: &mut Reader<'_>) {
-    let (limits, raft, storage, txn) = (&config.limits, &config.raft, &config.storage, &config.txn);
-    let (key, value, batch) = (limits.key_bytes.0, limits.value_bytes.0, limits.batch_bytes.0);
+fn batches(Config { limits, raft, storage, .. }: &Config, reader: &mut Reader<'_>) {
+    let (key, value, batch) = (limits.key_bytes, limits.value_bytes, limits.batch_bytes);
+    if batch.0 < key.0 + value.0 {
+        let why = "the largest value could not be written";
+        let message = format!("{batch} is below limits.key_bytes plus limits.value_bytes ({key} + {value}): {why}");
+        reader.refuse_constraint("limits.batch_bytes", &["limits.key_bytes", "limits.value_bytes"], message);
+    }
+    for (setting, bytes, why) in [
+        ("raft.max_inflight_bytes", raft.max_inflight_bytes, "the largest request could never be accepted"),
+        ("limits.parked_bytes", limits.parked_bytes, "the largest request could never be parked"),
+        ("storage.raftlog_queue_bytes", storage.raftlog_queue_bytes, "the largest request could never reach the log"),
+    ] {
+        at_least_setting(reader, (setting, bytes), ("limits.batch_bytes", batch), why);
+    }
+}
+
+fn storage(Config { node, raft, storage, .. }: &Config, reader: &mut Reader<'_>) {
     // `Config::fit` sizes the unset one of the cache and the write buffers to suit the other.
-    let is_fitted = config.node.memory.is_some()
+    let is_fitted = node.memory.is_some()
         && !(reader.is_given("storage.block_cache_bytes") && reader.is_given("storage.write_buffer_bytes"));
-    let table: [(_, &[_], _, _); 10] = [
-        (
-            "limits.batch_bytes",
-            &["limits.key_bytes", "limits.value_bytes"],
-            batch >= key + value,
-            format!(
-                "{} is below limits.key_bytes plus limits.value_bytes ({} + {}): the largest value could not be written",
-                limits.batch_bytes, limits.key_bytes, limits.value_bytes
-            ),
-        ),
-        (
-            "raft.max_inflight_bytes",
-            &["limits.batch_bytes"],
-            raft.max_inflight_bytes.0 >= batch,
-            format!(
-                "{} is below limits.batch_bytes ({}): the largest request could never be accepted",
-                raft.max_inflight_bytes, limits.batch_bytes
-            ),
-        ),
-        (
-            "limits.parked_bytes",
-            &["limits.batch_bytes"],
-            limits.parked_bytes.0 >= batch,
-            format!(
-                "{} is below limits.batch_bytes ({}): the largest request could never be parked",
-                limits.parked_bytes, limits.batch_bytes
-            ),
-        ),
-        (
-            "storage.raftlog_queue_bytes",
-            &["limits.batch_bytes"],
-            storage.raftlog_queue_bytes.0 >= batch,
-            format!(
-                "{} is below limits.batch_bytes ({}): the largest request could never reach the log",
-                storage.raftlog_queue_bytes, limits.batch_bytes
-            ),
-        ),
-        (
-            "storage.write_buffer_bytes",
-            &["storage.block_cache_bytes", "node.memory"],
-            is_fitted || storage.write_buffer_bytes.0 <= storage.block_cache_bytes.0 / 2,
-            format!(
-                "{} is more than half of storage.block_cache_bytes ({}), which includes it: too little cache would \
-                 remain for reads",
-                storage.write_buffer_bytes, storage.block_cache_bytes
-            ),
-        ),
-        (
-            "storage.raftlog_max_bytes",
-            &["storage.raftlog_file_bytes"],
-            storage.raftlog_max_bytes.0 / 2 >= storage.raftlog_file_bytes.0,
-            format!(
-                "{} is below two files of storage.raftlog_file_bytes ({}): no file could be reclaimed",
-                storage.raftlog_max_bytes, storage.raftlog_file_bytes
-            ),
-        ),
-        (
-            "raft.purge_batch_entries",
-            &["raft.snapshot_entries"],
-            raft.purge_batch_entries <= raft.snapshot_entries,
-            format!(
-                "{} is above raft.snapshot_entries ({}): the log would never be purged",
-                raft.purge_batch_entries, raft.snapshot_entries
-            ),
-        ),
-        (
-            "txn.max_validated_rows",
-            &["txn.max_reads"],
-            txn.max_validated_rows >= txn.max_reads,
-            format!(
-                "{} is below txn.max_reads ({}): a transaction that read that many one-row ranges could not commit",
-                txn.max_validated_rows, txn.max_reads
-            ),
-        ),
-        (
-            "txn.max_validated_keys",
-            &["txn.max_validated_rows"],
-            txn.max_validated_keys >= txn.max_validated_rows,
-            format!(
-                "{} is below txn.max_validated_rows ({}): each row has a key",
-                txn.max_validated_keys, txn.max_validated_rows
-            ),
-        ),
-        (
-            "server.http2_connection_window_bytes",
-            &["server.http2_stream_window_bytes"],
-            config.server.http2_connection_window_bytes >= config.server.http2_stream_window_bytes,
-            format!(
-                "{} is below server.http2_stream_window_bytes ({}): one request could block all others",
-                config.server.http2_connection_window_bytes, config.server.http2_stream_window_bytes
-            ),
-        ),
-    ];
-    for (field, others, holds, message) in table {
-        if !holds {
-            reader.refuse_constraint(field, others, message);
-        }
+    let (buffers, cache) = (storage.write_buffer_bytes, storage.block_cache_bytes);
+    if !is_fitted && buffers.0 > cache.0 / 2 {
+        let message = format!(
+            "{buffers} is more than half of storage.block_cache_bytes ({cache}), which includes it: too little cache \
+             would remain for reads"
+        );
+        reader.refuse_constraint("storage.write_buffer_bytes", &["storage.block_cache_bytes", "node.memory"], message);
+    }
+    let (log, file) = (storage.raftlog_max_bytes, storage.raftlog_file_bytes);
+    if log.0 / 2 < file.0 {
+        let message =
+            format!("{log} is below two files of storage.raftlog_file_bytes ({file}): no file could be reclaimed");
+        reader.refuse_constraint("storage.raftlog_max_bytes", &["storage.raftlog_file_bytes"], message);
+    }
+    let (purge, snapshot) = (raft.purge_batch_entries, raft.snapshot_entries);
+    if purge > snapshot {
+        let message = format!("{purge} is above raft.snapshot_entries ({snapshot}): the log would never be purged");
+        reader.refuse_constraint("raft.purge_batch_entries", &["raft.snapshot_entries"], message);
+    }
+}
+
+fn validation(Config { txn, .. }: &Config, reader: &mut Reader<'_>) {
+    let reads = ("txn.max_reads", txn.max_reads);
+    let rows = ("txn.max_validated_rows", txn.max_validated_rows);
+    let keys = ("txn.max_validated_keys", txn.max_validated_keys);
+    at_least_setting(reader, rows, reads, "a transaction that read that many one-row ranges could not commit");
+    at_least_setting(reader, keys, rows, "each row has a key");
+}
+
+fn windows(Config { server, .. }: &Config, reader: &mut Reader<'_>) {
+    let connection = ("server.http2_connection_window_bytes", server.http2_connection_window_bytes);
+    let stream = ("server.http2_stream_window_bytes", server.http2_stream_window_bytes);
+    at_least_setting(reader, connection, stream, "one request could block all others");
+}
+
+/// A setting's path and value.
+type Named<T> = (&'static str, T);
+
+fn at_least_setting<T: Ord + Display>(reader: &mut Reader<'_>, setting: Named<T>, bound: Named<T>, why: &str) {
+    let ((path, value), (other, least)) = (setting, bound);
+    if value < least {
+        reader.refuse_constraint(path, &[other], format!("{value} is below {other} ({least}): {why}"));
     }
 }
 
@@ -259,23 +222,20 @@ fn times(config: &Config, reader: &mut Reader<'_>) {
 /// A bound: its description, the settings it derives from, and its value.
 type Bound<'a> = (&'a str, &'a [&'static str], Duration);
 
-fn at_least(reader: &mut Reader<'_>, setting: (&'static str, Duration), bound: Bound<'_>, why: &str) {
+fn at_least(reader: &mut Reader<'_>, setting: Named<Duration>, bound: Bound<'_>, why: &str) {
     if setting.1 < bound.2 {
         refuse(reader, setting, "below", bound, why);
     }
 }
 
-fn below(reader: &mut Reader<'_>, setting: (&'static str, Duration), bound: Bound<'_>, why: &str) {
+fn below(reader: &mut Reader<'_>, setting: Named<Duration>, bound: Bound<'_>, why: &str) {
     if setting.1 >= bound.2 {
         refuse(reader, setting, "not below", bound, why);
     }
 }
 
-fn refuse(reader: &mut Reader<'_>, setting: (&'static str, Duration), how: &str, bound: Bound<'_>, why: &str) {
+fn refuse(reader: &mut Reader<'_>, setting: Named<Duration>, how: &str, bound: Bound<'_>, why: &str) {
     let (text, (words, settings, value)) = (humantime::format_duration, bound);
-    reader.refuse_constraint(
-        setting.0,
-        settings,
-        format!("{} is {how} {words} ({}): {why}", text(setting.1), text(value)),
-    );
+    let message = format!("{} is {how} {words} ({}): {why}", text(setting.1), text(value));
+    reader.refuse_constraint(setting.0, settings, message);
 }

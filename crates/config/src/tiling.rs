@@ -67,12 +67,7 @@ pub fn check(intervals: &[&Interval]) -> Vec<TilingError> {
                 errors.push(TilingError::Overlap { index, interval, other });
             }
         }
-        let reaches_further = match (highest.1.end(), upper.end()) {
-            (End::Unbounded, _) => false,
-            (End::Key(_), End::Unbounded) => true,
-            (End::Key(end), End::Key(further)) => further > end,
-        };
-        if reaches_further {
+        if upper.end() > highest.1.end() {
             highest = (index, upper);
         }
     }

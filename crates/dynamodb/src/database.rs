@@ -104,21 +104,6 @@ impl Database {
         })
     }
 
-    /// Like [`Database::run`], for a closure.
-    pub async fn run_fn<T: Send + Sync + 'static, F>(
-        &self,
-        call: &Call,
-        leases: &[Lease],
-        reads: Vec<Bytes>,
-        writes: Vec<Bytes>,
-        command: F,
-    ) -> Result<Done<T>>
-    where
-        F: for<'a> Fn(&'a mut Txn) -> BoxFuture<'a, drover_adapter::node::Result<T>> + Send + Sync + 'static,
-    {
-        self.run(call, leases, reads, writes, command).await
-    }
-
     /// Reads one row, normally in one round trip.
     pub async fn get(&self, call: &Call, table: &Lease, row: Bytes) -> Result<Option<Row>> {
         if let Some(end) = table.end() {
@@ -131,10 +116,7 @@ impl Database {
                 return Ok(found);
             }
         }
-        let read = self.run_fn(call, slice::from_ref(table), vec![row.clone()], Vec::new(), move |txn| {
-            let row = row.clone();
-            Box::pin(async move { txn.get(&row).await })
-        });
+        let read = self.run(call, slice::from_ref(table), vec![row.clone()], Vec::new(), Get(row));
         Ok(Box::pin(read).await?.output)
     }
 
@@ -167,6 +149,14 @@ impl<T: 'static> Command<Option<T>> for Leased<T> {
             }
             self.command.run(txn).await.map(Some)
         })
+    }
+}
+
+struct Get(Bytes);
+
+impl Command<Option<Row>> for Get {
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_adapter::node::Result<Option<Row>>> {
+        Box::pin(txn.get(&self.0))
     }
 }
 

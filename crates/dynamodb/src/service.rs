@@ -18,11 +18,11 @@ type Operation = for<'a> fn(&'a Database, &'a Call) -> BoxFuture<'a, Result<Repl
 
 const OPERATIONS: &[(&str, Operation)] = &[
     ("GetItem", |db, call| Box::pin(items::get_item(db, call))),
-    ("PutItem", |db, call| Box::pin(items::put_item(db, call))),
-    ("UpdateItem", |db, call| Box::pin(items::update_item(db, call))),
-    ("DeleteItem", |db, call| Box::pin(items::delete_item(db, call))),
-    ("Query", |db, call| Box::pin(items::query(db, call))),
-    ("Scan", |db, call| Box::pin(items::scan(db, call))),
+    ("PutItem", |db, call| Box::pin(items::write_item(db, call, items::Kind::Put))),
+    ("UpdateItem", |db, call| Box::pin(items::write_item(db, call, items::Kind::Update))),
+    ("DeleteItem", |db, call| Box::pin(items::write_item(db, call, items::Kind::Delete))),
+    ("Query", |db, call| Box::pin(items::read_page(db, call, items::Search::query))),
+    ("Scan", |db, call| Box::pin(items::read_page(db, call, items::Search::scan))),
     ("BatchGetItem", |db, call| Box::pin(items::batch_get_item(db, call))),
     ("BatchWriteItem", |db, call| Box::pin(items::batch_write_item(db, call))),
     ("TransactGetItems", |db, call| Box::pin(items::transact_get_items(db, call))),

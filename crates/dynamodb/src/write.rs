@@ -32,12 +32,7 @@ impl Table {
             for (key, value) in index.key.attributes().filter_map(|key| Some((key, new.get(&key.name)?))) {
                 check_index_key(&index.name, key, value, old.is_some())?;
             }
-            if bytes(&index.key.partition) > MAX_PARTITION_KEY_BYTES {
-                return Err(invalid("Size of hashkey has exceeded the maximum size limit of2048 bytes"));
-            }
-            if bytes(&index.key.sort) > MAX_SORT_KEY_BYTES {
-                return Err(invalid("Aggregated size of all range keys has exceeded the size limit of 1024 bytes"));
-            }
+            check_key_sizes(bytes(&index.key.partition), bytes(&index.key.sort))?;
         }
         Ok(())
     }
@@ -93,6 +88,17 @@ impl Table {
         let projected = item.iter().filter(|(name, _)| self.projects(index, name));
         Some((key, encode_item(&projected.map(|(name, value)| (name.clone(), value.clone())).collect()).into()))
     }
+}
+
+pub(crate) fn check_key_sizes(partition_bytes: usize, sort_bytes: usize) -> drover_aws::Result<()> {
+    if partition_bytes > MAX_PARTITION_KEY_BYTES {
+        // DynamoDB's message lacks the space too.
+        return Err(invalid("Size of hashkey has exceeded the maximum size limit of2048 bytes"));
+    }
+    if sort_bytes > MAX_SORT_KEY_BYTES {
+        return Err(invalid("Aggregated size of all range keys has exceeded the size limit of 1024 bytes"));
+    }
+    Ok(())
 }
 
 fn check_index_key(index: &str, key: &KeyAttribute, value: &Value, is_update: bool) -> drover_aws::Result<()> {

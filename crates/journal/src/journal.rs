@@ -63,7 +63,7 @@ impl Journal {
 
     /// Returns the local state. It does no I/O, so it also works during an outage and after [`close`](Self::close).
     pub fn snapshot(&self) -> Snapshot {
-        self.replica.snapshot()
+        self.replica.view.lock().snapshot()
     }
 
     /// Applies one op or a batch atomically, and returns when it is durable and locally visible.

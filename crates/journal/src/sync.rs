@@ -48,10 +48,6 @@ impl Replica {
         Self { namespace, options, view, latest, cache, preempt }
     }
 
-    pub fn snapshot(&self) -> Snapshot {
-        self.view.lock().snapshot()
-    }
-
     /// Returns `None` until a tick has read a rollup.
     pub fn latest(&self) -> Option<Arc<Observation>> {
         self.latest.lock().clone()

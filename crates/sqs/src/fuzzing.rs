@@ -1,7 +1,6 @@
 //! Fuzz entry points and seed inputs, and the in-memory service that unit tests share with them. Not part of the API.
 
 use bytes::Bytes;
-use drover_adapter::Layout;
 use drover_adapter::node::Txn;
 use drover_aws::Result;
 use drover_hlc::{PhysicalMs, Timestamp};
@@ -16,8 +15,7 @@ use crate::queue::{NextStep, Queue};
 use crate::receipt::Receipt;
 use crate::request::Request;
 use crate::rows::{
-    self, Attempt, Delivery, Field, Generations, Group, Keys, MOVING, Message, QueueMeta, Sent, Sequence, Tags, Task,
-    Token,
+    self, Attempt, Delivery, Field, Group, Keys, MOVING, Message, QueueMeta, Sent, Sequence, Tags, Task, Token,
 };
 
 const MAX_LINES: usize = 64;
@@ -76,7 +74,7 @@ pub fn row(bytes: &[u8]) -> bool {
         is::<Attempt>,
         is::<Vec<Task>>,
     ];
-    values.map(|is| is(&bytes)).contains(&true) || Generations.generation(&bytes).is_some() || receipt.is_some()
+    values.map(|is| is(&bytes)).contains(&true) || rows::generation_of(&bytes).is_some() || receipt.is_some()
 }
 
 /// Seeds for [`row`].

@@ -9,17 +9,17 @@ use futures::future::BoxFuture;
 
 use crate::name::Name;
 use crate::queue::Queue;
-use crate::rows::{self, Generations};
+use crate::rows;
 
 pub(crate) struct Sweep<'a>(pub &'a Arc<Store>);
 
 impl Layout for Sweep<'_> {
     fn generation(&self, row: &Bytes) -> Option<(Bytes, Bytes)> {
-        Generations.generation(row)
+        rows::generation_of(row)
     }
 
     fn is_live(&self, prefix: &[u8], meta: Bytes) -> bool {
-        Generations.is_live(prefix, meta)
+        rows::is_live(prefix, meta)
     }
 
     fn maintain(&self, key: Bytes, _: Bytes) -> BoxFuture<'_, Result<()>> {

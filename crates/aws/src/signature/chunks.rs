@@ -2,10 +2,11 @@
 //! request's headers.
 
 use drover_guards::Guard;
+use drover_keys::format_hex;
 use ring::digest::{Context, SHA256};
 use ring::hmac;
 
-use super::{Refusal, SignatureError, hex, parse_digest, sha256_hex};
+use super::{Refusal, SignatureError, parse_digest, sha256_hex};
 
 /// Verifies one body without keeping its data. The body is whole only once its last, empty chunk is verified, and then
 /// its trailer if it declares one.
@@ -38,7 +39,7 @@ impl ChunkVerifier {
     /// [`Refusal::SignatureDoesNotMatch`].
     pub fn verify_chunk(&mut self, signature: &[u8]) -> Result<(), SignatureError> {
         let data = std::mem::replace(&mut self.data, Context::new(&SHA256)).finish();
-        self.advance(signature, "-PAYLOAD", &format!("{}\n{}", sha256_hex(b""), hex(data.as_ref())))
+        self.advance(signature, "-PAYLOAD", &format!("{}\n{}", sha256_hex(b""), format_hex(data.as_ref())))
     }
 
     /// Verifies the value of `x-amz-trailer-signature`. `headers` has each other trailing header as `name:value\n`.
@@ -50,7 +51,7 @@ impl ChunkVerifier {
     }
 
     fn advance(&mut self, signature: &[u8], kind: &str, digests: &str) -> Result<(), SignatureError> {
-        let lines = format!("{}\n{digests}", hex(&self.previous));
+        let lines = format!("{}\n{digests}", format_hex(&self.previous));
         let valid = parse_digest(signature).filter(|signature| self.is_signature(signature, kind, &lines));
         let why = "the signature of a chunk or of the trailer does not match";
         self.previous = valid.ok_or_else(|| Refusal::SignatureDoesNotMatch.because(why))?;

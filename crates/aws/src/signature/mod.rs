@@ -30,6 +30,7 @@ use std::time::SystemTime;
 pub use chunks::ChunkVerifier;
 use drover_front::access_key::Claim;
 use drover_front::{Connection, Session};
+use drover_keys::format_hex;
 use drover_socket::ConnectionInfo;
 pub use error::{Refusal, SignatureError};
 use hyper::http::request::Parts;
@@ -140,12 +141,7 @@ impl<'a> Pending<'a> {
 }
 
 pub(crate) fn sha256_hex(bytes: &[u8]) -> String {
-    hex(digest(&SHA256, bytes).as_ref())
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits.map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])).collect()
+    format_hex(digest(&SHA256, bytes).as_ref())
 }
 
 fn parse_digest(text: &[u8]) -> Option<[u8; 32]> {

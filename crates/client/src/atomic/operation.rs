@@ -9,7 +9,7 @@ use drover_wire::decode_version;
 use drover_wire::proto::v1::{self, session_answer::Answer, session_call::Call};
 
 use crate::drive::malformed;
-use crate::request::write_options;
+use crate::request::{millis, write_options};
 use crate::{Class, Edit, Updated};
 
 /// A change that the cluster computes from a key's current value.
@@ -47,7 +47,7 @@ impl Atomic {
 
     pub(super) fn call(&self, key: Bytes, idempotency: &Idempotency) -> Call {
         let (Self::Increment { ttl, .. } | Self::Append { ttl, .. } | Self::Swap { ttl, .. }) = self;
-        let ttl_ms = ttl.map_or(0, |ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1));
+        let ttl_ms = ttl.map_or(0, |ttl| millis(ttl).max(1));
         let options = write_options(Some(idempotency));
         match self.clone() {
             Self::Increment { by, .. } => Call::Increment(v1::IncrementRequest { key, by, ttl_ms, options }),

@@ -108,8 +108,11 @@ mod tests {
         let node = |id| Node::new("127.0.0.1:0", Some(NodeId(id)), Duration::ZERO, &Caller::default()).unwrap();
         let route =
             |start: &'static str, leader| Route { start: start.into(), group_id: leader, leader, ..Default::default() };
-        let topology = Topology::new((1..=3).map(node).collect(), &[route("", 1), route("~", 2), route("~m", 3)])
-            .with_locations(Locations::new(vec![keyspace(KeyspaceState::Complete)]));
+        let topology = Topology::new(
+            (1..=3).map(node).collect(),
+            &[route("", 1), route("~", 2), route("~m", 3)],
+            Locations::new(vec![keyspace(KeyspaceState::Complete)]),
+        );
         let default = Client::with_topology(Client::builder(), topology, Caller::default());
         let leader = |client: &Client, key: &'static str| {
             let pending = client.in_keyspace(PendingCall::read(Call::Get(Default::default()), key.into()));

@@ -8,7 +8,7 @@ use drover_kv::{Error, Limits, Reservation, Versioned};
 use drover_txn::{Backend, Commit, Reply, ScanPage};
 use drover_wire::proto::v1::session_answer::Answer;
 use drover_wire::proto::v1::session_call::Call;
-use drover_wire::proto::v1::{ReserveRequest, TxnBeginRequest, TxnCommitRequest};
+use drover_wire::proto::v1::{ReserveRequest, TxnCommitRequest};
 use drover_wire::{ScanPageRequest, encode_key_range, encode_reservation, encode_txn_id};
 use tokio::time::Instant;
 
@@ -91,21 +91,12 @@ impl Backend for Client {
 }
 
 impl Client {
-    /// Fetches a new timestamp from the cluster.
-    pub(crate) async fn begin_timestamp(&self) -> Result<Timestamp, Error> {
-        let call = self
-            .read_any_node(|node, timeout_ms| async move { node.txn().begin(TxnBeginRequest { timeout_ms }).await });
-        let begun = Timestamp::from_raw(call.await?.start_ts);
-        self.inner.set_cluster_time(begun);
-        Ok(begun)
-    }
-
     /// Fetches a timestamp that a write needs first. Retries as the write would, instead of asking each node once.
     pub(crate) async fn wait_for_timestamp(&self) -> Result<Timestamp, Error> {
         let (due, mut history, mut majority) = (self.due(), History::default(), LostMajority::default());
         let remaining = || due.saturating_duration_since(Instant::now());
         loop {
-            let error = match self.with_deadline(remaining()).begin_timestamp().await {
+            let error = match self.with_deadline(remaining()).now().await {
                 Ok(timestamp) => return Ok(timestamp),
                 Err(error) => error,
             };

@@ -9,6 +9,7 @@ use drover_txn::is_conflict;
 
 use super::Edit;
 use crate::drive::malformed;
+use crate::request::millis;
 use crate::{Class, Client, CompareAndSet, Settled, Transaction, TransactionStatus, WriteAnswer, WriteOptions};
 
 /// Identifies a write of [`Client::update_with`], together with its key.
@@ -47,9 +48,7 @@ impl ConditionalWrite {
                 return Some(Self::Commit(txn, read_ts));
             }
             (Edit::Put(value), _) => Update::Put { value, ttl_ms: None },
-            (Edit::PutTtl(value, ttl), _) => {
-                Update::Put { value, ttl_ms: ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1)) }
-            }
+            (Edit::PutTtl(value, ttl), _) => Update::Put { value, ttl_ms: ttl.map(|ttl| millis(ttl).max(1)) },
         };
         let expect = current.map_or(Expectation::Absent, |version| Expectation::Version(version.commit_ts));
         let (kind, idempotency) =

@@ -20,7 +20,7 @@ pub(super) const CONDITION_FAILED: &str = "The conditional request failed";
 pub(super) const YIELD_BYTES: usize = 16 << 10;
 
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Put,
     Update,
     Delete,

@@ -5,8 +5,8 @@ use drover_aws::{Error, Result};
 use drover_dynamotypes::{Item, Value};
 
 use crate::errors::invalid;
-use crate::rows::{MAX_PARTITION_KEY_BYTES, MAX_SORT_KEY_BYTES};
 use crate::table::{KeyAttribute, Table};
+use crate::write::check_key_sizes;
 
 pub(super) const MISMATCH: &str = "The provided key element does not match the schema";
 
@@ -29,7 +29,7 @@ pub(super) fn row_of_item(table: &Table, item: &Item) -> Result<Bytes> {
         check_not_empty(name, value)?;
     }
     let bytes = |part: &[KeyAttribute]| part.iter().map(|attribute| item[&attribute.name].size()).sum();
-    check_sizes(bytes(&table.key.partition), bytes(&table.key.sort))?;
+    check_key_sizes(bytes(&table.key.partition), bytes(&table.key.sort))?;
     Ok(table.row(None, item).expect("the key is valid"))
 }
 
@@ -43,15 +43,4 @@ pub(super) fn check_not_empty(name: &str, value: &Value) -> Result<()> {
         "One or more parameter values are not valid. The AttributeValue for a key attribute cannot contain an empty \
          {kind} value. Key: {name}"
     )))
-}
-
-pub(super) fn check_sizes(partition_bytes: usize, sort_bytes: usize) -> Result<()> {
-    if partition_bytes > MAX_PARTITION_KEY_BYTES {
-        // DynamoDB's message lacks the space too.
-        return Err(invalid("Size of hashkey has exceeded the maximum size limit of2048 bytes"));
-    }
-    if sort_bytes > MAX_SORT_KEY_BYTES {
-        return Err(invalid("Aggregated size of all range keys has exceeded the size limit of 1024 bytes"));
-    }
-    Ok(())
 }

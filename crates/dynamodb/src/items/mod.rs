@@ -43,6 +43,8 @@ mod transact;
 
 pub(crate) use batch::{batch_get_item, batch_write_item};
 pub(crate) use bulky::BULKY;
-pub(crate) use query::{query, scan};
-pub(crate) use single::{delete_item, get_item, put_item, update_item};
+pub(crate) use change::Kind;
+pub(crate) use query::{Search, read_page};
+pub(crate) use request::integer;
+pub(crate) use single::{get_item, write_item};
 pub(crate) use transact::{transact_get_items, transact_write_items};

@@ -10,7 +10,7 @@ use super::bulky;
 use super::capacity::{Meter, read_rate};
 use super::cursor::Order;
 use super::expressions::Expressions;
-use super::key::{check_not_empty, check_sizes};
+use super::key::check_not_empty;
 use super::page::PageRead;
 use super::request::integer;
 use super::selection::Selection;
@@ -19,6 +19,7 @@ use crate::errors::{invalid, of_types};
 use crate::lease::Lease;
 use crate::names::check_name;
 use crate::table::{Index, Table};
+use crate::write::check_key_sizes;
 
 const MAX_SEGMENTS: u32 = 1_000_000;
 /// Decoded values take at most about this many times the memory of their text.
@@ -26,15 +27,7 @@ const DECODED_FACTOR: usize = 64;
 const OUTSIDE_QUERY: &str = "The provided starting key is outside query boundaries based on provided conditions";
 const OUTSIDE_SEGMENT: &str = "The provided starting key is invalid: it belongs to a different Segment";
 
-pub(crate) async fn query(db: &Database, call: &Call) -> Result<Reply> {
-    read(db, call, Search::query).await
-}
-
-pub(crate) async fn scan(db: &Database, call: &Call) -> Result<Reply> {
-    read(db, call, Search::scan).await
-}
-
-async fn read(db: &Database, call: &Call, parse: fn(Params<'_>) -> Result<Search>) -> Result<Reply> {
+pub(crate) async fn read_page(db: &Database, call: &Call, parse: fn(Params<'_>) -> Result<Search>) -> Result<Reply> {
     // Charge for the decoded expression values, which a filter keeps for the whole read. The port has charged only for
     // their text.
     let (memory, text_bytes) = (call.session.memory(), bulky::text_bytes(call.params()));
@@ -47,7 +40,7 @@ async fn read(db: &Database, call: &Call, parse: fn(Params<'_>) -> Result<Search
 }
 
 /// A parsed `Query` or `Scan`, before its table is looked up.
-pub(super) struct Search {
+pub(crate) struct Search {
     scope: Scope,
     selection: Selection,
     reverse: bool,
@@ -86,7 +79,7 @@ impl Search {
         Ok(Self { scope: scope.map_err(Error::validation)?, selection, reverse: false })
     }
 
-    pub fn plan(self, params: Params<'_>, table: Lease, max_time: Duration) -> Result<PageRead> {
+    pub(super) fn plan(self, params: Params<'_>, table: Lease, max_time: Duration) -> Result<PageRead> {
         let Self { scope, selection, reverse } = self;
         let index = readable_index(params, &table)?;
         let (mut range, outside) = match scope {
@@ -155,7 +148,7 @@ fn partition_rows(table: &Table, index: Option<&Index>, condition: &KeyCondition
         check_not_empty(&key.name, value)?;
     }
     let sort_bytes = query.sort.iter().filter_map(|test| test.values().map(Value::size).max()).sum();
-    check_sizes(query.partition.iter().map(Value::size).sum(), sort_bytes)?;
+    check_key_sizes(query.partition.iter().map(Value::size).sum(), sort_bytes)?;
     let prefix = table.partition_prefix(index, &query.partition).expect("the values have the types of keys");
     let (start, end) = query.bounds(&prefix).map_err(of_types)?;
     Ok(Interval::new(start, End::Key(end.into())).ok())

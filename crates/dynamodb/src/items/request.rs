@@ -33,7 +33,7 @@ pub(super) fn choice<T: Copy>(params: Params<'_>, name: &str, options: &[(&str, 
     })
 }
 
-pub(super) fn integer(params: Params<'_>, name: &str, range: RangeInclusive<u32>) -> Result<Option<u32>> {
+pub(crate) fn integer(params: Params<'_>, name: &str, range: RangeInclusive<u32>) -> Result<Option<u32>> {
     let Some(value) = params.integer(name)? else { return Ok(None) };
     let (relation, bound) = match u32::try_from(value) {
         Ok(value) if range.contains(&value) => return Ok(Some(value)),

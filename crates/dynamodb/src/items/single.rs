@@ -20,19 +20,7 @@ pub(crate) async fn get_item(db: &Database, call: &Call) -> Result<Reply> {
     Ok(Response::default().with_optional("Item", item).with_optional("ConsumedCapacity", meter.single()).finish())
 }
 
-pub(crate) async fn put_item(db: &Database, call: &Call) -> Result<Reply> {
-    write(db, call, Kind::Put).await
-}
-
-pub(crate) async fn update_item(db: &Database, call: &Call) -> Result<Reply> {
-    write(db, call, Kind::Update).await
-}
-
-pub(crate) async fn delete_item(db: &Database, call: &Call) -> Result<Reply> {
-    write(db, call, Kind::Delete).await
-}
-
-async fn write(db: &Database, call: &Call, kind: Kind) -> Result<Reply> {
+pub(crate) async fn write_item(db: &Database, call: &Call, kind: Kind) -> Result<Reply> {
     let (action, mut meter) = (parse(kind, call.params())?, Meter::new(call.params())?);
     let change = action.resolve(db, call, call.params().required_string("TableName")?).await?;
     let is_blind = kind == Kind::Put && change.action.access() == Access::Write && change.table.indexes.is_empty();

@@ -6,18 +6,14 @@ use drover_keys::{End, Interval, memcomparable};
 use serde_json::json;
 
 use crate::database::Database;
-use crate::errors::constraint;
+use crate::items::integer;
 use crate::names::check_name;
 use crate::rows;
 
-const MAX_NAMES: i64 = 100;
+const MAX_NAMES: u32 = 100;
 
 pub(crate) async fn list_tables(db: &Database, call: &Call) -> Result<Reply> {
-    let limit = match call.params().integer("Limit")?.unwrap_or(MAX_NAMES) {
-        limit @ 1..=MAX_NAMES => limit as usize,
-        limit @ ..=0 => return Err(constraint(limit, "limit", "have value greater than or equal to 1")),
-        limit => return Err(constraint(limit, "limit", format_args!("have value less than or equal to {MAX_NAMES}"))),
-    };
+    let limit = integer(call.params(), "Limit", 1..=MAX_NAMES)?.unwrap_or(MAX_NAMES) as usize;
     let start = call.params().string("ExclusiveStartTableName")?;
     let start = start.map_or(Ok(""), |name| check_name(name, "exclusiveStartTableName"))?;
     let (rights, keyspace) = (call.session.caller().refreshed_permissions().await?, db.store.attachment().id());

@@ -15,6 +15,7 @@ use drover_adapter::node::Txn;
 use drover_aws::Result;
 use futures::future::BoxFuture;
 use listing::Listing;
+use receipts::Action;
 pub(crate) use receipts::delivery_keys;
 use serde_json::{Map, Value};
 
@@ -78,13 +79,13 @@ pub(crate) struct Operation {
 }
 
 macro_rules! operations {
-    ($($name:ident $grants:ident $actor:ident $purpose:ident $run:path;)+) => {
+    ($($name:ident $grants:ident $actor:ident $purpose:ident $run:path $(, $argument:expr)?;)+) => {
         &[$(Operation {
             name: stringify!($name),
             grants: Grants::$grants,
             actor: Actor::$actor,
             purpose: Purpose::$purpose,
-            run: |txn, request, progress| Box::pin($run(txn, request, progress)),
+            run: |txn, request, progress| Box::pin($run(txn, request, progress $(, $argument)?)),
         }),+]
     };
 }
@@ -93,10 +94,10 @@ pub(crate) static OPERATIONS: &[Operation] = operations! {
     SendMessage                   Write   User  Adds      send::one;
     SendMessageBatch              Write   User  Adds      send::many;
     ReceiveMessage                Both    Node  Takes     receive::run;
-    DeleteMessage                 Both    User  Finishes  receipts::delete;
-    DeleteMessageBatch            Both    User  Finishes  receipts::delete_many;
-    ChangeMessageVisibility       Both    User  Finishes  receipts::change;
-    ChangeMessageVisibilityBatch  Both    User  Finishes  receipts::change_many;
+    DeleteMessage                 Both    User  Finishes  receipts::one, Action::Delete;
+    DeleteMessageBatch            Both    User  Finishes  receipts::many, Action::Delete;
+    ChangeMessageVisibility       Both    User  Finishes  receipts::one, Action::Change;
+    ChangeMessageVisibilityBatch  Both    User  Finishes  receipts::many, Action::Change;
     CreateQueue                   Write   User  Adds      queues::create;
     DeleteQueue                   Write   User  Finishes  queues::delete;
     PurgeQueue                    Write   User  Finishes  queues::purge;

@@ -16,25 +16,9 @@ use crate::rows::Keys;
 use crate::settings::VISIBILITY_S;
 
 #[derive(Clone, Copy)]
-enum Action {
+pub(super) enum Action {
     Delete,
     Change,
-}
-
-pub(super) async fn delete(txn: &mut Txn, request: &Request, _: &Progress) -> Result<Step> {
-    Action::Delete.one(txn, request).await
-}
-
-pub(super) async fn delete_many(txn: &mut Txn, request: &Request, _: &Progress) -> Result<Step> {
-    Action::Delete.many(txn, request).await
-}
-
-pub(super) async fn change(txn: &mut Txn, request: &Request, _: &Progress) -> Result<Step> {
-    Action::Change.one(txn, request).await
-}
-
-pub(super) async fn change_many(txn: &mut Txn, request: &Request, _: &Progress) -> Result<Step> {
-    Action::Change.many(txn, request).await
 }
 
 /// The delivery rows that a request's receipt handles name, so that they can be prefetched with the queue's metadata.
@@ -46,24 +30,24 @@ pub(crate) fn delivery_keys(request: &Request, queue: &Name) -> Vec<Bytes> {
     receipts.map(|receipt| Keys::new(queue, receipt.generation).delivery(receipt.sequence)).collect()
 }
 
+pub(super) async fn one(txn: &mut Txn, request: &Request, _: &Progress, action: Action) -> Result<Step> {
+    let mut queue = Queue::open(txn, request.queue()?).await?;
+    action.apply(txn, &mut queue, request.params()).await?;
+    queue.save(txn)?;
+    Ok(Step::done())
+}
+
+pub(super) async fn many(txn: &mut Txn, request: &Request, _: &Progress, action: Action) -> Result<Step> {
+    let mut queue = Queue::open(txn, request.queue()?).await?;
+    let mut results = Results::default();
+    for (id, entry) in batch::entries(request)? {
+        results.add(id, action.apply(txn, &mut queue, entry).await.map(|()| json!({})))?;
+    }
+    queue.save(txn)?;
+    Ok(results.reply())
+}
+
 impl Action {
-    async fn one(self, txn: &mut Txn, request: &Request) -> Result<Step> {
-        let mut queue = Queue::open(txn, request.queue()?).await?;
-        self.apply(txn, &mut queue, request.params()).await?;
-        queue.save(txn)?;
-        Ok(Step::done())
-    }
-
-    async fn many(self, txn: &mut Txn, request: &Request) -> Result<Step> {
-        let mut queue = Queue::open(txn, request.queue()?).await?;
-        let mut results = Results::default();
-        for (id, entry) in batch::entries(request)? {
-            results.add(id, self.apply(txn, &mut queue, entry).await.map(|()| json!({})))?;
-        }
-        queue.save(txn)?;
-        Ok(results.reply())
-    }
-
     async fn apply(self, txn: &mut Txn, queue: &mut Queue, params: Params<'_>) -> Result<()> {
         let handle = params.required_string("ReceiptHandle")?;
         let receipt = Receipt::parse(handle, &queue.name).ok_or_else(|| error::invalid_receipt(handle))?;

@@ -1,7 +1,6 @@
 //! The keys of the rows.
 
 use bytes::Bytes;
-use drover_adapter::Layout;
 use drover_keys::{End, Interval};
 
 use super::{Due, Generation, Group, QueueMeta, Sequence, decode};
@@ -136,17 +135,14 @@ fn round_up(bytes: &[u8], width: usize) -> u128 {
     padded.fold(0, |number, byte| number << 8 | u128::from(byte)) + u128::from(bytes.len() > width)
 }
 
-/// Tells the sweeper which rows a purge or a deletion has left.
-pub(crate) struct Generations;
+/// For a row of a generation, the key of its queue's metadata row and the prefix of that generation.
+pub(crate) fn generation_of(row: &Bytes) -> Option<(Bytes, Bytes)> {
+    let meta = meta_key(&name_of(row)?);
+    let end = meta.len() + 1 + size_of::<Generation>();
+    (row.len() >= end && row[meta.len()] == b'g').then(|| (meta, row.slice(..end)))
+}
 
-impl Layout for Generations {
-    fn generation(&self, row: &Bytes) -> Option<(Bytes, Bytes)> {
-        let meta = meta_key(&name_of(row)?);
-        let end = meta.len() + 1 + size_of::<Generation>();
-        (row.len() >= end && row[meta.len()] == b'g').then(|| (meta, row.slice(..end)))
-    }
-
-    fn is_live(&self, prefix: &[u8], meta: Bytes) -> bool {
-        decode::<QueueMeta>(&meta).ok().is_none_or(|meta| prefix.ends_with(&meta.generation.0))
-    }
+/// Whether the generation with this prefix is still in use. A purge leaves dead ones to the sweeper.
+pub(crate) fn is_live(prefix: &[u8], meta: Bytes) -> bool {
+    decode::<QueueMeta>(&meta).ok().is_none_or(|meta| prefix.ends_with(&meta.generation.0))
 }

@@ -34,7 +34,7 @@ use drover_adapter::node::Txn;
 use drover_aws::Result;
 use drover_hlc::{PhysicalMs, Timestamp};
 pub(crate) use keys::{
-    Generations, Keys, MOVING, echoed_key, meta_key, moving_key, name_of, queue_range, tags_key, tasks_key,
+    Keys, MOVING, echoed_key, generation_of, is_live, meta_key, moving_key, name_of, queue_range, tags_key, tasks_key,
 };
 pub(crate) use records::*;
 

@@ -1,4 +1,3 @@
-use drover_adapter::Layout;
 use proptest::prelude::*;
 
 use super::*;
@@ -115,14 +114,14 @@ fn keys_keep_their_bytes_and_the_sweeper_finds_their_generation() {
         (keys.returned(*b"0123456789abcdef"), "v0123456789abcdef"),
     ] {
         assert_eq!(key, format!("{prefix}{suffix}"));
-        assert_eq!(Generations.generation(&key), Some((meta.into(), prefix.into())));
+        assert_eq!(generation_of(&key), Some((meta.into(), prefix.into())));
     }
     for (key, bytes) in [(meta_key(&queue()), meta), (tags_key(&queue()), "q\0\x01t")] {
-        assert_eq!((Generations.generation(&key), key), (None, bytes.into()));
+        assert_eq!((generation_of(&key), key), (None, bytes.into()));
     }
-    assert!(Generations.is_live(prefix.as_bytes(), VALUES[0].into()));
-    assert!(!Generations.is_live(b"q\0\x01g87654321", VALUES[0].into()));
-    assert!(Generations.is_live(prefix.as_bytes(), "damaged".into()));
+    assert!(is_live(prefix.as_bytes(), VALUES[0].into()));
+    assert!(!is_live(b"q\0\x01g87654321", VALUES[0].into()));
+    assert!(is_live(prefix.as_bytes(), "damaged".into()));
 }
 
 #[test]
