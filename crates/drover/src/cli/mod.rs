@@ -309,8 +309,7 @@ async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
         Command::Short(command) => kv::run(global, command.into_kv(short::Quoting::of(global))?, &mut output).await,
         // The buffer is flushed on drop, where a closed pipe cannot replace the exit code.
         Command::Lock(command) => return lock::run(global, command, &mut output).await,
-        Command::Health => return health::run(global, &mut output).await,
-        Command::Node(command @ node::Command::CanStop(_)) => return node::run(global, command, &mut output).await,
+        Command::Health => health::run(global, &mut output).await,
         Command::Kv(command) => kv::run(global, command, &mut output).await,
         Command::Objects(command) => objects::run(global, command, &mut output).await,
         Command::Keyspace(command) => keyspace::run(global, command, &mut output).await,
@@ -345,8 +344,7 @@ async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
         Command::Bench(args) => bench::run(global, args, &mut output).await,
         Command::About(command) => about::run(global, command, &mut output),
     }?;
-    output.flush()?;
-    Ok(end)
+    Ok(end.after_printing(output.flush())?)
 }
 
 /// Prints a parse error, or the help or version text, and returns the exit code.

@@ -344,6 +344,14 @@ fn a_shell_script_stops_at_an_unknown_outcome_and_prints_a_settle_command() {
 }
 
 #[test]
+fn a_broken_pipe_does_not_turn_a_negative_answer_into_success() {
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let status = drover(Memory::start(), &["kv", "get", "absent", "--json"]).stdout(writer).status().unwrap();
+    assert_eq!(status.code(), Some(1));
+}
+
+#[test]
 fn the_shell_treats_a_broken_pipe_as_success() {
     let server = Memory::start();
     let mut child =
