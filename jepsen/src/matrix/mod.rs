@@ -400,7 +400,7 @@ mod tests {
         let soak = cells(Tier::Soak, 1, Some(5));
         assert_eq!((soak.len(), soak[0].time_s, soak[0].workloads.len()), (1, 5, Kind::NATIVE.len()));
         assert_eq!([&ci, &nightly, &soak].map(|cells| requires_move_coverage(cells)), [false, true, false]);
-        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=40).collect::<Vec<_>>());
+        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=41).collect::<Vec<_>>());
         // Cell names become directory names.
         assert!(nightly.iter().chain(&soak).all(|test| test.name().len() <= 64));
     }
@@ -416,7 +416,7 @@ mod tests {
     async fn cells_that_did_not_run_count_as_failed() {
         let (paths, stop) = (Paths { drover: "".into(), store: "".into(), work: "".into() }, CancellationToken::new());
         stop.cancel();
-        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, Options::default(), &stop).await, 40);
+        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, Options::default(), &stop).await, 41);
     }
 
     /// Returns the results of an empty run.
