@@ -226,7 +226,7 @@ impl Unit<'_> {
         if tally.pops || growth == Growth::Allowed {
             balance.earn(tally);
         }
-        if adds && !self.pay(txn, &mut balance, bytes, growth).await? {
+        if adds && !self.pay(txn, &mut balance, bytes.saturating_sub(tally.reservation_bytes()), growth).await? {
             if tally.stores && account(session).wait.is_none() {
                 account(session).balance.mark_producer(tally);
             }

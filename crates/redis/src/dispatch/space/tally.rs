@@ -72,6 +72,10 @@ pub(super) struct Tally {
     pub words: Vec<Bytes>,
     /// The added elements that may be whole jobs.
     pub elements: Vec<Bytes>,
+    /// The bytes that it has popped from lists.
+    pub popped_bytes: usize,
+    /// The size of the members that it has added to sorted sets.
+    pub member_bytes: usize,
 }
 
 impl Tally {
@@ -84,6 +88,7 @@ impl Tally {
             Effect::Pops => {
                 self.pops = true;
                 self.blocks |= name.starts_with('b') || name == "xreadgroup";
+                self.popped_bytes += if matches!(name, "lpop" | "rpop") { growth.min(0).unsigned_abs() } else { 0 };
             }
             Effect::Removes => {
                 self.removes = true;
@@ -98,6 +103,7 @@ impl Tally {
                 self.added_bytes += bytes;
                 if matches!(name, "lpush" | "rpush" | "sadd" | "zadd") {
                     let elements = command[2..].iter().rev().step_by(if name == "zadd" { 2 } else { 1 });
+                    self.member_bytes += if name == "zadd" { elements.clone().map(Bytes::len).sum() } else { 0 };
                     self.elements.extend(elements.take(SEARCHED_WORDS - self.elements.len()).cloned());
                 }
                 if !(name == "hset" && libraries::is_report(&key)) {
@@ -117,6 +123,12 @@ impl Tally {
     /// The bytes that have left the database. A job that only moves to another key frees nothing.
     pub fn freed_bytes(&self) -> usize {
         self.growth.min(0).unsigned_abs()
+    }
+
+    /// What a job grows by when it moves from a list to a sorted set, which stores its members twice. Laravel reserves
+    /// each job that way, before the job has any credit, so this growth needs none.
+    pub fn reservation_bytes(&self) -> usize {
+        self.popped_bytes.min(self.member_bytes)
     }
 
     pub fn only_adds(&self) -> bool {

@@ -187,6 +187,23 @@ async fn a_connection_earns_only_the_bytes_that_have_left_the_database() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_worker_reserves_large_jobs_in_a_sorted_set_but_copies_none() {
+    let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1)).await;
+    let cluster = &redis.cluster;
+    for number in 1..=11 {
+        expect(cluster, 1, &format!("RPUSH q {}", job(number, JOB_BYTES)), &number.to_string()).await;
+    }
+    exceed_quota(cluster).await;
+    use_up_allowance(cluster).await;
+    // Together, these exceed the workers' pool.
+    for _ in 0..10 {
+        expect(cluster, 1, "EVAL return(redis.call('zadd','reserved',1,redis.call('lpop','q'))) 0", "1").await;
+    }
+    let copy = "EVAL return(redis.call('zadd','reserved',1,redis.call('lpop','q'):rep(9))) 0";
+    expect(cluster, 1, copy, "OOM").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn a_worker_that_grows_its_database_is_stopped_between_jobs() {
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1)).await;
