@@ -111,7 +111,12 @@ async fn collecting_one_deletion_reads_under_a_tenth_of_100_megabytes() {
         wait_until("the collection", TIMEOUT, poll).await.unwrap();
         settled_reads(&cluster, FIRST).await;
     };
-    // The first collection also examines what the load has written.
+    // The load has its own costs: the eighth flush compacts its files, and the first collection examines its rows and
+    // merges the files that are small.
+    for flush in 0..8 {
+        client.put(format!("b/{flush}"), "v").await.unwrap();
+        settled_reads(&cluster, FIRST).await;
+    }
     collect("a/0099/9").await;
     // Every eighth flush starts a compaction, so the mean must cover several of them.
     let keys = ["a/0030/0", "a/0060/0", "a/0010/0", "a/0080/0", "a/0040/0", "a/0070/0", "a/0020/0", "a/0050/0"];

@@ -209,7 +209,8 @@ async fn a_leader_finds_its_damage_before_it_sends_a_snapshot() {
     cli.text("group remove-replica 2 3").await;
     flip(&table(cluster.node(NodeId(1)), DATA), 50);
     cli.text("group add-replica 2 3 --no-wait").await;
-    cluster.node(NodeId(3)).wait_log("snapshot installed", TIMEOUT).await.unwrap();
+    // The next leader sends its own snapshot, or its log if it still has all of it.
+    cluster.node(NodeId(2)).wait_log("PromoteReplica", TIMEOUT).await.unwrap();
     shows(&cli, "health", 1, "degraded\n", "group 2 on node 1 is damaged").await;
     assert!(!cluster.node(NodeId(3)).log().contains("corrupt"));
 }

@@ -344,7 +344,8 @@ async fn a_founder_restarts_without_its_replicas_but_not_after_its_removal() {
     operator.put("k", "v").await.unwrap();
     operator.drain_node(FIRST, true, "test").await.unwrap();
     place_replicas(&operator, &[2, 3]).await;
-    let stores = || std::fs::read_dir(founder.data_dir().join("groups")).unwrap().count();
+    let entries = || std::fs::read_dir(founder.data_dir().join("groups")).unwrap().flatten();
+    let stores = || entries().filter(|entry| entry.path().is_dir()).count();
     wait_until("the stores to go", TIMEOUT, async || if stores() == 0 { Ok(()) } else { Err(stores()) }).await.unwrap();
 
     restart(founder).await;

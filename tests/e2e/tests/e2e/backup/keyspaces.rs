@@ -59,7 +59,7 @@ async fn a_refused_prefix_ends_the_chain_and_a_dropped_keyspace_is_restored() {
     site.expect("backup create REPO --prefix app/a", 4, "FAILED_PRECONDITION").await;
     assert!(!site.expect("backup list REPO", 0, "").await.contains("unfinished"));
     assert_eq!(site.client.holds().await.unwrap().holds.len(), 2);
-    site.expect("backup create REPO --keyspace typo", 4, "there is no keyspace typo").await;
+    site.expect("backup create REPO --keyspace typo", 4, r#"there is no keyspace "typo""#).await;
     assert_eq!(site.json("backup create REPO").await["rows"], 3);
     assert_eq!(site.json("backup create REPO --keyspace app --incremental").await["rows"], 1);
 

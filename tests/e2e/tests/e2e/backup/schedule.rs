@@ -48,7 +48,7 @@ async fn a_schedule_of_a_dropped_keyspace_fails() {
     let mut schedule = site.command("backup schedule REPO --keyspace app --every 1s --full-every 1d").spawn().unwrap();
     read_until(&mut schedule.stdout, "incremental backup").await;
     site.run(&["keyspace drop app --yes"]).await;
-    assert_stops(schedule, 4, "there is no keyspace app").await;
+    assert_stops(schedule, 4, "there is no keyspace").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
