@@ -135,19 +135,20 @@ async fn a_job_that_misses_its_not_after_runs_again_and_fails_alone_unless_it_re
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn pages_pass_more_deleted_rows_than_one_page_can_skip() {
-    let node = Node::start().await;
-    let store = Store::new(node.attach("a").await.unwrap());
-    let session = store.attachment().background();
-    for batch in 0..42 {
-        let delete = Job::from_fn(vec![], vec![], move |txn| {
-            Box::pin(async move { (0..5000).try_for_each(|row| txn.delete(format!("m{batch}/{row}").into())) })
-        });
-        store.run_one(&session, delete).await.unwrap();
-    }
-    for key in ["a", "z"] {
-        store.put(&session, key.into(), "v".into(), None).await.unwrap();
-    }
+    // Each direction gets a new node, because a store remembers the dead keys that a scan has passed.
     for (reverse, expected) in [(false, [["a"], ["z"]]), (true, [["z"], ["a"]])] {
+        let node = Node::start().await;
+        let store = Store::new(node.attach("a").await.unwrap());
+        let session = store.attachment().background();
+        for batch in 0..42 {
+            let delete = Job::from_fn(vec![], vec![], move |txn| {
+                Box::pin(async move { (0..5000).try_for_each(|row| txn.delete(format!("m{batch}/{row}").into())) })
+            });
+            store.run_one(&session, delete).await.unwrap();
+        }
+        for key in ["a", "z"] {
+            store.put(&session, key.into(), "v".into(), None).await.unwrap();
+        }
         let (mut rest, mut pages) = (Some(Interval::all()), Vec::new());
         while let Some(range) = rest {
             let read = Job::from_fn(vec![], vec![], move |txn| Box::pin(txn.page(range.clone(), reverse, 10)));
@@ -156,6 +157,6 @@ async fn pages_pass_more_deleted_rows_than_one_page_can_skip() {
             rest = next;
         }
         assert_eq!(pages, expected);
+        node.stop().await;
     }
-    node.stop().await;
 }
