@@ -17,13 +17,18 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use drover_allocator as _;
 
-/// jemalloc's options, which `MALLOC_CONF` overrides. Freed memory returns to the system after one second instead of
-/// ten. Write buffers and cached blocks constantly replace each other, so a node would otherwise hold memory for both.
-/// A thread trims its cache after each megabyte that it allocates, instead of after almost every request.
+/// jemalloc's options, which `MALLOC_CONF` overrides.
+///
+/// - Freed memory returns to the system after one second instead of ten. Write buffers and cached blocks constantly
+///   replace each other, so a node would otherwise hold memory for both.
+/// - Until then, it also serves much smaller allocations. By default, jemalloc splits no free extent that is over 64
+///   times the requested size, so each large script would get new pages beside the freed heap of the previous one.
+/// - A thread trims its cache after each megabyte that it allocates, instead of after almost every request.
 // SAFETY: jemalloc declares this symbol weakly, as a pointer to a C string, for a program to define.
 #[cfg(target_os = "linux")]
 #[unsafe(export_name = "malloc_conf")]
-static ALLOCATOR_OPTIONS: &u8 = &c"dirty_decay_ms:1000,tcache_gc_incr_bytes:1048576".to_bytes_with_nul()[0];
+static ALLOCATOR_OPTIONS: &u8 =
+    &c"dirty_decay_ms:1000,lg_extent_max_active_fit:16,tcache_gc_incr_bytes:1048576".to_bytes_with_nul()[0];
 
 /// A strongly consistent, range-sharded key-value service.
 #[derive(Debug, Parser)]
