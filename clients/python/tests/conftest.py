@@ -32,7 +32,8 @@ def no_task_fails_unnoticed(caplog):
 
 
 @pytest.fixture
-def stack():
+def stack(tmp_path):
+    """Closes before `tmp_path` is deleted, because a node stops serving once its data directory is gone."""
     with ExitStack() as stack:
         yield stack
 

@@ -7,6 +7,7 @@ import json
 import re
 import shutil
 import signal
+import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
@@ -90,6 +91,8 @@ def replaced_ca(stack, directory):
     cluster.kill(0)
     for command in ("ca --rotate", f"node {cluster.host} --overwrite", "client root --overwrite", "ca --retire"):
         cluster.cli("cert", *command.split())
+    # The manual gives clients this long to load new files. The Rust client does so only on a timer.
+    time.sleep(2)
     cluster.start(0)
 
 
