@@ -27,7 +27,9 @@ impl VersionFloor {
     /// Follows the cluster version until it has reached this build's.
     pub async fn follow(self, coordinator: Arc<Coordinator>, on_read: impl Fn(Version)) {
         let own = *self.0.lock();
+        let mut catalogs = coordinator.routes().versions();
         loop {
+            let next_poll = tokio::time::Instant::now() + POLL_INTERVAL;
             if let Ok(version) = read_version(&coordinator, Instant::now() + READ_TIMEOUT).await {
                 *self.0.lock() = version.unwrap_or_default().min(own);
                 coordinator.note_cluster_version(version.unwrap_or_default());
@@ -36,7 +38,9 @@ impl VersionFloor {
                     return;
                 }
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            // The first read may precede the catalog of a new cluster. Read again as soon as that arrives: the node
+            // serves from then on, and features that need a cluster version would be off until the next poll.
+            let _ = tokio::time::timeout_at(next_poll, catalogs.changed()).await;
         }
     }
 
