@@ -94,6 +94,9 @@ async fn transcript([near, far]: [String; 2], options: &str, redirects: bool) ->
         let replies = format!("{:?}", run(sender, line.trim_start_matches('>'), &mut messages).await);
         // Invalidations arrive in order, so that of a last write shows that no other is coming.
         run(client, "CLIENT CACHING YES; GET kend", &mut messages).await;
+        // After its reply, a read may repeat an invalidation that overtook it. That ends before the next command, so
+        // the write below is reported only once.
+        run(client, "PING", &mut messages).await;
         text(writer, "INCR kend").await;
         while !messages.iter().any(|message| message.contains("kend")) {
             messages.push(next(if redirects { &mut *target } else { &mut *client }).await);
