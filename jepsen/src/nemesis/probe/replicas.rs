@@ -21,7 +21,7 @@ use crate::net::halves;
 
 /// The owner of the network faults that probes inject.
 pub(super) const OWNER: &str = "probe";
-/// How long to compare an old leader's timestamps with its successor's.
+/// The shortest time for which to compare an old leader's timestamps with its successor's.
 const COMPARE_TIME: Duration = Duration::from_secs(6);
 /// Timeout for a timestamp request to a node that can serve it.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(100);
@@ -71,9 +71,16 @@ pub(super) struct Leadership {
 
 impl Leadership {
     /// Alternates between the peers and the old leader, which must issue higher timestamps or none.
+    ///
+    /// The comparison goes on until there is a successor. Restarted voters first wait out the lease that they may have
+    /// granted, so their election can take longer than [`COMPARE_TIME`].
     pub async fn check_deposed(&self) -> ProbeResult {
-        let (until, mut issued) = (Instant::now() + COMPARE_TIME, 0);
-        for gateway in self.new.iter().cycle().take_while(|_| Instant::now() < until) {
+        let (since, mut issued) = (Instant::now(), 0);
+        for gateway in self.new.iter().cycle() {
+            let limit = if issued > 0 { COMPARE_TIME } else { WAIT_TIMEOUT };
+            if since.elapsed() >= limit {
+                break;
+            }
             issued = issued.max(stamp(gateway).await.unwrap_or(0));
             if let Some(late) = stamp(&self.old).await.filter(|late| *late <= issued) {
                 let node = self.leader;
