@@ -73,7 +73,7 @@ spec:
                 labelSelector: {matchLabels: {app.kubernetes.io/name: drover}}
       containers:
         - name: drover
-          image: localhost/drover:0.7.0
+          image: localhost/drover:0.8.0
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:
@@ -196,7 +196,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: init
-          image: localhost/drover:0.7.0
+          image: localhost/drover:0.8.0
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:
