@@ -47,7 +47,7 @@ ports:
   aws: {enabled: false, port: 8000}
   s3: {enabled: false, port: 9000}
 
-# Any other settings of the nodes, by section, such as {raft: {read_mode: read_index}}.
+# Any other settings of the nodes, by section, such as {raft: {preset: zone}}.
 settings: {}
 
 tls:

@@ -266,7 +266,13 @@ pub const MUTANTS: &[Mutant] = &[
     },
     Mutant { guards: "AllAreCapable", probes: &["unable"], ..PROBED },
     Mutant { guards: "HighWaterMark", probes: &["old-build"], ..PROBED },
-    Mutant { guards: "LeaseTermsFit", probes: &["short-promise"], time_s: 25, ..PROBED },
+    Mutant {
+        guards: "LeaseTermsFit",
+        probes: &["short-promise"],
+        settings: &["raft.read_mode=lease"],
+        time_s: 25,
+        ..PROBED
+    },
     Mutant { guards: "LiveJobsBounded", probes: &["too-many"], ..PROBED },
     Mutant { guards: "QuorumStays", probes: &["last-majority"], time_s: 45, ..PROBED },
     Mutant {
@@ -279,11 +285,21 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant {
         guards: "LeaseMargin",
         probes: &["drifting-clocks"],
-        settings: &["raft.election_min_ms=200ms", "raft.election_max_ms=3s", "raft.lease_margin_ms=2300ms"],
+        settings: &[
+            "raft.read_mode=lease",
+            "raft.election_min_ms=200ms",
+            "raft.election_max_ms=3s",
+            "raft.lease_margin_ms=2300ms",
+        ],
         time_s: 25,
         ..PROBED
     },
-    Mutant { guards: "SuspendWatch", probes: &["suspended"], settings: &["oracle.ceiling_ahead_ms=10s"], ..PROBED },
+    Mutant {
+        guards: "SuspendWatch",
+        probes: &["suspended"],
+        settings: &["raft.read_mode=lease", "oracle.ceiling_ahead_ms=10s"],
+        ..PROBED
+    },
     Mutant { guards: "ChunkContinues", probes: &["lost-chunk"], settings: &["migration.streams=4"], ..PROBED },
     Mutant { guards: "BelowCeiling", probes: &["ceiling"], settings: &["oracle.ceiling_ahead_ms=10s"], ..PROBED },
     Mutant { guards: "CeilingCommitted", probes: &["ceiling"], settings: &["oracle.ceiling_ahead_ms=10s"], ..PROBED },
@@ -643,6 +659,9 @@ mod tests {
     /// Guards that only their witness tests cover. The planner checks the same conditions before it proposes a command,
     /// or the harm needs an interleaving that no nemesis forces.
     const WITHOUT_MUTANT: &[Guard] = &[
+        // No probe lets vote polls through a partition, or holds a forwarded read until its value has expired.
+        Guard::VotesCounted,
+        Guard::SenderCountPrecedesTimestamp,
         // No probe restarts a voter with shorter timers while an isolated leader holds its lease.
         Guard::SilentAfterRestart,
         // No probe restores an image while a replica joins.

@@ -113,7 +113,7 @@ fn a_deposed_leader_gets_no_lease_from_restarted_voters_or_late_responses() {
     for probe in [
         "old-leader --time 25 --set raft.election_max_ms=4s --set raft.lease_margin_ms=400ms",
         // Proxies deliver held data as soon as the link heals, without waiting for a retransmission.
-        "late-answers --time 45 --set raft.election_max_ms=1200ms --net loopback",
+        "late-answers --time 45 --set raft.read_mode=lease --set raft.election_max_ms=1200ms --net loopback",
     ] {
         let store = tempfile::tempdir().unwrap();
         let more = format!("--workload register --nemesis probe --set raft.election_min_ms=200ms --probe {probe}");

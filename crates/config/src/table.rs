@@ -291,9 +291,9 @@ group = 3
         /// Allowance for clock drift. The leader's lease is `election_max_ms` minus this, 500 ms by default. A
         /// restarted follower waits `election_max_ms` plus this before it votes for another leader.
         "lease_margin_ms" => lease_margin: Duration, default "100ms", range 5..=10 * MINUTE;
-        /// How a leader on this node proves its leadership for reads and timestamps. `read_index` adds a round trip to a
-        /// quorum but needs no clock; use it on hosts whose monotonic clock can stop, such as paused virtual machines.
-        "read_mode" => read_mode: ReadMode, default "lease";
+        /// How a leader on this node proves its leadership for reads and timestamps. `read_index` asks a quorum, and needs
+        /// no clock. `lease` saves that round trip, but serves stale reads after a virtual machine is paused with its clocks.
+        "read_mode" => read_mode: ReadMode, default "read_index";
         /// A data group without requests for this long stops its heartbeats, and its next request takes one more round
         /// trip. Failover is as fast as in other groups. 0 keeps groups awake.
         "idle_after_ms" => idle_after: Duration, default "5s", range 0..=60 * MINUTE;

@@ -436,7 +436,7 @@ impl SettingValue for LogFormat {
 pub enum ReadMode {
     /// Trust a recent quorum acknowledgement, as timed by the monotonic clock.
     Lease,
-    /// Contact a quorum every time.
+    /// Ask a quorum every time.
     ReadIndex,
 }
 

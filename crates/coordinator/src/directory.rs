@@ -12,6 +12,7 @@ use drover_kv::{PlainError, Reason};
 use drover_raftgroup::Group;
 use drover_wire::GroupDigest;
 use drover_wire::node::{GroupCall, GroupOp, GroupReply};
+use drover_wire::proto::v1::VoteCount;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
@@ -114,17 +115,22 @@ impl GroupDirectory {
         }
     }
 
-    /// Runs a group operation on the local replica.
+    /// Runs a group operation on the local replica. `sender` is the vote count of the node that forwarded it.
     ///
     /// # Errors
     /// The operation's error, or the error of [`Self::serving`] if no replica is running.
-    pub fn execute(&self, call: GroupCall, deadline: Instant) -> BoxFuture<'_, Result<GroupReply, Error>> {
+    pub fn execute(
+        &self,
+        call: GroupCall,
+        sender: Option<VoteCount>,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<GroupReply, Error>> {
         async move {
             let group = self.serving(call.group)?;
             Ok(match call.op {
                 GroupOp::Write(op) => GroupReply::Written(group.serve_write(op, deadline).await?),
                 GroupOp::Read { op, observed_version } => {
-                    GroupReply::Read(group.serve_read(op, observed_version, deadline).await?)
+                    GroupReply::Read(group.serve_read(op, observed_version, sender, deadline).await?)
                 }
                 // The rare operations are boxed, so that they do not enlarge the future of every read and write.
                 GroupOp::Digest { index } => {

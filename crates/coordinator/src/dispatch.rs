@@ -322,7 +322,7 @@ impl Dispatcher {
     ) -> impl Future<Output = Result<GroupReply, Failure>> {
         let call = GroupCall { group, timeout_ms: 0, pass_on, op };
         if target == self.node {
-            return self.directory.execute(call, deadline).map_err(Failure::Answered).left_future();
+            return self.directory.execute(call, None, deadline).map_err(Failure::Answered).left_future();
         }
         async move { self.call_node(target, &call, deadline).await }.boxed().right_future()
     }

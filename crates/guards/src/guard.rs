@@ -242,6 +242,12 @@ guards! {
     /// H2: a read would check the pending writes of one term but accept a leadership proof from a later term.
     ProofOfThisTerm:
         "drover-raftgroup::integration" "reads_and_writes::a_proof_of_another_leadership_does_not_count";
+    /// H2: a node that has voted for a successor would still confirm the old leader.
+    VotesCounted:
+        "drover-raftgroup::integration" "vote_counts::a_deposed_leader_with_a_valid_lease_serves_no_read";
+    /// H2: a deposed leader would read at a timestamp that follows its successor's writes.
+    SenderCountPrecedesTimestamp:
+        "drover-raftgroup::integration" "vote_counts::a_senders_count_covers_no_timestamp_that_the_leader_takes";
     /// H43: a leader would trust its lease for the full duration, although its voters' clocks may run faster.
     LeaseMargin:
         "drover-raftgroup" "options::tests::the_lease_is_shorter_than_the_promise_and_zero_after_a_suspension",

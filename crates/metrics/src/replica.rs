@@ -37,6 +37,8 @@ pub struct ReplicaSample {
     pub proposed_operations: u64,
     /// Proofs of leadership for reads and timestamps.
     pub leadership_proofs: u64,
+    /// Those that waited for a round of heartbeats.
+    pub heartbeat_proofs: u64,
     /// Reads that waited for a pending write.
     pub waited_reads: u64,
     /// Requests held until an incoming range was activated.
@@ -77,6 +79,7 @@ pub struct ReplicaMetrics {
     proposed_operations: IntCounterVec,
     load: IntCounterVec,
     leadership_proofs: IntCounterVec,
+    heartbeat_proofs: IntCounterVec,
     waited_reads: IntCounterVec,
     held_requests: IntCounterVec,
     slowed_writes: IntCounterVec,
@@ -146,6 +149,10 @@ impl ReplicaMetrics {
             leadership_proofs: counter(
                 "drover_replica_leadership_proofs_total",
                 "Proofs of leadership for reads and timestamps",
+            ),
+            heartbeat_proofs: counter(
+                "drover_replica_heartbeat_proofs_total",
+                "Proofs of leadership that waited for a round of the group's heartbeats",
             ),
             waited_reads: counter("drover_replica_waited_reads_total", "Reads that waited for a pending write"),
             held_requests: counter(
@@ -234,6 +241,7 @@ impl ReplicaMetrics {
             (&self.proposed_entries, sample.proposed_entries),
             (&self.proposed_operations, sample.proposed_operations),
             (&self.leadership_proofs, sample.leadership_proofs),
+            (&self.heartbeat_proofs, sample.heartbeat_proofs),
             (&self.waited_reads, sample.waited_reads),
             (&self.held_requests, sample.held_requests),
             (&self.slowed_writes, sample.slowed_writes),

@@ -138,7 +138,7 @@ impl OracleClient {
                 return Ok(first);
             }
             if let Some(oracle) = local {
-                match oracle.issue_spaced(count, spacing, attempt_deadline(deadline)).await {
+                match oracle.issue_spaced(count, spacing, None, attempt_deadline(deadline)).await {
                     Err(error) if error.reason == Reason::NotLeader => {}
                     Err(error) if error.reason == Reason::Timeout && Instant::now() < deadline => {}
                     response => return response,
@@ -225,7 +225,7 @@ async fn request_with_retry(
     let mut last = String::from("no candidate node is known");
     loop {
         if let Some(oracle) = leading(local) {
-            match oracle.issue_spaced(count, spacing, attempt_deadline(deadline)).await {
+            match oracle.issue_spaced(count, spacing, None, attempt_deadline(deadline)).await {
                 Ok(issued) => return Ok(issued),
                 Err(error) => last = error.message,
             }

@@ -41,7 +41,7 @@ impl Oracle {
     }
 
     pub async fn issue(&self, count: u32, deadline: Instant) -> Result<Issued, Error> {
-        Ok(self.issue_spaced(count, Spacing::Multiples, deadline).await?)
+        Ok(self.issue_spaced(count, Spacing::Multiples, None, deadline).await?)
     }
 }
 

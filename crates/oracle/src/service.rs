@@ -10,7 +10,7 @@ use drover_keys::NodeId;
 use drover_kv::Reason;
 use drover_kv::node::Error;
 use drover_raftgroup::{Group, Handover, Leadership, reached};
-use drover_rafttypes::ControlReply;
+use drover_rafttypes::{ControlReply, VoteCount};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -168,12 +168,19 @@ impl Oracle {
         self.group.is_leader()
     }
 
-    /// Issues `count` timestamps. With a `count` of zero, returns the newest issued one.
+    /// Issues `count` timestamps. With a `count` of zero, returns the newest issued one. `sender` is the vote count of
+    /// the node that forwarded the request, read after all its callers had called.
     ///
     /// # Errors
     /// [`Reason::NotLeader`] with a hint, [`Reason::Timeout`] if no ceiling can be committed in time or the step's rate
     /// limit delays the request for too long, [`Reason::InvalidArgument`]; all definite, because no timestamp was used.
-    pub async fn issue_spaced(&self, count: u32, spacing: Spacing, deadline: Instant) -> Result<Issued, Error> {
+    pub async fn issue_spaced(
+        &self,
+        count: u32,
+        spacing: Spacing,
+        sender: Option<VoteCount>,
+        deadline: Instant,
+    ) -> Result<Issued, Error> {
         if count > OracleCore::MAX_COUNT {
             return Err(invalid_count(count));
         }
@@ -184,7 +191,7 @@ impl Oracle {
         loop {
             let leadership = self.group.require_leader()?;
             if guards::on(Guard::OracleProvesLeadership) {
-                self.group.confirm_leadership(&leadership, deadline).await?;
+                self.group.confirm_leadership_for(&leadership, sender, deadline).await?;
             }
             reached(Place::OracleProven).await;
             let raised = self.raised.notified();

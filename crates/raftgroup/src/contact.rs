@@ -53,6 +53,8 @@ pub(crate) struct Contact {
     announce: Notify,
     /// The round trip to the nearest quorum. Zero for a sole voter, or without a quorum.
     pub round_trip: Mutex<Duration>,
+    /// The followers in that quorum.
+    pub nearest: Mutex<Vec<NodeId>>,
 }
 
 impl Contact {
@@ -192,7 +194,9 @@ impl Group {
     fn measure_round_trip(&self, mut followers: impl Iterator<Item = NodeId> + Clone) -> bool {
         let is_quorum = |others: &[NodeId]| self.is_quorum(|node| node == self.node || others.contains(&node));
         let (round_trips, now) = (self.sharing.round_trips.lock(), Instant::now());
-        *self.contact.round_trip.lock() = round_trips.to_quorum(followers.clone(), now, is_quorum);
+        let (round_trip, nearest) = round_trips.to_quorum(followers.clone(), now, is_quorum);
+        *self.contact.round_trip.lock() = round_trip;
+        *self.contact.nearest.lock() = nearest;
         followers.all(|node| round_trips.is_fresh(node, now))
     }
 

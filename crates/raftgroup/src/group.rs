@@ -15,7 +15,7 @@ use drover_rafttypes::{CommandBytes, ControlReply, Node, TypeConfig};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::linearizable_read::{Linearizer, LinearizerOption};
+use openraft::raft::linearizable_read::Linearizer;
 use openraft::{Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
@@ -29,6 +29,7 @@ use crate::leader_watch::LeaderWatch;
 use crate::leadership::Leadership;
 use crate::network::{AnyNetwork, LeaseCheck, Sending, Streams};
 use crate::options::GroupOptions;
+use crate::proof::VoteCounts;
 use crate::proposal;
 use crate::proposer::{Proposer, ProposerParts};
 use crate::shared_proof::SharedProof;
@@ -87,9 +88,10 @@ pub struct Group {
     pub(crate) history_source: tokio::sync::Mutex<Option<crate::HistorySource>>,
     pub(crate) proposer: Proposer,
     pub(crate) sharing: Arc<Sharing>,
-    proofs: SharedProof<Result<Linearizer<TypeConfig>, String>>,
-    suspend: SuspendWatch,
-    lease_check: Option<LeaseCheck>,
+    pub(crate) proofs: SharedProof<Result<Linearizer<TypeConfig>, String>>,
+    pub(crate) vote_counts: Option<VoteCounts>,
+    pub(crate) suspend: SuspendWatch,
+    pub(crate) lease_check: Option<LeaseCheck>,
     has_history: bool,
     /// Term that this replica leads in, set after `leadership`.
     pub(crate) led: watch::Sender<Option<u64>>,
@@ -126,6 +128,7 @@ impl Group {
         let incomplete = incomplete::find(&mut parts).await.map_err(OpenError::Log)?;
         let (sending, streams) = (parts.network.sending.clone(), parts.network.streams.clone());
         let (contact, lease_check) = (Arc::clone(&parts.network.contact), parts.network.lease_check.take());
+        let vote_counts = parts.network.vote_counts.take();
         let log = parts.log.get_log_reader().await;
         parts.log.omit_large_commands();
         parts.state_machine.read_omitted_commands_from(log.clone());
@@ -180,6 +183,7 @@ impl Group {
             proposer,
             sharing,
             proofs: SharedProof::new(),
+            vote_counts,
             suspend,
             lease_check,
             has_history,
@@ -306,87 +310,6 @@ impl Group {
         let leader = self.known_leader().filter(|leader| *leader != self.node);
         let message = format!("node {} does not lead group {}; nothing happened", self.node, self.id);
         Error::definite(Reason::NotLeader, message).leader_hint(leader)
-    }
-
-    /// Proves that this replica leads in the term of `leadership` at some moment after the call, and waits until it has
-    /// applied everything committed at that moment. Uses the lease if it is valid, and otherwise contacts a quorum.
-    ///
-    /// # Errors
-    /// [`Reason::NotLeader`] or [`Reason::Timeout`]. Both are definite, because a proof has no effect.
-    pub async fn confirm_leadership(&self, leadership: &Leadership, deadline: Instant) -> Result<(), Error> {
-        self.stats.proof();
-        // A proof by lease may not wait at all, so a loop of them would otherwise never yield its worker.
-        tokio::task::consume_budget().await;
-        if self.is_proven_by_lease(leadership) {
-            return Ok(());
-        }
-        let proof = Box::pin(async {
-            let linearizer = self.linearizer().await?;
-            let term = *linearizer.read_log_id().committed_leader_id();
-            if term != proposal::committed(leadership.leader_id) && guards::on(Guard::ProofOfThisTerm) {
-                return Err(self.not_leader());
-            }
-            let applied = linearizer.await_ready(&self.raft).await;
-            applied.map_err(|error| Error::definite(Reason::ReplicaStopped, format!("the replica stopped: {error}")))
-        });
-        leadership.wait_for(deadline, proof).await?.map(|_| ())
-    }
-
-    /// The usual case of a proof, which needs neither a wait nor a large future.
-    fn is_proven_by_lease(&self, leadership: &Leadership) -> bool {
-        self.leased_linearizer(self.lease()).is_some_and(|linearizer| {
-            *linearizer.read_log_id().committed_leader_id() == proposal::committed(leadership.leader_id)
-                && matches!(linearizer.await_ready(&self.raft).now_or_never(), Some(Ok(_)))
-        })
-    }
-
-    /// The Raft task publishes its lease and commit index before it votes, transfers the leadership or applies an entry.
-    /// While that lease is valid, this needs no other task.
-    fn leased_linearizer(&self, lease: Duration) -> Option<Linearizer<TypeConfig>> {
-        if lease.is_zero() || self.closed.is_cancelled() {
-            return None;
-        }
-        // Without a valid lease, openraft queues this request for its task, where the options make it a no-op.
-        let by_lease = LinearizerOption::new(Some(lease), false).with_wait_timeout(Duration::ZERO);
-        self.raft.get_local_read_linearizer(by_lease).now_or_never()?.ok()
-    }
-
-    /// Returns the term and the commit index at a moment when this replica leads.
-    async fn linearizer(&self) -> Result<Linearizer<TypeConfig>, Error> {
-        let lease = self.lease();
-        if let Some(linearizer) = self.leased_linearizer(lease) {
-            return Ok(linearizer);
-        }
-        let (raft, closed) = (self.raft.clone(), self.closed.clone());
-        let linearizer = self.proofs.join(lease, move |lease| async move {
-            let option = LinearizerOption::new(Some(lease), true);
-            // This task can outlive its callers, and openraft logs an error for a request that waits while it stops.
-            tokio::select! {
-                biased;
-                () = closed.cancelled() => Err("the replica stopped".to_owned()),
-                proof = raft.get_read_linearizer(option) => proof.map_err(|error| error.to_string()),
-            }
-        });
-        linearizer.await.map_err(|error| self.unproven(&error))?.map_err(|error| self.unproven(&error))
-    }
-
-    /// The lease for a proof that begins now. Zero forces a round trip to a quorum.
-    fn lease(&self) -> Duration {
-        let (trusts_lease, noticed) = self.suspend.check();
-        if noticed {
-            self.stats.suspended();
-            tracing::warn!(group = %self.id, "the machine was suspended; reads contact a quorum until the lease is renewed");
-        }
-        let lease = self.options.lease(trusts_lease);
-        // A voter that connects after this check also acknowledges after the proof began, which needs no promise.
-        let is_too_long = !lease.is_zero() && self.lease_check.as_ref().is_some_and(|check| !check(lease));
-        if is_too_long { Duration::ZERO } else { lease }
-    }
-
-    fn unproven<E: std::fmt::Display + std::fmt::Debug>(&self, error: &E) -> Error {
-        tracing::debug!(group = %self.id, %error, "leadership could not be proven");
-        self.wake();
-        self.not_leader()
     }
 
     /// Proposes a command that needs no timestamp, in the term of `leadership`, and waits until it is applied.

@@ -32,7 +32,7 @@ impl Group {
         }
         // The lookup must be linearizable: a leader with another setting may have accepted an earlier attempt.
         let key = op.kind.record_key();
-        self.admit_read(&Scope::Key(key), None, deadline).await?;
+        self.admit_read(&Scope::Key(key), None, None, deadline).await?;
         let record = idempotency.clone();
         if self.read_keys(key, deadline, move |fsm, key| fsm.has_outcome(key, &record)).await? {
             return Ok(());

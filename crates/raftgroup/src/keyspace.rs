@@ -58,9 +58,9 @@ impl Group {
             ReadOp::PrimaryGet { keys, mut read_ts } => {
                 let at = Some(read_ts).filter(|at| *at < Timestamp::MAX);
                 // As for a plain get, a latest read that had to wait starts over at a snapshot.
-                if self.admit_read(&Scope::Keys(&keys), at, deadline).await? && at.is_none() {
+                if self.admit_read(&Scope::Keys(&keys), at, None, deadline).await? && at.is_none() {
                     read_ts = self.timestamps.timestamps(1, deadline).await?;
-                    self.admit_read(&Scope::Keys(&keys), Some(read_ts), deadline).await?;
+                    self.admit_read(&Scope::Keys(&keys), Some(read_ts), None, deadline).await?;
                 }
                 let _turn = self.batch_get_turn(&keys, deadline).await?;
                 let limits = self.options.limits;
@@ -72,24 +72,24 @@ impl Group {
                 Ok(ReadReply::BatchGet { versions })
             }
             ReadOp::PrimaryScan(request) => {
-                self.admit_read(&Scope::Interval(&request.interval), Some(request.read_ts), deadline).await?;
+                self.admit_read(&Scope::Interval(&request.interval), Some(request.read_ts), None, deadline).await?;
                 let _turn = self.bulk_read_turn(self.tenant(request.interval.start()), deadline).await?;
                 blocking::here(|| self.fsm.primary_scan_page(&request, observed))
                     .inspect(|page| self.record_load(&Request::scan(&request, page)))
                     .map(ReadReply::Scan)
             }
             ReadOp::HasOutcome { key, idempotency } => {
-                self.admit_read(&Scope::Nothing, None, deadline).await?;
+                self.admit_read(&Scope::Nothing, None, None, deadline).await?;
                 let read =
                     self.read_keys(&key, deadline, move |fsm, key| fsm.may_have_outcome(key, &idempotency, observed));
                 Ok(ReadReply::HasOutcome(read.await?))
             }
             ReadOp::Export(query) => {
-                self.admit_read(&Scope::Nothing, None, deadline).await?;
+                self.admit_read(&Scope::Nothing, None, None, deadline).await?;
                 blocking::here(|| self.fsm.export(&query, observed)).map(ReadReply::Changes)
             }
             ReadOp::Summarize { query, summary } => {
-                self.admit_read(&Scope::Nothing, None, deadline).await?;
+                self.admit_read(&Scope::Nothing, None, None, deadline).await?;
                 let _turn = self.bulk_read_turn(Tenant::Background, deadline).await?;
                 blocking::here(|| self.fsm.summarize(&query, summary, observed))
                     .map(|(value, cursor)| ReadReply::Summary { value, cursor })

@@ -20,8 +20,8 @@
 //! - A request for a range that is about to be activated here waits for the activation first, and only then proves
 //!   leadership and runs all checks.
 //! - Writes are throttled before admission, never in apply, and only while the move driver renews the throttle.
-//! - The leader trusts a lease only if openraft's linearizer confirmed it after the request arrived or, for a
-//!   snapshot read, after its timestamp and its route map existed.
+//! - A proof of leadership holds for a moment after the request was sent or, for a snapshot read, after its timestamp
+//!   and its route map existed. It depends on no clock, unless the operator has chosen leases.
 //!
 //! This crate knows nothing of the wire, routes, other groups, or how a request reached it.
 
@@ -49,6 +49,7 @@ mod network;
 mod options;
 mod pace;
 mod pending;
+mod proof;
 mod proposal;
 mod proposer;
 mod proven;

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use drover_rafttypes::{Node, SnapshotDir, TypeConfig, Vote};
+use drover_keys::NodeId;
+use drover_rafttypes::{Acknowledgements, Node, SnapshotDir, TypeConfig, Vote, VoteCount};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
@@ -16,10 +17,11 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::SnapshotOf;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 use crate::contact::Contact;
 use crate::link::AnyLink;
+use crate::proof::VoteCounts;
 
 pub(crate) type RpcFuture<'a, T> = BoxFuture<'a, Result<T, RPCError<TypeConfig>>>;
 pub(crate) type AppendResponses<'a> = BoxStream<'a, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>;
@@ -146,6 +148,7 @@ pub struct AnyNetwork {
     pub(crate) streams: Streams,
     pub(crate) contact: Arc<Contact>,
     pub(crate) lease_check: Option<LeaseCheck>,
+    pub(crate) vote_counts: Option<VoteCounts>,
 }
 
 /// Counts the snapshots being sent.
@@ -202,6 +205,7 @@ impl AnyNetwork {
             streams: Streams::default(),
             contact: Arc::default(),
             lease_check: None,
+            vote_counts: None,
         }
     }
 
@@ -210,6 +214,17 @@ impl AnyNetwork {
     #[must_use]
     pub fn with_lease_check(self, check: LeaseCheck) -> Self {
         Self { lease_check: Some(check), ..self }
+    }
+
+    /// Lets a leader prove its leadership by vote counts. The network must record `acknowledgements`, and `poll` must
+    /// yield a count that the node reads after the call.
+    #[must_use]
+    pub fn with_vote_counts(
+        self,
+        acknowledgements: Arc<Acknowledgements>,
+        poll: impl Fn(NodeId) -> oneshot::Receiver<VoteCount> + Send + Sync + 'static,
+    ) -> Self {
+        Self { vote_counts: Some(VoteCounts { acknowledgements, poll: Box::new(poll) }), ..self }
     }
 
     fn link(&self, target: u64, link: Box<dyn Link>) -> AnyLink {

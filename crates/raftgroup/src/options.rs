@@ -26,7 +26,7 @@ pub struct GroupOptions {
     /// The largest `election_max_ms` under which this replica may have granted a lease before this start. Matters only
     /// if it exceeds the current value.
     pub promised_ms: u64,
-    /// Whether every proof of leadership contacts a quorum (ReadIndex) instead of trusting the lease.
+    /// Whether every proof of leadership needs a quorum (ReadIndex) instead of trusting the lease.
     pub read_index: bool,
     /// Size limits for responses.
     pub limits: Limits,

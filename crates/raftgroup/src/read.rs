@@ -6,7 +6,8 @@
 //! for writes that register after the timestamp was issued. A read therefore waits only once, for the writes that were
 //! pending when it arrived.
 //!
-//! Gets and scans of a snapshot [reuse a recent proof](crate::proven), and then need no other task.
+//! Gets and scans of a snapshot [reuse a recent proof](crate::proven), and then need no other task. The vote count of a
+//! forwarded read's `sender` [counts towards its proof](crate::proof), but not once it starts over.
 
 use std::time::{Duration, Instant};
 
@@ -18,6 +19,7 @@ use drover_keys::CatalogVersion;
 use drover_keys::Interval;
 use drover_kv::node::{Error, ReadOp, ReadReply, WriteKind};
 use drover_kv::{ReadSet, Reason};
+use drover_rafttypes::VoteCount;
 use drover_seams::blocking;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -64,7 +66,8 @@ pub(crate) enum Scope<'a> {
 }
 
 impl Group {
-    /// Serves one read from this replica if it leads. The oracle must have issued the read's timestamp.
+    /// Serves one read from this replica if it leads. The oracle must have issued the read's timestamp. `sender` is the
+    /// vote count that the forwarding node read after that.
     ///
     /// # Errors
     /// All definite: a read has no effect.
@@ -72,6 +75,7 @@ impl Group {
         &self,
         op: ReadOp,
         observed: Option<CatalogVersion>,
+        sender: Option<VoteCount>,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<ReadReply, Error>> {
         // These poll about once a second. A round trip for each costs less than heartbeats would.
@@ -80,10 +84,10 @@ impl Group {
         }
         async move {
             if !self.has_pending_activation() {
-                return self.read_now(op, observed, deadline).await;
+                return self.read_now(op, observed, sender, deadline).await;
             }
             let touched = arrival::read(&op);
-            let attempt = || self.read_now(op.clone(), observed, deadline);
+            let attempt = || self.read_now(op.clone(), observed, None, deadline);
             Box::pin(self.after_activation(&touched, observed, deadline, attempt)).await
         }
         .boxed()
@@ -93,18 +97,19 @@ impl Group {
         &self,
         op: ReadOp,
         observed: Option<CatalogVersion>,
+        sender: Option<VoteCount>,
         deadline: Instant,
     ) -> Result<ReadReply, Error> {
         match op {
-            ReadOp::Get { key, read_ts } => self.get(&key, read_ts, observed, deadline).await,
+            ReadOp::Get { key, read_ts } => self.get(&key, read_ts, observed, sender, deadline).await,
             ReadOp::LatestCommitTs { key } => {
-                self.admit_read(&Scope::Key(&key), None, deadline).await?;
+                self.admit_read(&Scope::Key(&key), None, sender, deadline).await?;
                 self.record_load(&Request::get(&key, None));
                 let newest = self.read_keys(&key, deadline, move |fsm, key| fsm.latest_commit_ts(key, observed));
                 Ok(ReadReply::LatestCommitTs(newest.await?))
             }
             ReadOp::BatchGet { keys, read_ts } => {
-                self.admit_snapshot(&Scope::Keys(&keys), Snapshot { at: read_ts, observed }, deadline).await?;
+                self.admit_snapshot(&Scope::Keys(&keys), Snapshot { at: read_ts, observed }, sender, deadline).await?;
                 let _turn = self.batch_get_turn(&keys, deadline).await?;
                 let limits = self.options.limits;
                 let read = self.read_sized((keys.len(), 0), &keys, deadline, move |fsm, keys| {
@@ -116,7 +121,7 @@ impl Group {
             }
             ReadOp::Scan(request) => {
                 let snapshot = Snapshot { at: request.read_ts, observed };
-                self.admit_snapshot(&Scope::Interval(&request.interval), snapshot, deadline).await?;
+                self.admit_snapshot(&Scope::Interval(&request.interval), snapshot, sender, deadline).await?;
                 let _turn = self.bulk_read_turn(self.tenant(request.interval.start()), deadline).await?;
                 let page = blocking::here(|| self.fsm.scan_page(&request, observed));
                 let page = page.map_err(|error| self.read_error(error))?;
@@ -124,7 +129,7 @@ impl Group {
                 Ok(ReadReply::Scan(page))
             }
             ReadOp::Changes(query) => {
-                self.admit_read(&Scope::Interval(&query.interval), Some(query.through), deadline).await?;
+                self.admit_read(&Scope::Interval(&query.interval), Some(query.through), None, deadline).await?;
                 let _turn = self.bulk_read_turn(Tenant::Background, deadline).await?;
                 let page = blocking::here(|| self.fsm.changes(&query, observed));
                 let page = page.map_err(|error| self.read_error(error))?;
@@ -136,7 +141,7 @@ impl Group {
             ReadOp::Refresh { request, primary } => {
                 // Wait for pending writes up to the commit timestamp before validating. One of them could otherwise
                 // change the read set below that timestamp after the check had passed.
-                self.admit_read(&Scope::Reads(&request.reads), Some(request.commit_ts), deadline).await?;
+                self.admit_read(&Scope::Reads(&request.reads), Some(request.commit_ts), sender, deadline).await?;
                 let (keys, intervals) = (request.reads.keys.len(), request.reads.intervals.len());
                 let scans = keys > MAX_INLINE_KEYS || intervals > 0;
                 let _turn = self.validation_turn(self.tenant(&request), scans, deadline).await?;
@@ -149,7 +154,7 @@ impl Group {
                 Ok(ReadReply::Refreshed)
             }
             ReadOp::TxnStatus { id, primary, role } => {
-                self.admit_read(&Scope::Nothing, None, deadline).await?;
+                self.admit_read(&Scope::Nothing, None, None, deadline).await?;
                 let rows = self.read_keys(&primary, deadline, move |fsm, key| fsm.txn_rows(id, key, observed)).await?;
                 Ok(match rows.other_primary(role) {
                     Some(primary) => ReadReply::TxnOtherPrimary { primary },
@@ -163,7 +168,7 @@ impl Group {
             | ReadOp::Export(_)
             | ReadOp::Summarize { .. } => Box::pin(self.keyspace_read(op, observed, deadline)).await,
             ReadOp::Locks { interval, limit } => {
-                self.admit_read(&Scope::Nothing, None, deadline).await?;
+                self.admit_read(&Scope::Nothing, None, None, deadline).await?;
                 let found = blocking::here(|| self.fsm.locks(&interval, limit, observed));
                 let (locks, resume) = found.map_err(|error| self.read_error(error))?;
                 Ok(ReadReply::Locks { locks, resume })
@@ -192,17 +197,20 @@ impl Group {
         key: &Bytes,
         read_ts: Option<Timestamp>,
         observed: Option<CatalogVersion>,
+        sender: Option<VoteCount>,
         deadline: Instant,
     ) -> Result<ReadReply, Error> {
         if let Some(at) = read_ts {
-            return self.get_at(key, at, observed, deadline).await;
+            return self.get_at(key, at, observed, sender, deadline).await;
         }
-        let waited = self.admit_read(&Scope::Key(key), None, deadline).await?;
+        let waited = self.admit_read(&Scope::Key(key), None, sender, deadline).await?;
+        // The sender read its count before the timestamps below are issued, so it proves nothing about them.
+        let sender = sender.filter(|_| !guards::on(Guard::SenderCountPrecedesTimestamp));
         // More writes may have registered during the wait. Read at a fresh timestamp, so that the result is a point in
         // timestamp order and the read waits only for writes at or below it.
         if waited && guards::on(Guard::FreshAfterWait) {
             let at = self.timestamps.timestamps(1, deadline).await?;
-            return self.get_at(key, at, observed, deadline).await;
+            return self.get_at(key, at, observed, sender, deadline).await;
         }
         let mut version = self.read_keys(key, deadline, move |fsm, key| fsm.newest(key, observed)).await?;
         if let Some(expire_at) = version.as_ref().and_then(|version| version.expire_at) {
@@ -211,7 +219,7 @@ impl Group {
             let now = self.timestamps.timestamps(1, deadline).await?;
             version = version.filter(|_| now < expire_at);
             if version.is_none() && guards::on(Guard::ExpiredReadAgain) {
-                return self.get_at(key, now, observed, deadline).await;
+                return self.get_at(key, now, observed, sender, deadline).await;
             }
         }
         self.record_load(&Request::get(key, version.as_ref()));
@@ -223,9 +231,10 @@ impl Group {
         key: &Bytes,
         at: Timestamp,
         observed: Option<CatalogVersion>,
+        sender: Option<VoteCount>,
         deadline: Instant,
     ) -> Result<ReadReply, Error> {
-        self.admit_snapshot(&Scope::Key(key), Snapshot { at, observed }, deadline).await?;
+        self.admit_snapshot(&Scope::Key(key), Snapshot { at, observed }, sender, deadline).await?;
         let read = self.read_keys(key, deadline, move |fsm, key| fsm.get(key, At::Ts(at), observed));
         let ReadOutcome::Version(version) = read.await? else {
             let message = "a snapshot read unexpectedly required a timestamp; nothing happened";
@@ -273,29 +282,36 @@ impl Group {
         &self,
         scope: &Scope<'_>,
         at: Option<Timestamp>,
+        sender: Option<VoteCount>,
         deadline: Instant,
     ) -> Result<bool, Error> {
         let leadership = self.require_leader()?;
-        self.confirm_leadership(&leadership, deadline).await?;
+        self.confirm_leadership_for(&leadership, sender, deadline).await?;
         // A new leader does not have its predecessor's entries in its pending set. The proof covers those, because it
         // waits until everything committed is applied.
         let waited = self.wait_for_writes(&leadership, scope, at, deadline).await?;
         if waited {
-            self.confirm_leadership(&leadership, deadline).await?;
+            self.confirm_leadership_for(&leadership, sender, deadline).await?;
         }
         admitted().await;
         Ok(waited)
     }
 
     /// Like [`Group::admit_read`] for a read that returns only the data of `snapshot`. It needs at most one proof.
-    async fn admit_snapshot(&self, scope: &Scope<'_>, snapshot: Snapshot, deadline: Instant) -> Result<(), Error> {
+    async fn admit_snapshot(
+        &self,
+        scope: &Scope<'_>,
+        snapshot: Snapshot,
+        sender: Option<VoteCount>,
+        deadline: Instant,
+    ) -> Result<(), Error> {
         // A loop of reads might otherwise never yield its worker.
         tokio::task::consume_budget().await;
         // Take the time before the proof. Its expiry must count from when it began, or a slow proof could be reused
         // after the voters have elected another leader.
         let (leadership, now) = (self.require_leader()?, Instant::now());
         if !leadership.proven.covers(snapshot, now) {
-            self.confirm_leadership(&leadership, deadline).await?;
+            self.confirm_leadership_for(&leadership, sender, deadline).await?;
             // An isolated leader thus stops serving by the time that its voters' promises end.
             leadership.proven.record(snapshot, now, now + Duration::from_millis(self.options.lease_margin_ms));
         }

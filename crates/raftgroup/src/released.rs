@@ -163,7 +163,9 @@ impl Group {
         observed: Option<CatalogVersion>,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<ReadReply, Error>> {
-        Box::pin(async move { Ok(ReadReply::from_node(self.serve_read(op.into_node(), observed, deadline).await?)?) })
+        Box::pin(
+            async move { Ok(ReadReply::from_node(self.serve_read(op.into_node(), observed, None, deadline).await?)?) },
+        )
     }
 }
 

@@ -337,7 +337,7 @@ impl Group {
         }
         let status = ReadOp::TxnStatus { id: prepare.txn.id, primary: prepare.primary.clone(), role: KeyRole::Primary };
         Ok(matches!(
-            self.serve_read(status, observed, deadline).await?,
+            self.serve_read(status, observed, None, deadline).await?,
             ReadReply::TxnStatus(TxnStatus::Committed { .. })
         ))
     }

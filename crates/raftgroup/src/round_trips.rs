@@ -33,19 +33,19 @@ impl RoundTrips {
         self.0.get(&node).and_then(|responses| responses.last()).is_some_and(|last| now - last.at < SPACING)
     }
 
-    /// The round trip to the nearest `followers` that form a quorum with the leader, or zero if none do.
+    /// The nearest `followers` that form a quorum with the leader, and the round trip to them, which is zero if none do.
     pub fn to_quorum(
         &self,
         followers: impl Iterator<Item = NodeId>,
         now: Instant,
         is_quorum: impl Fn(&[NodeId]) -> bool,
-    ) -> Duration {
+    ) -> (Duration, Vec<NodeId>) {
         let fastest = |node| Some((self.0.get(&node)?.iter().find(|response| now - response.at < WINDOW)?.took, node));
         let mut nearest = Vec::from_iter(followers.filter_map(fastest));
         nearest.sort_unstable();
         let (took, nodes): (Vec<_>, Vec<_>) = nearest.into_iter().unzip();
         let needed = (0..=nodes.len()).find(|count| is_quorum(&nodes[..*count])).unwrap_or(0);
-        took[..needed].last().copied().unwrap_or_default()
+        (took[..needed].last().copied().unwrap_or_default(), nodes[..needed].to_vec())
     }
 }
 
@@ -61,7 +61,7 @@ mod tests {
         }
         // The time, the followers that a quorum needs, the expected round trip.
         for row @ (now, needed, expected) in [(500, 0, 0), (500, 1, 1), (500, 2, 70), (2_200, 1, 70), (2_200, 2, 0)] {
-            let found = trips.to_quorum((2..=3).map(NodeId), start + ms(now), |nodes| nodes.len() >= needed);
+            let (found, _) = trips.to_quorum((2..=3).map(NodeId), start + ms(now), |nodes| nodes.len() >= needed);
             assert_eq!(found, ms(expected), "{row:?}");
         }
         assert_eq!([2, 3, 5].map(|node| trips.is_fresh(NodeId(node), start + ms(500))), [false, true, false]);

@@ -78,7 +78,10 @@ impl Group {
 
     /// Gets a lease if sleep may have let it expire, because Raft accepts no entry without one.
     pub(crate) async fn renew_lease(&self, leadership: &Leadership, deadline: Instant) -> Result<(), Error> {
-        if leadership.may_lack_lease() { Box::pin(self.confirm_leadership(leadership, deadline)).await } else { Ok(()) }
+        if !leadership.may_lack_lease() || self.has_heard_from_quorum(leadership) {
+            return Ok(());
+        }
+        Box::pin(leadership.wait_for(deadline, self.ask_raft(Duration::ZERO))).await?.map(drop)
     }
 
     /// Puts a leader to sleep once it has been idle for `idle_after`. While it sleeps, returns its position and the

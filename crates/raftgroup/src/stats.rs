@@ -6,7 +6,8 @@ use std::time::Duration;
 pub struct GroupStats {
     entries: AtomicU64,
     operations: AtomicU64,
-    lease_reads: AtomicU64,
+    proofs: AtomicU64,
+    heartbeat_proofs: AtomicU64,
     waited_reads: AtomicU64,
     held_requests: AtomicU64,
     slowed_writes: AtomicU64,
@@ -25,6 +26,8 @@ pub struct GroupStatsSnapshot {
     pub operations: u64,
     /// Leadership proofs for reads.
     pub proofs: u64,
+    /// Proofs that waited for a round of heartbeats.
+    pub heartbeat_proofs: u64,
     /// Reads that waited for a pending write.
     pub waited_reads: u64,
     /// Requests that were held until a range was activated here.
@@ -46,7 +49,11 @@ impl GroupStats {
     }
 
     pub(crate) fn proof(&self) {
-        self.lease_reads.fetch_add(1, Ordering::Relaxed);
+        self.proofs.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn heartbeat_proof(&self) {
+        self.heartbeat_proofs.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn read_waited(&self) {
@@ -84,7 +91,8 @@ impl GroupStats {
         GroupStatsSnapshot {
             entries: self.entries.load(Ordering::Relaxed),
             operations: self.operations.load(Ordering::Relaxed),
-            proofs: self.lease_reads.load(Ordering::Relaxed),
+            proofs: self.proofs.load(Ordering::Relaxed),
+            heartbeat_proofs: self.heartbeat_proofs.load(Ordering::Relaxed),
             waited_reads: self.waited_reads.load(Ordering::Relaxed),
             held_requests: self.held_requests.load(Ordering::Relaxed),
             slowed_writes: self.slowed_writes.load(Ordering::Relaxed),

@@ -142,7 +142,7 @@ impl Group {
 
     async fn read_spans(&self, node: Option<NodeId>, spans: &[SpanRead], deadline: Instant) -> Result<Pages, Error> {
         let reads = ReadSet { keys: Vec::new(), intervals: spans.iter().map(|span| span.interval.clone()).collect() };
-        self.admit_read(&Scope::Reads(&reads), spans.iter().map(|span| span.through).max(), deadline).await?;
+        self.admit_read(&Scope::Reads(&reads), spans.iter().map(|span| span.through).max(), None, deadline).await?;
         let (index, budget) = (self.fsm.watch_index(), &self.options.watch);
         index.set_limit(budget.share());
         let read = self.fsm.read_spans(node, spans);

@@ -64,6 +64,7 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        self.reader.shared.votes.count();
         let (done, saved) = oneshot::channel();
         self.change(|_| Ok(Some(Work::Vote { vote: *vote, done })))?;
         Ok(self.reader.shared.outcome(saved).await?)

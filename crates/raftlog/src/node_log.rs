@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
 use drover_keys::GroupId;
+use drover_rafttypes::VoteCounter;
 use drover_seams::files::{Anchor, Displaced};
 use parking_lot::{Condvar, Mutex, RwLock};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
@@ -110,6 +111,7 @@ impl NodeLog {
             queue,
             cells: Mutex::new(cells),
             counters: Counters::default(),
+            votes: Arc::new(VoteCounter::new(rand::random())),
             cause: OnceLock::new(),
             damage: Mutex::default(),
             rewrites: AtomicU64::new(0),
@@ -136,6 +138,11 @@ impl NodeLog {
         if is_short {
             self.shared.wake_reclaimer(0, self.shared.options.file_bytes);
         }
+    }
+
+    /// Counts the votes of all groups since the store was opened.
+    pub fn votes(&self) -> Arc<VoteCounter> {
+        Arc::clone(&self.shared.votes)
     }
 
     /// Returns the groups that have a vote or a log, or were passed to [`NodeLog::group`], in ascending order.
@@ -311,6 +318,7 @@ pub struct Shared {
     pub options: LogOptions,
     pub queue: Queue,
     pub counters: Counters,
+    pub votes: Arc<VoteCounter>,
     capacity: Arc<Semaphore>,
     cells: Mutex<HashMap<GroupId, Arc<GroupCell>>>,
     cause: OnceLock<Arc<LogError>>,

@@ -13,6 +13,7 @@ mod codec;
 mod command;
 mod config;
 mod snapshot;
+mod votes;
 
 pub use codec::{
     CodecError, decode_entry, decode_log_id, decode_membership, decode_snapshot_meta, decode_stored_membership,
@@ -23,4 +24,6 @@ pub use command::{ApplyReply, CommandBytes, ControlReply};
 pub use config::{
     Entry, LogId, Membership, Node, Payload, Responder, SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };
+pub use drover_wire::proto::v1::VoteCount;
 pub use snapshot::SnapshotDir;
+pub use votes::{Acknowledgements, VoteCounter};

@@ -177,7 +177,7 @@ pub fn raft_body(body: &Body) -> bool {
             }),
             None => false,
         },
-        Body::RaftResponse(v1::RaftResponse { body }) => match body {
+        Body::RaftResponse(v1::RaftResponse { body, .. }) => match body {
             Some(v1::raft_response::Body::Error(_)) => true,
             Some(v1::raft_response::Body::Append(response)) => appended(response),
             Some(v1::raft_response::Body::Vote(response)) => codec::decode_vote_response(response).is_ok_and(|vote| {
@@ -191,6 +191,8 @@ pub fn raft_body(body: &Body) -> bool {
         | Body::GroupResponse(_)
         | Body::TimestampRequest(_)
         | Body::TimestampResponse(_)
+        | Body::VotePoll(_)
+        | Body::VotePollResponse(_)
         | Body::AppendOpen(_)
         | Body::AppendClose(_) => true,
     }

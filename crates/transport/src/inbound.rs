@@ -23,6 +23,7 @@ use crate::inbound_append::Appends;
 use crate::options::Tuning;
 use crate::outbox::Outbox;
 use crate::pending::LinkBody;
+use crate::pool::OwnVotes;
 use crate::service::{NodeService, RaftEndpoint};
 use crate::stats::PeerStats;
 
@@ -34,6 +35,7 @@ const FRAMING_BYTES: usize = 32;
 pub(crate) struct Inbound {
     node: NodeId,
     service: Arc<dyn NodeService>,
+    votes: OwnVotes,
     outbox: Outbox,
     stats: Arc<PeerStats>,
     appends: Appends,
@@ -49,6 +51,7 @@ impl Inbound {
     pub(crate) fn new(
         node: NodeId,
         service: Arc<dyn NodeService>,
+        votes: OwnVotes,
         outbox: Outbox,
         stats: Arc<PeerStats>,
         tuning: &Tuning,
@@ -58,6 +61,7 @@ impl Inbound {
             node,
             appends: Appends::new(Arc::clone(&service), outbox.clone(), tuning.inbound_streams),
             service,
+            votes,
             outbox,
             stats,
             calls: Arc::new(Semaphore::new(calls)),
@@ -95,6 +99,9 @@ impl Inbound {
             Some(LinkBody::GroupRequest(request)) => self.group_request(id, request).await,
             Some(LinkBody::TimestampRequest(request)) => self.timestamp_request(id, request).await,
             Some(LinkBody::RaftRequest(request)) => self.raft_request(id, request).await,
+            Some(LinkBody::VotePoll(v1::VotePoll {})) => {
+                self.respond(id, LinkBody::VotePollResponse(v1::VotePollResponse { count: self.votes.read() })).await;
+            }
             Some(LinkBody::AppendOpen(open)) => {
                 let opened = self.appends.open(id, GroupId(open.group_id), ReplicaId(open.replica_id));
                 self.refuse(id, opened).await;
@@ -110,6 +117,7 @@ impl Inbound {
                 LinkBody::GroupResponse(_)
                 | LinkBody::TimestampResponse(_)
                 | LinkBody::RaftResponse(_)
+                | LinkBody::VotePollResponse(_)
                 | LinkBody::AppendResponse(_),
             )
             | None => PeerStats::inc(&self.stats.protocol_errors),
@@ -176,14 +184,15 @@ impl Inbound {
             return self.respond(id, raft_error(why)).await;
         };
         match Arc::clone(&self.raft_calls).try_acquire_owned() {
-            Ok(permit) => self.spawn(id, permit, raft_call(raft, request, self.raft_call)),
+            // Read the count first. A later one could include a vote against the leader that the response acknowledges.
+            Ok(permit) => self.spawn(id, permit, raft_call(raft, request, self.votes.read(), self.raft_call)),
             Err(_) => self.respond(id, raft_error("too many concurrent Raft calls")).await,
         }
     }
 }
 
 /// Whether a request can have an effect.
-fn may_change(request: &v1::GroupRequest) -> bool {
+pub(crate) fn may_change(request: &v1::GroupRequest) -> bool {
     use v1::group_request::Body;
     match request.body {
         Some(Body::Write(_) | Body::Catalog(_) | Body::MoveStep(_) | Body::ForgetJobs(_)) => true,
@@ -246,12 +255,20 @@ fn timestamps(result: Result<Issued, Error>) -> LinkBody {
 }
 
 fn raft_error(error: impl ToString) -> LinkBody {
-    LinkBody::RaftResponse(v1::RaftResponse { body: Some(v1::raft_response::Body::Error(error.to_string())) })
+    LinkBody::RaftResponse(v1::RaftResponse {
+        body: Some(v1::raft_response::Body::Error(error.to_string())),
+        count: None,
+    })
 }
 
-async fn raft_call(raft: Arc<dyn RaftEndpoint>, request: v1::RaftRequest, limit: Duration) -> LinkBody {
+async fn raft_call(
+    raft: Arc<dyn RaftEndpoint>,
+    request: v1::RaftRequest,
+    count: Option<v1::VoteCount>,
+    limit: Duration,
+) -> LinkBody {
     match tokio::time::timeout(limit, try_raft_call(&*raft, request)).await {
-        Ok(Ok(body)) => LinkBody::RaftResponse(v1::RaftResponse { body: Some(body) }),
+        Ok(Ok(body)) => LinkBody::RaftResponse(v1::RaftResponse { body: Some(body), count }),
         Ok(Err(error)) => raft_error(error),
         Err(_) => raft_error("the replica did not respond in time"),
     }

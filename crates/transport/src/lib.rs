@@ -9,7 +9,7 @@
 //! further call. The handshake also exposes a restored or copied data directory ([`Stamps`]).
 //!
 //! Each connection carries four long-lived *links* (`Internal.Link`): *control* for small, urgent messages (votes,
-//! heartbeats, timestamps), *operations* for requests forwarded to groups, *overflow* for those of a sender with a
+//! heartbeats, vote polls, timestamps), *operations* for requests forwarded to groups, *overflow* for those of a sender with a
 //! backlog, and *bulk* for streamed appends. Control messages thus never queue behind megabytes of other traffic. A
 //! link multiplexes all groups, and packs its bounded queue into as few frames as possible. Snapshots use separate
 //! calls and are sent file by file. The questions that a protocol's port asks other nodes ([`PeerPool::ask_port`]) are
@@ -73,6 +73,7 @@ mod snapshot;
 mod stamps;
 mod stats;
 mod version;
+mod vote_polls;
 
 pub use error::{CallError, EndpointError, Sent};
 pub use identities::{IdentityError, PeerIdentities};

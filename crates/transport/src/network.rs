@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use drover_catalog::Version;
 use drover_keys::{GroupId, NodeId, ReplicaId};
-use drover_rafttypes::{Node, SnapshotDir, TypeConfig, Vote};
+use drover_rafttypes::{Acknowledgements, Node, SnapshotDir, TypeConfig, Vote, VoteCount};
 use drover_wire::proto::v1;
 use futures::Stream;
 use openraft::base::{BoxFuture, BoxStream};
@@ -34,6 +34,7 @@ pub struct GroupNetworkFactory {
     group: GroupId,
     floor: VersionFloor,
     check: Option<SnapshotCheck>,
+    acknowledgements: Arc<Acknowledgements>,
 }
 
 /// The client for one replica of one group.
@@ -46,6 +47,7 @@ pub struct GroupNetwork {
     what: Purpose,
     floor: VersionFloor,
     check: Option<SnapshotCheck>,
+    acknowledgements: Arc<Acknowledgements>,
 }
 
 /// The kind of traffic that a client carries.
@@ -60,7 +62,7 @@ enum Purpose {
 
 impl GroupNetworkFactory {
     pub(crate) fn new(pool: Arc<PeerPool>, group: GroupId) -> Self {
-        Self { pool, group, floor: VersionFloor::default(), check: None }
+        Self { pool, group, floor: VersionFloor::default(), check: None, acknowledgements: Arc::default() }
     }
 
     /// Sends no entry or snapshot to a peer whose handshake states a release below `floor()`.
@@ -78,6 +80,11 @@ impl GroupNetworkFactory {
         Self { check: Some(Arc::new(check)), ..self }
     }
 
+    /// The heartbeats that this network's peers have accepted.
+    pub fn acknowledgements(&self) -> Arc<Acknowledgements> {
+        Arc::clone(&self.acknowledgements)
+    }
+
     fn client(&self, target: u64, node: &Node, what: Purpose) -> GroupNetwork {
         let target = NodeId(target);
         self.pool.peer_or_start(target, &node.addr);
@@ -89,6 +96,7 @@ impl GroupNetworkFactory {
             what,
             floor: self.floor.clone(),
             check: self.check.clone(),
+            acknowledgements: self.acknowledgements(),
         }
     }
 }
@@ -115,7 +123,7 @@ impl GroupNetwork {
         body: v1::raft_request::Body,
         what: RPCTypes,
         option: &RPCOption,
-    ) -> Result<v1::raft_response::Body, RPCError<TypeConfig>> {
+    ) -> Result<(v1::raft_response::Body, Option<VoteCount>), RPCError<TypeConfig>> {
         let limit = option.hard_ttl();
         let deadline = Instant::now() + limit;
         let request = LinkBody::RaftRequest(v1::RaftRequest {
@@ -127,9 +135,9 @@ impl GroupNetwork {
             async { self.pool.peer(self.node)?.connection(deadline).await?.control.call(request, deadline).await }
                 .await;
         match result {
-            Ok(LinkBody::RaftResponse(v1::RaftResponse { body: Some(body) })) => match body {
+            Ok(LinkBody::RaftResponse(v1::RaftResponse { body: Some(body), count })) => match body {
                 v1::raft_response::Body::Error(error) => Err(unreachable(&MessageError::Remote(error))),
-                body => Ok(body),
+                body => Ok((body, count)),
             },
             Ok(_) => Err(wrong_body()),
             Err(error) => Err(self.failed(error, what, limit)),
@@ -150,7 +158,7 @@ impl GroupNetwork {
         body: v1::raft_request::Body,
         option: &RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        match self.call(body, RPCTypes::Vote, option).await? {
+        match self.call(body, RPCTypes::Vote, option).await?.0 {
             v1::raft_response::Body::Vote(response) => {
                 codec::decode_vote_response(&response).map_err(|e| unreachable(&e))
             }
@@ -178,8 +186,12 @@ impl RaftNetworkV2<TypeConfig> for GroupNetwork {
         let span = AppendSpan::of(&request);
         let body = v1::raft_request::Body::Append(codec::encode_append(&request));
         match self.call(body, RPCTypes::AppendEntries, &option).await? {
-            v1::raft_response::Body::Append(response) => {
-                Ok(codec::decode_append_response(&response, span).map_err(|e| unreachable(&e))?.map_err(Into::into))
+            (v1::raft_response::Body::Append(response), count) => {
+                let result = codec::decode_append_response(&response, span).map_err(|e| unreachable(&e))?;
+                if let (Ok(_), Some(count)) = (&result, count) {
+                    self.acknowledgements.record(self.node, request.vote.leader_id.term, count);
+                }
+                Ok(result.map_err(Into::into))
             }
             _ => Err(wrong_body()),
         }
@@ -230,7 +242,7 @@ impl RaftNetworkV2<TypeConfig> for GroupNetwork {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let body = v1::raft_request::Body::Transfer(codec::encode_transfer(&request));
-        match self.call(body, RPCTypes::TransferLeader, &option).await? {
+        match self.call(body, RPCTypes::TransferLeader, &option).await?.0 {
             v1::raft_response::Body::Transfer(response) => {
                 codec::decode_transfer_response(&response, &request).map_err(|e| unreachable(&e))
             }

@@ -19,6 +19,7 @@ use crate::options::PeerOptions;
 use crate::pool::PeerPool;
 use crate::promises::Promises;
 use crate::stats::PeerStats;
+use crate::vote_polls::VotePolls;
 
 /// The state of the connection.
 #[derive(Clone)]
@@ -39,6 +40,7 @@ pub(crate) struct Peer {
     pub(crate) stats: Arc<PeerStats>,
     /// Limits the bytes of append requests in flight.
     pub(crate) append_capacity: Arc<Semaphore>,
+    pub(crate) vote_polls: VotePolls,
     shared: Arc<Shared>,
     _connector: AbortOnDropHandle<()>,
 }
@@ -52,6 +54,10 @@ struct Shared {
 }
 
 impl Shared {
+    fn current(&self) -> Option<Arc<Connection>> {
+        if let State::Up(connection) = &*self.state.borrow() { Some(Arc::clone(connection)) } else { None }
+    }
+
     /// Whether `address` is the peer's primary address or one of its fallbacks.
     fn has_address(&self, address: &str) -> bool {
         *self.address.borrow() == address || self.fallbacks.lock().iter().any(|other| other == address)
@@ -86,7 +92,9 @@ impl Peer {
             shared: Arc::clone(&shared),
         };
         let connector = AbortOnDropHandle::new(tokio::spawn(connector.run()));
-        Self { node, stats, append_capacity, shared, _connector: connector }
+        let polled = Arc::clone(&shared);
+        let vote_polls = VotePolls::start(move || polled.current());
+        Self { node, stats, append_capacity, vote_polls, shared, _connector: connector }
     }
 
     pub(crate) fn set_address(&self, address: String) {
@@ -117,7 +125,7 @@ impl Peer {
 
     /// Returns the connection without waiting for one.
     pub(crate) fn current(&self) -> Option<Arc<Connection>> {
-        if let State::Up(connection) = &*self.shared.state.borrow() { Some(Arc::clone(connection)) } else { None }
+        self.shared.current()
     }
 
     /// Completes when there is no connection.

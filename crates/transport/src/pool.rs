@@ -1,11 +1,12 @@
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use drover_hlc::{Issued, Step, Timestamp};
 use drover_keys::{GroupId, NodeId};
 use drover_kv::node::Error;
 use drover_kv::{PlainError, Reason};
+use drover_rafttypes::{VoteCount, VoteCounter};
 use drover_tls::Dialer;
 use drover_wire::node::{status_bytes_to_error, status_to_error};
 use drover_wire::proto::storage::v1::operation::Kind;
@@ -13,7 +14,7 @@ use drover_wire::proto::v1;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -21,6 +22,7 @@ use tonic::Response;
 
 use crate::CallError;
 use crate::identities::PeerIdentities;
+use crate::inbound::may_change;
 use crate::leaving::Leaving;
 use crate::network::GroupNetworkFactory;
 use crate::options::PeerOptions;
@@ -54,6 +56,17 @@ pub struct PeerPool {
     pub(crate) transfers: TransferLocks,
     pub(crate) outgoing: Outgoing,
     pub(crate) ports: Handlers,
+    pub(crate) votes: OwnVotes,
+}
+
+/// This node's vote counter, once peers may see it.
+#[derive(Clone, Default)]
+pub(crate) struct OwnVotes(Arc<OnceLock<Arc<VoteCounter>>>);
+
+impl OwnVotes {
+    pub(crate) fn read(&self) -> Option<VoteCount> {
+        self.0.get().map(|counter| counter.read())
+    }
 }
 
 impl PeerPool {
@@ -71,6 +84,7 @@ impl PeerPool {
             transfers: TransferLocks::default(),
             outgoing: Outgoing::default(),
             ports: Handlers::default(),
+            votes: OwnVotes::default(),
             leaving: Leaving::default(),
             replaced: watch::Sender::new(None),
             other_cluster: CancellationToken::new(),
@@ -92,6 +106,17 @@ impl PeerPool {
     pub fn lease_check(&self) -> Box<dyn Fn(Duration) -> bool + Send + Sync> {
         let promises = Arc::clone(&self.promises);
         Box::new(move |lease| promises.outlast(lease, Instant::now()))
+    }
+
+    /// Sends this node's vote count with acknowledgements, reads and requests for timestamps from now on. This needs
+    /// cluster version 0.8.
+    pub fn share_votes(&self, counter: &Arc<VoteCounter>) {
+        self.votes.0.get_or_init(|| Arc::clone(counter));
+    }
+
+    /// Asks a peer for its vote count, which it reads after this call. The receiver fails if there is no answer.
+    pub fn poll_votes(&self, node: NodeId) -> oneshot::Receiver<VoteCount> {
+        self.peers.read().get(&node).map_or_else(|| oneshot::channel().1, |peer| peer.vote_polls.join())
     }
 
     /// Watches for a peer's report that this node id belongs to a different data directory. The node must then stop:
@@ -237,6 +262,7 @@ impl PeerPool {
         deadline: Instant,
     ) -> Result<v1::GroupResponse, CallError> {
         request.timeout_ms = millis_until(deadline);
+        request.sender = self.votes.read().filter(|_| !may_change(&request));
         let connection = self.peer(node)?.connection(deadline).await?;
         let link = if overflow { &connection.overflow } else { &connection.operations };
         // A late heartbeat aborts its transaction, so it bypasses the queue and the permits of client requests.
@@ -257,7 +283,7 @@ impl PeerPool {
         request: v1::TimestampRequest,
         deadline: Instant,
     ) -> Result<Issued, Error> {
-        let request = LinkBody::TimestampRequest(request);
+        let request = LinkBody::TimestampRequest(v1::TimestampRequest { sender: self.votes.read(), ..request });
         match self.peer(node)?.connection(deadline).await?.control.call(request, deadline).await? {
             LinkBody::TimestampResponse(v1::TimestampResponse { body: Some(body), step }) => match body {
                 v1::timestamp_response::Body::First(raw) => {

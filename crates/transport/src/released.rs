@@ -128,7 +128,7 @@ impl PeerPool {
     }
 
     pub async fn issue(&self, node: NodeId, count: u32, pass_on: bool, deadline: Instant) -> Result<Issued, Error> {
-        Ok(self.ask_oracle(node, TimestampRequest { count, pass_on, consecutive: false }, deadline).await?)
+        Ok(self.ask_oracle(node, TimestampRequest { count, pass_on, ..Default::default() }, deadline).await?)
     }
 
     pub fn also_at(&self, node: NodeId, address: &str) {

@@ -173,7 +173,7 @@ impl Internal for InternalServer {
         let tuning = &self.pool.options().tuning;
         let stats = self.pool.stats_of(node);
         let (outbox, frames) = outbox(tuning, Arc::clone(&stats), Box::new(|_| true));
-        let inbound = Inbound::new(node, Arc::clone(&self.service), outbox, stats, tuning);
+        let inbound = Inbound::new(node, Arc::clone(&self.service), self.pool.votes.clone(), outbox, stats, tuning);
         let ended = CancellationToken::new();
         let (status_sender, final_status) = oneshot::channel();
         let guard = ended.clone().drop_guard();

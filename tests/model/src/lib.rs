@@ -46,6 +46,7 @@ pub mod scenario;
 pub mod scope;
 pub mod shared;
 pub mod tables;
+pub mod vote_counts;
 pub mod world;
 
 use drover_catalog::job::JobPhase;

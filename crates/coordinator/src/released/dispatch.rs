@@ -64,7 +64,7 @@ impl Attempts {
 #[doc(hidden)]
 impl GroupDirectory {
     pub fn serve(&self, call: GroupCall, deadline: Instant) -> BoxFuture<'_, Result<GroupReply, Error>> {
-        Box::pin(async move { Ok(GroupReply::from_node(self.execute(call.into_node(), deadline).await?)?) })
+        Box::pin(async move { Ok(GroupReply::from_node(self.execute(call.into_node(), None, deadline).await?)?) })
     }
 }
 

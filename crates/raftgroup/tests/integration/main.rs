@@ -19,4 +19,5 @@ mod sleep;
 mod slow_writers;
 mod support;
 mod transactions;
+mod vote_counts;
 mod watch;

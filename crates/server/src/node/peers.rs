@@ -170,6 +170,7 @@ impl NodeService for PeerService {
         }
         // Polls follow each other without a pause, so the drain cannot wait for them.
         let is_poll = matches!(request.body, Some(v1::group_request::Body::WatchPoll(_)));
+        let sender = request.sender;
         let call = decode_group_request(request);
         // A checksum scans a whole range, so the drain does not wait for it. The caller retries on another node.
         let is_checksum = call.as_ref().is_ok_and(|call| matches!(call.op, GroupOp::SumRange { .. }));
@@ -182,7 +183,7 @@ impl NodeService for PeerService {
             }
             Ok(call) => {
                 let deadline = Instant::now() + Duration::from_millis(u64::from(call.timeout_ms));
-                self.directory.execute(call, deadline).await
+                self.directory.execute(call, sender, deadline).await
             }
             Err(error) => Err(error.into()),
         };
@@ -224,7 +225,7 @@ impl NodeService for PeerService {
             return Err(Error::definite(Reason::NotLeader, "this node has no replica of the default group"));
         };
         let spacing = if request.consecutive { Spacing::Consecutive } else { Spacing::Multiples };
-        let issued = oracle.issue_spaced(request.count, spacing, deadline).await?;
+        let issued = oracle.issue_spaced(request.count, spacing, request.sender, deadline).await?;
         self.clock.observe(issued.first);
         Ok(issued)
     }
@@ -328,7 +329,8 @@ impl OracleNetwork for OraclePeers {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Issued, Error>> {
         let (peers, deadline) = (&self.peers, deadline.into());
-        let request = v1::TimestampRequest { count, pass_on: false, consecutive: spacing == Spacing::Consecutive };
+        let request =
+            v1::TimestampRequest { count, consecutive: spacing == Spacing::Consecutive, ..Default::default() };
         async move {
             match peers.ask_oracle(node, request, deadline).await {
                 // This node cannot reach the oracle, but the peer that sent the hint may be able to forward.

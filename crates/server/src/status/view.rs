@@ -213,6 +213,7 @@ pub fn sample(group: &Group) -> ReplicaSample {
         proposed_entries: stats.entries,
         proposed_operations: stats.operations,
         leadership_proofs: stats.proofs,
+        heartbeat_proofs: stats.heartbeat_proofs,
         waited_reads: stats.waited_reads,
         held_requests: stats.held_requests,
         slowed_writes: stats.slowed_writes,

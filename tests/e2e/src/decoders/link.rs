@@ -38,6 +38,8 @@ fn body(body: v1::link_message::Body) -> bool {
             true
         }
         Body::TimestampRequest(_)
+        | Body::VotePoll(_)
+        | Body::VotePollResponse(_)
         | Body::AppendOpen(_)
         | Body::AppendRequest(_)
         | Body::AppendResponse(_)
@@ -52,7 +54,7 @@ pub(super) fn frames() -> Vec<Vec<u8>> {
     use v1::link_message::Body;
     let entry = |bytes: Vec<u8>| stored::RaftEntry::decode(&*bytes).expect("a seed decodes");
     let others = [
-        Body::TimestampRequest(v1::TimestampRequest { count: 4, pass_on: true, consecutive: true }),
+        Body::TimestampRequest(v1::TimestampRequest { count: 4, pass_on: true, consecutive: true, sender: None }),
         Body::TimestampResponse(v1::TimestampResponse {
             step: None,
             body: Some(v1::timestamp_response::Body::First(300)),
@@ -72,6 +74,7 @@ pub(super) fn frames() -> Vec<Vec<u8>> {
             observed_version: 1,
             pass_on: false,
             reserve: None,
+            sender: None,
             body: Some(body),
         })
     });
@@ -263,6 +266,6 @@ fn raft_bodies() -> Vec<v1::link_message::Body> {
     ];
     let requests =
         requests.map(|body| Body::RaftRequest(v1::RaftRequest { group_id: 2, replica_id: 3, body: Some(body) }));
-    let responses = responses.map(|body| Body::RaftResponse(v1::RaftResponse { body: Some(body) }));
+    let responses = responses.map(|body| Body::RaftResponse(v1::RaftResponse { body: Some(body), count: None }));
     requests.into_iter().chain(responses).chain([Body::AppendResponse(success), Body::AppendResponse(higher)]).collect()
 }

@@ -76,11 +76,22 @@ async fn a_leader_behind_too_slow_a_link_yields() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn read_index_mode_serves_only_with_a_quorum() {
-    let builder = Cluster::builder().data_groups(2).with_proxies().set("raft.read_mode", "read_index");
-    let cluster = builder.set("raft.election_max_ms", 2_000).start().await.unwrap();
+async fn a_leader_serves_only_with_a_quorum_and_without_rounds_of_heartbeats() {
+    let builder = Cluster::builder().data_groups(2).with_proxies().set("raft.election_min_ms", 1_500);
+    let cluster = builder.set("raft.election_max_ms", 3_000).start().await.unwrap();
     lead_all(&cluster, FAULTY).await;
-    assert_serves(&cluster, &[1, 2]).await;
+    let heartbeat_proofs = async || {
+        let metrics = http_get(&cluster.node(FAULTY).admin_address(), "/metrics").await.unwrap().body;
+        let lines = metrics.lines().filter(|line| line.starts_with("drover_replica_heartbeat_proofs_total{"));
+        Vec::from_iter(lines.map(str::to_owned))
+    };
+    let by_vote_counts = wait_until("proofs by vote counts", TIMEOUT, async || {
+        let before = heartbeat_proofs().await;
+        assert_serves(&cluster, &[1, 2]).await;
+        let after = heartbeat_proofs().await;
+        if after == before && after.len() == 3 { Ok(()) } else { Err(format!("{before:?}, then {after:?}")) }
+    });
+    by_vote_counts.await.unwrap();
     let client = cluster.client_of(FAULTY).await.unwrap().with_deadline(Duration::from_millis(500));
     cluster.isolate(FAULTY);
     let (read, timestamp) = tokio::join!(client.get("a1"), client.learn_time());

@@ -17,3 +17,4 @@ mod recovery;
 mod revisions;
 mod rows;
 mod tables;
+mod vote_counts;

@@ -1,7 +1,7 @@
 //! Several replicas of one group in one process. Messages pass directly between their Raft nodes if both are running
 //! and their link is not cut.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -15,7 +15,7 @@ use drover_raftgroup::node::GroupParts;
 use drover_raftgroup::{AnyNetwork, ClockLead, Group, GroupOptions, GroupRaft};
 use drover_raftlog::gate::FsyncGate;
 use drover_raftlog::{LogOptions, NodeLog};
-use drover_rafttypes::{Node, SnapshotDir, TypeConfig, Vote};
+use drover_rafttypes::{Acknowledgements, Node, SnapshotDir, TypeConfig, Vote, VoteCount, VoteCounter};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
@@ -24,6 +24,7 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::SnapshotOf;
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -40,7 +41,9 @@ pub fn long_timeouts() -> GroupOptions {
 #[derive(Default)]
 struct Links {
     rafts: Mutex<BTreeMap<u64, GroupRaft>>,
-    cut: Mutex<BTreeSet<(u64, u64)>>,
+    votes: Mutex<BTreeMap<u64, Arc<VoteCounter>>>,
+    /// For each cut link, whether polls still pass.
+    cut: Mutex<BTreeMap<(u64, u64), bool>>,
     /// How many snapshots were sent.
     snapshots: AtomicUsize,
     delivered: AtomicU64,
@@ -49,9 +52,29 @@ struct Links {
 
 impl Links {
     fn reach(&self, from: u64, to: u64) -> Result<GroupRaft, Unreachable<TypeConfig>> {
-        let cut = self.cut.lock().contains(&(from.min(to), from.max(to)));
+        let cut = self.cut.lock().contains_key(&(from.min(to), from.max(to)));
         let raft = self.rafts.lock().get(&to).cloned().filter(|_| !cut);
         raft.ok_or_else(|| Unreachable::from_string("the link is cut"))
+    }
+
+    fn vote_count(&self, node: u64) -> Option<VoteCount> {
+        self.votes.lock().get(&node).map(|votes| votes.read())
+    }
+
+    /// A poll over a cut link neither returns nor fails.
+    fn poll(self: &Arc<Self>, from: u64, to: u64) -> oneshot::Receiver<VoteCount> {
+        let (links, (mut answer, count)) = (Arc::clone(self), oneshot::channel());
+        tokio::spawn(async move {
+            if links.cut.lock().get(&(from.min(to), from.max(to))) == Some(&false) {
+                return answer.closed().await;
+            }
+            let (count, delay) = (links.vote_count(to), *links.delay.lock());
+            tokio::time::sleep(delay).await;
+            if let Some(count) = count {
+                let _ = answer.send(count);
+            }
+        });
+        count
     }
 }
 
@@ -59,19 +82,26 @@ impl Links {
 struct Factory {
     from: u64,
     links: Arc<Links>,
+    acknowledgements: Arc<Acknowledgements>,
 }
 
 struct Link {
     from: u64,
     to: u64,
     links: Arc<Links>,
+    acknowledgements: Arc<Acknowledgements>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Factory {
     type Network = Link;
 
     async fn new_client(&mut self, to: u64, _node: &Node) -> Link {
-        Link { from: self.from, to, links: Arc::clone(&self.links) }
+        Link {
+            from: self.from,
+            to,
+            links: Arc::clone(&self.links),
+            acknowledgements: Arc::clone(&self.acknowledgements),
+        }
     }
 }
 
@@ -102,7 +132,12 @@ impl RaftNetworkV2<TypeConfig> for Link {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        Ok(self.call(&option, async |raft| raft.append_entries(request).await).await?)
+        let (term, count) = (request.vote.leader_id.term, self.links.vote_count(self.to));
+        let result = self.call(&option, async |raft| raft.append_entries(request).await).await?;
+        if let (Ok(_), Some(count)) = (&result, count) {
+            self.acknowledgements.record(NodeId(self.to), term, count);
+        }
+        Ok(result)
     }
 
     async fn vote(
@@ -152,6 +187,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
 struct Replica {
     group: Arc<Group>,
     log: NodeLog,
+    acknowledgements: Arc<Acknowledgements>,
     disk: Arc<FsyncGate>,
     duties: JoinHandle<()>,
     stop: CancellationToken,
@@ -190,13 +226,17 @@ impl Cluster {
         let dir = self.dir.join(id.to_string());
         let (log, disk) = drover_raftlog::gate::open(&create_dir(&dir).join("log"), LogOptions::default()).unwrap();
         let (state_machine, fsm) = open_state(&dir, GROUP).await;
+        let (links, acknowledgements) = (Arc::clone(&self.links), Arc::<Acknowledgements>::default());
+        let factory = Factory { from: id, links: Arc::clone(&links), acknowledgements: Arc::clone(&acknowledgements) };
+        self.links.votes.lock().insert(id, log.votes());
         let group = open_group(GroupParts {
             group: GROUP,
             node: NodeId(id),
             log: log.group(GROUP),
             state_machine,
             fsm,
-            network: AnyNetwork::new(Factory { from: id, links: Arc::clone(&self.links) }),
+            network: AnyNetwork::new(factory)
+                .with_vote_counts(Arc::clone(&acknowledgements), move |to| links.poll(id, to.0)),
             timestamps: Arc::new(Source(Arc::clone(&self.script))),
             clock_lead: self.clock_lead(),
             options: self.options.clone(),
@@ -213,7 +253,7 @@ impl Cluster {
         };
         let stop = CancellationToken::new();
         let duties = tokio::spawn(Arc::clone(&group).run_duties(drover_raftgroup::granted(vec![grant]), stop.clone()));
-        self.replicas.insert(id, Replica { group, log, disk, duties, stop });
+        self.replicas.insert(id, Replica { group, log, acknowledgements, disk, duties, stop });
     }
 
     fn clock_lead(&self) -> ClockLead {
@@ -230,6 +270,7 @@ impl Cluster {
     /// Stops a replica and keeps its files.
     pub async fn stop(&mut self, id: u64) {
         self.links.rafts.lock().remove(&id);
+        self.links.votes.lock().remove(&id);
         let Replica { group, log, duties, stop, .. } = self.replicas.remove(&id).unwrap();
         stop.cancel();
         duties.await.unwrap();
@@ -245,7 +286,22 @@ impl Cluster {
     }
 
     pub fn cut(&self, a: u64, b: u64) {
-        self.links.cut.lock().insert((a.min(b), a.max(b)));
+        self.links.cut.lock().insert((a.min(b), a.max(b)), false);
+    }
+
+    /// Cuts a link for Raft's messages, but not for polls of vote counts.
+    pub fn cut_raft(&self, a: u64, b: u64) {
+        self.links.cut.lock().insert((a.min(b), a.max(b)), true);
+    }
+
+    pub fn votes(&self, id: u64) -> Arc<VoteCounter> {
+        self.replicas[&id].log.votes()
+    }
+
+    /// Whether the current vote count of `follower` confirms `leader`.
+    pub fn confirms(&self, leader: u64, follower: u64) -> bool {
+        let term = self.group(leader).leadership().unwrap().term;
+        self.replicas[&leader].acknowledgements.follower(term, self.votes(follower).read()).is_some()
     }
 
     /// Delays every later response.

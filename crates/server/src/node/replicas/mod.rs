@@ -180,17 +180,21 @@ impl Replicas {
         &self.parts.nodes.repairs.faults
     }
 
-    /// Returns a function that lets the stores write what a cluster version allows.
+    /// Returns a function that lets the stores write, and the peers send, what a cluster version allows.
     pub(super) fn on_cluster_version(&self) -> impl Fn(Version) + use<> {
         const SPANS_SINCE: Version = Version::new(0, 6);
         const RUNS_SINCE: Version = Version::new(0, 7);
-        let env = self.env.clone();
+        const VOTE_COUNTS_SINCE: Version = Version::new(0, 8);
+        let (env, peers, votes) = (self.env.clone(), Arc::clone(&self.parts.peers), self.parts.log.votes());
         move |version| {
             if version >= SPANS_SINCE {
                 env.persist_spans();
             }
             if version >= RUNS_SINCE {
                 env.set_all_replicas_skip();
+            }
+            if version >= VOTE_COUNTS_SINCE {
+                peers.share_votes(&votes);
             }
         }
     }

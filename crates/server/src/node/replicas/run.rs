@@ -90,13 +90,17 @@ impl Replicas {
         let directory = Arc::clone(&self.parts.directory);
         let network =
             network.with_snapshot_check(move |dir| check::verify_snapshot(directory.running(id), dir).boxed());
+        let (acknowledgements, peers) = (network.acknowledgements(), Arc::clone(&self.parts.peers));
+        let network = AnyNetwork::new(network)
+            .with_lease_check(peers.lease_check())
+            .with_vote_counts(acknowledgements, move |node| peers.poll_votes(node));
         let parts = GroupParts {
             group: id,
             node: self.node,
             log: self.parts.log.group(id),
             state_machine,
             fsm: fsm.clone(),
-            network: AnyNetwork::new(network).with_lease_check(self.parts.peers.lease_check()),
+            network,
             timestamps: Arc::clone(&self.parts.time.timestamps),
             clock_lead: Arc::clone(&self.parts.time.clock_lead),
             options: self.options.clone(),

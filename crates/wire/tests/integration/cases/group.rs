@@ -217,6 +217,7 @@ fn framed() -> Vec<Case> {
         observed_version: 3,
         pass_on: false,
         reserve: None,
+        sender: None,
         body: Some(digest),
     };
     let body = Some(v1::group_response::Body::LatestCommitTs(300));

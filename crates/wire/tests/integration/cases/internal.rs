@@ -109,7 +109,7 @@ fn calls() -> Vec<Case> {
     use raft_response::Body as ResponseBody;
     use transfer_response::Kind;
     let raft_call = |body| Body::RaftRequest(RaftRequest { group_id: 2, replica_id: 0, body: Some(body) });
-    let raft_reply = |body| Body::RaftResponse(RaftResponse { body: Some(body) });
+    let raft_reply = |body| Body::RaftResponse(RaftResponse { body: Some(body), count: None });
     let candidate = || VoteRequest { vote: vote(), last_log_id: log_id(9), leadership_transfer: true };
     let transfer = TransferRequest { from_leader: vote(), to_node: 2, last_log_id: log_id(9) };
     let moved = |kind: Kind, vote, log_id| {
@@ -119,18 +119,30 @@ fn calls() -> Vec<Case> {
     let granted = VoteResponse { vote: vote(), granted: true, last_log_id: log_id(9) };
     let first = timestamp_response::Body::First(300);
     let error = timestamp_response::Body::Error("e".into());
+    let count = Some(VoteCount { process: 1, votes: 2 });
     vec![
+        link("LinkFrame/vote_poll", Body::VotePoll(VotePoll {})),
+        link("LinkFrame/vote_poll_response", Body::VotePollResponse(VotePollResponse { count })),
+        link("LinkFrame/raft_response_count", Body::RaftResponse(RaftResponse { body: None, count })),
+        link(
+            "LinkFrame/group_request_sender",
+            Body::GroupRequest(GroupRequest { sender: count, ..Default::default() }),
+        ),
+        link(
+            "LinkFrame/timestamp_request_sender",
+            Body::TimestampRequest(TimestampRequest { sender: count, ..Default::default() }),
+        ),
         link(
             "LinkFrame/timestamp_request",
-            Body::TimestampRequest(TimestampRequest { count: 4, pass_on: false, consecutive: false }),
+            Body::TimestampRequest(TimestampRequest { count: 4, pass_on: false, consecutive: false, sender: None }),
         ),
         link(
             "LinkFrame/timestamp_request_passed_on",
-            Body::TimestampRequest(TimestampRequest { count: 4, pass_on: true, consecutive: false }),
+            Body::TimestampRequest(TimestampRequest { count: 4, pass_on: true, consecutive: false, sender: None }),
         ),
         link(
             "LinkFrame/timestamp_request_consecutive",
-            Body::TimestampRequest(TimestampRequest { count: 4, pass_on: false, consecutive: true }),
+            Body::TimestampRequest(TimestampRequest { count: 4, pass_on: false, consecutive: true, sender: None }),
         ),
         link(
             "LinkFrame/timestamp_step",
