@@ -34,6 +34,7 @@ mod draws;
 mod error;
 mod forward;
 mod glob;
+mod long_double;
 mod multi;
 mod node;
 mod notify;

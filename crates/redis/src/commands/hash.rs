@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::collection;
 use super::sample::Sample;
-use super::string::add_floats;
-use crate::args::{parse_float, parse_integer};
+use crate::args::parse_integer;
+use crate::long_double::LongDouble;
 use crate::rows::{Kind, Map, Pairs, Span};
 use crate::{Args, Db, Error, Reply, Result, cursor};
 
@@ -63,13 +63,14 @@ pub(crate) async fn hincrby(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply
 }
 
 pub(crate) async fn hincrbyfloat(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (name, field, increment) = (args.next()?, args.next()?, args.float()?);
+    let (name, field, increment) =
+        (args.next()?, args.next()?, LongDouble::parse(args.next()?).ok_or(Error::NOT_FLOAT)?);
     if increment.is_infinite() {
         return Err(Error::new("value is NaN or Infinity"));
     }
     let mut hash = open(db, name).await?;
-    let old = hash.get(db, field).await?.as_deref().map_or(Some(0.0), parse_float);
-    let sum = add_floats(old.ok_or(Error::fixed("ERR hash value is not a float"))?, increment)?;
+    let old = LongDouble::parse(hash.get(db, field).await?.as_deref().unwrap_or(b"0"));
+    let sum = old.ok_or(Error::fixed("ERR hash value is not a float"))?.add(&increment)?;
     hash.put(db, field.clone(), sum.clone()).await?;
     hash.save(db).await?;
     Ok(sum.into())

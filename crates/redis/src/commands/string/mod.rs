@@ -10,7 +10,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use drover_adapter::node::Overwrite;
 pub(crate) use msetnx as setnx;
-pub(crate) use number::{add_floats, decr, decrby, incr, incrby, incrbyfloat};
+pub(crate) use number::{decr, decrby, incr, incrby, incrbyfloat};
 use options::{Expiry, Options, Unit};
 
 use crate::rows::{KeyMeta, Kind, MAX_REWRITTEN_BYTES, StoredString, encode_string, is_long, meta_key};

@@ -3,12 +3,10 @@
 use bytes::Bytes;
 
 use super::load;
-use crate::args::{parse_float, parse_integer};
+use crate::args::parse_integer;
+use crate::long_double::LongDouble;
 use crate::rows::KeyMeta;
 use crate::{Args, Db, Error, Reply, Result};
-
-/// Redis prints a sum with at most this many decimals.
-const DECIMALS: usize = 17;
 
 pub(crate) async fn incr(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
     add(db, &args[0], 1).await
@@ -37,19 +35,8 @@ async fn add(db: &mut Db<'_>, name: &Bytes, increment: i64) -> Result<Reply> {
 pub(crate) async fn incrbyfloat(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let name = args.next()?;
     let (old, expire_at) = load(db, name).await?;
-    let sum = add_floats(old.map_or(Some(0.0), |old| parse_float(&old)).ok_or(Error::NOT_FLOAT)?, args.float()?)?;
+    let parse = |text: &[u8]| LongDouble::parse(text).ok_or(Error::NOT_FLOAT);
+    let sum = parse(old.as_deref().unwrap_or(b"0"))?.add(&parse(args.next()?)?)?;
     db.store(name, &KeyMeta::of_string(&sum, expire_at)).await?;
     Ok(sum.into())
-}
-
-/// Prints a sum without an exponent. Redis adds with more precision than it prints, so that 0.1 and 0.2 make 0.3. Rounding
-/// to the decimals of the operands has the same effect.
-pub(crate) fn add_floats(first: f64, second: f64) -> Result<Bytes> {
-    let decimals = |number: f64| number.to_string().split_once('.').map_or(0, |(_, fraction)| fraction.len());
-    let rounded = format!("{:.*}", decimals(first).max(decimals(second)).min(DECIMALS), first + second);
-    match rounded.parse::<f64>() {
-        // Adding zero removes the sign of a negative zero.
-        Ok(sum) if sum.is_finite() => Ok((sum + 0.0).to_string().into()),
-        _ => Err(Error::new("increment would produce NaN or Infinity")),
-    }
 }
