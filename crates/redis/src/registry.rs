@@ -130,6 +130,7 @@ impl Registry {
             for entry in self.open() {
                 let is_overdue = entry.status.lock().holding_since.is_some_and(|since| since.elapsed() >= timeout);
                 if is_overdue && entry.slot.memory().are_requests_exhausted() {
+                    entry.log_cut_off("it has left a transaction open, and others need its memory");
                     entry.slot.record_close(SLOW_CLIENT);
                     entry.killed.cancel();
                 }
@@ -171,6 +172,16 @@ impl Entry {
     fn describe(&self) -> Listed {
         let (user, remote, local) = (self.status.lock().user.clone(), self.remote.clone(), self.local.clone());
         Listed { id: self.id, user, remote, local, is_subscriber: self.is_subscriber(), line: self.to_string() }
+    }
+
+    /// Logs why the node closes the connection for lack of memory. A client that is still sending sees only a reset.
+    pub fn log_cut_off(&self, why: &str) {
+        tracing::warn!(
+            client = self.remote,
+            id = self.id,
+            "disconnecting a Redis client: {why}; its earlier commands have run; send less at a time, or raise \
+             limits.inflight_bytes"
+        );
     }
 
     pub fn is_blocked(&self) -> bool {

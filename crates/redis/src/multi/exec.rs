@@ -1,6 +1,7 @@
 //! Runs the queued commands as one job.
 
 use bytes::Bytes;
+use drover_kv::Reason;
 use futures::future::BoxFuture;
 
 use super::{Multi, Queued, Watches, discarded};
@@ -103,6 +104,12 @@ impl Work for Transaction {
 
     fn run<'a>(&'a self, db: &'a mut Db<'_>) -> BoxFuture<'a, Result<Reply>> {
         Box::pin(async move {
+            // Such a queue leaves too little of the `requests` pool for an ordinary transaction to reach its limits.
+            let bytes: usize = self.commands.iter().flat_map(|(_, command)| command).map(Bytes::len).sum();
+            if bytes > super::MAX_BYTES / 2 && !db.txn.is_large() {
+                let message = "the transaction must run as a large command; nothing was changed";
+                return Err(drover_kv::node::Error::definite(Reason::BatchTooLarge, message).into());
+            }
             let savepoint = db.txn.savepoint();
             match self.run_commands(db).await {
                 Ok(reply) => {

@@ -22,7 +22,7 @@ use crate::table::{Flag, Spec};
 use crate::{Args, Client, Error, Reply, Result};
 
 /// The most memory for one connection's queued commands and watched keys.
-const MAX_BYTES: usize = 32 << 20;
+const MAX_BYTES: usize = 64 << 20;
 /// The memory of an argument besides its bytes.
 const WORD_BYTES: usize = 64;
 

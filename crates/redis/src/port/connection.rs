@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::socket::Socket;
-use super::{End, Limits};
+use super::{End, Limits, NO_MEMORY, SLOW_CLIENT};
 use crate::registry::Entry;
 use crate::statistics::Call;
 use crate::{Client, Reply, Result, dispatch, table, tracking};
@@ -59,7 +59,9 @@ impl<'a> Connection<'a> {
             tokio::select! {
                 biased;
                 () = &mut killed => return Err(End::Closed),
-                received = self.socket.input.receive(&mut self.commands, limit) => received?,
+                received = self.socket.input.receive(&mut self.commands, limit) => {
+                    received.inspect_err(|end| log_refusal(&self.entry, end))?
+                }
                 message = self.client.subscriptions.next(), if is_subscriber => self.deliver(message)?,
                 message = self.entry.mailbox.next(protocol) => self.deliver(Ok(message))?,
             }
@@ -162,5 +164,13 @@ impl<'a> Connection<'a> {
             self.deliver(Ok(message))?;
         }
         io_result
+    }
+}
+
+fn log_refusal(entry: &Entry, end: &End) {
+    match end {
+        End::Refused(SLOW_CLIENT, _) => entry.log_cut_off("its command arrives too slowly, and others need the memory"),
+        End::Refused(NO_MEMORY, _) => entry.log_cut_off("the node has no memory for its next command"),
+        _ => {}
     }
 }

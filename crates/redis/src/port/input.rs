@@ -13,10 +13,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::budget::InputBudget;
 use super::progress::ProgressTimer;
-use super::{End, Limits, SLOW_CLIENT, Stream};
+use super::read_ahead::ReadAhead;
+use super::{End, Limits, NO_MEMORY, SLOW_CLIENT, Stream};
 use crate::Error;
 
-const READ_BYTES: usize = 16 << 10;
+pub(super) const READ_BYTES: usize = 16 << 10;
 /// The most input that is parsed before memory is charged again. The longest inline command must fit.
 const PARSE_BYTES: usize = 64 << 10;
 /// [`Input::receive`] adds no further command once those that it has parsed take this much memory.
@@ -39,8 +40,6 @@ pub(super) struct Input {
     last_command: Range<u64>,
     /// The size limit of the latest call to [`Input::receive`].
     limit: Limit,
-    /// Whether reading ahead has stopped for lack of space.
-    is_full: bool,
     /// The deadline for all of one command's waits for memory. It is not renewed, so a stalled command times out before
     /// those that are queued behind it.
     memory_deadline: Option<Instant>,
@@ -54,8 +53,10 @@ struct Buffer {
     bytes: Vec<u8>,
     /// How many of `bytes` are parsed.
     parsed: usize,
-    /// How many bytes have been read in all.
+    /// How many bytes have been added to `bytes` in all.
     received: u64,
+    /// The input that follows `bytes`.
+    ahead: ReadAhead,
     has_ended: bool,
 }
 
@@ -63,7 +64,10 @@ impl Buffer {
     /// Reads more input. An error counts as the end of the stream, so that the commands already received still run.
     async fn read(&mut self) -> usize {
         self.bytes.reserve(READ_BYTES);
-        let bytes = self.reader.read_buf(&mut (&mut self.bytes).limit(READ_BYTES)).await.unwrap_or(0);
+        let bytes = match self.ahead.take(&mut self.bytes) {
+            0 => self.reader.read_buf(&mut (&mut self.bytes).limit(READ_BYTES)).await.unwrap_or(0),
+            bytes => bytes,
+        };
         self.has_ended |= bytes == 0;
         self.received += bytes as u64;
         bytes
@@ -79,15 +83,14 @@ impl Buffer {
 }
 
 impl Input {
-    pub fn new(reader: ReadHalf<Stream>, budget: InputBudget, limits: Limits) -> Self {
+    pub fn new(reader: ReadHalf<Stream>, budget: InputBudget, ahead: ReadAhead, limits: Limits) -> Self {
         Self {
-            buffer: Buffer { reader, bytes: Vec::new(), parsed: 0, received: 0, has_ended: false },
+            buffer: Buffer { reader, bytes: Vec::new(), parsed: 0, received: 0, ahead, has_ended: false },
             parser: Parser::default(),
             malformed: None,
             batch_bytes: 0,
             last_command: 0..0,
             limit: Limit::Unauthenticated,
-            is_full: false,
             memory_deadline: None,
             budget,
             progress: ProgressTimer::new(limits.slow_client_timeout),
@@ -144,14 +147,14 @@ impl Input {
         let deadline = *self.memory_deadline.get_or_insert(began + self.limits.memory_timeout);
         let covered = timeout_at(deadline, self.budget.cover_command(self.memory_bytes())).await;
         self.progress.extend(began.elapsed());
-        if covered == Ok(true) { Ok(()) } else { Err(End::Refused("memory", self.budget.refuse().into())) }
+        if covered == Ok(true) { Ok(()) } else { Err(End::Refused(NO_MEMORY, self.budget.refuse().into())) }
     }
 
     async fn wait_for_bytes(&mut self) -> Result<(), End> {
         if let Some(error) = &self.malformed {
             return Err(End::Refused("protocol_error", Error::new(error)));
         }
-        if self.buffer.has_ended {
+        if self.buffer.has_ended && self.buffer.ahead.bytes() == 0 {
             return Err(End::Closed);
         }
         if !self.budget.is_charged() {
@@ -167,7 +170,7 @@ impl Input {
         if std::mem::take(&mut self.batch_bytes) > 0 {
             self.budget.shrink(self.memory_bytes());
             self.progress.restart();
-            (self.is_full, self.memory_deadline) = (false, None);
+            self.memory_deadline = None;
         }
     }
 
@@ -182,16 +185,17 @@ impl Input {
         }
     }
 
-    /// Like [`Input::watch`], but takes memory up to the limit.
+    /// Like [`Input::watch`], but reads on for as long as the node has memory for it.
     pub async fn read_ahead(&mut self, left: &CancellationToken) -> Infallible {
-        while !self.buffer.has_ended {
-            self.is_full = true;
-            let is_allowed = matches!(self.limit, Limit::Bytes(limit) if self.buffer.bytes.len() < limit);
-            if !is_allowed || !self.budget.cover(self.memory_bytes()).await {
+        let buffer = &mut self.buffer;
+        while !buffer.has_ended {
+            if buffer.bytes.len() < READ_BYTES {
+                buffer.read().await;
+            } else if self.limit == Limit::Unauthenticated {
                 return std::future::pending().await;
+            } else {
+                buffer.has_ended = buffer.ahead.read(&mut buffer.reader).await == 0;
             }
-            self.is_full = false;
-            self.buffer.read().await;
         }
         left.cancel();
         std::future::pending().await
@@ -206,13 +210,13 @@ impl Input {
     /// Whether any input has arrived after the latest whole command.
     pub fn has_more(&mut self) -> bool {
         // `watch` has not read ahead of a large command.
-        self.buffer.received > self.last_command.end
+        self.buffer.received + self.buffer.ahead.bytes() > self.last_command.end
             || self.budget.is_charged() && self.buffer.read().now_or_never() > Some(0)
     }
 
     /// How many bytes have been read, or `None` if the stream has ended.
     pub fn offset(&self) -> Option<u64> {
-        (!self.buffer.has_ended).then_some(self.buffer.received)
+        (!self.buffer.has_ended).then_some(self.buffer.received + self.buffer.ahead.bytes())
     }
 
     /// The offset at which the latest whole command starts.
@@ -220,9 +224,14 @@ impl Input {
         self.last_command.start
     }
 
-    /// Whether a stalled connection must close, because it cannot read ahead or others need its memory.
-    pub fn must_close(&self) -> bool {
-        self.is_full || self.budget.blocks_others()
+    /// What a stalled connection has read ahead.
+    pub fn ahead(&self) -> &ReadAhead {
+        &self.buffer.ahead
+    }
+
+    /// Whether others wait for the memory of its current commands.
+    pub fn blocks_others(&self) -> bool {
+        self.budget.blocks_others()
     }
 
     pub fn into_reader(self) -> ReadHalf<Stream> {

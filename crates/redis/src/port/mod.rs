@@ -9,9 +9,9 @@
 //! # Invariants
 //!
 //! - Input beyond a small allowance is charged to its `budget` as it arrives, and replies until the socket has them.
-//!   Small commands never wait for that memory.
+//!   Small commands never wait for that memory. The `read_ahead` of stalled connections has its own pool.
 //! - A client without credentials gets only the allowance, and only for `server.handshake_timeout_ms`.
-//! - A slow client is disconnected only while others need its memory, or when neither direction can move.
+//! - A slow client is disconnected only when neither direction moves and its memory is short. The log says why.
 //! - A command that has begun runs to its end. Its reply is sent even if the connection is closing.
 
 mod budget;
@@ -21,6 +21,7 @@ mod handshake;
 mod input;
 mod output;
 mod progress;
+mod read_ahead;
 mod socket;
 
 use std::io;
@@ -57,13 +58,14 @@ pub struct Server {
     limits: Limits,
     /// The one permit to exceed the memory pool for input; see `budget`.
     overdraft: Arc<Semaphore>,
+    read_ahead: read_ahead::Pool,
     node: SetOnce<Arc<Node>>,
     listener: Listener,
 }
 
 #[derive(Clone, Copy)]
 struct Limits {
-    /// The largest command, and the most input that is read ahead.
+    /// The largest command.
     command_bytes: usize,
     handshake_timeout: Duration,
     slow_client_timeout: Duration,
@@ -72,6 +74,8 @@ struct Limits {
 
 /// The metric label of a client that keeps memory too long.
 pub(crate) const SLOW_CLIENT: &str = "slow_client";
+/// The metric label of a client whose command finds no memory.
+const NO_MEMORY: &str = "memory";
 
 /// Why a connection ends.
 enum End {
@@ -114,6 +118,7 @@ impl Server {
             enforces: config.enforces_authentication(),
             limits,
             overdraft: Arc::new(Semaphore::new(1)),
+            read_ahead: read_ahead::Pool::new(config.limits.inflight_bytes.0),
             node: SetOnce::new(),
             listener: Listener::new(stop, DRAIN_TIMEOUT),
         });

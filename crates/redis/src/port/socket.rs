@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::budget::InputBudget;
 use super::input::Input;
 use super::output::Output;
+use super::read_ahead::ReadAhead;
 use super::{End, SLOW_CLIENT, Server, Stream};
 use crate::registry::Entry;
 
@@ -32,7 +33,8 @@ pub(super) struct Socket {
 impl Socket {
     pub fn new(stream: Stream, memory: &Memory, server: &Server) -> Self {
         let ((reader, writer), slow_client_timeout) = (tokio::io::split(stream), server.limits.slow_client_timeout);
-        let input = Input::new(reader, InputBudget::new(memory.clone(), Arc::clone(&server.overdraft)), server.limits);
+        let budget = InputBudget::new(memory.clone(), Arc::clone(&server.overdraft));
+        let input = Input::new(reader, budget, ReadAhead::new(server.read_ahead.clone()), server.limits);
         Self { input, output: Output::new(writer, memory.clone(), slow_client_timeout), slow_client_timeout }
     }
 
@@ -53,10 +55,26 @@ impl Socket {
             if is_flushed {
                 return Ok(());
             }
-            if self.output.blocks_others() || self.input.must_close() {
-                return Err(End::Cut(SLOW_CLIENT));
-            }
+            self.check_stall(entry)?;
         }
+    }
+
+    /// Ends a connection that moves in neither direction while it keeps memory that is short.
+    fn check_stall(&self, entry: &Entry) -> Result<(), End> {
+        let ahead = self.input.ahead();
+        let why = if ahead.has_grown_within(self.slow_client_timeout) {
+            return Ok(());
+        } else if ahead.blocks_others() {
+            "the pipelines that clients send before they read have used up their memory"
+        } else if self.output.blocks_others() {
+            "it does not read its replies, and others need their memory"
+        } else if self.input.blocks_others() {
+            "it has stalled, and others need the memory of its commands"
+        } else {
+            return Ok(());
+        };
+        entry.log_cut_off(why);
+        Err(End::Cut(SLOW_CLIENT))
     }
 
     /// While a command runs, writes the earlier replies and new invalidations, and cancels `left` if the client leaves.
@@ -82,9 +100,7 @@ impl Socket {
             if entry.is_blocked() {
                 // Buffer the blocked client's input, because a disconnection shows only after all of it has been read.
                 let Err(_) = timeout(self.slow_client_timeout, self.input.read_ahead(left)).await;
-                if self.input.must_close() {
-                    return Err(End::Cut(SLOW_CLIENT));
-                }
+                self.check_stall(entry)?;
             }
         }
     }

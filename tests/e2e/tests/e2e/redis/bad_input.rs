@@ -71,9 +71,9 @@ async fn malformed_input_gets_one_error_and_nothing_after_it_runs() {
 async fn a_stalled_connection_is_still_read() {
     let redis = Redis::single().await;
     let (address, mut client) = (redis.address(1), redis.client(1).await);
-    // Far more than the kernel buffers, all sent before the first read.
-    let mut eager = Client::new(sent(&address, &echo(MIB / 4).repeat(120)).await);
-    for _ in 0..120 {
+    // More than the kernel, the `backlog` pool and the largest command hold, all sent before the first read.
+    let mut eager = Client::new(sent(&address, &echo(MIB / 4).repeat(320)).await);
+    for _ in 0..320 {
         assert!(eager.receive().await.unwrap() == Reply::bulk("a".repeat(MIB / 4)));
     }
     let mut leaving = sent(&address, &[b"BLPOP list 0\r\n", &echo(MIB)[..]].concat()).await;
@@ -81,6 +81,29 @@ async fn a_stalled_connection_is_still_read() {
     leaving.shutdown().await.unwrap();
     assert_eq!(rest(leaving).await, "");
     assert_eq!([text(&mut client, "RPUSH list a").await, text(&mut client, "LPOP list").await], ["1", "a"]);
+}
+
+/// redis-py sends a pipeline in this way, by default within `MULTI`.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_pipeline_of_large_values_completes_if_it_is_sent_before_any_reply_is_read() {
+    let (redis, value) = (Redis::single().await, "v".repeat(10 << 10));
+    let (mut commands, mut expected) = (Vec::new(), Vec::new());
+    for key in (0..5_000).map(|number| format!("key{number}")) {
+        encode_command(["SET", &key, &value], &mut commands);
+        encode_command(["GET", &key], &mut commands);
+        expected.extend([Reply::OK, Reply::bulk(value.clone())]);
+    }
+    let mut client = Client::new(sent(&redis.address(1), &commands).await);
+    for reply in &expected {
+        assert!(client.receive().await.unwrap() == *reply);
+    }
+    let mut client = Client::new(sent(&redis.address(1), &[b"MULTI\r\n", &commands[..], b"EXEC\r\n"].concat()).await);
+    for _ in 0..=expected.len() {
+        assert!(matches!(client.receive().await.unwrap(), Reply::Simple(_)));
+    }
+    let reply = client.receive().await.unwrap();
+    assert!(reply == Reply::Array(expected), "{:.200}", show(&reply));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -117,6 +140,7 @@ async fn clients_that_keep_memory_are_closed_while_others_are_served() {
 
     let (mut endless, commands) = (sent(&address, b"").await, echo(1000).repeat(1000));
     timeout(TIMEOUT, async { while endless.write_all(&commands).await.is_ok() {} }).await.unwrap();
+    node.wait_log("send before they read have used up their memory", TIMEOUT).await.unwrap();
     wait_metric(&admin, "drover_inflight_bytes", |bytes| bytes == 0).await;
     let growth = node.peak_resident_bytes().unwrap() - before;
     assert!(growth < 256 << 20, "{growth}");

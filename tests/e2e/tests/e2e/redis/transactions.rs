@@ -38,8 +38,8 @@ async fn a_failed_command_keeps_the_others_but_a_refused_one_discards_them() {
     assert!(replies.ends_with("v]"), "{replies}");
 
     assert_eq!(text(&mut client, "MULTI").await, "OK");
-    let replies = client.pipeline([["SET", "n", &value]; 33]).await.unwrap();
-    assert!(replies.iter().any(|reply| show(reply).contains("exceeds 32 MiB")), "{replies:?}");
+    let replies = client.pipeline([["SET", "n", &value]; 65]).await.unwrap();
+    assert!(replies.iter().any(|reply| show(reply).contains("exceeds 64 MiB")), "{replies:?}");
     assert!(pipeline(&mut client, "EXEC; GET n").await.ends_with("previous errors.; 2"));
 }
 
