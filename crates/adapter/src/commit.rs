@@ -32,6 +32,16 @@ pub(crate) async fn commit(
         Some(large) => Box::pin(large.commit(request, not_after)).await.map(drop),
         None => Box::pin(session.commit(store.attachment().id(), request, not_after, None)).await.map(drop),
     };
+    outcome(store, session, (id, start_ts, primary), result).await
+}
+
+/// Settles a commit whose `result` is unknown. `store` has its primary.
+pub(crate) async fn outcome(
+    store: &Store,
+    session: &Session,
+    (id, start_ts, primary): (TxnId, Timestamp, Bytes),
+    result: Result<()>,
+) -> Result<()> {
     match result {
         Err(error) if error.is_unknown() && !guards::on(Guard::LostCommitSettled) => Err(rolled_back()),
         Err(error) if error.is_unknown() => match Box::pin(settle(store, session, id, start_ts, primary)).await {

@@ -24,7 +24,7 @@ const NOTICE_TTL: Duration = Duration::from_secs(10);
 /// The timeout for reading the notice. It is short, because it delays every job's error while the cluster is
 /// unavailable.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
-const RENEWAL_PERIOD: Duration = Duration::from_secs(1);
+pub(crate) const RENEWAL_PERIOD: Duration = Duration::from_secs(1);
 
 impl Store {
     /// Runs `transaction` while it renews the reservation and the notice.
@@ -41,7 +41,7 @@ impl Store {
         *self.large_seen.lock() = may_delay_others.then(Instant::now);
     }
 
-    async fn post_notices(&self) {
+    pub(crate) async fn post_notices(&self) {
         loop {
             sleep(RENEWAL_PERIOD).await;
             if let Err(error) =

@@ -18,6 +18,8 @@
 //! A job that fails with `BATCH_TOO_LARGE` runs once more, alone in the node's one `large` transaction. If a job's
 //! rows expire while it runs, a `rewrite` postpones their expiry before the next run.
 //!
+//! A command on all rows of one or several keyspaces runs as an `exclusive` transaction instead of a job.
+//!
 //! # Invariants
 //!
 //! - A job's snapshot is taken after it arrived, and its result is delivered after the commit.
@@ -32,6 +34,7 @@
 mod batch;
 mod commit;
 mod cost;
+mod exclusive;
 mod forward;
 mod job;
 mod large;
@@ -59,6 +62,7 @@ pub use txn::{Page, Purpose, Row, Savepoint, remainder};
 /// What a protocol builds on. These report the node's error, which can grow; their released namesakes at the crate's root
 /// only wrap them.
 pub mod node {
+    pub use crate::exclusive::run_exclusive;
     pub use crate::job::{Command, Job};
     pub use crate::overwrite::Overwrite;
     pub use crate::store::Store;

@@ -542,8 +542,9 @@ group = 3
         "version" => version: RedisVersion, default "7.0.15";
         /// Keyspace of database 0; database N uses this name with `-N`. Defaults to `redis`.
         "keyspace" => keyspace: Option<KeyspaceName>;
-        /// Lists whose popped elements return if their delivery fails, such as `celery*,queue:*`. Set it on all nodes.
-        "redeliver" => redeliver: KeyPatterns;
+        /// Lists whose popped elements return if their delivery fails, such as `auto,emails*`. `auto` stands for the jobs
+        /// in the usual queues of Celery, Sidekiq and RQ, and `none` for nothing. Use the same value on all nodes.
+        "redeliver" => redeliver: KeyPatterns, default "auto";
         /// Lists, sorted sets and streams that get backlog metrics, such as `celery,queue:*`. Monitors see their names.
         "queues" => queues: KeyPatterns;
         /// The most keys of each database that get backlog metrics.

@@ -33,15 +33,24 @@ impl Txn {
         large: Option<Arc<Large>>,
     ) -> Result<Self> {
         let (snapshot, rows) = Snapshot::take(store, declared.into_iter().collect(), large.is_some()).await?;
-        let (limits, read_ahead) = match &large {
-            Some(large) => (*large.limits(), LARGE_READ_AHEAD),
-            None => (*store.attachment().limits(), jobs),
-        };
-        let now = snapshot.at;
-        let mut txn = Self { snapshot: Some(snapshot), now, limits, large, id: id.0, read_ahead, ..Self::default() };
+        let mut txn = Self::on(snapshot, id, jobs, large);
         txn.cache.insert(rows, None);
         txn.hold(0)?;
         Ok(txn)
+    }
+
+    /// Begins the part in `store` of a large transaction whose snapshot is at `at`.
+    pub(crate) fn begin_part(store: &Arc<Store>, id: TxnId, at: Timestamp, large: &Arc<Large>) -> Self {
+        Self::on(Snapshot::new(store, at, true), id, 1, Some(Arc::clone(large)))
+    }
+
+    fn on(snapshot: Snapshot, id: TxnId, jobs: usize, large: Option<Arc<Large>>) -> Self {
+        let (limits, read_ahead) = match &large {
+            Some(large) => (*large.limits(), LARGE_READ_AHEAD),
+            None => (*snapshot.store.attachment().limits(), jobs),
+        };
+        let now = snapshot.at;
+        Self { snapshot: Some(snapshot), now, limits, large, id: id.0, read_ahead, ..Self::default() }
     }
 
     /// Starts a job: authorizes the following accesses with `session`, and resets what the previous job has declared.
@@ -104,6 +113,19 @@ impl Txn {
     }
 
     pub(crate) async fn commit(&mut self) -> Result<()> {
+        let changes = self.take_changes()?;
+        let store = &self.snapshot.as_ref().expect("a batch has a snapshot").store;
+        // Each job has passed its own check of the disk space. Commit with the most permissive purpose, so that none is
+        // refused now.
+        let session = store.background.finishing();
+        commit::commit(store, (&session, self.large.as_deref()), TxnId(self.id), self.now, self.not_after, changes)
+            .await?;
+        self.notify_sweeper();
+        Ok(())
+    }
+
+    /// Returns what the commit must write and validate.
+    pub(crate) fn take_changes(&mut self) -> Result<(Vec<Mutation>, ReadSet)> {
         if !self.delete_overdue() {
             return Err(Error::definite(Reason::TxnConflict, "a key has expired; nothing was changed; try again"));
         }
@@ -111,26 +133,18 @@ impl Txn {
             self.cache.clear();
             self.written_hulls = hulls(self.writes.rows().keys());
         }
-        let store = &self.snapshot.as_ref().expect("a batch has a snapshot").store;
         let mut mutations = Vec::with_capacity(self.writes.rows().len());
         for (key, row) in self.writes.take() {
             let put = |row: Row| drover_wire::node::checked_put(row.value, row.ttl_ms, row.expire_at);
             mutations.push(Mutation { key, update: row.map_or(Ok(TxnUpdate::Delete), put)? });
         }
         let intervals = self.read_ranges.iter().map(|(range, _)| range.clone()).collect();
-        let reads = ReadSet { keys: self.read_keys.keys().cloned().collect(), intervals };
-        // Each job has passed its own check of the disk space. Commit with the most permissive purpose, so that none is
-        // refused now.
-        let session = store.background.finishing();
-        commit::commit(
-            store,
-            (&session, self.large.as_deref()),
-            TxnId(self.id),
-            self.now,
-            self.not_after,
-            (mutations, reads),
-        )
-        .await?;
+        Ok((mutations, ReadSet { keys: self.read_keys.keys().cloned().collect(), intervals }))
+    }
+
+    /// Call it after the commit.
+    pub(crate) fn notify_sweeper(&mut self) {
+        let store = &self.snapshot.as_ref().expect("a batch has a snapshot").store;
         for range in self.discarded.drain(..) {
             let _ = store.hints.try_send(range);
         }
@@ -143,7 +157,6 @@ impl Txn {
                 None => drop(store.hints.try_send(Interval::prefix(key))),
             }
         }
-        Ok(())
     }
 
     /// The ranges to reserve before a retry: those on which the transaction can conflict, as far as its users may write

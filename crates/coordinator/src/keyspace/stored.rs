@@ -94,6 +94,15 @@ impl<'r> StoredCommit<'r> {
         }
         Ok(Self { request: Cow::Owned(CommitRequest { mutations, reads, ..*request }), is_pinned })
     }
+
+    /// Adds the same transaction's part in another keyspace.
+    pub(crate) fn append(&mut self, other: StoredCommit<'_>) {
+        let (whole, CommitRequest { mutations, reads, .. }) = (self.request.to_mut(), other.request.into_owned());
+        whole.mutations.extend(mutations);
+        whole.reads.keys.extend(reads.keys);
+        whole.reads.intervals.extend(reads.intervals);
+        self.is_pinned |= other.is_pinned;
+    }
 }
 
 fn is_unchanged(layout: &Layout<'_>, request: &CommitRequest) -> bool {

@@ -23,7 +23,10 @@ async fn commit(fixture: &Fixture, id: u8, start_ts: Timestamp, sides: &[&str]) 
     let keys = sides.iter().flat_map(|side| (0..5_000).map(move |n| Bytes::from(format!("{side}{n:04}"))));
     let mutations = keys.map(|key| Mutation { key, update: Update::Put { value: "large".into(), ttl_ms: None } });
     let (request, scope) = (request(id, start_ts, mutations.collect(), &["b"]), (Sender::Native, KeyspaceId::DEFAULT));
-    Ok(fixture.coordinator.commit_large(scope, request.into_node(), None, Limits::default(), soon()).await?)
+    Ok(fixture
+        .coordinator
+        .commit_large(scope, request.into_node(), Vec::new(), None, Limits::default(), soon())
+        .await?)
 }
 
 #[tokio::test(flavor = "multi_thread")]

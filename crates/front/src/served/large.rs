@@ -92,11 +92,27 @@ impl Large {
     /// # Errors
     /// As [`Session::commit`](crate::Session::commit_by).
     pub async fn commit(&self, commit: CommitRequest, not_after: Option<Timestamp>) -> Result<Timestamp, Error> {
-        let (front, scope) = (self.attachment.front(), (self.attachment.sender(), self.attachment.id()));
+        self.commit_across((&self.attachment, commit), Vec::new(), not_after).await
+    }
+
+    /// Like [`Large::commit`], for a transaction with parts in several keyspaces. The first part must write.
+    ///
+    /// # Errors
+    /// As [`Large::commit`].
+    pub async fn commit_across(
+        &self,
+        (first, commit): (&Attachment, CommitRequest),
+        others: Vec<(&Attachment, CommitRequest)>,
+        not_after: Option<Timestamp>,
+    ) -> Result<Timestamp, Error> {
+        let (front, scope) =
+            (self.attachment.front(), |attachment: &Attachment| (attachment.sender(), attachment.id()));
+        let others = others.into_iter().map(|(attachment, part)| (scope(attachment), part)).collect();
         let (_permit, timer) = (front.admit(DiskUse::Negligible)?, front.metrics().requests.start("Commit"));
         let deadline = Instant::now() + front.max_commit() * DEADLINE_FACTOR;
         let _span = trace::span(Phase::Commit);
-        let result = front.coordinator().commit_large(scope, commit, not_after, self.limits, deadline).await;
+        let result =
+            front.coordinator().commit_large(scope(first), commit, others, not_after, self.limits, deadline).await;
         timer.finish(result.as_ref().map(drop).map_err(|error| error.reason));
         result
     }

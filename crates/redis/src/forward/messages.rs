@@ -190,7 +190,14 @@ mod tests {
 
     #[test]
     fn a_recorded_pop_has_these_bytes() {
-        let recording = Some(Recording { owner: 1, connection: 2, pop: 3, lists: vec!["q".into()], spare: "s".into() });
+        let recording = Some(Recording {
+            owner: 1,
+            connection: 2,
+            pop: 3,
+            lists: vec!["q".into()],
+            spare: "s".into(),
+            if_job: Vec::new(),
+        });
         let bytes = b"\x52\x13\x09\x01\0\0\0\0\0\0\0\x10\x02\x18\x03\x22\x01q\x2a\x01s";
         assert_eq!(Input { recording, ..Input::default() }.encode_to_vec(), bytes);
         assert_eq!(Output { records: vec!["r".into()], ..Output::default() }.encode_to_vec(), b"\x0a\0\x12\0\x52\x01r");

@@ -48,6 +48,13 @@ impl StoredTags {
     }
 }
 
+/// The delivery tag of a message, if it is a task.
+pub(super) fn tag_of(message: &[u8]) -> Option<Tag> {
+    let end = String::from_utf8_lossy(&message[message.len().saturating_sub(PROPERTIES_BYTES)..]);
+    let (_, rest) = end.rsplit_once(r#""delivery_tag": ""#).filter(|_| end.contains(r#""correlation_id": "#))?;
+    rest.as_bytes().first_chunk().copied()
+}
+
 #[derive(Clone, Copy)]
 pub(super) struct Task {
     tag: Tag,
@@ -59,9 +66,7 @@ impl Task {
     pub fn of(reply: &Reply) -> Option<Self> {
         let Reply::Array(items) = reply else { return None };
         let [_, Reply::Bulk(message)] = &items[..] else { return None };
-        let end = String::from_utf8_lossy(&message[message.len().saturating_sub(PROPERTIES_BYTES)..]);
-        let (_, rest) = end.rsplit_once(r#""delivery_tag": ""#).filter(|_| end.contains(r#""correlation_id": "#))?;
-        Some(Self { tag: *rest.as_bytes().first_chunk()?, popped_at: Instant::now() })
+        Some(Self { tag: tag_of(message)?, popped_at: Instant::now() })
     }
 
     /// Whether some node has stored the task since its pop. A task that was restored to its queue keeps its tag.

@@ -22,12 +22,15 @@ const BATCH_ROWS: usize = 1024;
 /// other nodes would do only after the lease.
 pub(crate) async fn run(node: Arc<Node>, stopping: CancellationToken) {
     let redelivery = &node.redelivery;
+    stopping.run_until_cancelled(redelivery.any_claimed()).await;
     while !(stopping.is_cancelled() && redelivery.connections.lock().is_empty()) {
         sleep(INTERVAL).await;
         clear(redelivery).await;
     }
     for (_, store) in node.databases.known() {
-        redelivery.reclaim(&store, redelivery.owner(&store)).await;
+        if redelivery.is_active(&store) {
+            redelivery.reclaim(&store, redelivery.owner(&store)).await;
+        }
     }
 }
 

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::celery::Task;
-use super::{Claim, Recording, Redelivery, SINCE};
+use super::{AUTO_SINCE, Claim, Recording, Redelivery, SINCE};
 use crate::table::{self, Flag};
 use crate::{Client, Node, Reply, Result};
 
@@ -103,17 +103,27 @@ pub(crate) async fn claim(client: &Client, store: &Arc<Store>, command: &[Bytes]
         return Ok(None);
     }
     let Some(spec) = table::find(&command[0]).filter(|spec| spec.has(Flag::Redelivers)) else { return Ok(None) };
-    let lists: Vec<_> = spec.keys(command).map(|(name, _)| name).filter(|name| node.covers(name)).cloned().collect();
-    if lists.is_empty() || !store.attachment().has_version(SINCE).await? {
+    let (lists, mut if_job) = node.coverage.select(spec.name, spec.keys(command).map(|(name, _)| name));
+    if !if_job.is_empty() && !store.attachment().has_version(AUTO_SINCE).await? {
+        if_job.clear();
+    }
+    if (lists.is_empty() && if_job.is_empty()) || !store.attachment().has_version(SINCE).await? {
         return Ok(None);
     }
+    node.activate(store);
     let (mut state, connection) = (client.deliveries.0.lock(), client.entry.id.cast_unsigned());
     let state = state.get_or_insert_with(|| State::new(node, connection));
     state.pops += 1;
     let spare = state.spares.pop_front();
     let key = spare.as_ref().map(|record| record.key.clone()).unwrap_or_default();
-    let claim =
-        Arc::new(Claim::new(Recording { owner: node.owner(store), connection, pop: state.pops, lists, spare: key }));
+    let claim = Arc::new(Claim::new(Recording {
+        owner: node.owner(store),
+        connection,
+        pop: state.pops,
+        lists,
+        spare: key,
+        if_job,
+    }));
     state.running.push(Running { claim: Arc::clone(&claim), store: Arc::clone(store), spare });
     Ok(Some(claim))
 }

@@ -5,8 +5,12 @@
 //! A pop from a list that matches `redis.redeliver` also stores each element in a *record*. The client *confirms* the
 //! record by its next command or by a clean close.
 //!
+//! A node is *active* in a database while it keeps a lease there. By default, that begins with its first pop from a
+//! queue, so a database without workers costs no writes.
+//!
 //! | file | job |
 //! |---|---|
+//! | `coverage` | decides which pops are recorded |
 //! | `layout` | the stored form |
 //! | `records` | the parts of transactions that write, void and return records |
 //! | `deliveries` | decides which records a connection has confirmed |
@@ -21,6 +25,7 @@
 
 mod celery;
 mod clear;
+mod coverage;
 mod deliveries;
 pub(crate) mod layout;
 mod reclaim;
@@ -35,6 +40,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 pub(crate) use clear::run;
+use coverage::Coverage;
 pub(crate) use deliveries::{Deliveries, claim};
 use drover_adapter::node::{Job, Result, Store, Txn};
 use drover_adapter::{Purpose, Version};
@@ -48,9 +54,11 @@ pub(crate) use records::{Claim, Recording};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::{Error, glob};
+use crate::Error;
 
 const SINCE: Version = Version::new(0, 6);
+/// The release whose executors know [`Recording::if_job`].
+const AUTO_SINCE: Version = Version::new(0, 8);
 /// How often a node renews its lease, and checks those of the others.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 const LEASE: Duration = Duration::from_secs(6);
@@ -59,7 +67,9 @@ const PARALLEL: usize = 64;
 
 /// The state of one node.
 pub(crate) struct Redelivery {
-    patterns: Vec<String>,
+    coverage: Coverage,
+    /// The [owners](Redelivery::owner) of the databases in which a pop has had a claim.
+    claimed: watch::Sender<HashSet<u64>>,
     /// Differs for each process, so that a restarted node does not take over its old lease.
     incarnation: RandomState,
     /// The connections whose records must not return. One stays here until its confirmed records are deleted.
@@ -77,7 +87,8 @@ pub(crate) struct Redelivery {
 impl Redelivery {
     pub fn new(config: &Config, metrics: Arc<Metrics>) -> Arc<Self> {
         Arc::new(Self {
-            patterns: config.redis.redeliver.iter().map(str::to_owned).collect(),
+            coverage: Coverage::new(config.redis.redeliver.iter()),
+            claimed: watch::Sender::default(),
             incarnation: RandomState::new(),
             connections: Mutex::default(),
             confirmed: Mutex::default(),
@@ -90,11 +101,32 @@ impl Redelivery {
     }
 
     pub fn is_on(&self) -> bool {
-        !self.patterns.is_empty()
+        self.coverage.is_auto() || self.coverage.has_patterns()
     }
 
-    fn covers(&self, name: &[u8]) -> bool {
-        self.patterns.iter().any(|pattern| glob::matches(pattern.as_bytes(), name))
+    fn is_active(&self, store: &Store) -> bool {
+        self.coverage.has_patterns() || self.claimed.borrow().contains(&self.owner(store))
+    }
+
+    /// Takes note of a pop that may record its elements.
+    fn activate(&self, store: &Store) {
+        self.claimed.send_if_modified(|claimed| {
+            // No renewal was due so far, so none is late.
+            if claimed.is_empty() && !self.coverage.has_patterns() {
+                *self.renewed_at.lock() = Instant::now();
+            }
+            claimed.insert(self.owner(store))
+        });
+    }
+
+    /// Waits until the node is active in the database.
+    async fn activated(&self, store: &Store) {
+        let is_active = |claimed: &HashSet<u64>| self.coverage.has_patterns() || claimed.contains(&self.owner(store));
+        let _ = self.claimed.subscribe().wait_for(is_active).await;
+    }
+
+    async fn any_claimed(&self) {
+        let _ = self.claimed.subscribe().wait_for(|claimed| !claimed.is_empty()).await;
     }
 
     /// This process's id in a database. It changes with each attachment, so restored records have a dead owner.

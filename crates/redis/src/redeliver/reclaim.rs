@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_adapter::node::{Result, Store};
+use drover_adapter::node::{Result, Store, Txn};
 use drover_adapter::{Page, Row};
 use drover_keys::Interval;
 use futures::future::join_all;
@@ -27,7 +27,7 @@ use crate::{Context, Db};
 const ROTATION_INTERVAL: Duration = Duration::from_secs(10);
 /// The least time between two passes over a node's own segments.
 const MIN_ROTATION_INTERVAL: Duration = Duration::from_millis(250);
-/// How often a node without the setting looks for segments, while it finds none.
+/// How often a node that is not active looks for segments, while it finds none.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 /// An owner is dead once this many polls in a row have missed its lease. After an outage of the whole cluster, that
 /// gives the live nodes time to renew theirs.
@@ -38,10 +38,9 @@ impl Redelivery {
     /// Runs the background tasks of one database. Never returns.
     pub async fn serve(&self, store: &Arc<Store>) {
         let own = async {
-            if self.is_on() {
-                wait_for_version(store).await;
-                tokio::join!(self.keep_lease(store), self.reclaim_own(store));
-            }
+            self.activated(store).await;
+            wait_for_version(store).await;
+            tokio::join!(self.keep_lease(store), self.reclaim_own(store));
         };
         tokio::join!(own, self.reclaim_dead(store));
     }
@@ -69,18 +68,21 @@ impl Redelivery {
         }
     }
 
-    /// Every node does this, because the last one with the setting may be dead.
+    /// Every node does this, because the last active one may be dead.
     async fn reclaim_dead(&self, store: &Arc<Store>) {
-        let mut misses = HashMap::new();
+        let mut misses = HashMap::<u64, u32>::new();
         loop {
-            sleep(if self.is_on() || !misses.is_empty() { RENEWAL_INTERVAL } else { IDLE_INTERVAL }).await;
+            sleep(RENEWAL_INTERVAL).await;
+            if misses.is_empty() {
+                let _ = timeout(IDLE_INTERVAL - RENEWAL_INTERVAL, self.activated(store)).await;
+            }
             misses = count_misses(store, self.owner(store), &misses).await.unwrap_or_else(|error| {
                 tracing::debug!(%error, "failed to read the leases on pops in flight");
                 HashMap::new()
             });
             // Whatever keeps this node from renewing its lease may delay the others too.
             let is_any_missed = misses.values().any(|count| *count > 0);
-            if is_any_missed && self.is_on() && has_lease(store, self.owner(store)).await != Ok(true) {
+            if is_any_missed && self.is_active(store) && has_lease(store, self.owner(store)).await != Ok(true) {
                 misses.clear();
             }
             for (owner, count) in &misses {
@@ -132,20 +134,11 @@ impl Redelivery {
     }
 }
 
-/// Voids all records of a database, for a flush.
-pub(crate) async fn void_all(store: &Arc<Store>) -> Result<()> {
-    let mut rest = Some(Interval::prefix(INDEX_PREFIX));
-    while let Some(range) = rest {
-        let (page, next) = segments(store, range, PARALLEL).await?;
-        if !page.is_empty() {
-            run_job(store, Vec::new(), move |txn| {
-                Box::pin(ready(page.iter().try_for_each(|segment| txn.delete(directory_key(&segment.list)))))
-            })
-            .await?;
-        }
-        rest = next;
-    }
-    Ok(())
+/// Voids all records of a database, for a flush. The index needs no validation, because a pop that adds to it also
+/// changes its list.
+pub(crate) async fn void_all(txn: &mut Txn) -> Result<()> {
+    let index = txn.scan(Interval::prefix(INDEX_PREFIX), false, usize::MAX).await?;
+    index.iter().try_for_each(|(_, list)| txn.delete(directory_key(&list.value)))
 }
 
 /// Restores the index rows of a list's segments, which a recovery from quorum loss may have lost.

@@ -5,6 +5,7 @@ use drover_keys::Interval;
 use parking_lot::Mutex;
 use prost::Message;
 
+use super::coverage::is_job;
 use super::layout::{
     INDEX_PREFIX, RecordKey, SEALED, Segment, decode_directory, directory_key, encode_directory, index_after,
 };
@@ -22,12 +23,15 @@ pub(crate) struct Recording {
     /// The pop's number in its connection.
     #[prost(uint64, tag = "3")]
     pub pop: u64,
-    /// Those of the command's keys that match the setting.
+    /// Those of the command's keys that match a pattern of the setting.
     #[prost(bytes = "bytes", repeated, tag = "4")]
     pub lists: Vec<Bytes>,
     /// The key of a confirmed record of the connection, or empty. Overwriting it saves its deletion.
     #[prost(bytes = "bytes", tag = "5")]
     pub spare: Bytes,
+    /// Those of its keys that only `auto` covers. An element of theirs is recorded only if it is a library's job.
+    #[prost(bytes = "bytes", repeated, tag = "6")]
+    pub if_job: Vec<Bytes>,
 }
 
 /// One pop that records its elements.
@@ -44,7 +48,7 @@ impl Claim {
 
     /// The rows that the pop reads besides those of its keys.
     pub fn reads(&self) -> impl Iterator<Item = Bytes> {
-        self.recording.lists.iter().map(|list| directory_key(list))
+        self.recording.lists.iter().chain(&self.recording.if_job).map(|list| directory_key(list))
     }
 }
 
@@ -74,8 +78,9 @@ impl Directory {
 impl Db<'_> {
     /// Records the elements of a pop, the outermost first. Call it before saving the list, which may delete its expiry.
     pub async fn record_pop(&mut self, claim: &Claim, name: &[u8], is_back: bool, elements: &[Bytes]) -> Result<()> {
-        let Recording { owner, connection, pop, ref lists, ref spare } = claim.recording;
-        let Some(list) = lists.iter().find(|list| list[..] == *name) else { return Ok(()) };
+        let Recording { owner, connection, pop, ref lists, ref spare, ref if_job } = claim.recording;
+        let jobs = if_job.iter().filter(|list| list[..] == *name && elements.iter().all(|job| is_job(name, job)));
+        let Some(list) = lists.iter().chain(jobs).find(|list| list[..] == *name) else { return Ok(()) };
         let expire_at = self.meta(name).await?.and_then(|meta| meta.expire_at);
         let mut directory = Directory::open(self, name).await?;
         let open = directory.entries.iter().find_map(|(id, other)| (*other == owner).then_some(*id));
@@ -121,7 +126,7 @@ impl Db<'_> {
 
     /// Whether the key can have records. Without a node, as in unit tests, any key can.
     fn redelivers(&self, name: &[u8]) -> bool {
-        self.context.node.as_ref().is_none_or(|node| node.redelivery.covers(name))
+        self.context.node.as_ref().is_none_or(|node| node.redelivery.coverage.may_record(name))
     }
 }
 

@@ -46,6 +46,9 @@ use crate::parking::{Interest, ParkState, WakeReason, is_fenced};
 use crate::routing::Backoff;
 use crate::txn::plan::Plan;
 
+/// What a protocol's transaction reads and writes in one of several keyspaces.
+type KeyspacePart = ((Sender, KeyspaceId), CommitRequest);
+
 /// How long a lock holder may spend resolving another transaction's lock. Its own locks block others meanwhile.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -122,23 +125,30 @@ impl Coordinator {
     /// Commits a protocol's transaction within `limits`. These may exceed a request's from cluster version 0.5, which
     /// the caller checks. It also accounts for the memory.
     ///
+    /// `others` are the transaction's parts in further keyspaces, each within `limits`. `request` has the primary.
+    ///
     /// # Errors
     /// As for any commit.
     pub fn commit_large(
         self: &Arc<Self>,
         (sender, keyspace): (Sender, KeyspaceId),
         request: CommitRequest,
+        others: Vec<KeyspacePart>,
         not_after: Option<Timestamp>,
         limits: Limits,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Timestamp, Error>> {
         async move {
             // Even a few writes may depend on more keys than one entry can validate.
-            let has_many_ranges = limits != *self.limits() && request.reads.intervals.len() > chunks::CHUNK_RANGES;
-            let is_chunked =
-                has_many_ranges || self.limits().check_mutations(&request.mutations, &request.reads).is_err();
-            limits.check_mutations(&request.mutations, &request.reads)?;
-            self.commit_checked(sender, keyspace, request, not_after, is_chunked, deadline).await
+            let has_many_ranges = request.reads.intervals.len() > chunks::CHUNK_RANGES;
+            // A chunked commit also resolves its locks before it responds, so none is left to depend on an outcome in a
+            // keyspace that is dropped afterwards.
+            let is_chunked = (limits != *self.limits() && (has_many_ranges || !others.is_empty()))
+                || self.limits().check_mutations(&request.mutations, &request.reads).is_err();
+            for part in others.iter().map(|(_, part)| part).chain([&request]) {
+                limits.check_mutations(&part.mutations, &part.reads)?;
+            }
+            self.commit_checked((sender, keyspace), request, &others, not_after, is_chunked, deadline).await
         }
         .map_err(move |error| with_user_keys(&self.routes().peek(), keyspace, error))
         .boxed()
@@ -160,19 +170,20 @@ impl Coordinator {
         deadline: Instant,
     ) -> Result<Timestamp, Error> {
         self.limits().check_mutations(&request.mutations, &request.reads)?;
-        self.commit_checked(sender, keyspace, request, not_after, false, deadline).await
+        self.commit_checked((sender, keyspace), request, &[], not_after, false, deadline).await
     }
 
     async fn commit_checked(
         self: &Arc<Self>,
-        sender: Sender,
-        keyspace: KeyspaceId,
+        (sender, keyspace): (Sender, KeyspaceId),
         request: CommitRequest,
+        others: &[KeyspacePart],
         not_after: Option<Timestamp>,
         is_chunked: bool,
         deadline: Instant,
     ) -> Result<Timestamp, Error> {
-        for mutation in &request.mutations {
+        assert!(others.is_empty() || !request.mutations.is_empty(), "the first part has the primary");
+        for mutation in others.iter().flat_map(|(_, part)| &part.mutations).chain(&request.mutations) {
             match mutation.update {
                 TxnUpdate::Put { ttl_ms, .. } => self.check_ttl_ms(ttl_ms)?,
                 TxnUpdate::PutUntil { .. } => self.require_history(deadline).await?,
@@ -195,14 +206,14 @@ impl Coordinator {
             let allowed = self.check_features("transactions with a not_after", SERVED_SINCE, deadline).await;
             allowed.map_err(|error| Attempts::after(request.number > 1).failed_before_sending(error))?;
         }
-        self.commit_with_retries(sender, keyspace, &request, not_after, is_chunked, deadline).await
+        self.commit_with_retries((sender, keyspace), &request, others, not_after, is_chunked, deadline).await
     }
 
     async fn commit_with_retries(
         self: &Arc<Self>,
-        sender: Sender,
-        keyspace: KeyspaceId,
+        (sender, keyspace): (Sender, KeyspaceId),
         request: &CommitRequest,
+        others: &[KeyspacePart],
         not_after: Option<Timestamp>,
         is_chunked: bool,
         deadline: Instant,
@@ -217,7 +228,7 @@ impl Coordinator {
         let mut locked_as = None;
         loop {
             let (routes, stored) = self
-                .translate((sender, keyspace), request, is_chunked, &mut park_state, &mut attempts, deadline)
+                .translate(((sender, keyspace), request), others, is_chunked, &mut park_state, &mut attempts, deadline)
                 .await?;
             let primary = request.mutations[0].key.clone();
             let origin = Origin { sender, keyspace, primary, keyspaces: Arc::clone(routes.keyspaces()) };
@@ -286,8 +297,8 @@ impl Coordinator {
     /// Translates a transaction by the current map. Parks it while a switch of its keys is paused.
     async fn translate<'r>(
         &self,
-        (sender, keyspace): (Sender, KeyspaceId),
-        request: &'r CommitRequest,
+        (scope, request): ((Sender, KeyspaceId), &'r CommitRequest),
+        others: &[KeyspacePart],
         is_chunked: bool,
         park_state: &mut ParkState,
         attempts: &mut Attempts,
@@ -297,8 +308,18 @@ impl Coordinator {
         let limits = if is_chunked { Limits { batch_bytes: usize::MAX, ..*self.limits() } } else { *self.limits() };
         loop {
             let routes = self.routes().current();
-            let layout = sender.check(&routes, keyspace).and_then(|()| Layout::new(&routes, keyspace));
-            match layout.map_err(Error::from).and_then(|layout| StoredCommit::new(&layout, request, &limits)) {
+            let layout = |(sender, keyspace): (Sender, KeyspaceId)| -> Result<_, Error> {
+                sender.check(&routes, keyspace)?;
+                Ok(Layout::new(&routes, keyspace)?)
+            };
+            let translated = layout(scope).and_then(|first| {
+                let mut stored = StoredCommit::new(&first, request, &limits)?;
+                for (scope, part) in others {
+                    stored.append(StoredCommit::new(&layout(*scope)?, part, &limits)?);
+                }
+                Ok(stored)
+            });
+            match translated {
                 Ok(stored) => return Ok((routes, stored)),
                 Err(error) if error.reason == Reason::RouteFenced => attempts.note(error),
                 Err(error) => return Err(attempts.failed_before_sending(error)),

@@ -83,7 +83,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         let feed = if args.follow { Some(Feed::start(&import.source).await.context(UNCHANGED)?) } else { None };
         let work = async {
             if args.replace {
-                retry(is_temporary, async || import.target.call(["FLUSHALL"]).await).await?;
+                retry(is_temporary, async || import.target.delete_all().await).await?;
             }
             match feed {
                 Some(feed) => Follower::new(&mut import, &args, feed).run(global, output, &mut report).await,

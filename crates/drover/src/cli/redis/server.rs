@@ -9,6 +9,7 @@ use drover_client::{Error, Reason};
 use drover_resp::{Client, Reply};
 
 use super::endpoint::Endpoint;
+use super::inventory::DATABASES;
 use super::reply::{self, Result, Words, bulk, integer, items, number, refusal, size, words};
 
 /// How many keys are handled together.
@@ -160,6 +161,29 @@ impl Server {
         let [cursor, names] = reply::pair(&page)?;
         let names = items(names)?.iter().map(bulk).collect::<Result<BTreeSet<_>>>()?;
         Ok((number(cursor)?, names.into_iter().collect()))
+    }
+
+    /// Empties all of Drover's databases. If they are too large for one flush, it deletes a page of keys at a time.
+    pub async fn delete_all(&mut self) -> Result<()> {
+        match reply::error(&self.pipeline(&[words(["FLUSHALL"])]).await?[0]) {
+            None => return Ok(()),
+            Some(error) if error.starts_with("ERR too many keys") => {}
+            Some(error) => return Err(self.refused(&error)),
+        }
+        for db in DATABASES {
+            self.select(db);
+            let mut cursor = Some(0);
+            while let Some(position) = cursor {
+                let (next, names) = self.scan(position).await?;
+                if !names.is_empty() {
+                    self.call_all(&[words(["UNLINK"]).into_iter().chain(names).collect()]).await?;
+                }
+                cursor = Some(next).filter(|next| *next != 0);
+            }
+        }
+        self.select(0);
+        // This also drops the popped jobs that could still return.
+        self.call(["FLUSHALL"]).await.map(drop)
     }
 
     pub async fn describe(&mut self, names: Vec<Bytes>) -> Result<Vec<Key>> {

@@ -1,20 +1,21 @@
-//! Empties databases, a page of keys in each transaction.
+//! Empties databases, all in one transaction.
 //!
-//! Only metadata rows are deleted, and the sweeper removes the elements. With a range delete, a client could recreate a
-//! collection just after its metadata row was deleted, and then lose the new elements.
+//! It deletes only metadata rows, and the sweeper removes the elements. It validates the ranges that it has scanned, so a
+//! key that a client creates meanwhile cannot outlast an older one. The elements that the scan skips need no validation,
+//! because every change to them rewrites their metadata row.
 
-use std::sync::Arc;
-
-use drover_adapter::node::{self, Job, Store, Txn};
-use drover_front::Session;
-use drover_keys::{End, Interval};
+use drover_adapter::node::{self, Command, Txn};
+use drover_adapter::remainder;
+use drover_kv::Reason;
+use futures::future::BoxFuture;
 
 use crate::error::denied;
 use crate::notify::{Setting, Timers};
 use crate::rows::{self, plain_key};
 use crate::view::native;
-use crate::{Args, Client, Context, Db, Error, Reply, Result, databases, redeliver};
+use crate::{Args, Client, Error, Reply, Result, databases, redeliver};
 
+/// Sixteen pages are validated at once, and must stay within `txn.max_validated_rows`.
 const PAGE_ROWS: usize = 1024;
 
 pub(crate) async fn flushdb(client: &mut Client, args: Args<'_>) -> Result<Reply> {
@@ -30,7 +31,6 @@ async fn flush(client: &mut Client, mut args: Args<'_>, indexes: std::ops::Range
     let _ = args.flag("async") || args.flag("sync");
     args.end()?;
     let (session, mut stores) = (client.session()?.clone(), Vec::new());
-    // Check the grants on all databases first, so that a denial deletes nothing.
     for index in indexes.clone() {
         let Some(store) = client.node.databases.existing(index).await? else { continue };
         let attachment = store.attachment();
@@ -44,42 +44,48 @@ async fn flush(client: &mut Client, mut args: Args<'_>, indexes: std::ops::Range
         session.audit_deletion("flush", subject).await?;
     }
     let timers = client.node.notifications.active(&client.node).await.and_then(Setting::timers);
-    for store in stores {
-        empty(&store, &session, timers).await.map_err(|mut error| {
-            let cause = error.message.split("; ").next().unwrap_or_default();
-            error.message = format!("{cause}; some keys may have been deleted; flush again");
-            // `LOADING` would say that the command had no effect.
-            let (partial, error) = (Error::fatal(error.message.clone()), Error::from(error));
-            if error.is_temporary() { partial } else { error }
-        })?;
-    }
+    node::run_exclusive(stores, session, rows::with_prefix(b""), Flush(timers)).await.map_err(advise)?;
     client.flush_cache();
     Ok(Reply::OK)
 }
 
-async fn empty(store: &Arc<Store>, session: &Session, timers: Option<Timers>) -> node::Result<()> {
-    // This comes first, so that no element returns to a list that the flush has passed.
-    redeliver::void_all(store).await?;
-    let mut rest = Some(rows::with_prefix(b""));
-    while let Some(range) = rest {
-        let job = Job::from_fn(Vec::new(), Vec::new(), move |txn| Box::pin(delete_page(txn, range.clone(), timers)));
-        rest = store.run_one(session, job).await?.output;
+/// A flush cannot be made smaller, as the errors of the limits suggest.
+fn advise(error: drover_kv::node::Error) -> Error {
+    if error.reason != Reason::BatchTooLarge {
+        return error.into();
     }
-    // Clients may have popped from a list before the flush reached it.
-    redeliver::void_all(store).await
+    let cause = error.message.split("; ").next().unwrap_or_default();
+    Error::fatal(format!(
+        "too many keys to flush at one instant: {cause}; nothing was changed; delete keys with SCAN and UNLINK first"
+    ))
 }
 
-/// Deletes one page of keys, and returns the rest of the range.
-async fn delete_page(txn: &mut Txn, range: Interval, timers: Option<Timers>) -> node::Result<Option<Interval>> {
-    let rows = PAGE_ROWS.min(txn.limits().txn_mutations);
-    let (names, rest) = Db::new(txn, &Context::default()).names(range.clone(), rows).await?;
-    names.iter().try_for_each(|name| txn.delete(plain_key(name)))?;
-    if let Some(timers) = timers {
-        timers.cancel(txn, &names).await.map_err(native)?;
+/// Deletes all keys of one database, with their timers and their pops in flight.
+struct Flush(Option<Timers>);
+
+impl Command<()> for Flush {
+    fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, node::Result<()>> {
+        Box::pin(async move {
+            txn.postpone_expiries();
+            let mut rest = Some(rows::with_prefix(b""));
+            while let Some(range) = rest {
+                let (keys, unread) = txn.key_page(range.clone(), false, PAGE_ROWS).await?;
+                let names: Vec<_> = keys.iter().filter_map(|key| rows::name_of(key)).collect();
+                names.iter().try_for_each(|name| txn.delete(plain_key(name)))?;
+                if let Some(timers) = self.0 {
+                    timers.cancel(txn, &names).await.map_err(native)?;
+                }
+                let scanned = unread.as_ref().map_or(Some(range.clone()), |unread| remainder(&range, unread, true));
+                if let Some(scanned) = scanned {
+                    txn.validate_range(scanned)?;
+                }
+                rest = rows::remaining_keys(&range, unread.as_ref().map(|unread| unread.start()));
+                let passed = rest.as_ref().map_or(Some(range.clone()), |rest| remainder(&range, rest, true));
+                if let Some(passed) = passed.filter(|_| !names.is_empty()) {
+                    txn.discard(passed);
+                }
+            }
+            redeliver::void_all(txn).await
+        })
     }
-    if !names.is_empty() {
-        let end = rest.as_ref().map_or(End::Unbounded, |rest| End::Key(rest.start().clone()));
-        txn.discard(Interval::new(range.start().clone(), end).expect("the page has a row"));
-    }
-    Ok(rest)
 }

@@ -166,7 +166,6 @@ async fn create_config_map(server: &ApiServer) -> Result<(), String> {
 async fn start_cluster() -> (Cluster, NodeId, Addresses) {
     // The default deadline, so that requests fail before an outage ends.
     let builder = Cluster::builder().data_groups(1).with_proxies().set("limits.default_deadline_ms", 10_000);
-    let builder = builder.set("redis.redeliver", "celery*,queue:*,rq:queue:*");
     let redis = Redis::start(with_ports_of_0_4(builder)).await;
     wait_all_serving(&redis.cluster).await;
     let victim = agreed(&redis, &[1, 2, 3]).await;

@@ -11,6 +11,7 @@ mod databases;
 mod differential;
 mod expiry;
 mod export;
+mod flush;
 pub mod forwarding;
 mod groups;
 mod hyperloglog;

@@ -93,6 +93,45 @@ async fn an_element_returns_unless_its_client_confirms_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn by_default_only_the_jobs_of_known_libraries_return() {
+    let redis =
+        Redis::start(Cluster::builder().nodes(2).data_groups(1).set_on(NodeId(2), "redis.redeliver", "none")).await;
+    let (admin, native) = (&mut redis.client(1).await, redis.native().await.keyspace("redis").await.unwrap());
+    let sidekiq = r#"{"class":"Mail","args":[],"jid":"b4a577edbccf1d805744efa9"}"#;
+    let celery = r#"{"properties": {"correlation_id": "1", "delivery_tag": "1bfbc086-b020-40cb-af18-c22650d4b3ab"}}"#;
+    assert_eq!(pipeline(admin, "RPUSH queue:a 1; LPOP queue:a").await, "1; 1");
+    assert_eq!(native.count(Interval::prefix("\0\0o"), None).await.unwrap(), 0, "there is no lease without a worker");
+
+    let mut workers = Vec::new();
+    for (node, list, element, pop) in [
+        (2, "queue:off", sidekiq, "BRPOP queue:off 0"),
+        (1, "queue:tokens", "token", "BRPOP queue:tokens 0"),
+        (1, "queue:reliable", sidekiq, "BRPOPLPUSH queue:reliable working 0"),
+        (1, "queue:default", sidekiq, "BRPOP queue:tokens queue:default 0"),
+        (1, "celery", celery, "BRPOP celery 0"),
+    ] {
+        admin.call(["LPUSH", list, element]).await.unwrap();
+        let mut worker = redis.client(node).await;
+        assert!(text(&mut worker, pop).await.contains(element));
+        workers.push(worker);
+    }
+    assert_eq!(native.count(Interval::prefix("\0\0p"), None).await.unwrap(), 2, "only two lists have records");
+    text(admin, "CLIENT KILL TYPE normal").await;
+    wait_reply(admin, "KEYS *", "[celery, queue:default, working]").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn by_default_a_job_returns_when_the_only_node_with_workers_dies() {
+    let redis = Redis::start(Cluster::builder().data_groups(1)).await;
+    let (worker, other) = (&mut redis.client(1).await, &mut redis.client(2).await);
+    text(other, "RPUSH rq:queue:default job").await;
+    assert_eq!(text(worker, "BLPOP rq:queue:default 0").await, "[rq:queue:default, job]");
+    redis.cluster.node(FIRST).kill().unwrap();
+    assert_eq!(text(other, "BLPOP rq:queue:default 0").await, "[rq:queue:default, job]");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_unread_element_returns_if_its_client_closes_in_two_steps() {
     let redis = Redis::start(builder().nodes(1)).await;
     let admin = &mut redis.client(1).await;

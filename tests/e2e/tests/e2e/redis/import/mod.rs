@@ -94,6 +94,17 @@ async fn an_import_copies_every_type_with_its_expiry_and_notices_a_writer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn an_import_replaces_more_keys_than_one_flush_deletes() {
+    let drover = Redis::start(drover_testkit::Cluster::builder().nodes(1).data_groups(1).set("txn.max_mutations", 50));
+    let setup = Setup { reference: ReferenceValkey::start(&[]).await.unwrap(), drover: drover.await };
+    setup.fill("c('select', 3) for i = 1, 600 do c('set', i, i) end").await;
+    setup.assert_import("", 0, &["verified 600 keys"]).await;
+    setup.fill("c('flushall') c('set', 'k', 1)").await;
+    setup.assert_import("--replace", 0, &["verified 1 key"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_import_lists_what_it_cannot_copy() {
     let setup = Setup::start(&["--databases", "17"]).await;
     setup.fill("c('set', 'k', 1) c('set', ('k'):rep(70000), 1) c('rpush', 'big', 1, ('a'):rep(9e6))").await;

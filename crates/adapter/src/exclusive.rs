@@ -1,0 +1,167 @@
+//! Runs a command on a whole range of one or several keyspaces, as one large transaction.
+//!
+//! Any write to the range would make it conflict, so it reserves the range before its first snapshot, and writers wait.
+//! As in a batch, that only adds speed: the command must validate what it reads.
+//!
+//! The command runs once for each keyspace, all at one snapshot. Each such *part* has the limits of a large
+//! transaction, but they share its memory and its commit.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_front::{Large, Session, pause};
+use drover_keys::Interval;
+use drover_kv::{Reservation, TxnId};
+use drover_txn::{TransactionOptions, is_conflict};
+use drover_wire::node::CommitRequest;
+use futures::future::{BoxFuture, join_all};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use crate::commit;
+use crate::large::{MAX_LARGE_TIME, RENEWAL_PERIOD};
+use crate::node::{Command, Result, Store, Txn};
+use crate::rewrite::{MAX_WINDOW, Rewrite};
+
+/// How far ahead expiries are postponed after the first conflict, besides a multiple of the run's duration.
+const MIN_WINDOW: Duration = Duration::from_secs(2);
+/// With the range reserved and its expiries postponed, further conflicts need repeated failovers.
+const MAX_CONFLICTS: u32 = 8;
+
+/// Runs `command` in each of the stores, and commits all its writes at one timestamp. The caller has checked that
+/// `session` may write `range` in them. Callers must list stores in the same order, so that they take turns.
+///
+/// # Errors
+/// As in [`Store::run`].
+pub fn run_exclusive(
+    stores: Vec<Arc<Store>>,
+    session: Session,
+    range: Interval,
+    command: impl Command<()>,
+) -> BoxFuture<'static, Result<()>> {
+    let command = Box::new(command);
+    let exclusive = Exclusive { stores, session, range, command, rewrites: Vec::new(), window: MIN_WINDOW };
+    // The commit must run to its end even if the client leaves.
+    let task = tokio::spawn(exclusive.drive());
+    Box::pin(async move {
+        task.await.unwrap_or_else(|_| {
+            Err(drover_kv::node::Error::unknown(drover_kv::Reason::Internal, "the transaction ended without a result"))
+        })
+    })
+}
+
+struct Exclusive {
+    stores: Vec<Arc<Store>>,
+    session: Session,
+    range: Interval,
+    command: Box<dyn Command<()>>,
+    /// For each store, the expiries to rewrite before the next run, and how far ahead.
+    rewrites: Vec<Option<Rewrite>>,
+    window: Duration,
+}
+
+impl Exclusive {
+    async fn drive(mut self) -> Result<()> {
+        let Some(first) = self.stores.first() else { return Ok(()) };
+        let (arrived, mut conflicts) = (Instant::now(), 0);
+        let large = Arc::new(pause::retry(|| first.attachment().large()).await?);
+        loop {
+            let (id, started) = (TxnId(rand::random()), Instant::now());
+            let reservation = Reservation::new(id, vec![self.range.clone()], Duration::MAX);
+            let renewals = self.reserve(&reservation, &large).await;
+            let result = large.run(None, Box::pin(self.run(id, &large))).await;
+            drop(renewals);
+            let release = reservation.release();
+            join_all(self.stores.iter().map(|store| reserve(store, &release, None))).await;
+            let Err(error) = result else { return Ok(()) };
+            if error.is_unknown() || arrived.elapsed() > MAX_LARGE_TIME {
+                return Err(error);
+            }
+            if is_conflict(error.reason) && conflicts < MAX_CONFLICTS {
+                sleep(TransactionOptions::default().backoff(conflicts, rand::random())).await;
+                conflicts += 1;
+                continue;
+            }
+            let delays = join_all(self.stores.iter().map(|store| store.is_delayed_by_large(&error, started)));
+            if !pause::explains(&error, started) && !delays.await.contains(&true) {
+                return Err(error);
+            }
+        }
+    }
+
+    /// Reserves the range in one store after the other. Until the result is dropped, renews the reservations and the
+    /// notices that keep the delayed commands from timing out.
+    async fn reserve(&self, reservation: &Reservation, large: &Large) -> JoinSet<()> {
+        let mut renewals = JoinSet::new();
+        for store in &self.stores {
+            // The run probably fails too. Waiting for the other stores would only prolong the delay of their writers.
+            if !reserve(store, reservation, None).await {
+                break;
+            }
+            let (store, reservation) = (Arc::clone(store), reservation.clone());
+            if large.may_delay_others() {
+                renewals.spawn(async move {
+                    let renew = async {
+                        loop {
+                            sleep(RENEWAL_PERIOD).await;
+                            reserve(&store, &reservation, Some(2 * RENEWAL_PERIOD)).await;
+                        }
+                    };
+                    tokio::join!(renew, store.post_notices());
+                });
+            }
+        }
+        renewals
+    }
+
+    async fn run(&mut self, id: TxnId, large: &Arc<Large>) -> Result<()> {
+        for (store, rewrite) in self.stores.iter().zip(std::mem::take(&mut self.rewrites)) {
+            if let Some(rewrite) = rewrite
+                && let Err(error) = rewrite.run(store, id, self.window, false).await
+            {
+                tracing::debug!(%error, "failed to rewrite expiries; the next run may conflict");
+            }
+        }
+        let (started, at) = (Instant::now(), self.stores[0].background.next_timestamp(None).await?);
+        let mut parts: Vec<Txn> = Vec::new();
+        for store in &self.stores {
+            let mut txn = Txn::begin_part(store, id, at, large);
+            txn.act_for(store.attachment().bind(&self.session));
+            // A part counts the memory of those before it.
+            txn.hold(parts.last().map_or(0, Txn::memory_bytes))?;
+            let savepoint = txn.savepoint();
+            let result = self.command.run(&mut txn).await;
+            txn.end_job(savepoint, result).await?;
+            parts.push(txn);
+        }
+        let result = self.commit(id, large, &mut parts).await;
+        if result.is_ok() {
+            parts.iter_mut().for_each(Txn::notify_sweeper);
+        } else {
+            self.window = (2 * self.window).max(4 * started.elapsed()).min(MAX_WINDOW);
+            let plan = |txn: &mut Txn| txn.take_restore().or_else(|| txn.take_postponement(self.window));
+            self.rewrites = parts.iter_mut().map(plan).collect();
+        }
+        result
+    }
+
+    async fn commit(&self, id: TxnId, large: &Large, parts: &mut [Txn]) -> Result<()> {
+        let mut requests = Vec::new();
+        for (store, txn) in self.stores.iter().zip(parts) {
+            let ((mutations, reads), start_ts) = (txn.take_changes()?, txn.now());
+            requests.push((store, CommitRequest { id, number: 1, start_ts, mutations, reads, timeout_ms: None }));
+        }
+        // A transaction that writes nothing is serialized at its snapshot.
+        let Some(writer) = requests.iter().position(|(_, part)| !part.mutations.is_empty()) else { return Ok(()) };
+        let (store, first) = requests.remove(writer);
+        let identity = (id, first.start_ts, first.mutations[0].key.clone());
+        let others = requests.into_iter().map(|(store, part)| (store.attachment(), part)).collect();
+        let result = large.commit_across((store.attachment(), first), others, None).await;
+        commit::outcome(store, &store.background.finishing(), identity, result.map(drop)).await
+    }
+}
+
+/// Takes, renews or releases a reservation. Returns whether that succeeded.
+async fn reserve(store: &Store, reservation: &Reservation, timeout: Option<Duration>) -> bool {
+    Box::pin(store.background.reserve_ranges(store.attachment().id(), reservation.clone(), timeout)).await.is_ok()
+}
