@@ -168,7 +168,7 @@ impl Round<'_> {
             let sent = Instant::now();
             let import = self.send(batch, marks).await?;
             if matches!(request.rows, ExportRows::Copied { .. }) {
-                measures.backfilled(bytes as u64, began.elapsed());
+                measures.backfilled(bytes as u64, began.elapsed(), self.job.options.max_bytes_per_second);
             }
             let imported = sent.elapsed();
             if bytes < capacity / 2 {

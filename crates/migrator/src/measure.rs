@@ -31,6 +31,8 @@ pub struct Measurements {
     quickest_commit: Option<Duration>,
     /// The bytes of existing rows that this driver has backfilled, and the time taken.
     backfilled: (u64, Duration),
+    /// The rate limit under which it copied them.
+    backfill_limit: u64,
     /// The current pause, while the range is fenced.
     held: Option<Held>,
     /// When the job stalled, if it is stalled.
@@ -80,8 +82,14 @@ impl Measurements {
         }
     }
 
-    /// Records a backfilled chunk. `took` includes all waits.
-    pub fn backfilled(&mut self, bytes: u64, took: Duration) {
+    /// Records a backfilled chunk. `took` includes all waits, also those for the rate `limit`.
+    ///
+    /// A new limit restarts the total. A dry run knows only a job's last limit, and would otherwise take the speed of a
+    /// throttled copy for the cluster's.
+    pub fn backfilled(&mut self, bytes: u64, took: Duration, limit: u64) {
+        if bytes > 0 && std::mem::replace(&mut self.backfill_limit, limit) != limit {
+            self.backfilled = Default::default();
+        }
         let (known, known_took) = self.backfilled;
         self.backfilled = (known + bytes, known_took + took);
     }
@@ -267,13 +275,15 @@ mod tests {
     }
 
     #[test]
-    fn the_copy_time_is_the_total_of_all_chunks() {
+    fn the_copy_time_is_the_total_of_the_chunks_under_the_last_rate_limit() {
         let mut measures = Measurements::default();
-        measures.backfilled(0, Duration::from_millis(3));
+        measures.backfilled(0, Duration::from_millis(3), 0);
         assert_eq!(measures.copy_time(), None, "nothing was there to be copied");
-        measures.backfilled(1_000, Duration::from_micros(20_500));
-        measures.backfilled(500, Duration::from_micros(9_600));
+        measures.backfilled(1_000, Duration::from_micros(20_500), 0);
+        measures.backfilled(500, Duration::from_micros(9_600), 0);
         assert_eq!(measures.copy_time(), Some(CopyTime { bytes: 1_500, ms: 33 }));
+        measures.backfilled(700, Duration::from_millis(2), 1 << 20);
+        assert_eq!(measures.copy_time(), Some(CopyTime { bytes: 700, ms: 2 }));
     }
 
     #[test]

@@ -11,6 +11,9 @@ use drover_keys::GroupId;
 use crate::measure::Measurements;
 use crate::projection::{MAX_LIFTED_FENCES, Obstacle};
 
+/// The longest pause that a job accepts.
+const MAX_PAUSE_SECONDS: u128 = 60;
+
 /// Indicators of a job's progress, apart from its next step.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ProgressSignals<'a> {
@@ -82,6 +85,8 @@ impl Stall<'_> {
     /// The failure message for the operator. `projected` is the projected write pause.
     pub(crate) fn explain(self, job: &SplitJob, measures: &Measurements, projected: Duration) -> String {
         let allowed = job.options.max_pause_ms;
+        let longer =
+            allow_longer_pause(job, projected.max(measures.last_pauses.map_or(Duration::ZERO, |last| last.write)));
         match self {
             Stall::Failing(error) => {
                 format!("the copy has been failing for too long: {error}; fix the cause and retry")
@@ -92,37 +97,55 @@ impl Stall<'_> {
                 let target = measures.target_commit().as_millis();
                 format!(
                     "the projected write pause is {projected} ms and {allowed} ms are allowed; a commit takes \
-                     {commit} ms ({target} ms on the target): allow a longer pause or reduce commit latency, and retry"
+                     {commit} ms ({target} ms on the target): reduce commit latency or {longer}, and retry"
                 )
             }
             Stall::Pause(Obstacle::Locks) => {
                 let held_for = measures.locks.held_for().as_millis();
                 format!(
                     "transactions hold locks in the range, the oldest for {held_for} ms, and the maximum write pause \
-                     is {allowed} ms: end or shorten these transactions (`drover txn list`), or allow a longer pause \
-                     if they hold locks for less than a second, and retry"
+                     is {allowed} ms: end or shorten these transactions (`drover txn list`), or, if they hold locks \
+                     for less than a second, {longer}, and retry"
                 )
             }
             Stall::Pause(Obstacle::Writers) => {
-                "the copy does not catch up with the writers: allow a longer pause or slow them down, and retry"
-                    .to_owned()
+                format!("the copy does not catch up with the writers: slow them down or {longer}, and retry")
             }
             Stall::TooManyLiftedFences => {
                 let (times, ms) =
                     (measures.lifted(), measures.last_pauses.map_or(0, |pauses| pauses.write.as_millis()));
                 format!(
                     "the cutover timed out {times} times, most recently after pausing writes for {ms} ms: check for \
-                     slow commits, long-held locks or a slow target, and retry"
+                     slow commits, long-held locks or a slow target, or {longer}, and retry"
                 )
             }
         }
     }
 }
 
+/// Advises twice the pause that was `needed` or allowed, so that the retry does not fail by a narrow margin.
+fn allow_longer_pause(job: &SplitJob, needed: Duration) -> String {
+    let (id, ms) = (job.id, needed.as_millis().max(job.options.max_pause_ms.into()));
+    let seconds = (2 * ms).div_ceil(1_000).min(MAX_PAUSE_SECONDS);
+    format!("allow a longer pause with `drover job adjust {id} --max-pause {seconds}s`")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::test_job::job;
+
+    #[test]
+    fn a_job_that_fails_on_its_pause_names_the_command_that_allows_a_longer_one() {
+        let pauses = [Obstacle::Commits, Obstacle::Locks, Obstacle::Writers].map(Stall::Pause);
+        for stall in pauses.into_iter().chain([Stall::TooManyLiftedFences]) {
+            for (projected_ms, seconds) in [(1_700, 4), (90_000, 60)] {
+                let (job, projected) = (job(7, JobPhase::Backfill), Duration::from_millis(projected_ms));
+                let text = stall.explain(&job, &Measurements::default(), projected);
+                assert!(text.contains(&format!("`drover job adjust 7 --max-pause {seconds}s`")), "{text}");
+            }
+        }
+    }
 
     #[test]
     fn a_job_is_stalled_without_progress_or_when_writers_outrun_it() {

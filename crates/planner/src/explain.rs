@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use drover_catalog::{Catalog, Policy, PolicySetting, ReplicaState, Route};
+use drover_catalog::{BalanceMode, Catalog, Policy, PolicySetting, ReplicaState, Route};
 
 use crate::cluster::{Cluster, Group, Node};
 use crate::observations::APPLY_SATURATED_PERCENT;
 use crate::round::Round;
 use crate::targets::summarize;
-use crate::{Observations, Rule, Step, Subject, rules};
+use crate::{Observations, Plan, Rule, Step, Subject, is_idle, rules};
 
 /// The lines of `drover balance why`: state, figures, candidates and decisions. `None` if `subject` does not exist.
 pub fn explain(
@@ -38,9 +38,16 @@ pub fn explain(
             (vec![format!("nodes: {}, groups: {}", cluster.nodes.len(), cluster.groups.len())], Vec::new())
         }
     };
-    let (plan, described) = (rules::run(&cluster), lines.len());
+    if policy.is_paused() {
+        lines.push("the planner is paused and starts nothing".to_owned());
+    } else if policy.mode() == BalanceMode::Off {
+        lines.push("the planner is off, and only finishes work that has begun or was requested".to_owned());
+    }
+    // The driver runs no rule while it is idle.
+    let plan = if is_idle(catalog) { Plan::default() } else { rules::run(&cluster) };
+    let (when, described) = (if policy.is_paused() { "once resumed" } else { "next" }, lines.len());
     for action in plan.actions.iter().filter(|action| concerns(&action.step, subject)) {
-        lines.push(format!("next ({}): {}, because {}", action.rule.name(), action.step, action.reason));
+        lines.push(format!("{when} ({}): {}, because {}", action.rule.name(), action.step, action.reason));
     }
     for blocked in &plan.blocked {
         if [subject, blocked.subject].contains(&Subject::Cluster)

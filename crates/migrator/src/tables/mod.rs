@@ -74,7 +74,7 @@ impl Round<'_> {
                 Arc::make_mut(marks).copied(RowKind::Version, &from, mark);
             }
             let took = std::mem::replace(&mut began, Instant::now()).elapsed();
-            measures.backfilled(table.row_bytes, took);
+            measures.backfilled(table.row_bytes, took, self.job.options.max_bytes_per_second);
             let worked = took * self.options.share(self.job.options.max_bytes_per_second) / 100;
             measures.copied(table.row_bytes, bytes as u64, worked);
             on_progress(measures, &import);

@@ -1,6 +1,6 @@
 //! Operators' requests: their checks, their completion, and explanations.
 
-use drover_catalog::PolicySetting::{MaxReplicasPerNode, Mode, Replicas};
+use drover_catalog::PolicySetting::{MaxReplicasPerNode, Mode, Paused, Replicas};
 use drover_catalog::{Catalog, CatalogCommandKind as Kind, PlacementCommand};
 use drover_keys::{GroupId, NodeId, RouteId};
 use drover_planner::{
@@ -127,6 +127,8 @@ fn explanations_give_state_figures_and_rejected_candidates() {
             (3, |_| {}, node(1), "leader_cooldown ends in 60 s"),
             (4, |w| w.drain(4), group(2), "rejected for a new replica: node 4 is drained"),
             (3, |w| w.set(Mode, 0), group(2), "no rule of mode off asks for a change"),
+            (4, |w| w.set(Mode, 0), node(4), "the planner is off"),
+            (4, |w| w.set(Paused, 1), node(4), r#"the planner is paused and starts nothing", "once resumed ("#),
             (3, |w| w.keys[3].load = 9_000, route(1), "one key cannot be split"),
             (3, |_| {}, node(9), "None"),
             (3, |_| {}, group(9), "None"),

@@ -111,7 +111,8 @@ impl Jobs {
         (plan.approximate_bytes, plan.row_bytes) = size.map(|size| (size.files, size.rows)).unzip();
         if let Some(size) = size {
             let rows = self.front.coordinator().catalog_rows(all_jobs(), u32::MAX, deadline).await?;
-            let earlier = rows.iter().filter_map(job_of).filter_map(|job| Some((job.changed, job.copied?)));
+            let earlier =
+                rows.iter().filter_map(job_of).filter_map(|job| Some((job.changed, job.options, job.copied?)));
             plan.copy_ms = options.copy_ms(size.rows);
             plan.likely_copy_ms = likely_copy_ms(size.rows, &options, earlier);
             // Known only if one scan page can count all live keys.
