@@ -5,6 +5,7 @@ const { execSync } = require("node:child_process");
 const { X509Certificate, createHash } = require("node:crypto");
 const { readFileSync } = require("node:fs");
 const { join } = require("node:path");
+const { setTimeout: sleep } = require("node:timers/promises");
 const { chromium } = require("playwright-core");
 
 const TIMEOUT_MS = 120_000;
@@ -44,22 +45,68 @@ exports.screenshot = async (page, name) => {
   if (SCREENSHOTS) await page.screenshot({ path: join(SCREENSHOTS, `${name}.png`), fullPage: true });
 };
 
-/** Waits until an element has a text or matches a pattern. White space is collapsed. */
-exports.shows = async (element, expected) => {
-  for (const deadline = Date.now() + TIMEOUT_MS; ;) {
-    const text = (await element.innerText()).replace(/\s+/g, " ").trim();
-    if (typeof expected === "string" ? text.includes(expected) : expected.test(text)) return;
-    assert(Date.now() < deadline, `expected ${expected} in: ${text}`);
-    await element.page().waitForTimeout(250);
+/** Repeats `check` until it stops throwing, and returns its result. */
+exports.eventually = async (check) => {
+  for (const deadline = Date.now() + TIMEOUT_MS; ; await sleep(250)) {
+    try {
+      return await check();
+    } catch (error) {
+      if (Date.now() >= deadline) throw error;
+    }
   }
 };
 
-/** Runs a `drover` command in a shell, with the binary `CLI`. */
-exports.drover = (line) => execSync(`${line.replace(/^drover/, '"$CLI"')} --timeout 1m`, { stdio: "inherit" });
+/** Waits until an element has a text or matches a pattern. White space is collapsed. */
+exports.shows = (element, expected) =>
+  exports.eventually(async () => {
+    const text = (await element.innerText()).replace(/\s+/g, " ").trim();
+    assert(
+      typeof expected === "string" ? text.includes(expected) : expected.test(text),
+      `expected ${expected} in: ${text}`,
+    );
+  });
 
-/** Runs a test on a new page, which must log no error. */
-exports.withPage = async (run, certificate) => {
-  const browser = await exports.launch(certificate);
+/** Finds the parts of a page by their names. */
+exports.partsOf = (page) => ({
+  button: (name) => page.getByRole("button", { name, exact: true }),
+  card: (name) => page.getByRole("region", { name, exact: true }),
+  link: (name) => page.getByRole("link", { name, exact: true }),
+  dialog: page.getByRole("dialog"),
+});
+
+/** Runs a `drover` command in a shell, with the binary `CLI`, and returns its output. */
+exports.drover = (line, env = process.env) =>
+  execSync(`${line.replace(/^drover/, '"$CLI"')} --timeout 1m`, { encoding: "utf8", env });
+
+/** Runs a command that the console has printed, in a shell that does not know the cluster. */
+exports.paste = (line) => {
+  assert.match(line, / --endpoints 127\.0\.0\.1:\d+/);
+  return exports.drover(line, { ...process.env, DROVER_ENDPOINTS: undefined });
+};
+
+/** Calls the API of a node without TLS as another client would, again after a 503. */
+exports.api = (method, path, body) =>
+  exports.eventually(async () => {
+    const response = await fetch(new URL(path, process.env.URL), { method, body });
+    assert.notEqual(response.status, 503);
+    return response.json();
+  });
+
+/** Lets the node complete the next request with this method and path, and drops its response. */
+exports.loseResponse = async (page, method, path) => {
+  const matches = (url) => url.pathname === path;
+  let isLost = false;
+  await page.route(matches, async (route) => {
+    if (isLost || route.request().method() !== method) return route.fallback();
+    isLost = true;
+    await exports.eventually(async () => assert.equal((await route.fetch()).status(), 200));
+    await route.abort();
+  });
+};
+
+/** Runs a test on a new page, which must log no error but those that the test `provokes`. */
+exports.withPage = async (run, provokes = /^$/) => {
+  const browser = await exports.launch(process.env.CERTIFICATE);
   const page = await browser.newPage();
   page.setDefaultTimeout(TIMEOUT_MS);
   if (SCREENSHOTS) await exports.useCheckout(page);
@@ -69,7 +116,10 @@ exports.withPage = async (run, certificate) => {
   page.on("pageerror", (error) => errors.push(error.stack));
   try {
     await run(page);
-    assert.deepEqual(errors, []);
+    assert.deepEqual(
+      errors.filter((error) => !provokes.test(error)),
+      [],
+    );
   } catch (error) {
     console.error(errors, await page.locator("body").innerText());
     throw error;

@@ -1,13 +1,12 @@
 // Browses and edits keys as a user who may write `team/a/` and read `shared/`. The test `http::console` runs it.
 
 const assert = require("node:assert/strict");
-const { withPage } = require("./browser.cjs");
+const { partsOf, withPage } = require("./browser.cjs");
 
-const { URL: url, CERTIFICATE, TOKEN, MARKUP } = process.env;
+const { URL: url, TOKEN, MARKUP } = process.env;
 
 async function run(page) {
-  const button = (name) => page.getByRole("button", { name, exact: true });
-  const card = (name) => page.getByRole("region", { name, exact: true });
+  const { button, card } = partsOf(page);
   const visit = (name) => page.getByRole("link", { name, exact: true }).press("Enter");
   const editor = page.getByRole("textbox", { name: /^Value/ });
   const shows = (text) => card("Value").getByText(text, { exact: true }).waitFor();
@@ -76,4 +75,4 @@ async function run(page) {
     .waitFor();
 }
 
-withPage(run, CERTIFICATE);
+withPage(run);

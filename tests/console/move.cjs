@@ -1,13 +1,12 @@
 // Logs in, moves the keys from KEY onwards to group 3, and checks what a monitor sees. The test `http::console` runs it.
 
 const assert = require("node:assert/strict");
-const { withPage } = require("./browser.cjs");
+const { partsOf, withPage } = require("./browser.cjs");
 
-const { URL: url, CERTIFICATE, OPERATOR_TOKEN, MONITOR_TOKEN, KEY } = process.env;
+const { URL: url, OPERATOR_TOKEN, MONITOR_TOKEN, KEY } = process.env;
 
 async function run(page) {
-  const button = (name) => page.getByRole("button", { name, exact: true });
-  const card = (name) => page.getByRole("region", { name, exact: true });
+  const { button, card } = partsOf(page);
   const visit = (name) => page.getByRole("link", { name, exact: true }).press("Enter");
   const logIn = async (token) => {
     await page.getByLabel("Token").fill(token);
@@ -62,4 +61,4 @@ async function run(page) {
   assert.equal(await page.getByRole("button", { name: /^Move/ }).count(), 0, "a monitor is offered a move");
 }
 
-withPage(run, CERTIFICATE);
+withPage(run);

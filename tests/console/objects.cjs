@@ -2,13 +2,12 @@
 // test `http::objects` sets it up.
 
 const assert = require("node:assert/strict");
-const { drover, screenshot, shows, withPage } = require("./browser.cjs");
+const { partsOf, paste, screenshot, shows, withPage } = require("./browser.cjs");
 
-const { URL: url, CERTIFICATE, TOKEN, MARKUP } = process.env;
+const { URL: url, TOKEN, MARKUP } = process.env;
 
 async function run(page) {
-  const button = (name) => page.getByRole("button", { name, exact: true });
-  const card = (name) => page.getByRole("region", { name, exact: true });
+  const { button, card } = partsOf(page);
   const visit = (name) => page.getByRole("link", { name, exact: true }).last().press("Enter");
   const choose = (keyspace) => page.getByLabel("Keyspace").selectOption(keyspace);
   const check = async (title, expected, shot) => {
@@ -21,7 +20,7 @@ async function run(page) {
   const revert = async () => {
     await button("Copy").click();
     await button("Copied").waitFor();
-    drover(`${await page.evaluate(() => navigator.clipboard.readText())} --yes`);
+    paste(`${await page.evaluate(() => navigator.clipboard.readText())} --yes`);
     await visit("Back to the present");
     await card("Earlier state").waitFor({ state: "hidden" });
   };
@@ -48,7 +47,7 @@ async function run(page) {
     events: "1-1 paid=42",
     ranks: "Member Score ada 1.5 bob 7",
     tags: "Member new sale",
-    jobs: /Length 700 Index Element 0 job-0 .* 49 job-49$/,
+    jobs: /Length 700 Index Element 0 job-0 .* 49 job-49 Page 1/,
   })) {
     await visit(`shop:${name}`);
     await check("Content", content, `redis-${name}`);
@@ -75,7 +74,7 @@ async function run(page) {
     .getByLabel("Time", { exact: true })
     .fill(new Date().toLocaleString("sv").replace(" ", "T").replace(/:00$/, ""));
   await button("View at this time").press("Enter");
-  await shows(card("Earlier state"), /drover revert --keyspace redis --prefix shop: --to \d+000\.0/);
+  await shows(card("Earlier state"), /drover revert --endpoints \S+ --keyspace redis --prefix shop: --to \d+\.65535/);
   await visit("Stored rows");
   await shows(card("Keys"), "shop:");
 
@@ -110,4 +109,4 @@ async function run(page) {
   await revertToFirst(MARKUP, "s3-past");
 }
 
-withPage(run, CERTIFICATE);
+withPage(run);

@@ -2,12 +2,12 @@
 // monitor who may read `default`, `empty` and `stock`, of which only the last has keys. `http::console` sets it up.
 
 const assert = require("node:assert/strict");
-const { drover, screenshot, shows, withPage } = require("./browser.cjs");
+const { drover, partsOf, screenshot, shows, withPage } = require("./browser.cjs");
 
-const { URL: url, CERTIFICATE, TOKEN, REPOSITORY } = process.env;
+const { URL: url, TOKEN, REPOSITORY } = process.env;
 
 async function run(page) {
-  const card = (name) => page.getByRole("region", { name, exact: true });
+  const { card } = partsOf(page);
   const answer = (path, json) => page.route(`**/v1/${path}`, (route) => route.fulfill({ json }));
 
   await page.goto(url);
@@ -31,12 +31,15 @@ async function run(page) {
   });
   await answer("backups", { repositories: [{ label: "nightly", age_seconds: 300_000, overdue: true }] });
   await page.reload();
-  await shows(card("Standby"), /State Following Lag 1 min 15 s Overdue Backup 2026-11-\S+ \S+ b7 .* 1795178560529\.0$/);
+  await shows(
+    card("Standby"),
+    /State Following Lag 1 min 15 s Overdue Backup 2026-11-\S+ \S+ b7 .* 2026-11-\S+ \S+\.529$/,
+  );
   await shows(card("Resilience"), "3 d 11 h ago nightly Overdue");
   await screenshot(page, "overview-standby");
 
-  await page.route("**/v1/backups", (route) => route.fulfill({ status: 503, json: {} }));
-  await shows(card("Resilience"), "Last backup – Next");
+  await page.route("**/v1/backups*", (route) => route.fulfill({ status: 503, json: {} }));
+  await shows(card("Resilience"), /Last backup 3 d 11 h ago nightly Overdue Stale since \S+ Next/);
   assert.doesNotMatch(await page.locator("body").innerText(), /undefined|NaN|\[object|not available/i);
 
   await page.getByRole("link", { name: "Keys", exact: true }).press("Enter");
@@ -46,4 +49,4 @@ async function run(page) {
   await shows(card("Keys"), "There are no keys here.");
 }
 
-withPage(run, CERTIFICATE);
+withPage(run);

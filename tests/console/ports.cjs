@@ -4,7 +4,7 @@
 const assert = require("node:assert/strict");
 const { drover, screenshot, shows, withPage } = require("./browser.cjs");
 
-const { URL: url, CERTIFICATE, TOKEN, MARKUP } = process.env;
+const { URL: url, TOKEN, MARKUP } = process.env;
 const RATE = String.raw`[\d.]*[1-9][\d.]*/s`;
 
 async function run(page) {
@@ -54,4 +54,4 @@ async function run(page) {
   });
 }
 
-withPage(run, CERTIFICATE);
+withPage(run);

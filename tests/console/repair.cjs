@@ -1,10 +1,10 @@
 // Follows the replacement of node 3, which is down, by node 4. The test `http::console` sets it up.
 
 const assert = require("node:assert/strict");
-const { withPage } = require("./browser.cjs");
+const { partsOf, withPage } = require("./browser.cjs");
 
 withPage(async (page) => {
-  const card = (name) => page.getByRole("region", { name, exact: true });
+  const { card } = partsOf(page);
   await page.goto(`${process.env.URL}#/nodes`);
   await card("Repair")
     .getByRole("row", { name: /^1, 2 2 of 3 Waiting Node 3 is replaced in 5\dm/ })

@@ -6,8 +6,17 @@ type Styles = Record<string, string | number>;
 type View = { tag: string; attributes: Attributes; children: (View | string)[] };
 type Figure = number | null | undefined;
 type Column<T> = [title: string, cell: (row: T) => Child, className?: string];
+/** The fields of a form, by name. */
+type Entered = Record<string, string>;
 
-type Session = { user: string | null; may_monitor: boolean; may_operate: boolean; may_administer: boolean };
+type Session = {
+  user: string | null;
+  may_monitor: boolean;
+  may_operate: boolean;
+  may_administer: boolean;
+  cluster_id: string;
+  grpc_address: string;
+};
 type Status = {
   cluster_id: string;
   node_id: number;
@@ -37,7 +46,15 @@ type Repair = {
   copied_bytes: number | null;
   total_bytes: number | null;
 };
-type NodeStatus = { node_id: number; grpc_address: string; error: string | null; report: NodeReport | null };
+type NodeStatus = {
+  node_id: number;
+  grpc_address: string;
+  error: string | null;
+  report: NodeReport | null;
+  /** The console adds this, and keeps it when the reports stop. */
+  lastCertificate?: Certificate & { seenAt: number };
+};
+type Certificate = { file: string; remaining_ms: number; due: boolean };
 type NodeReport = {
   admin_address: string;
   zone: string | null;
@@ -50,7 +67,7 @@ type NodeReport = {
   disk_stalled: boolean;
   stopping: boolean;
   ports: PortStatus[];
-  next_certificate: { file: string; remaining_ms: number; due: boolean } | null;
+  next_certificate: Certificate | null;
   resources: Record<`cpu_${"used" | "limit"}_millicores` | `memory_${"used" | "limit"}_bytes`, number | null> | null;
   replicas: {
     group_id: number;
@@ -182,6 +199,7 @@ type MovePlan = {
 };
 type Policy = { mode: string; summary: string; settings: { name: string; value: string; description: string }[] };
 type Plan = {
+  paused: boolean;
   actions: { rule: string; action: string; reason: string }[];
   blocked: { rule: string; subject: string; reason: string }[];
 };
@@ -194,6 +212,8 @@ type AuditEvent = {
   details: string;
   steps?: AuditEvent[];
 };
+/** `newest` is the number of the last stored event. */
+type AuditLog = { events: AuditEvent[]; newest?: number };
 type Grants = {
   name: string;
   protocol: string | null;
@@ -228,7 +248,7 @@ type ObjectVersion = Value & { commit_ts: string; at: string; object: StoredObje
 type ObjectHistory = { versions: ObjectVersion[]; next: string | null };
 /** The keyspace that the key browser shows. A served one may be shown at an earlier time, or as its stored rows. */
 type Place = { grants: Grants; separator: string; at?: string; rows?: boolean };
-/** A key's value, if it has one, at a time on the cluster's clock. */
-type Reading = { version?: Version; now: number };
+/** A key's value, if it has one, at a time on the cluster's clock. That clock is `aheadMs` ahead of the browser's. */
+type Reading = { version?: Version; now: number; aheadMs: number };
 /** Without a reading, the user chooses the key. */
-type EditTarget = { place: Place; key: string; reading?: Reading; done: (key: string) => void };
+type EditTarget = { place: Place; key: string; reading?: Reading; done?: () => void };

@@ -73,7 +73,9 @@ mod tests {
 
     #[test]
     fn only_visible_characters_lose_their_escapes() {
-        assert_eq!(readable(&escape("grüße 世界 🐑".as_bytes())), "grüße 世界 🐑");
+        for text in ["grüße 世界 🐑", "price €5", "हिन्दी", "น้ำ"] {
+            assert_eq!(readable(&escape(text.as_bytes())), text);
+        }
         for kept in [r"\x1b", r"\xc2\x9b", r"\xe2\x80\xae", r"\xef\xbb\xbf", r"\xc3", r"\\xc3\xa9", r"\x2d", r"\xé\"] {
             assert_eq!(readable(kept), kept);
         }

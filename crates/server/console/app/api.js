@@ -37,6 +37,11 @@ export function post(path, body, key = idempotencyKey()) {
   return call("POST", path, { "Content-Type": "application/json", "Idempotency-Key": key }, JSON.stringify(body));
 }
 
+/** A POST that changes nothing, so that its outcome is never in doubt. @param {string} path @param {object} body */
+export function ask(path, body) {
+  return post(path, body).catch((error) => Promise.reject(Object.assign(asApiError(error), { uncertain: false })));
+}
+
 /** @param {string} path @param {BodyInit} value */
 export function put(path, value) {
   return call("PUT", path, { "Content-Type": "application/octet-stream" }, value);

@@ -7,9 +7,13 @@ import { redraw } from "./dom.js";
 const SLOW_MS = 4000;
 /** A value gets this old only while its page or tab is hidden. */
 const OLD_MS = 60_000;
+/** A failed request is repeated after this time at the latest. */
+const RETRY_MS = 3000;
 
 /** The sources that the last drawing read. @type {Set<Source<any>>} */
-export const inUse = new Set();
+const inUse = new Set();
+/** The sources that depend on the address. @type {Map<string, Source<any>>} */
+const onDemand = new Map();
 
 /** @template T */
 export class Source {
@@ -55,11 +59,58 @@ export class Source {
       this.updatedAt = Date.now();
     } catch (error) {
       this.error = asApiError(error);
+      this.#dueAt = Math.min(this.#dueAt, Date.now() + RETRY_MS);
     } finally {
       this.#requestedAt = 0;
       redraw();
     }
   }
+}
+
+/**
+ * The source of a path. It lasts for as long as each drawing asks for it.
+ * @param {string} path With a loader, any text that identifies what it loads.
+ * @param {number} intervalMs
+ * @param {(previous?: any) => Promise<any>} [load]
+ * @returns {Source<any>}
+ */
+export function sourceOf(path, intervalMs, load) {
+  const source = onDemand.get(path) ?? new Source(load ?? path, intervalMs);
+  onDemand.set(path, source);
+  inUse.add(source);
+  return source;
+}
+
+/** Call this after each drawing. */
+export function pollSources() {
+  for (const [path, source] of onDemand) if (!inUse.has(source)) onDemand.delete(path);
+  for (const source of inUse) source.poll();
+  inUse.clear();
+}
+
+/** Keeps the certificate of a node that has stopped reporting. @param {Status} [previous] */
+async function loadStatus(previous) {
+  /** @type {Status} */
+  const status = await get("/v1/status");
+  for (const node of status.nodes) {
+    const reported = node.report?.next_certificate;
+    const known = previous?.nodes.find((one) => one.node_id === node.node_id)?.lastCertificate;
+    node.lastCertificate = reported ? { ...reported, seenAt: Date.now() } : known;
+  }
+  return status;
+}
+
+/** Without a majority, asks for what the node itself knows. @returns {Promise<{repositories: LastBackup[], isStale?: true}>} */
+function loadBackups() {
+  return get("/v1/backups").catch(async () => ({ ...(await get("/v1/backups?stale=true")), isStale: true }));
+}
+
+/** Reads all events that the catalog keeps, unless none is new. @param {AuditLog} [previous] @returns {Promise<AuditLog>} */
+async function loadAudit(previous) {
+  const newest = (await get("/v1/audit?limit=1")).events[0]?.seq;
+  return previous && previous.newest === newest
+    ? previous
+    : { ...(await get("/v1/audit?limit=10000&fold=true")), newest };
 }
 
 /** Reads all pages of one version of the route map, unless it is unchanged. @param {Routes} [previous] */
@@ -77,8 +128,7 @@ async function loadRoutes(previous) {
 
 /** @type {Source<Session>} */
 export const session = new Source("/v1/session");
-/** @type {Source<Status>} */
-export const status = new Source("/v1/status");
+export const status = new Source(loadStatus);
 /** @type {Source<Traffic>} */
 export const traffic = new Source("/v1/traffic", 5000);
 /** @type {Source<{nodes: RegisteredNode[]}>} */
@@ -98,10 +148,8 @@ export const endedJobs = new Source("/v1/jobs?state=ended", 1900);
 export const policy = new Source("/v1/balance", 5000);
 /** @type {Source<Plan>} */
 export const plan = new Source("/v1/balance/plan", 5000);
-/** @type {Source<{events: AuditEvent[]}>} */
-export const audit = new Source("/v1/audit?limit=1000&fold=true", 5000);
-/** @type {Source<{repositories: LastBackup[]}>} */
-export const backups = new Source("/v1/backups", 5000);
+export const audit = new Source(loadAudit, 5000);
+export const backups = new Source(loadBackups, 5000);
 /** @type {Source<{standby: Standby | null}>} */
 export const standby = new Source("/v1/standby", 5000);
 /** @type {Source<Clients>} */

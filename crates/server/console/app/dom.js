@@ -2,6 +2,8 @@
 // selection and scroll positions. Text only ever becomes a text node.
 
 const SVG_TAGS = new Set(["svg", "path"]);
+/** Once the user has changed a control, it ignores these attributes and follows only the properties. */
+const PROPERTIES = new Set(["value", "selected", "checked"]);
 /** @type {WeakMap<Node, View>} */
 const shown = new WeakMap();
 
@@ -63,11 +65,18 @@ function update(element, view) {
     if (name === "key" || value === old[name]) continue;
     if (name.startsWith("on")) Reflect.set(element, name, value ?? null);
     else if (name === "style") setStyles(element, /** @type {Styles} */ (value ?? {}));
+    else if (PROPERTIES.has(name)) setProperty(element, name, value);
     else if (value === false || value === undefined) element.removeAttribute(name);
     else element.setAttribute(name, String(value));
   }
   shown.set(element, view);
   patch(element, view.children);
+}
+
+/** Setting a text field's value also puts the caret at its end. @param {HTMLElement} element @param {string} name @param {unknown} value */
+function setProperty(element, name, value = "") {
+  // Assigning the text that the user has just typed would move the caret too.
+  if (element !== document.activeElement || Reflect.get(element, name) !== value) Reflect.set(element, name, value);
 }
 
 /** The content security policy forbids `style` attributes. @param {HTMLElement} element @param {Styles} styles */

@@ -58,6 +58,11 @@ export function dateTime(unixMs) {
   return calendar.format(unixMs);
 }
 
+/** With milliseconds, which tell the versions of one second apart. @param {number} unixMs */
+export function exactTime(unixMs) {
+  return `${dateTime(unixMs)}.${String(unixMs % 1000).padStart(3, "0")}`;
+}
+
 /** @param {string} text */
 export function capitalize(text) {
   return text.charAt(0).toUpperCase() + text.slice(1);

@@ -1,9 +1,14 @@
-// Compares and labels keys. The API escapes them, and escaped text does not sort like its bytes.
+// Compares, shows and parses keys. The API escapes them, and escaped text does not sort like its bytes.
+//
+// The user sees and types a printable key as it is. Only a text that contains `\xNN` has escapes, and then `\\` is a
+// backslash.
 
 import { keyspaces } from "./data.js";
 
 /** @type {Record<string, string>} */
 const ESCAPES = { "\\": "\\", n: "\n", r: "\r", t: "\t", 0: "\0" };
+/** Characters that would make different keys look the same. Scripts and emoji need the joiners and the selector. */
+const INVISIBLE = /(?!\u200c|\u200d|\ufe0f)[\p{C}\p{Z}\p{DI}\ufffd]/u;
 const encoder = new TextEncoder();
 
 /** One character for each byte of the key. @param {string} key */
@@ -14,10 +19,25 @@ function raw(key) {
   });
 }
 
-/** Escapes a key as the API does, whichever way it was typed. @param {string} key */
-export function canonical(key) {
+/** The inverse of `raw`. @param {string} bytes */
+function escaped(bytes) {
   const hex = (/** @type {string} */ byte) => byte.charCodeAt(0).toString(16).padStart(2, "0");
-  return raw(key).replace(/\\|[^ -~]/g, (byte) => (byte === "\\" ? "\\\\" : `\\x${hex(byte)}`));
+  return bytes.replace(/\\|[^ -~]/g, (byte) => (byte === "\\" ? "\\\\" : `\\x${hex(byte)}`));
+}
+
+/** Escapes a key as the API does, whichever escapes it has. @param {string} key */
+export function canonical(key) {
+  return escaped(raw(key));
+}
+
+/** @param {string} text */
+export function hasEscapes(text) {
+  return /\\x[\da-fA-F]{2}/.test(text);
+}
+
+/** The key that the user means by a text. The inverse of `readable`. @param {string} text */
+export function typedKey(text, isLiteral = !hasEscapes(text)) {
+  return canonical(isLiteral ? text.replaceAll("\\", "\\\\") : text);
 }
 
 /** The bytes of a key as UTF-8. @param {string} key */
@@ -25,12 +45,18 @@ export function decoded(key) {
   return new TextDecoder().decode(Uint8Array.from(raw(key), (byte) => byte.charCodeAt(0)));
 }
 
-/** Shows escaped letters and digits of other scripts as themselves. @param {string} key */
-export function readable(key) {
-  return key.replace(/\\\\|\\x[c-f][\da-f](?:\\x[89ab][\da-f])+/g, (escaped) => {
-    const text = decoded(escaped);
-    return /^(?!\p{DI})[\p{L}\p{N}]$/u.test(text) ? text : escaped;
+/** Replaces the escapes of visible characters with those characters, as the CLI does. @param {string} text */
+export function visible(text) {
+  return text.replace(/\\\\|\\x[c-f][\da-f](?:\\x[89ab][\da-f])+/g, (bytes) => {
+    const character = decoded(bytes);
+    return /^[^\\]$/u.test(character) && !INVISIBLE.test(character) ? character : bytes;
   });
+}
+
+/** A key as the user sees it. @param {string} key */
+export function readable(key) {
+  const text = visible(key);
+  return hasEscapes(text) ? text : text.replaceAll("\\\\", "\\");
 }
 
 /** Whether any key of the range starts with `prefix`. @param {KeyRange} range @param {string} prefix */
@@ -65,21 +91,31 @@ function rowLabel(row) {
   return name.replace(/(\\\\)|(\\x00)\\xff/g, "$1$2") + (rest === undefined ? " (end)" : rest && ` (row ${rest})`);
 }
 
+/** The inverse of `rowLabel`. @param {string} label */
+function labelledRow(label) {
+  const [, name, kind, rest = ""] = /^(.*?)(?: \((end|internal|row (.*))\))?$/.exec(label) ?? [];
+  if (kind === "internal" || label === "") return name;
+  const encoded = name.replace(/\\\\|\\x00/g, (byte) => (byte === "\\\\" ? byte : "\\x00\\xff"));
+  return encoded + (kind === "end" ? "\\x00\\x02" : `\\x00\\x01${rest}`);
+}
+
 /** A route key as the CLI prints it: `[shop]cart/1` in a named keyspace. @param {string} key */
 export function keyLabel(key) {
   // Only such keys make a page poll the keyspaces.
   const all = (key.startsWith("\\xff") && keyspaces.value?.keyspaces) || [];
   const owner = all.find(({ route_prefix }) => route_prefix && key.startsWith(route_prefix));
   const stored = key.slice(owner?.route_prefix?.length);
-  if (owner) return `[${owner.name}]${owner.served?.encodes_names ? rowLabel(stored) : stored}`;
+  if (owner) return `[${owner.name}]${readable(owner.served?.encodes_names ? rowLabel(stored) : stored)}`;
   const ended = all.find(({ route_prefix }) => route_prefix && raw(key) === successor(route_prefix));
-  return ended ? `[end of ${ended.name}]` : key;
+  return ended ? `[end of ${ended.name}]` : readable(key);
 }
 
-/** The route key of `[shop]cart/1`. Any other text stays as it is. @param {string} label */
+/** The inverse of `keyLabel`. Brackets that name no keyspace are part of the key. @param {string} label */
 export function routeKey(label) {
-  const owner = label.startsWith("[") && keyspaces.value?.keyspaces.find(({ name }) => label.startsWith(`[${name}]`));
-  if (!owner) return label;
-  const prefix = ["alias", "switching"].includes(owner.state) ? owner.prefix : owner.route_prefix;
-  return (prefix ?? "") + label.slice(owner.name.length + 2);
+  const [, isEnd, name, rest] = /^\[(end of )?(.+?)\](.*)$/.exec(label) ?? [];
+  const owner = name && keyspaces.value?.keyspaces.find((one) => one.name === name);
+  if (!owner) return typedKey(label);
+  const prefix = (["alias", "switching"].includes(owner.state) ? owner.prefix : owner.route_prefix) ?? "";
+  if (isEnd) return escaped(successor(prefix));
+  return prefix + (owner.served?.encodes_names ? labelledRow(typedKey(rest)) : typedKey(rest));
 }

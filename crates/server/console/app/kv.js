@@ -1,7 +1,7 @@
 // Addresses of keys, in the API and in the console, and their versions.
 
 import { get } from "./api.js";
-import { contains } from "./keys.js";
+import { contains, visible } from "./keys.js";
 
 /** How often the open folder or key is read again. Polling also shows expiry, which no watch reports. */
 export const REFRESH_MS = 1900;
@@ -20,7 +20,8 @@ export function keysLink({ grants, separator, at, rows }, target) {
 /** A scan, because it also tells the cluster's time. @param {Place} place @param {string} key @returns {Promise<Reading>} */
 export async function readKey(place, key, keysOnly = false) {
   const page = await get(kvPath("/scan", place, { start: key, end: `${key}\\x00`, keys_only: String(keysOnly) }));
-  return { version: page.entries[0], now: unixMs(page.read_ts) };
+  const now = unixMs(page.read_ts);
+  return { version: page.entries[0], now, aheadMs: now - Date.now() };
 }
 
 /** Only its protocol knows the format of a served keyspace's rows. @param {Place} place @param {string} key */
@@ -33,10 +34,20 @@ export function unixMs(timestamp) {
   return parseInt(timestamp);
 }
 
+/** @param {string} timestamp @param {string} other */
+export function isLater(timestamp, other) {
+  return timestamp.localeCompare(other, "en", { numeric: true }) > 0;
+}
+
+/** The last timestamp of a millisecond. @param {number} ms */
+export function endOf(ms) {
+  return `${ms}.${2 ** 16 - 1}`;
+}
+
 /** @param {string} timestamp */
 export function justBefore(timestamp) {
   const [ms, counter] = timestamp.split(".").map(Number);
-  return counter > 0 ? `${ms}.${counter - 1}` : `${ms - 1}.${2 ** 16 - 1}`;
+  return counter > 0 ? `${ms}.${counter - 1}` : endOf(ms - 1);
 }
 
 /** @param {Partial<Version>} version */
@@ -52,7 +63,8 @@ export function valueText({ value, value_hex = "" }, most) {
     const byte = String.fromCharCode(parseInt(pair, 16));
     return /[ -~]/.test(byte) ? byte.replace("\\", "\\\\") : `\\x${pair}`;
   });
-  return Math.max(text.length, value_hex.length / 2) > most ? `${text.slice(0, most)}…` : text;
+  const shown = visible(text);
+  return Math.max(shown.length, value_hex.length / 2) > most ? `${shown.slice(0, most)}…` : shown;
 }
 
 /** @param {Version} version */

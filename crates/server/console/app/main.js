@@ -1,8 +1,10 @@
 // The frame around the pages, and the loop that draws them. A page is a function of the sources in data.js.
 
+import { pagePath, parameters, placeId } from "./address.js";
 import { token } from "./api.js";
-import { inUse, session, status } from "./data.js";
+import { pollSources, session, status } from "./data.js";
 import { h, patch, redraw } from "./dom.js";
+import { keepFocus } from "./focus.js";
 import { capitalize } from "./format.js";
 import { activityPage } from "../pages/activity.js";
 import { auditPage } from "../pages/audit.js";
@@ -87,14 +89,12 @@ function frame() {
       card("Connecting", session, () => null),
     );
   const pages = session.value.may_monitor ? PAGES : [KEYS];
-  const [path] = location.hash.split("?");
-  const page = pages.find(({ hash }) => hash === path) ?? pages[0];
-  const address = new URLSearchParams(location.hash.slice(path.length));
+  const page = pages.find(({ hash }) => hash === pagePath()) ?? pages[0];
   document.title = `${page.title} · Drover`;
   return [
     h("button.skip", { onclick: () => document.querySelector("main")?.focus() }, "Skip to content"),
     header(session.value, pages, page.hash),
-    h("main", { key: location.hash, tabindex: -1 }, h("h1.unseen", {}, page.title), page.draw(address)),
+    h("main", { key: placeId(), tabindex: -1 }, h("h1.unseen", {}, page.title), page.draw(parameters())),
     h(
       "footer",
       {},
@@ -106,17 +106,17 @@ function frame() {
   ];
 }
 
+let drawnPlace = placeId();
 document.addEventListener("redraw", () => {
   document.documentElement.dataset.theme = theme();
-  inUse.clear();
+  if (drawnPlace !== placeId()) scrollTo(0, 0);
+  drawnPlace = placeId();
   patch(app, frame());
   drawDialog();
-  for (const source of inUse) source.poll();
+  keepFocus();
+  pollSources();
 });
-addEventListener("hashchange", () => {
-  scrollTo(0, 0);
-  redraw();
-});
+addEventListener("hashchange", redraw);
 // A hidden tab draws nothing, so it polls nothing.
 setInterval(redraw, 1000);
 redraw();

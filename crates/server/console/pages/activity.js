@@ -1,30 +1,20 @@
 // Who uses the cluster, and which of their commands were slow.
 
 import { clients, slowLog } from "../app/data.js";
-import { h, set } from "../app/dom.js";
+import { h } from "../app/dom.js";
 import { count, dateTime, duration, number, rate } from "../app/format.js";
 import { readable } from "../app/keys.js";
 import { errors } from "../parts/ports.js";
-import { badge, card, empty, notice, pagedTable, search } from "../parts/widgets.js";
-
-const clientPage = { page: 0 };
-const state = { query: "", page: 0, order: "Newest first" };
+import { chosenOrder, orderBox, pagedTable, searchBox, searchText } from "../parts/paging.js";
+import { badge, card, empty, notice } from "../parts/widgets.js";
 
 export function activityPage() {
-  const onchange = (/** @type {{target: HTMLSelectElement}} */ { target }) =>
-    set(state, { order: target.value, page: 0 });
-  const orders = Object.keys(slowLog).map((order) => h("option", { selected: order === state.order }, order));
-  const aside = h(
-    "div.row",
-    {},
-    search("Filter commands", state),
-    h("select", { "aria-label": "Order", onchange }, orders),
-  );
+  const aside = h("div.row", {}, searchBox("Filter commands"), orderBox(slowLog));
   return [
     card("Clients", clients, (value) => [missing(value), clientTable(value)], {
       aside: h("span.muted", {}, "The last minute"),
     }),
-    card("Slow log", slowLog[state.order], (value) => [missing(value), slowTable(value)], { aside }),
+    card("Slow log", chosenOrder(slowLog), (value) => [missing(value), slowTable(value)], { aside }),
   ];
 }
 
@@ -50,7 +40,7 @@ function userName({ user }) {
 /** @param {Clients} value */
 function clientTable(value) {
   if (value.clients.length === 0) return empty("No client is connected.");
-  return pagedTable(clientPage, value.clients, [
+  return pagedTable("clients", value.clients, [
     ["User", userName],
     ["Port", ({ port }) => badge(port)],
     ["Nodes", ({ node_ids }) => node_ids.join(", "), "list"],
@@ -70,11 +60,11 @@ function slowTable({ commands }) {
     [protocol, command, user, client_name, client_address, key && readable(key)]
       .join(" ")
       .toLowerCase()
-      .includes(state.query.toLowerCase()),
+      .includes(searchText().toLowerCase()),
   );
   if (found.length === 0) return empty(`No match in ${count(commands.length, "command")}.`);
-  return pagedTable(state, found, [
-    ["Time", (one) => dateTime(one.at_unix_ms)],
+  return pagedTable("page", found, [
+    ["Time", (one) => h("span", {}, dateTime(one.at_unix_ms))],
     ["Command", (one) => h("div.row", {}, badge(one.protocol), h("code", {}, one.command), outcome(one))],
     ["Key", slowKey],
     ["User", userName],

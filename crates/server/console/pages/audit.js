@@ -3,39 +3,50 @@
 import { audit } from "../app/data.js";
 import { h } from "../app/dom.js";
 import { capitalize, count, dateTime, duration } from "../app/format.js";
-import { badge, card, empty, pagedTable, search } from "../parts/widgets.js";
-
-const state = { query: "", page: 0 };
+import { visible } from "../app/keys.js";
+import { pagedTable, searchBox, searchText } from "../parts/paging.js";
+import { plain } from "../parts/prose.js";
+import { badge, card, empty } from "../parts/widgets.js";
 
 export function auditPage() {
-  return card("Audit log", audit, draw, { aside: search("Filter recent events", state) });
+  return card("Audit log", audit, draw, { aside: searchBox("Filter events") });
 }
 
-/** @param {{events: AuditEvent[]}} value */
+/** @param {AuditLog} log */
 function draw({ events }) {
+  const wanted = searchText().toLowerCase();
   const found = events.filter(({ actor, action, subject, details }) =>
-    `${actor} ${action} ${subject} ${details}`.toLowerCase().includes(state.query.toLowerCase()),
+    visible(`${actor} ${action} ${subject} ${details}`).toLowerCase().includes(wanted),
   );
-  return found.length > 0
-    ? eventTable(state, found)
-    : empty(`No match in the newest ${count(events.length, "event")}.`);
+  return found.length > 0 ? eventTable(found) : empty(`No match ${coverage(events)}.`);
 }
 
-/** @param {{page: number}} paging @param {AuditEvent[]} events */
-export function eventTable(paging, events) {
-  return pagedTable(paging, events, [
-    ["Time", (event) => dateTime(event.at_unix_ms)],
+/** How far the log reaches back. @param {AuditEvent[]} events */
+export function coverage(events) {
+  const oldest = events.at(-1);
+  return oldest ? `in the audit log, which starts at ${dateTime(oldest.at_unix_ms)}` : "in the empty audit log";
+}
+
+/** @param {AuditEvent[]} events */
+export function eventTable(events) {
+  return pagedTable("page", events, [
+    ["Time", (event) => h("span", {}, dateTime(event.at_unix_ms))],
     ["Actor", (event) => event.actor],
     ["Action", ({ action }) => badge(action, action.includes("fail") ? "bad" : "")],
-    ["Subject", (event) => event.subject],
-    ["Details", (event) => [event.details, stepList(event)], "text"],
+    ["Subject", (event) => plain(event.subject)],
+    ["Details", (event) => [plain(event.details), stepList(event)], "text"],
   ]);
 }
 
 /** @param {AuditEvent} move */
 function stepList({ seq, at_unix_ms, steps }) {
   const line = (/** @type {AuditEvent} */ step) =>
-    h("li", {}, capitalize(step.details), h("span.muted", {}, ` after ${duration(step.at_unix_ms - at_unix_ms)}`));
+    h(
+      "li",
+      {},
+      plain(capitalize(step.details)),
+      h("span.muted", {}, ` after ${duration(step.at_unix_ms - at_unix_ms)}`),
+    );
   return (
     steps &&
     h("details.steps", { key: seq }, h("summary", {}, count(steps.length, "step")), h("ol", {}, steps.map(line)))

@@ -1,76 +1,66 @@
 // One key: its value, expiry and history.
 
-import { Source } from "../app/data.js";
-import { h, set } from "../app/dom.js";
-import { bytes, countdown, dateTime } from "../app/format.js";
+import { sourceOf } from "../app/data.js";
+import { h } from "../app/dom.js";
+import { bytes, countdown, dateTime, exactTime } from "../app/format.js";
 import { kvPath, mayEdit, readKey, REFRESH_MS, unixMs, valueSize, valueText } from "../app/kv.js";
 import { dialogFooter, openDialog } from "../parts/dialog.js";
 import { openDelete, openEditor, valueBlock } from "../parts/key-editor.js";
+import { cursor, cursorButtons } from "../parts/paging.js";
+import { moment } from "../parts/prose.js";
 import { badge, card, empty, facts, table } from "../parts/widgets.js";
+
+/** @template T @typedef {import("../app/data.js").Source<T>} Source */
 
 /** The history is also read whenever the value changes. */
 const HISTORY_MS = 30_000;
 const PREVIEW_CHARACTERS = 80;
 
-/** Returns the function that draws the page. @param {Place} opened @param {string} key */
-export function keyPage(opened, key) {
-  /** @param {Record<string, string>} from @returns {Source<KeyHistory>} */
-  const historyPage = (from) => new Source(kvPath("/history", opened, { key, ...from }), HISTORY_MS);
-  /** The visible page comes first, and the newest last. */
-  const history = { pages: [historyPage({})] };
+/** @param {Place} place @param {string} key */
+export function keyPage(place, key) {
   /** @type {Source<Reading>} */
-  const current = new Source(async (previous) => {
-    // A large value is fetched only when it has changed.
-    if (previous) {
-      const { version, now } = await readKey(opened, key, true);
-      if (version?.commit_ts === previous.version?.commit_ts) return { ...previous, now };
-    }
-    const reading = await readKey(opened, key);
-    history.pages.at(-1)?.expire();
-    return reading;
-  }, REFRESH_MS);
-
-  return (/** @type {Place} */ place) => {
-    const [reading, { pages }] = [current.value, history];
-    const target = reading && mayEdit(place, key) ? { place, key, reading, done: () => current.expire() } : undefined;
-    const aside = target
-      ? h(
-          "div.row",
-          {},
-          reading?.version && h("button", { onclick: () => openDelete(target) }, "Delete…"),
-          h(
-            "button.primary",
-            { onclick: () => openEditor(target, reading?.version) },
-            reading?.version ? "Edit…" : "Create…",
-          ),
-        )
-      : reading && badge("Read-only");
-    const drawHistory = (/** @type {KeyHistory} */ { versions, next }) => [
-      versions.length > 0 ? versionTable(versions, reading, target) : empty("No version is retained."),
-      (pages.length > 1 || next) &&
-        h(
-          "div.row.actions",
-          {},
-          h(
-            "button",
-            { disabled: pages.length === 1, onclick: () => set(history, { pages: pages.slice(1) }) },
-            "Newer",
-          ),
-          h(
-            "button",
-            { disabled: !next, onclick: () => set(history, { pages: [historyPage({ at: next ?? "" }), ...pages] }) },
-            "Older",
-          ),
-        ),
-    ];
-    return [
-      card("Value", current, details, { aside }),
-      card("History", pages[0], drawHistory, { aside: h("span.muted", {}, "Kept until garbage collection") }),
-    ];
-  };
+  const current = sourceOf(kvPath("", place, { key }), REFRESH_MS, (previous) => readChange(place, key, previous));
+  const [reading, history] = [current.value, historySource(place, key, cursor("versions"))];
+  const target = reading && mayEdit(place, key) ? { place, key, reading, done: () => current.expire() } : undefined;
+  const drawHistory = (/** @type {KeyHistory} */ { versions }) =>
+    versions.length > 0 ? versionTable(versions, reading, target) : empty("No version is retained.");
+  return [
+    card("Value", current, details, { aside: target ? editButtons(target) : reading && badge("Read-only") }),
+    card("History", history, drawHistory, {
+      aside: h("span.muted", {}, "Kept until garbage collection"),
+      footer: cursorButtons("versions", history.value?.next, { labels: ["Newer", "Older"] }),
+    }),
+  ];
 }
 
-/** @param {Reading} reading */
+/** @param {Place} place @param {string} key @returns {Source<KeyHistory>} */
+function historySource(place, key, at = "") {
+  return sourceOf(kvPath("/history", place, { key, ...(at && { at }) }), HISTORY_MS);
+}
+
+/** Fetches a large value only when it has changed. @param {Place} place @param {string} key @param {Reading} [previous] */
+async function readChange(place, key, previous) {
+  if (previous) {
+    const reading = await readKey(place, key, true);
+    if (reading.version?.commit_ts === previous.version?.commit_ts) return { ...reading, version: previous.version };
+  }
+  const reading = await readKey(place, key);
+  historySource(place, key).expire();
+  return reading;
+}
+
+/** @param {EditTarget} target */
+function editButtons(target) {
+  const version = target.reading?.version;
+  return h(
+    "div.row",
+    {},
+    version && h("button", { onclick: () => openDelete(target) }, "Delete…"),
+    h("button.primary", { onclick: () => openEditor(target, version) }, version ? "Edit…" : "Create…"),
+  );
+}
+
+/** @param {Pick<Reading, "version" | "now">} reading */
 function details({ version, now }) {
   if (!version) return empty("The key has no value.");
   const expiry = version.expire_at && unixMs(version.expire_at);
@@ -78,7 +68,7 @@ function details({ version, now }) {
     valueBlock(version),
     facts({
       Size: `${bytes(valueSize(version))} of ${version.value === undefined ? "binary data" : "text"}`,
-      Modified: dateTime(unixMs(version.commit_ts)),
+      Modified: moment(version.commit_ts),
       Expires: expiry ? dateTime(expiry) + (expiry > now ? `, in ${countdown(expiry - now)}` : "") : "never",
       "Commit timestamp": version.commit_ts,
     }),
@@ -97,7 +87,7 @@ function versionTable(versions, reading, target) {
   };
   const actions = (/** @type {Version} */ version) => {
     const view = () =>
-      openDialog(`Version ${version.commit_ts}`, () => [
+      openDialog(`Version of ${exactTime(unixMs(version.commit_ts))}`, () => [
         details({ version, now: Infinity }),
         dialogFooter({ busy: false }),
       ]);
@@ -109,10 +99,10 @@ function versionTable(versions, reading, target) {
     );
   };
   return table(versions, [
-    ["Time", ({ commit_ts }) => h("span", { title: commit_ts }, dateTime(unixMs(commit_ts)))],
+    ["Time", ({ commit_ts }) => moment(commit_ts)],
     ["State", state],
     ["Value", (version) => h("code", {}, valueText(version, PREVIEW_CHARACTERS)), "text wide"],
     ["Size", (version) => !version.deleted && bytes(valueSize(version)), "figure"],
-    ["Actions", (version) => !version.deleted && actions(version), "figure"],
+    ["Actions", (version) => !version.deleted && actions(version), "action"],
   ]);
 }

@@ -1,44 +1,35 @@
 // The key browser: prefixes as folders. The address names the keyspace, and the open folder or key. A served keyspace
 // shows its objects instead, unless the address asks for its rows.
 
+import { setParameters } from "../app/address.js";
 import { asApiError, get } from "../app/api.js";
-import { grants, Source } from "../app/data.js";
-import { h, set } from "../app/dom.js";
+import { grants, sourceOf } from "../app/data.js";
+import { h } from "../app/dom.js";
 import { dateTime } from "../app/format.js";
-import { canonical, meetsPrefix, readable } from "../app/keys.js";
+import { canonical, meetsPrefix, readable, typedKey } from "../app/keys.js";
 import { keysLink, kvPath, REFRESH_MS, unixMs } from "../app/kv.js";
 import { createButton } from "../parts/key-editor.js";
-import { objectPath, timeForm } from "../parts/objects.js";
-import { card, empty, notice, prose, search, table } from "../parts/widgets.js";
+import { objectPath } from "../parts/objects.js";
+import { timeForm } from "../parts/past.js";
+import { cursor, cursorButtons, historyLink, searchBox, searchText } from "../parts/paging.js";
+import { prose } from "../parts/prose.js";
+import { card, empty, notice, table } from "../parts/widgets.js";
 import { keyPage } from "./key.js";
 import { objectPage } from "./object.js";
 import { objectsPage } from "./objects.js";
 
 const SEPARATORS = { "/": "Folders by /", ":": "Folders by :", ".": "Folders by .", "": "No folders" };
-/** The open folder or key, which keeps its state until the address changes. @type {{id: string, form: Child, draw: (place: Place) => Child} | undefined} */
-let open;
-/** The keyspace for an address that names none. It stays until the address changes. @type {Source<string> | undefined} */
-let opening;
-addEventListener("hashchange", () => (opening = undefined));
 /** How long the search for a keyspace with data may delay the page. */
 const SEARCH_MS = 5000;
 
 /** @param {URLSearchParams} address */
 export function keysPage(address) {
   const all = grants.value?.keyspaces.filter(({ readable }) => readable.length > 0) ?? [];
-  let name = address.get("keyspace");
-  if (address.size === 0 && all.length > 1) {
-    opening ??= new Source(async (found) => found ?? firstWithData(all));
-    if (!opening.value) return card("Keys", opening, () => null);
-    name = all.find((one) => one.name === opening?.value)?.name ?? null;
-  }
+  if (!grants.value) return card("Keys", grants, () => null);
+  if (!["keyspace", "key", "prefix"].some((part) => address.has(part)) && all.length > 1) return opening(all);
+  const name = address.get("keyspace");
   const chosen = name === null ? all[0] : all.find((one) => one.name === name);
-  if (!chosen) {
-    const where = name === null ? "" : ` in keyspace ${name}`;
-    return card("Keys", grants, () =>
-      empty(prose(`You may read no keys${where}. An administrator grants them with \`drover role grant\`.`)),
-    );
-  }
+  if (!chosen) return unreadable(name);
   const asked = Object.keys(SEPARATORS).find((one) => one === address.get("separator"));
   const rows = address.has("rows");
   const showsObjects = chosen.has_objects && !rows;
@@ -49,12 +40,8 @@ export function keysPage(address) {
   const isKey = showsObjects ? address.has("key") : key !== "";
   /** @type {Record<string, string>} */
   const target = isKey ? { key, ...(item && { item }) } : { prefix };
-  const id = keysLink(place, target);
-  if (open?.id !== id) {
-    open = showsObjects
-      ? { id, form: timeForm(place, target), draw: isKey ? objectPage(place, target) : objectsPage(place, prefix) }
-      : { id, form: null, draw: isKey ? keyPage(place, key) : folderPage(prefix) };
-  }
+  const objectView = () => (isKey ? objectPage(place, target) : objectsPage(place, prefix));
+  const keyView = () => (isKey ? keyPage(place, key) : folderPage(place, prefix));
   const keyspaces = Object.fromEntries(all.map((one) => [one.name, `Keyspace ${one.name}`]));
   const otherView = keysLink({ ...place, at: undefined, rows: !rows }, {});
   return [
@@ -66,7 +53,7 @@ export function keysPage(address) {
         "div.row.right",
         {},
         chosen.has_objects && !isKey && h("a", { href: otherView }, rows ? "Objects" : "Stored rows"),
-        open.form,
+        showsObjects && timeForm(place, target),
         all.length > 1 &&
           chooser("Keyspace", keyspaces, chosen.name, (keyspace) => `#/keys?${new URLSearchParams({ keyspace })}`),
         !isKey &&
@@ -77,8 +64,31 @@ export function keysPage(address) {
     chosen.protocol &&
       !showsObjects &&
       notice("info", `These rows hold the data of ${chosen.protocol} clients. Change them with such a client.`),
-    open.draw(place),
+    showsObjects ? objectView() : keyView(),
   ];
+}
+
+/** Chooses a keyspace for an address that names none. @param {Grants[]} all */
+function opening(all) {
+  const source = sourceOf("first keyspace", Infinity, () => firstWithData(all));
+  if (source.value) setParameters({ keyspace: source.value }, "replaceState");
+  return card("Keys", source, () => null);
+}
+
+/** The grants leave out a keyspace that is gone, just like one that the user may not read. @param {string | null} name */
+function unreadable(name) {
+  const where = name === null ? "" : ` in keyspace ${name}`;
+  const denial = `You may read no keys${where}. An administrator grants them with \`drover role grant\`.`;
+  if (name === null) return card("Keys", grants, () => empty(prose(denial)));
+  const explain = (/** @type {unknown} */ failure) => {
+    const { status } = asApiError(failure);
+    if (status !== 403 && status !== 404) throw failure;
+    return status === 403 ? denial : `There is no keyspace ${name}. It may have been dropped.`;
+  };
+  const path = `/v1/kv/list?${new URLSearchParams({ keyspace: name, limit: "1" })}`;
+  // If the keys are readable after all, the grants are about to show it.
+  const source = sourceOf(path, Infinity, () => get(path).then(() => "Loading…", explain));
+  return card("Keys", source, (/** @type {string} */ text) => empty(prose(text)));
 }
 
 /** The first keyspace in which the user can see anything, or else the first of all. @param {Grants[]} all */
@@ -121,56 +131,35 @@ function trail(place, { key, item, prefix }) {
   return h("ol.trail", { "aria-label": "Path" }, parts.map(step));
 }
 
-/** @param {string} prefix */
-function folderPage(prefix) {
-  const state = { query: "", page: 0 };
-  /** The first key of each page that was visited. */
-  const starts = [""];
-  /** @type {{path: string, source: Source<Listing>} | undefined} */
-  let shown;
-  return (/** @type {Place} */ place) => {
-    const wanted = prefix + canonical(state.query);
-    const path = kvPath("/list", place, {
-      prefix: wanted,
-      separator: place.separator,
-      start: starts[state.page],
-      limit: "50",
-    });
-    if (shown?.path !== path) {
-      // A search outside the grants is no error.
-      const isHidden = state.query && !place.grants.readable.some((range) => meetsPrefix(range, wanted));
-      shown = {
-        path,
-        source: new Source(async () => (isHidden ? { folders: [], keys: [], next: null } : get(path)), REFRESH_MS),
-      };
-    }
-    const turn = (/** @type {string} */ start) => {
-      starts[state.page + 1] = start;
-      set(state, { page: state.page + 1 });
-    };
-    const draw = (/** @type {Listing} */ { folders, keys, next }) => [
-      folders.length + keys.length > 0
-        ? entries(place, prefix, [...folders.map((key) => ({ key })), ...keys])
-        : empty(
-            next !== null
-              ? "No keys on this page."
-              : state.query
-                ? ["No key starts with that. ", h("a", { href: keysLink(place, { key: wanted }) }, "See its history")]
-                : "There are no keys here.",
-          ),
-      (state.page > 0 || next !== null) &&
-        h(
-          "div.row.actions",
-          {},
-          h("span.muted", {}, `Page ${state.page + 1}`),
-          h("button", { disabled: state.page === 0, onclick: () => set(state, { page: state.page - 1 }) }, "Previous"),
-          h("button", { disabled: next === null, onclick: () => turn(next ?? "") }, "Next"),
+/** @param {Place} place @param {string} prefix */
+function folderPage(place, prefix) {
+  const wanted = prefix + typedKey(searchText());
+  const path = kvPath("/list", place, {
+    prefix: wanted,
+    separator: place.separator,
+    start: cursor("from"),
+    limit: "50",
+  });
+  // A search outside the grants is no error.
+  const isHidden = searchText() && !place.grants.readable.some((range) => meetsPrefix(range, wanted));
+  const source = sourceOf(path, REFRESH_MS, async () => (isHidden ? { folders: [], keys: [], next: null } : get(path)));
+  const draw = (/** @type {Listing} */ { folders, keys, next }) => {
+    const rows = [...folders.map((key) => ({ key })), ...keys];
+    const none = searchText() ? "No key starts with that." : "There are no keys here.";
+    return [
+      rows.length > 0 ? entries(place, prefix, rows) : empty(next === null ? none : "No keys on this page."),
+      !isHidden &&
+        historyLink(
+          place,
+          wanted,
+          keys.map(({ key }) => key),
         ),
     ];
-    return card("Keys", shown.source, draw, {
-      aside: h("div.row", {}, search("Name starts with", state), createButton(place, prefix)),
-    });
   };
+  return card("Keys", source, draw, {
+    aside: h("div.row", {}, searchBox("Name starts with"), createButton(place, prefix)),
+    footer: cursorButtons("from", source.value?.next),
+  });
 }
 
 /** @param {Place} place @param {string} prefix @param {({key: string} & Partial<Version>)[]} rows A folder has no version. */

@@ -4,9 +4,9 @@ import { keyspaces } from "../app/data.js";
 import { h } from "../app/dom.js";
 import { bytes, capitalize, count, dateTime, number } from "../app/format.js";
 import { createButton, keyspaceButtons, policyButton } from "../parts/keyspace-actions.js";
-import { badge, bar, card, empty, facts, key, notice, pagedTable } from "../parts/widgets.js";
+import { pagedTable } from "../parts/paging.js";
+import { badge, bar, card, empty, facts, key, notice } from "../parts/widgets.js";
 
-const listPage = { page: 0 };
 /** @type {Record<string, string>} */
 const ACTIVITIES = {
   switching: "Requests pause briefly, and then writes go to the keyspace.",
@@ -26,14 +26,14 @@ export function keyspacesPage() {
 
 /** @param {Keyspaces} value */
 function list(value) {
-  return pagedTable(listPage, value.keyspaces, [
+  return pagedTable("page", value.keyspaces, [
     ["Name", ({ name }) => h("b", {}, name)],
     ["State", stateBadge],
     ["Prefix", ({ prefix }) => (prefix ? key(prefix) : "–")],
     ["Old clients", ({ legacy }) => capitalize(legacy ?? "–")],
     ["Size", (keyspace) => bytes(keyspace.row_bytes), "figure"],
     ["Quota", quotaUse, "figure"],
-    ["Actions", (keyspace) => h("div.row", { key: keyspace.keyspace_id }, keyspaceButtons(keyspace))],
+    ["Actions", (keyspace) => h("div.row", { key: keyspace.keyspace_id }, keyspaceButtons(keyspace)), "action"],
   ]);
 }
 

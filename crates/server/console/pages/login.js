@@ -3,7 +3,8 @@
 import { token } from "../app/api.js";
 import { h } from "../app/dom.js";
 import { capitalize } from "../app/format.js";
-import { notice, prose } from "../parts/widgets.js";
+import { prose } from "../parts/prose.js";
+import { notice } from "../parts/widgets.js";
 
 export function logOut() {
   token.clear();

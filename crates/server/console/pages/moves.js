@@ -4,9 +4,8 @@ import { endedJobs, liveJobs, session } from "../app/data.js";
 import { h } from "../app/dom.js";
 import { dateTime, duration } from "../app/format.js";
 import { jobBadge, liveJob, pauses } from "../parts/job.js";
-import { card, empty, keyRange, pagedTable } from "../parts/widgets.js";
-
-const state = { page: 0 };
+import { pagedTable } from "../parts/paging.js";
+import { card, empty, keyRange } from "../parts/widgets.js";
 
 export function movesPage() {
   const aside = endedJobs.value?.next_page_token && h("span.muted", {}, `The newest ${endedJobs.value.jobs.length}`);
@@ -23,7 +22,7 @@ function live({ jobs }) {
 /** @param {Jobs} value */
 function ended({ jobs }) {
   if (jobs.length === 0) return empty("No move has ended in the last week.");
-  return pagedTable(state, jobs, [
+  return pagedTable("page", jobs, [
     ["Job", (job) => h("b", {}, job.job_id)],
     ["Result", jobBadge],
     ["Keys", keyRange],

@@ -6,10 +6,9 @@ import { bytes, capitalize, cores, dateTime, duration, number } from "../app/for
 import { explainButton } from "../parts/explain.js";
 import { repairCard, underReplicatedBadge } from "../parts/healing.js";
 import { nodePorts } from "../parts/ports.js";
-import { badge, bar, card, empty, facts, notice, pagedTable } from "../parts/widgets.js";
+import { pagedTable } from "../parts/paging.js";
+import { badge, bar, card, empty, facts, notice } from "../parts/widgets.js";
 import { groupName, nodeLink, nodeState } from "./nodes.js";
-
-const paging = { page: 0 };
 
 /** @param {number} id */
 export function nodePage(id) {
@@ -70,7 +69,7 @@ function replicas({ node_id, report }) {
     .sort((a, b) => a - b)
     .map((id) => ({ id, replica: report?.replicas.find((one) => one.group_id === id) }));
   if (rows.length === 0) return empty(groups.value ? "The node has no replicas." : "Its replicas are not known.");
-  return pagedTable(paging, rows, [
+  return pagedTable("page", rows, [
     ["Group", ({ id }) => groupName(id)],
     [
       "Role",

@@ -6,9 +6,8 @@ import { bytes, capitalize, cores, countdown, duration, number, rate } from "../
 import { explainButton } from "../parts/explain.js";
 import { repairCard, underReplicatedBadge } from "../parts/healing.js";
 import { portBadge } from "../parts/ports.js";
-import { badge, card, pagedTable } from "../parts/widgets.js";
-
-const [nodePage, groupPage] = [{ page: 0 }, { page: 0 }];
+import { pagedTable } from "../parts/paging.js";
+import { badge, card } from "../parts/widgets.js";
 
 export function nodesPage() {
   return [repairCard(), nodeTable(), card("Groups", groups, groupTable, { also: [status, hotRanges, routes] })];
@@ -16,7 +15,7 @@ export function nodesPage() {
 
 export function nodeTable() {
   const draw = (/** @type {Status} */ value) =>
-    pagedTable(nodePage, value.nodes, [
+    pagedTable("nodes", value.nodes, [
       ["Node", (node) => nodeLink(node.node_id)],
       ["State", nodeState],
       ["Address", (node) => [h("code", {}, node.grpc_address), h("div.ports", {}, node.report?.ports.map(portBadge))]],
@@ -29,7 +28,7 @@ export function nodeTable() {
       ["Memory", ({ report }) => bytes(report?.resources?.memory_used_bytes), "figure"],
       ["Disk used", ({ report }) => bytes(report?.disk_used_bytes), "figure"],
       ["Disk free", ({ report }) => bytes(report?.disk_free_bytes), "figure"],
-      ["Planner", (node) => explainButton("node", node.node_id), "figure"],
+      ["Planner", (node) => explainButton("node", node.node_id), "action"],
     ]);
   return card("Nodes", status, draw, { also: [nodes] });
 }
@@ -63,7 +62,7 @@ export function nodeState({ node_id, report, error }) {
 function groupTable(value) {
   const measured = new Map(hotRanges.value?.groups.map((group) => [group.group_id, group]));
   const owned = routes.value && Map.groupBy(routes.value.routes, (route) => route.group_id);
-  return pagedTable(groupPage, value.groups, [
+  return pagedTable("groups", value.groups, [
     ["Group", ({ group_id }) => groupName(group_id)],
     [
       "State",
@@ -82,7 +81,7 @@ function groupTable(value) {
     ["Routes", ({ group_id }) => number(owned && (owned.get(group_id)?.length ?? 0)), "figure"],
     ["Average load", ({ group_id }) => rate(measured.get(group_id)?.load), "figure"],
     ["Size", ({ group_id }) => bytes(measured.get(group_id)?.bytes), "figure"],
-    ["Planner", ({ group_id }) => explainButton("group", group_id), "figure"],
+    ["Planner", ({ group_id }) => explainButton("group", group_id), "action"],
   ]);
 }
 

@@ -1,14 +1,19 @@
 // One object of a served keyspace, or one item of a table: its content and its history.
 
-import { Source } from "../app/data.js";
-import { h, set } from "../app/dom.js";
-import { dateTime } from "../app/format.js";
+import { setParameters } from "../app/address.js";
+import { current, sourceOf } from "../app/data.js";
+import { h } from "../app/dom.js";
 import { readable } from "../app/keys.js";
-import { justBefore, keysLink, unixMs, valueText } from "../app/kv.js";
+import { isLater, justBefore, keysLink, valueText } from "../app/kv.js";
 import { dialogFooter, openDialog } from "../parts/dialog.js";
 import { valueBlock } from "../parts/key-editor.js";
 import * as objects from "../parts/objects.js";
+import { pastBanner } from "../parts/past.js";
+import { cursor, cursorButtons } from "../parts/paging.js";
+import { moment } from "../parts/prose.js";
 import { badge, card, empty, facts, table } from "../parts/widgets.js";
+
+/** @template T @typedef {import("../app/data.js").Source<T>} Source */
 
 const PREVIEW_CHARACTERS = 160;
 const HISTORY_MS = 5000;
@@ -25,40 +30,46 @@ const TITLES = {
   queue: ["Message id", "Body"],
 };
 
-/** Returns the function that draws the page. @param {Place} place @param {Record<string, string>} target */
+/** @param {Place} place @param {Record<string, string>} target */
 export function objectPage(place, target) {
   const query = { name: target.key, item: target.item };
-  /** @type {objects.Pages<ObjectContent>} */
-  const content = new objects.Pages("/read", place, query, (page) => page.entries);
+  const content = objects.visiblePage("/read", place, query, "entries");
   /** @returns {Source<ObjectHistory>} */
-  const historyPage = (at = "") =>
-    new Source(objects.objectPath("/history", place, { ...query, at }), at ? objects.SNAPSHOT_MS : HISTORY_MS);
-  /** The visible page comes first, and the newest last. */
-  const history = { pages: [historyPage()] };
+  const historySource = (at = "") =>
+    sourceOf(objects.objectPath("/history", place, { ...query, at }), at ? objects.SNAPSHOT_MS : HISTORY_MS);
+  const [history, latest] = [historySource(cursor("versions")), historySource()];
+  /** @type {ObjectContent | undefined} */
+  const page = current(content.source);
+  const versions = latest.value?.versions ?? [];
+  const isContainer = !target.item && versions.some(({ object }) => CONTAINERS.includes(object?.kind ?? ""));
+  const state = { newest: isContainer ? "" : versions[0]?.commit_ts, isAbsent: !page?.object };
+  // A version outlives the snapshots of its early days, so its last one can stand in for them.
+  const lasting = !isContainer && history.value?.versions.find((version) => covers(version, place.at));
+  if (lasting && lasting.at !== place.at && content.source.error?.reason === "SNAPSHOT_TOO_OLD") {
+    setParameters({ at: lasting.at }, "replaceState");
+  }
+  const times = { newest: versions[0]?.commit_ts, shown: page && place.at };
+  const isDefinition = place.grants.has_items && !target.item;
+  return [
+    pastBanner(place, target, page && (latest.value || latest.error) && state),
+    card("Content", content.source, (value) => details(place, target, value), {
+      // A single value is cut off within its first page.
+      footer: !(page?.object && objects.isSingle(page.object)) && content.buttons,
+    }),
+    card("History", history, (value) => versionTable(place, target, value.versions, times), {
+      aside: h(
+        "span.muted",
+        {},
+        isDefinition ? "Of the definition; each item has its own" : "Kept until garbage collection",
+      ),
+      footer: cursorButtons("versions", history.value?.next, { labels: ["Newer", "Older"] }),
+    }),
+  ];
+}
 
-  return () => {
-    const { pages } = history;
-    const next = pages[0].value?.next;
-    const newer = { disabled: pages.length === 1, onclick: () => set(history, { pages: pages.slice(1) }) };
-    const older = { disabled: !next, onclick: () => set(history, { pages: [historyPage(next ?? ""), ...pages] }) };
-    const latest = pages.at(-1)?.value?.versions ?? [];
-    const isDefinition = place.grants.has_items && !target.item;
-    const isContainer = !target.item && latest.some(({ object }) => CONTAINERS.includes(object?.kind ?? ""));
-    const aside = h(
-      "div.row",
-      {},
-      h("span.muted", {}, isDefinition ? "Of the definition; each item has its own" : "Kept until garbage collection"),
-      (pages.length > 1 || next) && [h("button", newer, "Newer"), h("button", older, "Older")],
-    );
-    const object = content.source.value?.object;
-    // A single value is cut off within its first page.
-    const buttons = !(object && objects.isSingle(object)) && content.buttons();
-    return [
-      objects.pastBanner(place, target, isContainer ? "" : latest[0]?.commit_ts),
-      card("Content", content.source, (page) => details(place, target, page), { aside: buttons }),
-      card("History", pages[0], ({ versions }) => versionTable(place, target, versions), { aside }),
-    ];
-  };
+/** Whether it was the current version at a time. @param {ObjectVersion} version @param {string} [time] */
+function covers({ commit_ts, at }, time) {
+  return time !== undefined && !isLater(commit_ts, time) && !isLater(time, at);
 }
 
 /** @param {Place} place @param {Record<string, string>} target @param {ObjectContent} page */
@@ -100,31 +111,31 @@ function entryTable(place, { name, kind }, entries) {
       [keyTitle, label, "label"],
       [valueTitle, preview, "text wide"],
       ...objects.attributeColumns(entries, (entry) => entry.attributes),
-      ["Actions", view, "figure"],
+      ["Actions", view, "action"],
     ]),
   );
 }
 
-/** @param {Place} place @param {Record<string, string>} target @param {ObjectVersion[]} versions */
-function versionTable(place, target, versions) {
+/** @param {Place} place @param {Record<string, string>} target @param {ObjectVersion[]} versions @param {{newest?: string, shown?: string}} times */
+function versionTable(place, target, versions, { newest, shown }) {
   if (versions.length === 0) return empty("No version is retained.");
+  const link = (/** @type {string} */ at, /** @type {string} */ label) =>
+    h("a", { key: at, href: keysLink({ ...place, at }, target) }, label);
   const view = (/** @type {ObjectVersion} */ version) => {
-    // The previous version of a deleted table dates from before most of its items.
-    const [at, label] = version.object ? [version.at, "View or revert"] : [justBefore(version.at), "View just before"];
-    return at === place.at
-      ? badge("Shown", "warn")
-      : h("a", { key: at, href: keysLink({ ...place, at }, target) }, label);
+    if (!version.object) return link(justBefore(version.commit_ts), "View just before");
+    if (covers(version, shown)) return badge("Shown", "warn");
+    return version.commit_ts === newest ? badge("Latest") : link(version.at, "View or revert");
   };
   const kind = target.item ? "item" : null;
   return table(
     versions,
     objects.filled(versions, [
-      ["Time", ({ commit_ts }) => h("span", { title: commit_ts }, dateTime(unixMs(commit_ts)))],
+      ["Time", ({ commit_ts }) => moment(commit_ts)],
       ["Type", ({ object }) => (object ? badge(kind ?? object.kind) : badge("Deleted", "bad"))],
       ["Value", preview, "text wide"],
       ["Length", ({ object }) => object?.length != null && objects.length(object), "figure"],
       ...objects.attributeColumns(target.item ? [] : versions, ({ object }) => object?.attributes),
-      ["Actions", view, "figure"],
+      ["Actions", view, "action"],
     ]),
   );
 }

@@ -1,28 +1,31 @@
 // The objects of a served keyspace that the user may read: keys, tables or queues.
 
+import { current } from "../app/data.js";
 import { h } from "../app/dom.js";
-import { canonical, readable } from "../app/keys.js";
+import { readable, typedKey } from "../app/keys.js";
 import { keysLink } from "../app/kv.js";
-import { attributeColumns, filled, length, Pages, pastBanner, timeToLive } from "../parts/objects.js";
-import { badge, card, empty, search, table } from "../parts/widgets.js";
+import { attributeColumns, filled, length, timeToLive, visiblePage } from "../parts/objects.js";
+import { pastBanner } from "../parts/past.js";
+import { historyLink, searchBox, searchText } from "../parts/paging.js";
+import { badge, card, empty, table } from "../parts/widgets.js";
 
-/** Returns the function that draws the page. @param {Place} place @param {string} folder */
+/** @param {Place} place @param {string} folder */
 export function objectsPage(place, folder) {
-  const state = { query: "", page: 0 };
-  /** @type {{prefix: string, pages: Pages<ObjectList>} | undefined} */
-  let shown;
-  return () => {
-    const prefix = folder + canonical(state.query);
-    if (shown?.prefix !== prefix) shown = { prefix, pages: new Pages("", place, { prefix }, (page) => page.objects) };
-    const draw = (/** @type {ObjectList} */ page) => {
-      if (page.objects.length > 0) return objectTable(place, page);
-      if (page.cursor) return empty("Nothing on this page.");
-      const history = h("a", { href: keysLink(place, { key: prefix }) }, "See its history");
-      return empty(state.query ? ["No name starts with that. ", history] : "There is nothing here.");
-    };
-    const aside = h("div.row", {}, shown.pages.buttons(), search("Name starts with", state));
-    return [pastBanner(place, { prefix }), card("Objects", shown.pages.source, draw, { aside })];
-  };
+  const prefix = folder + typedKey(searchText());
+  const { source, buttons } = visiblePage("", place, { prefix }, "objects");
+  const none = searchText() ? "No name starts with that." : "There is nothing here.";
+  const draw = (/** @type {ObjectList} */ page) => [
+    page.objects.length > 0 ? objectTable(place, page) : empty(page.cursor ? "Nothing on this page." : none),
+    historyLink(
+      place,
+      prefix,
+      page.objects.map(({ name }) => name),
+    ),
+  ];
+  return [
+    pastBanner(place, { prefix }, current(source) && {}),
+    card("Objects", source, draw, { aside: searchBox("Name starts with"), footer: buttons }),
+  ];
 }
 
 /** @param {Place} place @param {ObjectList} page */

@@ -9,7 +9,8 @@ import { liveJob } from "../parts/job.js";
 import { keyMap } from "../parts/key-map.js";
 import { clusterPorts, errorRate, errors, portSeries, protocols, requestRate } from "../parts/ports.js";
 import { resilienceCard, standbyCard } from "../parts/resilience.js";
-import { badge, card, facts, headline, notice, prose, staleness } from "../parts/widgets.js";
+import { prose } from "../parts/prose.js";
+import { badge, card, facts, headline, notice, staleness } from "../parts/widgets.js";
 import { nodeTable } from "./nodes.js";
 
 /** @typedef {import("../parts/chart.js").Series} Series */

@@ -3,10 +3,10 @@
 import { audit, plan, policy } from "../app/data.js";
 import { h } from "../app/dom.js";
 import { capitalize } from "../app/format.js";
-import { badge, card, empty, notice, pagedTable, prose, table } from "../parts/widgets.js";
-import { eventTable } from "./audit.js";
-
-const [planPage, historyPage] = [{ page: 0 }, { page: 0 }];
+import { pagedTable } from "../parts/paging.js";
+import { plain, prose } from "../parts/prose.js";
+import { badge, card, empty, notice, table } from "../parts/widgets.js";
+import { coverage, eventTable } from "./audit.js";
 
 export function plannerPage() {
   return [
@@ -17,30 +17,29 @@ export function plannerPage() {
 }
 
 /** @param {Plan} value */
-function planTable({ actions, blocked }) {
+function planTable({ actions, blocked, paused }) {
+  const next = paused ? badge("Once resumed") : badge("Next", "info");
   const rows = [
-    ...actions.map((row) => ({ ...row, state: badge("Next", "info"), what: row.action })),
+    ...actions.map((row) => ({ ...row, state: next, what: row.action })),
     ...blocked.map((row) => ({ ...row, state: badge("Blocked", "warn"), what: row.subject })),
   ];
   return [
     policy.value && notice("info", `${capitalize(policy.value.summary)}.`),
     rows.length === 0
       ? empty("The planner has nothing to do.")
-      : pagedTable(planPage, rows, [
+      : pagedTable("plan", rows, [
           ["State", (row) => row.state],
           ["Rule", (row) => row.rule],
-          ["Subject", (row) => row.what, "text"],
+          ["Subject", (row) => plain(row.what), "text"],
           ["Reason", (row) => prose(row.reason), "text"],
         ]),
   ];
 }
 
-/** @param {{events: AuditEvent[]}} value */
+/** @param {AuditLog} log */
 function history({ events }) {
   const own = events.filter((event) => event.actor === "drover-planner");
-  return own.length > 0
-    ? eventTable(historyPage, own)
-    : empty("The recent audit events include no action of the planner.");
+  return own.length > 0 ? eventTable(own) : empty(`There is no action of the planner ${coverage(events)}.`);
 }
 
 /** @param {Policy} value */

@@ -1,13 +1,14 @@
 // The map of the key space, and its routes as a table.
 
 import { hotRanges, measuredRoutes, routes } from "../app/data.js";
-import { h, set } from "../app/dom.js";
+import { h } from "../app/dom.js";
 import { bytes, rate } from "../app/format.js";
-import { contains, routeKey } from "../app/keys.js";
+import { contains, keyLabel, routeKey } from "../app/keys.js";
 import { explainButton } from "../parts/explain.js";
 import { keyMap } from "../parts/key-map.js";
 import { moveButton } from "../parts/route.js";
-import { bar, card, key, pagedTable, search } from "../parts/widgets.js";
+import { chosenOrder, orderBox, pagedTable, searchBox, searchText } from "../parts/paging.js";
+import { bar, card, key } from "../parts/widgets.js";
 
 /** @type {Record<string, (range: HotRange) => number>} */
 const ORDERS = {
@@ -15,28 +16,21 @@ const ORDERS = {
   "Busiest first": (range) => range.recent_load ?? -1,
   "Largest first": (range) => range.bytes ?? -1,
 };
-const state = { query: "", order: "Key order", page: 0 };
 
 export function routesPage() {
-  const onchange = (/** @type {{target: HTMLSelectElement}} */ { target }) =>
-    set(state, { order: target.value, page: 0 });
-  const orders = Object.keys(ORDERS).map((order) => h("option", { selected: order === state.order }, order));
-  const aside = h(
-    "div.row",
-    {},
-    search("Find a key or prefix", state),
-    h("select", { "aria-label": "Order", onchange }, orders),
-  );
+  const aside = h("div.row", {}, searchBox("Find a key or prefix"), orderBox(ORDERS));
   return [keyMap(), card("Routes", routes, routeTable, { aside, also: [hotRanges] })];
 }
 
 function routeTable() {
-  const [all, rank] = [measuredRoutes(), ORDERS[state.order]];
+  const [all, rank] = [measuredRoutes(), chosenOrder(ORDERS)];
   const peak = all.reduce((most, range) => Math.max(most, range.recent_load ?? 0), 0);
-  const query = routeKey(state.query);
-  const found = all.filter(({ route }) => route.start.startsWith(query) || contains(route, query));
+  const [label, wanted] = [searchText(), routeKey(searchText())];
+  const found = all.filter(
+    ({ route }) => keyLabel(route.start).startsWith(label) || route.start.startsWith(wanted) || contains(route, wanted),
+  );
   return pagedTable(
-    state,
+    "page",
     found.sort((a, b) => rank(b) - rank(a)),
     [
       ["Route", ({ route }) => h("b", {}, route.route_id)],
@@ -46,7 +40,7 @@ function routeTable() {
       ["Size", (range) => bytes(range.bytes), "figure"],
       ["Load", ({ recent_load }) => [rate(recent_load), bar((recent_load ?? 0) / peak)], "figure"],
       ["Pattern", pattern],
-      ["Actions", ({ route }) => [explainButton("route", route.route_id), moveButton(route, "quiet")], "figure"],
+      ["Actions", ({ route }) => [explainButton("route", route.route_id), moveButton(route, "quiet")], "action"],
     ],
   );
 }

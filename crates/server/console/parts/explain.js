@@ -4,7 +4,8 @@ import { Source } from "../app/data.js";
 import { h } from "../app/dom.js";
 import { capitalize } from "../app/format.js";
 import { dialogFooter, openDialog } from "./dialog.js";
-import { empty, prose, staleness } from "./widgets.js";
+import { prose } from "./prose.js";
+import { empty, staleness } from "./widgets.js";
 
 /** @param {"node" | "group" | "route"} subject @param {number} id */
 export function explainButton(subject, id) {

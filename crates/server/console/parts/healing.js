@@ -3,9 +3,9 @@
 import { status } from "../app/data.js";
 import { h } from "../app/dom.js";
 import { bytes, capitalize, count } from "../app/format.js";
-import { badge, bar, card, pagedTable, prose } from "./widgets.js";
-
-const paging = { page: 0 };
+import { pagedTable } from "./paging.js";
+import { prose } from "./prose.js";
+import { badge, bar, card } from "./widgets.js";
 
 /** Absent while no group is under-replicated. */
 export function repairCard() {
@@ -13,7 +13,7 @@ export function repairCard() {
   const alike = Map.groupBy(repairs, (one) => `${one.live_voters} ${one.voters} ${one.total_bytes} ${one.detail}`);
   const draw = () =>
     pagedTable(
-      paging,
+      "repairs",
       [...alike.values()],
       [
         ["Groups", (all) => h("b", {}, all.map((one) => one.group_id).join(", ")), "list"],

@@ -5,6 +5,7 @@ import { liveJobs, session } from "../app/data.js";
 import { h } from "../app/dom.js";
 import { bytes, capitalize, dateTime, duration } from "../app/format.js";
 import { attempt, closeDialog, dialogFooter, openDialog } from "./dialog.js";
+import { prose } from "./prose.js";
 import { badge, bar, facts, keyRange, notice } from "./widgets.js";
 
 const PHASES = [
@@ -18,7 +19,7 @@ const PHASES = [
 const EFFECTS = {
   pause: "The job keeps its copy and delays garbage collection until it is resumed or abandoned.",
   resume: "The job continues from its existing copy.",
-  retry: "The job continues from its existing copy.",
+  retry: "The job continues from its existing copy. It fails again unless the cause is gone.",
   abandon: "The keys stay in the source group, and the copy is deleted.",
 };
 
@@ -64,7 +65,7 @@ export function liveJob(job) {
       h("div.row.right", {}, session.value?.may_operate && buttons(job)),
     ),
     at >= 0 && h("ol.phases", {}, steps),
-    job.failure && notice(job.phase === "failed" ? "bad" : "warn", `Last failure: ${job.failure}`),
+    lastFailure(job),
     facts({
       Copied: [bytes(progress?.bytes_copied), hasTotal && ` of about ${bytes(progress.bytes_total)}`],
       Rate: copying?.bytes_per_second ? `${bytes(copying.bytes_per_second)}/s (${limit})` : limit,
@@ -74,10 +75,15 @@ export function liveJob(job) {
       Started: `${dateTime(job.created_unix_ms)} by ${job.actor}`,
       "Waits for": progress?.waits_for,
       "To allow more": progress?.waits_for?.includes("budget")
-        ? `drover job adjust ${job.job_id} --max-pause TIME`
+        ? prose(`\`drover job adjust ${job.job_id} --max-pause TIME\``)
         : null,
     }),
   );
+}
+
+/** It says what to change before a retry. @param {Job} job */
+function lastFailure({ failure, phase }) {
+  return failure && notice(phase === "failed" ? "bad" : "warn", `Last failure: ${failure}`);
 }
 
 /** @param {Job} job */
@@ -107,7 +113,12 @@ function changeButton(job, change) {
     );
     openDialog(
       `${title}?`,
-      () => [h("p", {}, keyRange(job)), h("p", {}, EFFECTS[change]), dialogFooter(action, confirm)],
+      () => [
+        h("p", {}, keyRange(job)),
+        h("p", {}, EFFECTS[change]),
+        change === "retry" && lastFailure(job),
+        dialogFooter(action, confirm),
+      ],
       action,
     );
   };

@@ -3,12 +3,14 @@
 
 import { asApiError, put, remove } from "../app/api.js";
 import { h, set } from "../app/dom.js";
-import { contains, meetsPrefix, readable } from "../app/keys.js";
+import { dateTime } from "../app/format.js";
+import { contains, hasEscapes, meetsPrefix, readable, typedKey } from "../app/keys.js";
 import { keysLink, kvPath, readKey, unixMs, valueBytes, valueText } from "../app/kv.js";
 import { attempt, closeDialog, dialogFooter, openDialog } from "./dialog.js";
 import { field, notice } from "./widgets.js";
 
-/** @typedef {import("./dialog.js").Attempt & {key: string, conflict?: Reading & {key: string}}} Edit */
+/** @typedef {{key: string, value?: Uint8Array<ArrayBuffer>, ttlMs?: number, form?: string}} Write Without a value, it deletes the key. `form` is what the user had entered. */
+/** @typedef {import("./dialog.js").Attempt & {sent: Write[], conflict?: Reading & {key: string}}} Edit */
 
 const SHOWN_CHARACTERS = 100_000;
 
@@ -21,122 +23,166 @@ export function valueBlock(version) {
 export function createButton(place, prefix) {
   const range = place.grants.writable.find((one) => meetsPrefix(one, prefix));
   if (!range || place.grants.protocol) return null;
-  const done = (/** @type {string} */ key) => (location.hash = keysLink(place, { key }));
-  const onclick = () => openEditor({ place, key: contains(range, prefix) ? prefix : range.start, done });
+  const onclick = () => openEditor({ place, key: contains(range, prefix) ? prefix : range.start });
   return h("button.primary", { onclick }, "New key…");
 }
 
-/** @param {EditTarget} target @param {Version} [from] The value to start with. */
+/** @param {EditTarget} target @param {Version} [from] The version to start with: the current one, or one to restore. */
 export function openEditor(target, from) {
-  const { place, reading } = target;
+  const { reading } = target;
+  const isRestore = from?.commit_ts !== reading?.version?.commit_ts;
   // A text area would turn a carriage return into a line feed.
   const isHex = from !== undefined && (from.value?.includes("\r") ?? true);
   const initial = isHex
     ? Array.from(valueBytes(from), (byte) => byte.toString(16).padStart(2, "0")).join(" ")
     : (from?.value ?? "");
-  const expiry = reading?.version?.expire_at;
-  const seconds = expiry ? String(Math.max(Math.ceil((unixMs(expiry) - reading.now) / 1000), 1)) : "";
-  /** @type {Edit & {text: string, seconds: string}} */
-  const edit = { busy: false, key: readable(target.key), text: initial, seconds };
-  const into = (/** @type {string} */ name) => (/** @type {{target: HTMLInputElement}} */ event) =>
-    set(edit, { [name]: event.target.value });
-  const digits = () => edit.text.replace(/\s/g, "");
+  const name = readable(target.key);
+  /** `seconds` stays undefined until the user changes the expiry. @type {{name: string, isEscaped: boolean, text: string, seconds?: string}} */
+  const form = { name, isEscaped: hasEscapes(name), text: initial };
+  /** @type {Edit} */
+  const edit = { busy: false, sent: [] };
+
+  const key = () => (reading ? target.key : typedKey(form.name, !(form.isEscaped && hasEscapes(form.name))));
+  const conflict = () => conflictOf(edit, key());
+  // A restore keeps the expiry of its version, and an edit that of the version that it replaces.
+  const keptTtlMs = (/** @type {(seen: Reading) => number} */ clock) => {
+    const seen = conflict() ?? reading;
+    return seen && timeToLive((!isRestore && seen.version) || from, clock(seen));
+  };
+  const digits = () => form.text.replace(/\s/g, "");
   const isMalformed = () => isHex && (digits().length % 2 === 1 || /[^\da-f]/i.test(digits()));
   const onsubmit = (/** @type {Event} */ event) => {
     event.preventDefault();
     if (isMalformed()) return;
-    const value = valueBytes(isHex ? { value_hex: digits() } : { value: edit.text });
-    const ttl = edit.seconds && { ttl_ms: String(1000 * Number(edit.seconds)) };
-    compareAndSet(target, edit, (condition) => put(kvPath("", place, { ...condition, ...ttl }), value));
+    const value = valueBytes(isHex ? { value_hex: digits() } : { value: form.text });
+    const ttlMs =
+      form.seconds === undefined ? keptTtlMs((seen) => Date.now() + seen.aheadMs) : 1000 * Number(form.seconds);
+    compareAndSet(target, edit, { key: key(), value, ttlMs, form: JSON.stringify(form) });
   };
-  const fields = h(
-    "div.fields.editor",
-    {},
-    field("Key", { class: "mono", value: edit.key, required: true, readonly: Boolean(reading), oninput: into("key") }),
-    field("Expires in (seconds)", {
-      type: "number",
-      min: 1,
-      value: seconds,
-      placeholder: "never",
-      oninput: into("seconds"),
-    }),
+
+  const into =
+    (/** @type {string} */ name) =>
+    (/** @type {{target: HTMLInputElement}} */ { target }) =>
+      set(form, { [name]: target.type === "checkbox" ? target.checked : target.value });
+  const fields = () =>
     h(
-      "label.whole",
+      "div.fields.editor",
       {},
-      isHex ? "Value in hexadecimal" : "Value",
+      field("Key", {
+        name: "key",
+        class: "mono",
+        value: name,
+        required: true,
+        readonly: Boolean(reading),
+        oninput: into("name"),
+      }),
+      field("Expires in (seconds)", {
+        name: "ttl_ms",
+        type: "number",
+        min: 1,
+        max: 1e10,
+        value: form.seconds ?? String(Math.ceil((keptTtlMs((seen) => seen.now) ?? 0) / 1000) || ""),
+        placeholder: "never",
+        oninput: into("seconds"),
+      }),
+      !reading &&
+        hasEscapes(form.name) &&
+        h(
+          "label.whole.check",
+          {},
+          h("input", { type: "checkbox", checked: form.isEscaped, oninput: into("isEscaped") }),
+          "Read \\xNN in the name as a byte, and \\\\ as a backslash",
+        ),
       h(
-        "textarea.mono",
-        { rows: 12, spellcheck: "false", autofocus: Boolean(reading), oninput: into("text") },
-        initial,
+        "label.whole",
+        {},
+        isHex ? "Value in hexadecimal" : "Value",
+        h(
+          "textarea.mono",
+          { rows: 12, spellcheck: "false", autofocus: Boolean(reading), oninput: into("text") },
+          initial,
+        ),
       ),
-    ),
-  );
+    );
   const draw = () =>
     h(
       "form",
       { onsubmit },
-      fields,
+      fields(),
       isMalformed() && notice("bad", "Enter pairs of hexadecimal digits."),
-      isBrokenJson(edit.text) && notice("warn", "This is not valid JSON. It is saved as it is."),
-      conflictNotice(edit),
-      dialogFooter(
-        edit,
-        h("button.primary", { class: conflictOf(edit) && "bad" }, conflictOf(edit) ? "Save anyway" : "Save"),
-      ),
+      isBrokenJson(form.text) && notice("warn", "This is not valid JSON. It is saved as it is."),
+      conflictNotice(edit, key()),
+      dialogFooter(edit, h("button.primary", { class: conflict() && "bad" }, conflict() ? "Save anyway" : "Save")),
     );
   openDialog(reading ? "Edit key" : "New key", draw, edit);
+}
+
+/** The time that a version has left. One that has expired gets its whole time again. @param {Version | undefined} version @param {number} now */
+function timeToLive(version, now) {
+  if (!version?.expire_at) return 0;
+  const expiry = unixMs(version.expire_at);
+  return expiry - (expiry > now ? now : unixMs(version.commit_ts));
 }
 
 /** @param {EditTarget} target */
 export function openDelete(target) {
   /** @type {Edit} */
-  const edit = { busy: false, key: readable(target.key) };
-  const onclick = () => compareAndSet(target, edit, (condition) => remove(kvPath("", target.place, condition)));
+  const edit = { busy: false, sent: [] };
+  const onclick = () => compareAndSet(target, edit, { key: target.key });
   const draw = () => [
-    h("p", {}, h("code.key", {}, edit.key)),
+    h("p", {}, h("code.key", {}, readable(target.key))),
     h("p.muted", {}, "Its history can restore it until garbage collection."),
-    conflictNotice(edit),
+    conflictNotice(edit, target.key),
     dialogFooter(edit, h("button.primary.bad", { onclick }, edit.conflict ? "Delete anyway" : "Delete key")),
   ];
   openDialog("Delete key?", draw, edit);
 }
 
-/** @param {EditTarget} target @param {Edit} edit @param {(condition: Record<string, string>) => Promise<unknown>} send */
-function compareAndSet({ place, reading, done }, edit, send) {
-  const { key } = edit;
+/** @param {EditTarget} target @param {Edit} edit @param {Write} write */
+function compareAndSet({ place, reading, done }, edit, write) {
+  const { key, value, ttlMs } = write;
+  const send = (/** @type {Reading | undefined} */ seen) => {
+    const query = { key, expect: seen?.version?.commit_ts ?? "absent", ...(ttlMs && { ttl_ms: String(ttlMs) }) };
+    return value ? put(kvPath("", place, query), value) : remove(kvPath("", place, query));
+  };
   attempt(edit, async () => {
+    edit.sent.push(write);
     try {
-      await send({ key, expect: (conflictOf(edit) ?? reading)?.version?.commit_ts ?? "absent" });
+      await send(conflictOf(edit, key) ?? reading);
     } catch (error) {
       if (asApiError(error).reason !== "COMPARE_FAILED") throw error;
-      edit.conflict = { key, ...(await readKey(place, key)) };
-      return;
+      // After a lost response, the write that came first is the user's own. Browsers also resend requests by themselves.
+      const found = await readKey(place, key);
+      const own = edit.sent.findLast((sent) => sent.key === key && isResultOf(found.version, sent));
+      if (!own) return void (edit.conflict = { key, ...found });
+      if (own.form !== write.form) await send(found);
     }
-    closeDialog();
-    done(key);
+    closeDialog(reading ? undefined : keysLink(place, { key }));
+    done?.();
   });
 }
 
-/** A conflict ends when the user chooses another name. @param {Edit} edit */
-function conflictOf({ key, conflict }) {
+/** @param {Version | undefined} version @param {Write} write */
+function isResultOf(version, { value, ttlMs = 0 }) {
+  if (!version || !value) return !version && !value;
+  return timeToLive(version, Infinity) === ttlMs && valueBytes(version).join() === value.join();
+}
+
+/** A conflict ends when the user chooses another name. @param {Edit} edit @param {string} key */
+function conflictOf({ conflict }, key) {
   return conflict?.key === key ? conflict : undefined;
 }
 
-/** @param {Edit} edit */
-function conflictNotice(edit) {
-  const conflict = conflictOf(edit);
-  const found = conflict?.version
-    ? "Another write came first, and the key now has this value:"
+/** @param {Edit} edit @param {string} key */
+function conflictNotice(edit, key) {
+  const conflict = conflictOf(edit, key);
+  if (!conflict) return null;
+  const { version } = conflict;
+  const expiry = version?.expire_at ? `, until it expires at ${dateTime(unixMs(version.expire_at))}` : "";
+  const found = version
+    ? `Another write came first, and the key now has the value below${expiry}.`
     : "The key was deleted or has expired.";
-  return (
-    conflict &&
-    h(
-      "div",
-      {},
-      notice("bad", `This attempt changed nothing. ${found}`),
-      conflict.version && valueBlock(conflict.version),
-    )
-  );
+  return h("div", {}, notice("bad", `This attempt changed nothing. ${found}`), version && valueBlock(version));
 }
 
 /** @param {string} text */

@@ -1,10 +1,11 @@
 // The buttons and dialogs that change keyspaces.
 
-import { idempotencyKey, post } from "../app/api.js";
+import { ApiError, get, idempotencyKey, post } from "../app/api.js";
 import { keyspaces, session } from "../app/data.js";
 import { h } from "../app/dom.js";
+import { readable, typedKey } from "../app/keys.js";
 import { attempt, closeDialog, dialogFooter, openDialog } from "./dialog.js";
-import { field } from "./widgets.js";
+import { field, limitFields, readForm, readLimits } from "./widgets.js";
 
 /**
  * @typedef {object} Change
@@ -12,7 +13,8 @@ import { field } from "./widgets.js";
  * @property {string} effect
  * @property {string} path
  * @property {Child} [fields]
- * @property {(entered: Record<string, FormDataEntryValue>) => object} [body]
+ * @property {(entered: Entered) => object} [body]
+ * @property {(entered: Entered) => Promise<void>} [check] Throws if the change would have no effect.
  * @property {boolean} [isDestructive]
  */
 
@@ -31,8 +33,18 @@ export function createButton(adopts) {
       field("From prefix", { name: "prefix", class: "mono", placeholder: "none" }),
       h("label.whole", {}, "Keys of the prefix", h("select", { name: "adopt" }, options)),
     ],
-    body: ({ name, prefix, adopt }) => (prefix ? { name, prefix, adopt: Boolean(adopt) } : { name }),
+    body: ({ name, prefix, adopt }) => (prefix ? { name, prefix: typedKey(prefix), adopt: Boolean(adopt) } : { name }),
+    check: checkIsNew,
   });
+}
+
+/** The API answers the creation of an existing keyspace with that keyspace. @param {Entered} entered */
+async function checkIsNew({ name }) {
+  /** @type {Keyspaces} */
+  const all = await get("/v1/keyspaces");
+  if (all.keyspaces.some((one) => one.name === name && one.state !== "dropping")) {
+    throw new ApiError(`keyspace ${name} already exists; nothing was changed`, 409, false);
+  }
 }
 
 /** @param {boolean} adopts The policy. */
@@ -68,14 +80,8 @@ function adoptButton({ name, state }) {
     title: `${verb} ${name}`,
     effect: "The keys move into the keyspace while clients use them. An adoption cannot be cancelled.",
     path: `/v1/keyspaces/${name}/adopt`,
-    fields: [
-      field("Maximum pause (ms)", { name: "pause", type: "number", min: 1, placeholder }),
-      field("Maximum rate (MiB/s; 0 is unlimited)", { name: "rate", type: "number", min: 0, step: "any", placeholder }),
-    ],
-    body: ({ pause, rate }) => ({
-      max_pause_ms: pause ? Number(pause) : null,
-      max_bytes_per_second: rate ? String(Math.ceil(Number(rate) * 2 ** 20)) : null,
-    }),
+    fields: limitFields("Maximum pause (ms)", placeholder),
+    body: readLimits,
   });
 }
 
@@ -84,7 +90,7 @@ function legacyButton({ name, prefix, legacy }) {
   const [verb, outcome] = legacy === "forward" ? ["Refuse", "fail"] : ["Forward", "reach the keyspace"];
   return changeButton(`${verb} prefix`, {
     title: `${verb} the prefix of ${name}`,
-    effect: `Requests for ${prefix} in default will ${outcome}. The next backup of default must be a full one.`,
+    effect: `Requests for ${readable(prefix ?? "")} in default will ${outcome}. The next backup of default must be a full one.`,
     path: `/v1/keyspaces/${name}/legacy`,
     body: () => ({ legacy: verb.toLowerCase() }),
     isDestructive: legacy === "forward",
@@ -119,19 +125,23 @@ function dropButton({ name, state }) {
 }
 
 /** @param {string} label @param {Change} change */
-function changeButton(label, { title, effect, path, fields, body, isDestructive }) {
+function changeButton(label, { title, effect, path, fields, body, check, isDestructive }) {
   const onclick = () => {
-    const action = { busy: false, key: idempotencyKey() };
+    const action = { busy: false, key: idempotencyKey(), isChecked: false };
     const onsubmit = (/** @type {Event & {target: HTMLFormElement}} */ event) => {
       event.preventDefault();
       attempt(action, async () => {
-        await post(path, body?.(Object.fromEntries(new FormData(event.target))), action.key);
+        const entered = readForm(event.target);
+        // After a lost response, the check would find the effect of the first attempt.
+        if (!action.isChecked) await check?.(entered);
+        action.isChecked = true;
+        await post(path, body?.(entered), action.key);
         closeDialog();
         keyspaces.expire();
       });
     };
     // An edited form is another request.
-    const oninput = () => (action.key = idempotencyKey());
+    const oninput = () => Object.assign(action, { key: idempotencyKey(), isChecked: false });
     const confirm = h("button.primary", { class: isDestructive && "bad" }, title);
     const content = [h("p.muted", {}, effect), fields && h("div.fields", {}, fields)];
     openDialog(title, () => h("form", { onsubmit, oninput }, content, dialogFooter(action, confirm)), action);

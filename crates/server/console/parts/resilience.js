@@ -1,21 +1,19 @@
-// What the cluster would survive, and what it could be restored from. A figure that cannot be read is a dash.
+// What the cluster would survive, and what it could be restored from. These facts matter most in an outage, so one that
+// cannot be read keeps its last known value, marked as stale.
 
-import { backups, current, standby, status } from "../app/data.js";
+import { backups, standby, status } from "../app/data.js";
 import { h } from "../app/dom.js";
-import { capitalize, dateTime, duration, number } from "../app/format.js";
+import { capitalize, dateTime, duration, number, time } from "../app/format.js";
 import { unixMs } from "../app/kv.js";
+import { moment } from "./prose.js";
 import { badge, card, facts } from "./widgets.js";
 
 export function resilienceCard() {
-  const report = current(status);
-  return h(
-    "section.card",
-    { "aria-label": "Resilience" },
-    h("header", {}, h("h2", {}, "Resilience")),
+  return card("Resilience", status, (report) =>
     facts({
-      Survives: report?.survives ? capitalize(report.survives.summary) : number(null),
+      Survives: report.survives ? capitalize(report.survives.summary) : number(null),
       "Last backup": lastBackups(),
-      "Next certificate to expire": report && nextCertificate(report),
+      "Next certificate to expire": nextCertificate(report),
     }),
   );
 }
@@ -24,43 +22,58 @@ export function resilienceCard() {
 export function standbyCard() {
   const found = standby.value?.standby;
   if (!found) return null;
-  const time = (/** @type {string | null} */ at) => (at ? dateTime(unixMs(at)) : number(null));
+  const taken = found.backup_time ? dateTime(unixMs(found.backup_time)) : number(null);
   const lag = duration(found.lag_seconds === null ? null : 1000 * Math.max(found.lag_seconds, 1));
   const draw = () =>
     facts({
       State: badge(capitalize(found.state), "info"),
       Lag: detailed(lag, "", found.overdue && badge("Overdue", "warn")),
-      Backup: found.backup ? detailed(time(found.backup_time), found.backup) : "None yet",
-      "Reads are consistent at": found.consistent_at ?? number(null),
+      Backup: found.backup ? detailed(taken, found.backup) : "None yet",
+      "Reads are consistent at": found.consistent_at ? moment(found.consistent_at) : number(null),
     });
   return card("Standby", standby, draw, { aside: h("span.muted", {}, "Refuses clients' writes until its promotion") });
 }
 
 /** One line for each repository, so that a working schedule cannot hide one that has stopped. */
 function lastBackups() {
-  const all = current(backups)?.repositories;
-  if (!all?.length) return all ? "None recorded" : number(null);
-  return all.map(({ label, age_seconds, overdue }) =>
-    detailed(`${duration(1000 * Math.max(age_seconds, 1))} ago`, label, overdue && badge("Overdue", "warn")),
-  );
+  const { value, problem, updatedAt } = backups;
+  if (!value) return problem ? h("span", { title: problem }, "Not available") : number(null);
+  const stale = problem ? staleBadge(updatedAt) : value.isStale && badge("Stale", "warn");
+  if (value.repositories.length === 0) return detailed("None recorded", "", stale);
+  return value.repositories.map(({ label, age_seconds, overdue }) => {
+    const seconds = Math.max(age_seconds + Math.floor((Date.now() - updatedAt) / 1000), 1);
+    return detailed(`${duration(1000 * seconds)} ago`, label, [overdue && badge("Overdue", "warn"), stale]);
+  });
 }
 
 /** Nothing without TLS. @param {Status} report */
 function nextCertificate({ nodes }) {
-  const all = nodes.flatMap(({ node_id, report }) =>
-    report?.next_certificate ? [{ node_id, ...report.next_certificate }] : [],
+  const all = nodes.flatMap(({ node_id, report, lastCertificate: last }) =>
+    last ? [{ ...last, node_id, isStale: !report, left: last.remaining_ms - (Date.now() - last.seenAt) }] : [],
   );
   // Nodes measure at different moments, so the same file differs by milliseconds.
-  const first = Math.min(...all.map((one) => one.remaining_ms));
-  const next = all.find((one) => one.remaining_ms < first + 60_000);
+  const first = Math.min(...all.map((one) => one.left));
+  const next = all.find((one) => one.left < first + 60_000);
   if (!next) return null;
-  const [left, where] = [next.remaining_ms, `${next.file} on node ${next.node_id}`];
-  return left > 0
-    ? detailed(`In ${duration(left)}`, where, next.due && badge("Renew", "warn"))
-    : detailed(`${duration(-left)} ago`, where, badge("Expired", "bad"));
+  const [where, stale] = [`${next.file} on node ${next.node_id}`, next.isStale && staleBadge(next.seenAt)];
+  const silent = (/** @type {NodeStatus} */ { node_id, lastCertificate: last }) =>
+    last
+      ? detailed("", `Includes node ${node_id}, which does not respond`, staleBadge(last.seenAt))
+      : detailed("", `Excludes node ${node_id}, which does not respond`);
+  return [
+    next.left > 0
+      ? detailed(`In ${duration(next.left)}`, where, [next.due && badge("Renew", "warn"), stale])
+      : detailed(`${duration(-next.left)} ago`, where, [badge("Expired", "bad"), stale]),
+    nodes.filter((node) => !node.report && node.node_id !== next.node_id).map(silent),
+  ];
+}
+
+/** @param {number} seenAt */
+function staleBadge(seenAt) {
+  return badge(`Stale since ${time(seenAt)}`, "warn");
 }
 
 /** @param {string} text @param {string} detail @param {Child} [flag] */
 function detailed(text, detail, flag) {
-  return h("div.row", {}, h("span", {}, text), detail && h("span.muted", {}, detail), flag);
+  return h("div.row", {}, text && h("span", {}, text), detail && h("span.muted", {}, detail), flag);
 }

@@ -1,12 +1,13 @@
 // A route's details, and the form that moves it. Only a request whose dry run has passed can start.
 
-import { get, idempotencyKey, post } from "../app/api.js";
-import { groups, liveJobs, measuredRoutes, session } from "../app/data.js";
+import { ApiError, ask, get, idempotencyKey, post } from "../app/api.js";
+import { groups, keyspaces, liveJobs, measuredRoutes, session } from "../app/data.js";
 import { h, set } from "../app/dom.js";
 import { bytes, duration, number, rate } from "../app/format.js";
-import { attempt, closeDialog, dialogFooter, openDialog } from "./dialog.js";
+import { contains, keyLabel, routeKey } from "../app/keys.js";
+import { attempt, closeDialog, dialogFooter, openDialog, withLabels } from "./dialog.js";
 import { explainButton } from "./explain.js";
-import { empty, facts, field, key, keyRange, notice, staleness } from "./widgets.js";
+import { empty, facts, field, key, keyRange, limitFields, notice, readForm, readLimits, staleness } from "./widgets.js";
 
 /** @typedef {import("./dialog.js").Attempt & {checked?: {request: object, key: string, plan: MovePlan}}} Move */
 
@@ -45,7 +46,11 @@ function moveForm(route, move) {
   const targets = groups.value?.groups.filter(
     ({ group_id, state }) => ![1, route.group_id].includes(group_id) && state === "active",
   );
-  if (!targets) return [groups.problem ? staleness(groups) : empty("Loading…"), dialogFooter(move)];
+  // The labels of keys need the keyspaces.
+  if (!keyspaces.value || !targets) {
+    const failing = [groups, keyspaces].find((source) => source.problem);
+    return [failing ? staleness(failing) : empty("Loading…"), dialogFooter(move)];
+  }
   if (targets.length === 0) {
     return [notice("info", "There is no other data group. Add one with `drover group create`."), dialogFooter(move)];
   }
@@ -72,23 +77,21 @@ function moveForm(route, move) {
       "div.fields",
       {},
       h("label.whole", {}, "Target group", h("select", { name: "target" }, targets.map(option))),
-      field("From key", { name: "start", class: "mono", value: route.start, placeholder: "start of the route" }),
+      field("From key", {
+        name: "start",
+        class: "mono",
+        value: keyLabel(route.start),
+        placeholder: "start of the route",
+      }),
       field("Up to key (excluded)", {
         name: "end",
         class: "mono",
-        value: route.end ?? "",
+        value: keyLabel(route.end ?? ""),
         placeholder: "end of the route",
       }),
-      field("Maximum write pause (ms)", { name: "pause", type: "number", min: 1, placeholder: "default" }),
-      field("Maximum rate (MiB/s; 0 is unlimited)", {
-        name: "rate",
-        type: "number",
-        min: 0,
-        step: "any",
-        placeholder: "default",
-      }),
+      limitFields("Maximum write pause (ms)", "default"),
     ),
-    h("div", { role: "status" }, move.checked && planSummary(move.checked.plan)),
+    h("div", { role: "status" }, move.checked && planSummary(move, move.checked.plan)),
     dialogFooter(
       move,
       h("button", { class: !hasPassed && "primary" }, "Dry run"),
@@ -102,25 +105,38 @@ function moveForm(route, move) {
 }
 
 /** @param {Route} route @param {HTMLFormElement} form */
-function readForm(route, form) {
-  const fields = Object.fromEntries(new FormData(form));
+function readMove(route, form) {
+  const entered = readForm(form);
+  // Two keys can have one label, so a field that is unchanged stands for the route's own bound.
+  const isChanged = (/** @type {"start" | "end"} */ bound) =>
+    entered[bound] && entered[bound] !== keyLabel(route[bound] ?? "");
   return {
     route_id: route.route_id,
-    start: fields.start || route.start,
-    end: fields.end || route.end,
-    target_group: Number(fields.target),
-    max_pause_ms: fields.pause ? Number(fields.pause) : null,
-    max_bytes_per_second: fields.rate ? String(Math.ceil(Number(fields.rate) * 2 ** 20)) : null,
+    start: isChanged("start") ? routeKey(entered.start) : route.start,
+    end: isChanged("end") ? routeKey(entered.end) : route.end,
+    target_group: Number(entered.target),
+    ...readLimits(entered),
   };
+}
+
+/** The cluster would refuse these too, but in terms of route keys. @param {Route} route @param {KeyRange} range */
+function checkBounds(route, { start, end }) {
+  const refuse = (/** @type {string} */ message) => new ApiError(message, 400, false);
+  if (!contains(route, start)) throw refuse(`start: this key is not in route ${route.route_id}`);
+  if (end === route.end) return;
+  if (end === start || !contains({ start, end: route.end }, end ?? "")) {
+    throw refuse(`end: this key must be after the first one, and in route ${route.route_id}`);
+  }
 }
 
 /** @param {Route} route @param {Move} move @param {HTMLFormElement} form */
 async function dryRun(route, move, form) {
   move.checked = undefined;
-  const entered = readForm(route, form);
+  const entered = readMove(route, form);
+  checkBounds(route, entered);
   const request = { ...entered, expected_version: (await get("/v1/routes?limit=1")).version };
-  const plan = await post("/v1/jobs/dry-run", request);
-  const isUnedited = JSON.stringify(entered) === JSON.stringify(readForm(route, form));
+  const plan = await ask("/v1/jobs/dry-run", request);
+  const isUnedited = JSON.stringify(entered) === JSON.stringify(readMove(route, form));
   if (isUnedited) move.checked = { request, key: idempotencyKey(), plan };
 }
 
@@ -128,20 +144,19 @@ async function dryRun(route, move, form) {
 async function start(move) {
   await attempt(move, async () => {
     await post("/v1/jobs", move.checked?.request, move.checked?.key);
-    closeDialog();
+    closeDialog("#/moves");
     liveJobs.expire();
-    location.hash = "#/moves";
   });
   // The cluster has changed since the dry run.
   if (move.error?.status === 409) set(move, { checked: undefined });
 }
 
-/** @param {MovePlan} plan */
-function planSummary(plan) {
-  if (plan.refusal) return notice("bad", `The move would be refused: ${plan.refusal.message}`);
+/** @param {Move} move @param {MovePlan} plan */
+function planSummary({ busy, isInDoubt }, plan) {
+  if (plan.refusal) return notice("bad", `The move would be refused: ${withLabels(plan.refusal.message)}`);
   const least = plan.copy_ms ? `at least ${duration(plan.copy_ms)}` : null;
   return [
-    notice("good", "The dry run passed. Nothing has changed yet."),
+    notice("good", `The dry run passed.${busy || isInDoubt ? "" : " Nothing has changed yet."}`),
     facts({
       Keys: plan.keys === null ? "not counted" : number(plan.keys),
       Size: bytes(plan.row_bytes),

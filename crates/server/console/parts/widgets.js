@@ -1,12 +1,11 @@
 // Small parts that all pages use.
 
-import { h, set } from "../app/dom.js";
-import { capitalize, number, time } from "../app/format.js";
+import { h } from "../app/dom.js";
+import { capitalize, time } from "../app/format.js";
 import { keyLabel } from "../app/keys.js";
+import { prose } from "./prose.js";
 
 /** @template T @typedef {import("../app/data.js").Source<T>} Source */
-
-const PAGE_ROWS = 25;
 
 /**
  * A titled section that shows a source, or why it cannot.
@@ -14,17 +13,18 @@ const PAGE_ROWS = 25;
  * @param {string} title
  * @param {Source<T>} source
  * @param {(value: T) => Child} draw
- * @param {{aside?: Child, also?: Source<any>[]}} options `also` lists the other sources that `draw` reads.
+ * @param {{aside?: Child, footer?: Child, also?: Source<any>[]}} options `also` lists the other sources that `draw` reads.
  */
-export function card(title, source, draw, { aside, also = [] } = {}) {
+export function card(title, source, draw, { aside, footer, also = [] } = {}) {
   const value = source.value;
   const failing = [source, ...also].find((one) => one.problem);
   return h(
     "section.card",
-    { "aria-label": title },
+    { "aria-label": title, tabindex: -1 },
     h("header", {}, h("h2", {}, title), aside),
     failing && staleness(failing, failing !== source),
     h("div", { class: source.problem && "stale" }, value ? draw(value) : !source.problem && empty("Loading…")),
+    footer,
   );
 }
 
@@ -37,11 +37,6 @@ export function staleness(source, isPartial = false) {
 /** @param {string} tone @param {string} text */
 export function notice(tone, text) {
   return h("p.notice", { class: tone, role: tone === "bad" && "alert" }, prose(text));
-}
-
-/** Shows the commands between backquotes as code. @param {string} text */
-export function prose(text) {
-  return text.split(/`(drover[^`]*)`/).map((part, index) => (index % 2 ? h("code.command", {}, part) : part));
 }
 
 /** @param {Child[]} text */
@@ -93,14 +88,29 @@ export function field(label, attributes) {
   return h("label", {}, label, h("input", { autocomplete: "off", spellcheck: "false", ...attributes }));
 }
 
-/** @param {string} label @param {{query: string, page: number}} state */
-export function search(label, state) {
-  const oninput = (/** @type {{target: HTMLInputElement}} */ { target }) =>
-    set(state, { query: target.value, page: 0 });
-  return h("input", { type: "search", placeholder: label, "aria-label": label, value: state.query, oninput });
+/** @param {HTMLFormElement} form */
+export function readForm(form) {
+  return /** @type {Entered} */ (Object.fromEntries(new FormData(form)));
 }
 
-/** @template T @param {T[]} rows @param {Column<T>[]} columns */
+/** The limits of a move or an adoption. @param {string} pauseLabel @param {string} placeholder */
+export function limitFields(pauseLabel, placeholder) {
+  const limit = { type: "number", max: 1e9, placeholder };
+  return [
+    field(pauseLabel, { ...limit, name: "max_pause_ms", min: 1 }),
+    field("Maximum rate (MiB/s; 0 is unlimited)", { ...limit, name: "max_bytes_per_second", min: 0, step: "any" }),
+  ];
+}
+
+/** @param {Entered} entered */
+export function readLimits({ max_pause_ms: pause, max_bytes_per_second: mebibytes }) {
+  return {
+    max_pause_ms: pause ? Number(pause) : null,
+    max_bytes_per_second: mebibytes ? String(Math.ceil(Number(mebibytes) * 2 ** 20)) : null,
+  };
+}
+
+/** When it scrolls sideways, its first column and one of the class `action` stay in view. @template T @param {T[]} rows @param {Column<T>[]} columns */
 export function table(rows, columns) {
   const titles = columns.map(([title, , style]) => h("th", { class: style, scope: "col" }, title));
   const cells = (/** @type {T} */ row) => columns.map(([, cell, style]) => h("td", { class: style }, cell(row)));
@@ -118,22 +128,4 @@ export function table(rows, columns) {
       ),
     ),
   );
-}
-
-/** @template T @param {{page: number}} state @param {T[]} rows @param {Column<T>[]} columns */
-export function pagedTable(state, rows, columns) {
-  const last = Math.ceil(rows.length / PAGE_ROWS) - 1;
-  const page = Math.max(Math.min(state.page, last), 0);
-  const [from, to] = [page * PAGE_ROWS, Math.min((page + 1) * PAGE_ROWS, rows.length)];
-  return [
-    table(rows.slice(from, to), columns),
-    last > 0 &&
-      h(
-        "div.row.actions",
-        {},
-        h("span.muted", {}, `${number(from + 1)} to ${number(to)} of ${number(rows.length)}`),
-        h("button", { disabled: page === 0, onclick: () => set(state, { page: page - 1 }) }, "Previous"),
-        h("button", { disabled: page === last, onclick: () => set(state, { page: page + 1 }) }, "Next"),
-      ),
-  ];
 }

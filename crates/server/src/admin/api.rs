@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use drover_config::node::Config;
 use drover_front::Ingress;
+use drover_keys::ClusterId;
 use drover_kv::Reason;
 use drover_kv::node::Error;
 use drover_socket::HttpSettings;
@@ -33,6 +34,7 @@ pub(crate) struct Api {
 
 /// The services that gRPC uses.
 pub struct Services {
+    pub cluster_id: ClusterId,
     pub nodes: Arc<Nodes>,
     pub cluster: ClusterService,
     pub distribution: DistributionService,
@@ -67,6 +69,7 @@ impl Api {
         let (nodes, front) = (|| Arc::clone(&planner.nodes), || Arc::clone(&planner.nodes.view().front));
         let services = Arc::clone(self.services.get_or_init(|| {
             Arc::new(Services {
+                cluster_id: config.cluster.id,
                 nodes: nodes(),
                 cluster: ClusterService::with(
                     Sessions::FromPort,

@@ -14,9 +14,11 @@ macro_rules! embed {
 }
 
 static ASSETS: &[(&str, &str)] = embed![
+    "app/address.js",
     "app/api.js",
     "app/data.js",
     "app/dom.js",
+    "app/focus.js",
     "app/format.js",
     "app/icon.svg",
     "app/keys.js",
@@ -46,7 +48,10 @@ static ASSETS: &[(&str, &str)] = embed![
     "parts/key-map.js",
     "parts/keyspace-actions.js",
     "parts/objects.js",
+    "parts/paging.js",
+    "parts/past.js",
     "parts/ports.js",
+    "parts/prose.js",
     "parts/resilience.js",
     "parts/route.js",
     "parts/widgets.js",

@@ -99,19 +99,32 @@ impl From<Error> for ApiError {
     }
 }
 
+/// The parser's own message, which starts with the field. Axum's message starts with a remark on deserializing.
+fn cause(rejection: &dyn std::error::Error) -> String {
+    rejection.source().unwrap_or(rejection).to_string()
+}
+
 impl From<JsonRejection> for ApiError {
     fn from(rejection: JsonRejection) -> Self {
         let status = match rejection.status() {
             StatusCode::UNPROCESSABLE_ENTITY => StatusCode::BAD_REQUEST,
             other => other,
         };
-        Self::invalid(&rejection.body_text()).with_status(status)
+        let why = match &rejection {
+            JsonRejection::JsonDataError(error) => cause(error),
+            JsonRejection::JsonSyntaxError(error) => format!("the body is not JSON: {}", cause(error)),
+            other => other.body_text(),
+        };
+        Self::invalid(&why).with_status(status)
     }
 }
 
 impl From<QueryRejection> for ApiError {
     fn from(rejection: QueryRejection) -> Self {
-        Self::invalid(&rejection.body_text())
+        match &rejection {
+            QueryRejection::FailedToDeserializeQueryString(error) => Self::invalid(&cause(error)),
+            other => Self::invalid(&other.body_text()),
+        }
     }
 }
 

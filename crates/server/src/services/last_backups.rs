@@ -7,12 +7,14 @@ use drover_catalog::{
 };
 use drover_front::Front;
 use drover_hlc::Timestamp;
+use drover_keys::GroupId;
 use drover_kv::Reason;
 use drover_kv::node::Error;
 use drover_wire::proto::v1;
 use drover_wire::{CatalogPart, WireError};
 
 use super::command::{actor, deadline, request_id, require_version, unexpected_reply};
+use crate::status::NodeView;
 
 pub(super) async fn record(front: &Front, request: v1::RecordBackupRequest) -> Result<v1::BackupsChanged, Error> {
     let deadline = deadline(request.timeout_ms);
@@ -41,11 +43,22 @@ pub(crate) async fn list(front: &Front, timeout_ms: u32) -> Result<v1::ListLastB
     require_version(front, LAST_BACKUPS_SINCE, deadline).await?;
     let mut backups = Vec::new();
     for row in front.coordinator().catalog_rows(CatalogPart::LastBackups, u32::MAX, deadline).await? {
-        if let CatalogRow::LastBackup(LastBackup { repository, id, at, period_ms, .. }) = row {
-            backups.push(v1::LastBackup { repository, id, at: at.raw(), period_ms });
+        if let CatalogRow::LastBackup(last) = row {
+            backups.push(encode(last));
         }
     }
     Ok(v1::ListLastBackupsResponse { backups, now: front.coordinator().next_timestamp(deadline).await?.raw() })
+}
+
+/// What this node's replica of the catalog has applied, and the node's own time. Fails if it has no such replica.
+pub(crate) fn last_known(view: &NodeView) -> Result<v1::ListLastBackupsResponse, Error> {
+    let catalog = view.directory.serving(GroupId::DEFAULT)?.fsm().catalog();
+    let backups = catalog.borrow().last_backups().cloned().map(encode).collect();
+    Ok(v1::ListLastBackupsResponse { backups, now: Timestamp::new(view.clock.wall(), 0).raw() })
+}
+
+fn encode(LastBackup { repository, id, at, period_ms, .. }: LastBackup) -> v1::LastBackup {
+    v1::LastBackup { repository, id, at: at.raw(), period_ms }
 }
 
 async fn propose(

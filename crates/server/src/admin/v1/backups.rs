@@ -4,9 +4,10 @@ use axum::{Extension, Json};
 use drover_hlc::Timestamp;
 use drover_report::json::{Standby, present};
 use drover_wire::proto::v1;
-use serde::Serialize;
-use utoipa::ToSchema;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
 
+use super::fields::InQuery;
 use crate::admin::call::Call;
 use crate::admin::error::Reply;
 use crate::services::last_backups;
@@ -35,10 +36,22 @@ struct LastBackup {
     overdue: bool,
 }
 
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub struct BackupsQuery {
+    /// Reads this node's own replica of the catalog. That needs no majority, but may miss the latest backups.
+    stale: Option<bool>,
+}
+
 /// List the last backup in each repository
-#[utoipa::path(get, path = "/v1/backups", responses((status = OK, body = LastBackups)))]
-pub async fn list_last_backups(Extension(call): Extension<Call>) -> Reply<LastBackups> {
-    let listed = last_backups::list(&call.services.nodes.view().front, 0).await?;
+#[utoipa::path(get, path = "/v1/backups", params(BackupsQuery), responses((status = OK, body = LastBackups)))]
+pub async fn list_last_backups(Extension(call): Extension<Call>, query: InQuery<BackupsQuery>) -> Reply<LastBackups> {
+    let view = call.services.nodes.view();
+    let listed = match query?.stale {
+        Some(true) => last_backups::last_known(view)?,
+        _ => last_backups::list(&view.front, 0).await?,
+    };
     let now_ms = Timestamp::from_raw(listed.now).physical().unix_ms();
     let describe = |last: v1::LastBackup| {
         let (at, period_ms) = (Timestamp::from_raw(last.at), present(last.period_ms));

@@ -25,6 +25,9 @@ pub struct Session {
     may_operate: bool,
     /// Whether the caller may also drop keyspaces and change their forwarding.
     may_administer: bool,
+    cluster_id: String,
+    /// This node's address, as `--endpoints` takes it.
+    grpc_address: String,
 }
 
 /// Get the caller's name and rights; needs no role
@@ -34,7 +37,9 @@ pub async fn get_session(Extension(call): Extension<Call>) -> Reply<Session> {
     let may_operate = !who.enforced || who.roles.iter().any(|role| role == "admin" || role == "operator");
     let may_administer = !who.enforced || who.roles.iter().any(|role| role == "admin");
     let may_monitor = call.session.caller().current_permissions()?.is_monitor();
-    Ok(Json(Session { user: who.enforced.then_some(who.user), may_monitor, may_operate, may_administer }))
+    let (user, grpc_address) = (who.enforced.then_some(who.user), call.services.nodes.view().grpc_address.clone());
+    let cluster_id = call.services.cluster_id.to_string();
+    Ok(Json(Session { user, may_monitor, may_operate, may_administer, cluster_id, grpc_address }))
 }
 
 #[derive(Serialize, ToSchema)]

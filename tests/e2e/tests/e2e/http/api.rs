@@ -49,13 +49,14 @@ async fn refuses_bad_input(http: &Http, start: &str) {
         ("GET /v1/jobs?stat=live", 400, "unknown field"),
         ("GET /v1/routes?start=%FF", 400, "not UTF-8"),
         ("GET /v1/routes?version=99", 409, "read the routes again"),
-        (&start.replace("xff", "q"), 400, "unknown escape"),
+        (&start.replace("xff", "q"), 400, "start: unknown escape"),
         (&start.replace(r#""end":"b","#, ""), 400, "missing field `end`"),
         (&start.replace("max_pause_ms", "dry_run"), 400, "unknown field `dry_run`"),
         (&format!("POST /v1/jobs {}", " ".repeat((1 << 20) + 1)), 413, "limit"),
     ] {
         let (status, body) = http.send(line).await;
         let message = body["error"]["message"].as_str().unwrap();
+        assert!(!message.contains("deserializ"), "{body}");
         assert!(status == expected && message.contains(part) && message.contains("nothing was changed"), "{body}");
     }
     assert_eq!(http.with("content-type", "text/plain").send(start).await.0, 415);

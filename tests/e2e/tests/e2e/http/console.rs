@@ -1,28 +1,112 @@
 //! The console in headless Chromium.
 
+use std::process::Stdio;
 use std::time::Duration;
 
-use drover_client::{AttachOptions, Grant, NodeId, ServedOptions};
+use drover_client::{AttachOptions, Grant, GroupId, NodeId, ServedOptions};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, drover_binary};
 use drover_testkit::moves::Churn;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
 
 use super::{Http, assert_passes, secure_node, token};
 use crate::cli::Cli;
 use crate::elastic::converged;
+use crate::port::{wait_all_serving, with_all_ports};
+use crate::registered::all_can_move;
 
 const KEY: &str = "d<script>alert(1)</script>";
+
+/// Runs a script against the console of `node`. The script can also run `drover` as `root`.
+pub(super) fn browser(cluster: &Cluster, node: NodeId, script: &str) -> Command {
+    let (mut browser, scheme) = (Command::new("node"), if cluster.certs_dir().is_some() { "https" } else { "http" });
+    browser
+        .arg(format!("../console/{script}"))
+        .env("URL", format!("{scheme}://{}/", cluster.node(node).admin_address()))
+        .env("CLI", drover_binary().unwrap())
+        .env("DROVER_ENDPOINTS", cluster.endpoints().join(","))
+        .env("REPOSITORY", cluster.dir().join("backups"));
+    if let Some(dir) = cluster.certs_dir() {
+        browser.env("CERTIFICATE", dir.join("node.crt")).env("DROVER_CERTS_DIR", dir);
+    }
+    browser
+}
+
+/// Runs a script that sets up its own data.
+async fn passes_on_one_node(script: &str) {
+    let cluster = Cluster::builder().nodes(1).data_groups(2).start().await.unwrap();
+    all_can_move(&cluster.client().await.unwrap().with_deadline(TIMEOUT)).await;
+    assert_passes(&mut browser(&cluster, NodeId(1), script)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_editor_keeps_names_expiries_and_text_and_knows_its_own_writes() {
+    passes_on_one_node("editor.cjs").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_address_keeps_the_place_and_the_focus_and_the_actions_stay_in_reach() {
+    passes_on_one_node("place.cjs").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn keyspaces_moves_the_planner_and_the_audit_log_say_what_is_so() {
+    passes_on_one_node("operations.cjs").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_past_gets_only_commands_that_work() {
+    let builder = Cluster::builder().nodes(1).data_groups(1).set("storage.gc_retention_ms", "1m");
+    let cluster = with_all_ports(builder).start().await.unwrap();
+    wait_all_serving(&cluster).await;
+    let (mut browser, node) = (browser(&cluster, NodeId(1), "past.cjs"), &cluster.nodes()[0]);
+    browser.env("REDIS", node.redis_address()).env("AWS", node.aws_address()).env("S3", node.s3_address());
+    assert_passes(&mut browser).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_move_that_fails_on_its_pause_shows_the_command_that_lets_it_finish() {
+    let builder = Cluster::builder().data_groups(2).with_proxies().set("migration.catch_up_ms", "5s");
+    let cluster = builder.start().await.unwrap();
+    all_can_move(&cluster.client().await.unwrap().with_deadline(TIMEOUT)).await;
+    cluster.slow_links(&cluster.node_ids(), Duration::from_millis(20));
+    assert_passes(&mut browser(&cluster, NodeId(1), "pause.cjs")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_save_survives_a_failover_and_an_outage_keeps_the_last_known_facts() {
+    let cluster = Cluster::builder().data_groups(1).with_tls().start().await.unwrap();
+    let root = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    let leader = cluster.leader(GroupId(2), TIMEOUT).await.unwrap();
+    let followers = Vec::from_iter(cluster.node_ids().into_iter().filter(|node| *node != leader));
+    let mut browser = browser(&cluster, followers[0], "outage.cjs");
+    browser.env("TOKEN", token(&root, "ada", "admin").await).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut script = browser.kill_on_drop(true).spawn().unwrap();
+    let (mut requests, mut replies) =
+        (BufReader::new(script.stdout.take().unwrap()).lines(), script.stdin.take().unwrap());
+    // The script asks for each kill with a line, and waits for the node's id.
+    for node in [leader, followers[1]] {
+        assert_eq!(requests.next_line().await.unwrap().as_deref(), Some("kill"), "the script's output is above");
+        cluster.node(node).kill().unwrap();
+        replies.write_all(format!("{node}\n").as_bytes()).await.unwrap();
+    }
+    drop(replies);
+    assert!(script.wait().await.unwrap().success(), "the script's output is above");
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_browser_logs_in_runs_a_move_and_shows_markup_as_text() {
     let (cluster, root) = secure_node().await;
     let http = Http::tls(&cluster, Some("root"));
-    let mut browser = Command::new("node");
+    let mut browser = browser(&cluster, NodeId(1), "move.cjs");
     browser
-        .arg("../console/move.cjs")
-        .env("URL", format!("https://{}/", http.address))
-        .env("CERTIFICATE", cluster.certs().dir().join("node.crt"))
         .env("OPERATOR_TOKEN", token(&root, "olga", "operator").await)
         .env("MONITOR_TOKEN", token(&root, "mona", "monitor").await)
         .env("KEY", KEY);
@@ -59,8 +143,7 @@ async fn every_page_shows_the_data_of_a_cluster_that_the_planner_has_grown() {
         client.attach_keyspace(name, AttachOptions::default().force(), "olga").await.unwrap();
         Churn { client: client.keyspace(name).await.unwrap(), groups: Vec::new() }.split(key).await.unwrap();
     }
-    let mut browser = Command::new("node");
-    browser.arg("../console/pages.cjs").env("URL", format!("http://{}/", cluster.nodes()[0].admin_address()));
+    let mut browser = browser(&cluster, NodeId(1), "pages.cjs");
     let traffic = async {
         loop {
             tokio::try_join!(client.put("key", "value"), client.get("key")).unwrap();
@@ -86,17 +169,8 @@ async fn the_first_page_shows_backups_certificates_and_a_standby_and_keys_opens_
     let read = |name: &str| Grant::ReadIn(name.into(), "".into());
     root.create_role("keys", &[Grant::Read("app/".into()), read("empty"), read("stock")]).await.unwrap();
     root.create_user("mona", &["monitor", "keys"]).await.unwrap();
-    let mut browser = Command::new("node");
-    browser
-        .arg("../console/overview.cjs")
-        .env("URL", format!("https://{}/", cluster.nodes()[0].admin_address()))
-        .env("CERTIFICATE", cluster.certs().dir().join("node.crt"))
-        .env("TOKEN", root.create_token("mona", Duration::from_secs(90 * 86_400)).await.unwrap().token)
-        .env("REPOSITORY", cluster.dir().join("backups"))
-        .env("CLI", drover_binary().unwrap())
-        .env("DROVER_ENDPOINTS", cluster.endpoints().join(","))
-        .env("DROVER_CERTS_DIR", cluster.certs().dir());
-    assert_passes(&mut browser).await;
+    let token = root.create_token("mona", Duration::from_secs(90 * 86_400)).await.unwrap().token;
+    assert_passes(browser(&cluster, NodeId(1), "overview.cjs").env("TOKEN", token)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -108,14 +182,8 @@ async fn a_prefix_user_browses_and_edits_their_keys_and_sees_no_others() {
         root.put(key, KEY).await.unwrap();
     }
     root.put(&b"team/a/\xff"[..], &b"\0\xfe"[..]).await.unwrap();
-    let mut browser = Command::new("node");
-    browser
-        .arg("../console/keys.cjs")
-        .env("URL", format!("https://{}/", cluster.nodes()[0].admin_address()))
-        .env("CERTIFICATE", cluster.certs().dir().join("node.crt"))
-        .env("TOKEN", token(&root, "uma", "team-a").await)
-        .env("MARKUP", KEY);
-    assert_passes(&mut browser).await;
+    let token = token(&root, "uma", "team-a").await;
+    assert_passes(browser(&cluster, NodeId(1), "keys.cjs").env("TOKEN", token).env("MARKUP", KEY)).await;
     let written: [(&[u8], &[u8]); 3] =
         [(b"team/a/\xff", b"\0\xfe\r"), (b"team/a/host", b"theirs"), ("team/a/é +&?#".as_bytes(), b"two\nlines")];
     for (key, value) in written {
@@ -133,6 +201,5 @@ async fn a_browser_follows_the_replacement_of_a_dead_node() {
         cli.text(&format!("balance set {setting} --timeout 1m")).await;
     }
     cluster.node(NodeId(3)).kill().unwrap();
-    let url = format!("http://{}/", cluster.nodes()[0].admin_address());
-    assert_passes(Command::new("node").arg("../console/repair.cjs").env("URL", url)).await;
+    assert_passes(&mut browser(&cluster, NodeId(1), "repair.cjs")).await;
 }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use drover_client::{Client, Grant};
+use drover_client::{Client, Grant, NodeId, Timestamp};
 use drover_etcdtypes::pb;
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, drover_binary};
+use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
@@ -72,18 +72,9 @@ impl Shop {
         Self { token: token(&root, "uma", "shop").await, cluster, root, redis }
     }
 
-    /// The script can also run `drover` as `root`.
     fn browser(&self, script: &str, token: &str) -> Command {
-        let mut browser = Command::new("node");
-        browser
-            .arg(format!("../console/{script}"))
-            .env("URL", format!("https://{}/", self.cluster.nodes()[0].admin_address()))
-            .env("CERTIFICATE", self.cluster.certs().dir().join("node.crt"))
-            .env("TOKEN", token)
-            .env("MARKUP", MARKUP)
-            .env("CLI", drover_binary().unwrap())
-            .env("DROVER_ENDPOINTS", self.cluster.endpoints().join(","))
-            .env("DROVER_CERTS_DIR", self.cluster.certs().dir());
+        let mut browser = super::console::browser(&self.cluster, NodeId(1), script);
+        browser.env("TOKEN", token).env("MARKUP", MARKUP);
         browser
     }
 }
@@ -104,6 +95,8 @@ async fn objects_come_in_pages_of_one_snapshot_and_only_with_the_read_grant() {
     assert_eq!(http.ok("GET /v1/objects/read?keyspace=redis&name=shop:bits").await["entries"][0]["value_hex"], "80");
     let history = http.ok("GET /v1/objects/history?keyspace=redis&name=shop:gone").await;
     assert_eq!([&history["versions"][0]["object"], &history["versions"][1]["value"]], [&Value::Null, &json!("old")]);
+    let time = |value: &Value| text(value).parse::<Timestamp>().unwrap();
+    assert_eq!(Some(time(&history["versions"][1]["at"])), time(&history["versions"][0]["commit_ts"]).prev());
 
     for keyspace in ["redis", "etcd", "dynamodb", "sqs", "s3"] {
         let list = http.ok(&format!("GET /v1/objects?keyspace={keyspace}")).await.to_string();

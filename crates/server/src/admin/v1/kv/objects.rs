@@ -164,7 +164,7 @@ struct ObjectHistory {
 #[derive(Serialize, ToSchema)]
 struct ObjectVersion {
     commit_ts: Ts,
-    /// The oldest readable snapshot that has this version.
+    /// The last snapshot that has this version, which garbage collection reaches last.
     at: Ts,
     /// Null for a deletion.
     object: Option<StoredObject>,
@@ -179,15 +179,23 @@ pub async fn get_object_history(
     query: InQuery<HistoryQuery>,
 ) -> Result<Response, ApiError> {
     let query = query?.0;
-    let (item, at) = (query.item.unwrap_or_default().0, query.at.map_or(0, |at| at.0.raw()));
-    let limit = limit(query.limit.unwrap_or(20), 100)?;
+    let (item, limit) = (query.item.unwrap_or_default().0, limit(query.limit.unwrap_or(20), 100)?);
+    let at = match query.at {
+        Some(at) => at.0.raw(),
+        None => Box::pin(call.session.next_timestamp(None)).await?.raw(),
+    };
     let request = v1::ObjectHistoryRequest { keyspace: query.keyspace, name: query.name.0, item, at, limit };
     let page = Box::pin(call.services.objects.history(&call.session, request)).await?;
-    let versions = page.versions.into_iter().map(|version| ObjectVersion {
-        commit_ts: ts(version.commit_ts),
-        at: ts(version.commit_ts.max(page.oldest)),
-        object: version.object.map(object),
-        value: version.value.map(value).unwrap_or_default(),
+    let mut next_write = at.saturating_add(1);
+    let versions = page.versions.into_iter().map(|version| {
+        let expiry = version.object.as_ref().and_then(|object| present(object.expire_at));
+        let end = std::mem::replace(&mut next_write, version.commit_ts).min(expiry.unwrap_or(u64::MAX));
+        ObjectVersion {
+            commit_ts: ts(version.commit_ts),
+            at: ts(end.saturating_sub(1).max(version.commit_ts).max(page.oldest)),
+            object: version.object.map(object),
+            value: version.value.map(value).unwrap_or_default(),
+        }
     });
     Ok(call.json(&ObjectHistory { versions: versions.collect(), next: present(page.next).map(ts) }))
 }

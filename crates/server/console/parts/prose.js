@@ -1,0 +1,36 @@
+// Shows the cluster's messages, and the commands in them.
+
+import { session } from "../app/data.js";
+import { h } from "../app/dom.js";
+import { exactTime } from "../app/format.js";
+import { visible } from "../app/keys.js";
+import { unixMs } from "../app/kv.js";
+
+/** The commands that work on files, or that name their node themselves. */
+const NEEDS_NO_ENDPOINTS = /^drover (cert|dev|help|recover|server)\b| --endpoints\b/;
+/** A word that is a timestamp, unless it is the value of a flag. */
+const TIMESTAMP = /(?<=^|[\s(])(?<!--[\w-]+ )(\d{13}\.\d+)\b/;
+
+/** Makes a command reach this cluster, whatever the default of the user's shell. @param {string} line */
+export function withEndpoints(line) {
+  const address = !NEEDS_NO_ENDPOINTS.test(line) && session.value?.grpc_address;
+  // A shell would expand the brackets of an IPv6 address.
+  return address ? `${line} --endpoints ${address.replace(/^\[.*/, "'$&'")}` : line;
+}
+
+/** @param {string} timestamp */
+export function moment(timestamp) {
+  return h("span", { title: timestamp }, exactTime(unixMs(timestamp)));
+}
+
+/** Shows the keys in a text as text, and its timestamps as times. @param {string} text */
+export function plain(text) {
+  return text.split(TIMESTAMP).map((part, index) => (index % 2 ? moment(part) : visible(part)));
+}
+
+/** Like `plain`, and shows the commands between backquotes as code. @param {string} text */
+export function prose(text) {
+  return text
+    .split(/`(drover[^`]*)`/)
+    .map((part, index) => (index % 2 ? h("code.command", {}, withEndpoints(visible(part))) : plain(part)));
+}
