@@ -1,5 +1,6 @@
 //! Sidekiq and ioredis without a load balancer.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use drover_keys::NodeId;
@@ -15,10 +16,10 @@ const THREADS: usize = 10;
 /// The jobs that run before the kill. As many are queued during it, and as many are added afterwards.
 const STAGE_JOBS: usize = 100;
 
-/// Sidekiq loses a job whose delivery is interrupted, so each of its threads is inside a job at the kill.
+/// Each thread is inside a job at the kill, and has sent nothing since its pop. Such a job may run again.
 #[test]
 #[ignore = "deep tier"]
-fn sidekiq_runs_every_job_once_when_its_own_node_dies_as_root() {
+fn sidekiq_loses_no_job_when_its_own_node_dies_as_root() {
     confined(async {
         let redis = Redis::start(Cluster::builder().data_groups(2)).await;
         let (cluster, victim) = (&redis.cluster, agreed(&redis, &[1, 2, 3]).await);
@@ -35,7 +36,7 @@ fn sidekiq_runs_every_job_once_when_its_own_node_dies_as_root() {
             let poll = async || {
                 worker.assert_running();
                 let lines = std::fs::read_to_string(cluster.dir().join(file)).unwrap_or_default();
-                let numbers = Vec::from_iter(lines.lines().map(|line| line.parse::<usize>().unwrap()));
+                let numbers = BTreeSet::from_iter(lines.lines().map(|line| line.parse::<usize>().unwrap()));
                 if numbers.len() < count { Err(numbers.len()) } else { Ok(numbers) }
             };
             wait_until(file, 5 * TIMEOUT, poll).await.unwrap()
@@ -56,9 +57,7 @@ fn sidekiq_runs_every_job_once_when_its_own_node_dies_as_root() {
         agreed(&redis, &survivors).await;
         start(&format!("{} {}", 2 * STAGE_JOBS, 3 * STAGE_JOBS)).succeeds(5 * TIMEOUT).await;
         churning.wait_moves(1).await;
-        let mut done = wait_for("done", 3 * STAGE_JOBS).await;
-        done.sort_unstable();
-        assert_eq!(done, Vec::from_iter(0..3 * STAGE_JOBS));
+        assert_eq!(wait_for("done", 3 * STAGE_JOBS).await, BTreeSet::from_iter(0..3 * STAGE_JOBS));
         churning.finish().await;
     });
 }

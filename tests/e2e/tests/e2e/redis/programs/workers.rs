@@ -17,7 +17,7 @@ async fn run_jobs(producer: Command, worker: impl Fn(u16) -> Command, nodes: &[u
     jobs::run(&redis, churn, producer, worker, nodes).await
 }
 
-/// These libraries do not run a job whose delivery a broken connection interrupts, so they use the nodes that survive.
+/// A broken connection can repeat a job of Celery and fail one of RQ, so they use the nodes that survive.
 fn run_python(id: &str, producer: &str, worker: &str, splits: [&str; 2]) {
     let python = |module: &str| {
         let mut python = program(id);

@@ -94,7 +94,7 @@ fn sidekiq_retries_jobs_of_5_and_200_kb_as_root() {
     });
 }
 
-/// Sidekiq and RQ do not run a job whose delivery a broken connection interrupts, so they use a node that survives.
+/// A broken connection can repeat a job of Sidekiq and fail one of RQ, so they use a node that survives.
 #[test]
 #[ignore = "deep tier"]
 fn sidekiq_runs_every_job_once_as_root() {
