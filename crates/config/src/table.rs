@@ -445,13 +445,14 @@ group = 3
 
     /// The timestamp oracle, which runs on the leader of group 1.
     oracle: Oracle {
-        /// How far ahead of the clock the timestamp ceiling is set. After a failover, timestamps may lead the clock by
-        /// this much.
+        /// Limit on how far ahead of the clock the timestamp ceiling is set. A new leader waits until that time is
+        /// near, so a node uses no more than both election timeouts plus 300 ms, which is 1.2 s by default.
         "ceiling_ahead_ms" => ceiling_ahead: Duration, default "3s", range 100..=10 * MINUTE;
-        /// Interval between ceiling renewals.
+        /// Limit on the interval between ceiling renewals. A node renews sooner if its ceiling needs it, by default
+        /// every 500 ms.
         "ceiling_renew_ms" => ceiling_renew: Duration, default "1s", range 10..=MINUTE;
-        /// Largest clock jump that the oracle follows immediately. It follows a larger jump only if the clocks of a
-        /// majority of group 1's voters agree.
+        /// Cluster time follows the clocks of a majority of group 1's voters. It follows a larger jump than this only
+        /// if those clocks are this close to each other.
         "max_clock_step_ms" => max_clock_step: Duration, default "1m", range 100..=DAY;
     }
 

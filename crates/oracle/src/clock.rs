@@ -1,100 +1,184 @@
-//! Decides whether the oracle follows its wall clock. Cluster time never goes back, so following one wrong clock would
-//! expire values and locks for good.
+//! The time that the oracle reads. It advances with the monotonic clock, and polls of the voters' wall clocks correct it.
+//!
+//! Followers poll too. After a failover, the two remaining voters of three may disagree, and only an earlier estimate
+//! shows which of them is right.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_hlc::PhysicalMs;
+use drover_hlc::{PhysicalMs, WallClock};
 use drover_keys::NodeId;
+use drover_raftgroup::Group;
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
 
-/// A trusted time that advances with the monotonic clock, against which wall clock readings are checked.
-#[derive(Debug, Clone, Copy)]
-pub struct Reference {
-    pub time: PhysicalMs,
-    pub at: Instant,
+use crate::majority::{Clocks, Sample};
+
+/// How long a poll waits for the other voters once it can decide without them.
+const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(100);
+/// If the wall clock gains this much on the estimate, time may be about to jump.
+const JUMP_MS: u64 = 80;
+/// A wall clock that is off by this much is logged.
+const WRONG_MS: u64 = 1_000;
+
+/// Reads the wall clocks of other nodes.
+pub trait VoterClocks: Send + Sync + 'static {
+    /// Returns the clock of `node`, or `None` if the node does not report it within about a second.
+    fn read(&self, node: NodeId) -> BoxFuture<'_, Option<PhysicalMs>>;
 }
 
-/// A checked reading of the wall clock.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// A voter's wall clock, read between two instants.
 pub struct Reading {
-    /// The wall clock, or the reference if the wall clock has jumped.
-    pub time: PhysicalMs,
-    pub jumped: bool,
+    node: NodeId,
+    time: PhysicalMs,
+    sent: Instant,
+    received: Instant,
 }
 
-impl Reference {
-    /// Checks `wall`, read at `now`. It has jumped if it is more than `max_step_ms` ahead of both this reference and
-    /// the time that the cluster has already `reached`.
-    pub fn read(self, wall: PhysicalMs, now: Instant, reached: PhysicalMs, max_step_ms: u64) -> Reading {
-        let expected = self.time.saturating_add_ms(millis(now.saturating_duration_since(self.at)));
-        let jumped = wall > expected.max(reached).saturating_add_ms(max_step_ms);
-        Reading { time: if jumped { expected } else { wall }, jumped }
+impl Reading {
+    fn at(&self, now: Instant) -> Sample {
+        // Both the clock and the duration are rounded down.
+        let latest = self.time.saturating_add_ms(millis(now - self.sent) + 2);
+        Sample { node: self.node, earliest: self.time.saturating_add_ms(millis(now - self.received)), latest }
     }
 }
 
-/// A majority of voters whose clocks agree.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Agreement {
-    /// The earliest of their clocks.
-    pub time: PhysicalMs,
-    pub voters: Vec<NodeId>,
+#[derive(Debug, Clone, Copy)]
+struct Estimate {
+    time: PhysicalMs,
+    at: Instant,
 }
 
-/// Finds a quorum whose `clocks` are within `tolerance_ms` of each other.
-pub fn agreement(
-    clocks: &[(NodeId, PhysicalMs)],
-    tolerance_ms: u64,
-    is_quorum: impl Fn(&[NodeId]) -> bool,
-) -> Option<Agreement> {
-    let windows = clocks.iter().map(|&(_, time)| {
-        let window = time..=time.saturating_add_ms(tolerance_ms);
-        let voters = clocks.iter().filter(|(_, clock)| window.contains(clock)).map(|(node, _)| *node).collect();
-        Agreement { time, voters }
-    });
-    windows.filter(|window| is_quorum(&window.voters)).min_by_key(|window| window.time)
+impl Estimate {
+    fn at(self, now: Instant) -> PhysicalMs {
+        self.time.saturating_add_ms(millis(now - self.at))
+    }
 }
 
-pub fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+#[derive(Default)]
+struct State {
+    estimate: Option<Estimate>,
+    /// Whether the last poll left the wall clock ahead of the estimate. Its jumps then hold up no request.
+    ignores_wall: bool,
+    is_wall_wrong: bool,
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// One voter's estimate of the majority's time.
+pub struct MajorityClock {
+    group: Arc<Group>,
+    wall: Arc<dyn WallClock>,
+    /// Without them, the wall clock counts as a majority.
+    others: Option<Arc<dyn VoterClocks>>,
+    max_step_ms: u64,
+    state: Mutex<State>,
+}
 
-    fn seconds(n: u64) -> PhysicalMs {
-        PhysicalMs::new(n * 1_000).unwrap()
+impl MajorityClock {
+    pub fn new(
+        group: Arc<Group>,
+        wall: Arc<dyn WallClock>,
+        others: Option<Arc<dyn VoterClocks>>,
+        max_step_ms: u64,
+    ) -> Self {
+        Self { group, wall, others, max_step_ms, state: Mutex::default() }
     }
 
-    #[test]
-    fn a_clock_beyond_the_step_is_replaced_by_monotonic_time() {
-        let reference = Reference { time: seconds(1_000), at: Instant::now() };
-        let later = reference.at + Duration::from_secs(10);
-        // Wall clock, time reached, expected time, jumped.
-        let table = [
-            (1_010, 1_003, 1_010, false),
-            (1_070, 1_003, 1_070, false),
-            (1_071, 1_003, 1_010, true),
-            (5, 1_003, 5, false),
-            // A clock that was behind is corrected.
-            (5_000, 4_990, 5_000, false),
-        ];
-        for (wall, reached, time, jumped) in table {
-            let reading = reference.read(seconds(wall), later, seconds(reached), 60_000);
-            assert_eq!(reading, Reading { time: seconds(time), jumped }, "{wall}");
+    /// The time, once a poll has succeeded.
+    pub fn now(&self) -> Option<PhysicalMs> {
+        Some(self.state.lock().estimate?.at(Instant::now()))
+    }
+
+    /// Like [`MajorityClock::now`], but `None` from a jump of the wall clock until the next poll. If the others confirm
+    /// the jump, it would cut short a TTL that starts now.
+    pub fn steady_now(&self) -> Option<PhysicalMs> {
+        let (state, wall) = (self.state.lock(), self.wall.now());
+        let time = state.estimate?.at(Instant::now());
+        (state.ignores_wall || wall <= time.saturating_add_ms(JUMP_MS)).then_some(time)
+    }
+
+    fn me(&self) -> NodeId {
+        NodeId(*self.group.raft().node_id())
+    }
+
+    /// Adds this node's clock to `readings`, and passes them to `work` with the instant that they refer to.
+    fn with_clocks<T>(&self, readings: &[Reading], work: impl FnOnce(&Clocks<'_>, Instant) -> T) -> T {
+        let (sent, time, now) = (Instant::now(), self.wall.now(), Instant::now());
+        let own = Reading { node: self.me(), time, sent, received: now };
+        let samples = [&own].into_iter().chain(readings).map(|reading| reading.at(now)).collect();
+        let is_quorum = |nodes: &[NodeId]| match self.others {
+            Some(_) => self.group.is_quorum(|node| nodes.contains(&node)),
+            None => !nodes.is_empty(),
+        };
+        work(&Clocks { samples, is_quorum: &is_quorum }, now)
+    }
+
+    /// Reads the clocks of the other voters.
+    pub async fn poll(&self) -> Vec<Reading> {
+        let (Some(others), sent) = (&self.others, Instant::now()) else { return Vec::new() };
+        let voters = self.group.raft().voter_ids().map(NodeId).filter(|node| *node != self.me());
+        let read = |node| async move {
+            let time = others.read(node).await?;
+            Some(Reading { node, time, sent, received: Instant::now() })
+        };
+        let mut pending: FuturesUnordered<_> = voters.map(read).collect();
+        let (mut readings, has_estimate) = (Vec::new(), self.now().is_some());
+        let can_decide = |clocks: &Clocks<'_>, _: Instant| match has_estimate {
+            true => clocks.are_enough(),
+            false => clocks.confirmed_own().is_some(),
+        };
+        while !self.with_clocks(&readings, can_decide)
+            && let Some(reading) = pending.next().await
+        {
+            readings.extend(reading);
+        }
+        let deadline = Instant::now() + STRAGGLER_TIMEOUT;
+        while let Ok(Some(reading)) = tokio::time::timeout_at(deadline.into(), pending.next()).await {
+            readings.extend(reading);
+        }
+        readings
+    }
+
+    /// Corrects the estimate, and returns whether a majority had responded. The cluster is known to have `reached` a
+    /// time, which is zero if it is new.
+    pub fn correct(&self, readings: &[Reading], reached: PhysicalMs) -> bool {
+        let mut state = self.state.lock();
+        self.with_clocks(readings, |clocks, now| {
+            let (wall, expected) = (clocks.samples[0].earliest, state.estimate.map(|estimate| estimate.at(now)));
+            let agreed = clocks.time(expected, reached, self.max_step_ms);
+            state.ignores_wall = agreed.or(expected).is_some_and(|time| wall > time.saturating_add_ms(JUMP_MS / 2));
+            let Some(time) = agreed else { return false };
+            // An estimate that still holds is kept, since each new one is rounded down.
+            if agreed != expected {
+                state.estimate = Some(Estimate { time, at: now });
+            }
+            let lead_ms = wall.unix_ms().cast_signed() - time.unix_ms().cast_signed();
+            let is_wrong = lead_ms.unsigned_abs() > WRONG_MS;
+            match (std::mem::replace(&mut state.is_wall_wrong, is_wrong), is_wrong) {
+                (false, true) => tracing::warn!(
+                    lead_ms,
+                    "no majority of group 1 confirms this node's clock; timestamps ignore it; check the time \
+                     synchronisation of all nodes"
+                ),
+                (true, false) => tracing::info!("this node's clock agrees with the majority again"),
+                _ => {}
+            }
+            true
+        })
+    }
+
+    /// Lets a leader begin although no majority reports its clocks. Unless it has an estimate, it follows its wall
+    /// clock between the time `reached` and the previous `ceiling`, where a wrong one does little harm.
+    pub fn assume(&self, reached: PhysicalMs, ceiling: PhysicalMs) {
+        let (mut state, wall, now) = (self.state.lock(), self.wall.now(), Instant::now());
+        if state.estimate.is_none_or(|estimate| estimate.at(now) < reached) {
+            let time = if ceiling.unix_ms() == 0 { wall } else { wall.clamp(reached, ceiling) };
+            (state.estimate, state.ignores_wall) = (Some(Estimate { time, at: now }), true);
         }
     }
+}
 
-    #[test]
-    fn only_a_majority_within_the_tolerance_agrees() {
-        let agreed = |clocks: &[u64]| {
-            let clocks: Vec<_> = (1..).map(NodeId).zip(clocks.iter().copied().map(seconds)).collect();
-            let found = agreement(&clocks, 60_000, |voters| voters.len() >= 2)?;
-            Some((found.time.unix_ms() / 1_000, found.voters.iter().map(|node| node.0).collect::<Vec<_>>()))
-        };
-        assert_eq!(agreed(&[90_000, 101, 100]), Some((100, vec![2, 3])));
-        assert_eq!(agreed(&[90_000, 100, 90_060]), Some((90_000, vec![1, 3])));
-        assert_eq!(agreed(&[90_000, 100]), None);
-        assert_eq!(agreed(&[90_000, 100, 50_000]), None);
-        assert_eq!(agreed(&[90_000]), None);
-    }
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

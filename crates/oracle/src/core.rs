@@ -68,9 +68,9 @@ impl OracleCore {
     /// `ahead_ms` ahead of `now`, above the current ceiling, and at most `max_step_ms` above anything that may have
     /// been issued.
     ///
-    /// If the issued timestamps are ahead of the clock, as after every failover, only the logical counter and
-    /// [`OracleCore::pass`] advance them until the clock catches up. They need little headroom. Adding `ahead_ms` here
-    /// too would push time ahead by that much on every failover.
+    /// If the issued timestamps are ahead of the clock, only the logical counter and [`OracleCore::pass`] advance them
+    /// until the clock catches up. They need little headroom. Adding `ahead_ms` here too would push time further ahead
+    /// on every failover.
     pub fn next_ceiling(&self, now: PhysicalMs, ahead_ms: u64, max_step_ms: u64) -> (PhysicalMs, bool) {
         let issued = self.last.physical();
         let base = issued.max(self.ceiling);
@@ -84,10 +84,10 @@ impl OracleCore {
         (wanted.min(bound).max(base.saturating_add_ms(1)), wanted > bound)
     }
 
-    /// Whether less than half of the headroom that [`OracleCore::next_ceiling`] provides is left.
+    /// Whether enough of the headroom that [`OracleCore::next_ceiling`] provides is used to be worth a commit.
     pub fn wants_ceiling(&self, now: PhysicalMs, ahead_ms: u64) -> bool {
         let least = self.last.physical().max(self.floor).max(self.needed).saturating_add_ms(headroom_ms(ahead_ms) / 2);
-        now.saturating_add_ms(ahead_ms / 2).max(least) > self.ceiling
+        now.saturating_add_ms(ahead_ms - ahead_ms / 8).max(least) > self.ceiling
     }
 
     /// Issues `count` consecutive timestamps above all earlier ones, and returns the first.
@@ -117,9 +117,9 @@ impl OracleCore {
         }
         let alignment = if guards::on(Guard::StepInOracle) { step } else { Step::ONE };
         let above_last = self.last.next().and_then(|next| alignment.round_up(next)).ok_or(CoreError::CeilingReached)?;
-        // A clock beyond the ceiling is held at the ceiling until a higher one is committed.
-        let held = Timestamp::new(now.max(self.floor).min(self.ceiling), 0);
-        let first = if guards::on(Guard::AboveLast) { above_last.max(held) } else { held };
+        // Time is never held at the ceiling. It would jump with the next one, and cut short the TTLs that began meanwhile.
+        let present = Timestamp::new(now.max(self.floor.min(self.ceiling)), 0);
+        let first = if guards::on(Guard::AboveLast) { above_last.max(present) } else { present };
         let last = first.checked_add(u64::from(count - 1) * step.get()).ok_or(CoreError::CeilingReached)?;
         if last.physical() > self.ceiling && guards::on(Guard::BelowCeiling) {
             if step != Step::ONE {
@@ -145,7 +145,7 @@ impl OracleCore {
 /// The headroom above timestamps that are ahead of the clock. One millisecond holds 65,536 timestamps, so any one
 /// request without a step fits.
 fn headroom_ms(ahead_ms: u64) -> u64 {
-    (ahead_ms / 32).max(2)
+    (ahead_ms / 12).clamp(2, 90)
 }
 
 #[cfg(test)]
@@ -281,7 +281,7 @@ mod tests {
         core.raise_ceiling(ms(4_000));
         let (ceiling, cut) = core.next_ceiling(ms(10_000_000), AHEAD_MS, STEP_MS);
         assert_eq!((ceiling, cut), (ms(64_000), true));
-        assert_eq!(core.issue(ms(10_000_000), 1).unwrap().physical(), ms(4_000), "held at the ceiling");
+        assert_eq!(core.issue(ms(10_000_000), 1), Err(CoreError::CeilingReached));
     }
 
     #[test]

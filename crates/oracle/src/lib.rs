@@ -3,10 +3,11 @@
 //! # Model
 //!
 //! The leader issues timestamps from memory, up to a *ceiling*: a physical time that it commits through the default
-//! group's log and renews about once a second, up to three seconds ahead. A new leader first commits a higher ceiling
-//! in its own term, and issues strictly above the previous ceiling. No timestamp is therefore issued twice, whatever
-//! state the old leader lost. (This is the scheme of Google Percolator's and TiKV's oracles, with the ceiling stored in
-//! Raft.) Before a leadership transfer, the leader lowers the ceiling to the present, so that time does not jump.
+//! group's log and keeps about a second ahead. A new leader first commits a higher ceiling in its own term, and issues
+//! strictly above the previous ceiling. No timestamp is therefore issued twice, whatever state the old leader lost.
+//! (This is the scheme of Google Percolator's and TiKV's oracles, with the ceiling stored in Raft.) So that time does
+//! not jump, the new leader waits until the previous ceiling is near. Before a leadership transfer, the leader lowers
+//! the ceiling to the present, which saves that wait.
 //!
 //! Once the catalog has a *step*, the oracle issues its multiples, and delays requests that would use them up faster
 //! than time passes. A caller that needs no revision asks for consecutive timestamps, which come from the same sequence
@@ -16,8 +17,8 @@
 //!
 //! - The oracle issues a timestamp only after a proof of leadership that started after the request arrived.
 //! - The physical part of an issued timestamp is at or below a ceiling applied in the issuer's own term.
-//! - If the wall clock jumps back, timestamps advance at half speed until it catches up. They follow a jump ahead
-//!   beyond the configured limit only if the clocks of a majority of the voters agree.
+//! - Time follows the wall clocks of a majority of the voters. If they go back, timestamps advance at half speed until
+//!   they catch up.
 //! - A caller gets timestamps only from a request that was sent after its call.
 //!
 //! [`OracleCore`] holds the logic and has no access to a clock, log or network. [`Oracle`] drives it. The rest of the
@@ -26,18 +27,20 @@
 mod client;
 mod clock;
 mod core;
+mod majority;
 mod pacer;
 #[cfg_attr(clippy, deprecated = "for released programs only", allow(deprecated))]
 mod released;
 mod service;
-mod voters;
+mod timing;
 
 pub use client::OracleClient;
+pub use clock::VoterClocks;
 pub use core::{CoreError, OracleCore};
 #[allow(deprecated)]
 pub use released::OracleNetwork;
-pub use service::{Oracle, OracleOptions, OracleStats};
-pub use voters::VoterClocks;
+pub use service::{Oracle, OracleStats};
+pub use timing::OracleOptions;
 
 /// What a node gives its oracle client. Like `drover_kv::node`, these types are internal and can grow.
 #[doc(hidden)]

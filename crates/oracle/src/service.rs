@@ -6,7 +6,6 @@ use drover_fsm::OracleCeiling;
 use drover_fsm::node::Command;
 use drover_guards::{self as guards, Guard, Place};
 use drover_hlc::{Issued, PhysicalMs, Step, Timestamp, WallClock};
-use drover_keys::NodeId;
 use drover_kv::Reason;
 use drover_kv::node::Error;
 use drover_raftgroup::{Group, Handover, Leadership, reached};
@@ -14,17 +13,22 @@ use drover_rafttypes::{ControlReply, VoteCount};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use rand::seq::IndexedRandom;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use crate::clock::{Reading, Reference};
+use crate::clock::{MajorityClock, VoterClocks};
 use crate::core::{CoreError, OracleCore};
 use crate::pacer::Pacer;
-use crate::voters::{self, VoterClocks};
+use crate::timing::OracleOptions;
 
-/// Timeout for transferring leadership away from a wrong clock. The ceiling is not renewed meanwhile.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time between polls of the voters' clocks, on the leader and on a voter that has no estimate yet.
+const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The same on a follower. It polls again when it is elected.
+const FOLLOWER_CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// How often a new leader without an estimate polls before it does without. It cannot insist: after all addresses have
+/// changed, it finds its peers' status only once they have registered, which takes timestamps.
+const FIRST_POLLS: u32 = 3;
+const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Whether a request follows the cluster's step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,23 +39,6 @@ pub enum Spacing {
     Consecutive,
 }
 
-/// Settings of the oracle.
-#[derive(Debug, Clone)]
-pub struct OracleOptions {
-    /// How far ahead of the clock the ceiling is committed, in milliseconds.
-    pub ceiling_ahead_ms: u64,
-    /// The largest jump of the clock that is followed without asking the other voters, in milliseconds.
-    pub max_clock_step_ms: u64,
-    /// How often the oracle checks whether the ceiling needs renewal.
-    pub renew_interval: Duration,
-}
-
-impl Default for OracleOptions {
-    fn default() -> Self {
-        Self { ceiling_ahead_ms: 3_000, max_clock_step_ms: 60_000, renew_interval: Duration::from_secs(1) }
-    }
-}
-
 /// Counters of the oracle on one node.
 #[derive(Debug, Default)]
 pub struct OracleStats {
@@ -59,8 +46,6 @@ pub struct OracleStats {
     pub issued: AtomicU64,
     /// Requests served.
     pub requests: AtomicU64,
-    /// Renewals in which the clock was ahead by more than the step.
-    pub clock_jumps: AtomicU64,
 }
 
 /// The oracle's state for one term as leader of the default group.
@@ -70,70 +55,54 @@ struct TermState {
     core: OracleCore,
     /// The instant up to which elapsed time has been reported to `core`.
     passed: Instant,
-    reference: Reference,
-    /// Whether the wall clock has jumped and the voters did not confirm the jump.
-    clock_rejected: bool,
+    /// When time has nearly reached the previous leader's ceiling.
+    opens: Instant,
     /// How often a transfer has lowered the ceiling.
     surrenders: u64,
 }
 
 impl TermState {
-    fn new(leadership: Arc<Leadership>, previous: PhysicalMs, ahead_ms: u64, now: Instant) -> Self {
-        // The previous leader's clock when it last renewed the ceiling, or earlier if it lowered the ceiling.
-        let reference = Reference { time: previous.saturating_sub_ms(ahead_ms), at: now };
-        Self {
-            leadership,
-            core: OracleCore::new(previous),
-            passed: now,
-            reference,
-            clock_rejected: false,
-            surrenders: 0,
-        }
-    }
-
-    fn read_clock(&self, wall: PhysicalMs, now: Instant, max_step_ms: u64) -> Reading {
-        self.reference.read(wall, now, self.core.last().physical().max(self.core.ceiling()), max_step_ms)
+    fn new(leadership: Arc<Leadership>, previous: PhysicalMs, opens: Instant) -> Self {
+        Self { leadership, core: OracleCore::new(previous), passed: opens, opens, surrenders: 0 }
     }
 
     fn surrender(&mut self, time: PhysicalMs, now: Instant) -> PhysicalMs {
         self.surrenders += 1;
-        self.passed = now;
+        self.passed = now.max(self.opens);
         self.core.surrender(time)
     }
 
-    /// Adopts the result of a renewal, and returns whether the clock was rejected before. Ignores a renewal that began
-    /// before a surrender, because the lower ceiling may follow it in the log.
-    fn adopt(&mut self, renewed: &Self) -> Option<bool> {
-        (self.surrenders == renewed.surrenders).then(|| {
+    /// Adopts the result of a renewal. Ignores one that began before a surrender, because the lower ceiling may follow
+    /// it in the log.
+    fn adopt(&mut self, renewed: &Self) {
+        if self.surrenders == renewed.surrenders {
             self.core.raise_ceiling(renewed.core.ceiling());
-            self.reference = renewed.reference;
-            std::mem::replace(&mut self.clock_rejected, renewed.clock_rejected)
-        })
+        }
     }
 }
 
 /// The oracle on one replica of the default group. It issues timestamps only while that replica leads.
 pub struct Oracle {
     group: Arc<Group>,
-    clock: Arc<dyn WallClock>,
-    voter_clocks: Option<Arc<dyn VoterClocks>>,
+    clock: MajorityClock,
     options: OracleOptions,
     term_state: Mutex<Option<TermState>>,
     pacer: Mutex<Pacer>,
     raised: Notify,
     wanted: Notify,
+    poll_wanted: Notify,
     stats: OracleStats,
 }
 
 impl Oracle {
     /// Creates the oracle for this replica of the default group. The caller must also run [`Oracle::run`].
     ///
-    /// This oracle cannot read other clocks, so it follows a large jump only as the sole voter.
+    /// This oracle cannot read other clocks, so it follows its own.
     pub fn new(group: Arc<Group>, clock: Arc<dyn WallClock>, options: OracleOptions) -> Arc<Self> {
         Self::with_voter_clocks(group, clock, None, options)
     }
 
-    /// Like [`Oracle::new`], with access to the clocks that can confirm a jump.
+    /// Like [`Oracle::new`], but follows the clocks of a majority of the voters.
     pub fn with_voter_clocks(
         group: Arc<Group>,
         clock: Arc<dyn WallClock>,
@@ -141,14 +110,14 @@ impl Oracle {
         options: OracleOptions,
     ) -> Arc<Self> {
         Arc::new(Self {
+            clock: MajorityClock::new(Arc::clone(&group), clock, voter_clocks, options.max_clock_step_ms),
             group,
-            clock,
-            voter_clocks,
             options,
             term_state: Mutex::new(None),
             pacer: Mutex::default(),
             raised: Notify::new(),
             wanted: Notify::new(),
+            poll_wanted: Notify::new(),
             stats: OracleStats::default(),
         })
     }
@@ -231,15 +200,15 @@ impl Oracle {
     /// ceiling is reached, or time may be about to jump, which would cut short a TTL that starts now.
     fn try_issue(&self, leadership: &Leadership, count: u32, spacing: Spacing) -> Option<Issued> {
         self.with_state(leadership, |state| {
-            let reading = state.read_clock(self.clock.now(), Instant::now(), self.options.max_clock_step_ms);
-            if reading.jumped && !state.clock_rejected {
+            let Some(now) = self.clock.steady_now() else {
+                self.poll_wanted.notify_one();
                 return None;
-            }
+            };
             // Read under the lock, so that no response without the step follows one with it.
             let step = if spacing == Spacing::Multiples { self.step() } else { Step::ONE };
             let first = match count {
-                0 => state.core.newest(reading.time, step),
-                _ => state.core.issue_multiples(reading.time, count, step),
+                0 => state.core.newest(now, step),
+                _ => state.core.issue_multiples(now, count, step),
             };
             first.ok().map(|first| Issued::new(first, step))
         })?
@@ -256,75 +225,71 @@ impl Oracle {
             tokio::select! {
                 () = stop.cancelled() => {}
                 () = self.renew_forever() => {}
+                () = self.poll_clocks_forever() => {}
             }
         }
         .boxed()
     }
 
+    /// Runs beside the renewals, so that a voter that does not respond delays none.
+    async fn poll_clocks_forever(&self) {
+        loop {
+            let readings = self.clock.poll().await;
+            self.clock.correct(&readings, self.options.reached(self.replicated_ceiling()));
+            self.raised.notify_waiters();
+            let is_follower = !self.is_leader() && self.clock.now().is_some();
+            let interval = if is_follower { FOLLOWER_CLOCK_POLL_INTERVAL } else { CLOCK_POLL_INTERVAL };
+            tokio::select! {
+                () = tokio::time::sleep(interval) => {}
+                () = self.poll_wanted.notified() => {}
+            }
+        }
+    }
+
+    fn replicated_ceiling(&self) -> PhysicalMs {
+        self.group.fsm().state().oracle_ceiling.physical
+    }
+
     async fn renew_forever(self: &Arc<Self>) {
         loop {
             let leadership = self.group.led().await;
-            let deadline = Instant::now() + Duration::from_secs(5);
-            if let Err(error) = self.renew(&leadership, deadline).await {
+            let began = Instant::now();
+            if let Err(error) = self.renew(&leadership, began + Duration::from_secs(5)).await {
                 tracing::debug!(%error, "failed to raise the oracle's ceiling; retrying");
                 tokio::time::sleep(Duration::from_millis(20)).await;
                 continue;
             }
             tokio::select! {
-                () = tokio::time::sleep(self.options.renew_interval) => {}
+                () = tokio::time::sleep_until((began + self.options.interval()).into()) => {}
                 () = self.wanted.notified() => {}
                 () = leadership.over.cancelled() => *self.term_state.lock() = None,
             }
         }
     }
 
-    /// Checks the clock, and commits a higher ceiling if one is due.
+    /// Commits a higher ceiling if one is due.
     async fn renew(self: &Arc<Self>, leadership: &Arc<Leadership>, deadline: Instant) -> Result<(), Error> {
         self.begin(leadership, deadline).await?;
-        // Work on a copy, so that a confirmed jump takes effect together with the ceiling that covers it.
+        // Work on a copy, so that a surrender in the meantime can void the result.
         let copy = self.with_state(leadership, |state| {
             let elapsed = state.passed.elapsed();
             state.passed += elapsed;
             state.core.pass(elapsed);
             state.clone()
         });
-        let Some(mut next) = copy else { return Ok(()) };
-        let (now, successor) = self.check_clock(&mut next).await;
-        let ahead_ms = self.options.ceiling_ahead_ms;
+        let Some((mut next, now)) = copy.zip(self.clock.now()) else { return Ok(()) };
+        let ahead_ms = self.options.ahead_ms();
         if next.core.wants_ceiling(now, ahead_ms) {
             let (ceiling, _) = next.core.next_ceiling(now, ahead_ms, u64::MAX);
             self.commit_ceiling(leadership, ceiling, deadline).await?;
             next.core.raise_ceiling(ceiling);
         }
-        self.publish(&next);
-        if let Some(to) = successor
-            && let Err(error) = self.group.transfer_leadership(to, Instant::now() + TRANSFER_TIMEOUT).await
-        {
-            tracing::info!(%to, %error, "cannot transfer the oracle to a node with a correct clock; will retry");
+        if Instant::now() < next.opens {
+            leadership.wait_for(deadline, tokio::time::sleep_until(next.opens.into())).await?;
         }
+        self.with_state(leadership, |state| state.adopt(&next));
+        self.raised.notify_waiters();
         Ok(())
-    }
-
-    /// Returns the time to follow and, if a majority contradicts this node's clock, one of its voters.
-    async fn check_clock(&self, state: &mut TermState) -> (PhysicalMs, Option<NodeId>) {
-        let (wall, at, step_ms) = (self.clock.now(), Instant::now(), self.options.max_clock_step_ms);
-        let mut agreeing = Vec::new();
-        if state.read_clock(wall, at, step_ms).jumped {
-            let is_new_cluster = state.reference.time.unix_ms() == 0 && state.core.last().physical().unix_ms() == 0;
-            self.stats.clock_jumps.fetch_add(u64::from(!is_new_cluster), Ordering::Relaxed);
-            match voters::poll(&self.group, self.voter_clocks.as_deref(), wall, at, step_ms).await {
-                Some(agreed) => (state.reference, agreeing) = (Reference { time: agreed.time, at }, agreed.voters),
-                // There is no earlier time to continue from.
-                None if is_new_cluster => state.reference = Reference { time: wall, at },
-                None => {}
-            }
-        }
-        let reading = state.read_clock(wall, at, step_ms);
-        state.clock_rejected = reading.jumped;
-        if !reading.jumped {
-            state.reference = Reference { time: wall, at };
-        }
-        (reading.time, agreeing.choose(&mut rand::rng()).copied().filter(|_| reading.jumped))
     }
 
     async fn commit_ceiling(
@@ -354,32 +319,31 @@ impl Oracle {
         Ok(())
     }
 
-    /// Makes a renewal's ceiling and clock check visible to requests.
-    fn publish(&self, next: &TermState) {
-        let was_rejected = self.with_state(&next.leadership, |state| state.adopt(next)).flatten();
-        self.raised.notify_waiters();
-        match (was_rejected, next.clock_rejected) {
-            (Some(false), true) => tracing::warn!(
-                now_ms = self.clock.now().unix_ms(),
-                ceiling_ms = next.core.ceiling().unix_ms(),
-                "this node's clock is far ahead of the timestamps issued so far, and no majority of group 1 confirms \
-                 it; timestamps ignore this clock; check the time synchronisation of all nodes"
-            ),
-            (Some(true), false) => tracing::info!("timestamps follow this node's clock again"),
-            _ => {}
-        }
-    }
-
     /// Initializes a new leadership from the replicated ceiling. The proof ensures that everything earlier leaders
     /// committed is applied here.
     async fn begin(self: &Arc<Self>, leadership: &Arc<Leadership>, deadline: Instant) -> Result<(), Error> {
         if self.with_state(leadership, |_| ()).is_some() {
             return Ok(());
         }
-        self.group.confirm_leadership(leadership, deadline).await?;
-        let previous = self.group.fsm().state().oracle_ceiling.physical;
-        let state = TermState::new(Arc::clone(leadership), previous, self.options.ceiling_ahead_ms, Instant::now());
-        *self.term_state.lock() = Some(state);
+        let (proof, readings) = tokio::join!(self.group.confirm_leadership(leadership, deadline), self.clock.poll());
+        proof?;
+        let previous = self.replicated_ceiling();
+        let reached = self.options.reached(previous);
+        let mut is_agreed = self.clock.correct(&readings, reached);
+        for _ in 1..FIRST_POLLS {
+            if self.clock.now().is_none() {
+                tokio::time::sleep(FIRST_POLL_INTERVAL).await;
+                is_agreed = self.clock.correct(&self.clock.poll().await, reached);
+            }
+        }
+        if !is_agreed {
+            tracing::info!("no majority of group 1 reports its clocks; continuing from the last known time");
+            self.clock.assume(reached, previous);
+        }
+        let wait = self.clock.now().map_or(Duration::ZERO, |now| self.options.wait(previous, now));
+        *self.term_state.lock() = Some(TermState::new(Arc::clone(leadership), previous, Instant::now() + wait));
+        // End the longer interval of a follower.
+        self.poll_wanted.notify_one();
         leadership.on_transfer(Arc::<Self>::downgrade(self));
         Ok(())
     }
@@ -396,11 +360,8 @@ impl Handover for Oracle {
         if !OracleCeiling::can_fall(&self.group.fsm().catalog().borrow()) {
             return None;
         }
-        self.with_state(leadership, |state| {
-            let now = Instant::now();
-            let reading = state.read_clock(self.clock.now(), now, self.options.max_clock_step_ms);
-            drover_fsm::Command::SetCeiling(state.surrender(reading.time, now))
-        })
+        let now = self.clock.now()?;
+        self.with_state(leadership, |state| drover_fsm::Command::SetCeiling(state.surrender(now, Instant::now())))
     }
 }
 
@@ -420,7 +381,7 @@ mod tests {
             next.core.raise_ceiling(ms(5_000));
             next
         };
-        let mut state = TermState::new(Leadership::begin(LeaderId::new(1, 1)), ms(1_000), 3_000, Instant::now());
+        let mut state = TermState::new(Leadership::begin(LeaderId::new(1, 1)), ms(1_000), Instant::now());
         state.core.raise_ceiling(ms(4_000));
         let early = renewal(&state);
         assert_eq!(state.surrender(ms(2_000), Instant::now()), ms(2_000));

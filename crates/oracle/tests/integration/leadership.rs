@@ -25,7 +25,7 @@ async fn oracle(cluster: &Cluster, leader: u64) -> (Arc<Oracle>, Arc<ManualClock
     let oracle = Oracle::new(Arc::clone(cluster.group(leader)), clock.clone(), OracleOptions::default());
     let stop = CancellationToken::new();
     tokio::spawn(Arc::clone(&oracle).run(stop.clone()));
-    assert_eq!(oracle.timestamps(1, soon()).await.unwrap().physical(), ms(10_000));
+    assert!(oracle.timestamps(1, soon()).await.unwrap().physical() >= ms(10_000));
     (oracle, clock, stop)
 }
 
@@ -52,8 +52,9 @@ async fn time_advances_while_the_clock_is_behind() {
     let [leader, ..] = cluster.roles();
     let (oracle, clock, stop) = oracle(&cluster, leader).await;
     clock.set(ms(0));
-    let until = soon();
-    while oracle.timestamps(1, until).await.unwrap().physical() < ms(10_500) {
+    // Further than the estimate runs before the next poll.
+    let (until, goal) = (soon(), oracle.last_issued().unwrap().physical().saturating_add_ms(1_500));
+    while oracle.timestamps(1, until).await.unwrap().physical() < goal {
         assert!(Instant::now() < until, "timestamps do not advance");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

@@ -7,7 +7,7 @@
 //!
 //! - Each group gets one voter, and each key one owner.
 //! - A range that no survivor holds is an error, unless the operator accepts it as empty.
-//! - Time resumes above the survivors' stored timestamps and clocks.
+//! - Time resumes above the survivors' stored timestamps and the median of their clocks.
 //! - The new cluster's id derives from the plan, so the same input gives the same cluster.
 
 mod evidence;
@@ -103,7 +103,11 @@ fn ceiling(evidence: &Evidence, options: PlanOptions) -> Result<Timestamp, Recov
         stored.chain(evidence.keyspaces().iter().flat_map(|one| one.switch_ts.into_iter().chain([one.history_start])));
     let mappings = evidence.keyspaces().iter().filter_map(|one| one.served.as_ref()?.revisions);
     let stored = stored.chain(mappings.map(|revisions| revisions.timestamp(revisions.floor)));
-    let highest = stored.chain(evidence.nodes.values().map(|node| node.clock)).fold(options.time_above, Timestamp::max);
+    // The median, so that one wrong clock does not move time for good. Of two it takes the later: either may be wrong,
+    // and the timestamps of a lost group must not repeat.
+    let mut clocks: Vec<_> = evidence.nodes.values().map(|node| node.clock).collect();
+    clocks.sort_unstable();
+    let highest = stored.chain(clocks.get(clocks.len() / 2).copied()).fold(options.time_above, Timestamp::max);
     let ahead_ms = u64::try_from(options.ceiling_ahead.as_millis()).unwrap_or(u64::MAX).max(1);
     match highest.physical().saturating_add_ms(ahead_ms) {
         ceiling if ceiling.unix_ms() < MAX_CEILING_MS => Ok(Timestamp::new(ceiling, 0)),

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use drover_hlc::Timestamp;
 use drover_keys::GroupId;
 use drover_wire::proto::v1::replica_status::Role;
 use drover_wire::proto::v1::{NodeStatus, ReplicaStatus};
@@ -11,8 +12,8 @@ use super::Observation;
 
 /// A follower that has not responded for this long has lost contact with its leader.
 const MAX_SILENCE_MS: u64 = 5_000;
-/// Clocks agree within the default of `oracle.max_clock_step_ms`.
-pub const MAX_CLOCK_OFFSET_MS: u64 = 60_000;
+/// Clocks agree within this. The nodes' reports can be a few seconds apart.
+pub const MAX_CLOCK_OFFSET_MS: u64 = 5_000;
 
 pub struct Cluster<'a> {
     pub observed: &'a Observation,
@@ -65,11 +66,18 @@ impl<'a> Cluster<'a> {
         Self { observed, up, groups }
     }
 
-    /// The clock that most nodes agree with. Nodes of release 0.2 report none.
+    /// The newest timestamp that any node has seen, in Unix milliseconds.
+    pub fn time(&self) -> Option<u64> {
+        let newest = self.up.values().map(|node| node.last_timestamp).max().filter(|raw| *raw != 0)?;
+        Some(Timestamp::from_raw(newest).physical().unix_ms())
+    }
+
+    /// The clock that most nodes agree with. Cluster time breaks a tie. Nodes of release 0.2 report no clock.
     pub fn clock(&self) -> Option<u64> {
         let clocks = || self.up.values().map(|node| node.clock_unix_ms).filter(|clock| *clock != 0);
         let agreeing = |clock: u64| clocks().filter(|other| other.abs_diff(clock) <= MAX_CLOCK_OFFSET_MS).count();
-        clocks().max_by_key(|clock| (agreeing(*clock), Reverse(clock.abs_diff(self.observed.clock_unix_ms))))
+        let time = self.time().unwrap_or(self.observed.clock_unix_ms);
+        clocks().max_by_key(|clock| (agreeing(*clock), Reverse(clock.abs_diff(time))))
     }
 
     /// Whether the replicas of `group` can change, which also takes the catalog.

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use drover_hlc::Timestamp;
 use drover_keys::GroupId;
 use drover_wire::proto::v1::keyspace::State;
 use drover_wire::proto::v1::replica_status::{Role, Suspicion};
@@ -16,6 +15,8 @@ use crate::json::ServedState;
 
 /// The same limit as in a node's readiness check.
 const MAX_LAG_ENTRIES: u64 = 1_000;
+/// How far cluster time, or the clock of the machine that asks, may be from the nodes' clocks.
+const MAX_TIME_OFFSET_MS: u64 = 60_000;
 
 pub fn find(cluster: &Cluster) -> Vec<Problem> {
     let silent = cluster.observed.nodes.iter().filter(|node| !node.error.is_empty());
@@ -81,7 +82,7 @@ fn disk(cluster: &Cluster, node: &NodeStatus) -> Option<Problem> {
 }
 
 fn wrong_clock(node: &NodeStatus, agreed: u64) -> Option<Problem> {
-    let offset = offset(node.clock_unix_ms, agreed)?;
+    let offset = offset(node.clock_unix_ms, agreed, MAX_CLOCK_OFFSET_MS)?;
     Some(Problem {
         kind: Kind::ClockWrong,
         message: format!("the clock of node {} is {offset} the others", node.node_id),
@@ -91,8 +92,7 @@ fn wrong_clock(node: &NodeStatus, agreed: u64) -> Option<Problem> {
 
 /// Cluster time never goes back, so it stays ahead after the clocks that it followed are corrected.
 fn time_ahead(cluster: &Cluster, agreed: u64) -> Option<Problem> {
-    let newest = Timestamp::from_raw(cluster.up.values().map(|node| node.last_timestamp).max()?);
-    let lead_ms = newest.physical().unix_ms().checked_sub(agreed).filter(|ms| *ms > MAX_CLOCK_OFFSET_MS)?;
+    let lead_ms = cluster.time()?.checked_sub(agreed).filter(|ms| *ms > MAX_TIME_OFFSET_MS)?;
     let [lead, wait] = [1, 2].map(|times| humantime::format_duration(Duration::from_secs(lead_ms / 1_000 * times)));
     Some(Problem {
         kind: Kind::TimeAhead,
@@ -107,10 +107,10 @@ fn time_ahead(cluster: &Cluster, agreed: u64) -> Option<Problem> {
 }
 
 /// Describes how `clock` differs from `agreed`, if it is known and too far off.
-fn offset(clock: u64, agreed: u64) -> Option<String> {
+fn offset(clock: u64, agreed: u64, max_ms: u64) -> Option<String> {
     let (ms, direction) = (clock.abs_diff(agreed), if clock > agreed { "ahead of" } else { "behind" });
     let time = humantime::format_duration(Duration::from_secs(ms / 1_000));
-    (clock != 0 && ms > MAX_CLOCK_OFFSET_MS).then(|| format!("{time} {direction}"))
+    (clock != 0 && ms > max_ms).then(|| format!("{time} {direction}"))
 }
 
 fn outage(cluster: &Cluster, group: &Group) -> Option<Problem> {
@@ -265,7 +265,7 @@ pub fn warnings(cluster: &Cluster) -> Vec<String> {
     if observed.keyspaces.is_none() && observed.policy.as_ref().is_none_or(|policy| policy.available) {
         warnings.push("adoptions were not checked; run `drover keyspace status`".to_owned());
     }
-    if let Some(offset) = cluster.clock().and_then(|clock| offset(observed.clock_unix_ms, clock)) {
+    if let Some(offset) = cluster.clock().and_then(|clock| offset(observed.clock_unix_ms, clock, MAX_TIME_OFFSET_MS)) {
         warnings.push(format!("this machine's clock is {offset} the cluster's; correct the one that is wrong"));
     }
     warnings

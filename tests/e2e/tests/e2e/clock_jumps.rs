@@ -1,6 +1,6 @@
-//! Cluster time follows a large clock jump only if a majority of the default group agrees, and then at once.
+//! Cluster time follows the clocks of a majority of the default group, and a failover does not move it.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use drover_client::Client;
 use drover_keys::{GroupId, NodeId};
@@ -11,6 +11,7 @@ use drover_testkit::wait::wait_until;
 
 use crate::admission::wait_metric;
 use crate::cli::Cli;
+use crate::redis::{Redis, text};
 
 const DAY_MS: i64 = 86_400_000;
 const TTL: Duration = Duration::from_secs(600);
@@ -21,12 +22,78 @@ async fn lead_s(client: &Client) -> i64 {
     written.cast_signed() - std::time::UNIX_EPOCH.elapsed().unwrap().as_secs().cast_signed()
 }
 
-fn set_days_ahead(cluster: &Cluster, node: u64, days: i64) {
-    cluster.node(NodeId(node)).faults().set_day(days * DAY_MS, NORMAL_RATE).unwrap();
+fn set_ms_ahead(cluster: &Cluster, node: u64, ms: i64) {
+    cluster.node(NodeId(node)).faults().set_day(ms, NORMAL_RATE).unwrap();
     std::thread::sleep(AHEAD);
 }
 
+fn set_days_ahead(cluster: &Cluster, node: u64, days: i64) {
+    set_ms_ahead(cluster, node, days * DAY_MS);
+}
+
+/// Checks for two polls of the clocks that each timestamp is the time of its request, by this machine's clock.
+async fn assert_time_is_right(client: &Client) {
+    let now_ms = || std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
+    let until = Instant::now() + Duration::from_secs(2);
+    while Instant::now() < until {
+        let sent = now_ms();
+        let time = client.batch_get(Vec::new(), None).await.unwrap().read_ts.physical().unix_ms();
+        // A slow response to a poll makes time late, but never early.
+        assert!((sent - 1_000..now_ms() + 100).contains(&time), "{time} was issued between {sent} and {}", now_ms());
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
+async fn one_wrong_clock_moves_no_time_and_health_names_it() {
+    let redis = Redis::start(Cluster::builder().data_groups(1).with_preload()).await;
+    let (cluster, mut locker) = (&redis.cluster, redis.client(3).await);
+    let client = cluster.client_of(NodeId(3)).await.unwrap().with_deadline(TIMEOUT);
+    cluster.lead(GroupId::DEFAULT, NodeId(1), TIMEOUT).await.unwrap();
+    set_ms_ahead(cluster, 2, 45_000);
+    assert_eq!(text(&mut locker, "SET lock a NX PX 40000").await, "OK");
+    cluster.lead(GroupId::DEFAULT, NodeId(2), TIMEOUT).await.unwrap();
+    assert_eq!(text(&mut locker, "SET lock b NX PX 40000").await, "nil");
+    assert_time_is_right(&client).await;
+    let named = wait_until("health to name the node", TIMEOUT, async || match Cli::of(cluster).run("health").await {
+        health if health.code == 1 && health.out.contains("the clock of node 2 is 4") => Ok(()),
+        health => Err(health.out),
+    });
+    named.await.unwrap();
+
+    // Only two clocks are left, and the leader's jumps both ways.
+    cluster.node(NodeId(1)).kill().unwrap();
+    for ms in [-45_000, 45_000] {
+        set_ms_ahead(cluster, 2, ms);
+        assert_time_is_right(&client).await;
+    }
+    // It restarts with that clock, and has nothing to compare it with but the log.
+    cluster.node(NodeId(2)).restart().unwrap();
+    cluster.lead(GroupId::DEFAULT, NodeId(2), TIMEOUT).await.unwrap();
+    assert_time_is_right(&client).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lock_lasts_for_its_ttl_across_a_failover() {
+    let redis = Redis::start(Cluster::builder().data_groups(1)).await;
+    let (cluster, mut locker) = (&redis.cluster, redis.client(3).await);
+    let client = cluster.client_of(NodeId(3)).await.unwrap().with_deadline(TIMEOUT);
+    cluster.lead(GroupId(2), NodeId(3), TIMEOUT).await.unwrap();
+    cluster.lead(GroupId::DEFAULT, NodeId(1), TIMEOUT).await.unwrap();
+    let sent = Instant::now();
+    assert_eq!(text(&mut locker, "SET lock a NX PX 2000").await, "OK");
+    cluster.node(NodeId(1)).kill().unwrap();
+    let taken_again = wait_until("the lock to expire", TIMEOUT, async || {
+        let reply = text(&mut locker, "SET lock b NX PX 2000").await;
+        if reply == "OK" { Ok(sent.elapsed()) } else { Err(reply) }
+    });
+    let (held, ()) = tokio::join!(taken_again, assert_time_is_right(&client));
+    let held = held.unwrap();
+    assert!(held >= Duration::from_millis(1_900), "{held:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn time_ignores_a_jump_until_a_majority_confirms_it() {
     let cluster = Cluster::builder().data_groups(1).with_preload().start().await.unwrap();
     let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
@@ -41,18 +108,18 @@ async fn time_ignores_a_jump_until_a_majority_confirms_it() {
     });
     advanced.await.unwrap();
     assert!(lead_s(&client).await.abs() < 30);
-    assert!(cluster.nodes().iter().any(|node| node.log().contains("no majority of group 1 confirms")));
+    cluster.lead(GroupId::DEFAULT, NodeId(1), TIMEOUT).await.unwrap();
+    cluster.node(NodeId(1)).wait_log("no majority of group 1 confirms", TIMEOUT).await.unwrap();
 
-    // The other two are corrected, and one of them takes over.
+    // The other two are corrected.
     set_days_ahead(&cluster, 1, 0);
     set_days_ahead(&cluster, 3, 0);
-    cluster.leader_after(NodeId(2), GroupId::DEFAULT, TIMEOUT).await.unwrap();
+    cluster.node(NodeId(1)).wait_log("agrees with the majority again", TIMEOUT).await.unwrap();
     assert!(lead_s(&client).await.abs() < 30);
     assert!(client.get("ttl").await.unwrap().is_some());
 
-    // They join the third, and the next write already has the new time.
+    // The leader joins the third, and the next write already has the new time.
     set_days_ahead(&cluster, 1, 2);
-    set_days_ahead(&cluster, 3, 2);
     assert!((lead_s(&client).await - 2 * DAY_MS / 1_000).abs() < 30);
     assert!(client.get("ttl").await.unwrap().is_none());
 }

@@ -162,8 +162,8 @@ async fn assert_reads(client: &Client) {
     assert_eq!(client.count(Interval::all(), None).await.unwrap(), 1);
 }
 
-/// Followers with full disks must still accept two kinds of entry: the timestamp ceiling, which is at most three
-/// seconds ahead, and a new leader's first entry.
+/// Followers with full disks must still accept two kinds of entry: the timestamp ceiling, which is only about a
+/// second ahead, and a new leader's first entry.
 #[tokio::test(flavor = "multi_thread")]
 #[cfg_attr(not(feature = "root-tests"), ignore = "needs root")]
 async fn a_cluster_with_all_disks_full_serves_reads_and_recovers_as_root() {

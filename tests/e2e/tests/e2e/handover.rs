@@ -15,7 +15,7 @@ fn lead_ms(timestamp: Timestamp) -> u128 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn timestamps_rise_and_follow_the_clock_through_transfers_and_a_shutdown() {
-    // An election on a busy machine would move time.
+    // With these timeouts the ceiling is seconds ahead.
     let builder = Cluster::builder().set("raft.election_min_ms", 3_000).set("raft.election_max_ms", 4_000);
     let cluster = builder.data_groups(1).start().await.unwrap();
     let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);

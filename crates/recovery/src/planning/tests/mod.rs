@@ -48,6 +48,17 @@ fn assert_refused<T: std::fmt::Debug>(result: Result<T, RecoveryError>, why: &st
 }
 
 #[test]
+fn one_wrong_clock_of_three_does_not_move_time() {
+    let ceiling = |hours: &[u64]| {
+        let at = |hours: u64| Timestamp::from_raw((hours * 3_600_000) << 16);
+        let inspect = |(id, hours): (u64, &u64)| Inspection { clock: at(*hours), ..node(id, [replica(1, DAMAGED)]) };
+        let nodes: Vec<_> = (1..).zip(hours).map(inspect).collect();
+        plan(&nodes, OPTIONS).unwrap().ceiling.physical().unix_ms() / 3_600_000
+    };
+    assert_eq!([ceiling(&[9, 5, 5]), ceiling(&[5, 1, 5]), ceiling(&[1, 5])], [5, 5, 5]);
+}
+
+#[test]
 fn a_group_is_intact_only_with_a_majority_of_each_voter_set() {
     let is_intact = |voters: &[&[u64]], survivors: &[u64], change: fn(&mut Replica)| {
         let mut nodes: Vec<_> = survivors.iter().map(|id| node(*id, [replica(1, voters)])).collect();

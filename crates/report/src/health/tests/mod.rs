@@ -190,6 +190,8 @@ fn a_fault_that_leaves_a_majority_degrades_and_has_a_fix_for_the_balance_mode() 
             (nodes(3).node(2, |one| one.disk_stalled = true), &[DiskStalled], "decommission 2"),
             (nodes(3).clock(1, NOW + HOUR), &[ClockWrong], "node 1 is 1h ahead"),
             (cluster(2, &[&[1, 2]]).clock(2, NOW - HOUR), &[ClockWrong], "node 2 is 1h behind"),
+            (nodes(3).clock(3, NOW + 45_000), &[ClockWrong], "node 3 is 45s ahead"),
+            (cluster(2, &[&[1, 2]]).time(NOW + HOUR).clock(2, NOW + HOUR), &[ClockWrong], "node 1 is 1h behind"),
             (nodes(3).time(NOW + HOUR), &[TimeAhead], "cluster time is 1h ahead"),
             (nodes(3).time(NOW + HOUR), &[TimeAhead], "wait about 2h"),
             (nodes(3).time(NOW + 3_000).clock(1, NOW - HOUR), &[ClockWrong], "node 1 is 1h behind"),

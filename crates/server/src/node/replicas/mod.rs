@@ -164,6 +164,7 @@ impl Replicas {
                 ceiling_ahead_ms: millis(config.oracle.ceiling_ahead),
                 max_clock_step_ms: millis(config.oracle.max_clock_step),
                 renew_interval: config.oracle.ceiling_renew,
+                election_ms: millis(config.raft.election_max + config.raft.election_min),
             },
             migrator: config.migrator_options(),
             disk: parts.service.disk(),
