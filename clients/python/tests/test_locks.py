@@ -200,12 +200,3 @@ def test_an_unreferenced_lock_warns_and_is_still_renewed(db, skip, recwarn):
     assert "never released" in str(recwarn.pop(ResourceWarning).message)
     skip(TTL / 3)
     wait_for(lambda: db.get_entry("l").commit_ts > token)
-
-
-def test_a_ttl_that_a_failover_can_cut_short_is_logged_once(db, caplog):
-    _lock._warn_once_of_short_ttl.cache_clear()
-    db.put("l", RECORD)
-    for ttl, warnings in ((9, 0), (8.5, 1), (8.5, 1)):
-        with pytest.raises(LockBusyError):
-            db.lock("l", ttl=ttl, wait=0)
-        assert caplog.text.count("too short for a failover") == warnings

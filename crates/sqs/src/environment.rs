@@ -1,9 +1,8 @@
-//! The node-local state that a request sees besides its rows: the wall clock, a setting, and which dead-letter queues
-//! are unreachable. It can make a receive postpone a message, but never deliver one early.
+//! The node-local state that a request sees besides its rows: a setting, and which dead-letter queues are unreachable.
+//! It can make a receive postpone a message, but never deliver one early.
 
-use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use drover_adapter::node::Store;
 use parking_lot::Mutex;
@@ -11,9 +10,6 @@ use parking_lot::Mutex;
 use crate::name::Name;
 use crate::rows;
 
-/// If cluster time leads the wall clock by this much, it is taken to have jumped in a failover. Less is ordinary clock
-/// skew, and more means that a clock is wrong.
-const JUMP_MS: RangeInclusive<u64> = 250..=5_000;
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The dead-letter queues that this node's receives avoid, because one failed while using them. They stay *suspended*
@@ -22,7 +18,6 @@ pub(crate) type Suspended = Arc<Mutex<Vec<Name>>>;
 
 /// The node-local state for one request.
 pub(crate) struct Environment {
-    pub wall_ms: Box<dyn Fn() -> u64 + Send + Sync>,
     /// The setting `aws.echo_protections`.
     pub echoes_protections: bool,
     /// `None` for a forwarded request. That must return to its origin if it needs a dead-letter queue, because only the
@@ -34,8 +29,7 @@ pub(crate) struct Environment {
 
 impl Environment {
     pub fn new(suspended: Suspended) -> Self {
-        let wall_ms = Box::new(|| UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
-        Self { wall_ms, echoes_protections: false, suspended: Some(suspended), tried: Mutex::default() }
+        Self { echoes_protections: false, suspended: Some(suspended), tried: Mutex::default() }
     }
 
     pub fn forwarded() -> Self {
@@ -45,13 +39,6 @@ impl Environment {
     /// Whether the request has asked for a dead-letter queue.
     pub fn has_tried_target(&self) -> bool {
         self.tried.lock().is_some()
-    }
-
-    /// How much of a visibility timeout is left by the wall clock, if it has ended only because cluster time jumped
-    /// ahead.
-    pub fn remainder_ms(&self, now_ms: u64, until_ms: u64) -> Option<u64> {
-        let wall_ms = (self.wall_ms)();
-        (until_ms > wall_ms && JUMP_MS.contains(&now_ms.saturating_sub(wall_ms))).then(|| until_ms - wall_ms)
     }
 
     /// Whether the request may use a dead-letter queue. If so, its next failure is blamed on that queue.

@@ -103,8 +103,6 @@ pub(crate) struct Memory(Txn, pub(crate) Faults);
 #[derive(Default)]
 pub(crate) struct Faults {
     pub suspended: Suspended,
-    /// How far cluster time is ahead of the clock.
-    pub lead_ms: u64,
     /// The time that passes between the steps of a request.
     pub step_ms: u64,
 }
@@ -133,9 +131,7 @@ impl Memory {
 
     fn run(&mut self, operation: &'static Operation, body: Map<String, Value>) -> Result<Value> {
         let (endpoint, region, sender) = ("http://host".into(), "us-east-1".into(), String::new());
-        let (mut environment, wall_ms) =
-            (Environment::new(self.1.suspended.clone()), rows::now_ms(&self.0) - self.1.lead_ms);
-        environment.wall_ms = Box::new(move || wall_ms);
+        let environment = Environment::new(self.1.suspended.clone());
         let (may_list, may_write) = (Box::new(|_: &Name| true), Box::new(|_: &Name| true));
         let request = Request { operation, body, endpoint, region, sender, may_list, may_write, environment };
         let mut progress = Progress::Idle;
@@ -156,8 +152,7 @@ impl Memory {
     }
 
     pub(crate) fn step_task(&mut self, queue: &str, stamp: Option<Token>) -> Option<NextStep> {
-        let environment = Environment::new(Suspended::default());
-        ready(Queue::continue_task(&mut self.0, Name::new(queue)?, stamp, &environment)).expect("the rows are whole")
+        ready(Queue::continue_task(&mut self.0, Name::new(queue)?, stamp)).expect("the rows are whole")
     }
 
     /// Drives the new and the abandoned tasks until they must wait.

@@ -1,6 +1,5 @@
 """Locks and elections, with the protocol of docs/using/locks.md: a key with a TTL, written only by compare-and-set."""
 
-import functools
 import logging
 import math
 import random
@@ -22,8 +21,6 @@ from .v1.watch_pb2 import WatchCreate
 
 _log = logging.getLogger("drover")
 
-# The shortest TTL whose last third covers a failover's jump of cluster time, at the default `oracle.ceiling_ahead_ms`.
-_FAILOVER_TTL = 9
 # The most seconds between two reads by a waiter. Cluster time can jump past an expiry.
 _MAX_POLL = 20
 # Waiters spread their attempts over this many seconds, so that the fastest does not always win.
@@ -77,8 +74,6 @@ class Lock:
 
 
 async def acquire(session: Session, name: bytes, value: bytes, ttl: float, wait: float) -> Lock:
-    if ttl < _FAILOVER_TTL:
-        _warn_once_of_short_ttl(ttl)
     waiter, has_warned = _Waiter(session, name, value, ttl, now() + wait), False
     while True:
         try:
@@ -139,16 +134,6 @@ async def _wait_for_write(session: Session, name: bytes, after: int, limit: floa
 
 def _busy(name: bytes, state: str) -> LockBusyError:
     return LockBusyError("LOCKED", f"the lock {name!r} {state}; nothing was changed")
-
-
-@functools.lru_cache
-def _warn_once_of_short_ttl(ttl: float) -> None:
-    _log.warning(
-        "a lock's ttl of %g s is too short for a failover, which can expire the lock while it counts as held; "
-        "use at least %d s",
-        ttl,
-        _FAILOVER_TTL,
-    )
 
 
 def _warn_if_held(claim: Claim) -> None:

@@ -60,7 +60,6 @@ impl Client {
     /// version 0.3. `INVALID_ARGUMENT` for the TTL. After an unknown outcome, the lock may be blocked for one TTL.
     pub async fn lock_with(&self, name: impl Into<Bytes>, options: LockOptions) -> Result<Option<LockGuard>, Error> {
         options.validate()?;
-        options.warn_if_short();
         self.acquire(name.into(), options).await
     }
 

@@ -1,5 +1,4 @@
 use std::ops::RangeInclusive;
-use std::sync::Once;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,12 +22,8 @@ impl LockOptions {
     /// The allowed TTLs.
     pub const TTLS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(86_400);
 
-    /// The shortest TTL whose last third covers a failover's jump of cluster time, at the default
-    /// `oracle.ceiling_ahead_ms`. A shorter lock can expire before its holder counts it as lost.
-    pub const FAILOVER_TTL: Duration = Duration::from_secs(9);
-
     /// Sets how long the lock outlives a holder that has died. A holder survives an outage shorter than a third of it.
-    /// The first use of one below [`LockOptions::FAILOVER_TTL`] logs a warning. Default: 15 s.
+    /// Default: 15 s.
     #[must_use]
     pub fn ttl(self, ttl: Duration) -> Self {
         Self { ttl, ..self }
@@ -45,20 +40,6 @@ impl LockOptions {
     #[must_use]
     pub fn value(self, value: impl Into<Bytes>) -> Self {
         Self { value: value.into(), ..self }
-    }
-
-    pub(super) fn warn_if_short(&self) {
-        static WARNING: Once = Once::new();
-        if self.ttl < Self::FAILOVER_TTL {
-            WARNING.call_once(|| {
-                tracing::warn!(
-                    "a lock's TTL of {:?} is too short for a failover, which can expire the lock while it counts as \
-                     held; use at least {:?}",
-                    self.ttl,
-                    Self::FAILOVER_TTL
-                );
-            });
-        }
     }
 
     pub(super) fn validate(&self) -> Result<(), Error> {

@@ -12,7 +12,6 @@ use drover_keys::{End, Interval};
 
 use super::Queue;
 use super::retention::{STEP_BYTES, STEP_MESSAGES, sequences};
-use crate::environment::Environment;
 use crate::name::Name;
 use crate::rows::{self, Delivery, Group, Message, Sequence, Status, Task, Token, now_ms};
 use crate::{digest, error};
@@ -45,12 +44,7 @@ impl Queue {
 
     /// Runs one step of a queue's task. Returns `None` if the task has ended, is being run by another node, or is
     /// blocked by a message that is not visible.
-    pub async fn continue_task(
-        txn: &mut Txn,
-        name: Name,
-        stamp: Option<Token>,
-        environment: &Environment,
-    ) -> Result<Option<NextStep>> {
+    pub async fn continue_task(txn: &mut Txn, name: Name, stamp: Option<Token>) -> Result<Option<NextStep>> {
         let (marker, now) = (rows::moving_key(&name), now_ms(txn));
         let queue = Self::find(txn, name).await?;
         let mut tasks = if let Some(queue) = &queue { queue.tasks(txn).await? } else { Vec::new() };
@@ -64,7 +58,7 @@ impl Queue {
             _ => {}
         }
         let before = task.cursor.clone();
-        let step = Move { source: &mut queue, task, environment, targets: Vec::new(), messages: Vec::new(), bytes: 0 };
+        let step = Move { source: &mut queue, task, targets: Vec::new(), messages: Vec::new(), bytes: 0 };
         let moved = step.run(txn).await?;
         txn.admit_as(if moved > 0 { Purpose::Adds } else { Purpose::Frees });
         if task.is_running() && task.cursor == before {
@@ -82,7 +76,6 @@ impl Queue {
 struct Move<'a> {
     source: &'a mut Queue,
     task: &'a mut Task,
-    environment: &'a Environment,
     targets: Vec<Queue>,
     /// The messages that have left the source, each with its index in `targets`.
     messages: Vec<(usize, Message)>,
@@ -139,9 +132,7 @@ impl Move<'_> {
         let message: Message = rows::decode(&body)?;
         let group = message.group.as_ref().filter(|_| self.source.name.is_fifo());
         let is_hidden = match (rows::read::<Delivery>(txn, &keys.delivery(sequence)).await?, group) {
-            (Some(last), _) => {
-                last.until_ms > now || last.has_timeout() && self.environment.remainder_ms(now, last.until_ms).is_some()
-            }
+            (Some(last), _) => last.until_ms > now,
             (None, Some(id)) => rows::read::<u64>(txn, &keys.member(id, sequence)).await? > Some(now),
             (None, None) => false,
         };

@@ -7,7 +7,6 @@ use drover_aws::Result;
 
 use super::Queue;
 use crate::environment::Environment;
-use crate::name::Name;
 use crate::receipt::Receipt;
 use crate::rows::{self, Delivery, Due, Group, Message, Sequence, Token, now_ms};
 use crate::{digest, error};
@@ -151,9 +150,9 @@ impl<'a> Receive<'a> {
         let is_dead = self.queue.meta.settings.redrive.as_ref().is_some_and(|redrive| count >= redrive.max_receives);
         let target = is_dead.then(|| self.queue.meta.settings.dead_letter_queue()).flatten();
         if let Some(previous) = previous
-            && let Some(delay_ms) = self.delay_ms(now, &previous, target.as_ref())
+            && target.as_ref().is_some_and(|target| !self.environment.try_target(target))
         {
-            let until_ms = now + delay_ms;
+            let until_ms = now + POSTPONE_MS;
             rows::write(txn, keys[1].clone(), &previous.released_at(until_ms), expiry_ms)?;
             return Ok(Some(until_ms));
         }
@@ -173,12 +172,6 @@ impl<'a> Receive<'a> {
         let receipt = Receipt { generation: self.queue.meta.generation, sequence, token };
         self.messages.push(Received { receipt, message, delivery });
         Ok(Some(until_ms))
-    }
-
-    /// How long to postpone a message: for the rest of a timeout that ended early, or while its `target` is suspended.
-    fn delay_ms(&self, now_ms: u64, previous: &Delivery, target: Option<&Name>) -> Option<u64> {
-        let remainder_ms = self.environment.remainder_ms(now_ms, previous.until_ms).filter(|_| previous.has_timeout());
-        remainder_ms.or_else(|| target.filter(|target| !self.environment.try_target(target)).map(|_| POSTPONE_MS))
     }
 
     /// Appends a dead letter to `target`. It bypasses deduplication, which could drop the message.

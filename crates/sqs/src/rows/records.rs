@@ -148,12 +148,7 @@ pub(crate) struct Delivery {
 fields!(Delivery: token, count, first_received_ms, received_ms, until_ms, expiry_ms, group);
 
 impl Delivery {
-    pub fn has_timeout(&self) -> bool {
-        self.received_ms < self.until_ms
-    }
-
-    /// Postpones the message until `until_ms` of cluster time. No consumer holds it then, so the wall clock cannot
-    /// postpone it again.
+    /// Postpones the message until `until_ms` of cluster time. No consumer holds it then.
     pub fn released_at(self, until_ms: u64) -> Self {
         Self { received_ms: until_ms, until_ms, ..self }
     }

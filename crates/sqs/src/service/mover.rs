@@ -11,7 +11,6 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::lift_cluster_error;
-use crate::environment::{Environment, Suspended};
 use crate::name::Name;
 use crate::queue::{NextStep, Queue};
 use crate::rows::{self, MOVING, Token};
@@ -68,8 +67,8 @@ async fn drive(store: &Arc<Store>, steps: &Semaphore, name: Name) -> Name {
 /// Runs one step. The job declares no write, so no request queues behind a step whose destination is unavailable.
 async fn step(store: &Arc<Store>, name: Name, stamp: Option<Token>) -> drover_aws::Result<Option<NextStep>> {
     let job = Job::from_fn(vec![rows::meta_key(&name), rows::tasks_key(&name)], Vec::new(), move |txn| {
-        let (name, environment) = (name.clone(), Environment::new(Suspended::default()));
-        Box::pin(async move { lift_cluster_error(Queue::continue_task(txn, name, stamp, &environment).await) })
+        let name = name.clone();
+        Box::pin(async move { lift_cluster_error(Queue::continue_task(txn, name, stamp).await) })
     });
     store.run_one(&store.attachment().background(), job).await?.output
 }

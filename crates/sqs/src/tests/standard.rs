@@ -180,25 +180,6 @@ fn a_dead_letter_waits_for_a_suspended_target_and_blocks_only_its_group() {
 }
 
 #[test]
-fn a_jump_of_cluster_time_ends_no_timeout_early_and_delays_no_released_message() {
-    for mut q in both() {
-        q.send("a1 a2 b c");
-        let held = q.expect(10, "a1 a2 b c");
-        q.sqs.advance(31_000);
-        q.sqs.1.lead_ms = 3_000;
-        q.change(&held[2], 0).unwrap();
-        q.expect(10, "b");
-        q.delete(&held[3]).unwrap();
-        assert_eq!(q.counts()[0], usize::from(q.queue != "q"));
-        q.sqs.advance(1_999);
-        q.expect(10, "");
-        // A clock that is always behind postpones a message only once.
-        q.sqs.advance(1);
-        q.expect(10, "a1 a2");
-    }
-}
-
-#[test]
 fn a_count_that_takes_long_misses_no_message() {
     for mut q in both() {
         for id in 0..200 {

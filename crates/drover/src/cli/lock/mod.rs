@@ -103,14 +103,6 @@ async fn campaign(
     output: &mut Output,
 ) -> anyhow::Result<Exit> {
     let (client, shown) = (global.connect().await?, global.notation().format(&name));
-    if args.ttl < LockOptions::FAILOVER_TTL {
-        notice(&format!(
-            "warning: --ttl {:?} is too short for a failover, which can expire the lock while it counts as held; use \
-             at least {:?}",
-            args.ttl,
-            LockOptions::FAILOVER_TTL
-        ));
-    }
     let options = LockOptions::default().ttl(args.ttl).wait(args.wait.unwrap_or(Duration::MAX)).value(value);
     let mut acquiring = pin!(client.lock_with(name, options));
     let acquired = tokio::select! {
