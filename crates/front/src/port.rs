@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::{Duration, SystemTime};
 
 use drover_kv::node::Error;
 
@@ -67,6 +68,14 @@ impl Connection {
     pub async fn claim(&self, credentials: Credentials<'_>, id: &str) -> Result<Claim<'_>, Error> {
         self.client().address.get_or_init(|| credentials.remote);
         Claim::new(self, credentials, id).await.inspect_err(|error| self.note(credentials, error))
+    }
+
+    /// Cluster time, by which a credential expires on all nodes alike, whatever their clocks show.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if the node has not reached the catalog since it started.
+    pub async fn cluster_time(&self) -> Result<SystemTime, Error> {
+        Ok(SystemTime::UNIX_EPOCH + Duration::from_millis(self.authority().cluster_time().await?.unix_ms()))
     }
 
     /// Audits a login that the protocol itself refuses. Neither `user` nor `why` may quote the request, where any field

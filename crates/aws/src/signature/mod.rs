@@ -125,7 +125,12 @@ impl<'a> Pending<'a> {
         info: &ConnectionInfo,
     ) -> Result<Self, SignatureError> {
         let signed = Signed::parse(head, service).map_err(|error| error.audited(slot, info))?;
-        signed.check_time(SystemTime::now()).map_err(|error| error.audited(slot, info))?;
+        let timely = match signed.check_time(slot.cluster_time().await.map_err(SignatureError::Cluster)?) {
+            // Cluster time stays ahead for a while after all clocks were wrong. That must not lock out every client.
+            Err(_) if !signed.is_presigned() => signed.check_time(SystemTime::now()),
+            timely => timely,
+        };
+        timely.map_err(|error| error.audited(slot, info))?;
         let claim = slot.claim(info.credentials(), &signed.key_id).await;
         Ok(Self { signed, claim: claim.map_err(|error| Refusal::InvalidAccessKeyId.of(error))? })
     }

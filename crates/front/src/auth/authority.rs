@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use drover_coordinator::Coordinator;
 use drover_guards::Guard;
+use drover_hlc::PhysicalMs;
 use drover_kv::node::Error;
 use drover_metrics::{Metrics, gauge_value};
 use drover_tls::Certificates;
@@ -14,12 +15,12 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::caller::Caller;
+use super::caller::{CONFIRM_TIMEOUT, Caller};
 use super::credentials::Credentials;
 use super::denials::Denials;
 use super::footprint::Footprint;
 use super::operation::Operation;
-use super::policy::{Policy, Principal, Proof};
+use super::policy::{Policy, Principal, Proof, unproven};
 use super::source::{self, Reading};
 use super::usage::Usage;
 use crate::Ingress;
@@ -122,6 +123,15 @@ impl Authority {
             return Ok(());
         }
         self.identify(credentials).await?.authorize_operation(operation).await
+    }
+
+    /// Estimates cluster time from the last poll, however old that is. Waits for the first.
+    pub(crate) async fn cluster_time(&self) -> Result<PhysicalMs, Error> {
+        if self.policy.borrow().is_none() {
+            let _waiting = self.unread_calls.try_acquire().map_err(|_| unproven())?;
+            Box::pin(self.refresh(Instant::now() + CONFIRM_TIMEOUT)).await;
+        }
+        self.policy.borrow().as_ref().map(|policy| policy.cluster_time(Instant::now())).ok_or_else(unproven)
     }
 
     /// Waits for a policy that includes every change made before this call. Returns false at `deadline`, or at once if

@@ -3,7 +3,7 @@
 use std::io;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use drover_aws::signature::{self, Authenticated};
 use drover_front::Connection as Slot;
@@ -139,7 +139,10 @@ impl Connection {
         }
         let Some(operation) = operation else { return preflight(&head, progress) };
         let audit = |_: &_| self.slot.record_failed_login(info.remote, None, "the link is malformed or has expired");
-        let link = if info.enforces { Link::parse(&head, SystemTime::now()).inspect_err(audit)? } else { None };
+        let link = match info.enforces && Link::is_in(&head) {
+            true => Link::parse(&head, self.slot.cluster_time().await?).inspect_err(audit)?,
+            false => None,
+        };
         let link = link.as_ref().map(|link| link as &dyn signature::Version2);
         let Authenticated { session, payload, chunks, .. } =
             signature::authenticate(&head.parts, link, &self.slot, &info).await?;

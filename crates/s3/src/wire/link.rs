@@ -30,6 +30,11 @@ pub(crate) struct Link<'a> {
 }
 
 impl<'a> Link<'a> {
+    /// Whether the request claims to be such a link.
+    pub fn is_in(head: &RequestHead) -> bool {
+        head.parameter(PARAMETERS[0]).is_some()
+    }
+
     /// Returns `None` if the request is not such a link.
     pub fn parse(head: &'a RequestHead, now: SystemTime) -> Result<Option<Self>> {
         let denied = |why| Error::refused(403, "AccessDenied", why);

@@ -5,6 +5,7 @@ use std::time::SystemTime;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use drover_testkit::cluster::ClusterBuilder;
+use drover_testkit::preload::{AHEAD, NORMAL_RATE};
 use ring::{digest, hmac};
 use serde::Deserialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -151,6 +152,24 @@ async fn a_presigned_url_works_only_unchanged_and_until_its_key_is_revoked() {
     assert_eq!(sqs.send("POST", &list, &headers, form).await.code(), "InvalidClientTokenId");
     let (log, cluster_key) = (cluster.node(NodeId(1)).log(), str::from_utf8(&file[..64]).unwrap());
     assert!(log.contains(&key.id) && !log.contains(&key.secret) && !log.contains(cluster_key));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn links_expire_by_cluster_time_on_a_node_whose_clock_is_wrong() {
+    let site = Site::start(Cluster::builder().with_preload()).await;
+    let as_root = site.s3(1, Some("root"));
+    as_root.put("/shop", "").await;
+    as_root.put("/shop/a", "paid").await;
+    let now_s = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    let until = |end_s: u64| format!("/shop/a?{}", site.key.sign_version_2(&format!("GET\n\n\n{end_s}\n/shop/a")));
+    for hours in [2, -2] {
+        site.cluster.node(NodeId(2)).faults().set_day(hours * 3_600_000, NORMAL_RATE).unwrap();
+        tokio::time::sleep(AHEAD).await;
+        for valid in [site.key.link("/shop/a"), until(now_s + 3_600)] {
+            assert_eq!(site.get(2, &valid).await.text(), "paid", "{hours}: {valid}");
+        }
+        assert_eq!(site.get(2, &until(now_s - 60)).await.code(), "AccessDenied", "{hours}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
