@@ -286,23 +286,18 @@ pub const MUTANTS: &[Mutant] = &[
         guards: "LeaseMargin",
         probes: &["drifting-clocks"],
         settings: &[
-            "raft.read_mode=lease",
             "raft.election_min_ms=200ms",
             "raft.election_max_ms=3s",
             "raft.lease_margin_ms=2300ms",
+            "raft.read_mode=lease",
         ],
         time_s: 25,
         ..PROBED
     },
-    Mutant {
-        guards: "SuspendWatch",
-        probes: &["suspended"],
-        settings: &["raft.read_mode=lease", "oracle.ceiling_ahead_ms=10s"],
-        ..PROBED
-    },
+    Mutant { guards: "SuspendWatch", probes: &["suspended"], settings: &["raft.read_mode=lease"], ..PROBED },
     Mutant { guards: "ChunkContinues", probes: &["lost-chunk"], settings: &["migration.streams=4"], ..PROBED },
-    Mutant { guards: "BelowCeiling", probes: &["ceiling"], settings: &["oracle.ceiling_ahead_ms=10s"], ..PROBED },
-    Mutant { guards: "CeilingCommitted", probes: &["ceiling"], settings: &["oracle.ceiling_ahead_ms=10s"], ..PROBED },
+    Mutant { guards: "BelowCeiling", probes: &["ceiling"], ..PROBED },
+    Mutant { guards: "CeilingCommitted", probes: &["ceiling"], ..PROBED },
     Mutant { guards: "LogEndNoted", probes: &["cut-log"], ..PROBED },
     Mutant {
         guards: "LogEndNoted,VotesNotLost",
@@ -383,12 +378,7 @@ pub const MUTANTS: &[Mutant] = &[
     },
     Mutant { guards: "FreshAfterWait", probes: &["waited"], rate: 1, ..LIGHT_PROBED },
     Mutant { guards: "PendingWhileUnknown", probes: &["unknown-put"], rate: 1, ..LIGHT_PROBED },
-    Mutant {
-        guards: "ProofOfThisTerm",
-        probes: &["led-again"],
-        settings: &["oracle.ceiling_ahead_ms=10s"],
-        ..STRICT_PROBED
-    },
+    Mutant { guards: "ProofOfThisTerm", probes: &["led-again"], ..STRICT_PROBED },
     Mutant {
         guards: "ProofExpires,ProofCoversTimestamp",
         masking: "ProofExpires",

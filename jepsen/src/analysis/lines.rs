@@ -64,7 +64,7 @@ const EXPECTED: [(&str, &[Fault]); 16] = [
     // A batch that rotates the log makes many calls, whose delays add up.
     ("the disk is stalled", &[Fault::StalledDisk, Fault::SlowDisk]),
     ("the machine was suspended", &[Fault::Pause, Fault::Probe]),
-    ("this node's clock is far ahead of the timestamps", &[Fault::Clock]),
+    ("no majority of group 1 confirms this node's clock", SKEWS_CLOCKS),
     ("this machine's clock is far behind the oracle's", &[Fault::Clock]),
     // The leader was removed or lost leadership.
     ("has to forward request to", CHANGES_MEMBERS),
@@ -112,6 +112,10 @@ const AFTEREFFECTS: [(&str, &[Fault]); 9] = [
     // Matches any notification from the heartbeat workers.
     ("to RaftCore; when:(", &[]),
 ];
+
+/// Faults that make a wall clock differ from the others, or from the monotonic clock.
+const SKEWS_CLOCKS: &[Fault] =
+    &[Fault::Clock, Fault::PauseClocks, Fault::LeaseClock, Fault::LeaseClockBeyond, Fault::Probe];
 
 /// Suffixes that show whether a line refers to a specific file.
 const FILES: [&str; 2] = [".sst", ".raftlog"];

@@ -1,7 +1,7 @@
 //! Checks a FIFO queue whose messages are redelivered until they are deleted. The history must end with an empty queue.
 //!
 //! Only a delete with the receipt of its last delivery removes a message. An unknown receive therefore explains no loss.
-//! The length of a visibility timeout is not checked, because cluster time jumps when the oracle fails over.
+//! The length of a visibility timeout is not checked, because the history does not record cluster time.
 
 use std::collections::BTreeMap;
 

@@ -26,7 +26,8 @@ pub use part::Part;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Tier {
     /// Four workloads with five fault sets each, the liveness faults, the planner, TLS, adoption, watches, etcd,
-    /// Redis, DynamoDB, SQS, S3, 100 groups, power failures, bad disks, aged data and a standby.
+    /// Redis, DynamoDB, SQS, S3, 100 groups, power failures, bad disks, aged data, a standby and paused
+    /// virtual machines.
     Ci,
     /// Every workload with every fault that the guarantees cover.
     Nightly,
@@ -150,6 +151,11 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
             let aged = [Kind::Set, Clear, Kind::Predicate, Delete];
             let aged = Test { aged: true, ..light(false, &aged, &[Move, Split, Merge, Kill]) };
             let standby = Test { standby: true, ..light(false, &[Bank, Append, Clear], &[Move, Kill]) };
+            let frozen = Test {
+                targets: ["leader", "default-leader"].map(str::to_owned).to_vec(),
+                settings: Vec::new(),
+                ..light(false, &[Kind::Register, Kind::Monotonic], &[Fault::PauseClocks])
+            };
             let features = [planner, tls, adoption, watch, both];
             safety
                 .chain(liveness)
@@ -157,7 +163,7 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
                 .chain(ports)
                 .chain([idle])
                 .chain(disks)
-                .chain([aged, standby])
+                .chain([aged, standby, frozen])
                 .collect()
         }
         Tier::Nightly => {
@@ -372,10 +378,10 @@ mod tests {
     #[test]
     fn tiers_have_the_documented_cells() {
         let ci = cells(Tier::Ci, 1, None);
-        assert_eq!(ci.len(), 41);
+        assert_eq!(ci.len(), 42);
         assert!(ci.iter().map(|test| test.time_s).sum::<u64>() <= 20 * 60);
         let nightly = cells(Tier::Nightly, 1, None);
-        assert_eq!(nightly.len(), 165);
+        assert_eq!(nightly.len(), 168);
         for kind in Kind::NATIVE.iter().copied() {
             let with = |faults: &[Fault]| {
                 let expect = if NIGHTLY_WORKLOADS[2].contains(&kind) {
@@ -400,7 +406,7 @@ mod tests {
         let soak = cells(Tier::Soak, 1, Some(5));
         assert_eq!((soak.len(), soak[0].time_s, soak[0].workloads.len()), (1, 5, Kind::NATIVE.len()));
         assert_eq!([&ci, &nightly, &soak].map(|cells| requires_move_coverage(cells)), [false, true, false]);
-        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=41).collect::<Vec<_>>());
+        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=42).collect::<Vec<_>>());
         // Cell names become directory names.
         assert!(nightly.iter().chain(&soak).all(|test| test.name().len() <= 64));
     }
@@ -416,7 +422,7 @@ mod tests {
     async fn cells_that_did_not_run_count_as_failed() {
         let (paths, stop) = (Paths { drover: "".into(), store: "".into(), work: "".into() }, CancellationToken::new());
         stop.cancel();
-        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, Options::default(), &stop).await, 41);
+        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, Options::default(), &stop).await, 42);
     }
 
     /// Returns the results of an empty run.

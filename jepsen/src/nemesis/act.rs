@@ -75,6 +75,7 @@ impl Nemesis {
             Fault::Certificates => self.rotate_certificates().await,
             Fault::Split => self.split(rng).await,
             Fault::Clock => self.clocks(rng).await,
+            Fault::PauseClocks => self.freeze(rng).await,
             Fault::Membership => {
                 if !self.cluster.reserve_members() {
                     return Ok(Attempt::skipped("a node is being replaced"));

@@ -34,6 +34,8 @@ faults! {
     Kill: "kill";
     /// Sends SIGSTOP, then SIGCONT.
     Pause: "pause";
+    /// Pauses nodes together with all their clocks, as a hypervisor does.
+    PauseClocks: "pause-clocks";
     /// Any of the partitions below.
     Partition: "partition";
     /// Isolates one node.
@@ -188,7 +190,7 @@ impl Fault {
         let of_networks = matches!(self, PartitionOne | PartitionOneway | Loss | Reset | Delay);
         of_disks
             || of_networks
-            || matches!(self, Kill | Pause | Power | Snapshot | Clock | LeaseClock | LeaseClockBeyond)
+            || matches!(self, Kill | Pause | PauseClocks | Power | Snapshot | Clock | LeaseClock | LeaseClockBeyond)
     }
 
     /// Whether the fault needs per-node disk images.
@@ -205,6 +207,7 @@ impl Fault {
                 | Fault::WriteError
                 | Fault::SyncError
                 | Fault::ReadError
+                | Fault::PauseClocks
                 | Fault::Clock
                 | Fault::LeaseClock
                 | Fault::LeaseClockBeyond

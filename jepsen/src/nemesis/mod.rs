@@ -103,6 +103,8 @@ enum Undo {
     Everything,
     Start(Vec<u64>),
     Resume(Vec<u64>),
+    /// Resume nodes, with clocks that omit the time since this instant. Each comes with its number of starts.
+    Thaw(Vec<(u64, u64)>, std::time::Instant),
     /// Release a node's tasks that are paused at these points.
     LetGo(u64, &'static [CrashPoint]),
     Network,

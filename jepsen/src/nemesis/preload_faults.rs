@@ -25,6 +25,10 @@ const DIGEST_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Interval between changes of a strobing clock.
 const STROBE: Duration = Duration::from_millis(60);
+/// How long a signal may take to stop every thread. One that still ran would see its clock go back.
+const STOP_DELAY: Duration = Duration::from_millis(100);
+/// How long a resumed node's wall clock stays behind.
+const TIME_SYNC_DELAY: Duration = Duration::from_secs(1);
 /// Log fragments that show a node or replica stopping. A failed Raft log sync panics, which aborts the node.
 const STOP_MESSAGES: [&str; 5] = [
     "the replica has stopped",
@@ -266,6 +270,39 @@ impl Nemesis {
             what.push(json!({"node": node, "millionths": rate, "ahead_ms": ahead.as_millis() as u64}));
         }
         Ok(what)
+    }
+
+    /// Pauses nodes. [`Nemesis::thaw`] hides the pause from their clocks.
+    pub(super) async fn freeze(&self, rng: &mut StdRng) -> Result<Attempt> {
+        let Some((target, nodes)) = self.choose(rng).await else { return Ok(Attempt::skipped("no such node")) };
+        let mut paused = Vec::new();
+        for node in nodes {
+            if self.cluster.pause(node)? {
+                paused.push(node);
+            }
+        }
+        if paused.is_empty() {
+            return Ok(Attempt::skipped("no target node is running"));
+        }
+        let starts = paused.iter().map(|node| (*node, self.cluster.starts(*node))).collect();
+        tokio::time::sleep(STOP_DELAY).await;
+        Ok(Attempt::installed(json!({"target": target.name(), "nodes": paused}), Undo::Thaw(starts, Instant::now())))
+    }
+
+    /// Resumes nodes with the clocks that they had, and later corrects their wall clocks, as NTP would.
+    pub(super) async fn thaw(&self, paused: &[(u64, u64)], since: Instant) -> Result<Value> {
+        let mut nodes = Vec::new();
+        for (node, starts) in paused.iter().copied() {
+            // Another fault may have restarted the node.
+            if self.cluster.state(node) == State::Paused && self.cluster.starts(node) == starts {
+                self.cluster.control(node)?.frozen(since.elapsed())?;
+                self.cluster.resume(node)?;
+                nodes.push(node);
+            }
+        }
+        tokio::time::sleep(TIME_SYNC_DELAY).await;
+        self.reset_clocks(Clock::Day, &nodes)?;
+        Ok(json!({"nodes": nodes}))
     }
 
     /// Offsets, strobes or speeds up wall clocks.

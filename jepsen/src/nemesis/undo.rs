@@ -22,6 +22,7 @@ impl Nemesis {
                 }
                 Ok(json!({"nodes": nodes}))
             }
+            Undo::Thaw(nodes, since) => self.thaw(&nodes, since).await,
             Undo::LetGo(node, points) => {
                 self.cluster.resume_at(node, points)?;
                 Ok(json!({"node": node}))

@@ -317,7 +317,7 @@ impl Facts {
         let after_recovery = self.log_bytes_at_recovery.iter().zip(ends).map(|(from, to)| *from..to);
         self.warnings_after_recovery = count_warnings(dir, (1..).zip(after_recovery));
         // Skewed clocks cannot order events across nodes.
-        let clocks_agree = !test.nemeses.contains(&Fault::Clock);
+        let clocks_agree = !test.nemeses.iter().any(|fault| matches!(fault, Fault::Clock | Fault::PauseClocks));
         let logs = ownership::read(dir, test.nodes);
         self.ownership = Some(ownership::check(&logs, &self.maps, history, clocks_agree));
     }

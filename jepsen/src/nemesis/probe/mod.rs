@@ -257,7 +257,7 @@ impl Probe {
 
     /// Whether the probe needs the preload library.
     pub fn needs_preload(self) -> bool {
-        matches!(self, Probe::DriftingClocks | Probe::Suspended)
+        matches!(self, Probe::DriftingClocks | Probe::Suspended | Probe::Ceiling | Probe::LedAgain)
     }
 }
 

@@ -122,6 +122,7 @@ impl Nemesis {
 
     /// The oracle regains leadership before noticing that it lost it.
     pub(super) async fn led_again(&self) -> ProbeResult {
+        self.put_time_ahead().await?;
         let leader = self.leader_of(GroupId::DEFAULT).await?;
         let old = self.cluster.client(Some(leader), REQUEST_TIMEOUT).await?;
         let unnoticed = Held::at(self, "leadership.lost", &[leader])?;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use drover_client::{Client, CompatAction, GroupId, Reason};
-use drover_testkit::preload::Clock;
+use drover_testkit::preload::{Clock, NORMAL_RATE};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
@@ -25,6 +25,8 @@ pub(super) const OWNER: &str = "probe";
 const COMPARE_TIME: Duration = Duration::from_secs(6);
 /// Timeout for a timestamp request to a node that can serve it.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(100);
+/// The offset by which probes shift wall clocks.
+const TIME_AHEAD_MS: i64 = 30_000;
 /// How long to request timestamps from a leader whose ceiling is uncommitted.
 const UNCOVERED: Duration = Duration::from_millis(400);
 
@@ -138,7 +140,7 @@ impl Nemesis {
     }
 
     /// Isolates the default group's leader until another node issues timestamps, and returns that node. Unlike a
-    /// transfer, this leaves the old oracle's state alone and puts time ahead of the clocks.
+    /// transfer, this leaves the old oracle's state alone.
     pub(super) async fn fail_over(&self, leader: u64) -> Result<u64> {
         let others: Vec<u64> = self.cluster.nodes().into_iter().filter(|node| *node != leader).collect();
         let survivor = self.through(self.successors(leader)?[0]).await?;
@@ -151,7 +153,20 @@ impl Nemesis {
         survivor.leader_of(GroupId::DEFAULT).await
     }
 
+    /// Puts cluster time ahead of the clocks, so that only the ceiling keeps the timestamps of two leaders in order.
+    pub(super) async fn put_time_ahead(&self) -> Result<()> {
+        let nodes = self.cluster.nodes();
+        nodes.iter().try_for_each(|node| self.cluster.control(*node)?.set_day(TIME_AHEAD_MS, NORMAL_RATE))?;
+        tokio::time::sleep(DELIVERY_TIME).await;
+        let issued = required(self.client.batch_get(Vec::new(), None).await);
+        self.reset_clocks(Clock::Day, &nodes)?;
+        // Wait for the leader's next poll of the clocks.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        issued.map(drop)
+    }
+
     pub(super) async fn ceiling(&self) -> ProbeResult {
+        self.put_time_ahead().await?;
         let other = self.leader_of(GroupId::DEFAULT).await?;
         let leader = self.fail_over(other).await?;
         let one = self.successors(leader)?.into_iter().find(|node| *node != other).context("needs three voters")?;
@@ -225,12 +240,17 @@ impl Nemesis {
             while stamp(gateway).await.is_none() {
                 ensure!(since.elapsed() < WAIT_TIMEOUT, "no leader replaced node {}", leadership.leader);
             }
+            // A wall clock that jumps ahead would make the oracle wait, which hides a missed suspend.
+            control.set_day(-TIME_AHEAD_MS, NORMAL_RATE)?;
+            tokio::time::sleep(DELIVERY_TIME).await;
             control.suspended(since.elapsed())
         };
         let replaced = replaced.await;
         self.cluster.resume(leadership.leader)?;
         replaced?;
-        leadership.check_deposed().await
+        let result = leadership.check_deposed().await;
+        self.reset_clocks(Clock::Day, &[leadership.leader])?;
+        result
     }
 
     /// Restarts a node after applying `change` to its data. Returns true if `accepted` appears in its log or metrics, and

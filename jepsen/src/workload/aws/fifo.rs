@@ -75,7 +75,7 @@ pub async fn drain(client: &AwsClient, recorder: &Recorder, who: &ClientInfo) ->
     while Instant::now() < deadline {
         let request = match received.pop_front() {
             Some(value) => Request { f: "delete", value },
-            // Cluster time runs at half speed after a failover of the oracle.
+            // Cluster time can run at half speed after a clock fault.
             None => Request { f: "receive", value: json!({"limit": 10, "wait_s": 3 * VISIBILITY_S}) },
         };
         recorder.invoke(who, request.f, request.value.clone());

@@ -1,9 +1,10 @@
-//! A node that was paused or cut off starts no request whose client has left, and finishes the others.
+//! A node that was paused or cut off starts no request whose client has left, and finishes the others. If its
+//! clocks were paused too, it returns no overwritten value.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use drover_keys::NodeId;
+use drover_keys::{GroupId, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, Node, TIMEOUT};
 use drover_testkit::wait::wait_until;
@@ -283,4 +284,48 @@ async fn commands_in_flight_outlast_a_pause_and_take_effect_once() {
 
     assert_eq!(pipeline(&mut redis.client(3).await, "INCR abandoned; PUBLISH news back").await, "1; 1");
     assert_eq!(show(&timeout(TIMEOUT, subscriber.receive()).await.unwrap().unwrap()), "[message, news, back]");
+}
+
+/// Pauses the leader with all its clocks for at least 4 s, overwrites a value meanwhile, and returns what the old leader
+/// then answers. It stays cut off, so that no peer tells it of its successor.
+async fn get_after_a_pause_with_clocks(builder: ClusterBuilder) -> Option<bytes::Bytes> {
+    let cluster = builder.data_groups(1).with_proxies().with_preload().start().await.unwrap();
+    let leader = cluster.node(NodeId(1));
+    for group in [GroupId::DEFAULT, GroupId(2)] {
+        cluster.lead(group, leader.id(), TIMEOUT).await.unwrap();
+    }
+    let old = cluster.client_of(leader.id()).await.unwrap().with_deadline(TIMEOUT);
+    let new = cluster.client_of(NodeId(2)).await.unwrap().with_deadline(TIMEOUT);
+    old.put("k", "old").await.unwrap();
+    assert_eq!(old.get("k").await.unwrap().unwrap().value, "old");
+
+    pause(leader).await;
+    let since = Instant::now();
+    cluster.isolate(leader.id());
+    new.put("k", "new").await.unwrap();
+    sleep(Duration::from_secs(4).saturating_sub(since.elapsed())).await;
+    leader.faults().frozen(since.elapsed()).unwrap();
+    leader.resume().unwrap();
+    let answer = old.with_deadline(Duration::from_secs(2)).get("k").await;
+
+    cluster.heal();
+    let current = wait_until("the old leader to learn the new value", TIMEOUT, async || match old.get("k").await {
+        Ok(Some(found)) if found.value == "new" => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    current.await.unwrap();
+    answer.ok().map(|found| found.unwrap().value)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_was_paused_with_its_clocks_returns_no_overwritten_value() {
+    assert_eq!(get_after_a_pause_with_clocks(Cluster::builder()).await, None);
+}
+
+/// Shows that the test above can detect the fault. The lease is long, so that a busy machine does not use it up.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn with_leases_a_leader_that_was_paused_with_its_clocks_returns_an_overwritten_value() {
+    let builder = Cluster::builder().set("raft.read_mode", "lease").set("raft.election_max_ms", 3_000);
+    assert_eq!(get_after_a_pause_with_clocks(builder).await.unwrap(), "old");
 }

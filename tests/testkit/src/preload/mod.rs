@@ -356,9 +356,23 @@ impl ControlPage {
     /// # Errors
     /// If the page cannot be written.
     pub fn suspended(&self, time: Duration) -> Result<()> {
-        let (now, [before]) = (nanos(monotonic()), self.get::<1>(SUSPENDED_NS)?);
+        let (now, [before]) = (monotonic(), self.get::<1>(SUSPENDED_NS)?);
         self.put(SUSPENDED_NS, &[before + nanos(time)])?;
-        self.change(Clock::Monotonic, |current| [now, own(current, now.saturating_sub(nanos(time))), current[2]])
+        self.omit(Clock::Monotonic, now, time)
+    }
+
+    /// Simulates a paused virtual machine: every clock omits `time`, so the node cannot tell. It must have been stopped
+    /// for at least that long.
+    ///
+    /// # Errors
+    /// If the page cannot be written.
+    pub fn frozen(&self, time: Duration) -> Result<()> {
+        let clocks = [(Clock::Monotonic, monotonic()), (Clock::Day, UNIX_EPOCH.elapsed()?)];
+        clocks.into_iter().try_for_each(|(clock, now)| self.omit(clock, now, time))
+    }
+
+    fn omit(&self, clock: Clock, now: Duration, time: Duration) -> Result<()> {
+        self.change(clock, |current| [nanos(now), own(current, nanos(now.saturating_sub(time))), current[2]])
     }
 
     /// Sets the wall clock's offset in milliseconds and its rate in millionths.
