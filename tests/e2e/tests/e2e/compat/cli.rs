@@ -46,9 +46,13 @@ fn describe_flag(line: &str) -> Vec<String> {
     facts
 }
 
+/// Released defaults that have changed. The changelog has an upgrade step for each.
+const CHANGED_DEFAULTS: &[&str] = &["drover server: --raft-read-mode VALUE defaults to lease"];
+
 #[test]
 fn released_commands_and_flags_still_exist() {
-    let current = describe(&drover_binary().unwrap(), &[], &[]);
+    let mut current = describe(&drover_binary().unwrap(), &[], &[]);
+    current.extend(CHANGED_DEFAULTS.iter().map(|fact| (*fact).to_owned()));
     for release in RELEASES {
         assert_kept(release, &recorded_lines(release, "cli.txt"), &current);
     }
