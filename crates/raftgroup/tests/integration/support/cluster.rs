@@ -68,6 +68,7 @@ impl Links {
             if links.cut.lock().get(&(from.min(to), from.max(to))) == Some(&false) {
                 return answer.closed().await;
             }
+            links.delivered.fetch_add(1, Ordering::SeqCst);
             let (count, delay) = (links.vote_count(to), *links.delay.lock());
             tokio::time::sleep(delay).await;
             if let Some(count) = count {
