@@ -32,11 +32,12 @@ pub fn data_file(bytes: &[u8]) -> bool {
 
 /// Seeds for [`data_file`].
 pub fn data_files() -> Vec<Vec<u8>> {
-    let seeds: [&[u8]; 11] = [
+    let seeds: [&[u8]; 12] = [
         b"\x00a\\x00\t1\r\nb\t2",
         b"\x00\xff\xfea\0\t\0b\0",
         b"\x05sep=;\nT\nValue;Key\n\"1\n\"\"\";a\n",
         b"\x02[{\"key\":1,\"value\":[]}]\n{\"key_hex\":\"00\",\"value\":\"\"}",
+        b"\x02{\"key\":\"a\",\"value\":\"b\",\"expire_at\":\"1795178560529.0\"}",
         b"\x42{\"kvs\":[{\"key\":\"YQ==\"}],\"more\":true}",
         b"\x02[{\"key\":\"a\",\"flags\":0,\"value\":\"Yg==\"},{\"key\":\"c\",\"flags\":1,\"value\":\"/w==\"}]",
         b"\x02{\"Key\":\"a\",\"Flags\":0,\"Value\":null,\"ModifyIndex\":1}",

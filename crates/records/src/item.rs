@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use drover_hlc::Timestamp;
 
 /// A key and its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,6 +15,8 @@ pub struct Row {
     pub key: Bytes,
     /// The value.
     pub value: Bytes,
+    /// The cluster time at which the value expires.
+    pub expire_at: Option<Timestamp>,
 }
 
 /// A problem at a line of the file.
@@ -57,6 +60,9 @@ pub(crate) fn refused(line: u64, why: impl Into<String>) -> Error {
     Error::Refused(Problem { line, why: why.into() })
 }
 
+/// A row's key, value and expiry, or why it is malformed.
+pub(crate) type Parsed = Result<(Bytes, Bytes, Option<Timestamp>), String>;
+
 /// Items that the caller has not taken yet.
 #[derive(Default)]
 pub(crate) struct Items {
@@ -66,9 +72,13 @@ pub(crate) struct Items {
 
 impl Items {
     pub fn row(&mut self, line: u64, parsed: Result<(Bytes, Bytes), String>) {
+        self.expiring_row(line, parsed.map(|(key, value)| (key, value, None)));
+    }
+
+    pub fn expiring_row(&mut self, line: u64, parsed: Parsed) {
         self.queue.push_back(match parsed {
-            Ok((key, _)) if key.is_empty() => Item::Malformed(Problem { line, why: "the key is empty".to_owned() }),
-            Ok((key, value)) => Item::Row(Row { line, key, value }),
+            Ok((key, ..)) if key.is_empty() => Item::Malformed(Problem { line, why: "the key is empty".to_owned() }),
+            Ok((key, value, expire_at)) => Item::Row(Row { line, key, value, expire_at }),
             Err(why) => Item::Malformed(Problem { line, why }),
         });
     }

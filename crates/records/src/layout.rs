@@ -64,6 +64,8 @@ pub struct Layout {
     pub etcd: bool,
     /// Whether each member of a JSON object is known to be a row.
     pub entries: bool,
+    /// Whether to ignore expiry times and etcd's leases.
+    pub drop_expiry: bool,
     /// Maximum size of one row's text.
     pub max_row_bytes: usize,
 }
@@ -84,6 +86,7 @@ impl Layout {
             spreadsheet: false,
             etcd: false,
             entries: false,
+            drop_expiry: false,
             max_row_bytes: 64 << 20,
         }
     }

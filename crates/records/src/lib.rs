@@ -14,6 +14,7 @@
 //! # Invariants
 //!
 //! - Every dump reads back unchanged, whatever its keys and values. No detection rule may match one.
+//! - A row that says that it expires never becomes permanent, except with [`Layout::drop_expiry`].
 //! - Memory is a small multiple of [`Layout::max_row_bytes`], whatever the input.
 //! - The reader waits for later lines only if the first leaves the layout open, so a slow pipe loads as it arrives.
 //! - Messages never contain control characters from the file.

@@ -32,7 +32,10 @@ impl Read for Trickle {
 fn read(source: impl Read + Send + 'static, layout: &Layout) -> Vec<String> {
     let items = Reader::new(source, layout).map_or_else(|error| vec![Err(error)], Vec::from_iter);
     let shown = items.into_iter().map(|item| match item {
-        Ok(Item::Row(row)) => format!("{} {}={}", row.line, escape(&row.key), escape(&row.value)),
+        Ok(Item::Row(row)) => {
+            let expiry = row.expire_at.map(|at| format!(" until {at}")).unwrap_or_default();
+            format!("{} {}={}{expiry}", row.line, escape(&row.key), escape(&row.value))
+        }
         Ok(Item::Malformed(problem)) => format!("skip {problem}"),
         Ok(Item::Warning(problem)) => format!("warn {problem}"),
         Err(error) => format!("stop {error}"),
@@ -198,7 +201,8 @@ fn a_truncated_or_broken_array_is_refused() {
 fn etcdctl_output_is_decoded() {
     let response = |rest: &str| format!(r#"{{"header":{{"cluster_id":1,"member_id":2}}{rest}}}"#);
     let page = response(r#","kvs":[{"key":"YQ==","value":"/wA="},{"key":"Yg==","lease":7}],"more":true,"count":3"#);
-    check(page, &json(), r"1 a=\xff\x00 | warn line 1*lease | 1 b= | warn line 1*--limit");
+    check(&page, &json(), r"1 a=\xff\x00 | skip line 1*--drop-expiry | warn line 1*--limit");
+    check(page, &Layout { drop_expiry: true, ..json() }, r"1 a=\xff\x00 | 1 b= | warn line 1*--limit");
     check(r#"{"kvs":[]}"#, &json(), "skip line 1*--etcd");
     check(response(""), &json(), "");
     check(response(r#","kvs":[{"key":"!","value":""}]"#), &json(), "skip line 1*base64");
@@ -393,4 +397,24 @@ proptest::proptest! {
     ) {
         fuzzing::data_file(&[&[flags], text.as_bytes()].concat());
     }
+}
+
+#[test]
+fn an_expiry_is_read_only_as_a_dump_writes_it() {
+    let row = |member: &str| format!(r#"{{"key":"a","value":"b",{member}}}"#);
+    for name in ["expire_at", "Expire_At"] {
+        let text = row(&format!(r#""{name}":"1795178560529.7""#));
+        check(&text, &json(), "1 a=b until 1795178560529.7");
+        check(format!("[{text}]"), &json(), "1 a=b until 1795178560529.7");
+        check(text, &Layout { drop_expiry: true, ..json() }, "1 a=b");
+    }
+    check(row(r#""expire_at":null"#), &json(), "1 a=b");
+    check(row(r#""expire_at":null,"expire_at":"1795178560529.7""#), &json(), "skip line 1*more than one");
+    for other in ["1795178560", "1795178560529.0", r#""1795178560.5""#, r#""1795178560529""#, r#""2027-01-05""#, "[]"] {
+        let text = row(&format!(r#""expire_at":{other}"#));
+        check(&text, &json(), "skip line 1*--drop-expiry");
+        check(text, &Layout { drop_expiry: true, ..json() }, "1 a=b");
+    }
+    let as_value = Layout { value: Some(Column::Named("expire_at".into())), ..json() };
+    check(row(r#""expire_at":5"#), &as_value, "1 a=5");
 }

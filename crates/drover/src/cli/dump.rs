@@ -35,6 +35,9 @@ pub struct Args {
     /// Put an apostrophe before cells that a spreadsheet would run as formulas; CSV by default
     #[arg(long)]
     spreadsheet: bool,
+    /// Write rows without their expiry times, which TSV and CSV cannot hold; they then load as permanent
+    #[arg(long)]
+    drop_expiry: bool,
 }
 
 impl Args {
@@ -75,6 +78,11 @@ impl<'a> Target<'a> {
                 opened.with_context(|| format!("cannot write to {}", self.path.display()))
             }
         }
+    }
+
+    fn discard(self) {
+        // The caller reports why the dump failed, and the next one replaces a leftover.
+        let _ = self.part.map(fs::remove_file);
     }
 
     fn finish(self) -> anyhow::Result<()> {
@@ -146,7 +154,20 @@ async fn export(
     let (is_plain_csv, mut formulas) = (format == Format::Csv && !args.spreadsheet && !global.hex, 0);
     let spinner = ProgressBar::new_spinner();
     let (mut rows, mut read_ts) = (0, args.at);
-    while let Some(page) = scan.next_page().await.map_err(|error| explain(error, rows))? {
+    while let Some(mut page) = scan.next_page().await.map_err(|error| explain(error, rows))? {
+        if args.drop_expiry {
+            page.entries.iter_mut().for_each(|row| row.version.expire_at = None);
+        }
+        if format != Format::Jsonl
+            && let Some(row) = page.entries.iter().find(|row| row.version.expire_at.is_some())
+        {
+            target.into_iter().for_each(Target::discard);
+            anyhow::bail!(
+                "the key {} has an expiry time, which TSV and CSV cannot hold; the dump stopped after {rows} rows. Pass \
+                 --format jsonl to keep expiry times, or --drop-expiry if such keys may load as permanent",
+                global.notation().format(&row.key)
+            );
+        }
         page.entries.iter().try_for_each(|row| writer.row(row))?;
         if is_plain_csv {
             formulas +=
@@ -224,6 +245,7 @@ mod tests {
             format,
             at: None,
             spreadsheet: false,
+            drop_expiry: false,
             output: output.map(PathBuf::from),
         };
         assert_eq!(args(None, None).format(false).unwrap(), Format::Tsv);

@@ -1,14 +1,13 @@
 //! The output of `etcdctl get -w json`: `{"header":…,"kvs":[…],"more":…,"count":…}`, with keys and values in base64.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use bytes::Bytes;
 use serde::Deserialize;
 
 use super::frame;
 use super::object::describe;
 use crate::Error;
 use crate::input::Input;
-use crate::item::{Items, refused};
+use crate::item::{Items, Parsed, refused};
 
 /// Whether a response starts here, as etcdctl prints it or with its count first.
 pub fn starts_here(input: &mut Input) -> Result<bool, Error> {
@@ -33,15 +32,15 @@ pub struct Export {
 }
 
 impl Export {
-    pub fn row(&mut self, text: &[u8], line: u64, items: &mut Items) -> Result<(Bytes, Bytes), String> {
+    pub fn row(&mut self, text: &[u8], line: u64, drop_expiry: bool) -> Parsed {
         let KeyValue { key, value, lease } = serde_json::from_slice(text).map_err(|error| describe(&error))?;
-        if lease.is_some_and(|lease| lease.as_u64() != Some(0)) {
-            items.warn(line, "some keys have a lease in etcd; they are loaded without an expiry time");
-        }
         self.first_key_line.get_or_insert(line);
         self.has_values |= value.is_some();
+        if !drop_expiry && lease.is_some_and(|lease| lease.as_u64() != Some(0)) {
+            return Err("the key has a lease, whose end the export lacks; --drop-expiry makes it permanent".to_owned());
+        }
         let decode = |text, role| BASE64_STANDARD.decode(text).map_err(|_| format!("the {role} is not base64"));
-        Ok((decode(key, "key")?.into(), decode(value.unwrap_or_default(), "value")?.into()))
+        Ok((decode(key, "key")?.into(), decode(value.unwrap_or_default(), "value")?.into(), None))
     }
 
     pub fn check_has_values(&self) -> Result<(), Error> {

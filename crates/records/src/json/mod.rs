@@ -8,12 +8,11 @@ mod etcd;
 mod frame;
 mod object;
 
-use bytes::Bytes;
 use object::{Object, describe};
 use serde::de::IgnoredAny;
 
 use crate::input::Input;
-use crate::item::{Items, refused};
+use crate::item::{Items, Parsed, refused};
 use crate::{Error, Layout};
 
 /// An object with more members may be a dictionary that has the words `key` and `value`.
@@ -127,7 +126,7 @@ impl Json {
             Ok(()) => self.row(end, items)?,
             Err(why) => Err(why),
         };
-        items.row(self.input.line(), row);
+        items.expiring_row(self.input.line(), row);
         self.input.consume(end);
         Ok(())
     }
@@ -136,23 +135,26 @@ impl Json {
     fn element(&mut self, etcd: bool, items: &mut Items) -> Result<(), Error> {
         let end = frame::value(&mut self.input)?;
         let line = self.input.line();
-        let row = if etcd { self.etcd.row(&self.input.text()[..end], line, items) } else { self.row(end, items)? };
+        let row = match etcd {
+            true => self.etcd.row(&self.input.text()[..end], line, self.layout.drop_expiry),
+            false => self.row(end, items)?,
+        };
         if row.is_err() {
             let text = &self.input.text()[..end];
             serde_json::from_slice::<IgnoredAny>(text).map_err(|error| refused(line, describe(&error)))?;
         }
-        items.row(line, row);
+        items.expiring_row(line, row);
         self.input.consume(end);
         Ok(())
     }
 
     /// The inner error spoils only this row.
-    fn row(&mut self, end: usize, items: &mut Items) -> Result<Result<(Bytes, Bytes), String>, Error> {
+    fn row(&mut self, end: usize, items: &mut Items) -> Result<Parsed, Error> {
         let text = &self.input.text()[..end];
         let object = Object::parse(text, self.layout.names());
         let has_flags = object.as_ref().is_ok_and(|object| object.has_flags);
         match object.and_then(|object| self.fields(&object, items)) {
-            Ok((key, value)) if !self.layout.raw && !self.layout.has_columns() => {
+            Ok((key, value, expire_at)) if !self.layout.raw && !self.layout.has_columns() => {
                 // Consul writes an array. The same fields in JSON lines may be another program's plain text.
                 let entry = if has_flags && matches!(self.state, State::Array { .. }) {
                     consul::Entry::parse(text)
@@ -164,13 +166,13 @@ impl Json {
                 if has_other_fields {
                     consul::warn_if_encoded(&value, self.input.line(), items);
                 }
-                Ok(Ok((key, decoded.unwrap_or(value))))
+                Ok(Ok((key, decoded.unwrap_or(value), expire_at)))
             }
             row => Ok(row),
         }
     }
 
-    fn fields(&self, object: &Object<'_>, items: &mut Items) -> Result<(Bytes, Bytes), String> {
+    fn fields(&self, object: &Object<'_>, items: &mut Items) -> Parsed {
         if object.members > MAX_USUAL_FIELDS && !self.layout.has_columns() {
             items.warn(self.input.line(), "this large object is read as one row; pass --entries if each member is one");
         }
@@ -182,8 +184,9 @@ impl Json {
             let why = "the key is an object or array, stored as its text; in pandas, export with orient=\"records\"";
             items.warn(self.input.line(), why);
         }
-        object
+        let (key, value) = object
             .row()
-            .map_err(|why| if object.has_kvs { format!("{why}, and --etcd reads etcdctl's output") } else { why })
+            .map_err(|why| if object.has_kvs { format!("{why}, and --etcd reads etcdctl's output") } else { why })?;
+        Ok((key, value, if self.layout.drop_expiry { None } else { object.expiry()? }))
     }
 }

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
+use drover_hlc::Timestamp;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
@@ -10,6 +11,10 @@ use crate::layout::same_name;
 use crate::parse_hex;
 
 pub const NOT_UTF8: &str = "is not UTF-8; pass --encoding (such as windows-1252)";
+
+const EXPIRY: &str = "expire_at";
+/// September 2001. Unix seconds with a fraction have the syntax of a timestamp, but would mean a time before this.
+const EARLIEST_EXPIRY_MS: u64 = 1_000_000_000_000;
 
 /// The members that match one wanted name.
 #[derive(Default, Clone, Copy)]
@@ -25,6 +30,7 @@ pub struct Object<'a> {
     names: [&'a str; 2],
     exact: [Matches<'a>; 2],
     other_case: [Matches<'a>; 2],
+    expiry: Matches<'a>,
     /// Whether the object has the metadata of a key in etcd.
     pub has_revision: bool,
     /// Whether the object has the keys of an etcd response.
@@ -48,6 +54,23 @@ impl<'a> Object<'a> {
 
     pub fn row(&self) -> Result<(Bytes, Bytes), String> {
         Ok((self.field(0, "key")?, self.field(1, "value")?))
+    }
+
+    /// The expiry, as a dump writes it. Other programs use the same name for other units, and a wrong guess would delete
+    /// the key or keep it for ever.
+    pub fn expiry(&self) -> Result<Option<Timestamp>, String> {
+        let text = match self.expiry.last.map(RawValue::get) {
+            _ if self.expiry.count > 1 => return Err(format!("has more than one field {EXPIRY}")),
+            None | Some("null") => return Ok(None),
+            Some(text) => serde_json::from_str::<String>(text).ok().filter(|text| text.contains('.')),
+        };
+        match text.and_then(|text| text.parse::<Timestamp>().ok()) {
+            Some(at) if at.physical().unix_ms() >= EARLIEST_EXPIRY_MS => Ok(Some(at)),
+            _ => Err(format!(
+                "{EXPIRY} is not a timestamp in quotes, such as \"1795178560529.0\" (Unix milliseconds, a dot and a \
+                 counter); --drop-expiry ignores the field"
+            )),
+        }
     }
 
     pub fn has_nested_key(&self) -> bool {
@@ -97,6 +120,9 @@ impl<'a> Visitor<'a> for Object<'a> {
             self.has_kvs |= name == "kvs";
             self.has_flags |= name.eq_ignore_ascii_case("flags");
             self.members += 1;
+            if same_name(&name, EXPIRY) && !self.names.iter().any(|chosen| same_name(chosen, EXPIRY)) {
+                self.expiry = Matches { last: Some(value), count: self.expiry.count + 1, is_hex: false };
+            }
             for (at, wanted) in self.names.into_iter().enumerate() {
                 let is_hex = name.strip_suffix("_hex") == Some(wanted);
                 let matches = match is_hex || name == wanted {

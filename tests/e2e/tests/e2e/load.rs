@@ -31,3 +31,37 @@ async fn batches_keep_the_last_row_and_a_refusal_names_its_line_and_the_rows_wri
     let count = cli.text("kv count --prefix b").await;
     assert!(refused.err.starts_with(&format!("error: {} rows were written", count.trim())), "{}", refused.err);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dump_and_a_load_keep_expiry_times_or_refuse() {
+    let cluster = Cluster::builder().nodes(1).data_groups(1).start().await.unwrap();
+    let (cli, dir) = (Cli::of(&cluster), cluster.dir().display());
+    for put in ["put lock a --ttl 1h", "put plain b", "put session c --ttl 2h"] {
+        cli.text(put).await;
+    }
+    let stored = async || {
+        let rows = cli.objects("kv scan").await;
+        Vec::from_iter(rows.iter().map(|row| (row["key"].clone(), row["expire_at"].clone())))
+    };
+    let before = stored().await;
+    for format in ["tsv", "csv"] {
+        let refused = cli.run(&format!("dump -o {dir}/rows.{format}")).await;
+        assert!(refused.code == 5 && refused.err.contains("--drop-expiry"), "{}", refused.err);
+        assert!(["", ".part"].iter().all(|end| !cluster.dir().join(format!("rows.{format}{end}")).exists()));
+    }
+    assert_eq!(cli.run("dump --drop-expiry").await.out, "lock\ta\nplain\tb\nsession\tc\n");
+    assert_eq!(cli.run(&format!("dump -o {dir}/rows.jsonl")).await.code, 0);
+    let load = async |flags: &str| cli.run(&format!("load {dir}/rows.jsonl --timeout 60s {flags}")).await;
+    for flags in ["", "--parallel 1"] {
+        assert_eq!(load("--drop-expiry").await.code, 0);
+        assert!(stored().await.iter().all(|(_, expiry)| expiry.is_null()));
+        assert!(load("--verify").await.err.contains("lock has a different expiry"));
+        assert_eq!((load(flags).await.code, load("--verify").await.code), (0, 0));
+        assert_eq!(stored().await, before);
+    }
+
+    let expired = r#"{"key":"lock","value":"a","expire_at":"1500000000000.0"}"#;
+    std::fs::write(cluster.dir().join("rows.jsonl"), expired).unwrap();
+    assert!(load("").await.err.contains("1 row(s) had already expired"));
+    assert_eq!((stored().await, load("--verify").await.code), (before[1..].to_vec(), 0));
+}

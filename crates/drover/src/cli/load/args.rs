@@ -51,6 +51,9 @@ pub struct Args {
     /// Each member of a JSON object is a row [default: detected if the file is one flat object]
     #[arg(long, conflicts_with_all = ["key_field", "value_field", "etcd"])]
     entries: bool,
+    /// Make rows permanent that have an `expire_at` in JSON or a lease in etcd
+    #[arg(long)]
+    drop_expiry: bool,
     /// Maximum size of one row's text [default: 64MiB]
     #[arg(long, value_name = "SIZE")]
     max_row_bytes: Option<ByteSize>,
@@ -97,7 +100,7 @@ impl Args {
         (layout.header, layout.skip_lines) = (self.header, self.skip_lines);
         (layout.delimiter, layout.encoding) = (self.delimiter, self.encoding);
         (layout.raw, layout.hex, layout.spreadsheet, layout.etcd) = (self.raw, hex, self.spreadsheet, self.etcd);
-        layout.entries = self.entries;
+        (layout.entries, layout.drop_expiry) = (self.entries, self.drop_expiry);
         if let Some(size) = self.max_row_bytes {
             layout.max_row_bytes = usize::try_from(size.0).unwrap_or(usize::MAX);
         }

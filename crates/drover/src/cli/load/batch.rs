@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use drover_client::Route;
+use drover_client::{Route, Timestamp};
 use drover_records::Row;
 
 /// Maximum keys in a batch.
@@ -17,6 +17,7 @@ pub struct Put {
     pub line: u64,
     pub key: Bytes,
     pub value: Bytes,
+    pub expire_at: Option<Timestamp>,
     /// The rows of the file that it stands for: itself and those that it replaces.
     pub rows: u64,
 }
@@ -26,11 +27,11 @@ pub fn plan(mut rows: Vec<Row>, routes: &[Route]) -> Vec<Vec<Put>> {
     // The sort is stable, so the rows of a key stay in file order.
     rows.sort_by(|one, other| one.key.cmp(&other.key));
     let mut groups = BTreeMap::<_, Vec<Put>>::new();
-    for Row { line, key, value, .. } in rows {
+    for Row { line, key, value, expire_at, .. } in rows {
         let route = routes[..routes.partition_point(|route| route.start <= key)].last();
         let puts = groups.entry(route.map(|route| route.group_id)).or_default();
         let replaced = puts.pop_if(|put| put.key == key).map_or(0, |put| put.rows);
-        puts.push(Put { line, key, value, rows: replaced + 1 });
+        puts.push(Put { line, key, value, expire_at, rows: replaced + 1 });
     }
     groups.into_values().flat_map(|puts| chunks(puts, |put| put.key.len() + put.value.len())).collect()
 }

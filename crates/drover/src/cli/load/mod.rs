@@ -5,6 +5,7 @@
 //! # Invariants
 //!
 //! - The last row of a key wins, although batches are written concurrently.
+//! - A row keeps its expiry time. If that has passed, the row leaves its key without a value.
 //! - A load is not atomic. If it stops, it reports how far it got.
 //! - A malformed row is skipped and counted, and the exit code is then not zero.
 
@@ -74,12 +75,13 @@ async fn check_not_attached(client: &Client) -> Result<(), Error> {
 
 fn dry_run(global: &Global, source: &Source, output: &mut Output) -> anyhow::Result<Exit> {
     let (limits, mut first, mut oversized) = (Limits::default(), Vec::new(), None);
-    let Counts { rows, malformed } = source.read(&source.bar(), |Row { line, key, value, .. }| {
+    let Counts { rows, malformed } = source.read(&source.bar(), |Row { line, key, value, expire_at, .. }| {
         if key.len() > limits.key_bytes || value.len() > limits.value_bytes {
             oversized.get_or_insert(line);
         }
         if first.len() < PREVIEW_ROWS {
-            first.push((line, preview(global, &key), preview(global, &value)));
+            let expiry = expire_at.map(|at| format!("\texpires at {at}")).unwrap_or_default();
+            first.push((line, preview(global, &key), preview(global, &value) + &expiry));
         }
         ControlFlow::Continue(())
     })?;

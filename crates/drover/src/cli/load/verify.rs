@@ -1,12 +1,13 @@
 //! `drover load --verify`: compares the last row of each key with the cluster.
 //!
-//! It keeps a 128-bit digest of each value, so it reads the source once and works on a pipe.
+//! It keeps a 128-bit digest of each value, so it reads the source once and works on a pipe. Expiry times are compared
+//! only for rows that have one, because TSV and CSV cannot say.
 
 use std::collections::HashMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use drover_client::{Client, Error, Reason};
+use drover_client::{Client, Error, Reason, Timestamp, Versioned};
 use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::json;
 use xxhash_rust::xxh3::xxh3_128;
@@ -22,13 +23,15 @@ struct Expected {
     line: u64,
     value_bytes: usize,
     digest: u128,
+    expire_at: Option<Timestamp>,
 }
 
 pub async fn run(global: &Global, source: &Source, output: &mut Output) -> anyhow::Result<Exit> {
     let client = global.connect().await?;
     let mut last = HashMap::new();
     let Counts { malformed, .. } = source.read(&source.bar(), |row| {
-        last.insert(row.key, Expected { line: row.line, value_bytes: row.value.len(), digest: xxh3_128(&row.value) });
+        let (value_bytes, digest) = (row.value.len(), xxh3_128(&row.value));
+        last.insert(row.key, Expected { line: row.line, value_bytes, digest, expire_at: row.expire_at });
         ControlFlow::Continue(())
     })?;
     let mut rows: Vec<(&Bytes, &Expected)> = last.iter().collect();
@@ -37,10 +40,12 @@ pub async fn run(global: &Global, source: &Source, output: &mut Output) -> anyho
     let bar = ProgressBar::new(keys).with_finish(ProgressFinish::AndClear);
     for batch in chunks(rows, |(key, expected)| key.len() + expected.value_bytes) {
         let keys: Vec<Bytes> = batch.iter().map(|&(key, _)| key.clone()).collect();
-        for ((key, expected), found) in batch.into_iter().zip(values_of(&client, &keys).await?) {
+        for ((key, expected), (found, read_ts)) in batch.into_iter().zip(values_of(&client, &keys).await?) {
             let (count, what) = match found {
-                Some(value) if xxh3_128(&value) == expected.digest => continue,
-                Some(_) => (&mut different, "has a different value"),
+                Some(found) if xxh3_128(&found.value) != expected.digest => (&mut different, "has a different value"),
+                Some(found) if expected.expire_at.is_none() || found.expire_at == expected.expire_at => continue,
+                Some(_) => (&mut different, "has a different expiry"),
+                None if expected.expire_at.is_some_and(|at| at <= read_ts) => continue,
                 None => (&mut missing, "has no value"),
             };
             *count += 1;
@@ -62,14 +67,14 @@ pub async fn run(global: &Global, source: &Source, output: &mut Output) -> anyho
 }
 
 /// Reads several keys, halving the batch whenever it is too large. Stored values may be larger than those in the file,
-/// and the cluster's response limit may be below the batch size.
-async fn values_of(client: &Client, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
+/// and the cluster's response limit may be below the batch size. Each result has the time of its read.
+async fn values_of(client: &Client, keys: &[Bytes]) -> Result<Vec<(Option<Versioned>, Timestamp)>, Error> {
     let (mut values, mut batch_size) = (Vec::with_capacity(keys.len()), keys.len());
     while values.len() < keys.len() {
         let rest = &keys[values.len()..];
         let batch = &rest[..rest.len().min(batch_size)];
         match client.batch_get(batch.to_vec(), None).await {
-            Ok(got) => values.extend(got.versions.into_iter().map(|version| version.map(|version| version.value))),
+            Ok(got) => values.extend(got.versions.into_iter().map(|version| (version, got.read_ts))),
             Err(error) if error.reason == Reason::BatchTooLarge && batch.len() > 1 => batch_size = batch.len() / 2,
             Err(error) => return Err(error),
         }

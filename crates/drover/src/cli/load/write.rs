@@ -19,6 +19,7 @@ use tokio::sync::{Semaphore, mpsc};
 use super::batch::{Put, plan};
 use super::source::{Counts, Source};
 use crate::cli::interrupt::{Signals, interrupted_error};
+use crate::cli::notice;
 use crate::cli::settle::Settle;
 
 /// The capacity of the queue, and so the size of a round. A larger row fills the queue alone.
@@ -57,6 +58,9 @@ pub async fn run(client: &Client, source: Source, parallel: usize) -> anyhow::Re
     space.close();
     bar.finish_and_clear();
     let progress = writer.progress.take();
+    if progress.expired > 0 {
+        notice(&format!("warning: {} row(s) had already expired, so their keys have no value", progress.expired));
+    }
     let (report, written) = (progress.report(), progress.written);
     if writer.stopping.get() {
         return Err(progress.into_error(client).context(report));
@@ -87,6 +91,8 @@ fn enqueue(row: Row, space: &Semaphore, sender: &mpsc::Sender<Row>) -> Option<()
 #[derive(Default)]
 struct Progress {
     written: u64,
+    /// The written rows whose expiry had passed.
+    expired: u64,
     /// Sent, with no definite response so far.
     unknown: u64,
     /// The first line of the round, until the round is complete.
@@ -169,11 +175,16 @@ impl Writer<'_> {
         let rows: u64 = batch.iter().map(|put| put.rows).sum();
         self.progress.borrow_mut().unknown += rows;
         let began = Instant::now();
-        let result = if let [put] = &batch[..] {
+        let result = if let [put @ Put { expire_at: None, .. }] = &batch[..] {
             self.client.put(put.key.clone(), put.value.clone()).await
         } else {
             let transaction = self.client.begin();
-            batch.iter().for_each(|put| transaction.put(put.key.clone(), put.value.clone()));
+            for Put { key, value, expire_at, .. } in &batch {
+                match *expire_at {
+                    Some(at) => transaction.put_until(key.clone(), value.clone(), at),
+                    None => transaction.put(key.clone(), value.clone()),
+                }
+            }
             transaction.commit().await
         };
         self.window.borrow_mut().observe(began.elapsed());
@@ -182,7 +193,11 @@ impl Writer<'_> {
             progress.unknown -= rows;
         }
         match result {
-            Ok(_) => progress.written += rows,
+            Ok(commit_ts) => {
+                let expiries = batch.iter().filter_map(|put| put.expire_at);
+                progress.expired += expiries.filter(|&at| at <= commit_ts).count() as u64;
+                progress.written += rows;
+            }
             Err(error) if batch.len() > 1 && may_succeed_singly(&error) => return batch,
             Err(error) => {
                 progress.failures.extend(batch.iter().map(|put| put.line).min().map(|line| (line, error)));
