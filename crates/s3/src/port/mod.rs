@@ -43,11 +43,16 @@ pub fn start(config: &Config, Bound { socket, port, mut keyspaces, acceptor, met
     let open = |attachment: Attachment| (attachment.clone(), Storage::new(Store::new(attachment)));
     let mut http = HttpSettings::of(&config.server, STREAM_WINDOW);
     http.reads_ahead = true;
-    let domains =
+    let mut domains =
         Vec::from_iter(config.s3.domains.iter().map(|name| name.trim_matches(['*', '.']).to_ascii_lowercase()));
+    let browsers = BrowserGuard::new(config, &domains);
+    // SDKs put the bucket before the endpoint's host by default, and every name below `localhost` resolves. As a
+    // path-style request, that would take the key's first folder for the bucket.
+    let advertised = config.s3.advertise.iter().map(|address| address.host_and_port().0);
+    domains.extend(advertised.chain(["localhost"]).map(str::to_ascii_lowercase));
     let server = Arc::new(Server {
         storage: PerAttachment::new(keyspaces.remove(0), open),
-        browsers: BrowserGuard::new(config, &domains),
+        browsers,
         domains,
         max_object_bytes: config.s3.max_object_bytes.0,
         acceptor,

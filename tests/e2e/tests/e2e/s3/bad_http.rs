@@ -214,6 +214,17 @@ async fn no_key_changes_on_its_way() {
     assert_eq!(client.get("/box?encoding-type=url").await.all("Key"), ["%00"]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_virtual_host_below_the_nodes_own_name_needs_no_setting() {
+    let (_s3, client) = start(Cluster::builder().set("s3.advertise", "S3.localhost:1")).await;
+    client.ok("PUT", "/logs", &[], "").await;
+    for (host, key) in [("box.localhost:1", "a"), ("box.s3.localhost:1", "b")] {
+        client.ok("PUT", &format!("/logs/{key}"), &[("host", host)], "text").await;
+        client.ok("HEAD", &format!("/box/logs/{key}"), &[("host", "s3.localhost:1")], "").await;
+        assert_eq!(client.send("HEAD", &format!("/logs/{key}"), &[], "").await.status, 404);
+    }
+}
+
 /// Hazard H97.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_page_uses_the_port_or_runs_on_its_origin() {
