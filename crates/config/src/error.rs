@@ -17,6 +17,8 @@ pub enum Origin {
     Variable(String),
     /// A command line flag, without the dashes.
     Flag(String),
+    /// The data directory's record of the last start.
+    LastStart,
     /// The setting is unset and uses its default.
     Default,
     /// The setting is unset and has no default.
@@ -29,6 +31,7 @@ impl fmt::Display for Origin {
             Origin::File { path, line, column } => write!(f, "{}:{line}:{column}", path.display()),
             Origin::Variable(name) => write!(f, "variable {name}"),
             Origin::Flag(name) => write!(f, "flag --{name}"),
+            Origin::LastStart => f.write_str("last start"),
             Origin::Default => f.write_str("default"),
             Origin::Missing => f.write_str("not given"),
         }

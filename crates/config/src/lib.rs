@@ -5,7 +5,8 @@
 //! [`SECTIONS`] lists all settings; the same macro declares the typed sections of [`node::Config`].
 //! The setting `raft.heartbeat_ms` is
 //! `heartbeat_ms` in section `[raft]` of the file, the variable `DROVER_RAFT_HEARTBEAT_MS` and the flag
-//! `--raft-heartbeat-ms`. Precedence, highest first: flag, variable, file, default.
+//! `--raft-heartbeat-ms`. Precedence, highest first: flag, variable, file, default. A start without a file may also
+//! take the settings that are [`Remembered`] from the last one.
 //!
 //! # Invariants
 //!
@@ -31,6 +32,7 @@ mod ports;
 mod preset;
 mod read;
 mod released;
+mod remembered;
 pub mod render;
 mod rules;
 mod sizing;
@@ -51,6 +53,7 @@ pub use ports::{KeyspaceName, KeyspaceSpec, MasterName, PORTS, PortSpec, RedisVe
 pub use read::Sources;
 #[doc(hidden)]
 pub use released::*;
+pub use remembered::Remembered;
 pub use startup::{SHORT_FLAGS, ShortFlag};
 pub use table::{SECTIONS, Section, Setting, all};
 pub use tiling::TilingError;

@@ -9,6 +9,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::error::{Origin, Problem};
 use super::preset::{PRESET, Preset, TIMERS};
+use super::remembered::Remembered;
 use super::startup::SHORT_FLAGS;
 use super::table::{self, SECTIONS, Setting};
 use super::value::{Kind, SettingValue};
@@ -30,6 +31,21 @@ enum Raw<'i> {
     Text(String),
 }
 
+impl Raw<'_> {
+    /// The value as a flag would give it, unless it is a list.
+    fn text(&self) -> Option<String> {
+        match self {
+            Raw::Text(text) => Some(text.clone()),
+            Raw::Toml(value) => match value.as_ref() {
+                DeValue::String(text) => Some(text.to_string()),
+                DeValue::Integer(n) => i128::from_str_radix(n.as_str(), n.radix()).ok().map(|n| n.to_string()),
+                DeValue::Boolean(value) => Some(value.to_string()),
+                _ => None,
+            },
+        }
+    }
+}
+
 /// The raw values and the problems found so far.
 #[derive(Default)]
 pub(super) struct Reader<'i> {
@@ -44,11 +60,20 @@ pub(super) struct Reader<'i> {
     /// Required settings that may be missing.
     optional: &'static [&'static str],
     has_syntax_error: bool,
+    /// What the sources say, without the timers of a preset.
+    remembered: Remembered,
 }
 
 impl<'i> Reader<'i> {
     /// Reads the file, if any, then the variables, then the flags. Later sources override earlier ones.
     pub fn new(file: Option<(&'i Path, &'i str)>, sources: &Sources) -> Self {
+        let mut reader = Self::open(file, sources);
+        reader.close();
+        reader
+    }
+
+    /// Like [`Reader::new`], but accepts further sources until [`Reader::close`].
+    pub fn open(file: Option<(&'i Path, &'i str)>, sources: &Sources) -> Self {
         let mut reader = Self { file, ..Self::default() };
         reader.read_file();
         reader.read_variables(&sources.env);
@@ -56,8 +81,41 @@ impl<'i> Reader<'i> {
             let flag = table::find(path).map_or_else(|| (*path).to_owned(), Setting::flag);
             reader.set_flag(path, flag, text);
         }
-        reader.apply_preset();
         reader
+    }
+
+    /// Adds the settings of the last start that no source has.
+    pub fn restore(&mut self, last: &Remembered) {
+        for (path, text) in last.iter() {
+            match table::find(path) {
+                Some(_) if self.is_given(path) => {}
+                Some(setting) => self.set_raw(setting.path, Origin::LastStart, Raw::Text(text.to_owned())),
+                None => {
+                    let message = "this release has no such setting; give all settings, with --listen or --config";
+                    let (field, message) = (path.to_owned(), message.to_owned());
+                    self.problems.push(Problem { field, origin: Origin::LastStart, message });
+                }
+            }
+        }
+    }
+
+    /// Ends the sources. Settings can be parsed from here on.
+    pub fn close(&mut self) {
+        for setting in table::all() {
+            if let Some(text) = self.text(setting.path) {
+                self.remembered.insert(setting, text);
+            }
+        }
+        self.apply_preset();
+    }
+
+    /// The text of a given setting that has not been parsed yet.
+    pub fn text(&self, path: &str) -> Option<String> {
+        self.given.get(path)?.text()
+    }
+
+    pub fn remembered(&self) -> &Remembered {
+        &self.remembered
     }
 
     /// Gives the timers that no source sets the values and the origin of the preset.

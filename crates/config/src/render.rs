@@ -26,7 +26,8 @@ const PAGE_HEAD: &str = "\
 
 `drover server` takes each setting from the first source below that has it, or uses the default.
 [drover.example.toml](drover.example.toml) is a complete file. Only `node.data_dir` is required; the common settings
-also have [short flags](../operating/operations.md#flags).
+also have [short flags](../operating/operations.md#flags). A restart with `--data` alone
+[repeats the last start](../operating/operations.md#restart-a-node).
 
 | source | example for `raft.heartbeat_ms` |
 |---|---|

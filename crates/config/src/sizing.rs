@@ -7,6 +7,7 @@ use bytesize::{ByteSize, GIB, MIB};
 
 use super::node::Config;
 use super::read::Reader;
+use super::remembered::Remembered;
 use super::table;
 use super::value::{Kind, SettingValue};
 
@@ -91,7 +92,7 @@ impl Machine {
 
 /// The settings that a source has set. Configurations are compared by their values alone.
 #[derive(Debug, Clone, Eq)]
-pub(super) struct Explicit(Vec<&'static str>);
+pub(super) struct Explicit(Vec<&'static str>, Remembered);
 
 impl PartialEq for Explicit {
     fn eq(&self, _: &Self) -> bool {
@@ -101,7 +102,8 @@ impl PartialEq for Explicit {
 
 impl Explicit {
     pub fn of(reader: &Reader<'_>) -> Self {
-        Self(table::all().map(|setting| setting.path).filter(|path| reader.is_given(path)).collect())
+        let paths = table::all().map(|setting| setting.path).filter(|path| reader.is_given(path));
+        Self(paths.collect(), reader.remembered().clone())
     }
 
     /// Whether the number or size has its default, because neither a source nor an embedding program has set it.
@@ -119,6 +121,11 @@ impl Explicit {
 }
 
 impl Config {
+    /// The given settings that a later start may repeat.
+    pub fn remembered(&self) -> &Remembered {
+        &self.explicit.1
+    }
+
     /// Whether a source or an embedding program has set `storage.flush_interval_ms`.
     pub fn has_flush_interval(&self) -> bool {
         const PATH: &str = "storage.flush_interval_ms";

@@ -1,12 +1,13 @@
 //! The configuration of `drover server`, which has short flags and may leave the ids to the data directory.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::file::read_file;
 use super::node::Config;
 use super::read::Reader;
-use super::{Address, ConfigError, Sources, rules};
+use super::value::SettingValue;
+use super::{Address, ConfigError, Remembered, Sources, rules};
 
 /// The settings that a node takes from its data directory if neither is given.
 pub(super) const IDS: [&str; 2] = ["node.id", "cluster.id"];
@@ -80,6 +81,8 @@ pub struct WithoutIds {
     pub config: Config,
     /// Whether any listen or advertised address is given.
     pub has_addresses: bool,
+    /// The settings of the last start, if this one amends it.
+    pub amends: Option<Remembered>,
 }
 
 impl Startup {
@@ -96,8 +99,21 @@ impl Startup {
     /// # Errors
     /// If the file cannot be read or any setting is invalid.
     pub fn load(sources: &Sources, short: &[(&ShortFlag, String)]) -> Result<Self, ConfigError> {
+        Self::load_after(sources, short, |_| Remembered::default())
+    }
+
+    /// Like [`Startup::load`]. A start without a file, addresses and ids also takes the settings that `last_start` finds
+    /// in the data directory.
+    ///
+    /// # Errors
+    /// If the file cannot be read or any setting is invalid.
+    pub fn load_after(
+        sources: &Sources,
+        short: &[(&ShortFlag, String)],
+        last_start: impl FnOnce(&Path) -> Remembered,
+    ) -> Result<Self, ConfigError> {
         let text = read_file(sources)?;
-        Self::from_text(sources.file.as_deref().zip(text.as_deref()), sources, short)
+        Self::from_text(sources.file.as_deref().zip(text.as_deref()), sources, short, last_start)
     }
 
     /// The configuration, whose ids may be placeholders.
@@ -111,8 +127,9 @@ impl Startup {
         file: Option<(&Path, &str)>,
         sources: &Sources,
         short: &[(&ShortFlag, String)],
+        last_start: impl FnOnce(&Path) -> Remembered,
     ) -> Result<Self, ConfigError> {
-        let mut reader = Reader::new(file, sources);
+        let mut reader = Reader::open(file, sources);
         for (flag, text) in short {
             reader.set_flag(flag.path, flag.name.to_owned(), text);
         }
@@ -121,6 +138,13 @@ impl Startup {
         if !has_ids {
             reader.allow_missing(&IDS);
         }
+        let is_complete = file.is_some() || has_ids || has_addresses;
+        let root = reader.text("node.data_dir").and_then(|text| PathBuf::from_text(&text).ok());
+        let amends = root.filter(|_| !is_complete).map(|root| last_start(&root));
+        if let Some(last) = &amends {
+            reader.restore(last);
+        }
+        reader.close();
         let mut config = Config::read(&mut reader);
         if !reader.is_parsed() {
             return Err(ConfigError::Wrong(reader.into_problems()));
@@ -140,7 +164,7 @@ impl Startup {
         match reader.into_problems() {
             problems if !problems.is_empty() => Err(ConfigError::Wrong(problems)),
             _ if has_ids => Ok(Self::WithIds(config)),
-            _ => Ok(Self::WithoutIds(WithoutIds { config, has_addresses })),
+            _ => Ok(Self::WithoutIds(WithoutIds { config, has_addresses, amends })),
         }
     }
 }
@@ -200,11 +224,63 @@ mod tests {
     use crate::render;
 
     fn load(file: &str, flags: &str) -> Result<Startup, ConfigError> {
+        load_after(Some(file), flags, &[], &Remembered::default())
+    }
+
+    fn load_after(
+        file: Option<&str>,
+        flags: &str,
+        long: &[(&'static str, &str)],
+        last: &Remembered,
+    ) -> Result<Startup, ConfigError> {
         let short = flags.split_whitespace().chain(["data=d"]).map(|pair| {
             let (name, value) = pair.split_once('=').unwrap();
             (SHORT_FLAGS.iter().find(|flag| flag.name == name).unwrap(), value.to_owned())
         });
-        Startup::from_text(Some((Path::new("node.toml"), file)), &Sources::default(), &short.collect::<Vec<_>>())
+        let flags = long.iter().map(|&(path, text)| (path, text.to_owned())).collect();
+        let (file, sources) =
+            (file.map(|text| (Path::new("node.toml"), text)), Sources { flags, ..Sources::default() });
+        Startup::from_text(file, &sources, &short.collect::<Vec<_>>(), |_| last.clone())
+    }
+
+    const FIRST_FILE: &str = "storage = { gc_retention_ms = '7d', write_buffer_bytes = 0x1000_0000 }\n\
+                              raft.preset = 'zone'\nadmin.allow_remote = true\nlog.audit_file = 'audit.log'";
+
+    #[test]
+    fn data_alone_repeats_the_last_start_again_and_again() {
+        let mut expected = load(FIRST_FILE, "memory=16GiB").unwrap().config().clone();
+        expected.log.audit_file = Some(std::env::current_dir().unwrap().join("audit.log"));
+        let mut last = expected.remembered().clone();
+        for _ in 0..2 {
+            let next = load_after(None, "", &[], &last).unwrap();
+            assert_eq!(next.config(), &expected);
+            last = next.config().remembered().clone();
+        }
+    }
+
+    #[test]
+    fn a_flag_amends_the_last_start_and_a_file_or_an_address_replaces_it() {
+        let last = load(FIRST_FILE, "memory=16GiB").unwrap().config().remembered().clone();
+        let none: &[(&str, &str)] = &[];
+        for (file, flags, long, retention_s, election_ms) in [
+            (None, "zone=a", &[("redis.listen", "127.0.0.1:5")][..], 7 * 86_400, 250),
+            (None, "", &[("storage.gc_retention_ms", "1h")][..], 3_600, 250),
+            (None, "", &[("raft.preset", "regions")][..], 7 * 86_400, 1_500),
+            (None, "listen=127.0.0.1:5", none, 600, 600),
+            (Some(""), "", none, 600, 600),
+        ] {
+            let startup = load_after(file, flags, long, &last).unwrap();
+            let Config { storage, raft, .. } = startup.config();
+            assert_eq!((storage.gc_retention.as_secs(), raft.election_max.as_millis()), (retention_s, election_ms));
+        }
+    }
+
+    #[test]
+    fn remembered_settings_are_validated_with_the_given_ones() {
+        let last = toml::from_str("'storage.gc_retention_ms' = '20s'\n'later.setting' = '1'").unwrap();
+        let error = load_after(None, "", &[("limits.default_deadline_ms", "1m")], &last).unwrap_err().to_string();
+        assert!(error.contains("last start: storage.gc_retention_ms: 20s is below"), "{error}");
+        assert!(error.contains("last start: later.setting: this release has no such setting"), "{error}");
     }
 
     #[test]
@@ -220,7 +296,7 @@ mod tests {
             ("node.grpc_advertise = 'a:80'", "listen=0.0.0.0:80", "0.0.0.0:81", "a:81"),
         ];
         for (file, flags, listen, advertised) in table {
-            let Startup::WithoutIds(WithoutIds { config, has_addresses }) = load(file, flags).unwrap() else {
+            let Startup::WithoutIds(WithoutIds { config, has_addresses, .. }) = load(file, flags).unwrap() else {
                 panic!("no ids are given")
             };
             assert_eq!(config.node.admin_listen.to_string(), listen, "{file} {flags}");
@@ -251,7 +327,10 @@ mod tests {
     fn a_configuration_with_ids_loads_unchanged() {
         let (text, sources) = (render::example(), Sources::default());
         let file = Some((Path::new("node.toml"), text.as_str()));
-        let Startup::WithIds(config) = Startup::from_text(file, &sources, &[]).unwrap() else { panic!("it has ids") };
+        let Startup::WithIds(config) = Startup::from_text(file, &sources, &[], |_| panic!("it is complete")).unwrap()
+        else {
+            panic!("it has ids")
+        };
         assert_eq!(Ok(config), Config::from_text(file, &sources));
     }
 

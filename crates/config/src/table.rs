@@ -217,7 +217,7 @@ settings! {
         /// Step of a rolling move from plaintext to TLS. Defaults to `require`, the only one that enforces
         /// authentication.
         "stage" => stage: Option<TlsStage>;
-        /// Lets a node without certificates listen beyond loopback. A node with `node.id` does not need it.
+        /// Lets a node without certificates listen beyond loopback.
         "insecure" => insecure: bool, default "false";
         /// PEM file with a second certificate and its intermediates, such as one from a company's CA. Every port presents
         /// it to clients that ask for one of its host names that `node.crt` lacks. It grants nothing, and reloads.
@@ -579,8 +579,11 @@ group = 3
     sqs: Sqs {
         /// Keyspace of all queues; created if the name is free. Defaults to `sqs`.
         "keyspace" => keyspace: Option<KeyspaceName>;
-        /// The most queues that get backlog metrics. Monitors see their names; 0 turns the metrics off.
+        /// The most queues that the backlog metrics cover; 0 turns them off.
         "max_sampled_queues" => max_sampled_queues: u64, default "100", range 0..=1000;
+        /// Gives each queue its own backlog metrics, so monitors see its name. Otherwise the metrics show only the
+        /// largest depth and age.
+        "metrics_per_queue" => metrics_per_queue: bool, default "false";
     }
 
     /// The port for S3 clients; see `docs/using/s3.md`.
@@ -592,6 +595,7 @@ group = 3
         /// Keyspace of all buckets; created if the name is free. Defaults to `s3`.
         "keyspace" => keyspace: Option<KeyspaceName>;
         /// Domains of virtual hosts. With `s3.example.com`, the host `state.s3.example.com` is the bucket `state`.
+        /// `localhost` and the host of `s3.advertise` always count.
         "domains" => domains: HostNames;
         /// Largest object or part that this node accepts.
         "max_object_bytes" => max_object_bytes: ByteSize, default "1GiB", range MIB..=5 * GIB;

@@ -5,7 +5,7 @@
 //! identity        the owner of the directory (format in `identity.rs`)
 //! identity.new    the identity, until the first start has recorded the replicas
 //! identity.pending  the store id, while the node waits for a cluster (see `pending.rs`)
-//! start.toml      the role and addresses of a node without configured ids (format in `record.rs`)
+//! start.toml      the node's role, and the settings of its last start (format in `record.rs`)
 //! raftlog/        the Raft log of all groups
 //! groups/<id>/    the store of one replica
 //! groups/untrusted/  the marks and files of replicas that failed (see `untrusted.rs`)

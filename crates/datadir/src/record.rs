@@ -1,11 +1,14 @@
-//! The `start.toml` file. A directory has one if its node first started without configured ids.
+//! The `start.toml` file: how the node came to its cluster, and what its last start was given.
+//!
+//! Addresses, TLS and keyspaces have fields, which [`StartRecord::fill_in`] restores. Every other setting has its path
+//! as a quoted key, and returns as [`Remembered`] describes. Releases before 0.8 ignore those keys.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use drover_config::node::{Config, Memory};
-use drover_config::{Address, Addresses, HostNames, TlsStage, TlsVersion, Zone};
+use drover_config::{Address, Addresses, HostNames, Remembered, TlsStage, TlsVersion, Zone};
 use serde::{Deserialize, Serialize};
 
 use super::DataDirError;
@@ -50,6 +53,10 @@ pub struct StartRecord {
     tls_min_version: Option<TlsVersion>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     insecure: bool,
+    /// The `--expect-cluster` of a node that waited for its cluster.
+    pub expected_cluster: Option<String>,
+    #[serde(flatten)]
+    pub settings: Remembered,
     /// Last and required, so that a truncated record is refused.
     pub join: Vec<Address>,
 }
@@ -59,16 +66,16 @@ impl StartRecord {
     pub fn of(role: Role, config: &Config) -> Self {
         let drover_config::node::Node { grpc_listen, grpc_advertise, admin_listen, admin_advertise, zone, .. } =
             config.node.clone();
-        let join = config.cluster.join.0.clone();
+        let (join, listed) = (config.cluster.join.0.clone(), config.bootstrap.node(config.node.id));
         // The next start may have another working directory.
         let absolute = |path: &Option<PathBuf>| path.clone().map(|path| std::path::absolute(&path).unwrap_or(path));
         let (tls_stage, insecure) = (config.tls.stage, config.tls.insecure);
         Self {
             role,
             grpc_listen,
-            grpc_advertise,
+            grpc_advertise: grpc_advertise.or_else(|| Some(listed?.grpc.clone())),
             admin_listen,
-            admin_advertise,
+            admin_advertise: admin_advertise.or_else(|| Some(listed?.admin.clone())),
             zone,
             memory: config.node.memory,
             ports: RecordedPorts::of(config),
@@ -80,12 +87,17 @@ impl StartRecord {
             tls_public_cert_key: absolute(&config.tls.public_cert_key),
             tls_min_version: config.tls.min_version,
             insecure,
+            expected_cluster: None,
+            settings: config.remembered().clone(),
             join,
         }
     }
 
     /// Fills in what `config` omits. The addresses depend on each other, so they are restored only together.
     pub fn fill_in(self, config: &mut Config, has_addresses: bool) {
+        if config.tls.certs_dir.is_none() {
+            self.fill_in_tls_options(config);
+        }
         let node = &mut config.node;
         if !has_addresses {
             (node.grpc_listen, node.grpc_advertise) = (self.grpc_listen, self.grpc_advertise);
@@ -103,9 +115,6 @@ impl StartRecord {
         let tls = &mut config.tls;
         if tls.certs_dir.is_none() && !tls.insecure {
             (tls.certs_dir, tls.stage) = (self.certs_dir, tls.stage.or(self.tls_stage));
-            tls.public_cert = tls.public_cert.take().or(self.tls_public_cert);
-            tls.public_cert_key = tls.public_cert_key.take().or(self.tls_public_cert_key);
-            tls.min_version = tls.min_version.or(self.tls_min_version);
             tls.insecure = self.insecure && !has_any_address;
         }
         if config.cluster.join.0.is_empty() {
@@ -113,7 +122,41 @@ impl StartRecord {
         }
     }
 
-    /// Reads the record of the locked directory `root`.
+    /// Fills in the public certificate and the oldest version, unless `config` turns TLS off.
+    pub fn fill_in_tls_options(&self, Config { tls, .. }: &mut Config) {
+        if !tls.insecure {
+            tls.public_cert = tls.public_cert.take().or_else(|| self.tls_public_cert.clone());
+            tls.public_cert_key = tls.public_cert_key.take().or_else(|| self.tls_public_cert_key.clone());
+            tls.min_version = tls.min_version.or(self.tls_min_version);
+        }
+    }
+
+    /// A warning for each port and setting that the recorded start had, and that `config` lacks.
+    pub fn omitted(&self, config: &Config) -> Vec<String> {
+        let mut before = config.clone();
+        self.clone().fill_in(&mut before, false);
+        let ports = before.ports().filter(|(port, _)| (port.listen)(config).is_none());
+        let ports = ports.map(|(port, address)| format!("{} {address}", port.setting));
+        let zone = self.zone.iter().filter(|_| config.node.zone.is_none());
+        let zone = zone.map(|zone| format!("node.zone {}", zone.as_str()));
+        let has = |path| config.remembered().contains(path) || (path == "node.memory" && config.node.memory.is_some());
+        let others = self.settings.iter().filter(|&(path, _)| !has(path)).map(|(path, text)| format!("{path} {text}"));
+        ports.chain(zone).chain(others).map(|what| format!("the last start had {what}, and this one has not")).collect()
+    }
+
+    /// Saves the `record` of a start in the locked directory `root`, and returns the previous one. A start that has none,
+    /// such as one with configured ids, records `config`. It needs nothing from the file, so it also replaces a damaged one.
+    pub fn replace(root: &Path, record: Option<&Self>, config: &Config) -> Result<Option<Self>, DataDirError> {
+        let last = Self::load(root).unwrap_or(None);
+        let role = last.as_ref().map_or(Role::Joiner, |last| last.role);
+        let record = record.cloned().unwrap_or_else(|| Self::of(role, config));
+        if last.as_ref() != Some(&record) {
+            record.save(root)?;
+        }
+        Ok(last)
+    }
+
+    /// Reads the record of the directory `root`.
     pub fn load(root: &Path) -> Result<Option<Self>, DataDirError> {
         let path = root.join(FILE);
         match fs::read_to_string(&path).and_then(|text| toml::from_str(&text).map_err(io::Error::other)) {
@@ -137,8 +180,8 @@ fn s3_domains(config: &Config) -> Option<HostNames> {
 
 #[cfg(test)]
 mod tests {
-    use drover_config::Sources;
     use drover_config::node::Startup;
+    use drover_config::{Kind, Setting, Sources};
 
     use super::*;
 
@@ -152,6 +195,8 @@ memory = "90%"
 s3_domains = ["s3.a", "b"]
 certs_dir = "/c"
 tls_stage = "dial"
+"log.audit_file" = "/a"
+"storage.gc_retention_ms" = "7d"
 join = ["a:1", "b:1"]
 "#;
 
@@ -159,6 +204,43 @@ join = ["a:1", "b:1"]
         let flags =
             flags.iter().chain(&[("node.data_dir", "d")]).map(|&(path, text)| (path, text.to_owned())).collect();
         Startup::load(&Sources { flags, ..Sources::default() }, &[]).unwrap().complete().unwrap_err().config
+    }
+
+    /// A value other than the default, for a setting that needs no other.
+    fn other_value(setting: &Setting) -> Option<String> {
+        let text = match (setting.path, setting.kind, &setting.range) {
+            ("node.id" | "node.data_dir" | "cluster.id", ..) | (_, Kind::List, _) => return None,
+            ("tls.insecure", ..) => return None,
+            ("node.memory", ..) => "1GiB",
+            ("etcd.timestamp_step", ..) => "16",
+            ("etcd.version" | "redis.version", ..) => "3.6.1",
+            (_, Kind::Choice(words), _) => words.iter().find(|word| setting.default != Some(**word))?,
+            (_, Kind::Text(what), _) if what.contains("port") || what.contains("addresses") => {
+                let index = drover_config::all().position(|other| other.path == setting.path)?;
+                return Some(format!("127.0.0.1:{}", index + 1));
+            }
+            (_, Kind::Text("path"), _) => return Some(format!("/{}", setting.flag())),
+            (_, Kind::Text(_), _) => return Some(setting.flag()),
+            // Numbers constrain each other, so these keep their values. They still count as given.
+            (_, _, range) => return setting.default.map(str::to_owned).or(Some(range.clone()?.end().to_string())),
+        };
+        Some(text.to_owned())
+    }
+
+    #[test]
+    fn every_setting_returns_with_data_alone() {
+        let given = Vec::from_iter(drover_config::all().filter_map(|one| Some((one.path, other_value(one)?))));
+        let first = config(&Vec::from_iter(given.iter().map(|(path, text)| (*path, text.as_str()))));
+        let saved = toml::to_string(&StartRecord::of(Role::Founder, &first)).unwrap();
+        let saved: StartRecord = toml::from_str(&saved).unwrap();
+        let sources = Sources { flags: vec![("node.data_dir", "d".to_owned())], ..Sources::default() };
+        let mut next = Startup::load_after(&sources, &[], |_| saved.settings.clone()).unwrap().config().clone();
+        saved.clone().fill_in(&mut next, false);
+        assert_eq!(next, first);
+        assert_eq!(next.remembered(), first.remembered());
+        assert_eq!(saved.omitted(&next), [""; 0]);
+        let omitted = saved.omitted(&config(&[])).join("\n");
+        assert!(["log.audit_file /", "redis.listen 127", "node.zone"].iter().all(|part| omitted.contains(part)));
     }
 
     #[test]

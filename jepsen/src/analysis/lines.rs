@@ -24,7 +24,9 @@ const STOPS: &[Fault] = &[Fault::WriteError, Fault::SyncError, Fault::ReadError]
 const CHANGES_MEMBERS: &[Fault] = &[Fault::Membership, Fault::Replace, Fault::Damage, Fault::BadDisk, Fault::Planner];
 
 /// Startup warnings, which are expected in any run.
-const STARTUP_WARNINGS: [&str; 4] = [
+const STARTUP_WARNINGS: [&str; 5] = [
+    // Some faults restart a node with other flags.
+    "the last start had",
     // Nodes in network namespaces do not listen on loopback.
     "there is no TLS or authentication",
     "few files may be open",

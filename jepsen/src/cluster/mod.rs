@@ -135,6 +135,9 @@ impl Cluster {
         let controls = controls.collect::<Result<_>>()?;
         let (are_members_reserved, exits) = (AtomicBool::new(false), Mutex::default());
         let certs = plan.tls.then(|| config::add_certificates(&mut plan, &net));
+        if certs.is_none() && !net.addresses(1).listen.starts_with("127.") {
+            plan.settings.insert("tls.insecure".to_owned(), true.into());
+        }
         let cluster = Cluster { plan, certs, processes, ids, are_members_reserved, exits, disks, controls, net };
         let id: [u8; 16] = rand::random();
         let id: String = id.iter().map(|byte| format!("{byte:02x}")).collect();

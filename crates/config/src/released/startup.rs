@@ -55,7 +55,7 @@ impl From<Startup> for node::Startup {
         match released {
             Startup::WithIds(_) => Self::WithIds(config),
             Startup::WithoutIds(WithoutIds { has_addresses, .. }) => {
-                Self::WithoutIds(node::WithoutIds { config, has_addresses })
+                Self::WithoutIds(node::WithoutIds { config, has_addresses, amends: None })
             }
         }
     }

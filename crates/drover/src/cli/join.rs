@@ -11,11 +11,11 @@ use drover_datadir::NewDataDir;
 use drover_server::node::{CAPABILITIES, build_version};
 use serde_json::json;
 
-use super::Global;
 use super::exit::{Exit, UsageError};
 use super::interrupt::change;
 use super::node::check_advice;
 use super::output::Output;
+use super::{Global, notice};
 
 /// `drover node join`.
 #[derive(Debug, Args)]
@@ -85,11 +85,17 @@ pub async fn run(global: &Global, args: JoinArgs, output: &mut Output) -> anyhow
     written.with_context(|| format!("cannot write {}; node {id} is registered, remove it", args.config.display()))?;
     prepared.claim(cluster, id).with_context(|| format!("node {id} is registered, remove it"))?;
     let config = args.config.display().to_string();
+    let is_exposed = [args.grpc_listen, args.admin_listen].iter().any(|at| !at.ip().to_canonical().is_loopback());
+    let is_insecure = is_exposed && certs_dir.is_none();
+    if is_insecure {
+        notice("warning: the node listens beyond loopback without TLS or authentication, so it needs --insecure");
+    }
+    let flag = if is_insecure { " --insecure" } else { "" };
     match global.json {
         true => output.json(&json!({ "node": id.0, "cluster_id": cluster.to_string(), "config": config }))?,
         false => {
             output.line(&format!("node {id} has joined cluster {cluster}; start it with"))?;
-            output.line(&format!("    drover server --config {config}"))?;
+            output.line(&format!("    drover server --config {config}{flag}"))?;
         }
     }
     Ok(Exit::Done)

@@ -140,7 +140,7 @@ pub(crate) fn open_and_run(
     .boxed()
 }
 
-/// Runs a node on open ports. It has a `record` if it first started without configured ids.
+/// Runs a node on open ports. It has a `record` if its configuration was completed from one.
 pub(crate) async fn run_node(
     config: Config,
     data: DataDir,
@@ -170,6 +170,10 @@ pub(crate) async fn run_node(
     let reversion = Reversion::default();
     let data = Arc::new(data);
     let exporter = config.log.audit_file.clone().map(|path| Exporter::open(path, Arc::clone(&data))).transpose()?;
+    // Not earlier: a refused directory must stay unchanged, and a later start must not inherit an unusable address or file.
+    if let Some(last) = StartRecord::replace(data.root(), record.as_ref(), &config)? {
+        last.omitted(&config).iter().for_each(|warning| tracing::warn!("{warning}"));
+    }
     let log = Arc::new(log);
     let records = Arc::new(data.replicas(replicas::founding(&config), found)?);
     let directory = Arc::new(GroupDirectory::default());

@@ -6,7 +6,7 @@ use drover_config::node::{Config, Startup};
 use drover_datadir::{DataDirError, Inspected, StartRecord};
 use futures::future::BoxFuture;
 
-use super::{StartError, StartOptions, check_expected, decide, resolve};
+use super::{StartError, StartOptions, check_expected, check_security, decide, resolve};
 use crate::node::{self, NodeError, rejoin};
 use crate::tls::NodeTls;
 
@@ -32,7 +32,9 @@ pub fn check(startup: Startup, options: StartOptions) -> BoxFuture<'static, Resu
             Ok(config) => {
                 let found = with_ids(&config, options)?;
                 let tls = NodeTls::new(&config, &config.node.data_dir).map_err(NodeError::Failed)?;
-                (found, (config, None, tls))
+                // Such a start replaces a damaged record.
+                let saved = StartRecord::load(&config.node.data_dir).unwrap_or(None);
+                (found, (config, saved, tls))
             }
             Err(given) => {
                 let found = Inspected::read(&given.config.node.data_dir, None)?;
@@ -58,12 +60,13 @@ pub fn check(startup: Startup, options: StartOptions) -> BoxFuture<'static, Resu
         };
         let listens = listens(&config);
         check_distinct(&listens)?;
-        warnings.extend(saved.into_iter().flat_map(|saved| closed_ports(&config, saved)));
+        warnings.extend(saved.into_iter().flat_map(|saved| saved.omitted(&config)));
         Ok(Checked { action, listens, warnings })
     })
 }
 
 fn with_ids(config: &Config, options: StartOptions) -> Result<Option<Inspected>, StartError> {
+    check_security(config)?;
     check_expected(config.cluster.id, options.expect_cluster)?;
     let root = config.node.data_dir.clone();
     match Inspected::read(&root, Some((config.cluster.id, config.node.id)))? {
@@ -86,13 +89,4 @@ fn check_distinct(listens: &[(&str, SocketAddr)]) -> Result<(), NodeError> {
         }
     }
     Ok(())
-}
-
-fn closed_ports(config: &Config, saved: StartRecord) -> Vec<String> {
-    let mut before = config.clone();
-    saved.fill_in(&mut before, false);
-    let closed = before.ports().filter(|(port, _)| (port.listen)(config).is_none());
-    closed
-        .map(|(port, address)| format!("the last start had {} {address}, and this one has not", port.setting))
-        .collect()
 }

@@ -10,6 +10,7 @@
 //!
 //! - Writing the identity commits a founding or a join. The store id and the role are durable before it, so the next
 //!   start repeats or finishes an interrupted one.
+//! - Without certificates, a node listens beyond loopback only if it is told to be insecure.
 //! - Only a node on loopback without a join list founds a cluster without `drover init`.
 //! - A node that has restarted itself founds none: it waits for its directory (`directory`).
 //! - Of the nodes that share a join list, only the one whose address sorts first can found.
@@ -23,10 +24,11 @@ mod port;
 mod probe;
 mod waiting;
 
+use std::path::Path;
 use std::sync::Arc;
 
 use drover_config::node::{Config, Startup, WithoutIds};
-use drover_config::{Address, BootstrapGroup, BootstrapNode, RouteSpec};
+use drover_config::{Address, BootstrapGroup, BootstrapNode, Remembered, RouteSpec};
 use drover_datadir::{DataDir, Inspected, NewDataDir, Opened, Role, StartRecord, require_hard_links};
 use drover_guards::{Place, crash_point};
 use drover_keys::{ClusterId, GroupId, Interval, NodeId};
@@ -63,6 +65,12 @@ pub struct StartOptions {
     pub resume: Option<Resume>,
 }
 
+/// The settings of the last start in `root`, for [`Startup::load_after`]. They are needed before the directory is locked,
+/// since they include those of the log. [`launch`] reads them again, and reports any error.
+pub fn last_settings(root: &Path) -> Remembered {
+    StartRecord::load(root).ok().flatten().map(|record| record.settings).unwrap_or_default()
+}
+
 /// Opens the data directory and runs its node until shutdown. Needs a multi-threaded runtime.
 ///
 /// # Errors
@@ -79,6 +87,7 @@ pub fn launch(
 }
 
 async fn with_ids(mut config: Config, options: StartOptions, shutdown: Shutdown) -> Result<Stopped, StartError> {
+    check_security(&config)?;
     check_expected(config.cluster.id, options.expect_cluster)?;
     config.fit(&machine());
     if !directory::prepare(&mut config, options, &shutdown).await? {
@@ -95,29 +104,33 @@ async fn with_ids(mut config: Config, options: StartOptions, shutdown: Shutdown)
     Ok(node::open_and_run(config, data, shutdown, Environment::machine()).await?)
 }
 
-async fn without_ids(mut given: WithoutIds, options: StartOptions, shutdown: Shutdown) -> Result<Stopped, StartError> {
+async fn without_ids(
+    mut given: WithoutIds,
+    mut options: StartOptions,
+    shutdown: Shutdown,
+) -> Result<Stopped, StartError> {
     if !directory::prepare(&mut given.config, options, &shutdown).await? {
         return Ok(Stopped::Drained);
     }
-    let expected = options.expect_cluster;
     let root = given.config.node.data_dir.clone();
     let mut owned = blocking::here(|| Opened::open(&root))?.owned();
     blocking::here(|| require_hard_links(&root))?;
     let found = blocking::here(|| Inspected::read(&root, None))?;
-    let (mut config, saved, tls) = resolve(&given, found.as_ref(), expected).await?;
+    let (mut config, saved, tls) = resolve(&given, found.as_ref(), options.expect_cluster).await?;
+    if let (Some(used), Some(saved)) = (&given.amends, &saved) {
+        if *used != saved.settings {
+            let why = "its data directory arrived after the settings were read".to_owned();
+            return Err(NodeError::restart(why, options.resume).into());
+        }
+        options.expect_cluster = options.expect_cluster.or_else(|| saved.expected_cluster.as_ref()?.parse().ok());
+    }
     if options.enters_directory {
         blocking::here(|| owned.as_mut().map_or_else(NewDataDir::enter, DataDir::enter))?;
     }
     // Bind first, so that an unusable address is never saved.
     let mut ports = Ports::open(&config, tls).await?;
     let (data, record) = match owned {
-        Ok(data) => {
-            let record = saved.as_ref().map(|saved| StartRecord::of(saved.role, &config));
-            if let Some(changed) = record.as_ref().filter(|_| record != saved) {
-                blocking::here(|| changed.save(data.root()))?;
-            }
-            (data, record)
-        }
+        Ok(data) => (data, saved.map(|saved| StartRecord::of(saved.role, &config))),
         Err(empty) => tokio::select! {
             biased;
             () = shutdown.requested() => {
@@ -144,6 +157,10 @@ async fn resolve(
     let mut config = given.config.clone();
     let saved = blocking::here(|| StartRecord::load(&config.node.data_dir))?;
     if let Some(saved) = saved.clone() {
+        // `DROVER_CERTS_DIR` is often exported for the client commands, and must not reset the other TLS settings.
+        if given.amends.is_some() {
+            saved.fill_in_tls_options(&mut config);
+        }
         saved.fill_in(&mut config, given.has_addresses);
     }
     config.fit(&machine());
@@ -182,7 +199,8 @@ async fn check_owned(
 ) -> Result<(), StartError> {
     let (own, known_nodes) = (data.identity.cluster, data.known_nodes);
     check_expected(own, expected)?;
-    if saved.is_none() && known_nodes == 0 && join.is_empty() {
+    let was_configured = saved.is_none_or(|saved| saved.role == Role::Joiner && saved.join.is_empty());
+    if was_configured && known_nodes == 0 && join.is_empty() {
         return Err(StartError::NeedsConfiguration);
     }
     // A node that first ran without `--join` has its own cluster, and would seem to have joined the other.
@@ -222,6 +240,7 @@ async fn claim(
     }
     let root = &empty.root().to_owned();
     let mut record = StartRecord::of(Role::Joiner, config);
+    record.expected_cluster = expected.map(|cluster| cluster.to_string());
     blocking::here(|| record.save(root))?;
     let waiting = Waiting::new(config, empty.store_id(), expected, Arc::clone(&ports.tls));
     ports.readiness.set(waiting.clone());

@@ -10,18 +10,22 @@ use futures::future::BoxFuture;
 
 use super::{call, find};
 
-/// Reports the backlogs of the first `limit` queues of a keyspace, until the future is dropped.
-pub fn report_backlogs(keyspace: ServedKeyspace, limit: usize) -> BoxFuture<'static, ()> {
+/// The label of the series that stands for all queues. No queue can have this name.
+const ANY_QUEUE: &str = "*";
+
+/// Reports the backlogs of the first `limit` queues of a keyspace, until the future is dropped. A monitor needs no grant
+/// to read metrics, so they name a queue only if `per_queue` is set.
+pub fn report_backlogs(keyspace: ServedKeyspace, limit: usize, per_queue: bool) -> BoxFuture<'static, ()> {
     let report = move |attachment: Attachment| async move {
         let Some(mut reporter) = BacklogReporter::new(&attachment).filter(|_| limit > 0) else { return };
         loop {
-            reporter.report(call(sample(&attachment, limit))).await;
+            reporter.report(call(sample(&attachment, limit, per_queue))).await;
         }
     };
     Box::pin(async move { PerAttachment::new(keyspace, |attachment| attachment).follow(report).await })
 }
 
-async fn sample(attachment: &Attachment, limit: usize) -> Result<Backlogs> {
+async fn sample(attachment: &Attachment, limit: usize, per_queue: bool) -> Result<Backlogs> {
     let (session, mut backlogs) = (attachment.background(), Backlogs::default());
     let (at, mut rest) = (session.next_timestamp(None).await?, Some(SQS.rows(&Interval::all())));
     while let Some(range) = rest {
@@ -38,6 +42,11 @@ async fn sample(attachment: &Attachment, limit: usize) -> Result<Backlogs> {
             tracing::debug!(%error, "failed to sample a queue");
             backlogs.is_incomplete = true;
         }
+    }
+    if !per_queue {
+        let queues = std::mem::take(&mut backlogs.queues).into_values();
+        let worst = queues.reduce(|one, other| (one.0.max(other.0), one.1.max(other.1)));
+        backlogs.queues.extend(worst.map(|worst| (ANY_QUEUE.to_owned(), worst)));
     }
     Ok(backlogs)
 }

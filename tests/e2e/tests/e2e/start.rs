@@ -179,6 +179,42 @@ async fn a_node_sizes_its_unset_budgets_for_its_memory_and_remembers_it() {
 }
 
 #[tokio::test]
+async fn data_alone_repeats_the_last_start_with_or_without_ids() {
+    for has_ids in [false, true] {
+        let layout = Cluster::builder().nodes(1).data_groups(1).set("storage.gc_retention_ms", "7d");
+        let cluster = if has_ids { layout.prepare() } else { layout.prepare_without_ids() }.unwrap();
+        let (node, audit_file) = (cluster.node(FIRST), cluster.dir().join("audit.jsonl"));
+        node.add_flags(&["--log-audit-file", audit_file.to_str().unwrap(), "--log-format", "json"]);
+        restart(node).await;
+        client(node).await.put("k", "v").await.unwrap();
+        let nodes = node.data_dir().join("nodes");
+        wait_until("the node list", TIMEOUT, async || nodes.exists().then_some(()).ok_or("missing")).await.unwrap();
+        node.kill().unwrap();
+        std::fs::remove_file(&audit_file).unwrap();
+
+        let server = || {
+            let mut command = tokio::process::Command::new(drover_binary().unwrap());
+            command.args(["server", "--data"]).arg(node.data_dir()).kill_on_drop(true);
+            command
+        };
+        // A start that fails leaves no setting behind.
+        let failed = server().args(["--log-audit-file", "/dev/null/audit"]).output().await.unwrap();
+        assert_eq!(failed.status.code(), Some(5), "{failed:?}");
+        let log = cluster.dir().join("second.log");
+        let mut second = server().stderr(std::fs::File::create(&log).unwrap()).spawn().unwrap();
+        assert_has_value(node).await;
+        let settings = client(node).await.diagnostics().await.unwrap().remove(0).settings;
+        assert!(settings.contains("storage.gc_retention_ms = 604800000\n"), "{settings}");
+        assert!(audit_file.exists() && std::fs::read_to_string(&log).unwrap().starts_with('{'));
+        second.kill().await.unwrap();
+
+        node.set_flags(&["--listen", &node.grpc_address(), "--node-admin-listen", &node.admin_address()]);
+        node.start().unwrap();
+        node.wait_log("the last start had log.audit_file", TIMEOUT).await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn crashes_while_founding_and_joining_leak_no_ids() {
     let cluster = Cluster::builder().nodes(2).prepare_without_ids().unwrap();
     let [founder, joiner] = cluster.nodes() else { panic!("there are two nodes") };

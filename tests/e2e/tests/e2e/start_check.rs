@@ -62,9 +62,26 @@ async fn configured_ids_and_certificates_are_checked() {
     let (cli, config) = (Cli::of(&cluster), format!("--config {}", cluster.nodes()[0].config_path().display()));
     expect(&cli, &config, 0, "would resume as node 1").await;
     expect(&cli, &format!("{config} --cluster-id {}", "1".repeat(32)), 5, "cannot use the data directory").await;
+    let data = format!("--data {}", cluster.nodes()[0].data_dir().display());
+    expect(&cli, &data, 0, &format!("node.grpc_listen = {}", cluster.nodes()[0].grpc_address())).await;
     let empty = format!("{config} --data {}/new", cluster.dir().display());
     expect(&cli, &empty, 5, "--found").await;
     expect(&cli, &format!("{empty} --found"), 0, "valid").await;
     fs::write(cluster.certs().dir().join("node.key"), "damaged").unwrap();
     expect(&cli, &config, 5, "node.key").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn configured_ids_do_not_excuse_a_node_from_tls() {
+    let cluster = Cluster::builder().nodes(1).prepare().unwrap();
+    let (cli, node) = (Cli::plaintext(&cluster), &cluster.nodes()[0]);
+    // No machine has this address, so nothing could listen even without the refusal.
+    for flag in ["--node-grpc-listen", "--node-admin-listen", "--redis-listen"] {
+        let flags = format!("--found --config {} {flag} 192.0.2.1:1", node.config_path().display());
+        let started = cli.run(&format!("server {flags}")).await;
+        assert!(started.code == 2 && started.err.contains("or --insecure"), "{}", started.err);
+        expect(&cli, &flags, 2, "or --insecure").await;
+        expect(&cli, &format!("{flags} --insecure"), 0, "valid").await;
+    }
+    assert!(!node.data_dir().exists());
 }

@@ -126,7 +126,8 @@ pub(super) fn capabilities(config: &Config, has_tls: bool) -> Vec<String> {
 }
 
 fn start_aws(config: &Config, Bound { socket, port, keyspaces, acceptor, metrics, stop, .. }: Bound) -> Started {
-    let backlogs = drover_sqs::report_backlogs(keyspaces[1].clone(), config.sqs.max_sampled_queues as usize);
+    let (limit, per_queue) = (config.sqs.max_sampled_queues as usize, config.sqs.metrics_per_queue);
+    let backlogs = drover_sqs::report_backlogs(keyspaces[1].clone(), limit, per_queue);
     let apis = [drover_dynamodb::api(), drover_sqs::api()].into_iter().zip(keyspaces).collect();
     let server = drover_aws::Server::listen(config, socket, port, apis, acceptor, metrics, &stop);
     server.listener().spawn(backlogs);

@@ -28,7 +28,8 @@ async fn wait_depths(cluster: &Cluster, expected: Value) {
 
 async fn backlogs_are_reported(count: usize) {
     let builder = Cluster::builder().nodes(1).with_tls().set("redis.queues", "celery, q:*, bull:*:wait");
-    let aws = Aws::start(with_all_ports(builder).set("sqs.max_sampled_queues", 3)).await;
+    let builder = builder.set("sqs.max_sampled_queues", 3).set("sqs.metrics_per_queue", true);
+    let aws = Aws::start(with_all_ports(builder)).await;
     wait_all_serving(&aws.cluster).await;
     let (client, node) = (aws.client(1), &aws.cluster.nodes()[0]);
     let (cluster, redis) = (&aws.cluster, &mut dial(&aws.cluster.dialer(), &Resp::address(node).unwrap()).await);
@@ -69,6 +70,17 @@ async fn backlogs_are_reported(count: usize) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bounded_number_of_queues_have_series_that_vanish_with_them() {
     backlogs_are_reported(500).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn by_default_the_metrics_show_the_deepest_queue_without_its_name() {
+    let aws = Aws::start(with_all_ports(Cluster::builder().nodes(1))).await;
+    wait_all_serving(&aws.cluster).await;
+    for (queue, count) in [("a", 2), ("b", 5), ("c", 1)] {
+        fill(&aws.client(1), queue, 0..count, 100).await;
+    }
+    wait_depths(&aws.cluster, json!({"*": 5})).await;
+    assert_eq!(Vec::from_iter(series(&aws.cluster, "drover_queue_oldest_age_seconds").await.into_keys()), ["*"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

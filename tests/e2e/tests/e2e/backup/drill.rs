@@ -33,6 +33,7 @@ const SETTINGS: &str = r#"
     dynamodb.keyspace = "tables"
     sqs.keyspace = "queues"
     sqs.max_sampled_queues = 10
+    sqs.metrics_per_queue = true
     s3.advertise = "localhost:4"
     s3.keyspace = "buckets"
     s3.domains = "s3.test"
