@@ -27,8 +27,10 @@ pub const RECOVERED: &str = "RECOVERED";
 /// The entries that belong to one cluster, with the identity first.
 pub const REPLACED: [&str; 10] =
     [IDENTITY, REPLICAS, RAFTLOG, GROUPS, SNAPSHOTS, PEERS, NODES, super::keyspaces::FILE, REVERTED, RECOVERED];
+/// The certificates that the node knows to be revoked.
+pub const REVOCATIONS: &str = "revocations";
 /// The files that the node needs in either cluster.
-pub const RETAINED: [&str; 2] = [super::record::FILE, PROMISE];
+pub const RETAINED: [&str; 3] = [super::record::FILE, PROMISE, REVOCATIONS];
 
 /// Checks that no recovery is in progress.
 ///

@@ -35,10 +35,7 @@ protocols! {
         internal_data: &[],
         // The sweeper's timers, the setting of keyspace notifications, the index of pops in flight, and the scripts.
         restore: Restore::Rows { keep_internal: &[b"\0\0e", b"\0\0n", b"\0\0p", b"\0\0s"] },
-        damage: Damage::Warn(
-            "A Redis collection of keyspace {keyspace} that spans groups may disagree with its own length. Delete such \
-             a key, or restore a backup.",
-        ),
+        damage: Damage::Detach("a Redis collection that spans groups may lack elements, or have old ones"),
     };
     DYNAMODB = Protocol {
         name: "dynamodb",

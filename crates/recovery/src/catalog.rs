@@ -62,13 +62,15 @@ fn carry_over(mut row: CatalogRow, old: &Catalog, plan: &Plan, meta: &Meta) -> O
             grants.retain(|grant| keyspace_rows::keeps_grant(grant, old, plan));
             true
         }
+        // A role gives no right without a user, so it stays for the operator to review.
+        CatalogRow::Access(AccessRow::User(..) | AccessRow::Token(_)) => plan.keeps_users,
         // Work in flight ends with the old cluster.
         CatalogRow::Job(_) | CatalogRow::Request(_) | CatalogRow::Decommission(_) => false,
         // History may have gaps now, so no backup may continue from a hold.
         CatalogRow::Hold(_) | CatalogRow::GcFloor(_) => false,
         // A schedule that does not follow to the new cluster must raise its alert.
         CatalogRow::LastBackup(_) => true,
-        CatalogRow::Access(_) | CatalogRow::Policy(_) | CatalogRow::RemovedGroup(_) => true,
+        CatalogRow::Access(AccessRow::Revision(_)) | CatalogRow::Policy(_) | CatalogRow::RemovedGroup(_) => true,
         CatalogRow::RemovedNode(removed) => plan.survivors.iter().all(|survivor| survivor.node != removed.id),
         CatalogRow::Audit(event) => {
             old.audit().next() != Some(&**event) || old.audit().count() < meta.settings.audit_log as usize

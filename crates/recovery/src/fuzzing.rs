@@ -10,8 +10,12 @@ use drover_kv::TxnId;
 use crate::inspection::{AttemptName, Locks, Member, Owned, Rows};
 use crate::{Inspection, Key, Plan, PlanOptions, Replica};
 
-const OPTIONS: PlanOptions =
-    PlanOptions { ceiling_ahead: Duration::from_secs(3), time_above: Timestamp::ZERO, accept_empty: true };
+const OPTIONS: PlanOptions = PlanOptions {
+    ceiling_ahead: Duration::from_secs(3),
+    time_above: Timestamp::ZERO,
+    accept_empty: true,
+    keep_users: false,
+};
 
 /// Decodes an inspect file and plans with it.
 pub fn inspection(bytes: &[u8]) -> bool {

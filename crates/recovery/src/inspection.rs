@@ -1,7 +1,8 @@
-//! The inspect file: what one node holds after replaying its logs. It contains keys, but no values or credentials.
+//! The inspect file: what one node holds after replaying its logs. It contains keys and user names, but no values
+//! or credentials.
 //!
 //! ```text
-//! magic "DROVERIN" (8) | format = 4 (1) | Inspection, as serde over bincode 2 | CRC-32C of all that precedes (4, BE)
+//! magic "DROVERIN" (8) | format = 5 (1) | Inspection, as serde over bincode 2 | CRC-32C of all that precedes (4, BE)
 //! ```
 //!
 //! The encoding is positional and the file short-lived, so any change to these types takes a new format number.
@@ -22,7 +23,7 @@ use crate::plan::NextIds;
 use crate::text::{self, Key};
 
 const MAGIC: &[u8] = b"DROVERIN";
-const FORMAT: u8 = 4;
+const FORMAT: u8 = 5;
 
 /// The summary of one data directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -201,6 +202,7 @@ pub(crate) struct CatalogSummary {
     pub routes: Vec<KnownRoute>,
     pub handovers: Vec<Handover>,
     pub wanted_replicas: u8,
+    pub users: Vec<KnownUser>,
     #[serde(with = "text::keyspaces")]
     pub keyspaces: Keyspaces,
 }
@@ -219,6 +221,15 @@ pub(crate) struct KnownGroup {
     pub next_replica: ReplicaId,
     /// Whether the planner adds its missing replicas.
     pub grows: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KnownUser {
+    #[serde(with = "text")]
+    pub name: String,
+    /// Separated by spaces.
+    #[serde(with = "text")]
+    pub roles: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

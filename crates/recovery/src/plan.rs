@@ -16,7 +16,7 @@ use crate::error::{RecoveryError, refused};
 use crate::inspection::{AttemptName, Position};
 use crate::text::{self, Key};
 
-pub(crate) const FORMAT: u32 = 2;
+pub(crate) const FORMAT: u32 = 3;
 /// Counters stay below this, so that the cluster can increment them.
 const MAX_COUNTER: u64 = 1 << 62;
 
@@ -52,6 +52,10 @@ pub struct Plan {
     pub unknown: Vec<String>,
     /// The commands that restore the replicas of groups that the planner will not grow.
     pub commands: Vec<String>,
+    /// Whether the users survive, with their tokens and access keys.
+    pub keeps_users: bool,
+    /// The commands that create the dropped users again, with their last known roles.
+    pub user_commands: Vec<String>,
     pub(crate) catalog_version: CatalogVersion,
     pub(crate) next: NextIds,
     #[serde(with = "text::keyspaces")]

@@ -17,8 +17,8 @@ use drover_mvcc::{RecordKind, RecordRow, StoreSnapshot};
 
 use super::replay::Replayed;
 use crate::inspection::{
-    AttemptName, CatalogSummary, Commit, Handover, Import, KnownGroup, KnownNode, KnownRoute, Locks, Member, Owned,
-    Prefix, Release, Replica, Rows, primary_of,
+    AttemptName, CatalogSummary, Commit, Handover, Import, KnownGroup, KnownNode, KnownRoute, KnownUser, Locks, Member,
+    Owned, Prefix, Release, Replica, Rows, primary_of,
 };
 use crate::plan::NextIds;
 use crate::text::Key;
@@ -171,6 +171,8 @@ fn of_catalog(catalog: &Catalog) -> Option<CatalogSummary> {
         let (history_start, record_horizon) = (terms.history_start, terms.record_horizon);
         Some(Handover { job: job.id, epoch: job.epoch, version, floor: terms.floor_ts, history_start, record_horizon })
     });
+    let users = (catalog.access()?.users.iter())
+        .map(|(name, roles)| KnownUser { name: name.clone(), roles: Vec::from_iter(roles.iter().cloned()).join(" ") });
     Some(CatalogSummary {
         version: meta.version,
         next: NextIds {
@@ -185,6 +187,7 @@ fn of_catalog(catalog: &Catalog) -> Option<CatalogSummary> {
         removed_groups: catalog.removed_groups().collect(),
         routes: routes.collect(),
         handovers: handovers.collect(),
+        users: users.collect(),
         keyspaces: Keyspaces::clone(catalog.routes()?.keyspaces()),
         wanted_replicas: u8::try_from(policy.get(PolicySetting::Replicas)).unwrap_or(u8::MAX),
     })

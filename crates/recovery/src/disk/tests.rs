@@ -173,6 +173,16 @@ fn a_recovery_forgets_kept_history() {
     assert!(open(dir.path(), GROUP).store.kept().is_empty());
 }
 
+#[test]
+fn the_new_and_the_old_files_both_keep_the_revoked_certificates() {
+    let dir = stopped_node();
+    fs::write(dir.path().join(offline::REVOCATIONS), "record").unwrap();
+    let recovered = apply(&plan_for(dir.path()), dir.path()).unwrap();
+    for root in [dir.path(), &recovered.old_files] {
+        assert_eq!(fs::read(root.join(offline::REVOCATIONS)).unwrap(), b"record");
+    }
+}
+
 /// Hazard H65.
 #[test]
 fn the_ceiling_and_horizons_exceed_all_stored_times() {

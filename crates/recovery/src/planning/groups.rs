@@ -19,6 +19,12 @@ pub fn plan(evidence: &Evidence) -> Result<Vec<Group>, RecoveryError> {
     Ok(ids.into_iter().zip(hosts.iter().cycle()).map(|(id, spare)| group(evidence, id, *spare)).collect())
 }
 
+/// Whether these nodes could simply be started, as far as their files show.
+pub fn shows_no_loss(evidence: &Evidence, groups: &[Group]) -> bool {
+    evidence.nodes.values().all(|node| node.faults.is_empty())
+        && groups.iter().all(|group| group.condition == Condition::Intact)
+}
+
 /// `spare` hosts the group if it is lost.
 fn group(evidence: &Evidence, id: GroupId, spare: NodeId) -> Group {
     let replica = next_replica(evidence, id);

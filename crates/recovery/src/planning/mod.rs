@@ -8,6 +8,7 @@
 //! - Each group gets one voter, and each key one owner.
 //! - A range that no survivor holds is an error, unless the operator accepts it as empty.
 //! - Time resumes above the survivors' stored timestamps and the median of their clocks.
+//! - No credential or right that may have been revoked works again, unless the operator accepts that.
 //! - The new cluster's id derives from the plan, so the same input gives the same cluster.
 
 mod evidence;
@@ -20,6 +21,7 @@ mod ranges;
 #[cfg(test)]
 mod tests;
 mod transactions;
+mod users;
 
 use std::time::Duration;
 
@@ -44,12 +46,14 @@ pub struct PlanOptions {
     pub time_above: Timestamp,
     /// Whether to recreate ranges that no survivor holds.
     pub accept_empty: bool,
+    /// Whether to keep the users and credentials of a catalog that may lack a revocation.
+    pub keep_users: bool,
 }
 
 impl PlanOptions {
-    /// Options that accept no empty range.
+    /// Options that accept no empty range, and no lost revocation.
     pub fn new(ceiling_ahead: Duration) -> Self {
-        Self { ceiling_ahead, time_above: Timestamp::ZERO, accept_empty: false }
+        Self { ceiling_ahead, time_above: Timestamp::ZERO, accept_empty: false, keep_users: false }
     }
 }
 
@@ -75,6 +79,7 @@ pub fn plan(inspections: &[Inspection], options: PlanOptions) -> Result<Plan, Re
         fingerprint: one.fingerprint,
     };
     let keyspaces::Planned { map: keyspace_map, keyspaces, warnings } = keyspaces::plan(&evidence, &ranges, ceiling);
+    let users = users::plan(&evidence, &groups, options.keep_users);
     let mut plan = Plan {
         format: FORMAT,
         old_cluster: inspections[0].cluster,
@@ -83,9 +88,11 @@ pub fn plan(inspections: &[Inspection], options: PlanOptions) -> Result<Plan, Re
         survivors: evidence.nodes.values().map(survivor).collect(),
         lost_nodes: evidence.known_nodes().filter(|node| !evidence.nodes.contains_key(node)).collect(),
         transactions: transactions::plan(&evidence, &ranges),
-        warnings: [warnings, notes::warnings(&evidence, &groups, ceiling)].concat(),
+        warnings: [warnings, Vec::from_iter(users.warning), notes::warnings(&evidence, &groups, ceiling)].concat(),
         unknown: notes::unknown(&evidence, &ranges),
         commands: notes::commands(&evidence, &groups),
+        keeps_users: users.are_kept,
+        user_commands: users.commands,
         groups,
         ranges,
         keyspaces,

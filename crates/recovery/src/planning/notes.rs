@@ -5,6 +5,7 @@ use drover_hlc::Timestamp;
 use drover_keys::GroupId;
 
 use super::evidence::Evidence;
+use super::groups::shows_no_loss;
 use crate::plan::{Condition, Group, Range};
 
 /// A lead of cluster time over a clock that is worth a warning. Inspecting all nodes can take this long.
@@ -12,8 +13,7 @@ const NOTABLE_LEAD_MS: u64 = 10 * 60_000;
 
 pub fn warnings(evidence: &Evidence, groups: &[Group], ceiling: Timestamp) -> Vec<String> {
     let mut warnings = Vec::new();
-    let is_undamaged = evidence.nodes.values().all(|node| node.faults.is_empty());
-    if is_undamaged && groups.iter().all(|group| group.condition == Condition::Intact) {
+    if shows_no_loss(evidence, groups) {
         let advice = "Every group has a majority. Unless the disks were restored from snapshots, you need no recovery: \
                       start these nodes instead.";
         warnings.push(advice.to_owned());
@@ -35,11 +35,8 @@ pub fn warnings(evidence: &Evidence, groups: &[Group], ceiling: Timestamp) -> Ve
              keyspace policies, pins, drains, the audit log and any freeze of the cluster version are gone too. So are \
              the records of the last backups: no alert fires if a schedule does not resume."
         }
-        Some(_) if evidence.is_intact(GroupId::DEFAULT) => "Users, roles, tokens and the balance policy are kept.",
-        Some(_) => {
-            "Users, roles, tokens, the balance policy and the cluster version come from a catalog that may be old. A \
-             revocation may be lost: review access before clients return."
-        }
+        Some(_) if evidence.is_intact(GroupId::DEFAULT) => "Roles and the balance policy are kept.",
+        Some(_) => "Roles, the balance policy and the cluster version come from a catalog that may be old.",
     };
     let always = [
         catalog,

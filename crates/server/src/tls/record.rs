@@ -20,7 +20,7 @@ use drover_keys::{escape, unescape};
 use drover_tls::{FileError, Revocation, Serial};
 use xxhash_rust::xxh3::xxh3_64;
 
-pub(super) const FILE: &str = "revocations";
+pub(super) const FILE: &str = drover_datadir::offline::REVOCATIONS;
 const WITHDRAWAL: &str = "unrevoke.";
 
 /// Asks the node of the data directory `root` to withdraw its revocations of `serials`, and returns those revocations.

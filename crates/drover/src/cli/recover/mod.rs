@@ -58,6 +58,9 @@ pub enum Command {
         /// Recreate the ranges that no survivor holds, without their data
         #[arg(long)]
         accept_empty: bool,
+        /// Keep users, tokens and access keys even if a revocation may be lost
+        #[arg(long)]
+        keep_users: bool,
     },
     /// Rewrite a stopped node by the plan; safe to repeat
     Apply {
@@ -82,11 +85,12 @@ pub async fn run(global: &Global, command: Command, out: &mut Output) -> anyhow:
             write(&output, &inspection.encode())?;
             report::inspected(global, &inspection, &output, out)?;
         }
-        Command::Plan { files, output, time_above, ceiling_ahead, accept_empty } => {
+        Command::Plan { files, output, time_above, ceiling_ahead, accept_empty, keep_users } => {
             check_output(&output, Plan::decode)?;
             let inspections = files.iter().map(|file| read(file, Inspection::decode)).collect::<Result<Vec<_>, _>>()?;
             let mut options = PlanOptions::new(ceiling_ahead);
             (options.time_above, options.accept_empty) = (time_above.unwrap_or_default(), accept_empty);
+            options.keep_users = keep_users;
             let plan = match drover_recovery::plan(&inspections, options) {
                 Err(error @ RecoveryError::Unclaimed { .. }) => bail!(UsageError(error.to_string())),
                 planned => planned?,

@@ -97,7 +97,10 @@ pub fn applied(global: &Global, plan: &Plan, recovered: &Recovered, out: &mut Ou
     ];
     section("Next:", steps.iter(), out)?;
     let manual = "The planner will not copy these groups. Run, with the ids of new nodes for NEW1 and so on:";
-    section(manual, plan.commands.iter(), out)
+    section(manual, plan.commands.iter(), out)?;
+    let users =
+        "These users were dropped. Review them and their roles, create those that you need, and issue new tokens:";
+    section(users, plan.user_commands.iter(), out)
 }
 
 fn section<'a>(title: &str, mut lines: impl ExactSizeIterator<Item = &'a String>, out: &mut Output) -> io::Result<()> {

@@ -9,11 +9,15 @@ use drover_keys::{CatalogVersion, ClusterId, End, GroupId, Interval, JobEpoch, J
 
 use super::*;
 use crate::fuzzing::sample;
-use crate::inspection::{CatalogSummary, Commit, Handover, Import, KnownNode, Member, Release, Replica};
+use crate::inspection::{CatalogSummary, Commit, Handover, Import, KnownNode, KnownUser, Member, Release, Replica};
 use crate::text::Key;
 
-const OPTIONS: PlanOptions =
-    PlanOptions { ceiling_ahead: Duration::from_secs(3), time_above: Timestamp::ZERO, accept_empty: true };
+const OPTIONS: PlanOptions = PlanOptions {
+    ceiling_ahead: Duration::from_secs(3),
+    time_above: Timestamp::ZERO,
+    accept_empty: true,
+    keep_users: false,
+};
 const INTACT: &[&[u64]] = &[&[1]];
 const DAMAGED: &[&[u64]] = &[&[1, 2, 3]];
 
@@ -145,6 +149,26 @@ fn a_damaged_range_within_a_span_puts_its_transaction_in_doubt() {
     assert!(is_in_doubt(&["a", "b", "z"]));
     assert!(!is_in_doubt(&["a", "b", "c", "x", "z"]));
     assert!(!is_in_doubt(&["b", "z"]), "a list without the primary names keys");
+}
+
+#[test]
+fn users_survive_only_in_a_current_catalog_or_on_request() {
+    let users = vec![KnownUser { name: "ada".to_owned(), roles: "monitor writer".to_owned() }];
+    let catalog = Some(CatalogSummary { users, ..Default::default() });
+    for (catalog_voters, data_voters, keep_users, are_kept) in [
+        (INTACT, DAMAGED, false, true),
+        (DAMAGED, INTACT, false, false),
+        (DAMAGED, INTACT, true, true),
+        // Snapshots of all nodes.
+        (INTACT, INTACT, false, false),
+        (INTACT, INTACT, true, true),
+    ] {
+        let replicas = [Replica { catalog: catalog.clone(), ..replica(1, catalog_voters) }, owner(2, data_voters, 1)];
+        let plan = plan(&[node(1, replicas)], PlanOptions { keep_users, ..OPTIONS }).unwrap();
+        let commands = Vec::from_iter((!are_kept).then_some("drover user create ada --role monitor --role writer"));
+        assert_eq!(plan.keeps_users, are_kept, "{catalog_voters:?} {data_voters:?} {keep_users}");
+        assert_eq!(plan.user_commands, commands);
+    }
 }
 
 #[test]

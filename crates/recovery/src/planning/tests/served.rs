@@ -38,17 +38,17 @@ fn an_import_that_is_unfinished_or_may_have_been_missed_is_reported() {
 }
 
 #[test]
-fn a_redis_database_stays_attached_and_torn_collections_are_reported() {
-    let served = Served::new("redis".into(), true, None);
+fn a_damaged_s3_keyspace_stays_attached_and_is_reported() {
+    let served = Served::new("s3".into(), true, None);
     for (groups, warns) in [("iiD", true), ("liI", false)] {
         let (plan, recovered) = recover(&served, groups);
-        assert_eq!((plan.warnings[0].contains("Redis collection"), &recovered), (warns, &served), "{groups}");
+        assert_eq!((plan.warnings[0].contains("S3 buckets"), &recovered), (warns, &served), "{groups}");
     }
 }
 
 #[test]
-fn tables_and_queues_are_detached_only_if_they_may_be_torn() {
-    for protocol in ["dynamodb", "sqs"] {
+fn collections_tables_and_queues_are_detached_only_if_they_may_be_torn() {
+    for protocol in ["redis", "dynamodb", "sqs"] {
         for (groups, is_torn) in [("iiD", true), ("liI", false)] {
             let (plan, recovered) = recover(&Served::new(protocol.into(), true, None), groups);
             assert_eq!((recovered.attached, recovered.epoch), (!is_torn, u64::from(is_torn)), "{groups}");

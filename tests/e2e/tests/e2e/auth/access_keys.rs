@@ -14,7 +14,7 @@ use super::*;
 use crate::aws::Aws;
 use crate::cli::Cli;
 use crate::programs::{Process, confined, program, script};
-use crate::recovery::{apply_and_start, plan};
+use crate::recovery::{apply_and_start, plan_with};
 use crate::s3::{Client as Http, Reply, S3};
 
 const FORM: &str = "application/x-www-form-urlencoded";
@@ -261,7 +261,7 @@ async fn an_access_key_survives_a_restore_and_a_recovery_also_keeps_quotas_and_t
     old.root.set_keyspace_quota("s3", Some(1), "test").await.unwrap();
     let backup = old.root.last_backups().await.unwrap().remove(0);
     old.cluster.node(NodeId(1)).terminate(TIMEOUT).await.unwrap();
-    apply_and_start(&old.cluster, &plan(&old.cluster, &[1]).await).await;
+    apply_and_start(&old.cluster, &plan_with(&old.cluster, &[1], "--keep-users").await).await;
     old.wait_code(1, &url, "").await;
     let kept = as_user(&old.cluster, 1, "root").await.last_backups().await.unwrap().remove(0);
     assert_eq!((kept.repository, kept.id, kept.at), (backup.repository, backup.id, backup.at));

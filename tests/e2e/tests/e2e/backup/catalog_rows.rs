@@ -23,6 +23,7 @@ const OWN_LAYOUT: Fate = Err("the target has its own nodes, groups and routes");
 const OWN_PAST: Fate = Err("it describes the past of the old cluster");
 const IN_FLIGHT: Fate = Err("work in flight ends with the old cluster");
 const NO_HISTORY: Fate = Err("the old versions are gone, or may have gaps");
+const MAY_BE_REVOKED: Fate = Err("the disk may be a snapshot from before a revocation");
 
 /// A command that makes a row, a command that shows it, and a part of that output.
 type Probe = [&'static str; 3];
@@ -53,8 +54,10 @@ kinds! {
     ];
     Base(Access(AccessKey::Revision)) => OWN_PAST, KEPT, [];
     Base(Access(AccessKey::Role(_))) => KEPT, KEPT, [["role create clerk --read orders/", "role list", "orders/"]];
-    Base(Access(AccessKey::User(_))) => KEPT, KEPT, [["user create grace --role clerk", "user list", "grace"]];
-    Base(Access(AccessKey::Token(_))) => KEPT, KEPT, [["token create grace --ttl 90d", "token list", "grace"]];
+    Base(Access(AccessKey::User(_))) => KEPT, MAY_BE_REVOKED,
+        [["user create grace --role clerk", "user list", "grace"]];
+    Base(Access(AccessKey::Token(_))) => KEPT, MAY_BE_REVOKED,
+        [["token create grace --ttl 90d", "token list", "grace"]];
     Base(Hold(_) | GcFloor) => NO_HISTORY, NO_HISTORY, [["hold set migration --lease 1h", "hold list", "migration"]];
     Base(Audit(_)) => OWN_PAST, KEPT, [["hold set audited --lease 1h", "audit --limit 1000", "audited"]];
     Base(LastBackup(_)) => Err("no backup of the target exists yet"), KEPT,

@@ -23,8 +23,13 @@ pub fn layout(replicas: [&[i64]; 3]) -> ClusterBuilder {
 
 /// Inspects the survivors and writes the plan.
 pub async fn plan(cluster: &Cluster, survivors: &[u64]) -> Plan {
+    plan_with(cluster, survivors, "--accept-empty").await
+}
+
+/// Like [`plan`], with these options of `recover plan`.
+pub async fn plan_with(cluster: &Cluster, survivors: &[u64], options: &str) -> Plan {
     let (cli, dir) = (Cli::of(cluster), cluster.dir().display());
-    let mut line = format!("recover plan --accept-empty -o {dir}/plan.json");
+    let mut line = format!("recover plan {options} -o {dir}/plan.json");
     for id in survivors {
         assert_eq!(
             cli.json(&format!("recover inspect --data {dir}/node-{id} -o {dir}/{id}.inspect")).await["node"],
@@ -52,4 +57,11 @@ pub async fn apply_and_start(cluster: &Cluster, plan: &Plan) {
     for node in nodes() {
         node.wait_ready(TIMEOUT).await.unwrap();
     }
+}
+
+/// Accepts the damage in a keyspace that the recovery has detached.
+pub async fn attach(cluster: &Cluster, keyspace: &str) {
+    let cli = Cli::of(cluster);
+    assert!(cli.text(&format!("keyspace status {keyspace} --timeout 1m")).await.contains("detached"));
+    cli.text(&format!("keyspace attach {keyspace} --timeout 1m")).await;
 }

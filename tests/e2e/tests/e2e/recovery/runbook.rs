@@ -88,7 +88,7 @@ async fn the_runbook_brings_back_the_data_and_three_equal_replicas() {
 
     says("drover recover inspect --data \"$DATA\" -o \"$DATA/identity\"", 5, &["pass another path"]);
     says(inspect, 0, &["inspected node 3"]);
-    says(plan, 0, &["damaged", "1 of 3 voters survived", &last.to_string(), "revocation may be lost", "are torn"]);
+    says(plan, 0, &["damaged", "1 of 3 voters survived", &last.to_string(), "catalog that may be old", "are torn"]);
     says(&apply.replace("--accept-data-loss", ""), 2, &["--accept-data-loss"]);
     says(apply, 0, &["now belongs to cluster"]);
     says(apply, 0, &["nothing was changed"]);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use drover_client::{CompatAction, End, Grant, GroupId, Interval, JobPhase, NodeId};
+use drover_client::{ClientBuilder, CompatAction, End, Grant, GroupId, Interval, JobPhase, NodeId};
 use drover_guards::{CRASH_AT, CRASH_MESSAGE};
 use drover_recovery::Condition;
 use drover_testkit::cluster::{TIMEOUT, drover_binary};
@@ -109,8 +109,8 @@ async fn a_cluster_frozen_at_the_release_still_runs_on_it_after_a_recovery() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn users_roles_tokens_and_the_policy_survive_but_holds_do_not() {
-    let cluster = layout([&[1, 2]; 3]).with_tls().start().await.unwrap();
+async fn users_roles_tokens_and_the_policy_of_an_intact_catalog_survive_but_holds_do_not() {
+    let cluster = layout([&[2], &[1, 2], &[1, 2]]).with_tls().start().await.unwrap();
     let (root, hour) = (cluster.client().await.unwrap().with_deadline(TIMEOUT), Duration::from_secs(3600));
     wait_until("a hold", TIMEOUT, async || root.set_hold("backup", None, hour, "test").await).await.unwrap();
     root.create_role("writer", &[Grant::Write("a".into())]).await.unwrap();
@@ -126,4 +126,41 @@ async fn users_roles_tokens_and_the_policy_survive_but_holds_do_not() {
     assert!(ada.put("z", "v").await.unwrap_err().is_permission_denied());
     assert!(cluster.client().await.unwrap().holds().await.unwrap().holds.is_empty());
     assert!(Cli::of(&cluster).text("balance show").await.contains("17m"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revoked_token_and_a_deleted_user_do_not_return_with_an_old_catalog() {
+    let cluster = layout([&[1, 2, 3]; 3]).with_tls().start().await.unwrap();
+    let root = cluster.client_of(NodeId(1)).await.unwrap().with_deadline(TIMEOUT);
+    let role = async || root.create_role("writer", &[Grant::Write("a".into())]).await;
+    wait_until("a role", TIMEOUT, role).await.unwrap();
+    for user in ["ada", "bob"] {
+        root.create_user(user, &["writer"]).await.unwrap();
+    }
+    let token = root.create_token("ada", Duration::from_secs(3600)).await.unwrap();
+    cluster.certs().issue("bob");
+    for group in cluster.groups() {
+        cluster.wait_caught_up(group, TIMEOUT).await.unwrap();
+    }
+    cluster.node(NodeId(3)).terminate(TIMEOUT).await.unwrap();
+    root.revoke_token(&token.id).await.unwrap();
+    root.delete_user("bob").await.unwrap();
+    cluster.kill_all().unwrap();
+
+    let plan = plan(&cluster, &[3]).await;
+    apply_and_start(&cluster, &plan).await;
+    let put = async |login: ClientBuilder| {
+        login.endpoints([cluster.node(NodeId(3)).grpc_address()]).deadline(TIMEOUT).connect().await?.put("a", "v").await
+    };
+    let with_token = |token: &str| cluster.certs().builder(None).token(token);
+    for login in [with_token(&token.token), cluster.certs().builder(Some("bob"))] {
+        let error = put(login).await.unwrap_err();
+        assert!(error.is_unauthenticated(), "{error}");
+    }
+
+    assert_eq!(plan.user_commands, ["ada", "bob"].map(|user| format!("drover user create {user} --role writer")));
+    let cli = Cli::of(&cluster);
+    cli.text(&plan.user_commands[0].replace("drover", "--timeout 1m")).await;
+    assert!(put(with_token(&token.token)).await.unwrap_err().is_unauthenticated());
+    put(with_token(cli.text("token create ada --timeout 1m").await.trim())).await.unwrap();
 }

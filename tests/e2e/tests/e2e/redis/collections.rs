@@ -12,7 +12,7 @@ use futures::{StreamExt, TryStreamExt};
 
 use super::{Redis, call, head_key, show, text};
 use crate::cli::Cli;
-use crate::recovery::{apply_and_start, layout, plan};
+use crate::recovery::{apply_and_start, attach, layout, plan};
 use crate::watch_service::metric;
 
 const CHUNK: usize = 5_000;
@@ -250,7 +250,7 @@ async fn a_pop_takes_one_scan_after_a_million_pops() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn a_recovery_keeps_whole_collections_and_a_torn_one_fails_until_it_is_deleted() {
+async fn a_recovery_detaches_torn_collections_and_the_whole_ones_work_after_an_attach() {
     let redis = Redis::start(layout([&[2], &[3], &[1]])).await;
     let (client, churn) = (&mut redis.client(1).await, redis.churn().await);
     for name in ["kept", "torn", "without-head"] {
@@ -264,6 +264,7 @@ async fn a_recovery_keeps_whole_collections_and_a_torn_one_fails_until_it_is_del
     let plan = plan(&redis.cluster, &[1]).await;
     assert!(plan.warnings.iter().any(|warning| warning.contains("Redis collection")), "{plan:#?}");
     apply_and_start(&redis.cluster, &plan).await;
+    attach(&redis.cluster, "redis").await;
     redis.wait_serving().await;
     let client = &mut redis.client(1).await;
     assert!(text(client, "SMEMBERS torn").await.contains("damaged"));

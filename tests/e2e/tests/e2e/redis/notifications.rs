@@ -11,7 +11,7 @@ use futures::future::join_all;
 use super::blocking::{block, last, next};
 use super::{Redis, TIMEOUT, dial, head_key, pipeline, text};
 use crate::cli::Cli;
-use crate::recovery::{apply_and_start, layout, plan};
+use crate::recovery::{apply_and_start, attach, layout, plan};
 
 const SET: &str = "CONFIG SET notify-keyspace-events";
 
@@ -233,6 +233,7 @@ async fn a_key_expires_with_an_event_after_a_recovery_that_loses_its_timer() {
     redis.cluster.wait_unlocked(TIMEOUT).await.unwrap();
     redis.cluster.kill_all().unwrap();
     apply_and_start(&redis.cluster, &plan(&redis.cluster, &[1]).await).await;
+    attach(&redis.cluster, "redis").await;
     redis.wait_serving().await;
     assert_eq!(message(&mut subscribe(&redis, 1).await).await, "__keyevent@0__:expired kept");
 }

@@ -12,7 +12,7 @@ use futures::TryStreamExt;
 use super::collections::{fill, items, member, wait_rows};
 use super::{Redis, call, head_key, pipeline, show, text};
 use crate::cli::Cli;
-use crate::recovery::{apply_and_start, layout, plan};
+use crate::recovery::{apply_and_start, attach, layout, plan};
 use crate::upgrade::{cluster_version, replace};
 use crate::watch_service::metric;
 
@@ -188,6 +188,7 @@ async fn readers_rebuild_an_index_whose_root_a_recovery_has_lost() {
     churn.place(&root, GroupId(2)).await.unwrap();
     redis.cluster.kill_all().unwrap();
     apply_and_start(&redis.cluster, &plan(&redis.cluster, &[1]).await).await;
+    attach(&redis.cluster, "redis").await;
     redis.wait_serving().await;
 
     let client = &mut redis.client(1).await;

@@ -14,7 +14,7 @@ use super::batches::{assert_waits, reply, send};
 use super::forwarding::{self, forwarded, make_busy};
 use super::*;
 use crate::cli::Cli;
-use crate::recovery::{apply_and_start, layout, plan};
+use crate::recovery::{apply_and_start, attach, layout, plan};
 use crate::watch_service::wait_metric;
 
 const FIRST: NodeId = NodeId(1);
@@ -264,6 +264,7 @@ async fn a_pop_in_flight_returns_after_a_recovery_that_loses_the_index() {
     wait_records(&redis, 1).await;
     redis.cluster.kill_all().unwrap();
     apply_and_start(&redis.cluster, &plan(&redis.cluster, &[1]).await).await;
+    attach(&redis.cluster, "redis").await;
     redis.wait_serving().await;
     wait_reply(&mut redis.client(1).await, "LRANGE jobs 0 -1", "[a, b]").await;
 }
