@@ -1,6 +1,7 @@
-# Three nodes, in any namespace. Build the image (see Containerfile), and replace both `image` lines with its name in
-# your registry. Create the Secrets drover-trust, drover-node and drover-root first; see operating/kubernetes.md in the
-# manual. scripts/manifest generates this file from the Helm chart, which also has the ports, monitoring and backups.
+# Three nodes on three machines, in any namespace. Build the image (see Containerfile), and put its name in your registry
+# on the `image` line. Create the Secrets drover-trust, drover-node and drover-root first, and found the cluster once with
+# `kubectl exec drover-0 -- drover init`; see operating/kubernetes.md in the manual.
+# scripts/manifest generates this file from the Helm chart, which also has the ports, monitoring and backups.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -66,11 +67,11 @@ spec:
       terminationGracePeriodSeconds: 90
       affinity:
         podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector: {matchLabels: {app.kubernetes.io/name: drover}}
+          requiredDuringSchedulingIgnoredDuringExecution:
+          - labelSelector:
+              matchLabels:
+                app.kubernetes.io/name: drover
+            topologyKey: kubernetes.io/hostname
       containers:
         - name: drover
           image: localhost/drover:0.8.0
@@ -168,69 +169,3 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 50Gi}
----
-# Founds the cluster, or does nothing if it exists.
-apiVersion: batch/v1
-kind: Job
-metadata:
-  name: drover-init
-spec:
-  backoffLimit: 20
-  # A Job is immutable, so one that remained would block applying this file with a new image.
-  ttlSecondsAfterFinished: 300
-  template:
-    metadata:
-      labels:
-        app.kubernetes.io/name: drover-init
-    spec:
-      restartPolicy: OnFailure
-      automountServiceAccountToken: false
-      enableServiceLinks: false
-      securityContext:
-        fsGroup: 10001
-        fsGroupChangePolicy: OnRootMismatch
-        runAsGroup: 10001
-        runAsNonRoot: true
-        runAsUser: 10001
-        seccompProfile:
-          type: RuntimeDefault
-      containers:
-        - name: init
-          image: localhost/drover:0.8.0
-          securityContext:
-            allowPrivilegeEscalation: false
-            capabilities:
-              drop:
-              - ALL
-            readOnlyRootFilesystem: true
-          env:
-            - {name: DROVER_CERTS_DIR, value: /etc/drover/certs}
-            - name: POD
-              valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            - name: NAMESPACE
-              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
-          args:
-            - init
-            - --endpoints=drover-0.drover.$(NAMESPACE).svc:7400
-            - --timeout=2m
-          volumeMounts:
-            - {name: certs, mountPath: /etc/drover/certs, readOnly: true}
-      volumes:
-        - name: certs
-          projected:
-            defaultMode: 288 # 0440
-            sources:
-              - secret:
-                  name: drover-trust
-                  optional: true
-                  items:
-                    - {key: ca.crl, path: ca.crl}
-              - secret:
-                  name: drover-trust
-                  items:
-                    - {key: ca.crt, path: ca.crt}
-              - secret:
-                  name: drover-root
-                  items:
-                    - {key: tls.crt, path: client.root.crt}
-                    - {key: tls.key, path: client.root.key}

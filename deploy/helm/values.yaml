@@ -33,7 +33,7 @@ canStop:
 # For the nodes: canStop.waitSeconds + 30 by default. Raise it with settings.server.drain_timeout_ms.
 terminationGracePeriodSeconds: null
 
-# The id from `drover status`, in quotes. With it, nothing founds an empty cluster after all volumes are lost.
+# The id from `drover status`, in quotes. With it, the pods refuse any other cluster, and nothing founds one.
 clusterId: ""
 
 # Each port that is enabled gets the Service drover-NAME. Optional fields:
@@ -83,6 +83,9 @@ resources:
 
 # The Jobs that found the cluster and check an upgrade.
 init:
+  # Only `helm install` founds a cluster. This adds the Job wherever clusterId is empty, for an unattended installation
+  # through `helm template`. Turn it off afterwards: if all volumes are lost, the Job founds an empty cluster.
+  always: false
   resources: {}
 
 # For every pod.
@@ -109,8 +112,8 @@ extraContainers: []
 initContainers: []
 topologySpreadConstraints: []
 affinity: {}
-# Whether separate machines are `preferred` or `required`, unless affinity has a podAntiAffinity.
-antiAffinity: preferred
+# Each node needs its own machine. `preferred` is for trials: one machine may then hold a majority.
+antiAffinity: required
 
 # Lets the chart's pods reach only each other and DNS, and admits only the peers below.
 networkPolicy:

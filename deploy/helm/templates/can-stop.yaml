@@ -39,10 +39,6 @@ spec:
             - sh
             - -c
             - |
-              if drover node can-stop --help >/dev/null 2>&1; [ $? = 2 ]; then
-                echo "This image is older than 0.7, so nothing was checked."
-                exit 0
-              fi
               leaving="{{ range untilStep (int .Values.replicas) $running 1 }} {{ $name }}-{{ . }}{{ end }}"
               for pod in {{- range min .Values.replicas $running | int | until }} {{ $name }}-{{ . }}{{ end }}; do
                 echo "Checking $pod$leaving"

@@ -1,11 +1,31 @@
 {{- $name := include "drover.name" . }}
-{{- if not (or .Values.clusterId (.Values.recovery).enabled) -}}
+{{- /*
+Nodes that have lost all their volumes look like new ones, so only an installation may found a cluster:
+
+- `helm template` cannot tell an installation from an upgrade. Its lookups return nothing, not even an empty list.
+- An upgrade that corrects a failed installation takes over from the unfinished Job.
+- A rollback creates the installation's Job again, so the Job has a deadline.
+*/}}
+{{- $always := (.Values.init).always }}
+{{- $deadline := "" }}
+{{- with and (not $always) (lookup "batch/v1" "Job" .Release.Namespace "") }}
+{{- if $.Release.IsInstall }}
+{{- $deadline = now | dateModify "24h" | unixEpoch }}
+{{- else }}
+{{- range .items }}
+{{- if and (regexMatch (printf "^%s-init(-[0-9]+)?$" $name) .metadata.name) (not (.status).succeeded) }}
+{{- $deadline = dig "annotations" "drover/found-until" $deadline .metadata }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if and (or $always $deadline) (not .Values.clusterId) (not (.Values.recovery).enabled) -}}
 # Founds the cluster, or does nothing if it exists.
 apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ $name }}-init{{ if .Release.IsUpgrade }}-{{ .Release.Revision }}{{ end }}
-  {{- include "drover.metadata" (list $ dict) }}
+  {{- include "drover.metadata" (list $ (dict "annotations" (empty $deadline | ternary dict (dict "drover/found-until" $deadline)))) }}
 spec:
   backoffLimit: 20
   # A Job is immutable, so one that remained would block applying this file with a new image.
@@ -22,6 +42,15 @@ spec:
       containers:
         - name: init
           {{- include "drover.container" . | nindent 10 }}
+          {{- with $deadline }}
+          command:
+            - sh
+            - -c
+            - |
+              [ "$(date +%s)" -ge {{ . }} ] || exec "$0" "$@"
+              echo "The chart was installed over a day ago, so nothing was founded. For a new cluster, run drover init in a node's pod."
+            - drover
+          {{- end }}
           args:
             - init
             - --endpoints={{ $name }}-0.{{ $name }}.$(NAMESPACE).svc:7400

@@ -37,24 +37,18 @@ spec:
       {{- end }}
       # Longer than preStop and server.drain_timeout_ms together.
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds | default (add $wait 30) | int }}
+      {{- $affinity := deepCopy (.Values.affinity | default dict) }}
+      {{- $apart := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (fromYaml $selector) }}
+      {{- if eq .Values.antiAffinity "required" }}
+      {{- $rules := $affinity.podAntiAffinity | default dict }}
+      {{- $field := "requiredDuringSchedulingIgnoredDuringExecution" }}
+      {{- $_ := set $affinity "podAntiAffinity" (set $rules $field (append (get $rules $field | default list) $apart)) }}
+      {{- else if not (hasKey $affinity "podAntiAffinity") }}
+      {{- $term := dict "weight" 100 "podAffinityTerm" $apart }}
+      {{- $_ := set $affinity "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" (list $term)) }}
+      {{- end }}
       affinity:
-        {{- with .Values.affinity }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
-        {{- if not (hasKey (.Values.affinity | default dict) "podAntiAffinity") }}
-        podAntiAffinity:
-          {{- if eq .Values.antiAffinity "required" }}
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector: {{ $selector }}
-          {{- else }}
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector: {{ $selector }}
-          {{- end }}
-        {{- end }}
+        {{- toYaml $affinity | nindent 8 }}
       {{- if or .Values.zones.spread .Values.topologySpreadConstraints }}
       topologySpreadConstraints:
         {{- range .Values.topologySpreadConstraints }}

@@ -35,7 +35,7 @@ start_control_plane() {
 # Most machines are in one zone, so separate machines alone do not spread the pods.
 machines() {
     local name
-    for name in a{1..6} b1 c1; do
+    for name in a{1..6} b{1,2} c{1,2}; do
         cat <<END
 ---
 apiVersion: v1

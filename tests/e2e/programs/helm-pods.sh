@@ -58,23 +58,23 @@ stopped() {
 
 start_kubelet() {
     start_control_plane garbagecollector,pvc-protection
-    { machines && volumes "" plain-{1..20}; } | kubectl create -f - >/dev/null
+    { machines && volumes "" plain-{1..23}; } | kubectl create -f - >/dev/null
     kubectl create namespace second
     kubectl label namespace default second pod-security.kubernetes.io/enforce=restricted
-    mkdir -p images/{0.6.0,new} snapshots
-    ln -s "$RELEASED" images/0.6.0/drover
+    mkdir -p images/{0.7.0,new} snapshots
+    ln -s "$RELEASED" images/0.7.0/drover
     ln -s "$DROVER" images/new/drover
     start kubelet python3 "$PROGRAMS/kubelet.py"
 }
 
 upgrade_from_the_released_chart_and_image() {
     eval "$(block $PAGE '## Install' sh)"
-    helm install drover "$PROGRAMS/../release-0.6/chart.tar.gz"
+    helm install drover "$PROGRAMS/../release-0.7/chart.tar.gz"
     settle
     eventually is_replicated
     admin put kept 1
-    helm upgrade drover deploy/helm --reuse-values --set image.tag=0.6.0
-    prints 'nothing was checked' cat default.drover-can-stop-*.log
+    helm upgrade drover deploy/helm --reuse-values --set image.tag=0.7.0
+    prints 'Checking drover-2' cat default.drover-can-stop-*.log
     settle
 
     rm default.drover-can-stop-*.log ./*.stop
@@ -240,6 +240,18 @@ recover_from_snapshots() {
     refused 'has no value' admin get after
 }
 
+found_no_cluster_after_all_volumes_are_lost() {
+    sed -i '/^clusterId:/d' drover.yaml
+    upgrade --set recovery.enabled=true
+    kubectl wait --for=delete pods "${NODES[@]}" --timeout 5m
+    kubectl delete pvc data-drover-{0..2}
+    upgrade
+    holds '.items == []' jobs
+    eventually holds '[.items[].status.phase] == ["Running", "Running", "Running"]' pods "${NODES[@]}"
+    prints '^founded' eval "$(block $PAGE 'The first time' sh) --timeout 2m"
+    settle
+}
+
 uninstall() {
     rm -f ./*.stop
     helm uninstall drover
@@ -250,4 +262,4 @@ uninstall() {
 
 steps start_kubelet upgrade_from_the_released_chart_and_image repair_a_rollout_while_a_pod_waits delete_all_pods \
     shrink_only_after_removing_the_nodes back_up_to_a_server_with_a_private_ca follow_and_promote_on_one_node \
-    recover_from_a_lost_majority recover_from_snapshots uninstall
+    recover_from_a_lost_majority recover_from_snapshots found_no_cluster_after_all_volumes_are_lost uninstall

@@ -30,7 +30,7 @@ END
 create_surroundings() {
     {
         machines
-        volumes "" plain-{1..6}
+        volumes "" plain-{1..12}
         volumes fast fast-{1..9}
         definition cert-manager.io Certificate
         definition monitoring.coreos.com PodMonitor
@@ -72,12 +72,27 @@ install_as_in_the_manual() {
     eventually has_endpoints drover-redis 6379 3
     refused NotFound kubectl get service drover-etcd
 
-    # The first Job still exists, and cannot take the new image. Nothing here could run a hook.
+    # The first Job is unfinished, and cannot take the new image. Nothing here could run a hook.
     block $PAGE '## Monitoring' yaml >>drover.yaml
     helm upgrade drover deploy/helm --values drover.yaml --no-hooks --set image.tag=next,ports.etcd.enabled=true
     eventually holds '.items | length == 1' pods --selector app.kubernetes.io/name=drover-backup
     eventually holds '.items | length == 1' pods --selector job-name=drover-init-2
     kubectl get podmonitor/drover prometheusrule/drover
+}
+
+# A rollback would create the Job again.
+found_only_until_a_deadline() {
+    local script
+    script="$(kubectl get job drover-init-2 -o 'jsonpath={.spec.template.spec.containers[0].command[2]}')"
+    sh -c "$script" echo founded | grep -x founded
+    sh -c "date() { echo $(date -d '25 hours' +%s); }; $script" echo founded | grep 'nothing was founded'
+}
+
+keep_the_nodes_off_a_shared_machine() {
+    helm install small deploy/helm --set 'nodeSelector.kubernetes\.io/hostname=a6'
+    eventually holds '[.items[] | .spec.nodeName // (.status.conditions[0].message | match("anti-affinity").string)] | sort ==
+        ["a6", "anti-affinity", "anti-affinity"]' pods --selector app.kubernetes.io/name=small-drover
+    helm uninstall small
 }
 
 open_a_port_in_a_rollout() {
@@ -124,12 +139,12 @@ upgrade_from_the_released_chart() {
     before="$("${list[@]}")"
     helm upgrade drover deploy/helm "${values[@]}"
     helm rollback drover 1
-    helm upgrade drover "$(dirname "$0")/../release-0.6/chart.tar.gz" "${values[@]}"
+    helm upgrade drover "$(dirname "$0")/../release-0.7/chart.tar.gz" "${values[@]}"
     helm upgrade drover deploy/helm --reuse-values
     helm rollback drover 1
     helm upgrade drover deploy/helm --reuse-values
     holds '.spec.template.spec | .securityContext.fsGroup == 10001 and (.volumes | tostring | contains("drover-root"))' statefulset drover
-    helm upgrade drover deploy/helm --reuse-values --values "$(dirname "$0")/helm-platform.yaml"
+    helm upgrade drover deploy/helm --reuse-values --values "$(dirname "$0")/helm-platform.yaml" --set init.always=true
     admits_user 1000680000
     kubectl get networkpolicy/drover serviceaccount/drover
     helm upgrade drover deploy/helm --reuse-values --set podSecurityContext.runAsUser=
@@ -145,7 +160,7 @@ upgrade_from_the_released_manifest() {
     before="$("${list[@]}")"
     # As its TTL does.
     kubectl delete job drover-init
-    for release in 0.5 0.6; do
+    for release in 0.5 0.6 0.7; do
         kubectl apply -f "$(dirname "$0")/../release-$release/kubernetes.yaml"
         kubectl delete job drover-init
     done
@@ -158,5 +173,6 @@ upgrade_from_the_released_manifest() {
     holds '.spec.template.spec.containers[0] | any(.args[]; startswith("--redis-listen"))' statefulset drover
 }
 
-steps start_control_plane create_surroundings install_as_in_the_manual open_a_port_in_a_rollout install_a_second_release \
-    revoke_as_in_the_manual upgrade_from_the_released_chart upgrade_from_the_released_manifest
+steps start_control_plane create_surroundings install_as_in_the_manual found_only_until_a_deadline open_a_port_in_a_rollout \
+    keep_the_nodes_off_a_shared_machine install_a_second_release revoke_as_in_the_manual \
+    upgrade_from_the_released_chart upgrade_from_the_released_manifest

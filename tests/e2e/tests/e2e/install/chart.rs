@@ -12,14 +12,22 @@ use crate::programs::script;
 
 pub const NAMESPACE: &str = "shop";
 
+/// Renders the chart with the Job that founds the cluster, as `helm install` does.
 fn template() -> Command {
-    template_of(&in_checkout("deploy/helm"))
+    let mut helm = template_of(&in_checkout("deploy/helm"));
+    helm.arg("--set=init.always=true");
+    helm
 }
 
 fn template_of(chart: &Path) -> Command {
     let mut helm = Command::new("helm");
     helm.args(["template", "--kubeconfig=/dev/null", "--namespace", NAMESPACE, "drover"]).arg(chart);
     helm
+}
+
+/// The objects of an installation with the default values.
+pub fn with_defaults() -> Vec<Value> {
+    documents(&run(&mut template()))
 }
 
 /// The chart's objects with every option on, and with the values in `set`.
@@ -58,14 +66,16 @@ fn the_values_of_each_release_still_give_its_objects() {
 fn the_defaults_of_each_release_give_the_same_objects() {
     let dir = tempfile::tempdir().unwrap();
     run(Command::new("cp").arg("-RLT").arg(in_checkout("deploy/helm")).arg(dir.path()));
-    for release in ["0.5", "0.6"] {
+    for release in ["0.5", "0.6", "0.7"] {
         fs::copy(format!("release-{release}/values.yaml"), dir.path().join("values.yaml")).unwrap();
         let released = format!("--values=release-{release}/helm-values.yaml");
         for values in [
             released.as_str(),
             "--set=networkPolicy.enabled=true,serviceAccount.create=true,standby.enabled=true,standby.claim=a",
         ] {
-            assert_eq!(run(template_of(dir.path()).arg(values)), run(template().arg(values)), "{release}");
+            // The default of `antiAffinity` has changed, and the changelog says to set it.
+            let reused = run(template_of(dir.path()).args([values, "--set=init.always=true,antiAffinity=required"]));
+            assert_eq!(reused, run(template().arg(values)), "{release}");
         }
     }
 }
@@ -142,6 +152,29 @@ fn every_pod_uses_the_global_registry_the_pull_secrets_and_the_existing_secrets(
     let without_registry =
         run(template().arg("--set=global.imageRegistry=mirror.example,image.repository=team/drover"));
     assert!(without_registry.contains("image: mirror.example/team/drover:"));
+}
+
+#[test]
+fn a_rendering_without_a_cluster_founds_none() {
+    for flags in [&[][..], &["--is-upgrade"]] {
+        let objects = documents(&run(template_of(&in_checkout("deploy/helm")).args(flags)));
+        assert!(objects.iter().all(|object| object["kind"] != "Job"), "{flags:?}");
+    }
+}
+
+#[test]
+fn each_node_needs_its_own_machine_whatever_else_the_affinity_says() {
+    let field = "requiredDuringSchedulingIgnoredDuringExecution";
+    let required = |set: &str| {
+        let objects = with_everything(set);
+        spec(&objects, "StatefulSet", "drover")["template"]["spec"]["affinity"]["podAntiAffinity"][field].clone()
+    };
+    let nodes = json!({"matchLabels": {"app.kubernetes.io/name": "drover"}});
+    let apart = json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": nodes});
+    assert_eq!(required("replicas=3"), json!([apart]));
+    let with_own = required(&format!("affinity.podAntiAffinity.{field}[0].topologyKey=rack"));
+    assert_eq!(with_own, json!([{"topologyKey": "rack"}, apart]));
+    assert_eq!(required("antiAffinity=preferred"), Value::Null);
 }
 
 #[test]

@@ -23,6 +23,10 @@ fn spec(kind: &str, name: &str) -> Value {
     chart::spec(&yaml("deploy/kubernetes.yaml"), kind, name).clone()
 }
 
+fn init_job() -> Value {
+    chart::spec(&chart::with_defaults(), "Job", "drover-init").clone()
+}
+
 /// Runs the manual's commands that begin with `start`. Its `kubectl` stores each Secret as a directory, and runs `exec`
 /// in `pod`.
 fn follow_manual(sandbox: &Sandbox, start: &str, pod: Option<&Host<'_>>) {
@@ -99,7 +103,7 @@ fn is_replicated(list: &str) -> bool {
 
 #[test]
 fn the_objects_select_the_nodes_and_let_them_meet_before_they_are_ready() {
-    let (set, job) = (spec("StatefulSet", "drover"), spec("Job", "drover-init"));
+    let (set, job) = (spec("StatefulSet", "drover"), init_job());
     let (peers, clients) = (spec("Service", text(&set["serviceName"])), spec("Service", "drover-client"));
     let budget = spec("PodDisruptionBudget", "drover");
     let labels = [&set["selector"]["matchLabels"], &budget["selector"]["matchLabels"]];
@@ -140,8 +144,8 @@ async fn the_stateful_set_starts_and_serves_through_a_rolling_update_to_the_char
         wait_success(probe(pod, &set, "livenessProbe")).await;
         try_run(&mut probe(pod, &set, "readinessProbe")).expect_err("a node without a cluster is not ready");
     }
-    let (job, init) = pod(&sandbox, &image, &spec("Job", "drover-init"), "drover-init");
-    let founded = run(&mut job.command(&init));
+    let (job, init) = pod(&sandbox, &image, &init_job(), "drover-init");
+    let founded = run(&mut pods[0].command(&["drover", "init", "--timeout=2m"]));
     let cluster = founded.strip_prefix("founded cluster ").unwrap().trim();
     let mut plaintext = pods[0].command(&["drover", "status"]);
     assert!(try_run(plaintext.env_remove("DROVER_CERTS_DIR")).unwrap_err().contains("requires TLS"));
