@@ -97,7 +97,7 @@ fn tables_of_every_shape_are_verified() {
 
 #[test]
 fn the_tables_and_manifests_of_every_release_are_intact() {
-    for release in ["0.2", "0.3", "0.4", "0.5", "0.6"] {
+    for release in ["0.2", "0.3", "0.4", "0.5", "0.6", "0.7"] {
         let (root, mut tables) = (tempfile::tempdir().unwrap(), 0);
         let archive = format!("{}/../../tests/e2e/release-{release}/cluster.tar.gz", env!("CARGO_MANIFEST_DIR"));
         let listing = Command::new("tar").args(["-xvf", &archive]).current_dir(&root).output().unwrap();

@@ -6,7 +6,7 @@ use std::process::Command;
 use drover_server::config::{Config, Sources};
 use drover_testkit::cluster::drover_binary;
 
-use super::{LAST_RELEASE, RELEASES, assert_kept, recorded, recorded_lines, released_binary};
+use super::{RELEASES, assert_kept, recorded, recorded_lines};
 
 /// Describes a command and its subcommands, one fact per line, from `-h`. Flags in `inherited` are left out.
 fn describe(binary: &Path, path: &[&str], inherited: &[String]) -> Vec<String> {
@@ -63,14 +63,4 @@ fn released_configuration_files_load() {
     for release in RELEASES {
         Config::load(&Sources { file: Some(recorded(release, "drover.toml")), ..Sources::default() }).unwrap();
     }
-}
-
-#[test]
-#[ignore = "deep tier"]
-fn the_recorded_flags_match_the_released_binary() {
-    let facts = describe(&released_binary(), &[], &[]);
-    if std::env::var_os("RECORD_RELEASE").is_some() {
-        std::fs::write(recorded(LAST_RELEASE, "cli.txt"), facts.join("\n") + "\n").unwrap();
-    }
-    assert_eq!(facts, recorded_lines(LAST_RELEASE, "cli.txt"));
 }

@@ -1,8 +1,7 @@
 //! Programs and data of earlier releases keep working.
 //!
-//! `tests/e2e/release-VERSION/` records each release. Most tests describe the recording and this build as lists of
-//! facts, and require every released fact to hold still. `tests/api` pins the Rust crates since release 0.3, and the Python
-//! client's `test_released_api.py` pins that package.
+//! `tests/e2e/release-VERSION/` records each release's stored data, and up to 0.6 its interfaces too. The tests of those
+//! describe the recording and this build as lists of facts, and require every released fact to hold still.
 
 mod adoption;
 mod cli;
@@ -18,8 +17,9 @@ use drover_testkit::Cluster;
 use drover_testkit::cluster::drover_binary;
 
 /// The version of [`released_binary`].
-pub const LAST_RELEASE: &str = "0.6";
-const RELEASES: [&str; 5] = ["0.2", "0.3", "0.4", "0.5", LAST_RELEASE];
+pub const LAST_RELEASE: &str = "0.7";
+/// The releases whose interfaces are recorded.
+const RELEASES: [&str; 5] = ["0.2", "0.3", "0.4", "0.5", "0.6"];
 
 /// Returns the path of a recorded file. Tests run in their package's directory.
 fn recorded(release: &str, name: &str) -> PathBuf {

@@ -16,9 +16,12 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
-use super::{LAST_RELEASE, assert_kept, check_kept, port_variables, recorded_lines, recorded_text, released_binary};
+use super::{assert_kept, check_kept, port_variables, recorded_lines, recorded_text};
 use crate::port::{wait_all_serving, with_all_ports};
 use crate::registered::all_can_move;
+
+/// The release whose sessions run. They include those of the earlier ones.
+const RELEASE: &str = "0.6";
 
 /// Lists the path of each value, with and without its type.
 fn fields(path: &str, value: &Value) -> Vec<String> {
@@ -57,7 +60,7 @@ async fn run(cluster: &Cluster, binary: &Path, variables: &[(&str, String)], ste
     facts.extend(child.wait().await.unwrap().code().map(|code| format!("exit={code}")));
     let released: Vec<_> = released.split_whitespace().map(str::to_owned).collect();
     eprintln!("{line}\n  {}", facts.join(" "));
-    check_kept(LAST_RELEASE, &released, &facts).map_err(|error| format!("{line}: {error}"))
+    check_kept(RELEASE, &released, &facts).map_err(|error| format!("{line}: {error}"))
 }
 
 /// Describes a scrape: the type of each metric, and the names of its labels.
@@ -94,7 +97,7 @@ async fn assert_metrics_are_kept(cluster: &Cluster, file: &str) {
             let scrape = http_get_with(&cluster.dialer(), &node.admin_address(), "/metrics").await;
             current.extend(metrics(&scrape.map_err(|error| error.to_string())?.body));
         }
-        check_kept(LAST_RELEASE, &recorded_lines(LAST_RELEASE, file), &current).map(|()| current)
+        check_kept(RELEASE, &recorded_lines(RELEASE, file), &current).map(|()| current)
     });
     eprintln!("{file}: {:?}", std::collections::BTreeSet::from_iter(scraped.await.unwrap()));
 }
@@ -102,7 +105,7 @@ async fn assert_metrics_are_kept(cluster: &Cluster, file: &str) {
 async fn assert_session_is_kept(binary: &Path) {
     let cluster = start(Cluster::builder().data_groups(2).with_tls(), binary).await;
     all_can_move(&cluster.client().await.unwrap()).await;
-    let session = recorded_text(LAST_RELEASE, "session.txt");
+    let session = recorded_text(RELEASE, "session.txt");
     let (online, offline) = session.split_once("\n\n# The nodes are stopped.\n\n").unwrap();
     run_all(&cluster, binary, &[], online).await;
     assert_metrics_are_kept(&cluster, "metrics.txt").await;
@@ -118,7 +121,7 @@ async fn assert_session_with_ports_is_kept(binary: &Path) {
     let mut variables = vec![("OTHER_ETCD", etcd.address()), ("OTHER_REDIS", redis.address())];
     // The clients of later releases need TLS.
     variables.extend(port_variables("0.4", &cluster));
-    run_all(&cluster, binary, &variables, &recorded_text(LAST_RELEASE, "ports-session.txt")).await;
+    run_all(&cluster, binary, &variables, &recorded_text(RELEASE, "ports-session.txt")).await;
     assert_metrics_are_kept(&cluster, "ports-metrics.txt").await;
 }
 
@@ -131,7 +134,7 @@ fn the_last_sessions_include_those_of_earlier_releases() {
         Vec::from_iter(facts.chain(recorded_lines(release, &format!("{prefix}metrics.txt"))))
     };
     for (release, prefix) in [("0.3", ""), ("0.4", ""), ("0.4", "ports-"), ("0.5", ""), ("0.5", "ports-")] {
-        assert_kept(release, &facts(release, prefix), &facts(LAST_RELEASE, prefix));
+        assert_kept(release, &facts(release, prefix), &facts(RELEASE, prefix));
     }
 }
 
@@ -143,11 +146,4 @@ async fn the_released_commands_and_metrics_of_the_ports_still_exist() {
 #[tokio::test(flavor = "multi_thread")]
 async fn released_exit_codes_json_fields_and_metrics_still_exist() {
     assert_session_is_kept(&drover_binary().unwrap().canonicalize().unwrap()).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn the_recorded_session_matches_the_released_binary() {
-    let binary = released_binary();
-    tokio::join!(assert_session_is_kept(&binary), assert_session_with_ports_is_kept(&binary));
 }

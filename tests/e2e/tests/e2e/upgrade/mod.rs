@@ -97,7 +97,7 @@ async fn the_last_release_upgrades_under_load_and_rolls_back_while_frozen() {
     upgrade_and_roll_back((Some(released_binary()), LAST_RELEASE), (None, OWN_VERSION)).await;
 }
 
-/// Uses what requires a cluster version from 0.3 to 0.5, which a frozen cluster must still offer.
+/// Uses what requires a cluster version from 0.3 to 0.7, which a frozen cluster must still offer.
 async fn use_released_features(cluster: &Cluster, name: &str) {
     for line in [
         "put NAME/count 1 --ttl 1h",
@@ -113,7 +113,9 @@ async fn use_released_features(cluster: &Cluster, name: &str) {
         "token create NAME --ttl never",
         "keyspace quota NAME --bytes 1GiB",
         "hold set NAME --lease 1h",
+        "hold set NAME-only --lease 1h --keyspaces NAME",
         "balance set dead_after 17m",
+        "balance set leader_zones NAME",
     ] {
         let result = Cli::of(cluster).run(&format!("--timeout 1m {}", line.replace("NAME", name))).await;
         assert_eq!(result.code, 0, "{line}: {}", result.err);
@@ -150,6 +152,7 @@ async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Bu
             if is_deep {
                 ports::use_redis_formats(cluster.node(node), job.0).await;
                 ports::use_formats_of_0_6(cluster.node(node), job.0).await;
+                ports::use_formats_of_0_7(cluster.node(node), job.0).await;
             }
             cluster.assert_replicas_equal().await.unwrap();
         }

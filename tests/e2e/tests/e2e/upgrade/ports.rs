@@ -65,6 +65,18 @@ pub async fn use_formats_of_0_6(node: &Node, round: u64) {
     client.put(url, format!("<Tagging><TagSet>{tag}</TagSet></Tagging>")).await;
 }
 
+/// Replaces the lifecycle rule that the other release wrote in the previous `round`.
+pub async fn use_formats_of_0_7(node: &Node, round: u64) {
+    let (client, url) = (s3_client(node), "/numbers?lifecycle");
+    if round > 1 {
+        assert_eq!(client.get(url).await.all("DaysAfterInitiation"), [(round - 1).to_string()]);
+    }
+    let days = format!("<DaysAfterInitiation>{round}</DaysAfterInitiation>");
+    let abort = format!("<AbortIncompleteMultipartUpload>{days}</AbortIncompleteMultipartUpload>");
+    let rule = format!("<Rule><Filter/><Status>Enabled</Status>{abort}</Rule>");
+    client.put(url, format!("<LifecycleConfiguration>{rule}</LifecycleConfiguration>")).await;
+}
+
 /// Returns which of the five protocols acknowledged the number.
 async fn write(node: &Node, number: &str) -> [bool; 5] {
     let (dialer, client) = (Default::default(), aws_client(node));

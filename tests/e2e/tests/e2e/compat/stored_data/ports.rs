@@ -8,7 +8,7 @@ use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, build_with_version};
 use drover_testkit::wait::wait_until;
 use tokio::process::Command;
 
-use super::{finish_move, start_at, unpack};
+use super::{finish_move, resume_at, start_at, unpack};
 use crate::cli::Cli;
 use crate::compat::{port_variables, recorded};
 use crate::port::{wait_all_serving, with_all_ports, with_ports_of_0_4};
@@ -26,6 +26,15 @@ const CLIENTS_OF_0_6: &[&str] = &[
     "use_credit",
     "read_notification_setting",
     "use_redelivery",
+];
+
+const CLIENTS_OF_0_7: &[&str] = &[
+    "read_rows",
+    "read_native_rows",
+    "read_lifecycle_rules",
+    "use_lifecycle_rules",
+    "use_sweeper_timers",
+    "read_leader_zones",
 ];
 
 /// One node beside the files of a release's archive.
@@ -84,6 +93,10 @@ impl Site {
     /// Asserts that a native scan, and then these functions of `clients.sh`, get what they got from the release.
     async fn assert_same_answers(&self, functions: &[&str]) {
         self.assert_recorded("native", &self.run("scan").await);
+        self.assert_functions(functions).await;
+    }
+
+    async fn assert_functions(&self, functions: &[&str]) {
         for function in functions {
             let mut bash = Command::new("bash");
             bash.args(["-c", &format!(r#"source "$CLIENTS"; {function}"#)]);
@@ -244,4 +257,68 @@ async fn the_encrypted_backup_of_release_0_6_restores_every_port_its_quota_and_i
     replace(cluster, node.id(), &None).await;
     wait_all_serving(cluster).await;
     site.assert_same_answers(&[&["read_rows", "read_additions"], CLIENTS_OF_0_6].concat()).await;
+}
+
+fn site_of_0_7() -> Site {
+    Site::new("0.7", with_all_ports(Cluster::builder()).with_tls())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_data_directory_of_release_0_7_opens_whole_with_its_hold_revocation_rules_and_timers() {
+    let site = site_of_0_7();
+    site.start("cluster.tar.gz").await;
+    site.assert_same_answers(&[CLIENTS_OF_0_7, &["use_holds", "use_revocations"]].concat()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_data_directory_of_release_0_7_gives_the_same_answers_at_this_cluster_version() {
+    let site = site_of_0_7();
+    site.start("cluster.tar.gz").await;
+    cluster_version(&site.cluster.client().await.unwrap(), OWN_VERSION).await;
+    site.assert_same_answers(&[CLIENTS_OF_0_7, &["use_holds", "use_revocations", "use_sweeper_walk"]].concat()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_owner_files_of_release_0_7_expose_the_volume_of_another_node() {
+    for volume in ["raftlog", "groups"] {
+        let (site, other) = (site_of_0_7(), site_of_0_7());
+        resume_at(&site.cluster, unpack(&recorded("0.7", "cluster.tar.gz"), &site.cluster));
+        unpack::<i64>(&recorded("0.7", "standby.tar.gz"), &other.cluster);
+        let [own, foreign] = [&site, &other].map(|site| site.cluster.nodes()[0].data_dir().join(volume));
+        std::fs::remove_dir_all(&own).unwrap();
+        std::fs::rename(foreign, own).unwrap();
+        let node = &site.cluster.nodes()[0];
+        node.start().unwrap();
+        node.wait_log("it belongs to node 1 of cluster", TIMEOUT).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_encrypted_backup_of_release_0_7_restores_every_port_its_rules_and_its_timers() {
+    let site = site_of_0_7();
+    site.start("backups.tar.gz").await;
+    site.restore("--with-settings").await;
+    site.assert_same_answers(CLIENTS_OF_0_7).await;
+}
+
+/// Promotes the standby that was killed in the middle of a round.
+async fn promote_standby_of_0_7(promotion: &str) -> Site {
+    let site = site_of_0_7();
+    start_at(&site.cluster, unpack(&recorded("0.7", "standby.tar.gz"), &site.cluster)).await;
+    site.assert_same_answers(&["read_standby", promotion]).await;
+    wait_all_serving(&site.cluster).await;
+    site
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_of_release_0_7_finishes_its_interrupted_round() {
+    promote_standby_of_0_7("use_newest_backup").await.assert_functions(&["read_rows"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_standby_of_release_0_7_undoes_its_interrupted_round() {
+    promote_standby_of_0_7("use_last_applied").await;
 }
