@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::body::{Body, Format, Upload};
 use crate::head::{RequestHead, session_token};
 use crate::hosted::{Attached, HostedApi};
-use crate::signature::{Pending, names_access_key};
+use crate::signature::{Pending, check_link, names_access_key};
 use crate::{Call, Dialect, Error, Reply, Result, Server, body, kombu, repeat, response};
 
 struct Connection {
@@ -213,12 +213,13 @@ impl Connection {
         self.server
             .acceptor
             .check_transport(&self.info, "an https:// endpoint, and the cluster's ca.crt as AWS_CA_BUNDLE")?;
-        let token = session_token(&head.0);
-        if self.info.enforces && token.is_none() && names_access_key(&head.0) {
+        check_link(&head.0, &self.slot, &self.info).await.map_err(|error| error.in_dialect(dialect))?;
+        let token = session_token(&head.0, self.info.enforces);
+        if token.is_none() && names_access_key(&head.0) {
             let pending = Box::pin(Pending::start(&head.0, dialect.protocol(), &self.slot, &self.info)).await;
             return Ok(Login::Signed(dialect, Box::new(pending.map_err(|error| error.in_dialect(dialect))?)));
         }
-        Ok(Login::Complete(self.authenticate(token.as_deref()).await?))
+        Ok(Login::Complete(self.authenticate(token).await?))
     }
 
     async fn authenticate(&self, token: Option<&[u8]>) -> Result<Session, drover_kv::node::Error> {

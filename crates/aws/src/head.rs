@@ -1,7 +1,5 @@
 //! Interprets the request head: the method, the URL and the headers. Does no I/O.
 
-use std::borrow::Cow;
-
 use hyper::Method;
 use hyper::header::{
     ACCEPT_LANGUAGE, AUTHORIZATION, AsHeaderName, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HOST, ORIGIN,
@@ -14,6 +12,7 @@ use crate::query::form::parameter;
 use crate::{Dialect, Error, Result};
 
 const TARGET: &str = "x-amz-target";
+const SESSION_TOKEN: &str = "x-amz-security-token";
 const DEFAULT_REGION: &str = "us-east-1";
 /// The region and the host are limited in length, because a reply may repeat them in a thousand ARNs or URLs.
 const MAX_REGION_BYTES: usize = 32;
@@ -115,13 +114,20 @@ impl RequestHead {
     }
 }
 
-/// The session token, from its header or from the query of a presigned URL.
-pub(crate) fn session_token(head: &Parts) -> Option<Cow<'_, [u8]>> {
-    let token: Cow<[u8]> = match head.headers.get("x-amz-security-token") {
-        Some(header) => header.as_bytes().into(),
-        None => parameter(&head.uri, "X-Amz-Security-Token")?.into_bytes().into(),
-    };
-    Some(token).filter(|token| !token.is_empty())
+/// The session token in the headers.
+pub(crate) fn session_token(head: &Parts, enforces: bool) -> Option<&[u8]> {
+    Some(head.headers.get(SESSION_TOKEN)?.as_bytes()).filter(|token| counts(token, enforces))
+}
+
+/// Whether the URL has a session token. Version 2 names its parameter in lower case.
+pub(crate) fn has_token_in_url(head: &Parts, enforces: bool) -> bool {
+    let tokens = ["X-Amz-Security-Token", SESSION_TOKEN, "SecurityToken"].map(|name| parameter(&head.uri, name));
+    tokens.iter().flatten().any(|token| counts(token.as_bytes(), enforces))
+}
+
+/// Without enforcement, a client may send a placeholder, or the AWS token in its environment.
+fn counts(token: &[u8], enforces: bool) -> bool {
+    if enforces { !token.is_empty() } else { drover_front::token::is_intended(token) }
 }
 
 #[cfg(test)]
@@ -148,7 +154,8 @@ mod tests {
     fn a_presigned_url_has_the_token_and_the_region() {
         let url = "/1/q?X-Amz-Credential=a%2F1%2Feu-west-1%2Fsqs%2Faws4_request&X-Amz-Security-Token=t%2B";
         let head = RequestHead(hyper::Request::get(url).body(()).unwrap().into_parts().0);
-        assert_eq!((&*session_token(&head.0).unwrap(), &*head.region()), (&b"t+"[..], "eu-west-1"));
+        assert_eq!([true, false].map(|enforces| has_token_in_url(&head.0, enforces)), [true, false]);
+        assert_eq!((session_token(&head.0, true), &*head.region()), (None, "eu-west-1"));
     }
 
     #[test]

@@ -312,7 +312,8 @@ impl Client {
 
     /// Returns the outcome of the operation sent to `key` with `idempotency`, or ensures that it never applies. For a
     /// range delete, `key` is the start of the range. Use [`settle_continued`](Self::settle_continued) for a batch that
-    /// was sent with a cursor. Each user has its own idempotency keys, so settle as the user that sent the operation.
+    /// was sent with a cursor. Each user has its own idempotency keys, so settle as the user that sent the operation,
+    /// or as an administrator.
     ///
     /// # Errors
     /// `IDEMPOTENCY_EXPIRED` if the record may be gone: read the key instead. Any other error leaves the operation

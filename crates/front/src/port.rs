@@ -61,7 +61,7 @@ impl Connection {
         self.admit(caller, operation).await
     }
 
-    /// Starts to authenticate by the access key `id`, on a node that enforces. `credentials` describe only the connection.
+    /// Starts to authenticate by the access key `id`. `credentials` describe only the connection.
     ///
     /// # Errors
     /// `UNAUTHENTICATED` unless this node can verify that key, or `UNAVAILABLE` without a current policy.

@@ -1,4 +1,5 @@
-//! What both the CLI and the HTTP API report about a cluster: its [`health`], its [`audit`] log, and shared [`json`] shapes.
+//! What both the CLI and the HTTP API report about a cluster: its [`health`], its [`audit`] log, shared [`json`] shapes,
+//! and the form of [`hidden`] keys.
 //!
 //! # Model
 //!
@@ -12,4 +13,5 @@
 
 pub mod audit;
 pub mod health;
+pub mod hidden;
 pub mod json;

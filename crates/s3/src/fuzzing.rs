@@ -28,7 +28,9 @@ pub fn head(text: &[u8]) -> bool {
 
 fn interpret(mut head: RequestHead) -> Result<()> {
     let (operation, object) = (Operation::find(&head)?, Object { size: SIZE, ..Object::default() });
-    Link::parse(&head, std::time::UNIX_EPOCH)?;
+    if Link::parse(&head, std::time::UNIX_EPOCH)?.is_some() {
+        crate::wire::link::check_coverage(&head)?;
+    }
     head.adopt_parameters()?;
     supported::check(&head, operation.takes_conditions)?;
     for range in range::of_read(&head, &object)?.into_iter().chain([range::of_copy(&head, SIZE)?]) {

@@ -79,7 +79,9 @@ impl SignatureError {
         let is_sqs = dialect == crate::Dialect::Sqs;
         match self {
             Self::Cluster(error) => error.into(),
-            Self::Refused(Refusal::InvalidAccessKeyId, why) => drover_kv::node::Error::unauthenticated(why).into(),
+            Self::Refused(Refusal::InvalidAccessKeyId | Refusal::InvalidToken, why) => {
+                drover_kv::node::Error::unauthenticated(why).into()
+            }
             Self::Refused(_, why) if is_sqs => crate::Error::new("SignatureDoesNotMatch", why).with_status(403),
             Self::Refused(_, why) => crate::Error::new("InvalidSignatureException", why),
         }

@@ -15,6 +15,7 @@
 //! - A signature covers the service, the method, the path, the query, the host and the `x-amz-*` headers. Any region is valid.
 //! - `+` is a space in the query, and itself in the path. A port must decode them alike.
 //! - A request that names a Drover access key never falls back on the connection's certificate.
+//! - A presigned URL expires on every node, whatever authenticates it, and never carries a token.
 //! - Signatures are compared in constant time. No error has a secret or a signature.
 
 mod canonical;
@@ -38,7 +39,8 @@ pub use payload::Payload;
 use ring::digest::{SHA256, digest};
 pub(crate) use signed::Signed;
 
-use crate::head::session_token;
+use crate::head::{has_token_in_url, session_token};
+use crate::query::form::parameter;
 
 const S3: &str = "s3";
 
@@ -64,7 +66,7 @@ pub trait Version2: Sync {
 }
 
 /// Authenticates an S3 request by its access key, or else by its connection's certificate. A node that does not enforce
-/// authentication admits every caller. `head` must be as it arrived, unless `link` has its signature.
+/// authentication also admits a placeholder for the key. `head` must be as it arrived, unless `link` has its signature.
 ///
 /// # Errors
 /// A [`Refusal`], or the error of a node that cannot decide or has too many clients.
@@ -76,12 +78,13 @@ pub async fn authenticate(
 ) -> Result<Authenticated, SignatureError> {
     let declared = payload::declared(head);
     let payload = declared.as_deref().map_or(Ok(Payload::Unsigned), Payload::parse)?;
-    if info.enforces && session_token(head).is_some() {
+    check_link(head, slot, info).await?;
+    if session_token(head, info.enforces).is_some() {
         let why = "S3 takes no session token, since a presigned URL would reveal it; unset AWS_SESSION_TOKEN, and use a \
                    key from `drover access-key create`";
         return Err(Refusal::InvalidToken.because(why).audited(slot, info));
     }
-    if !info.enforces || (info.subject.is_some() && !names_access_key(head)) {
+    if !is_verified(head, info) {
         let session = slot.log_in(info.credentials()).await.map_err(|error| Refusal::AccessDenied.of(error))?;
         return Ok(Authenticated { session, payload, chunks: None });
     }
@@ -94,6 +97,23 @@ pub async fn authenticate(
     let (session, chunks) = pending.finish(declared).await?;
     let chunks = matches!(payload, Payload::Chunked { is_signed: true, .. }).then_some(chunks);
     Ok(Authenticated { session, payload, chunks })
+}
+
+/// Whether an S3 request is authenticated by its signature.
+pub fn is_verified(head: &Parts, info: &ConnectionInfo) -> bool {
+    names_access_key(head) || (info.enforces && info.subject.is_none())
+}
+
+/// Refuses a presigned URL that reveals a token, or is outside its time. Its key may be a placeholder.
+pub(crate) async fn check_link(head: &Parts, slot: &Connection, info: &ConnectionInfo) -> Result<(), SignatureError> {
+    if has_token_in_url(head, info.enforces) {
+        let why = "a URL takes no session token, since it would give the token to every holder; revoke the token, and \
+                   presign with an access key";
+        return Err(Refusal::InvalidToken.because(why).audited(slot, info));
+    }
+    let Some(expires) = parameter(&head.uri, "X-Amz-Expires") else { return Ok(()) };
+    let now = slot.cluster_time().await.map_err(SignatureError::Cluster)?;
+    signed::check_link_time(head, &expires, now).map_err(|error| error.audited(slot, info))
 }
 
 async fn verify_link(link: &dyn Version2, slot: &Connection, info: &ConnectionInfo) -> Result<Session, SignatureError> {

@@ -67,17 +67,7 @@ impl<'a> Signed<'a> {
     }
 
     pub fn check_time(&self, now: SystemTime) -> Result<(), SignatureError> {
-        let time = SystemTime::from(self.time);
-        let (refusal, why) = match self.lifetime {
-            Some(lifetime) if now >= time + lifetime => (Refusal::AccessDenied, "the presigned URL has expired"),
-            Some(_) if now + MAX_SKEW < time => (Refusal::AccessDenied, "the presigned URL is not valid yet"),
-            None if now + MAX_SKEW < time || time + MAX_SKEW < now => {
-                (Refusal::RequestTimeTooSkewed, "the clocks of the client and the node differ by over 15 minutes")
-            }
-            _ => return Ok(()),
-        };
-        let [time, now] = [self.time, now.into()].map(|time| time.format(TIME_FORMAT));
-        Err(refusal.because(&format!("{why}: the signature is from {time}, and it is now {now}")))
+        check_time(self.time, self.lifetime, now)
     }
 
     /// `None` unless the holder of `secret` signed this head and `payload`.
@@ -85,6 +75,29 @@ impl<'a> Signed<'a> {
         let request = canonical::request(self.head, self.service, &self.headers, payload);
         ChunkVerifier::start(secret, &self.time.format(TIME_FORMAT).to_string(), &self.scope, &request, self.signature)
     }
+}
+
+/// Checks the time of a presigned URL, without needing the rest of its signature.
+pub(super) fn check_link_time(head: &Parts, expires: &str, now: SystemTime) -> Result<(), SignatureError> {
+    match (time(head, true), expires.parse::<u32>()) {
+        (Some(time), Ok(seconds)) => check_time(time, Some(Duration::from_secs(seconds.into())), now),
+        (None, _) => Err(Refusal::AccessDenied.because("the request needs a valid X-Amz-Date")),
+        (_, Err(_)) => Err(Refusal::AuthorizationQueryParametersError.because("X-Amz-Expires must be in seconds")),
+    }
+}
+
+fn check_time(signed: DateTime<Utc>, lifetime: Option<Duration>, now: SystemTime) -> Result<(), SignatureError> {
+    let time = SystemTime::from(signed);
+    let (refusal, why) = match lifetime {
+        Some(lifetime) if now >= time + lifetime => (Refusal::AccessDenied, "the presigned URL has expired"),
+        Some(_) if now + MAX_SKEW < time => (Refusal::AccessDenied, "the presigned URL is not valid yet"),
+        None if now + MAX_SKEW < time || time + MAX_SKEW < now => {
+            (Refusal::RequestTimeTooSkewed, "the clocks of the client and the node differ by over 15 minutes")
+        }
+        _ => return Ok(()),
+    };
+    let [time, now] = [signed, now.into()].map(|time| time.format(TIME_FORMAT));
+    Err(refusal.because(&format!("{why}: the signature is from {time}, and it is now {now}")))
 }
 
 /// A text that starts with the access key's id, in a signature of Version 4 or 2.

@@ -95,7 +95,7 @@ pub struct RoleInfo {
 pub struct Identity {
     /// `None` if the client has no credentials.
     pub user: Option<String>,
-    /// Whether the node enforces authentication. If not, it allows everything and reports nothing below.
+    /// Whether the node checks this caller's rights. If not, it allows everything and reports nothing below.
     pub enforced: bool,
     /// The user's roles.
     pub roles: Vec<String>,

@@ -89,7 +89,7 @@ impl Client {
     }
 
     /// Permanently aborts a transaction unless it has committed, and returns its status. `start_ts` is its snapshot
-    /// timestamp. Each user has its own transaction ids, so this does not affect another user's.
+    /// timestamp. Each user has its own transaction ids, so only an administrator can abort another user's.
     ///
     /// # Errors
     /// Any write error. Retrying is safe.

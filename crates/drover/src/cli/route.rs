@@ -10,6 +10,7 @@ use drover_client::{
     JobId, MoveRequest, MoveWhat, Ownership, Reason, Route, RouteEvent, RouteEventKind, RouteId, RouteState, Routes,
     Timestamp,
 };
+use drover_report::hidden::StandIn;
 use drover_report::json::{extend, present};
 use serde_json::{Value, json};
 
@@ -150,6 +151,14 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
                     false => names.protocol.first_row(key),
                 };
                 let (from, to) = (from.as_ref().map(bound), to.as_ref().map(bound));
+                // A key cannot be compared with a hidden end, so the cluster must complete the range.
+                let has_hidden_end = |one: &Route| one.route_id == route.0 && one.end.as_deref().is_some_and(is_hidden);
+                if let (Some(from), None) = (&from, &to)
+                    && !is_hidden(from)
+                    && routes.iter().any(|one| has_hidden_end(one) && one.start != from)
+                {
+                    return Ok(MoveWhat::From(from.clone()));
+                }
                 within(routes, route, from, to, |key| names.format(notation, key)).map(MoveWhat::Range)
             };
             return run_move(global, MoveParams { route, expect_version, group, options }, what, output).await;
@@ -184,7 +193,8 @@ pub(super) async fn serves_keyspace(client: &Client) -> Result<impl Fn(&Route) -
 /// Finds the route of a key in the client's keyspace, with its bounds as route keys.
 async fn route_in_catalog(client: &Client, key: &[u8]) -> Result<Routes, Error> {
     let holds = |route: &Route| route.start <= key && route.end.as_ref().is_none_or(|end| *key < **end);
-    let id = client.routes().await?.routes.into_iter().find(holds).map(|route| route.route_id);
+    let found = client.routes().await?.routes.into_iter().find(holds);
+    let id = found.filter(|route| !has_hidden_bound(route)).map(|route| route.route_id);
     let mut map = client.keyspace(DEFAULT_KEYSPACE).await?.routes().await?;
     map.routes.retain(|route| Some(route.route_id) == id);
     Ok(map)
@@ -234,7 +244,7 @@ fn within(
     format: impl Fn(&[u8]) -> String,
 ) -> Result<Interval, UsageError> {
     let route = routes.iter().find(|found| found.route_id == route.0);
-    if let Some(route) = route {
+    if let Some(route) = route.filter(|route| !has_hidden_bound(route)) {
         let before_start = |key: &[u8]| *key < *route.start;
         let after_end = |key: &[u8]| route.end.as_ref().is_some_and(|end| *key > **end);
         let (starts, ends) = (from.as_deref().unwrap_or(&route.start), to.as_deref().unwrap_or(&route.start));
@@ -249,6 +259,15 @@ fn within(
     let start = from.or_else(|| route.map(|route| route.start.clone())).unwrap_or_default();
     let end = to.or_else(|| route.and_then(|route| route.end.clone()));
     Interval::new(start, end.map_or(KeyEnd::Unbounded, KeyEnd::Key)).map_err(|error| UsageError(error.to_string()))
+}
+
+fn is_hidden(key: &[u8]) -> bool {
+    StandIn::parse(key).is_some()
+}
+
+/// Whether only the cluster knows which keys the route holds.
+fn has_hidden_bound(route: &Route) -> bool {
+    is_hidden(&route.start) || route.end.as_deref().is_some_and(is_hidden)
 }
 
 /// The error for a bound outside the route to move.

@@ -108,8 +108,8 @@ impl Settle {
     }
 }
 
-/// Prints a verdict on a write or transaction. Each user has its own ids, so one that `is_negative` says nothing about
-/// another user's request, and names the user that it speaks for.
+/// Prints a verdict on a write or transaction. Each user has its own ids, so one that `is_negative` names the user that
+/// it speaks for. The verdict of `root` covers all users.
 pub fn print_verdict(
     global: &Global,
     output: &mut Output,
@@ -117,7 +117,7 @@ pub fn print_verdict(
     mut object: Value,
     text: &str,
 ) -> std::io::Result<()> {
-    match (global.credentials.user().filter(|_| is_negative), global.json) {
+    match (global.credentials.user().filter(|user| is_negative && *user != "root"), global.json) {
         (None, true) => output.json(&object),
         (None, false) => output.line(text),
         (Some(user), true) => {
@@ -126,7 +126,7 @@ pub fn print_verdict(
         }
         (Some(user), false) => {
             output.line(&format!("if user {user} sent it, {text}"))?;
-            output.line("if another user sent it, it may have happened: ask again with that user's credentials")
+            output.line("if another user sent it, it may have happened: ask again as that user, or as an administrator")
         }
     }
 }

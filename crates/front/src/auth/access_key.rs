@@ -83,7 +83,7 @@ pub struct Claim<'a> {
 impl<'a> Claim<'a> {
     pub(crate) async fn new(connection: &'a Connection, credentials: Credentials<'_>, id: &str) -> Result<Self, Error> {
         let (authority, remote) = (connection.authority(), credentials.remote);
-        let found = match credentials.is_tls {
+        let found = match credentials.is_tls || !authority.enforces() {
             true => authority.find_access_key(id).await,
             false => Err(Error::unauthenticated("an access key needs TLS; nothing was changed; connect with TLS")),
         };
@@ -134,7 +134,9 @@ impl Authority {
     pub fn generate_access_key(&self, user: &str) -> Result<(Bearer, String), Error> {
         let why = match self.certificates.get() {
             Some(_) => "has no cluster.key; nothing was changed; copy another node's, or run `drover cert cluster-key`",
-            None => "has no TLS, so it accepts any access key and secret; nothing was changed",
+            None => {
+                "has no TLS, so it cannot verify an access key, and takes a placeholder such as \"any\"; nothing was changed"
+            }
         };
         let key = self.cluster_key();
         let key = key.ok_or_else(|| Error::definite(Reason::FailedPrecondition, format!("this node {why}")))?;

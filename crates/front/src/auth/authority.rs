@@ -48,8 +48,8 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Creates an authority. Unless it `enforces`, every caller may do everything. Until its node runs, it knows only
-    /// nodes and `root`.
+    /// Creates an authority. Unless it `enforces`, a caller without credentials may do everything. Until its node runs,
+    /// it knows only nodes and `root`.
     pub fn new(enforces: bool) -> Arc<Self> {
         let (policy, denials, usage, wanted, certificates) = Default::default();
         let unread_calls = Semaphore::new(MAX_UNREAD_CALLS);
@@ -66,18 +66,17 @@ impl Authority {
         self.denials.ingress.get_or_init(|| ingress);
     }
 
-    /// Polls the catalog until `stop`, if the authority enforces.
+    /// Polls the catalog until `stop`.
     pub(crate) fn start(self: &Arc<Self>, coordinator: Arc<Coordinator>, metrics: &Metrics, stop: CancellationToken) {
-        if !self.enforces {
-            return;
-        }
         self.denials.count_in(metrics.auth.denials.clone());
         self.wanted.get_or_init(Notify::new);
         let (authority, started) = (Arc::clone(self), Instant::now());
         metrics.on_scrape(move |metrics| {
             authority.sample_expiry(metrics);
-            let proven = authority.policy.borrow().as_ref().map_or(started, |policy| policy.proof.at);
-            metrics.auth.policy_age_seconds.set(gauge_value(proven.elapsed().as_secs()));
+            let proven = authority.policy.borrow().as_ref().map(|policy| policy.proof.at);
+            if let Some(proven) = proven.or(authority.enforces.then_some(started)) {
+                metrics.auth.policy_age_seconds.set(gauge_value(proven.elapsed().as_secs()));
+            }
         });
         let polling = Arc::clone(self).follow(move |known| source::poll(Arc::clone(&coordinator), known));
         tokio::spawn(stop.run_until_cancelled_owned(polling));
@@ -86,13 +85,17 @@ impl Authority {
     /// Identifies and verifies the caller: by its bearer token if it sent one, and otherwise by its certificate.
     ///
     /// # Errors
-    /// Only if the node enforces: `UNAUTHENTICATED`, or `UNAVAILABLE` without a current policy.
+    /// `UNAUTHENTICATED`, or `UNAVAILABLE` without a current policy. A node that does not enforce admits a caller that
+    /// presents no credentials.
     pub async fn identify(self: &Arc<Self>, credentials: Credentials<'_>) -> Result<Caller, Error> {
         let remote = credentials.remote;
-        if !self.enforces {
-            return Ok(credentials.claimed().map_or(Caller::anonymous(), |claimed| Caller::new(claimed, None, remote)));
+        if !self.enforces && !credentials.are_presented() {
+            return Ok(Caller::anonymous());
         }
-        let principal = credentials.required().inspect_err(|error| self.denials.record(error, remote))?;
+        let principal = credentials.required(self.enforces).inspect_err(|error| self.denials.record(error, remote))?;
+        if !self.enforces && principal.is_built_in() {
+            return Ok(Caller::new(principal, None, remote));
+        }
         self.verify(principal, remote).await
     }
 
@@ -118,7 +121,7 @@ impl Authority {
             let policy = self.policy.borrow();
             policy.as_ref().is_some_and(|policy| policy.allows(user, Footprint::Operation(operation), Instant::now()))
         };
-        if let Some(user) = credentials.required().ok().filter(allows) {
+        if let Some(user) = credentials.required(self.enforces).ok().filter(allows) {
             self.note_use(&user);
             return Ok(());
         }
@@ -145,12 +148,15 @@ impl Authority {
         timeout_at(deadline, proven).await.is_ok_and(|proven| proven.is_ok())
     }
 
-    /// Calls `poll` with the known revision, for ever.
+    /// Calls `poll` with the known revision, for ever. A node that does not enforce starts when it first needs a policy.
     pub(super) async fn follow<F>(self: Arc<Self>, poll: impl Fn(Option<u64>) -> F)
     where
         F: Future<Output = Result<Reading, Error>>,
     {
         let Some(wanted) = self.wanted.get() else { return };
+        if !self.enforces {
+            wanted.notified().await;
+        }
         let mut was_stale = false;
         loop {
             let (at, known) = (Instant::now(), self.policy.borrow().as_ref().map(|policy| policy.access.revision));

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::authority::Authority;
 use super::footprint::Footprint;
-use super::operation::Operation;
+use super::operation::{Operation, Privilege};
 use super::ownership::Owner;
 use super::permissions::{Permissions, UNLIMITED};
 use super::policy::{Principal, decide, unproven};
@@ -40,7 +40,7 @@ pub struct Caller {
 pub struct Identity {
     /// Empty without credentials.
     pub user: String,
-    /// Whether the node enforces authentication. If not, the fields below are empty.
+    /// Whether the node checks the caller's rights. If not, the fields below are empty.
     pub enforced: bool,
     /// The user's roles.
     pub roles: Vec<String>,
@@ -53,7 +53,7 @@ pub struct Identity {
 struct Known {
     principal: Principal,
     holder: OnceLock<Option<Holder>>,
-    /// `None` if the node does not enforce.
+    /// `None` for `root` and nodes, if the node does not enforce.
     authority: Option<Arc<Authority>>,
     remote: Option<SocketAddr>,
 }
@@ -102,6 +102,12 @@ impl Caller {
     /// The owner of the caller's idempotency keys and transaction ids.
     pub(crate) fn owner(&self) -> Owner<'_> {
         Owner(self.principal().filter(|principal| !principal.is_built_in()).map(Principal::name))
+    }
+
+    /// Whether the caller answers for every user's requests. A protocol asks only about those that it has sent.
+    pub(crate) fn speaks_for_all(&self) -> bool {
+        self.binding.is_none()
+            && self.check(Footprint::Nothing, |permissions| permissions.has(Privilege::Admin)).unwrap_or(false)
     }
 
     /// Whether a change of the policy can change what the caller may do.
@@ -222,11 +228,16 @@ impl Caller {
         self.check(Footprint::Nothing, |permissions| permissions.sees_all_keys()).unwrap_or(false)
     }
 
+    /// See [`Permissions::sees_all_routes`].
+    pub fn sees_all_routes(&self) -> bool {
+        self.check(Footprint::Nothing, |permissions| permissions.sees_all_routes()).unwrap_or(false)
+    }
+
     /// Replaces a message that may quote a failure of storage, which can name any row. Other errors of a key-value
     /// request name only keys in its footprint.
     pub(crate) fn redact(&self, error: Error) -> Error {
         if let Some(&Detail::NoMajority(lost)) = error.detail() {
-            return if self.sees_all_keys() { error } else { lost.explain(error) };
+            return if self.sees_all_routes() { error } else { lost.explain(error) };
         }
         let cause = match error.reason {
             Reason::Unavailable | Reason::NotLeader => "a group or its leader is unavailable",
@@ -243,7 +254,7 @@ impl Caller {
         } else {
             "nothing was changed: retry"
         };
-        error.reworded(|_| format!("{cause}; {effect}; the details need role monitor"))
+        error.reworded(|_| format!("{cause}; {effect}; the details need read access to all keys"))
     }
 
     /// The caller's name, roles and grants.

@@ -65,11 +65,24 @@ impl<'a> Credentials<'a> {
         self.claimed().map(|principal| principal.name().to_owned())
     }
 
-    /// Like [`Credentials::claimed`], for a node that enforces.
-    pub(super) fn required(self) -> Result<Principal, Error> {
-        self.claimed().filter(|_| self.is_tls).ok_or_else(|| {
+    /// Whether the caller sent a certificate, or anything that is meant as a Drover token. Another scheme than `Bearer`
+    /// belongs to a proxy.
+    pub fn are_presented(self) -> bool {
+        let is_bearer = |value: &[u8]| value.get(..6).is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"bearer"));
+        self.subject.is_some()
+            || match self.token {
+                Some(Token::Text(text)) => token::is_intended(text),
+                Some(Token::Header(value)) => is_bearer(value) || token::is_intended(value),
+                None => false,
+            }
+    }
+
+    /// Like [`Credentials::claimed`], but says why the credentials name no principal.
+    pub(super) fn required(self, needs_tls: bool) -> Result<Principal, Error> {
+        let lacks_tls = needs_tls && !self.is_tls;
+        self.claimed().filter(|_| !lacks_tls).ok_or_else(|| {
             Error::unauthenticated(match self.token {
-                _ if !self.is_tls => "this node requires TLS; nothing was changed; connect with TLS",
+                _ if lacks_tls => "this node requires TLS; nothing was changed; connect with TLS",
                 Some(_) => {
                     "the token is malformed; nothing was changed; use the whole output of `drover token create` (in a \
                      header, after `Bearer `)"

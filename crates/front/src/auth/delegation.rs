@@ -14,7 +14,7 @@ use super::{Authority, Caller};
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Delegation {
-    /// The revision of the sender's policy. `None` if it does not enforce.
+    /// The revision of the sender's policy. `None` if no policy applies to the callers.
     #[prost(uint64, optional, tag = "1")]
     revision: Option<u64>,
     #[prost(message, repeated, tag = "2")]
@@ -39,19 +39,30 @@ struct User {
 
 impl Authority {
     pub(crate) fn delegate<'a>(&self, callers: impl Iterator<Item = &'a Caller>) -> Delegation {
-        Delegation { revision: self.revision(), users: callers.map(User::of).collect() }
+        let mut is_checked = self.enforces();
+        let users = callers.inspect(|caller| is_checked |= caller.is_revocable()).map(User::of).collect();
+        Delegation { revision: self.revision().filter(|_| is_checked), users }
     }
 
     /// Returns `None` unless this node would check the callers as the sender does.
     pub(crate) fn accept(self: &Arc<Self>, delegation: Delegation) -> Option<Vec<Caller>> {
-        if self.enforces() != delegation.revision.is_some() || self.revision() < delegation.revision {
+        let (is_checked, revision) = (delegation.revision.is_some(), self.revision());
+        if let Some(wanted) = self.wanted.get().filter(|_| is_checked && revision.is_none()) {
+            wanted.notify_one();
+        }
+        if (self.enforces() && !is_checked) || revision < delegation.revision {
             return None;
         }
-        delegation.users.into_iter().map(|user| user.into_caller(self.enforces().then(|| Arc::clone(self)))).collect()
+        let caller = |user: User| match user.name {
+            Some(_) => user.into_caller(is_checked.then(|| Arc::clone(self))),
+            None => (!self.enforces()).then(Caller::anonymous),
+        };
+        delegation.users.into_iter().map(caller).collect()
     }
 
+    /// `None` on a node that does not enforce, until it has a policy.
     fn revision(&self) -> Option<u64> {
-        self.enforces().then(|| self.policy.borrow().as_ref().map_or(0, |policy| policy.access.revision))
+        self.policy.borrow().as_ref().map(|policy| policy.access.revision).or(self.enforces().then_some(0))
     }
 }
 
@@ -68,7 +79,7 @@ impl User {
     }
 
     fn into_caller(self, authority: Option<Arc<Authority>>) -> Option<Caller> {
-        let Some(user) = self.name else { return authority.is_none().then(Caller::anonymous) };
+        let user = self.name?;
         let principal = match (self.token_id.map(TokenId), user.as_str()) {
             (Some(id), _) => Principal::Token(Bearer { id, user, hash: TokenHash(self.token_hash.try_into().ok()?) }),
             (None, NODE) if self.is_built_in => Principal::Node,

@@ -13,6 +13,7 @@
 //! - The policy allows only scrapes of the metrics once its proof from the catalog's leader is a minute old, and a
 //!   user's request is denied only by a policy that was proven after the request arrived.
 //! - A user's idempotency keys and transaction ids never equal another user's, whether or not the node enforces.
+//! - Credentials that a caller presents are verified, and limit it, whether or not the node enforces.
 //! - A token is hashed on arrival. Its text is in no error, log or stored row.
 
 pub mod access_key;
@@ -41,4 +42,5 @@ pub use credentials::Credentials;
 pub(crate) use delegation::Delegation;
 pub(crate) use footprint::{Footprint, quote_range};
 pub use operation::{Operation, Privilege};
+pub(crate) use ownership::Owner;
 pub use permissions::Permissions;

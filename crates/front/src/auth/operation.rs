@@ -6,7 +6,7 @@ use super::Permissions;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Privilege {
-    /// Observe the cluster, including the keys that bound routes, are hot or are locked.
+    /// Observe the cluster, without its keys.
     Monitor,
     /// Change the cluster.
     Operate,

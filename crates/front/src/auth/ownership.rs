@@ -17,7 +17,7 @@ use crate::describe::RetryId;
 
 /// The user whose ids a request contains.
 #[derive(Clone, Copy)]
-pub struct Owner<'a>(pub(super) Option<&'a str>);
+pub struct Owner<'a>(pub(crate) Option<&'a str>);
 
 /// A transaction id as the client sent it, and as it is stored.
 #[derive(Clone, Copy)]

@@ -14,7 +14,7 @@ use super::rights::Rights;
 /// The role whose users may run scripts. An administrator creates it, so to the catalog it is a custom role.
 const SCRIPTS: &str = "redis-scripts";
 
-/// The permissions of a node, and of every caller of a node that does not enforce.
+/// The permissions of a node, and of a caller without credentials on a node that does not enforce.
 pub(super) static UNLIMITED: LazyLock<Arc<Permissions>> =
     LazyLock::new(|| Permissions::on_all_keys(vec![Monitor, Operate, Backup, Admin, Script, Node]));
 /// The permissions of `root` and of role `admin`.
@@ -43,7 +43,7 @@ impl Permissions {
         }
         privileges.extend(access.grants_of(user).any(|grant| *grant == Grant::Backup).then_some(Backup));
         let mut this = Self { privileges, keys: Rights::new(access.grants_of(user), keyspaces) };
-        if this.sees_all_keys() {
+        if this.sees_all_routes() {
             this.keys.visible = KeySet::of_prefixes([&Bytes::new()]);
         }
         Arc::new(this)
@@ -67,8 +67,13 @@ impl Permissions {
         self.has(Monitor)
     }
 
-    /// Whether the principal may see the name of any key, and the size of any range.
+    /// Whether the principal may see the name of any key.
     pub fn sees_all_keys(&self) -> bool {
+        self.keys.reads_everything
+    }
+
+    /// Whether the principal may see every route and its size, though perhaps not its bounds.
+    pub fn sees_all_routes(&self) -> bool {
         self.is_monitor() || self.keys.reads_everything
     }
 

@@ -28,8 +28,10 @@ pub struct Rights {
     named: BTreeMap<u32, KeyRights>,
     /// For the keyspaces that no grant names.
     others: KeyRights,
-    /// The route keys that listings may name.
+    /// The route keys whose routes are listed.
     pub visible: KeySet,
+    /// The route keys that may be named.
+    pub readable: KeySet,
     /// Whether the user may read every key of every keyspace.
     pub reads_everything: bool,
 }
@@ -59,7 +61,7 @@ impl Rights {
         }
         named.values_mut().chain([&mut default]).for_each(|prefixes| prefixes.extend_from_slice(&everywhere));
 
-        let mut primaries = Vec::new();
+        let mut primaries = Prefixes::new();
         for keyspace in keyspaces.iter() {
             if let Some(served) = &keyspace.served {
                 for (prefix, _) in named.entry(keyspace.id).or_insert_with(|| everywhere.clone()) {
@@ -69,13 +71,20 @@ impl Rights {
             for (prefix, writes) in named.get(&keyspace.id).unwrap_or(&everywhere) {
                 let under = |start: &Bytes| Bytes::from([&start[..], prefix].concat());
                 default.extend(keyspace.prefix.as_ref().map(|start| (under(start), *writes)));
-                primaries.extend(keyspaces.primary(keyspace.id).map(|primary| under(primary.start())));
+                primaries.extend(keyspaces.primary(keyspace.id).map(|primary| (under(primary.start()), *writes)));
             }
         }
-        let mut visible = KeySet::of_prefixes(default.iter().map(|(prefix, _)| prefix));
-        if let Some(marker) = keyspaces.marker().and_then(|marker| Marker::from_bytes(marker)) {
-            visible.replace(&marker.interval(), KeySet::of_prefixes(&primaries));
-        }
+        let [visible, readable] = [true, false].map(|with_writes| {
+            let set = |prefixes: &Prefixes| {
+                let wanted = prefixes.iter().filter(|(_, writes)| with_writes || !writes);
+                KeySet::of_prefixes(wanted.map(|(prefix, _)| prefix))
+            };
+            let mut keys = set(&default);
+            if let Some(marker) = keyspaces.marker().and_then(|marker| Marker::from_bytes(marker)) {
+                keys.replace(&marker.interval(), set(&primaries));
+            }
+            keys
+        });
         let mut all = keyspaces.iter().map(|one| named.get(&one.id).unwrap_or(&everywhere)).chain([&default]);
         let reads_everything = all.all(|prefixes| prefixes.contains(&(Bytes::new(), false)));
         let named = named.iter().map(|(id, prefixes)| (*id, KeyRights::new(prefixes))).collect();
@@ -84,6 +93,7 @@ impl Rights {
             named,
             others: KeyRights::new(&everywhere),
             visible,
+            readable,
             reads_everything,
         }
     }
@@ -150,7 +160,9 @@ mod tests {
                 let (KeyRights { read, write }, key) = (rights.of(KeyspaceId(id)), key.as_bytes());
                 assert_eq!((read.contains(key), write.contains(key)), (mark == 'x', false), "{grant} in {id}");
                 if let Some(primary) = keyspaces.get(id).and(keyspaces.primary(id)) {
-                    assert_eq!(rights.visible.contains(&[primary.start(), key].concat()), mark == 'x', "{grant}");
+                    let found =
+                        [&rights.visible, &rights.readable].map(|set| set.contains(&[primary.start(), key].concat()));
+                    assert_eq!(found, [mark == 'x'; 2], "{grant}");
                 }
             }
             assert_eq!(rights.reads_everything, !expected.contains('.'), "{grant}");

@@ -40,11 +40,15 @@ struct Node {
 impl Node {
     /// User `ada` reads `r/`, writes `w/`, and does both on `b/`.
     fn start() -> Self {
+        Self::enforcing(true)
+    }
+
+    fn enforcing(enforces: bool) -> Self {
         let grants = [["r/", "b/"].map(|p| Grant::Read(p.into())), ["w/", "b/"].map(|p| Grant::Write(p.into()))];
         let role = AccessRow::Role("app".into(), grants.into_iter().flatten().collect());
         let access = [role, AccessRow::User("ada".into(), ["app".into()].into())].into_iter().collect();
         let leader = Arc::new(Mutex::new(Leader { access, ..Leader::default() }));
-        let authority = Authority::new(true);
+        let authority = Authority::new(enforces);
         authority.wanted.get_or_init(Notify::new);
         let (polled, began) = (Arc::clone(&leader), Instant::now());
         tokio::spawn(Arc::clone(&authority).follow(move |known| {
@@ -84,18 +88,17 @@ impl Node {
         text
     }
 
-    async fn caller(&self, enforces: bool, subject: Option<Subject>, token: Option<&str>) -> Result<Caller, Error> {
-        let (credentials, open) = (Credentials::tls(None, subject.as_ref()), Authority::new(false));
-        let authority = if enforces { &self.authority } else { &open };
-        authority.identify(token.map_or(credentials, |token| credentials.with_token(token.as_bytes()))).await
+    async fn caller(&self, subject: Option<Subject>, token: Option<&str>) -> Result<Caller, Error> {
+        let credentials = Credentials::tls(None, subject.as_ref());
+        self.authority.identify(token.map_or(credentials, |token| credentials.with_token(token.as_bytes()))).await
     }
 
     async fn user(&self, name: &str) -> Result<Caller, Error> {
-        self.caller(true, Some(Subject::User(name.to_owned())), None).await
+        self.caller(Some(Subject::User(name.to_owned())), None).await
     }
 
     async fn bearer(&self, token: &str) -> Result<Caller, Error> {
-        self.caller(true, None, Some(token)).await
+        self.caller(None, Some(token)).await
     }
 }
 
@@ -207,7 +210,7 @@ async fn without_a_proof_for_a_minute_only_root_and_nodes_are_served() {
     for node in [&node, &waiting] {
         assert_eq!(outcome(node.user("ada").await), "UNAVAILABLE");
         assert_eq!(outcome(node.user("root").await), "OK");
-        assert_eq!(outcome(node.caller(true, Some(Subject::Node), None).await), "OK");
+        assert_eq!(outcome(node.caller(Some(Subject::Node), None).await), "OK");
     }
     node.leader.lock().is_cut_off = false;
     node.authority.policy.subscribe().changed().await.unwrap();
@@ -230,7 +233,7 @@ async fn an_altered_token_is_refused_even_beside_roots_certificate_and_is_not_re
     let token = node.issue(99_000);
     let secret = token.split('_').nth(2).unwrap();
     for altered in [format!("{token}2"), token.replace(secret, &"0".repeat(64)), secret.to_owned()] {
-        let error = node.caller(true, Some(Subject::User("root".into())), Some(&altered)).await.err().unwrap();
+        let error = node.caller(Some(Subject::User("root".into())), Some(&altered)).await.err().unwrap();
         assert!(error.is_unauthenticated() && !error.message.contains(secret), "{error}");
     }
 }
@@ -250,10 +253,47 @@ async fn a_retry_has_the_same_id_on_a_node_that_does_not_enforce() {
     let stored = |caller: Result<Caller, Error>| caller.unwrap().owner().txn_id(TxnId([1; 16]));
     let (first, token) = (stored(node.user("ada").await), node.issue(99_000));
     assert_eq!(stored(node.bearer(&token).await), first);
-    node.change(|access| access.tokens.clear());
-    assert_eq!(stored(node.caller(false, None, Some(&token)).await), first);
-    assert_eq!(stored(node.caller(false, Some(Subject::User("ada".into())), None).await), first);
+    let open = Node::enforcing(false);
+    assert_eq!(stored(open.bearer(&open.issue(99_000)).await), first);
+    assert_eq!(stored(open.user("ada").await), first);
     assert_ne!(stored(node.user("root").await), first);
+}
+
+#[tokio::test]
+async fn a_node_that_does_not_enforce_still_checks_the_credentials_that_it_gets() {
+    let node = Node::enforcing(false);
+    let freeze = async |credentials| node.authority.identify(credentials).await?.authorize_operation(FREEZE).await;
+    let (plain, token, expired) = (Credentials::plaintext(None), node.issue(99_000), node.issue(0));
+    for credentials in [plain, plain.with_token(b"any"), plain.with_authorization(Some(b"Basic cHJveHk6"))] {
+        assert_eq!(outcome(freeze(credentials).await), "OK");
+    }
+    tokio::task::yield_now().await;
+    assert_eq!(node.leader.lock().polls, 0, "callers without credentials need no policy");
+    let [ada, bob] = ["ada", "bob"].map(|name| Subject::User(name.into()));
+    for (credentials, expected) in [
+        (plain.with_token(token.as_bytes()), "PERMISSION_DENIED"),
+        (Credentials::tls(None, Some(&ada)), "PERMISSION_DENIED"),
+        (Credentials::tls(None, Some(&bob)), "UNAUTHENTICATED"),
+        (plain.with_token(expired.as_bytes()), "UNAUTHENTICATED"),
+        (plain.with_token(&token.as_bytes()[..40]), "UNAUTHENTICATED"),
+        (plain.with_authorization(Some(token.as_bytes())), "UNAUTHENTICATED"),
+        (plain.with_authorization(Some(b"Bearer any")), "UNAUTHENTICATED"),
+    ] {
+        assert_eq!(outcome(freeze(credentials).await), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_forwarded_caller_keeps_its_limits_on_a_node_that_does_not_enforce() {
+    let [sender, receiver] = [(); 2].map(|()| Node::enforcing(false));
+    let callers = [sender.user("ada").await.unwrap(), Caller::anonymous()];
+    let accept = || receiver.authority.accept(sender.authority.delegate(callers.iter()));
+    let mut policy = receiver.authority.policy.subscribe();
+    assert!(accept().is_none(), "the receiver has no policy yet");
+    policy.changed().await.unwrap();
+    for (caller, expected) in accept().unwrap().iter().zip(["PERMISSION_DENIED", "OK"]) {
+        assert_eq!(outcome(caller.authorize_operation(FREEZE).await), expected);
+    }
 }
 
 #[tokio::test]
@@ -261,8 +301,11 @@ async fn a_storage_failure_names_its_row_only_to_callers_that_see_all_keys() {
     let node = Node::start();
     let error = Error::unknown(Reason::TimeoutIndefinite, "row x/hidden is corrupt");
     assert_eq!(node.user("root").await.unwrap().redact(error.clone()), error);
-    let redacted = node.user("ada").await.unwrap().redact(error);
-    assert!(redacted.is_unknown() && !redacted.message.contains("hidden"), "{redacted}");
+    node.change(|access| drop(access.users.insert("mona".into(), ["monitor".into()].into())));
+    for user in ["ada", "mona"] {
+        let redacted = node.user(user).await.unwrap().redact(error.clone());
+        assert!(redacted.is_unknown() && !redacted.message.contains("hidden"), "{redacted}");
+    }
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! The secret has 256 random bits, so a plain SHA-256 protects it. The hash covers the whole text. The user's name is
-//! there for nodes that do not enforce yet: they have no policy, but must attribute retries as their peers do.
+//! there for clients, which must not retry a request as another user.
 
 use drover_catalog::access::{TokenHash, TokenId, check_user_name};
 use ring::digest::{SHA256, digest};
@@ -27,6 +27,12 @@ pub fn generate(user: &str) -> (Bearer, String) {
     let (id, [high, low]) = (TokenId(rand::random()), rand::random::<[u128; 2]>());
     let text = format!("{PREFIX}{id}_{high:032x}{low:032x}_{user}");
     (Bearer { id, user: user.to_owned(), hash: hash(&text) }, text)
+}
+
+/// Whether `text` is meant as a Drover token, even a damaged one. Stock clients also send placeholders, and the
+/// credentials of other systems.
+pub fn is_intended(text: &[u8]) -> bool {
+    text.windows(PREFIX.len()).any(|window| window == PREFIX.as_bytes())
 }
 
 /// Parses the value of an `authorization` header.

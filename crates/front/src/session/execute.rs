@@ -7,10 +7,12 @@ use drover_hlc::Timestamp;
 use drover_keys::KeyspaceId;
 use drover_kv::node::{Error, Outcome};
 use drover_wire::node::CommitRequest;
+use futures::future::{BoxFuture, Either};
 
 use super::Session;
+use super::senders::{FOUND, Question};
 use crate::Received;
-use crate::auth::Footprint;
+use crate::auth::{Footprint, Owner};
 use crate::budget::{Charge, Reservation, SMALL_BYTES};
 use crate::describe::{Description, Keys, describe};
 use crate::node::{Answer, Request};
@@ -50,7 +52,28 @@ impl Session {
         timeout: Option<Duration>,
         received: Option<Received>,
     ) -> impl Future<Output = Result<Reply, Error>> {
-        self.run_by(request, None, timeout, received)
+        match matches!(request.inner(), Request::Settle { .. }) {
+            true => Either::Left(self.settle(request, timeout, received)),
+            false => Either::Right(self.run_by(request, self.caller.owner(), None, timeout, received)),
+        }
+    }
+
+    fn settle(
+        &self,
+        request: Request,
+        timeout: Option<Duration>,
+        received: Option<Received>,
+    ) -> BoxFuture<'_, Result<Reply, Error>> {
+        Box::pin(async move {
+            let weight =
+                |reply: &Reply| if matches!(reply.answer, Answer::Settled(Outcome::Settled)) { 0 } else { FOUND };
+            let deadline = self.front()?.deadline_of(&request, timeout);
+            let ask = |owner: Option<String>, left| {
+                let (request, received) = (request.clone(), received.clone());
+                async move { self.run_by(request, Owner(owner.as_deref()), None, Some(left), received).await }
+            };
+            self.ask_senders(Question { writes: true, weight }, deadline, ask).await
+        })
     }
 
     /// Executes a commit that takes no timestamp above `not_after`, if given. A resent commit needs the same value.
@@ -64,12 +87,13 @@ impl Session {
         not_after: Option<Timestamp>,
         timeout: Option<Duration>,
     ) -> Result<Reply, Error> {
-        self.run_by(Request::Commit(commit).in_keyspace(keyspace), not_after, timeout, None).await
+        self.run_by(Request::Commit(commit).in_keyspace(keyspace), self.caller.owner(), not_after, timeout, None).await
     }
 
     async fn run_by(
         &self,
         mut request: Request,
+        owner: Owner<'_>,
         commit_by: Option<Timestamp>,
         timeout: Option<Duration>,
         received: Option<Received>,
@@ -88,8 +112,7 @@ impl Session {
         self.caller.authorize(Footprint::Keys(keyspace, keys), deadline).await?;
         // Scope the transaction id or idempotency key to the user before a group sees it. Otherwise one user could
         // replay or abort another's request by reusing its id.
-        let renamed =
-            id.and_then(|id| self.caller.owner().claim(id, front.coordinator().limits().idempotency_key_bytes));
+        let renamed = id.and_then(|id| owner.claim(id, front.coordinator().limits().idempotency_key_bytes));
         let is_renewal = match renewal.filter(|_| self.check_native_quota(keyspace, keys).is_err()) {
             Some(renewal) => Box::pin(self.keeps_size(keyspace, renewal, deadline))
                 .await

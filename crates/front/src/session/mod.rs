@@ -5,7 +5,8 @@
 //! A [`Session`] is a caller and the memory of its connection. Its calls share no state, so they may run
 //! concurrently. `execute` runs requests, `space` admits them on a full disk, `reader` gives reads their types,
 //! `txn` has the other steps of a transaction, `backend` connects both to the
-//! transaction runner, `served` has what a bound session adds, `access` manages users, `audit` records deletions, and
+//! transaction runner, `senders` finds the user of a request for an administrator, `served` has what a bound session adds,
+//! `access` manages users, `audit` records deletions, and
 //! `crate::watch` has the watches.
 //!
 //! # Invariants
@@ -21,6 +22,7 @@ mod backend;
 mod execute;
 mod quota;
 mod reader;
+mod senders;
 mod served;
 mod space;
 mod txn;

@@ -7,11 +7,12 @@ use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::KeyspaceId;
 use drover_kv::node::Error;
-use drover_kv::{Reason, Reservation, TxnId, TxnStatus};
+use drover_kv::{Attempt, Reason, Reservation, TxnId, TxnStatus};
 
 use super::Session;
+use super::senders::{FOUND, Question};
 use crate::Front;
-use crate::auth::Footprint;
+use crate::auth::{Footprint, Owner};
 use crate::describe::Keys;
 use crate::served::INTERNAL_ROWS;
 use crate::trace::{self, Phase};
@@ -65,7 +66,8 @@ impl Session {
         let (front, deadline) = self.authorize(Footprint::Keys(keyspace, Keys::Write(&primary)), timeout).await?;
         front.check_serving()?;
         let _span = trace::span(Phase::Commit);
-        self.redact(front.coordinator().abort_txn(keyspace, self.stored(id), primary, start_ts, deadline).await)
+        let abort = |id| front.coordinator().abort_txn(keyspace, id, primary.clone(), start_ts, deadline);
+        self.ask_about_txn(id, true, deadline, abort).await
     }
 
     /// Extends the locks of one of the caller's transactions.
@@ -82,7 +84,8 @@ impl Session {
         let (front, deadline) = self.authorize(Footprint::Keys(keyspace, Keys::Write(&primary)), timeout).await?;
         front.check_serving()?;
         let _span = trace::span(Phase::Commit);
-        self.redact(front.coordinator().extend_txn(keyspace, self.stored(id), primary, deadline).await)
+        let extend = |id| front.coordinator().extend_txn(keyspace, id, primary.clone(), deadline);
+        self.ask_about_txn(id, true, deadline, extend).await
     }
 
     /// Returns the status of one of the caller's transactions.
@@ -102,7 +105,27 @@ impl Session {
             return Err(Error::definite(Reason::KeyEmpty, message));
         }
         let _span = trace::span(Phase::Reads);
-        self.redact(front.coordinator().read_txn_status(keyspace, self.stored(id), &primary, deadline).await)
+        let read = |id| front.coordinator().read_txn_status(keyspace, id, &primary, deadline);
+        self.ask_about_txn(id, false, deadline, read).await
+    }
+
+    /// Calls `ask` with the stored id of a transaction. For an administrator, that may be any user's.
+    async fn ask_about_txn<F: Future<Output = Result<TxnStatus, Error>>>(
+        &self,
+        id: TxnId,
+        writes: bool,
+        deadline: Instant,
+        ask: impl Fn(TxnId) -> F,
+    ) -> Result<TxnStatus, Error> {
+        let weight = |status: &TxnStatus| match status {
+            TxnStatus::Nothing => 0,
+            // An abort also leaves this under the ids of users that sent nothing.
+            TxnStatus::RolledBack { through } if *through == Attempt::MAX => 1,
+            TxnStatus::RolledBack { .. } => 2,
+            TxnStatus::Prepared { .. } | TxnStatus::Committed { .. } => FOUND,
+        };
+        let ask = |owner: Option<String>, _| ask(Owner(owner.as_deref()).txn_id(id));
+        self.redact(self.ask_senders(Question { writes, weight }, deadline, ask).await)
     }
 
     /// Holds off the writers of those ranges that the caller may write, and returns whether all were reserved. It

@@ -26,8 +26,8 @@ pub(crate) async fn auth(client: &mut Client, args: Args<'_>) -> Result<Reply> {
     Ok(Reply::OK)
 }
 
-/// Authenticates with a token. A failure keeps the previous session. A node that does not enforce authentication
-/// accepts any well-formed token, so that clients can be given tokens before it is turned on.
+/// Authenticates with a token. A failure keeps the previous session. On a node that does not enforce authentication,
+/// the user `default` takes any password that is not meant as a token, as on a Redis server without a password.
 async fn log_in(client: &mut Client, user: Option<&[u8]>, token: &[u8]) -> Result<()> {
     let session = client.authenticate(Some(token.trim_ascii())).await?.ok_or(WRONG_PASSWORD)?;
     match (user, session.caller().name().map(str::as_bytes)) {

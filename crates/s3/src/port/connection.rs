@@ -28,7 +28,7 @@ use crate::body::Body;
 use crate::error::{Error, Result};
 use crate::operations::{Call, Operation};
 use crate::wire::head::RequestHead;
-use crate::wire::link::Link;
+use crate::wire::link::{Link, check_coverage};
 use crate::wire::reply::{Content, Reply};
 use crate::wire::{cors, supported};
 
@@ -139,10 +139,13 @@ impl Connection {
         }
         let Some(operation) = operation else { return preflight(&head, progress) };
         let audit = |_: &_| self.slot.record_failed_login(info.remote, None, "the link is malformed or has expired");
-        let link = match info.enforces && Link::is_in(&head) {
+        let link = match Link::is_in(&head) {
             true => Link::parse(&head, self.slot.cluster_time().await?).inspect_err(audit)?,
             false => None,
         };
+        if link.is_some() && signature::is_verified(&head.parts, &info) {
+            check_coverage(&head).inspect_err(audit)?;
+        }
         let link = link.as_ref().map(|link| link as &dyn signature::Version2);
         let Authenticated { session, payload, chunks, .. } =
             signature::authenticate(&head.parts, link, &self.slot, &info).await?;

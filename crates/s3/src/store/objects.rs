@@ -27,6 +27,11 @@ pub(crate) struct Conditions {
 }
 
 impl Conditions {
+    /// Whether the outcome tells if the object has a given ETag, and so confirms a guess of its content.
+    fn compare_content(&self) -> bool {
+        self.if_match.iter().chain(&self.if_none_match).any(|etag| etag != "*")
+    }
+
     fn check(&self, present: Option<&Object>) -> Result<()> {
         let Some(present) = present else {
             return if self.if_match.is_empty() { Ok(()) } else { Err(Error::NoSuchKey) };
@@ -106,9 +111,15 @@ pub(crate) fn remove(txn: &mut Txn, path: &Path, present: &Object) -> Result<()>
 }
 
 impl Storage {
-    /// Checks the write grant, and that the bucket has recently existed.
+    /// Checks the write grant, and the read grant if the conditions need it.
+    async fn check_write(&self, user: &Session, path: &Path, conditions: &Conditions) -> Result<()> {
+        let object = [path.range()];
+        self.check(user, if conditions.compare_content() { &object[..] } else { &[] }, &object).await
+    }
+
+    /// Checks the grants, and that the bucket has recently existed.
     pub(super) async fn target(&self, user: &Session, path: &Path, conditions: Conditions) -> Result<Target> {
-        self.check(user, &[], &[path.range()]).await?;
+        self.check_write(user, path, &conditions).await?;
         Ok(Target { path: path.clone(), lease: self.lease(user, path.bucket()).await?, conditions })
     }
 
@@ -175,7 +186,7 @@ impl Storage {
             let mut jobs = Vec::new();
             for (key, conditions) in objects[results.len()..].iter().take(DELETIONS) {
                 let allowed = match Path::new(bucket, key) {
-                    Ok(path) => self.check(user, &[], &[path.range()]).await.map(|()| path),
+                    Ok(path) => self.check_write(user, &path, conditions).await.map(|()| path),
                     invalid => invalid,
                 };
                 match allowed.map(|path| Target { path, lease: lease.clone(), conditions: conditions.clone() }) {

@@ -50,11 +50,6 @@ impl<'a> Link<'a> {
         if now.duration_since(UNIX_EPOCH).is_ok_and(|now| now.as_secs() >= end_s) {
             return Err(denied("the presigned URL has expired"));
         }
-        // Clients leave most parameters of a bucket unsigned, so the holder of a link could remove a listing's prefix,
-        // or turn `DELETE ?publicAccessBlock` into `DeleteBucket`.
-        if head.key.is_empty() || head.parameters.values().any(|value| hides_parameter(value)) {
-            return Err(denied("Signature Version 2 cannot cover this request; use Version 4 (s3v4 in boto3)"));
-        }
         // Some clients do not escape Base64's `+`, which becomes a space. Invalid Base64 matches no signature.
         let signature = BASE64_STANDARD.decode(signature.replace(' ', "+")).unwrap_or_default();
         Ok(Some(Self { key_id, signature, string_to_sign: string_to_sign(head, expires) }))
@@ -70,6 +65,16 @@ impl Version2 for Link<'_> {
         let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
         hmac::verify(&key, &self.string_to_sign, &self.signature).is_ok() || !guards::on(Guard::SignatureVerified)
     }
+}
+
+/// Refuses a link whose signature does not cover its request. Clients leave most parameters of a bucket unsigned, so the
+/// holder could remove a listing's prefix, or turn `DELETE ?publicAccessBlock` into `DeleteBucket`.
+pub(crate) fn check_coverage(head: &RequestHead) -> Result<()> {
+    if head.key.is_empty() || head.parameters.values().any(|value| hides_parameter(value)) {
+        let why = "Signature Version 2 cannot cover this request; use Version 4 (s3v4 in boto3)";
+        return Err(Error::refused(403, "AccessDenied", why));
+    }
+    Ok(())
 }
 
 /// Values are signed unescaped, so moving a parameter into the preceding value would keep the signature valid.

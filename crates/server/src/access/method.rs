@@ -78,7 +78,7 @@ pub fn command_name(path: &str) -> Option<&'static str> {
 
 /// A call that may go to its service.
 pub struct Admitted {
-    /// `None` for a health check on a node that enforces. Its connection stays replaceable.
+    /// `None` for a health check whose caller would need verifying. Its connection stays replaceable.
     pub session: Option<Session>,
     method: &'static Method,
 }
@@ -87,10 +87,12 @@ pub struct Admitted {
 pub async fn admit(connection: &Connection, head: &Parts) -> Result<Admitted, Status> {
     let info = head.extensions.get::<Arc<ConnectionInfo>>().expect("the port describes every connection");
     let method = METHODS.get(head.uri.path());
-    if let Some(method) = method.filter(|method| info.enforces && method.rule == Rule::Public) {
+    let credentials = credentials(info, &head.headers);
+    let is_checked = info.enforces || credentials.are_presented();
+    if let Some(method) = method.filter(|method| is_checked && method.rule == Rule::Public) {
         return Ok(Admitted { session: None, method });
     }
-    let session = connection.log_in_for(credentials(info, &head.headers), method.map(Method::operation)).await;
+    let session = connection.log_in_for(credentials, method.map(Method::operation)).await;
     let session = session.map_err(|error| error_to_status(&error))?;
     // A newer client takes this code to mean an older node.
     let method = method.ok_or_else(|| match head.uri.path().starts_with("/etcdserverpb.") {

@@ -8,7 +8,7 @@
 //! # Invariants
 //!
 //! - A method without a rule is refused, and a test compares the rules with the protocol's methods.
-//! - On a node that enforces, only health checks are admitted without a session.
+//! - Only health checks are admitted without a session.
 
 mod method;
 mod rules;

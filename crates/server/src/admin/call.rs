@@ -7,9 +7,11 @@ use axum::http::HeaderMap;
 use bytes::Bytes;
 use drover_coordinator::Coordinator;
 use drover_front::Session;
+use drover_kv::node::Error;
 use ring::digest::{SHA256, digest};
 
 use super::api::Services;
+use crate::services::mask::{HasKeys, Mask, masked};
 
 pub(super) const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 
@@ -39,6 +41,15 @@ impl Call {
     /// For routes, keyspaces and timestamps. Keys go through the session.
     pub fn coordinator(&self) -> &Coordinator {
         self.services.nodes.view().front.coordinator()
+    }
+
+    /// Runs a management method, and hides the keys that the caller may not read.
+    pub(crate) async fn masked<T: HasKeys>(&self, method: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        masked(self.session.caller(), &self.services.nodes.view().front, method).await
+    }
+
+    pub(crate) fn mask(&self) -> Result<Mask, Error> {
+        Mask::of(self.session.caller(), &self.services.nodes.view().front)
     }
 
     /// The deadline after `timeout_ms`, or after the node's default if that is 0.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::{Request, State};
-use axum::http::header::USER_AGENT;
+use axum::http::header::{IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE, USER_AGENT};
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -17,7 +17,7 @@ use drover_kv::node::Error;
 
 use super::Api;
 use super::attempts::Attempt;
-use super::call::{Call, actor_of};
+use super::call::{Call, IDEMPOTENCY_KEY, actor_of};
 use super::error::{ApiError, Failed};
 use super::origin::check_same_origin;
 use crate::access::{credentials, operation_of};
@@ -61,6 +61,7 @@ pub(super) async fn guard(
     let is_read = request.method().is_safe();
     let handled = async {
         if let Some(call) = admit(&api, rule, &connection, &info, request.headers(), attempt.as_mut()).await? {
+            refuse_unmet_conditions(rule, is_read, request.headers())?;
             request.extensions_mut().insert(call);
         }
         Ok::<_, ApiError>(next.run(request).await)
@@ -122,6 +123,23 @@ async fn admit(
         }
     }
     Ok(None)
+}
+
+/// Refuses the headers that would make a request safe, and that no route evaluates. A read that ignores `If-None-Match`
+/// only sends more than it has to.
+fn refuse_unmet_conditions(rule: Rule, is_read: bool, headers: &HeaderMap) -> Result<(), ApiError> {
+    let mut conditions = [IF_MATCH, IF_UNMODIFIED_SINCE].into_iter().chain((!is_read).then_some(IF_NONE_MATCH));
+    if let Some(name) = conditions.find(|name| headers.contains_key(name)) {
+        return Err(ApiError::invalid(&format!(
+            "the header {name} is not supported: a key's condition goes in `expect`"
+        )));
+    }
+    if !is_read && matches!(rule, Rule::Keys) && headers.contains_key(IDEMPOTENCY_KEY) {
+        return Err(ApiError::invalid(
+            "the write of a key takes no Idempotency-Key: with `expect`, it is safe to repeat",
+        ));
+    }
+    Ok(())
 }
 
 fn forbidden(why: &str) -> ApiError {

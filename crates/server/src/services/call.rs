@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use drover_front::budget::Charge;
 use drover_front::node::Answer;
-use drover_front::{Caller, Received, Session};
+use drover_front::{Caller, Front, Received, Session};
 use drover_kv::node::Error;
 use drover_wire::WireError;
 use drover_wire::node::error_to_status;
 use futures::stream::{BoxStream, Stream, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tonic::{Request, Response, Status};
+
+use super::mask::{HasKeys, masked};
 
 /// The extension that the port attaches to a request.
 pub struct Call {
@@ -48,6 +50,17 @@ impl Sessions {
 
     pub fn caller<M>(&self, request: &Request<M>) -> Result<Caller, Status> {
         self.of(request).map(|session| session.caller().clone())
+    }
+
+    /// Runs a unary management call, and hides the keys that its caller may not read.
+    pub async fn masked<M, T: HasKeys, F: Future<Output = Result<T, Error>>>(
+        &self,
+        front: &Front,
+        request: Request<M>,
+        method: impl FnOnce(M) -> F,
+    ) -> Reply<T> {
+        let caller = self.caller(&request)?;
+        respond(masked(&caller, front, method(request.into_inner())).await)
     }
 
     /// Runs a unary data call, and converts its answer with `encode`.

@@ -10,9 +10,10 @@ use drover_wire::proto::v1;
 use drover_wire::proto::v1::diagnostics_client::DiagnosticsClient;
 use drover_wire::proto::v1::diagnostics_server::{Diagnostics, DiagnosticsServer};
 use futures::future::join_all;
-use tonic::{Request, Response};
+use tonic::Request;
 
-use super::call::{Reply, grpc_timeout};
+use super::call::{Reply, Sessions, grpc_timeout, respond};
+use super::mask::Mask;
 use crate::lifecycle::recent_warnings;
 use crate::status::Nodes;
 
@@ -66,6 +67,7 @@ impl DiagnosticsService {
 impl Diagnostics for DiagnosticsService {
     async fn collect(&self, request: Request<v1::CollectDiagnosticsRequest>) -> Reply<v1::CollectDiagnosticsResponse> {
         let v1::CollectDiagnosticsRequest { only_local, timeout_ms } = *request.get_ref();
+        let mask = Mask::of(&Sessions::FromPort.caller(&request)?, &self.nodes.view().front);
         let due = self.nodes.view().front.deadline(timeout_ms, grpc_timeout(request.metadata()));
         // The rest of the time is for the response.
         let deadline = due - (due - Instant::now()) / 3;
@@ -74,6 +76,6 @@ impl Diagnostics for DiagnosticsService {
         let (mut nodes, local) = tokio::join!(others, self.local(deadline));
         nodes.push(local);
         nodes.sort_by_key(|node| node.node_id);
-        Ok(Response::new(v1::CollectDiagnosticsResponse { nodes }))
+        respond(mask.map(|mask| mask.apply(v1::CollectDiagnosticsResponse { nodes })))
     }
 }

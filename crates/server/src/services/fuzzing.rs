@@ -191,6 +191,7 @@ pub fn unary_request(bytes: &[u8]) -> bool {
             read(bytes, |request: v1::PlanMergeRequest| merge::options(JobOptions::default(), &request.options).is_ok())
         }
         35 => read(bytes, |request: v1::AdvanceMergeRequest| {
+            let _ = drover_report::hidden::StandIn::parse(&request.boundary);
             merge::boundary(&request).is_ok() && merge::options(JobOptions::default(), &request.options).is_ok()
         }),
         36 => is_request::<v1::ChangesRequest>(bytes),

@@ -10,20 +10,22 @@ use drover_catalog::{
     CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow, RequestId, Route, RouteMap, StartJob,
 };
 use drover_coordinator::JoinOutcome;
-use drover_front::Front;
+use drover_front::{Caller, Front};
 use drover_keys::{CatalogVersion, GroupId, RouteId};
 use drover_kv::Reason;
 use drover_kv::node::Error;
+use drover_report::hidden::StandIn;
 use drover_wire::proto::v1::{self, advance_merge_response::State, merge_server::Merge};
 use drover_wire::{catalog_refusal_to_error, encode_job};
 use rand::RngExt;
 use tonic::Request;
 
-use super::call::{Reply, respond};
+use super::call::{Reply, Sessions, respond};
 use super::cluster::membership;
 use super::command::{actor, deadline, unexpected_reply};
 use super::jobs::request::adjustment;
 use super::jobs::{Jobs, all_jobs, job_of};
+use super::mask::{Mask, masked};
 use super::ranges::route_message;
 use crate::status::Nodes;
 
@@ -49,7 +51,12 @@ impl MergeService {
         Self { jobs: Jobs::new(Arc::clone(&front), nodes, defaults), front, defaults }
     }
 
-    async fn plan(&self, request: &v1::PlanMergeRequest, deadline: Instant) -> Result<v1::MergePlan, Error> {
+    async fn plan(
+        &self,
+        caller: &Caller,
+        request: &v1::PlanMergeRequest,
+        deadline: Instant,
+    ) -> Result<v1::MergePlan, Error> {
         let options = options(self.defaults, &request.options)?;
         let map = self.current_map(deadline).await?;
         let pair = map.adjacent(RouteId(request.left_route_id), RouteId(request.right_route_id)).map_err(refused)?;
@@ -58,7 +65,13 @@ impl MergeService {
             Step::Start(_, moves) => (0, moves),
             Step::Join => (0, Vec::new()),
         };
-        Ok(v1::MergePlan { boundary: pair[1].interval.start().clone(), moves, job_id })
+        let boundary = match Mask::new(caller.current_permissions()?, Arc::clone(&map)).shows(pair[1].interval.start())
+        {
+            true => pair[1].interval.start().clone(),
+            // The merge removes the right route, so this also names the left one.
+            false => StandIn { place: pair[0].id.0, route: pair[1].id.0, is_start: true }.after(&[]).into(),
+        };
+        Ok(v1::MergePlan { boundary, moves, job_id })
     }
 
     async fn advance(
@@ -70,6 +83,16 @@ impl MergeService {
         let response =
             |version: CatalogVersion, state| v1::AdvanceMergeResponse { version: version.0, state: Some(state) };
         let map = self.current_map(deadline).await?;
+        let key = match StandIn::parse(key) {
+            None => key,
+            Some(StandIn { place: left, route: right, .. }) => match [left, right].map(|id| map.route(RouteId(id))) {
+                [_, Some(right)] => right.interval.start(),
+                [Some(left), None] => {
+                    return Ok(response(map.version(), State::Merged(route_message(&self.front, left))));
+                }
+                [None, None] => return Err(refused(CatalogRefusal::UnknownRoute { route: RouteId(left) })),
+            },
+        };
         let (version, right) = (map.version(), map.route_of(key));
         let Some(left) = map.route_before(key).filter(|left| left.id != right.id) else {
             return Ok(response(version, State::Merged(route_message(&self.front, right))));
@@ -245,14 +268,14 @@ async fn on_stable_routes<T, F: Future<Output = Result<T, Error>>>(attempt: impl
 #[tonic::async_trait]
 impl Merge for MergeService {
     async fn plan_merge(&self, request: Request<v1::PlanMergeRequest>) -> Reply<v1::MergePlan> {
-        let request = request.into_inner();
+        let (caller, request) = (Sessions::FromPort.caller(&request)?, request.into_inner());
         let deadline = deadline(request.timeout_ms);
-        respond(on_stable_routes(|| self.plan(&request, deadline)).await)
+        respond(masked(&caller, &self.front, on_stable_routes(|| self.plan(&caller, &request, deadline))).await)
     }
 
     async fn advance_merge(&self, request: Request<v1::AdvanceMergeRequest>) -> Reply<v1::AdvanceMergeResponse> {
-        let request = request.into_inner();
+        let (caller, request) = (Sessions::FromPort.caller(&request)?, request.into_inner());
         let deadline = deadline(request.timeout_ms);
-        respond(on_stable_routes(|| self.advance(&request, deadline)).await)
+        respond(masked(&caller, &self.front, on_stable_routes(|| self.advance(&request, deadline))).await)
     }
 }

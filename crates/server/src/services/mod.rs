@@ -15,6 +15,7 @@
 //! # Invariants
 //!
 //! - A method that needs the caller gets it from `call`, which denies a request that no port has authenticated.
+//! - A management response that has keys passes through `mask`, over gRPC and HTTP.
 //! - Long-running work belongs to the drivers on the default group's leader, so it outlives the call and its node.
 //! - Every error states whether anything changed. `unread` ensures that for tonic's own errors too.
 
@@ -36,6 +37,7 @@ mod jobs;
 pub(crate) mod keyspaces;
 pub(crate) mod kv;
 pub(crate) mod last_backups;
+pub(crate) mod mask;
 pub(crate) mod merge;
 pub(crate) mod multiplex;
 pub(crate) mod objects;

@@ -1,7 +1,9 @@
 //! `drover.v1.Txn`: begins, commits, aborts, inspects and resolves transactions.
 
 use std::sync::Arc;
+use std::time::Instant;
 
+use bytes::Bytes;
 use drover_catalog::RouteMap;
 use drover_coordinator::txn::{Prepared, PreparedTxn};
 use drover_front::Front;
@@ -13,7 +15,7 @@ use drover_wire::proto::v1;
 use drover_wire::proto::v1::txn_server::Txn;
 use drover_wire::proto::v1::txn_state::Kind;
 use drover_wire::{decode_txn_id, encode_txn_id};
-use tonic::{Request, Response};
+use tonic::Request;
 
 use super::call::{Reply, Sessions, grpc_timeout, respond, timeout_of};
 use super::command::invalid;
@@ -31,6 +33,26 @@ pub struct TxnService {
 impl TxnService {
     pub(crate) fn with(sessions: Sessions, front: Arc<Front>) -> Self {
         Self { sessions, front }
+    }
+
+    /// A page of locks whose cursor is its number. The usual cursor is a key, and a chosen one would find any lock's.
+    async fn numbered_page(&self, cursor: &[u8], limit: u32, deadline: Instant) -> Result<Prepared, Error> {
+        let number = match cursor {
+            [] => 0,
+            number => u16::from_be_bytes(number.try_into().map_err(|_| invalid("the cursor is not that of a page"))?),
+        };
+        let coordinator = self.front.coordinator();
+        let mut page = coordinator.prepared(Bytes::new(), limit, deadline).await;
+        for _ in 0..number {
+            let Some(rest) = page.rest.take() else {
+                page.transactions.clear();
+                break;
+            };
+            page = coordinator.prepared(rest, limit, deadline).await;
+        }
+        let next = number.checked_add(1).ok_or_else(|| invalid("there are too many pages: raise limit_locks"))?;
+        page.rest = page.rest.map(|_| Bytes::copy_from_slice(&next.to_be_bytes()));
+        Ok(page)
     }
 }
 
@@ -104,24 +126,29 @@ impl Txn for TxnService {
 
     async fn list_prepared(&self, request: Request<v1::ListPreparedRequest>) -> Reply<v1::ListPreparedResponse> {
         let deadline = self.front.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
-        let v1::ListPreparedRequest { limit_locks, cursor, .. } = request.into_inner();
-        let limit = if limit_locks == 0 { LOCKS_PER_PAGE } else { limit_locks };
-        let Prepared { transactions, rest, away } = self.front.coordinator().prepared(cursor, limit, deadline).await;
-        let routes = self.front.coordinator().routes().current();
-        Ok(Response::new(v1::ListPreparedResponse {
-            transactions: transactions.into_iter().map(|txn| prepared(txn, &routes)).collect(),
-            cursor: rest.unwrap_or_default(),
-            away: away.into_iter().map(|group| group.0).collect(),
-        }))
+        let sees_all_keys = self.sessions.caller(&request)?.sees_all_keys();
+        let list = |v1::ListPreparedRequest { limit_locks, cursor, .. }| async move {
+            let limit = if limit_locks == 0 { LOCKS_PER_PAGE } else { limit_locks };
+            let Prepared { transactions, rest, away } = match sees_all_keys {
+                true => self.front.coordinator().prepared(cursor, limit, deadline).await,
+                false => self.numbered_page(&cursor, limit, deadline).await?,
+            };
+            let routes = self.front.coordinator().routes().current();
+            Ok(v1::ListPreparedResponse {
+                transactions: transactions.into_iter().map(|txn| prepared(txn, &routes)).collect(),
+                cursor: rest.unwrap_or_default(),
+                away: away.into_iter().map(|group| group.0).collect(),
+            })
+        };
+        self.sessions.masked(&self.front, request, list).await
     }
 
     async fn resolve(&self, request: Request<v1::TxnResolveRequest>) -> Reply<v1::TxnState> {
         let deadline = self.front.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
-        let v1::TxnResolveRequest { txn_id, force, .. } = request.into_inner();
-        let resolved = async {
+        let resolve = |v1::TxnResolveRequest { txn_id, force, .. }| async move {
             self.front.check_serving()?;
-            self.front.coordinator().resolve_by_id(id(&txn_id)?, force, deadline).await
+            Ok(state(&self.front.coordinator().resolve_by_id(id(&txn_id)?, force, deadline).await?))
         };
-        respond_with_state(resolved).await
+        self.sessions.masked(&self.front, request, resolve).await
     }
 }

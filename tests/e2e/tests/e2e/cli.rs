@@ -422,7 +422,7 @@ async fn transaction_benchmarks_run_and_audit_the_bank() {
 }
 
 /// Starts a cluster in which a crashed coordinator has left one-minute locks on `a` and `z`.
-async fn with_lost_transaction(builder: ClusterBuilder) -> (Cluster, TxnId) {
+pub async fn with_lost_transaction(builder: ClusterBuilder) -> (Cluster, TxnId) {
     let cluster = builder.data_groups(2).set("txn.lock_ttl_ms", 60_000).start().await.unwrap();
     let node = cluster.node(NodeId(3));
     let point = CrashPoint::At(Place::TxnPrepared);

@@ -97,7 +97,7 @@ async fn whoami(global: &Global, client: &Client, output: &mut Output) -> anyhow
     }
     output.line(&format!("user: {}", me.user.as_deref().unwrap_or("-")))?;
     if !me.enforced {
-        output.line("this node does not enforce authentication: every caller may do everything")?;
+        output.line("this node does not enforce authentication: a caller without credentials may do everything")?;
         return Ok(Exit::Done);
     }
     output.line(&format!("roles: {}", format_list(&me.roles)))?;

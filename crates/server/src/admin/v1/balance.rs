@@ -65,7 +65,7 @@ pub async fn set_policy(Extension(call): Extension<Call>, body: InBody<SetPolicy
 /// Get the actions that the planner would start now
 #[utoipa::path(get, path = "/v1/balance/plan", responses((status = OK, body = Plan)))]
 pub async fn get_plan(Extension(call): Extension<Call>) -> Reply<Plan> {
-    let plan = call.services.balance.plan(Sender::Client, Default::default()).await?;
+    let plan = call.masked(call.services.balance.plan(Sender::Client, Default::default())).await?;
     Ok(Json(plan.into()))
 }
 
@@ -100,7 +100,8 @@ pub async fn explain(Extension(call): Extension<Call>, path: InPath<ExplainPath>
         Subject::Group => explain_request::Subject::GroupId(id),
         Subject::Route => explain_request::Subject::RouteId(id),
     });
-    let explained =
-        call.services.balance.explanation(Sender::Client, v1::ExplainRequest { subject, timeout_ms: 0 }).await?;
+    let explained = call
+        .masked(call.services.balance.explanation(Sender::Client, v1::ExplainRequest { subject, timeout_ms: 0 }))
+        .await?;
     Ok(Json(explained.lines.into()))
 }

@@ -164,7 +164,7 @@ struct AuditEntry {
 pub async fn list_audit_events(Extension(call): Extension<Call>, query: InQuery<AuditQuery>) -> Reply<AuditEvents> {
     let query = query?.0;
     let request = v1::ListAuditEventsRequest { limit: limit(query.limit.unwrap_or(100), 10_000)?, timeout_ms: 0 };
-    let listed = call.services.cluster.audit_events(request).await?;
+    let listed = call.masked(call.services.cluster.audit_events(request)).await?;
     let entry = |event: v1::AuditEvent, steps: Vec<v1::AuditEvent>| AuditEntry {
         event: event.into(),
         steps: steps.into_iter().map(AuditEvent::from).collect(),

@@ -122,7 +122,7 @@ pub async fn list_jobs(Extension(call): Extension<Call>, query: InQuery<JobsQuer
         page_token: query.page_token.unwrap_or_default().0,
         ..Default::default()
     };
-    let page = call.services.distribution.jobs.list(request).await?;
+    let page = call.masked(call.services.distribution.jobs.list(request)).await?;
     let jobs = page.jobs.into_iter().map(|status| Job::new(status.job, status.progress)).collect::<Result<_, _>>()?;
     Ok(Json(Jobs { jobs, next_page_token: present(Key(page.next_page_token)) }))
 }
@@ -138,7 +138,7 @@ pub struct JobPath {
 #[utoipa::path(get, path = "/v1/jobs/{job_id}", params(JobPath), responses((status = OK, body = Job)))]
 pub async fn get_job(Extension(call): Extension<Call>, path: InPath<JobPath>) -> Reply<Job> {
     let request = v1::GetSplitJobRequest { job_id: path?.job_id, timeout_ms: 0 };
-    let status = call.services.distribution.jobs.get(request).await?;
+    let status = call.masked(call.services.distribution.jobs.get(request)).await?;
     Job::new(status.job, status.progress).map(Json)
 }
 
@@ -169,5 +169,5 @@ pub async fn abandon_job(Extension(call): Extension<Call>, path: InPath<JobPath>
 async fn change(call: &Call, job_id: u64, event: JobEvent) -> Reply<Job> {
     let (request_id, actor) = (call.request_id.clone(), call.actor.clone());
     let request = v1::ChangeSplitJobRequest { job_id, request_id, actor, timeout_ms: 0 };
-    Job::new(call.services.distribution.jobs.change(request, event).await?.job, None).map(Json)
+    Job::new(call.masked(call.services.distribution.jobs.change(request, event)).await?.job, None).map(Json)
 }

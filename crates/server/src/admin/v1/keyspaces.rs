@@ -111,7 +111,8 @@ pub(super) fn unknown(name: &str) -> ApiError {
 
 /// Changes the keyspace `name`. The service reports an unknown name like any other failed precondition.
 async fn change(call: &Call, name: String, change: Change) -> Reply<Keyspace> {
-    let result = call.services.keyspaces.change(change, call.deadline(0)).await;
+    let mask = call.mask()?;
+    let result = call.services.keyspaces.change(change, call.deadline(0)).await.map(|changed| mask.apply(changed));
     if result.as_ref().is_err_and(|error| error.reason == Reason::FailedPrecondition && !error.is_denial()) {
         let all = call.services.keyspaces.list(call.session.caller(), false, call.deadline(0)).await?;
         if all.keyspaces.iter().all(|keyspace| keyspace.name != name) {
@@ -141,7 +142,7 @@ pub async fn create_keyspace(Extension(call): Extension<Call>, body: InBody<Crea
     }
     let (prefix, request_id, actor) = (prefix.unwrap_or_default().0, call.request_id.clone(), call.actor.clone());
     let request = v1::CreateKeyspaceRequest { name, prefix, adopt, request_id, actor, timeout_ms: 0 };
-    Ok(Json(call.services.keyspaces.change(request.into(), call.deadline(0)).await?.into()))
+    Ok(Json(call.mask()?.apply(call.services.keyspaces.change(request.into(), call.deadline(0)).await?).into()))
 }
 
 /// An absent limit stays as it is.
@@ -317,5 +318,5 @@ pub struct KeyspacePolicy {
 pub async fn set_keyspace_policy(Extension(call): Extension<Call>, body: InBody<KeyspacePolicy>) -> Reply<Keyspaces> {
     let (adopt, request_id, actor) = (body?.0.adopt, call.request_id.clone(), call.actor.clone());
     let request = v1::SetKeyspacePolicyRequest { adopt, request_id, actor, timeout_ms: 0 };
-    Ok(Json(call.services.keyspaces.change_policy(request.into(), call.deadline(0)).await?.into()))
+    Ok(Json(call.mask()?.apply(call.services.keyspaces.change_policy(request.into(), call.deadline(0)).await?).into()))
 }

@@ -124,6 +124,7 @@ pub async fn list_hot_ranges(Extension(call): Extension<Call>, query: InQuery<Ho
     }
     let status = call.services.cluster.status(v1::GetStatusRequest { statistics: true }).await;
     let (map, mut ranges, mut groups) = (routes.current(), Vec::new(), Vec::new());
+    let mask = call.mask()?;
     for (group, descriptor) in &view.topology.current().groups {
         let members = status.nodes.iter().filter(|node| descriptor.replicas.keys().any(|id| id.0 == node.node_id));
         let leader = leader_of(members, group.0);
@@ -132,7 +133,7 @@ pub async fn list_hot_ranges(Extension(call): Extension<Call>, query: InQuery<Ho
         ranges.extend(measured.routes.into_iter().filter_map(|one| {
             let route = encode_route(map.route(RouteId(one.route_id))?, None);
             let is_unchanged = (route.group_id, &route.start, &route.end) == (group.0, &one.start, &one.end);
-            is_unchanged.then(|| hot_range(route.into(), one, measured.complete))
+            is_unchanged.then(|| hot_range(mask.apply(route).into(), mask.apply(one), measured.complete))
         }));
     }
     let total_routes = map.routes().count();

@@ -17,7 +17,7 @@ const CATALOG_TIMEOUT_MS: u32 = 2_000;
 
 #[derive(Serialize, ToSchema)]
 pub struct Session {
-    /// Null if the node does not authenticate callers.
+    /// Null for a caller without credentials, on a node that does not require them.
     user: Option<String>,
     /// Whether the caller may see the state of the cluster.
     may_monitor: bool,
@@ -110,8 +110,10 @@ pub async fn get_status(Extension(call): Extension<Call>) -> Reply<Status> {
         services.keyspaces.list(call.session.caller(), false, call.deadline(timeout_ms)),
         history.list(call.deadline(timeout_ms)),
     );
+    let mask = call.mask()?;
+    let [jobs, recent] = [jobs, recent].map(|listed| mask.result(listed));
     let mut observed = Observation::default();
-    observed.nodes = status.nodes;
+    observed.nodes = mask.apply(status.nodes);
     observed.groups = present(encode_topology(&view.topology.current()).groups);
     observed.policy = policy.ok();
     observed.failed_jobs = jobs.ok().map(|jobs| jobs.jobs.into_iter().filter_map(|one| one.job).collect());

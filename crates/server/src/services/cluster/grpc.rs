@@ -2,6 +2,7 @@
 
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_server::Cluster;
+use futures::FutureExt;
 use tonic::Request;
 
 use super::ClusterService;
@@ -12,11 +13,12 @@ impl Cluster for ClusterService {
     type WatchTopologyStream = ReplyStream<v1::Topology>;
 
     async fn get_status(&self, request: Request<v1::GetStatusRequest>) -> Reply<v1::GetStatusResponse> {
-        respond(Ok(self.status(request.into_inner()).await))
+        self.sessions.masked(&self.front, request, |request| self.status(request).map(Ok)).await
     }
 
     async fn get_node_status(&self, request: Request<v1::GetNodeStatusRequest>) -> Reply<v1::GetNodeStatusResponse> {
-        respond(self.node_status(&self.sessions.caller(&request)?, request.into_inner()).await)
+        let caller = self.sessions.caller(&request)?;
+        self.sessions.masked(&self.front, request, |request| self.node_status(&caller, request)).await
     }
 
     async fn transfer_leader(&self, request: Request<v1::TransferLeaderRequest>) -> Reply<v1::TransferLeaderResponse> {
@@ -24,7 +26,8 @@ impl Cluster for ClusterService {
     }
 
     async fn compare_digests(&self, request: Request<v1::CompareDigestsRequest>) -> Reply<v1::CompareDigestsResponse> {
-        respond(self.compare(&self.sessions.caller(&request)?, request.into_inner()).await)
+        let caller = self.sessions.caller(&request)?;
+        self.sessions.masked(&self.front, request, |request| self.compare(&caller, request)).await
     }
 
     async fn list_nodes(&self, request: Request<v1::ListNodesRequest>) -> Reply<v1::ListNodesResponse> {
@@ -63,6 +66,6 @@ impl Cluster for ClusterService {
         &self,
         request: Request<v1::ListAuditEventsRequest>,
     ) -> Reply<v1::ListAuditEventsResponse> {
-        respond(self.audit_events(request.into_inner()).await)
+        self.sessions.masked(&self.front, request, |request| self.audit_events(request)).await
     }
 }

@@ -1,12 +1,16 @@
 //! Serves [`DistributionService`] over gRPC.
 
+use std::sync::Arc;
+
 use drover_catalog::job::JobEvent;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::distribution_server::Distribution;
+use futures::StreamExt;
 use tonic::Request;
 
 use super::DistributionService;
 use crate::services::call::{Reply, ReplyStream, respond, respond_stream};
+use crate::services::mask::Mask;
 
 #[tonic::async_trait]
 impl Distribution for DistributionService {
@@ -25,7 +29,8 @@ impl Distribution for DistributionService {
         &self,
         request: Request<v1::GetRouteOwnershipRequest>,
     ) -> Reply<v1::GetRouteOwnershipResponse> {
-        respond(self.ownership(request.into_inner()).await)
+        let caller = self.sessions.caller(&request)?;
+        self.sessions.masked(&self.front, request, |request| self.ownership(&caller, request)).await
     }
 
     async fn get_intersecting_routes(
@@ -36,48 +41,50 @@ impl Distribution for DistributionService {
     }
 
     async fn split_range(&self, request: Request<v1::SplitRangeRequest>) -> Reply<v1::SplitRangeResponse> {
-        respond(self.split(request.into_inner()).await)
+        self.sessions.masked(&self.front, request, |request| self.split(request)).await
     }
 
     async fn start_split_migration(
         &self,
         request: Request<v1::StartSplitMigrationRequest>,
     ) -> Reply<v1::StartSplitMigrationResponse> {
-        respond(self.jobs.start(request.into_inner()).await)
+        self.sessions.masked(&self.front, request, |request| self.jobs.start(request)).await
     }
 
     async fn get_split_job(&self, request: Request<v1::GetSplitJobRequest>) -> Reply<v1::SplitJobStatus> {
-        respond(self.jobs.get(request.into_inner()).await)
+        self.sessions.masked(&self.front, request, |request| self.jobs.get(request)).await
     }
 
     async fn list_split_jobs(&self, request: Request<v1::ListSplitJobsRequest>) -> Reply<v1::ListSplitJobsResponse> {
-        respond(self.jobs.list(request.into_inner()).await)
+        self.sessions.masked(&self.front, request, |request| self.jobs.list(request)).await
     }
 
     async fn abandon_split_job(
         &self,
         request: Request<v1::ChangeSplitJobRequest>,
     ) -> Reply<v1::ChangeSplitJobResponse> {
-        respond(self.jobs.change(request.into_inner(), JobEvent::Abandon).await)
+        self.sessions.masked(&self.front, request, |request| self.jobs.change(request, JobEvent::Abandon)).await
     }
 
     async fn retry_split_job(&self, request: Request<v1::ChangeSplitJobRequest>) -> Reply<v1::ChangeSplitJobResponse> {
-        respond(self.jobs.change(request.into_inner(), JobEvent::Retry).await)
+        self.sessions.masked(&self.front, request, |request| self.jobs.change(request, JobEvent::Retry)).await
     }
 
     async fn pause_split_job(&self, request: Request<v1::ChangeSplitJobRequest>) -> Reply<v1::ChangeSplitJobResponse> {
-        respond(self.jobs.change(request.into_inner(), JobEvent::Pause).await)
+        self.sessions.masked(&self.front, request, |request| self.jobs.change(request, JobEvent::Pause)).await
     }
 
     async fn resume_split_job(&self, request: Request<v1::ChangeSplitJobRequest>) -> Reply<v1::ChangeSplitJobResponse> {
-        respond(self.jobs.change(request.into_inner(), JobEvent::Resume).await)
+        self.sessions.masked(&self.front, request, |request| self.jobs.change(request, JobEvent::Resume)).await
     }
 
     async fn adjust_split_job(&self, request: Request<v1::AdjustSplitJobRequest>) -> Reply<v1::ChangeSplitJobResponse> {
-        respond(self.jobs.adjust(request.into_inner()).await)
+        self.sessions.masked(&self.front, request, |request| self.jobs.adjust(request)).await
     }
 
     async fn watch_split_job(&self, request: Request<v1::WatchSplitJobRequest>) -> Reply<Self::WatchSplitJobStream> {
-        respond_stream(self.jobs.watch(request.into_inner()).await)
+        let (caller, front) = (self.sessions.caller(&request)?, Arc::clone(&self.front));
+        let statuses = self.jobs.watch(request.into_inner()).await;
+        respond_stream(statuses.map(|all| all.map(move |status| Mask::of(&caller, &front)?.result(status))))
     }
 }

@@ -8,7 +8,8 @@
 //! # Invariants
 //!
 //! - No caller receives the placeholder map that a node uses before it knows the catalog.
-//! - A listing or a watch shows only the parts of routes that the caller may see.
+//! - A listing or a watch shows only the parts of routes that the caller may see, with masked bounds. Requests
+//!   are compared with the masked bounds too, or a search with them would find the real ones.
 
 mod grpc;
 mod watch;
@@ -19,7 +20,7 @@ use std::time::{Duration, Instant};
 use drover_catalog::job::JobOptions;
 use drover_catalog::{CatalogCommandKind, CatalogReply, Route, RouteMap};
 use drover_coordinator::RouteCache;
-use drover_front::{Caller, Front};
+use drover_front::{Caller, Front, Operation, Permissions, Privilege};
 use drover_keys::{CatalogVersion, ClusterId, Interval, RouteId};
 use drover_kv::Reason;
 use drover_kv::node::Error;
@@ -30,6 +31,7 @@ use crate::services::call::Sessions;
 use crate::services::command::{actor, deadline, request_id, unexpected_reply};
 use crate::services::jobs::Jobs;
 use crate::services::keyspaces::routes::{locations, mapping, mapping_in};
+use crate::services::mask::{Mask, reveal};
 use crate::services::ranges::{describe, facts, route_message, version_mismatch};
 use crate::status::Nodes;
 
@@ -37,6 +39,9 @@ use crate::status::Nodes;
 const PAGE: usize = 1_000;
 /// How long a newly started node waits for routes before it sends the client to another node.
 const ROUTES_TIMEOUT: Duration = Duration::from_secs(1);
+/// Looking up chosen keys finds a route's bounds by bisection. An operator needs it to split routes.
+const LOCATE_ANY_KEY: Operation =
+    Operation::new("GetRouteOwnership for a key that it may not read", &[Privilege::Operate]);
 
 /// `drover.v1.Distribution`.
 pub struct DistributionService {
@@ -92,11 +97,12 @@ impl DistributionService {
         let rest = Interval::new(request.start, drover_keys::End::Unbounded)
             .map_err(|error| Error::definite(Reason::InvalidArgument, error.to_string()))?;
         // A page starts at a route boundary.
-        let visible = map.intersecting(&rest).flat_map(|route| permissions.visible_parts(route));
-        let mut found = visible.filter(|route| route.interval.start() >= rest.start());
+        let mask = Mask::new(Arc::clone(&permissions), Arc::clone(&map));
+        let visible = candidates(&map, &rest, &permissions).flat_map(|route| permissions.visible_parts(route));
+        let mut found = visible.filter(|route| mask.key(route.interval.start()) >= *rest.start());
         let page: Vec<Route> = found.by_ref().take(limit).collect();
-        let next = found.next().map(|route| route.interval.start().clone());
-        let facts = match request.with_sizes && permissions.sees_all_keys() {
+        let next = found.next().map(|route| mask.key(route.interval.start()));
+        let facts = match request.with_sizes && permissions.sees_all_routes() {
             true => facts(&self.front, &page, deadline).await,
             false => Vec::new(),
         };
@@ -109,13 +115,20 @@ impl DistributionService {
                 facts.and_then(|facts| facts.owned.iter().map(|owned| owned.acquired_version.0).max());
         }
         let keyspaces = if rest.start().is_empty() { locations(&map, &permissions) } else { Vec::new() };
-        Ok(v1::ListRoutesResponse { version: map.version().0, routes, next, keyspaces })
+        Ok(v1::ListRoutesResponse { version: map.version().0, routes: mask.apply(routes), next, keyspaces })
     }
 
-    async fn ownership(&self, request: v1::GetRouteOwnershipRequest) -> Result<v1::GetRouteOwnershipResponse, Error> {
+    async fn ownership(
+        &self,
+        caller: &Caller,
+        request: v1::GetRouteOwnershipRequest,
+    ) -> Result<v1::GetRouteOwnershipResponse, Error> {
         let deadline = deadline(request.timeout_ms);
         let key = mapping(&self.front, request.keyspace_id, deadline).await?.route_key(&request.key);
         let map = self.map(deadline).await?;
+        if !Mask::new(caller.refreshed_permissions().await?, Arc::clone(&map)).shows(&key) {
+            caller.authorize_operation(LOCATE_ANY_KEY).await?;
+        }
         let route = map.route_of(&key);
         let facts = describe(&self.front, route.group, vec![Interval::point(key)], deadline).await?;
         let ownership = facts.into_iter().flat_map(|facts| facts.owned).next().map(|owned| ownership(&owned));
@@ -142,20 +155,25 @@ impl DistributionService {
         }
         let interval = mapping_in(&map, request.keyspace_id)?.route_interval(&interval);
         let permissions = caller.refreshed_permissions().await?;
-        let visible = map.intersecting(&interval).flat_map(|route| permissions.visible_parts(route));
+        let mask = Mask::new(Arc::clone(&permissions), Arc::clone(&map));
+        let visible = candidates(&map, &interval, &permissions).flat_map(|route| permissions.visible_parts(route));
+        let mut routes: Vec<_> = visible.map(|part| mask.apply(route_message(&self.front, &part))).collect();
         // A part outside the interval would show that no boundary lies between the two.
-        let visible = visible.filter(|part| part.interval.overlaps(&interval));
-        let routes = visible.map(|part| route_message(&self.front, &part)).collect();
+        routes.retain(|part| {
+            interval.end().is_above(&part.start) && part.end.as_ref().is_none_or(|end| end > interval.start())
+        });
         Ok(v1::GetIntersectingRoutesResponse { routes })
     }
 
     async fn split(&self, request: v1::SplitRangeRequest) -> Result<v1::SplitRangeResponse, Error> {
         let deadline = deadline(request.timeout_ms);
         let id = request_id(&request.request_id)?;
+        let mut key = mapping(&self.front, request.keyspace_id, deadline).await?.route_key(&request.key);
+        reveal(&self.routes().current(), &mut key)?;
         let kind = CatalogCommandKind::SplitRange {
             expected_version: CatalogVersion(request.expected_version),
             route: RouteId(request.route_id),
-            key: mapping(&self.front, request.keyspace_id, deadline).await?.route_key(&request.key),
+            key,
         };
         match self.front.run_catalog(id, actor(request.actor), kind, deadline).await? {
             CatalogReply::Split(split) => Ok(v1::SplitRangeResponse {
@@ -166,6 +184,15 @@ impl DistributionService {
             other => Err(unexpected_reply(&other)),
         }
     }
+}
+
+/// The routes whose masked bounds may overlap `keys`.
+fn candidates<'a>(
+    map: &'a RouteMap,
+    keys: &Interval,
+    permissions: &Permissions,
+) -> impl Iterator<Item = &'a Route> + use<'a> {
+    map.intersecting(&if permissions.sees_all_keys() { keys.clone() } else { Interval::all() })
 }
 
 fn ownership(owned: &OwnershipFacts) -> v1::Ownership {

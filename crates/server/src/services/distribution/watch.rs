@@ -14,6 +14,7 @@ use futures::Stream;
 
 use super::{DistributionService, PAGE};
 use crate::services::cluster_id::check_cluster;
+use crate::services::mask::Mask;
 use crate::services::ranges::route_message;
 
 /// Maximum deltas read from the cache at a time.
@@ -80,7 +81,7 @@ impl Watch {
 fn next_events(
     front: &Front,
     known: CatalogVersion,
-    permissions: &Permissions,
+    permissions: &Arc<Permissions>,
     is_clipped: bool,
 ) -> (Vec<v1::RouteEvent>, CatalogVersion) {
     let cache = front.coordinator().routes();
@@ -99,9 +100,10 @@ fn next_events(
 }
 
 /// Encodes what the caller may see of a map as snapshot parts, of which there is at least one.
-fn snapshot(front: &Front, map: &RouteMap, permissions: &Permissions) -> Vec<v1::RouteEvent> {
+fn snapshot(front: &Front, map: &Arc<RouteMap>, permissions: &Arc<Permissions>) -> Vec<v1::RouteEvent> {
     let visible = map.routes().flat_map(|route| permissions.visible_parts(route));
-    let routes: Vec<v1::Route> = visible.map(|route| route_message(front, &route)).collect();
+    let mask = Mask::new(Arc::clone(permissions), Arc::clone(map));
+    let routes: Vec<v1::Route> = visible.map(|route| mask.apply(route_message(front, &route))).collect();
     let parts: Vec<_> = routes.chunks(PAGE).chain(routes.is_empty().then_some(&[][..])).collect();
     let last = parts.len().saturating_sub(1);
     let event = |(at, routes): (usize, &[v1::Route])| v1::RouteEvent {

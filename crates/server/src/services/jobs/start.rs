@@ -6,7 +6,8 @@ use drover_catalog::{CatalogCommandKind, CatalogReply, RequestId};
 use drover_keys::GroupId;
 use drover_kv::Reason;
 use drover_kv::node::Error;
-use drover_wire::proto::v1;
+use drover_report::hidden::StandIn;
+use drover_wire::proto::v1::{self, start_split_migration_request::What};
 use rand::RngExt;
 
 use super::copy_time::likely_copy_ms;
@@ -14,6 +15,7 @@ use super::space::check_space;
 use super::{Jobs, POLL_TIMEOUT, all_jobs, job_of};
 use crate::services::command::{actor, deadline, request_id};
 use crate::services::keyspaces::routes::translate_move;
+use crate::services::mask::reveal;
 use crate::services::ranges::describe;
 
 impl Jobs {
@@ -23,6 +25,7 @@ impl Jobs {
     ) -> Result<v1::StartSplitMigrationResponse, Error> {
         let deadline = deadline(request.timeout_ms);
         translate_move(&self.front, &mut request, deadline).await?;
+        self.reveal_bounds(&mut request, deadline).await?;
         if request.dry_run {
             let plan = Some(self.plan(&request, deadline).await?);
             return Ok(v1::StartSplitMigrationResponse { job: None, plan });
@@ -32,6 +35,25 @@ impl Jobs {
         self.check_start(id, actor.clone(), kind.clone(), deadline).await?;
         let job = self.execute(id, actor, kind, deadline).await?;
         Ok(v1::StartSplitMigrationResponse { job: Some(job), plan: None })
+    }
+
+    /// Replaces the stand-ins of hidden bounds.
+    async fn reveal_bounds(
+        &self,
+        request: &mut v1::StartSplitMigrationRequest,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let keys = match &mut request.what {
+            Some(What::SplitKey(key)) => vec![key],
+            Some(What::Range(range)) => [&mut range.start].into_iter().chain(&mut range.end).collect(),
+            None => Vec::new(),
+        };
+        for key in keys {
+            if StandIn::parse(key).is_some() {
+                reveal(&*self.front.coordinator().confirmed_routes(deadline).await?, key)?;
+            }
+        }
+        Ok(())
     }
 
     /// Checks a command that starts a job, and the space for its copy. A retry of an applied request passes.

@@ -31,6 +31,7 @@ use drover_kv::node::Error;
 use drover_wire::proto::v1;
 
 use crate::services::command::{actor, invalid, request_id, unexpected_reply};
+use crate::services::mask::Mask;
 
 pub(crate) struct KeyspacesService(pub(crate) Arc<Front>);
 
@@ -124,7 +125,7 @@ impl KeyspacesService {
                 coordinator.confirmed_routes(deadline).await?;
             }
             let map = self.map_with(&record, false, deadline).await?;
-            found = match permissions.sees_all_keys() {
+            found = match permissions.sees_all_routes() {
                 true => {
                     status::progress(&record, map.keyspaces(), coordinator.next_timestamp(deadline).await?.physical())
                 }
@@ -135,10 +136,10 @@ impl KeyspacesService {
             }
         }
         self.add_usage(std::slice::from_mut(&mut found));
-        if request.with_sizes && permissions.sees_all_keys() {
+        if request.with_sizes && permissions.sees_all_routes() {
             sizes::add(&self.0, std::slice::from_mut(&mut found), deadline).await?;
         }
-        Ok(found)
+        Ok(Mask::new(permissions, coordinator.routes().current()).apply(found))
     }
 
     async fn record(&self, name: &str, deadline: Instant) -> Result<Arc<KeyspaceRecord>, Error> {
@@ -157,13 +158,13 @@ impl KeyspacesService {
         deadline: Instant,
     ) -> Result<v1::KeyspacesStatus, Error> {
         // The backup grant alone shows no keys, and no sizes. A backup records the limit of each quota.
-        let sees_all_keys = caller.sees_all_keys();
-        let mut status = self.all(with_sizes && sees_all_keys, deadline).await?;
-        for keyspace in status.keyspaces.iter_mut().filter(|_| !sees_all_keys) {
+        let (sees_all_routes, mask) = (caller.sees_all_routes(), Mask::of(caller, &self.0)?);
+        let mut status = self.all(with_sizes && sees_all_routes, deadline).await?;
+        for keyspace in status.keyspaces.iter_mut().filter(|_| !sees_all_routes) {
             (keyspace.cursor, keyspace.rows, keyspace.tries) = Default::default();
             keyspace.quota.iter_mut().for_each(|quota| quota.used_bytes = None);
         }
-        Ok(status)
+        Ok(mask.apply(status))
     }
 
     async fn all(&self, with_sizes: bool, deadline: Instant) -> Result<v1::KeyspacesStatus, Error> {

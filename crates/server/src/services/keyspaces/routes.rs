@@ -63,5 +63,6 @@ pub(super) fn is_visible(keyspace: &Keyspace, map: &RouteMap, permissions: &Perm
             .flat_map(|route| permissions.visible_parts(route))
             .any(|part| part.interval.overlaps(&keys))
     };
-    permissions.sees_all_keys() || keyspace.fallback().into_iter().chain(map.keyspaces().primary(keyspace.id)).any(sees)
+    permissions.sees_all_routes()
+        || keyspace.fallback().into_iter().chain(map.keyspaces().primary(keyspace.id)).any(sees)
 }

@@ -146,6 +146,14 @@ async fn a_presigned_url_works_only_unchanged_and_until_its_key_is_revoked() {
     sqs.ok("POST", &list, &headers, form).await;
     let changed = sqs.send("POST", &list, &headers, "Action=CreateQueue&QueueName=shop").await;
     assert_eq!(changed.code(), "SignatureDoesNotMatch");
+    let placeholder = Key { id: "any".into(), secret: "any".into() }.presign("sqs", "POST", "/", "");
+    let revealing =
+        sqs.send("POST", &format!("{placeholder}&X-Amz-Security-Token={}", token.token), &headers, form).await;
+    assert_eq!(revealing.code(), "InvalidClientTokenId");
+    let with_token = [headers[0], headers[1], ("x-amz-security-token", &token.token)];
+    sqs.ok("POST", &placeholder, &with_token, form).await;
+    let expired = sqs.send("POST", &placeholder.replace("Date=20", "Date=19"), &with_token, form).await;
+    assert!(expired.status == 403 && expired.text().contains("has expired"), "{expired:?}");
 
     cli.text(&format!("access-key revoke {}", key.id)).await;
     site.wait_code(1, &url, "InvalidAccessKeyId").await;

@@ -20,6 +20,7 @@ async fn users_reach_only_their_own_keys_routes_and_requests() {
     let (ada, bob) = (as_user(&cluster, 1, "ada").await, as_user(&cluster, 1, "bob").await);
     idempotency_keys_are_private(&ada, &bob).await;
     transactions_are_private(&ada, &bob).await;
+    an_administrator_gets_the_truth_about_every_user(&root, &ada).await;
     session_calls_are_checked_one_by_one(&cluster, &root).await;
     routes_are_clipped(&cluster, &root, &ada).await;
     only_writable_ranges_are_reserved(&cluster, &root).await;
@@ -64,6 +65,35 @@ async fn transactions_are_private(ada: &Client, bob: &Client) {
     txn.put("z/half", "v");
     assert_eq!(outcome(txn.commit().await), "PERMISSION_DENIED");
     assert_eq!(ada.get("m/half").await, Ok(None));
+}
+
+async fn an_administrator_gets_the_truth_about_every_user(root: &Client, ada: &Client) {
+    let put = async |key: &drover_client::Idempotency| {
+        let options = WriteOptions { idempotency: Some(key.clone()), ..Default::default() };
+        ada.write(WriteKind::Put { key: "m/k".into(), value: "v".into(), ttl_ms: None }, options).await
+    };
+    let [applied, late] = [(); 2].map(|()| ada.new_idempotency());
+    put(&applied).await.unwrap();
+    for _ in 0..2 {
+        let verdict = root.settle("m/k", &applied).await;
+        assert!(matches!(verdict, Ok(Settled::Applied { .. })) && verdict == ada.settle("m/k", &applied).await);
+    }
+    assert_eq!(root.settle("m/k", &late).await, Ok(Settled::Never));
+    assert_eq!(outcome(put(&late).await), "IDEMPOTENCY_SETTLED");
+
+    for aborts_first in [true, false] {
+        let txn = ada.begin();
+        txn.get("m/t").await.unwrap();
+        txn.put("m/t", "v");
+        let (id, start_ts) = (txn.id(), txn.start_ts().unwrap());
+        if aborts_first {
+            root.abort_transaction(id, "m/t", start_ts).await.unwrap();
+        }
+        assert_eq!(outcome(txn.commit().await), if aborts_first { "TXN_ABORTED" } else { "OK" });
+        let own = ada.transaction_status(id, "m/t").await;
+        assert_eq!(root.abort_transaction(id, "m/t", start_ts).await, own);
+        assert_eq!(root.transaction_status(id, "m/t").await, own);
+    }
 }
 
 async fn session_calls_are_checked_one_by_one(cluster: &Cluster, root: &Client) {

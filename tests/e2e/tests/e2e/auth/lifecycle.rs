@@ -38,7 +38,7 @@ async fn access_is_granted_at_once_and_revoked_from_open_streams_on_another_node
     cli.refused("status --user ada", "PERMISSION_DENIED").await;
     let not_after = root.new_idempotency().not_after;
     let settled = cli.run(&format!("kv settle app/k --idempotency-key 01 --not-after {not_after}")).await;
-    assert!(settled.out.starts_with("if user root sent it, it did not happen"), "{}{}", settled.out, settled.err);
+    assert!(settled.out.starts_with("it did not happen"), "{}{}", settled.out, settled.err);
     let file = cluster.dir().join("token");
     std::fs::write(&file, &token).unwrap();
     let status = cli.run(&format!("txn status {:032} app/k --json --token-file {}", 1, file.display())).await;
@@ -70,7 +70,7 @@ async fn users_are_prepared_before_enforcement_and_survive_a_restart_and_an_expo
     anonymous.text("user create ada --role app,monitor").await;
     assert_eq!(anonymous.json("user whoami").await["enforced"], false);
     let token = anonymous.json("token create ada").await["token"].as_str().unwrap().to_owned();
-    as_bearer(&cluster, 1, &token).await.unwrap().put("other", "v").await.unwrap();
+    assert_eq!(outcome(as_bearer(&cluster, 1, &token).await.unwrap().put("other", "v").await), "PERMISSION_DENIED");
 
     node.terminate(TIMEOUT).await.unwrap();
     node.add_flags(&["--tls-stage", "require"]);

@@ -1,13 +1,15 @@
-//! Users, roles and tokens on nodes that require TLS.
+//! Users, roles and tokens.
 
 mod access_keys;
 mod audit;
 mod aws;
 mod etcd;
+mod hidden;
 mod isolation;
 mod keyspaces;
 mod lifecycle;
 mod objects;
+mod open;
 mod redis;
 mod s3;
 pub mod tokens;

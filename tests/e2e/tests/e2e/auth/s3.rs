@@ -24,10 +24,14 @@ const CASES: &str = "\
     HeadObject rb HEAD $O
     PutObject wb PUT $O
     PutObject wb PUT $O if-match:*
+    PutObject b PUT $O if-match:guess
+    PutObject b PUT $O if-none-match:guess
     CopyObject wb PUT $O x-amz-copy-source:b-box/own
     CopyObject rb PUT /b-box/copy x-amz-copy-source:$O
     DeleteObject wb DELETE $O
     DeleteObject wb DELETE $O if-match:*
+    DeleteObject b DELETE $O if-match:guess
+    DeleteObjects b POST $B?delete <Delete><Object><Key>k</Key><ETag>guess</ETag></Object></Delete>
     DeleteObjects wb POST $B?delete <Delete><Object><Key>k</Key></Object></Delete>
     GetObjectTagging rb GET $O?tagging
     PutObjectTagging wb PUT $O?tagging <Tagging><TagSet/></Tagging>

@@ -60,6 +60,17 @@ async fn refuses_bad_input(http: &Http, start: &str) {
         assert!(status == expected && message.contains(part) && message.contains("nothing was changed"), "{body}");
     }
     assert_eq!(http.with("content-type", "text/plain").send(start).await.0, 415);
+    for (header, line) in [
+        ("if-match", "PUT /v1/kv?key=guarded v"),
+        ("if-none-match", "PUT /v1/kv?key=guarded v"),
+        ("idempotency-key", "PUT /v1/kv?key=guarded v"),
+        ("if-unmodified-since", "DELETE /v1/kv?key=guarded"),
+        ("if-match", start),
+    ] {
+        let (status, body) = http.with(header, "*").send(line).await;
+        assert!(status == 400 && body.to_string().to_lowercase().contains(header), "{header}: {body}");
+    }
+    assert_eq!(http.with("if-none-match", "*").send("GET /v1/kv?key=guarded").await.0, 404);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -58,7 +58,8 @@ impl Http {
 
     /// Repeats the request while the response is 503, as a client should.
     async fn send(&self, line: &str) -> (u16, Value) {
-        let keyed = self.with("idempotency-key", &rand::random::<u64>().to_string());
+        let key = line.starts_with("POST").then(|| rand::random::<u64>().to_string());
+        let keyed = key.map_or_else(|| self.clone(), |key| self.with("idempotency-key", &key));
         let settled = wait_until(line, TIMEOUT, async || match keyed.send_once(line).await {
             (503, body) => Err(body),
             other => Ok(other),

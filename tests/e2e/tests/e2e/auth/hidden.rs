@@ -1,0 +1,140 @@
+//! Monitors and operators do their work without seeing the keys that they may not read.
+
+use drover_client::{GroupId, Interval, RouteId};
+use drover_testkit::cluster::http_request;
+use drover_wire::proto::v1::ListPreparedRequest;
+use drover_wire::proto::v1::txn_client::TxnClient;
+use serde_json::Value;
+use tonic::codegen::http::Request;
+
+use super::*;
+use crate::cli::Cli;
+use crate::registered::all_can_move;
+
+/// Every key that the users may not read has this in its name.
+const SECRET: &str = "s3cr3t";
+
+async fn split(root: &Client, key: &'static str) {
+    let found = root.route_ownership(key).await.unwrap();
+    let route = RouteId(found.route.unwrap().route_id);
+    let version = root.split_route(root.routes().await.unwrap().version, route, key, "").await.unwrap().version;
+    let known = async || root.routes().await.ok().filter(|map| map.version.0 >= version).ok_or("older routes");
+    wait_until("the split", TIMEOUT, known).await.unwrap();
+}
+
+async fn route_of(root: &Client, key: &'static str) -> drover_client::Route {
+    root.route_ownership(key).await.unwrap().route.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_reader_sees_a_key_in_routes_statistics_jobs_plans_errors_and_the_audit_log() {
+    let cluster = Cluster::builder().nodes(1).data_groups(2).with_tls().start().await.unwrap();
+    let (root, cli) = (as_user(&cluster, 1, "root").await, Cli::of(&cluster));
+    all_can_move(&root).await;
+    create(&root, "mona", &[Grant::Read("open/".into())]).await;
+    create(&root, "writer", &[Grant::Write("session:".into())]).await;
+    root.grant_roles("mona", &["monitor"]).await.unwrap();
+    root.create_user("olga", &["operator"]).await.unwrap();
+    ["mona", "olga"].into_iter().for_each(|user| cluster.certs().issue(user));
+    for key in ["open/k", "session:a-s3cr3t", "session:m-s3cr3t"] {
+        split(&root, key).await;
+    }
+    cli.json("kv delete-range --prefix session:z-s3cr3t").await;
+    let (mona, writer) = (as_user(&cluster, 1, "mona").await, as_user(&cluster, 1, "writer").await);
+
+    // The masked routes are the real ones, in their order.
+    let (real, masked) = (root.routes().await.unwrap().routes, mona.routes().await.unwrap().routes);
+    assert!(real.iter().map(|route| route.route_id).eq(masked.iter().map(|route| route.route_id)));
+    assert!(
+        masked.windows(2).all(|pair| pair[0].start < pair[1].start && pair[0].end.as_ref() == Some(&pair[1].start))
+    );
+    assert!(masked.iter().any(|route| route.start == "open/k"));
+    let own = writer.routes().await.unwrap().routes;
+    let watched = mona.watch_routes(None).await.unwrap().next().await.unwrap();
+    assert!(own.len() == 3 && !format!("{own:?} {masked:?} {watched:?}").contains(SECRET));
+    writer.put("session:b-s3cr3t", "v").await.unwrap();
+    assert_eq!(
+        [outcome(mona.route_ownership("open/k").await), outcome(mona.route_ownership("s").await)],
+        ["OK", "PERMISSION_DENIED"]
+    );
+
+    let hot = wait_until("a hot key", TIMEOUT, async || {
+        futures::future::join_all((0..200).map(|_| root.get("session:b-s3cr3t"))).await;
+        let hottest = mona.hot_routes().await.unwrap().remove(0);
+        hottest.statistics.and_then(|statistics| statistics.hot_key).ok_or("none")
+    });
+    assert!(!format!("{:?}", hot.await.unwrap()).contains(SECRET));
+    let (left, right) = (route_of(&root, "session:b").await, route_of(&root, "session:n").await);
+    let (id, other) = (left.route_id, if left.group_id == 2 { 3 } else { 2 });
+    assert_reports_hide(&cluster, id, &["route hot"], &["hot-ranges"]).await;
+
+    // The operator names hidden bounds by their stand-ins.
+    let olga = async |line: &str| {
+        let result = cli.run(&format!("{line} --user olga --timeout 60s")).await;
+        assert!(!result.out.contains(SECRET) && !result.err.contains(SECRET), "{line}: {}{}", result.out, result.err);
+        result
+    };
+    let plan: Value =
+        serde_json::from_str(&olga(&format!("route move {id} --to-group {other} --dry-run --json")).await.out).unwrap();
+    assert!(plan["refusal"].is_null() && plan["keys"].is_null(), "{plan}");
+    assert!(olga(&format!("route split {id} zz")).await.err.contains("does not contain"));
+    for line in [format!("route move {id} --to-group {other} --wait"), format!("route merge {id} {}", right.route_id)] {
+        let result = olga(&line).await;
+        assert_eq!(result.code, 0, "{line}: {}", result.err);
+    }
+    let first = root.job(drover_client::JobId(1)).await.unwrap().job.unwrap();
+    assert_eq!((&first.start, &first.end), (&left.start, &left.end));
+    let merged = route_of(&root, "session:n").await;
+    assert_eq!((&merged.start, &merged.end), (&left.start, &right.end));
+    let before = route_of(&root, "p").await;
+    let other = if before.group_id == 2 { 3 } else { 2 };
+    let result = olga(&format!("route move {} --from p --to-group {other} --wait", before.route_id)).await;
+    assert_eq!(result.code, 0, "{}", result.err);
+    let moved = route_of(&root, "p").await;
+    assert_eq!((&moved.start[..], moved.end, GroupId(moved.group_id)), (&b"p"[..], Some(left.start), GroupId(other)));
+    assert_eq!(root.count(Interval::prefix("session:"), None).await.unwrap(), 1);
+
+    assert_reports_hide(&cluster, id, &["job list", "job show 1", "audit"], &["jobs", "jobs/1", "audit"]).await;
+}
+
+/// Checks that each report shows hidden keys to `root`, and not to the monitor.
+async fn assert_reports_hide(cluster: &Cluster, route: u64, commands: &[&str], paths: &[&str]) {
+    let (explain, explain_path) = (format!("balance explain route {route}"), format!("balance/explain/route/{route}"));
+    for (user, sees) in [("root", true), ("mona", false)] {
+        for command in commands.iter().chain(&["route list", &explain]) {
+            let shown = Cli::of(cluster).text(&format!("{command} --user {user} --json")).await;
+            assert_eq!(shown.contains(SECRET), sees, "{command} as {user}: {shown}");
+        }
+        for path in paths.iter().chain(&["routes", &explain_path]) {
+            let request = Request::get(format!("/v1/{path}")).body(String::new()).unwrap();
+            let (dialer, address) = (cluster.certs().dialer(Some(user)), cluster.node(NodeId(1)).admin_address());
+            let reply = http_request(&dialer, &address, request).await.unwrap();
+            assert!(reply.status() == 200 && reply.body().contains(SECRET) == sees, "{path} as {user}: {reply:?}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_monitor_pages_through_locks_and_sees_only_the_keys_that_it_may_read() {
+    let (cluster, _) = crate::cli::with_lost_transaction(Cluster::builder()).await;
+    let anyone = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    create(&anyone, "mona", &[Grant::Read("z".into())]).await;
+    anyone.grant_roles("mona", &["monitor"]).await.unwrap();
+    let bearer = format!("Bearer {}", anyone.create_token("mona", DAY).await.unwrap().token);
+    let mut txns = TxnClient::connect(format!("http://{}", cluster.endpoints()[0])).await.unwrap();
+    let (mut cursor, mut keys) = (bytes::Bytes::new(), Vec::new());
+    for number in 1_u16.. {
+        let mut request = tonic::Request::new(ListPreparedRequest { limit_locks: 1, cursor, timeout_ms: 30_000 });
+        request.metadata_mut().insert("authorization", bearer.parse().unwrap());
+        let page = txns.list_prepared(request).await.unwrap().into_inner();
+        assert!(page.transactions.iter().all(|txn| txn.primary == "\0hidden"), "{page:?}");
+        keys.extend(page.transactions.into_iter().flat_map(|txn| txn.keys));
+        if page.cursor.is_empty() {
+            break;
+        }
+        assert_eq!(page.cursor, number.to_be_bytes()[..]);
+        cursor = page.cursor;
+    }
+    assert_eq!(keys, ["\0hidden", "z"]);
+}
