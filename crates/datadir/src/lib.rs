@@ -22,6 +22,7 @@
 //! replicas        the replicas that this node holds (format in `replicas.rs`)
 //! REVERTED        why the log cannot be trusted, until it has been replaced (see `log_reset.rs`)
 //! log-id          identifies the log that replaced it
+//! OUTDATED        why the node is to give up its log once its groups can spare it (see the server's `node/forks/`)
 //! RECOVERING      present during `drover recover apply`, which then renames it to RECOVERED (see `offline.rs`)
 //! ```
 //!

@@ -13,7 +13,7 @@ use std::{fs, io};
 use drover_guards::{Place, crash_point};
 use drover_keys::{ClusterId, GroupId, ReplicaId};
 
-use crate::offline::REVERTED;
+use crate::offline::{OUTDATED, REVERTED};
 use crate::{RAFTLOG, REPLICAS, RecordState, ReplicaRecord, durable, owner, replicas};
 
 const OLD_LOGS: &str = "untrusted";
@@ -63,6 +63,9 @@ pub fn outdate_copies(root: &Path, cluster: ClusterId, log: &Path) -> io::Result
 /// Allows new replicas. The new log must exist.
 pub fn finish(root: &Path) -> io::Result<()> {
     crash_point(Place::RejoinOpened);
+    if root.join(OUTDATED).try_exists()? {
+        fs::remove_file(root.join(OUTDATED))?;
+    }
     fs::remove_file(root.join(REVERTED))?;
     durable::sync_dir(root)
 }

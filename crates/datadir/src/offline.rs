@@ -20,13 +20,26 @@ pub const RAFTLOG: &str = super::RAFTLOG;
 pub const GROUPS: &str = super::GROUPS;
 /// Marks a directory that has lost acknowledged entries.
 pub const REVERTED: &str = "REVERTED";
+/// Marks such a directory whose node serves until its groups can spare it.
+pub const OUTDATED: &str = "OUTDATED";
 /// Marks an unfinished recovery.
 pub const RECOVERING: &str = "RECOVERING";
 /// Marks a finished recovery.
 pub const RECOVERED: &str = "RECOVERED";
 /// The entries that belong to one cluster, with the identity first.
-pub const REPLACED: [&str; 10] =
-    [IDENTITY, REPLICAS, RAFTLOG, GROUPS, SNAPSHOTS, PEERS, NODES, super::keyspaces::FILE, REVERTED, RECOVERED];
+pub const REPLACED: [&str; 11] = [
+    IDENTITY,
+    REPLICAS,
+    RAFTLOG,
+    GROUPS,
+    SNAPSHOTS,
+    PEERS,
+    NODES,
+    super::keyspaces::FILE,
+    REVERTED,
+    OUTDATED,
+    RECOVERED,
+];
 /// The files that the node needs in either cluster.
 pub const RETAINED: [&str; 2] = [super::record::FILE, PROMISE];
 

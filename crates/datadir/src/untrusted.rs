@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! groups/untrusted/<group>-<replica>.<cause>   a mark: the evidence as text, dated by the file's time
-//! groups/untrusted/<group>-<replica>/          what was `groups/<group>`, until the replica is replaced
+//! groups/untrusted/<group>-<replica>/          what was `groups/<group>`, until the replica is replaced or, after a fork, released
 //! ```
 //!
 //! Only names carry meaning, so a bad disk cannot undo a mark by damaging its content. Replica numbers are never reused,
@@ -36,10 +36,13 @@ pub enum Cause {
     LogLost,
     /// Its rows differ from those of a majority.
     Diverged,
+    /// Its log contradicts that of a majority, so it may have the only copy of acknowledged writes.
+    Forked,
 }
 
 impl Cause {
-    pub(crate) const ALL: [Self; 5] = [Self::Stopped, Self::Damaged, Self::Reverted, Self::LogLost, Self::Diverged];
+    pub(crate) const ALL: [Self; 6] =
+        [Self::Stopped, Self::Damaged, Self::Reverted, Self::LogLost, Self::Diverged, Self::Forked];
 
     pub(crate) fn extension(self) -> &'static str {
         match self {
@@ -48,6 +51,7 @@ impl Cause {
             Self::Reverted => "reverted",
             Self::LogLost => "log-lost",
             Self::Diverged => "diverged",
+            Self::Forked => "forked",
         }
     }
 }
@@ -148,7 +152,7 @@ impl Untrusted {
         let (mut stopped, mut groups) = (BTreeSet::new(), Vec::new());
         for ((group, _), mark) in self.marks.lock().iter().filter(|(_, mark)| mark.is_recent()) {
             let is_first_stop = mark.cause == Cause::Stopped && stopped.insert(*group);
-            if !is_first_stop && mark.cause != Cause::Reverted {
+            if !is_first_stop && !matches!(mark.cause, Cause::Reverted | Cause::Forked) {
                 groups.push(*group);
             }
         }
@@ -166,6 +170,14 @@ impl Untrusted {
         // Files that cannot be examined may still be there.
         marked.retain(|(group, replica)| self.files(*group, *replica).try_exists().unwrap_or(true));
         marked
+    }
+
+    /// Those of [`Untrusted::kept`] that only an operator may delete, with their evidence.
+    pub fn forks(&self) -> Vec<(GroupId, ReplicaId, String)> {
+        let forked = |(group, replica)| {
+            self.get(group, replica).filter(|mark| mark.cause == Cause::Forked).map(|mark| (group, replica, mark.why))
+        };
+        self.kept().into_iter().filter_map(forked).collect()
     }
 
     /// Moves the closed store of a replica out of `groups/`, if the replica is marked.

@@ -3,7 +3,7 @@ use std::path::PathBuf;
 
 use drover_datadir::DataDirError;
 
-/// Why a step of a recovery failed. Only [`RecoveryError::Interrupted`] leaves a change behind.
+/// Why a step of a recovery failed. Only the last two leave a change behind.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecoveryError {
@@ -29,6 +29,9 @@ pub enum RecoveryError {
         root.display()
     )]
     Interrupted { root: PathBuf, source: io::Error },
+    /// The files of a fork are partly deleted.
+    #[error("cannot release the forks in {}: {source}; some files may be gone; remove the cause and run the command again", root.display())]
+    Unreleased { root: PathBuf, source: io::Error },
 }
 
 pub(crate) fn refused(why: impl Into<String>, advice: impl Into<String>) -> RecoveryError {

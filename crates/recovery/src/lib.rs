@@ -25,7 +25,7 @@ mod plan;
 mod planning;
 mod text;
 
-pub use disk::{Recovered, apply, inspect};
+pub use disk::{Recovered, apply, export, inspect, release};
 pub use error::RecoveryError;
 pub use inspection::{AttemptName, Fault, Inspection, Position, Replica};
 pub use plan::{Condition, Group, Keyspace, Plan, Range, Survivor, Transaction};

@@ -43,6 +43,7 @@
 
 mod append_stream;
 mod backoff;
+mod callers;
 mod codec;
 mod connection;
 mod error;

@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Response;
 
 use crate::CallError;
+use crate::callers::Callers;
 use crate::identities::PeerIdentities;
 use crate::leaving::Leaving;
 use crate::network::GroupNetworkFactory;
@@ -50,6 +51,7 @@ pub struct PeerPool {
     /// Cancelled by the first handshake from a node of another cluster.
     pub(crate) other_cluster: CancellationToken,
     pub(crate) leaving: Leaving,
+    pub(crate) callers: Arc<Callers>,
     pub(crate) snapshot_rate: RateLimit,
     pub(crate) transfers: TransferLocks,
     pub(crate) outgoing: Outgoing,
@@ -72,6 +74,7 @@ impl PeerPool {
             outgoing: Outgoing::default(),
             ports: Handlers::default(),
             leaving: Leaving::default(),
+            callers: Arc::default(),
             replaced: watch::Sender::new(None),
             other_cluster: CancellationToken::new(),
             me: Arc::new(options),

@@ -176,7 +176,7 @@ impl Internal for InternalServer {
         let inbound = Inbound::new(node, Arc::clone(&self.service), outbox, stats, tuning);
         let ended = CancellationToken::new();
         let (status_sender, final_status) = oneshot::channel();
-        let guard = ended.clone().drop_guard();
+        let guard = (ended.clone().drop_guard(), self.pool.link_opened_by(node));
         tokio::spawn(async move {
             if let Some(status) = inbound.serve(request.into_inner()).await {
                 // The peer may be gone.

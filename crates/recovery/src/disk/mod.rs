@@ -8,6 +8,7 @@
 //! ```
 
 mod apply;
+mod export;
 mod files;
 mod replay;
 mod rewrite;
@@ -22,6 +23,7 @@ use std::path::Path;
 pub use apply::{Recovered, apply};
 use drover_datadir::{DirLock, Identity, keyspaces, offline};
 use drover_hlc::{PhysicalMs, Timestamp};
+pub use export::{export, release};
 use replay::Replayer;
 
 use crate::error::{RecoveryError, refused};

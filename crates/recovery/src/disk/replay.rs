@@ -87,7 +87,12 @@ impl Replayer {
         for (group, id) in this.untrusted.kept().into_iter().rev() {
             this.replicas.entry(group).or_insert(id);
         }
-        if root.join(REVERTED).try_exists()? {
+        for (group, ..) in this.untrusted.forks() {
+            let message =
+                format!("it keeps a forked copy of group {group}, whose writes docs/operating/forks.md exports");
+            this.faults.push(Fault { group: Some(group), message });
+        }
+        if root.join(REVERTED).try_exists()? || root.join(offline::OUTDATED).try_exists()? {
             let message = format!("{uncounted}: its Raft log was lost, damaged or restored from an older copy");
             this.faults.push(Fault { group: None, message });
         }
@@ -111,7 +116,7 @@ impl Replayer {
             let Some(mut replica) = self.replay_from(&dir, group)? else { continue };
             let mark = self.untrusted.get(group, id);
             if let Some(mark) = mark.filter(|mark| mark.cause != Cause::Damaged || Some(id) != held) {
-                (replica.complete, replica.diverged) = (false, mark.cause == Cause::Diverged);
+                (replica.complete, replica.diverged) = (false, matches!(mark.cause, Cause::Diverged | Cause::Forked));
                 let message = format!("its copy of group {group} was taken out of service: {}", mark.why);
                 self.faults.push(Fault { group: Some(group), message });
             }

@@ -5,7 +5,9 @@
 
 mod cluster;
 mod fixes;
+mod forks;
 mod healing;
+mod links;
 mod moves;
 mod ports;
 mod problems;
@@ -27,6 +29,7 @@ use cluster::Cluster;
 pub use cluster::leader_of;
 use drover_wire::proto::v1::{BalancePolicy, GroupTopology, Hold, Keyspace, NodeStatus, SplitJob, SplitJobStatus};
 pub use healing::{DownNode, GroupRepair, Healing, RepairState};
+pub use links::are_linked;
 use serde::Serialize;
 pub use stop::{Obstacle, StopCheck, StopRequest};
 pub use survival::{Departure, Survival, ZoneLoss, departure_warnings};
@@ -39,7 +42,7 @@ pub use verification::Verification;
 pub struct Observation {
     /// Every node, as one of them sees it.
     pub nodes: Vec<NodeStatus>,
-    /// The nodes that have an error in `nodes`, but responded to the observer.
+    /// The nodes that have an error in `nodes`, but responded to the observer or through a peer.
     pub reached_directly: Vec<NodeStatus>,
     /// The running groups, which reveal those whose nodes are all down.
     pub groups: Option<Vec<GroupTopology>>,
@@ -97,7 +100,7 @@ pub enum ProblemKind {
     NoSpace,
     /// A node does not respond.
     NodeDown,
-    /// A node responds to the observer, but not to a peer.
+    /// A node runs, but a peer cannot connect to it.
     LinkDown,
     /// A node's free space is below its reserve.
     DiskFull,
@@ -129,6 +132,10 @@ pub enum ProblemKind {
     DiskFailing,
     /// A node may have founded this cluster only because it lost its data directory.
     FounderDisputed,
+    /// A group has had two histories, and a node has writes that the other history lacks.
+    Forked,
+    /// A node was restored from an older copy, and serves until its groups can spare it.
+    NodeOutdated,
 }
 
 impl ProblemKind {

@@ -20,8 +20,10 @@ const MAX_LAG_ENTRIES: u64 = 1_000;
 pub fn find(cluster: &Cluster) -> Vec<Problem> {
     let silent = cluster.observed.nodes.iter().filter(|node| !node.error.is_empty());
     let mut problems: Vec<_> = silent.map(|node| silent_node(cluster, node)).collect();
+    problems.extend(super::links::problems(cluster));
     let clock = cluster.clock();
     for node in cluster.up.values() {
+        problems.extend(super::forks::problems(node));
         problems.extend(disputed_founder(node));
         problems.extend(disk(cluster, node));
         problems.extend(clock.and_then(|clock| wrong_clock(node, clock)));

@@ -10,7 +10,7 @@ use drover_wire::proto::v1::{GroupInfo, NodeStatus};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::leader_of;
+use super::{are_linked, leader_of};
 
 /// The nodes that would stop together.
 #[derive(Debug, Clone, Default)]
@@ -120,8 +120,8 @@ fn check_group(group: &GroupInfo, statuses: &[NodeStatus], absent: &[NodeId]) ->
     let stays = |node: &&NodeStatus| voters.contains(&NodeId(node.node_id)) && !absent.contains(&NodeId(node.node_id));
     // The leader's view of its followers does not show whether they reach each other.
     let could_lead = |node: &NodeStatus| {
-        let unreached: Vec<NodeId> =
-            node.unconnected_nodes.iter().copied().map(NodeId).chain(absent.to_vec()).collect();
+        let unreached = statuses.iter().filter(|other| !are_linked(node, other)).map(|other| NodeId(other.node_id));
+        let unreached: Vec<NodeId> = unreached.chain(absent.to_vec()).collect();
         quorum.check_absence(&voters, &unreached).is_ok()
     };
     if !statuses.iter().filter(stays).filter(|node| node.error.is_empty()).any(could_lead) {

@@ -1,4 +1,4 @@
-//! Which losses of nodes and zones leave every group a majority.
+//! Which losses of nodes and zones leave every group a majority that is connected.
 //!
 //! A node without a zone shares its failure domain with no other. A node that is down reports no zone, and counts as lost.
 
@@ -10,6 +10,7 @@ use utoipa::ToSchema;
 
 use super::Observation;
 use super::cluster::{Cluster, Group};
+use super::links::{can_elect, tolerance};
 use super::problems::list;
 
 /// What the cluster can still lose, with the voters that run now.
@@ -65,7 +66,7 @@ fn outlasts(voters: &BTreeSet<u64>, zone: &BTreeSet<u64>) -> bool {
 /// The groups that have a majority only with the running voters in `zone`.
 fn dependents<'a>(cluster: &'a Cluster, zone: &BTreeSet<u64>) -> Vec<&'a Group<'a>> {
     let depends = |group: &&Group| {
-        group.is_majority(group.running.len()) && !group.is_majority(group.running.difference(zone).count())
+        can_elect(cluster, group, &group.running) && !can_elect(cluster, group, &(&group.running - zone))
     };
     cluster.groups.iter().filter(depends).collect()
 }
@@ -77,8 +78,7 @@ impl Survival {
     }
 
     pub(super) fn new(cluster: &Cluster) -> Self {
-        let spare = |group: &Group| group.running.len().checked_sub(group.voters.len() / 2 + 1);
-        let spare = cluster.groups.iter().map(spare).min().flatten();
+        let spare = cluster.groups.iter().map(|group| tolerance(cluster, group)).min().flatten();
         let loss = |(zone, nodes): (&str, BTreeSet<u64>)| {
             let groups: Vec<u64> = dependents(cluster, &nodes).iter().map(|group| group.id).collect();
             let survives = spare.is_some() && groups.is_empty();
@@ -114,7 +114,9 @@ fn remedy(cluster: &Cluster, zones: &Zones, group: &Group, zone: &BTreeSet<u64>)
     let (voters, tolerated) = (group.voters.len(), group.voters.len().saturating_sub(1) / 2);
     let unzoned = cluster.up.values().filter(|node| node.zone.is_empty()).count();
     let places = unzoned + zones.0.values().map(|nodes| nodes.len().min(tolerated)).sum::<usize>();
-    if outlasts(&group.voters, zone) {
+    if group.is_majority(group.running.difference(zone).count()) {
+        "repair the network between the other zones".to_owned()
+    } else if outlasts(&group.voters, zone) {
         format!("bring back the voters on {}", list("node", group.voters.difference(&group.running)))
     } else if zones.0.len() + unzoned < 3 {
         "with two zones, one always holds half of the voters: run a node in a third zone".to_owned()

@@ -5,7 +5,8 @@
 //! follower refuses entries only when half of the reserve is used. Votes and heartbeats continue, so the group keeps
 //! its leader.
 //!
-//! A replica whose disk is stalled or has lost acknowledged entries refuses every RPC.
+//! A replica whose disk is stalled or has lost acknowledged entries refuses every RPC. Any replica refuses a leader or a
+//! candidate with [another history](super::forks).
 //!
 //! Each accepted message from a leader counts as contact with the group.
 //!
@@ -29,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
+use super::forks::ForkCheck;
 use super::reversion::Reversion;
 use super::tables::TableFetcher;
 
@@ -70,6 +72,7 @@ impl RpcTracker {
 pub struct GuardedRaft {
     inner: Arc<dyn RaftEndpoint>,
     group: Arc<Group>,
+    forks: Arc<ForkCheck>,
     tables: Arc<TableFetcher>,
     disk: watch::Receiver<DiskState>,
     rpcs: RpcTracker,
@@ -80,13 +83,14 @@ impl GuardedRaft {
     /// Guards the replica of `group`.
     pub fn new(
         group: Arc<Group>,
+        forks: Arc<ForkCheck>,
         peers: Arc<PeerPool>,
         disk: watch::Receiver<DiskState>,
         rpcs: RpcTracker,
         reversion: Reversion,
     ) -> Self {
         let tables = Arc::new(TableFetcher::new(Arc::clone(&group), peers, disk.clone()));
-        Self { inner: Arc::new(group.raft().clone()), group, tables, disk, rpcs, reversion }
+        Self { inner: Arc::new(group.raft().clone()), group, forks, tables, disk, rpcs, reversion }
     }
 
     fn enter(&self) -> Result<TaskTrackerToken, EndpointError> {
@@ -112,8 +116,10 @@ fn no_space() -> EndpointError {
 async fn admit(
     request: &mut AppendEntriesRequest<TypeConfig>,
     disk: &watch::Receiver<DiskState>,
+    forks: &ForkCheck,
     tables: &TableFetcher,
 ) -> Result<(), EndpointError> {
+    forks.admit_append(request).await?;
     if !request.entries.is_empty() && disk.borrow().exhausted {
         return Err(no_space());
     }
@@ -131,15 +137,15 @@ impl RaftEndpoint for GuardedRaft {
             Err(refusal) => return stream::once(async move { Err(refusal) }).boxed(),
         };
         let (refuse, mut refused) = oneshot::channel();
-        let state = (requests, self.disk.clone(), Arc::clone(&self.tables), refuse);
-        let admitted = stream::unfold(state, |(mut requests, disk, tables, refuse)| async move {
+        let state = (requests, self.disk.clone(), Arc::clone(&self.forks), Arc::clone(&self.tables), refuse);
+        let admitted = stream::unfold(state, |(mut requests, disk, forks, tables, refuse)| async move {
             let mut request = requests.next().await?;
-            if let Err(refusal) = admit(&mut request, &disk, &tables).await {
+            if let Err(refusal) = admit(&mut request, &disk, &forks, &tables).await {
                 // The leader may have closed the stream.
                 let _ = refuse.send(refusal);
                 return None;
             }
-            Some((request, (requests, disk, tables, refuse)))
+            Some((request, (requests, disk, forks, tables, refuse)))
         });
         let admitted = admitted.take_until(self.rpcs.stop.clone().cancelled_owned());
         let group = Arc::clone(&self.group);
@@ -163,7 +169,7 @@ impl RaftEndpoint for GuardedRaft {
         mut request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<StreamAppendResult<TypeConfig>, EndpointError> {
         let _entered = self.enter()?;
-        admit(&mut request, &self.disk, &self.tables).await?;
+        admit(&mut request, &self.disk, &self.forks, &self.tables).await?;
         // Only heartbeats arrive here without entries. The search for a common log prefix uses streams.
         let acknowledged = request.prev_log_id.filter(|_| request.entries.is_empty());
         let response = self.inner.append(request).await?;
@@ -179,11 +185,13 @@ impl RaftEndpoint for GuardedRaft {
 
     async fn vote(&self, request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, EndpointError> {
         let _entered = self.enter()?;
+        self.forks.admit_candidate(&request).await?;
         self.inner.vote(request).await
     }
 
     async fn pre_vote(&self, request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, EndpointError> {
         let _entered = self.enter()?;
+        self.forks.admit_candidate(&request).await?;
         let mut response = self.inner.pre_vote(request).await?;
         response.vote_granted &= !self.group.refuses_pre_vote();
         Ok(response)
@@ -209,6 +217,7 @@ impl RaftEndpoint for GuardedRaft {
         if self.disk.borrow().full {
             return Err(no_space());
         }
+        self.forks.admit_snapshot(vote, snapshot.meta.last_log_id).await?;
         let response = self.inner.install_snapshot(vote, snapshot).await?;
         self.group.heard_from_leader();
         Ok(response)

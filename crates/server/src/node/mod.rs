@@ -21,6 +21,7 @@ mod duplicate;
 mod endpoint;
 mod environment;
 mod error;
+mod forks;
 mod forwarded;
 mod full_disk;
 mod gc_floor;
@@ -190,7 +191,9 @@ pub(crate) async fn run_node(
     // The stamps must be those of the log, and a volume that arrived after the first check must be this node's.
     log.check_directory().map_err(|moved| NodeError::Io { what: "the Raft log has moved", source: moved.into() })?;
     data.check_ownership()?;
-    let known_peers = identities::open(&data.peers())?.with_stamps(stamps);
+    let outdated = forks::Outdated::load(data.root())
+        .map_err(|source| NodeError::Io { what: "cannot read the OUTDATED file", source })?;
+    let known_peers = identities::open(&data.peers())?.with_stamps(stamps.tolerating(outdated.tolerance(&directory)));
     let peers = PeerPool::with_dialer(peer_options(&config, &data, version), known_peers, dialer.clone());
     for node in &config.bootstrap.nodes {
         peers.set_address(node.id, node.grpc.as_str());
@@ -293,6 +296,7 @@ pub(crate) async fn run_node(
     let untrusted = untrusted.map_err(|source| NodeError::Io { what: "cannot list the untrusted replicas", source })?;
     nodes.repairs.follow_marks(&untrusted, config.disk.max_rebuilds);
     nodes.repairs.follow(&peers);
+    forks::serve(&peers, &nodes, &log);
     let replica_limit = crate::status::resources::sizing::replica_limit(&config);
     let measuring = crate::status::resources::monitor(Arc::clone(&nodes), config.statistics.window, replica_limit);
     tokio::spawn(stop.clone().run_until_cancelled_owned(measuring));
@@ -382,6 +386,8 @@ pub(crate) async fn run_node(
     let following = catalog::follow_nodes(me, seeds(&config, &data), caches, Arc::clone(front.coordinator()));
     tokio::spawn(stop.clone().run_until_cancelled_owned(following));
     ports::report::save(&config, &data);
+    let retiring = outdated.retire(Arc::clone(&data), Arc::clone(&nodes), Arc::clone(&replicas), reversion.clone());
+    tokio::spawn(stop.clone().run_until_cancelled_owned(retiring));
     replicas.start(&stop).await;
     tokio::spawn(Arc::clone(&replicas).reconcile_loop(stop.clone()));
     tokio::spawn(locks::sweep_loop(Arc::clone(front.coordinator()), config.txn.lock_ttl, stop.clone()));

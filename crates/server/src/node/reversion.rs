@@ -35,6 +35,8 @@ pub enum Cause {
     StoresMoved,
     /// The node has started on an empty mount point, and its real directory has arrived.
     Mounted,
+    /// The node has cached the catalog of a history that the cluster has left.
+    CatalogForked,
 }
 
 impl Reversion {
@@ -85,7 +87,7 @@ impl Reversion {
                         ));
                     }
                 },
-                Cause::LogMoved | Cause::StoresMoved | Cause::Mounted => evidence,
+                Cause::LogMoved | Cause::StoresMoved | Cause::Mounted | Cause::CatalogForked => evidence,
             };
             NodeError::restart(evidence, Some(Resume::Store(data.store_id())))
         })

@@ -13,6 +13,7 @@
 
 pub mod clock;
 mod faults;
+mod forks;
 mod nodes;
 pub(crate) mod ports;
 mod readiness;

@@ -190,6 +190,15 @@ impl Nodes {
         reports
     }
 
+    /// The statuses of the nodes that have an error in `polled` although another node is connected to them.
+    pub(crate) async fn reach_indirectly(&self, polled: &[v1::NodeStatus]) -> Vec<v1::NodeStatus> {
+        let others = || polled.iter().filter(|one| one.error.is_empty() && one.node_id != self.view.node.0);
+        let is_connected = |node: &u64| others().any(|other| !other.unconnected_nodes.contains(node));
+        let silent = polled.iter().filter(|one| !one.error.is_empty()).map(|one| one.node_id);
+        let wanted: BTreeSet<u64> = silent.filter(is_connected).collect();
+        if wanted.is_empty() { Vec::new() } else { self.fetch_via_peers(&wanted).await.into_values().collect() }
+    }
+
     /// Fetches the status of unreachable nodes through other peers.
     async fn fetch_via_peers(&self, unreachable: &BTreeSet<u64>) -> BTreeMap<u64, v1::NodeStatus> {
         let others = self.others();

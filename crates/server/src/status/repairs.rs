@@ -12,10 +12,12 @@ use drover_wire::proto::v1::replica_status::Role;
 use parking_lot::Mutex;
 
 use super::Faults;
+use super::forks::ForkReporter;
 
 #[derive(Default)]
 pub(crate) struct RepairReporter {
     pub faults: Faults,
+    pub forks: ForkReporter,
     warnings: Mutex<BTreeMap<&'static str, String>>,
     peers: OnceLock<Weak<PeerPool>>,
     marks: OnceLock<(Arc<Untrusted>, u64)>,
@@ -51,6 +53,7 @@ impl RepairReporter {
 
     pub fn add_to(&self, mut status: v1::NodeStatus) -> v1::NodeStatus {
         status.disk_warnings = self.warnings.lock().values().cloned().collect();
+        self.forks.add_to(&mut status);
         for replica in status.replicas.iter_mut().filter(|one| one.role() == Role::Stopped || !one.damage.is_empty()) {
             replica.set_suspicion(self.faults.suspicion(GroupId(replica.group_id), !replica.damage.is_empty()));
         }

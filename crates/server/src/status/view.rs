@@ -98,6 +98,8 @@ impl NodeView {
             snapshots: Vec::new(),
             unconnected_nodes: Vec::new(),
             repairs: None,
+            forks: Vec::new(),
+            is_outdated: false,
             error: String::new(),
             last_timestamp: self.clock.highest().raw(),
         }

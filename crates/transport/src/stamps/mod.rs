@@ -35,6 +35,16 @@ pub struct Stamps {
     /// Starts the next round early.
     wake: Notify,
     verdict: watch::Sender<Option<Verdict>>,
+    tolerance: Option<Tolerance>,
+}
+
+/// See [`Stamps::tolerating`].
+struct Tolerance(Box<dyn Fn(&str) -> bool + Send + Sync>);
+
+impl std::fmt::Debug for Tolerance {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Tolerance")
+    }
 }
 
 #[derive(Debug, Default)]
@@ -74,7 +84,14 @@ impl Stamps {
         };
         dir.check()?;
         let (saved, state) = (Mutex::new(record.clone()), Mutex::new(State { record, ..State::default() }));
-        Ok(Self { dir, process, state, saved, wake: Notify::new(), verdict: watch::Sender::new(None) })
+        Ok(Self { dir, process, state, saved, wake: Notify::new(), verdict: watch::Sender::new(None), tolerance: None })
+    }
+
+    /// Passes the evidence of each exposure to `stays` first. If that returns true, the node keeps its links, and the
+    /// caller must see to it that it gives up its replicas later. `stays` must not block.
+    #[must_use]
+    pub fn tolerating(self, stays: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
+        Self { tolerance: Some(Tolerance(Box::new(stays))), ..self }
     }
 
     /// Makes the peers accept a node again. It must have durably given up all its replicas.
@@ -139,10 +156,12 @@ impl Stamps {
             Some(theirs) if !theirs.duplicate.is_empty() => Some(Verdict::Duplicate(refusal(theirs.duplicate.clone()))),
             Some(&v1::Witness { heard, .. }) if heard > told && guards::on(Guard::StampChecked) => {
                 self.state.lock().record.exposed_by = heard;
-                Some(Verdict::Reverted(refusal(format!(
+                let evidence = format!(
                     "the log was restored from an older copy, or the disk lost synced writes: node {peer} has received \
                      stamp {heard}, but the last one in the log's directory is {told}"
-                ))))
+                );
+                let stays = self.tolerance.as_ref().is_some_and(|Tolerance(stays)| stays(&evidence));
+                (!stays).then(|| Verdict::Reverted(refusal(evidence)))
             }
             Some(_) | None => None,
         };

@@ -13,7 +13,7 @@ use drover_wire::proto::v1::internal_client::InternalClient;
 
 const EXPOSED: &str = "restored from an older copy";
 
-fn copy(from: &Path, to: &Path) {
+pub fn copy(from: &Path, to: &Path) {
     if to.exists() {
         std::fs::remove_dir_all(to).unwrap();
     }
@@ -21,7 +21,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// Waits until `witness` has a stamp that `node` raised after this call began. One may be in flight already.
-async fn wait_stamp(witness: &Node, node: NodeId) {
+pub async fn wait_stamp(witness: &Node, node: NodeId) {
     let mut client = InternalClient::connect(format!("http://{}", witness.grpc_address())).await.unwrap();
     let mut first = None;
     wait_until("a new stamp", TIMEOUT, async || {

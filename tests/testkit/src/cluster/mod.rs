@@ -172,6 +172,14 @@ impl Cluster {
         self.links.as_ref().expect("the cluster was built with proxies").cut(halves(&[one.0], &[other.0]));
     }
 
+    /// Drops the connections that other nodes open to `node`. Its own connections and those of clients still work.
+    ///
+    /// # Panics
+    /// If the cluster was built without [`ClusterBuilder::with_proxies`].
+    pub fn firewall(&self, node: NodeId) {
+        self.links.as_ref().expect("the cluster was built with proxies").firewall(node.0);
+    }
+
     /// Gives every link between one of `nodes` and another node this round-trip time, until the next call or
     /// [`Cluster::heal`]. Pass [`Cluster::node_ids`] for all links. Clients are not delayed.
     ///

@@ -3,7 +3,7 @@
 //!
 //! A cut link drops no bytes: connections stay open and silent, and the held bytes arrive when the link heals.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use rand::RngExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -31,6 +31,8 @@ struct Shared {
     faults: RwLock<Faults>,
     pids: Mutex<BTreeMap<u64, u32>>,
     hits: Mutex<Hits>,
+    /// The nodes to which no other node can connect.
+    firewalled: watch::Sender<BTreeSet<u64>>,
 }
 
 /// The faults that have affected traffic since the last [`Proxies::apply`].
@@ -78,6 +80,11 @@ impl Proxies {
         faults.cut(&format!("{links:?}"), links);
     }
 
+    /// Silences the connections that other nodes open to `node`, new and established. Its own connections still work.
+    pub fn firewall(&self, node: u64) {
+        self.shared.firewalled.send_modify(|nodes| _ = nodes.insert(node));
+    }
+
     /// Delays the links of these nodes by `ms` in each direction. Replaces the previous call and keeps other faults.
     pub fn lag(&self, nodes: impl IntoIterator<Item = u64>, ms: u32) {
         let noise = nodes.into_iter().map(|node| Noise { node, kind: NoiseKind::Lag { ms }, permille: 1000 });
@@ -97,6 +104,7 @@ impl Proxies {
     pub fn apply(&self, faults: &Faults) {
         let mut applied = self.shared.faults.write().unwrap_or_else(std::sync::PoisonError::into_inner);
         applied.clone_from(faults);
+        self.shared.firewalled.send_modify(BTreeSet::clear);
         *self.shared.hits() = Hits::default();
     }
 
@@ -130,10 +138,17 @@ async fn accept(node: u64, listener: TcpListener, target: String, shared: Arc<Sh
             let Ok(inner) = TcpStream::connect(&target).await else { return };
             let _ = (stream.set_nodelay(true), inner.set_nodelay(true));
             let ((outer_read, outer_write), (inner_read, inner_write)) = (stream.into_split(), inner.into_split());
+            let inward = std::pin::pin!(pump(outer_read, inner_write, from, Some(node), &shared));
+            let outward = std::pin::pin!(pump(inner_read, outer_write, Some(node), from, &shared));
+            let mut firewalled = shared.firewalled.subscribe();
+            let is_blocked = |nodes: &BTreeSet<u64>| from.is_some() && nodes.contains(&node);
             tokio::select! {
-                () = pump(outer_read, inner_write, from, Some(node), &shared) => {}
-                () = pump(inner_read, outer_write, Some(node), from, &shared) => {}
+                _ = firewalled.wait_for(is_blocked) => {}
+                () = inward => return,
+                () = outward => return,
             }
+            // The sockets stay open and silent while the firewall lasts.
+            let _ = firewalled.wait_for(|nodes| !is_blocked(nodes)).await;
         });
     }
 }

@@ -1,11 +1,11 @@
 //! `drover recover`: rebuilds a cluster from the data directories of stopped nodes. It contacts no node.
 //!
 //! `inspect` writes a file for each survivor, `plan` combines these files, and `apply` rewrites each survivor by the
-//! plan. The work is in [`drover_recovery`].
+//! plan. `export` and `release` deal with the replicas of a lost history. The work is in [`drover_recovery`].
 //!
 //! # Invariants
 //!
-//! - Only `apply` changes a node's data.
+//! - Only `apply` and `release` change a node's data.
 //! - An output replaces only an empty file or one of its own kind, so a mistyped path destroys nothing.
 
 mod report;
@@ -16,7 +16,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, bail, ensure};
 use clap::Subcommand;
 use drover_client::{ClusterId, Timestamp};
-use drover_datadir::durable;
+use drover_datadir::{durable, offline};
 use drover_recovery::{Inspection, Plan, PlanOptions, RecoveryError};
 use tokio::task::spawn_blocking;
 
@@ -30,7 +30,9 @@ const EARLIEST_MS: u64 = 946_684_800_000;
 
 /// The steps of a recovery.
 #[derive(Debug, Subcommand)]
-#[command(after_help = "Stop all nodes first, and follow docs/operating/recovery.md.")]
+#[command(
+    after_help = "To recover, stop all nodes and follow docs/operating/recovery.md. After a fork, see docs/operating/forks.md."
+)]
 pub enum Command {
     /// Summarize a stopped node without changing its data
     Inspect {
@@ -70,6 +72,26 @@ pub enum Command {
         #[arg(long, required = true)]
         accept_data_loss: bool,
     },
+    /// Copy a node's forked replicas into a cluster of one node, to read their writes
+    ///
+    /// The node may run. If it has no forked replica, it must be stopped, and all its replicas are copied.
+    Export {
+        /// The node's data directory, which is not changed
+        #[arg(long, value_name = "DIR")]
+        data: PathBuf,
+        /// The data directory to create
+        #[arg(long, value_name = "COPY")]
+        to: PathBuf,
+    },
+    /// Delete the files of a node's forked replicas; the node may run
+    Release {
+        /// The node's data directory
+        #[arg(long, value_name = "DIR")]
+        data: PathBuf,
+        /// Confirm that writes which only these files have are lost
+        #[arg(long, required = true)]
+        accept_data_loss: bool,
+    },
 }
 
 pub async fn run(global: &Global, command: Command, out: &mut Output) -> anyhow::Result<Exit> {
@@ -100,6 +122,16 @@ pub async fn run(global: &Global, command: Command, out: &mut Output) -> anyhow:
             check_cluster(global, plan.old_cluster)?;
             let (recovered, plan) = spawn_blocking(move || (drover_recovery::apply(&plan, &data), plan)).await?;
             report::applied(global, &plan, &recovered?, out)?;
+        }
+        Command::Export { data, to } => {
+            check_cluster(global, offline::identity(&data)?.cluster)?;
+            let now = at_ms(SystemTime::UNIX_EPOCH.elapsed()?.as_millis().try_into()?).physical();
+            let (plan, to) = spawn_blocking(move || (drover_recovery::export(&data, &to, now), to)).await?;
+            report::exported(global, &plan?, &to, out)?;
+        }
+        Command::Release { data, .. } => {
+            check_cluster(global, offline::identity(&data)?.cluster)?;
+            report::released(global, &spawn_blocking(move || drover_recovery::release(&data)).await??, out)?;
         }
     }
     Ok(Exit::Done)

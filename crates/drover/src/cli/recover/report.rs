@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use chrono::{DateTime, SecondsFormat};
-use drover_client::{NodeId, Timestamp};
+use drover_client::{GroupId, Timestamp};
 use drover_recovery::{Inspection, Plan, Recovered};
 use serde_json::json;
 
@@ -100,6 +100,27 @@ pub fn applied(global: &Global, plan: &Plan, recovered: &Recovered, out: &mut Ou
     section(manual, plan.commands.iter(), out)
 }
 
+pub fn exported(global: &Global, plan: &Plan, copy: &Path, out: &mut Output) -> io::Result<()> {
+    let (cluster, copy) = (plan.new_cluster.to_string(), copy.display().to_string());
+    let groups = Vec::from_iter(plan.groups.iter().filter(|one| one.position.is_some()).map(|one| one.id));
+    if global.json {
+        return out.json(&json!({ "cluster_id": cluster, "data": copy, "groups": groups }));
+    }
+    out.line(&format!(
+        "{copy} is now cluster {cluster}, with the data of these groups: {}.",
+        list(groups.into_iter())
+    ))?;
+    section("To read it, start it on a free port:", [format!("drover server --data {copy} --listen ADDR")].iter(), out)
+}
+
+pub fn released(global: &Global, groups: &[GroupId], out: &mut Output) -> io::Result<()> {
+    match groups {
+        _ if global.json => out.json(&json!({ "groups": groups })),
+        [] => out.line("This node keeps no forked replica; nothing was changed."),
+        _ => out.line(&format!("Deleted the forked replicas of these groups: {}.", list(groups.iter()))),
+    }
+}
+
 fn section<'a>(title: &str, mut lines: impl ExactSizeIterator<Item = &'a String>, out: &mut Output) -> io::Result<()> {
     if lines.len() > 0 {
         out.line("")?;
@@ -112,8 +133,8 @@ fn survivors(plan: &Plan) -> String {
     list(plan.survivors.iter().map(|one| one.node))
 }
 
-fn list(nodes: impl Iterator<Item = NodeId>) -> String {
-    nodes.map(|node| node.to_string()).reduce(|all, node| format!("{all}, {node}")).unwrap_or("none".to_owned())
+fn list(ids: impl Iterator<Item = impl ToString>) -> String {
+    ids.map(|id| id.to_string()).reduce(|all, id| format!("{all}, {id}")).unwrap_or("none".to_owned())
 }
 
 fn time(at: Timestamp) -> String {

@@ -9,6 +9,7 @@ use super::ProblemKind::*;
 use super::Verdict::*;
 use super::*;
 
+mod links;
 mod zones;
 
 const NOW: u64 = 1_800_000_000_000;

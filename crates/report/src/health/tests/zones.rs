@@ -109,6 +109,7 @@ fn nodes_can_stop_only_on_evidence_that_every_group_commits_without_them() {
             "connected",
         ),
         (three().node(2, |node| node.unconnected_nodes = vec![3]), "3", ""),
+        (three().node(2, |node| node.unconnected_nodes = vec![3]), "1", "connected"),
         (three().full(2).replica(1, |one| _ = one.follower_lag.insert(3, 9_000)), "3", "node 2 has a full disk"),
         (three().without_catalog(), "1", "the list of groups cannot be read: timeout"),
         (zoned("ab", &[1]), "1", "0 of 1 voters would run"),

@@ -106,6 +106,7 @@ pub async fn get_status(Extension(call): Extension<Call>) -> Reply<Status> {
         history.list(call.deadline(timeout_ms)),
     );
     let mut observed = Observation::default();
+    observed.reached_directly = services.nodes.reach_indirectly(&status.nodes).await;
     observed.nodes = status.nodes;
     observed.groups = present(encode_topology(&view.topology.current()).groups);
     observed.policy = policy.ok();

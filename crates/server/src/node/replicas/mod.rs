@@ -6,15 +6,17 @@
 //! This module holds the shared state, and starts and stops all replicas with the node. [`run`] opens and runs one
 //! replica, [`bootstrap`] founds new groups, [`reconcile`] adds and removes replicas, and [`transfer`] moves leadership
 //! to other nodes. [`heal`] handles those that fail, with [`check`], and [`retain`] keeps their files for as long as
-//! they may be needed.
+//! they may be needed. [`forked`] sets aside those of a lost history, and [`unreachable`] yields behind a firewall.
 
 mod bootstrap;
 pub(super) mod check;
+mod forked;
 mod heal;
 mod reconcile;
 mod retain;
 mod run;
 mod transfer;
+mod unreachable;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -212,6 +214,7 @@ impl Replicas {
         });
         futures::future::join_all(opened).await;
         tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(self).delete_replaced()));
+        tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(self).yield_if_unreachable()));
         let (data, options) = (Arc::clone(&self.parts.data), self.options.clone());
         if options.promised_ms > options.election_max_ms {
             tokio::spawn(async move {

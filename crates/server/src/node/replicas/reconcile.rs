@@ -215,7 +215,7 @@ impl Replicas {
         Ok(())
     }
 
-    async fn wait_closed(&self, group: GroupId) -> Result<(), String> {
+    pub(super) async fn wait_closed(&self, group: GroupId) -> Result<(), String> {
         let closed = async {
             // Poll instead of blocking: the remaining readers may run on this thread.
             while !self.env.wait_closed(&self.parts.data.group(group), Duration::ZERO) {
@@ -231,6 +231,7 @@ impl Replicas {
         self.wait_closed(group).await?;
         blocking::here(|| self.check_own_files()).map_err(|error| error.to_string())?;
         if let Some(record) = self.parts.records.all().get(&group) {
+            self.preserve_fork(group, record.id).await?;
             blocking::here(|| self.parts.untrusted.set_aside(group, record.id)).map_err(|error| error.to_string())?;
         }
         let data = Arc::clone(&self.parts.data);

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use drover_catalog::{CatalogRow, Topology};
 use drover_datadir::log_reset;
+use drover_datadir::untrusted::Cause;
 use drover_guards::{self as guards, Guard};
 use drover_keys::{GroupId, NodeId, ReplicaId};
 use drover_planner::Quorum;
@@ -48,6 +49,8 @@ impl Replicas {
         // Only a start sets a log aside.
         let mut has_old_logs = true;
         loop {
+            let untrusted = Arc::clone(&self.parts.untrusted);
+            self.parts.nodes.repairs.forks.publish(aside(move || untrusted.forks()).await);
             tokio::time::sleep(RETRY_DELAY).await;
             let this = Arc::clone(&self);
             let kept = aside(move || {
@@ -55,7 +58,11 @@ impl Replicas {
                 drop(this.save_marks());
                 this.parts.untrusted.kept()
             });
-            let kept = kept.await;
+            let mut kept = kept.await;
+            // Only an operator releases the files of a fork.
+            kept.retain(|(group, id)| {
+                self.parts.untrusted.get(*group, *id).is_some_and(|it| it.cause != Cause::Forked)
+            });
             if !kept.is_empty() {
                 self.delete_stores(kept).await;
             } else if has_old_logs && blocking::here(|| self.check_own_files()).is_ok() {

@@ -28,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Opened, Replicas, check};
 use crate::node::endpoint::{GuardedRaft, RpcTracker};
+use crate::node::forks::ForkCheck;
 use crate::node::membership::CatalogPlan;
 use crate::node::{aside, catalog, gc_floor, kept_history};
 
@@ -64,6 +65,7 @@ impl Replicas {
 
     async fn try_open(&self, id: GroupId, replica: ReplicaId) -> Result<Arc<Group>, String> {
         let (env, dir) = (self.env.clone(), self.parts.data.group(id));
+        self.preserve_fork(id, replica).await?;
         let damage = match self.parts.untrusted.get(id, replica) {
             Some(mark) if mark.cause != Cause::Damaged && guards::on(Guard::UntrustedStaysOut) => return Err(mark.why),
             mark => mark.map(|mark| mark.why),
@@ -146,8 +148,11 @@ impl Replicas {
             return;
         }
         let (peers, reversion) = (Arc::clone(&self.parts.peers), self.parts.reversion.clone());
-        let endpoint = Arc::new(GuardedRaft::new(Arc::clone(&group), peers, self.disk.clone(), rpcs, reversion));
-        self.parts.service.deliver(id, record.id, endpoint);
+        let (log, nodes) = (Arc::clone(&self.parts.log), Arc::clone(&self.parts.nodes));
+        let forks = Arc::new(ForkCheck::new(Arc::clone(&group), log, Arc::clone(&peers), nodes));
+        let endpoint =
+            GuardedRaft::new(Arc::clone(&group), Arc::clone(&forks), peers, self.disk.clone(), rpcs, reversion);
+        self.parts.service.deliver(id, record.id, Arc::new(endpoint));
         self.parts.directory.set(id, Replica::Running(Arc::clone(&group)));
         if id == GroupId::DEFAULT {
             let (wall, others) = (Arc::clone(&self.parts.time.wall), Arc::clone(&self.parts.time.voter_clocks));
@@ -187,8 +192,15 @@ impl Replicas {
         tasks.spawn(Arc::clone(&group).follow_plan(plan, stop.clone()));
         let containing = Arc::clone(&self).contain_damage(Arc::clone(&group), record.id);
         tasks.spawn(stop.clone().run_until_cancelled_owned(containing).map(drop));
-        self.watch(&group, record.id, &stop).await;
-        drop(group);
+        tokio::select! {
+            biased;
+            evidence = forks.forked() => {
+                self.stop_forked(&group, record.id, &evidence).await;
+                stop.cancel();
+            }
+            () = self.watch(&group, record.id, &stop) => {}
+        }
+        drop((group, forks));
         while tasks.join_next().await.is_some() {}
     }
 

@@ -36,7 +36,7 @@ impl Successors<'_> {
 
 impl Replicas {
     /// The groups that this node leads.
-    fn led(&self) -> impl Iterator<Item = Arc<Group>> {
+    pub(super) fn led(&self) -> impl Iterator<Item = Arc<Group>> {
         self.parts.directory.replicas().into_iter().filter_map(|(_, replica)| match replica {
             Replica::Running(group) if group.is_leader() => Some(group),
             Replica::Running(_) | Replica::Starting | Replica::Stopped(_) => None,

@@ -119,6 +119,10 @@ fn status() -> Vec<Case> {
         case("NodeStatus/learner", with(Role::Learner)),
         case("NodeStatus/stopped", with(Role::Stopped)),
         case("NodeStatus/stalled", NodeStatus { disk_stalled: true, clock_unix_ms: 300, ..NodeStatus::default() }),
+        case("NodeStatus/forks", {
+            let fork = drover_wire::proto::v1::Fork { group_id: 2, evidence: "e".into(), is_set_aside: true };
+            NodeStatus { forks: vec![fork], is_outdated: true, ..NodeStatus::default() }
+        }),
         case("NodeStatus/failing", NodeStatus { disk_failing: true, ..NodeStatus::default() }),
         case("NodeStatus/warned", NodeStatus { disk_warnings: vec!["w".to_owned()], ..NodeStatus::default() }),
         case("NodeStatus/disputed", NodeStatus { is_disputed: true, ..NodeStatus::default() }),

@@ -1,0 +1,93 @@
+//! Lets a restored node serve until its groups can spare it, if it was already serving when a peer exposed it.
+//!
+//! Such a node may have committed new writes with a majority, and the peer's replicas may be the ones that must go.
+//! Stopping it would then undo nothing, and leave no majority. A node that is exposed before it has served stops at once.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_coordinator::{GroupDirectory, Replica};
+use drover_datadir::{DataDir, durable, offline};
+use drover_report::health::StopRequest;
+use drover_wire::encode_topology;
+use drover_wire::proto::v1;
+use tokio::sync::watch;
+
+use crate::node::aside;
+use crate::node::replicas::{Replicas, Successors};
+use crate::node::reversion::{OUTDATED, Reversion};
+use crate::status::Nodes;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The evidence that this node was restored, once it has decided to go on serving.
+#[derive(Clone)]
+pub struct Outdated(watch::Sender<Option<String>>);
+
+impl Outdated {
+    /// Reads the decision of an earlier run. Blocks.
+    pub fn load(root: &Path) -> io::Result<Self> {
+        let saved = match std::fs::read(root.join(offline::OUTDATED)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            read => Some(String::from_utf8_lossy(&read?).into_owned()),
+        };
+        Ok(Self(watch::Sender::new(saved)))
+    }
+
+    /// Returns the function that decides whether the node stays when a peer exposes it.
+    pub fn tolerance(&self, directory: &Arc<GroupDirectory>) -> impl Fn(&str) -> bool + use<> {
+        // The directory's groups keep the transport, which keeps this function.
+        let (this, directory) = (self.clone(), Arc::downgrade(directory));
+        move |evidence: &str| {
+            if directory.upgrade().is_some_and(|directory| has_served(&directory)) {
+                this.0.send_if_modified(|known| known.is_none() && known.replace(evidence.to_owned()).is_none());
+            }
+            this.0.borrow().is_some()
+        }
+    }
+
+    /// Once the node is outdated, waits until it can be spared, and then makes it give up its replicas.
+    pub async fn retire(self, data: Arc<DataDir>, nodes: Arc<Nodes>, replicas: Arc<Replicas>, reversion: Reversion) {
+        let found = self.0.subscribe().wait_for(Option::is_some).await.ok().and_then(|found| found.clone());
+        let evidence = found.expect("`self` keeps the channel open");
+        nodes.repairs.forks.set_outdated();
+        tracing::error!(%evidence, "this node has served from an outdated log; it stays until its groups can spare it");
+        let (path, text) = (data.root().join(offline::OUTDATED), evidence.clone());
+        if let Err(error) = aside(move || durable::write(&path, text.as_bytes())).await {
+            tracing::warn!(%error, "cannot record that; if the node restarts, it stops serving at once");
+        }
+        while !is_spare(&nodes).await {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        let others = nodes.others().into_keys().collect();
+        replicas.transfer_leadership(Successors::Staying(&others), TRANSFER_TIMEOUT).await;
+        reversion.distrust(format!("{OUTDATED}{evidence}"));
+    }
+}
+
+/// Whether a replica has formed a majority with other nodes, or followed a leader, since the node started.
+fn has_served(directory: &GroupDirectory) -> bool {
+    directory.replicas().into_iter().any(|(_, replica)| match replica {
+        Replica::Running(group) => group.raft().voter_ids().count() > 1 && group.last_contact().is_some(),
+        Replica::Starting | Replica::Stopped(_) => false,
+    })
+}
+
+/// Evaluates `drover node can-stop` for the groups of this node.
+async fn is_spare(nodes: &Nodes) -> bool {
+    let (me, topology) = (nodes.view().node.0, nodes.view().topology.current());
+    let groups = encode_topology(&topology).groups.into_iter();
+    let groups = groups.filter(|group| group.replicas.iter().any(|replica| replica.node_id == me));
+    let groups: Vec<_> = groups
+        .map(|one| v1::GroupInfo { group_id: one.group_id, replicas: one.replicas, ..Default::default() })
+        .collect();
+    if groups.is_empty() {
+        return topology.revision > 0;
+    }
+    let mut request = StopRequest::default();
+    request.nodes = vec![me.to_string()];
+    request.check(Ok(groups), &nodes.all().await).can_stop
+}

@@ -1,0 +1,180 @@
+//! A restored node elects a leader that lacks acknowledged writes, and the node that has them returns.
+
+use std::process::Stdio;
+
+use drover_client::NodeId;
+use drover_testkit::Cluster;
+use drover_testkit::cluster::{ClusterBuilder, Port, TIMEOUT, drover_binary};
+use drover_testkit::wait::wait_until;
+
+use crate::admission::wait_metric;
+use crate::cli::Cli;
+use crate::health::shows;
+use crate::identity::{copy, wait_stamp};
+
+const LOST: usize = 60;
+/// More than were lost, so that the new log is the longer one.
+const KEPT: usize = 70;
+
+fn builder() -> ClusterBuilder {
+    Cluster::builder().data_groups(1)
+}
+
+async fn write(cluster: &Cluster, through: u64, prefix: &str, count: usize) {
+    let client = cluster.client_of(NodeId(through)).await.unwrap().with_deadline(TIMEOUT);
+    for n in 0..count {
+        client.put(format!("{prefix}{n}"), "v").await.unwrap();
+    }
+}
+
+/// Gives all groups to each of `nodes` in turn.
+async fn lead(cluster: &Cluster, nodes: &[u64]) {
+    for node in nodes {
+        for group in cluster.groups() {
+            cluster.lead(group, NodeId(*node), TIMEOUT).await.unwrap();
+        }
+    }
+}
+
+/// Leaves node 1 stopped with one history, and nodes 2 and 3 running with another. Both begin in the same term, and
+/// `old_leaders` adds terms to the first.
+async fn fork(builder: ClusterBuilder, old_leaders: &[u64]) -> Cluster {
+    let cluster = builder.start().await.unwrap();
+    let [first, restored, absent] = [1, 2, 3].map(|id| cluster.node(NodeId(id)));
+    let (cli, image) = (Cli::of(&cluster), cluster.dir().join("image"));
+    wait_stamp(first, restored.id()).await;
+    cli.text("balance set interval 500ms").await;
+    lead(&cluster, &[2]).await;
+    absent.kill().unwrap();
+    restored.kill().unwrap();
+    copy(restored.data_dir(), &image);
+    restored.start().unwrap();
+    restored.wait_ready(TIMEOUT).await.unwrap();
+    lead(&cluster, old_leaders).await;
+    wait_stamp(first, restored.id()).await;
+    write(&cluster, 1, "lost", LOST).await;
+
+    cluster.kill_all().unwrap();
+    copy(&image, restored.data_dir());
+    for node in [restored, absent] {
+        node.start().unwrap();
+    }
+    for node in [restored, absent] {
+        node.wait_ready(TIMEOUT).await.unwrap();
+    }
+    write(&cluster, 3, "kept", KEPT).await;
+    cluster
+}
+
+/// Waits until `health` has exactly these kinds of problem.
+async fn wait_problems(cli: &Cli, kinds: &[&str]) {
+    let found = wait_until(&format!("the problems {kinds:?}"), 2 * TIMEOUT, async || {
+        let out = cli.run("health --json").await.out;
+        let health: serde_json::Value = serde_json::from_str(&out).map_err(|_| out.clone())?;
+        let mut found = Vec::from_iter(health["problems"].as_array().unwrap().iter().map(|one| &one["kind"]));
+        found.sort_by_key(|kind| kind.as_str());
+        found.dedup();
+        if found == kinds { Ok(()) } else { Err(out) }
+    });
+    found.await.unwrap();
+}
+
+/// Follows the advice of `health` up to the release, and returns how many lost writes the dump has.
+async fn export(cluster: &Cluster) -> usize {
+    let (cli, copy) = (Cli::of(cluster), cluster.dir().join("copy"));
+    cli.text(&format!(
+        "recover export --data {} --to {}",
+        cluster.node(NodeId(1)).data_dir().display(),
+        copy.display()
+    ))
+    .await;
+    let ports = Port::take_consecutive(2).unwrap();
+    let (address, log) = (ports[0].address(), std::fs::File::create(cluster.dir().join("copy.log")).unwrap());
+    let mut server = tokio::process::Command::new(drover_binary().unwrap());
+    server.arg("server").arg("--data").arg(&copy).args(["--listen", &address]);
+    let mut server = server.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).kill_on_drop(true).spawn().unwrap();
+    let dump = wait_until("a dump of the copy", TIMEOUT, async || {
+        let dumped = cli.run(&format!("dump --endpoints {address}")).await;
+        if dumped.code == 0 { Ok(dumped.out) } else { Err(dumped.err) }
+    });
+    let dump = dump.await.unwrap();
+    server.kill().await.unwrap();
+    assert!(!dump.contains("kept"), "{dump}");
+    dump.lines().filter(|row| row.starts_with("lost")).count()
+}
+
+/// Starts node 1, and checks that its replicas leave while the other two keep serving.
+async fn return_of_node_1(cluster: &Cluster) {
+    cluster.node(NodeId(1)).start().unwrap();
+    let cli = Cli::of(cluster);
+    shows(&cli, "health", 1, "degraded\n", "node 1 keeps a replica of group 2 with writes").await;
+    shows(&cli, "health", 1, "degraded\n", "node 1 keeps a replica of group 1 with writes").await;
+    wait_problems(&cli, &["forked", "node_outdated", "replica_stopped"]).await;
+    write(cluster, 2, "kept", 1).await;
+    let rows = cluster.rows_through_every_node().await.unwrap();
+    assert!(rows.len() == KEPT && rows.keys().all(|key| key.starts_with(b"kept")), "{rows:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_writes_of_a_lost_history_stay_until_they_are_exported_and_released() {
+    let cluster = fork(builder(), &[]).await;
+    // The two logs now have equal ids up to the end of the lost one, and the leader has a later term.
+    lead(&cluster, &[2, 3]).await;
+    return_of_node_1(&cluster).await;
+
+    let (cli, restored) = (Cli::of(&cluster), cluster.node(NodeId(2)));
+    assert!(!restored.log().contains("gave up its replicas"));
+    cli.text("balance set mode repair").await;
+    restored.wait_log("gave up its replicas", 2 * TIMEOUT).await.unwrap();
+    wait_problems(&cli, &["forked"]).await;
+    cluster.assert_replicas_equal().await.unwrap();
+    lead(&cluster, &[1]).await;
+    assert_eq!(cluster.all_rows(NodeId(1)).await.unwrap().len(), KEPT);
+
+    shows(&cli, "health", 1, "degraded\n", "on node 1, run `drover recover export --data DIR --to COPY`").await;
+    assert_eq!(export(&cluster).await, LOST);
+    let data = cluster.node(NodeId(1)).data_dir().display();
+    let again = cli.run(&format!("recover export --data {data} --to {}", cluster.dir().join("copy").display())).await;
+    assert!(again.code != 0 && again.err.contains("exists; nothing was changed"), "{}", again.err);
+    let released = cli.json(&format!("recover release --data {data} --accept-data-loss")).await;
+    assert_eq!(released["groups"], serde_json::json!([1, 2]));
+    shows(&cli, "health", 0, "healthy\n", "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_lost_history_with_a_later_term_deposes_no_leader_and_the_restored_node_may_restart() {
+    let cluster = fork(builder(), &[1, 2, 1, 2, 1]).await;
+    return_of_node_1(&cluster).await;
+    let restored = cluster.node(NodeId(2));
+    restored.restart().unwrap();
+    restored.wait_ready(TIMEOUT).await.unwrap();
+    write(&cluster, 2, "kept", 1).await;
+    assert_eq!(export(&cluster).await, LOST);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_snapshot_does_not_replace_a_lost_history() {
+    let purging = builder().set("raft.log_retention_entries", 5).set("raft.purge_batch_entries", 1);
+    let cluster = fork(purging.set("storage.flush_interval_ms", 200), &[]).await;
+    lead(&cluster, &[2, 3]).await;
+    for _ in 0..2 {
+        write(&cluster, 3, "kept", KEPT).await;
+    }
+    let admin = cluster.node(NodeId(3)).admin_address();
+    wait_metric(&admin, "drover_replica_purged_index{group=\"2\"}", |index| index >= 150).await;
+    return_of_node_1(&cluster).await;
+    assert_eq!(export(&cluster).await, LOST);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn two_histories_without_a_majority_refuse_each_other_and_either_can_be_exported() {
+    let cluster = fork(builder(), &[1, 2, 1]).await;
+    cluster.node(NodeId(2)).kill().unwrap();
+    cluster.node(NodeId(1)).start().unwrap();
+    shows(&Cli::of(&cluster), "health", 4, "unavailable\n", "refuses a node with another history").await;
+    cluster.kill_all().unwrap();
+    assert_eq!(export(&cluster).await, LOST);
+}
