@@ -1,4 +1,4 @@
-//! Proves that a replica still leads (`docs/internals/design/0053-leadership-proofs.md`).
+//! Proves that a replica still leads (`docs/internals/design/0054-leadership-proofs.md`).
 //!
 //! There are three proofs, tried in this order:
 //!

@@ -1,4 +1,4 @@
-//! Lets one number from a node confirm the leaders of all its groups (`docs/internals/design/0053-leadership-proofs.md`).
+//! Lets one number from a node confirm the leaders of all its groups (`docs/internals/design/0054-leadership-proofs.md`).
 //!
 //! A replica turns to another leader or candidate only by saving a vote. A node counts the votes that it saves, and
 //! returns the count with each heartbeat that it accepts. While the count is unchanged, the node still follows every

@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Response;
 
 use crate::CallError;
+use crate::callers::Callers;
 use crate::identities::PeerIdentities;
 use crate::inbound::may_change;
 use crate::leaving::Leaving;
@@ -52,6 +53,7 @@ pub struct PeerPool {
     /// Cancelled by the first handshake from a node of another cluster.
     pub(crate) other_cluster: CancellationToken,
     pub(crate) leaving: Leaving,
+    pub(crate) callers: Arc<Callers>,
     pub(crate) snapshot_rate: RateLimit,
     pub(crate) transfers: TransferLocks,
     pub(crate) outgoing: Outgoing,
@@ -86,6 +88,7 @@ impl PeerPool {
             ports: Handlers::default(),
             votes: OwnVotes::default(),
             leaving: Leaving::default(),
+            callers: Arc::default(),
             replaced: watch::Sender::new(None),
             other_cluster: CancellationToken::new(),
             me: Arc::new(options),

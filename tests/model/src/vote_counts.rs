@@ -1,4 +1,4 @@
-//! A specification of the proof of leadership by vote counts (`docs/internals/design/0053-leadership-proofs.md`). It shares
+//! A specification of the proof of leadership by vote counts (`docs/internals/design/0054-leadership-proofs.md`). It shares
 //! no code with the product.
 //!
 //! Node 0 leads, and serves one read. Any node may vote for a successor at any moment, because the model has no timers.
