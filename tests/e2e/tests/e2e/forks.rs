@@ -68,7 +68,8 @@ async fn fork(builder: ClusterBuilder, old_leaders: &[u64]) -> Cluster {
 
 /// Waits until `health` has exactly these kinds of problem.
 async fn wait_problems(cli: &Cli, kinds: &[&str]) {
-    let found = wait_until(&format!("the problems {kinds:?}"), 2 * TIMEOUT, async || {
+    let what = format!("the problems {kinds:?}");
+    let found = wait_until(&what, 2 * TIMEOUT, async || {
         let out = cli.run("health --json").await.out;
         let health: serde_json::Value = serde_json::from_str(&out).map_err(|_| out.clone())?;
         let mut found = Vec::from_iter(health["problems"].as_array().unwrap().iter().map(|one| &one["kind"]));
