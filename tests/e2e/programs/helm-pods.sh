@@ -77,7 +77,7 @@ upgrade_from_the_released_chart_and_image() {
     prints 'Checking drover-2' cat default.drover-can-stop-*.log
     settle
 
-    rm default.drover-can-stop-*.log ./*.stop
+    rm default.drover-can-stop-*.log
     printf '%s\n' 'image: {tag: new}' "canStop: {waitSeconds: $BOUND}" >drover.yaml
     upgrade
     prints 'Checking drover-2' cat default.drover-can-stop-*.log
@@ -98,7 +98,8 @@ repair_a_rollout_while_a_pod_waits() {
     sleep 3
     admin put waiting 1
     eval "$(block $PAGE 'To skip the hook' sh)"
-    kubectl delete pod drover-2
+    # The controller may be replacing it already.
+    kubectl delete pod drover-2 --ignore-not-found
     stopped drover-0 '.preStop == 0 and .waited > 3'
     settle
 }
