@@ -113,7 +113,7 @@ pub async fn get_status(Extension(call): Extension<Call>) -> Reply<Status> {
     let mask = call.mask()?;
     let [jobs, recent] = [jobs, recent].map(|listed| mask.result(listed));
     let mut observed = Observation::default();
-    observed.reached_directly = services.nodes.reach_indirectly(&status.nodes).await;
+    observed.reached_directly = mask.apply(services.nodes.reach_indirectly(&status.nodes).await);
     observed.nodes = mask.apply(status.nodes);
     observed.groups = present(encode_topology(&view.topology.current()).groups);
     observed.policy = policy.ok();

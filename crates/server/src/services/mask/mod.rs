@@ -87,9 +87,13 @@ impl Mask {
             || self.landmarks().contains(key)
     }
 
-    /// Whether the caller may read this key of a keyspace.
+    /// Whether the caller may read this locked key. A transaction on several keyspaces is listed in `default` with route
+    /// keys, and a wide grant on `default` does not cover those of the other keyspaces.
     fn reads(&self, keyspace_id: u32, key: &[u8]) -> bool {
-        self.permissions.keys.of(KeyspaceId(keyspace_id)).read.contains(key)
+        match KeyspaceId(keyspace_id) {
+            KeyspaceId::DEFAULT => self.permissions.keys.readable.contains(key),
+            named => self.permissions.keys.of(named).read.contains(key),
+        }
     }
 
     /// The route key, or its stand-in.

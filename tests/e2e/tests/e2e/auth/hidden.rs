@@ -1,6 +1,7 @@
 //! Monitors and operators do their work without seeing the keys that they may not read.
 
 use drover_client::{GroupId, Interval, RouteId};
+use drover_guards::{CrashPoint, Place};
 use drover_testkit::cluster::http_request;
 use drover_wire::proto::v1::ListPreparedRequest;
 use drover_wire::proto::v1::txn_client::TxnClient;
@@ -9,6 +10,7 @@ use tonic::codegen::http::Request;
 
 use super::*;
 use crate::cli::Cli;
+use crate::redis::{Redis, pipeline};
 use crate::registered::all_can_move;
 
 /// Every key that the users may not read has this in its name.
@@ -137,4 +139,34 @@ async fn a_monitor_pages_through_locks_and_sees_only_the_keys_that_it_may_read()
         cursor = page.cursor;
     }
     assert_eq!(keys, ["\0hidden", "z"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_reader_of_default_sees_no_key_that_a_flush_of_several_databases_has_locked() {
+    let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1).set("txn.lock_ttl_ms", 60_000)).await;
+    let (cluster, node) = (&redis.cluster, redis.cluster.node(NodeId(1)));
+    let anyone = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    create(&anyone, "mona", &[Grant::Read("".into())]).await;
+    anyone.grant_roles("mona", &["monitor"]).await.unwrap();
+    let token = anyone.create_token("mona", DAY).await.unwrap().token;
+    let commands = format!("SET {SECRET} v; SELECT 1; SET {SECRET} v");
+    assert_eq!(pipeline(&mut redis.client(1).await, &commands).await, "OK; OK; OK");
+
+    let point = CrashPoint::At(Place::TxnPrepared);
+    node.crash_at(Some(&point.to_string()));
+    node.restart().unwrap();
+    redis.wait_serving().await;
+    redis.client(1).await.call(["FLUSHALL"]).await.unwrap_err();
+    node.wait_crash(point, TIMEOUT).await.unwrap();
+    node.crash_at(None);
+    node.start().unwrap();
+    cluster.wait_ready(TIMEOUT).await.unwrap();
+
+    for (builder, sees) in [(Client::builder(), true), (Client::builder().token(&*token), false)] {
+        let client = connect(cluster, 1, builder).await.unwrap();
+        let listed = async || client.prepared_transactions(None).await.ok()?.transactions.pop();
+        let flush = wait_until("the locks", TIMEOUT, async || listed().await.ok_or("none")).await.unwrap();
+        assert_eq!((flush.keys.len(), format!("{flush:?}").contains(SECRET)), (2, sees), "{flush:?}");
+    }
 }
