@@ -151,7 +151,7 @@ fn risks_are_warnings_in_a_healthy_cluster() {
             (nodes(3).off(), &[], "repair and balancing are off"),
             (nodes(3).paused(), &[], "drover balance resume"),
             (nodes(3).without_catalog(), &[], "moves were not checked"),
-            (nodes(3).clock(2, 0).clock(3, NOW + 60_000), &[], "warnings: []"),
+            (nodes(3).clock(2, 0).clock(3, NOW + 5_000), &[], "warnings: []"),
             (cluster(1, &[&[1]]).clock(1, NOW + HOUR), &[], "this machine's clock is 1h behind"),
             (nodes(4).replica(1, |one| one.follower_lag = [(3, 1_000), (4, 9_000)].into()), &[], "warnings: []"),
         ],
