@@ -66,7 +66,7 @@ const EXPECTED: [(&str, &[Fault]); 16] = [
     // A batch that rotates the log makes many calls, whose delays add up.
     ("the disk is stalled", &[Fault::StalledDisk, Fault::SlowDisk]),
     ("the machine was suspended", &[Fault::Pause, Fault::Probe]),
-    ("no majority of group 1 confirms this node's clock", SKEWS_CLOCKS),
+    ("confirms this node's clock", SKEWS_CLOCKS),
     ("this machine's clock is far behind the oracle's", &[Fault::Clock]),
     // The leader was removed or lost leadership.
     ("has to forward request to", CHANGES_MEMBERS),
