@@ -101,7 +101,7 @@ async fn only_a_reader_sees_a_key_in_routes_statistics_jobs_plans_errors_and_the
 
 /// Checks that each report shows hidden keys to `root`, and not to the monitor.
 async fn assert_reports_hide(cluster: &Cluster, route: u64, commands: &[&str], paths: &[&str]) {
-    let (explain, explain_path) = (format!("balance explain route {route}"), format!("balance/explain/route/{route}"));
+    let (explain, explain_path) = (format!("balance why route {route}"), format!("balance/explain/route/{route}"));
     for (user, sees) in [("root", true), ("mona", false)] {
         for command in commands.iter().chain(&["route list", &explain]) {
             let shown = Cli::of(cluster).text(&format!("{command} --user {user} --json")).await;
