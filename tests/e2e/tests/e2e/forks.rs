@@ -95,13 +95,14 @@ async fn export(cluster: &Cluster) -> usize {
     server.arg("server").arg("--data").arg(&copy).args(["--listen", &address]);
     let mut server = server.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).kill_on_drop(true).spawn().unwrap();
     let dump = wait_until("a dump of the copy", TIMEOUT, async || {
-        let dumped = cli.run(&format!("dump --endpoints {address}")).await;
+        let dumped = cli.run(&format!("dump --endpoints {address} --format jsonl")).await;
         if dumped.code == 0 { Ok(dumped.out) } else { Err(dumped.err) }
     });
     let dump = dump.await.unwrap();
     server.kill().await.unwrap();
     assert!(!dump.contains("kept"), "{dump}");
-    dump.lines().filter(|row| row.starts_with("lost")).count()
+    std::fs::write(cluster.dir().join("lost.jsonl"), &dump).unwrap();
+    dump.lines().filter(|row| row.contains(r#""key":"lost"#)).count()
 }
 
 /// Starts node 1, and checks that its replicas leave while the other two keep serving.
@@ -137,6 +138,8 @@ async fn the_writes_of_a_lost_history_stay_until_they_are_exported_and_released(
     let data = cluster.node(NodeId(1)).data_dir().display();
     let again = cli.run(&format!("recover export --data {data} --to {}", cluster.dir().join("copy").display())).await;
     assert!(again.code != 0 && again.err.contains("exists; nothing was changed"), "{}", again.err);
+    assert_eq!(cli.run(&format!("load {}", cluster.dir().join("lost.jsonl").display())).await.code, 0);
+    assert_eq!(cluster.all_rows(NodeId(1)).await.unwrap().len(), KEPT + LOST);
     let released = cli.json(&format!("recover release --data {data} --accept-data-loss")).await;
     assert_eq!(released["groups"], serde_json::json!([1, 2]));
     shows(&cli, "health", 0, "healthy\n", "").await;
