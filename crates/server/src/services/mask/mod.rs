@@ -119,6 +119,7 @@ impl Mask {
                 keyspaces.marker().and_then(|marker| Marker::from_bytes(marker)).map(|marker| marker.interval()),
             );
             known.extend(keyspaces.iter().flat_map(|one| one.fallback().into_iter().chain(keyspaces.primary(one.id))));
+            known.extend(keyspaces.iter().filter_map(|one| one.prefix.clone()).map(Interval::prefix));
             let ends = known.iter().flat_map(|one| [one.start()].into_iter().chain(one.end().as_key()));
             ends.cloned().chain([Bytes::new()]).collect()
         })

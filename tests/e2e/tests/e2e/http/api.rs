@@ -60,6 +60,8 @@ async fn refuses_bad_input(http: &Http, start: &str) {
         assert!(status == expected && message.contains(part) && message.contains("nothing was changed"), "{body}");
     }
     assert_eq!(http.with("content-type", "text/plain").send(start).await.0, 415);
+    // Keys are served only under a loopback name.
+    let http = Http { headers: Vec::new(), ..http.clone() };
     for (header, line) in [
         ("if-match", "PUT /v1/kv?key=guarded v"),
         ("if-none-match", "PUT /v1/kv?key=guarded v"),
