@@ -36,6 +36,17 @@ async function run(page) {
   await submit("Start move");
   await card("Ended moves").getByRole("row").filter({ hasText: "Done" }).getByText(KEY, { exact: true }).waitFor();
 
+  // The operator may not read the key at which route 2 starts.
+  await visit("Routes");
+  await button("Move route 2").press("Enter");
+  assert.equal(await page.getByLabel("From key").inputValue(), "(hidden)");
+  await page.getByLabel("Up to key").fill("p");
+  await submit("Dry run");
+  await page.getByText("The dry run passed").waitFor();
+  page.once("dialog", (question) => question.accept());
+  await button("Close").click();
+  await page.getByRole("dialog").waitFor({ state: "hidden" });
+
   await visit("Keyspaces");
   await button("Create…").press("Enter");
   await page.getByLabel("Name").fill("app");
@@ -52,7 +63,7 @@ async function run(page) {
     ["Planner", "Policy", "mode"],
     ["Audit log", "Audit log", KEY],
     ["Keyspaces", "Keyspaces", KEY],
-    ["Routes", "Routes", KEY],
+    ["Routes", "Routes", "(hidden)"],
   ]) {
     await visit(link);
     await card(title).getByText(text).first().waitFor();

@@ -42,7 +42,7 @@ async function run(page) {
   drover("drover route split 1 shop:jobs --keyspace redis");
   await check("Routes", "routes", { Routes: String.raw`start \[redis\]shop:jobs 2` });
   await page.getByText("Explain", { exact: true }).last().press("Enter");
-  await shows(page.getByRole("dialog"), "covers [[redis]shop:jobs, ∞)");
+  await shows(page.getByRole("dialog"), "Route 2 covers (hidden)");
   await page.keyboard.press("Escape");
 
   drover("drover keyspace detach redis");

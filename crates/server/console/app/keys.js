@@ -99,12 +99,18 @@ function labelledRow(label) {
   return encoded + (kind === "end" ? "\\x00\\x02" : `\\x00\\x01${rest}`);
 }
 
+/** Whether the API has put a stand-in in place of a key that the user may not read. @param {string | null} key */
+export function isHidden(key) {
+  return /\\x00hidden\/\d+\/\d+\+?$/.test(key ?? "");
+}
+
 /** A route key as the CLI prints it: `[shop]cart/1` in a named keyspace. @param {string} key */
 export function keyLabel(key) {
   // Only such keys make a page poll the keyspaces.
   const all = (key.startsWith("\\xff") && keyspaces.value?.keyspaces) || [];
   const owner = all.find(({ route_prefix }) => route_prefix && key.startsWith(route_prefix));
   const stored = key.slice(owner?.route_prefix?.length);
+  if (isHidden(key)) return owner ? `[${owner.name}](hidden)` : "(hidden)";
   if (owner) return `[${owner.name}]${readable(owner.served?.encodes_names ? rowLabel(stored) : stored)}`;
   const ended = all.find(({ route_prefix }) => route_prefix && raw(key) === successor(route_prefix));
   return ended ? `[end of ${ended.name}]` : readable(key);

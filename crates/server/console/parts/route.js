@@ -4,7 +4,7 @@ import { ApiError, ask, get, idempotencyKey, post } from "../app/api.js";
 import { groups, keyspaces, liveJobs, measuredRoutes, session } from "../app/data.js";
 import { h, set } from "../app/dom.js";
 import { bytes, duration, number, rate } from "../app/format.js";
-import { contains, keyLabel, routeKey } from "../app/keys.js";
+import { contains, isHidden, keyLabel, routeKey } from "../app/keys.js";
 import { attempt, closeDialog, dialogFooter, openDialog, withLabels } from "./dialog.js";
 import { explainButton } from "./explain.js";
 import { empty, facts, field, key, keyRange, limitFields, notice, readForm, readLimits, staleness } from "./widgets.js";
@@ -121,6 +121,8 @@ function readMove(route, form) {
 
 /** The cluster would refuse these too, but in terms of route keys. @param {Route} route @param {KeyRange} range */
 function checkBounds(route, { start, end }) {
+  // Only the cluster knows where a hidden bound lies.
+  if (isHidden(route.start) || isHidden(route.end)) return;
   const refuse = (/** @type {string} */ message) => new ApiError(message, 400, false);
   if (!contains(route, start)) throw refuse(`start: this key is not in route ${route.route_id}`);
   if (end === route.end) return;
