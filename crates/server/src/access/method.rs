@@ -177,10 +177,10 @@ mod tests {
             Admitted { session: Some(session), method: &METHODS["/drover.v1.Compat/Freeze"] }.actor_stamp()
         };
         assert!(stamp(Subject::Node).await.is_none());
-        let stamp = stamp(Subject::User("ada".into())).await.unwrap();
+        let stamp = stamp(Subject::User("root".into())).await.unwrap();
         let sent = CompatRequest { actor: "bob".into(), ..Default::default() }.encode_to_vec();
         let stamped = [sent.clone(), stamp.suffix(&sent).unwrap()].concat();
-        assert_eq!(CompatRequest::decode(&stamped[..]).unwrap().actor, "ada");
+        assert_eq!(CompatRequest::decode(&stamped[..]).unwrap().actor, "root");
         // The header of an unknown field that is as long as the suffix.
         assert!(stamp.suffix(&[sent, vec![15 << 3 | 2, 5]].concat()).is_err());
     }
