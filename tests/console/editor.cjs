@@ -127,8 +127,22 @@ async function lostResponses(page) {
   await submit(page, "Delete key");
 }
 
+async function namesInMessages(page) {
+  const { button, card, dialog } = partsOf(page);
+  const name = "a `drover status` 1795178560529.0";
+  drover(`drover route split 1 '${name}'`);
+  await page.goto(`${url}#/routes`);
+  await button("Explain route 1").click();
+  await shows(dialog, `covers [, ${name})`);
+  await button("Close").click();
+  await dialog.waitFor({ state: "hidden" });
+  await page.goto(`${url}#/keys?keyspace=${encodeURIComponent(name)}`);
+  await shows(card("Keys"), `There is no keyspace ${name}.`);
+}
+
 withPage(async (page) => {
   await expiries(page);
   await names(page);
   await lostResponses(page);
-}, /ERR_FAILED/);
+  await namesInMessages(page);
+}, /ERR_FAILED|status of 404/);

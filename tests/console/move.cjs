@@ -38,6 +38,9 @@ async function run(page) {
 
   // The operator may not read the key at which route 2 starts.
   await visit("Routes");
+  await page.getByRole("searchbox").fill("f");
+  await card("Routes").getByText("Any of these routes may hold the key").waitFor();
+  await card("Routes").getByText(KEY, { exact: true }).waitFor();
   await button("Move route 2").press("Enter");
   assert.equal(await page.getByLabel("From key").inputValue(), "(hidden)");
   await page.getByLabel("Up to key").fill("p");

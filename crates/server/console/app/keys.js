@@ -101,7 +101,12 @@ function labelledRow(label) {
 
 /** Whether the API has put a stand-in in place of a key that the user may not read. @param {string | null} key */
 export function isHidden(key) {
-  return /\\x00hidden\/\d+\/\d+\+?$/.test(key ?? "");
+  return hiddenAfter(key) !== undefined;
+}
+
+/** The known key that a stand-in extends. Undefined for any other key. @param {string | null | undefined} key */
+export function hiddenAfter(key) {
+  return key?.match(/^(.*)\\x00hidden\/\d+\/\d+\+?$/)?.[1];
 }
 
 /** A route key as the CLI prints it: `[shop]cart/1` in a named keyspace. @param {string} key */

@@ -83,12 +83,13 @@ function unreadable(name) {
   const explain = (/** @type {unknown} */ failure) => {
     const { status } = asApiError(failure);
     if (status !== 403 && status !== 404) throw failure;
-    return status === 403 ? denial : `There is no keyspace ${name}. It may have been dropped.`;
+    // Any link can supply an unknown name, so it must stay text.
+    return status === 403 ? prose(denial) : `There is no keyspace ${name}. It may have been dropped.`;
   };
   const path = `/v1/kv/list?${new URLSearchParams({ keyspace: name, limit: "1" })}`;
   // If the keys are readable after all, the grants are about to show it.
   const source = sourceOf(path, Infinity, () => get(path).then(() => "Loading…", explain));
-  return card("Keys", source, (/** @type {string} */ text) => empty(prose(text)));
+  return card("Keys", source, empty);
 }
 
 /** The first keyspace in which the user can see anything, or else the first of all. @param {Grants[]} all */

@@ -3,12 +3,12 @@
 import { hotRanges, measuredRoutes, routes } from "../app/data.js";
 import { h } from "../app/dom.js";
 import { bytes, rate } from "../app/format.js";
-import { contains, keyLabel, routeKey } from "../app/keys.js";
+import { contains, hiddenAfter, keyLabel, routeKey } from "../app/keys.js";
 import { explainButton } from "../parts/explain.js";
 import { keyMap } from "../parts/key-map.js";
 import { moveButton } from "../parts/route.js";
 import { chosenOrder, orderBox, pagedTable, searchBox, searchText } from "../parts/paging.js";
-import { bar, card, key } from "../parts/widgets.js";
+import { bar, card, key, notice } from "../parts/widgets.js";
 
 /** @type {Record<string, (range: HotRange) => number>} */
 const ORDERS = {
@@ -26,10 +26,14 @@ function routeTable() {
   const [all, rank] = [measuredRoutes(), chosenOrder(ORDERS)];
   const peak = all.reduce((most, range) => Math.max(most, range.recent_load ?? 0), 0);
   const [label, wanted] = [searchText(), routeKey(searchText())];
+  // A key sorts after all the stand-ins around it, so it may as well be in a route that ends at one of them.
+  const gap = hiddenAfter(all.find(({ route }) => contains(route, wanted))?.route.start);
+  const mayHold = (/** @type {Route} */ route) =>
+    contains(route, wanted) || (gap !== undefined && hiddenAfter(route.end) === gap);
   const found = all.filter(
-    ({ route }) => keyLabel(route.start).startsWith(label) || route.start.startsWith(wanted) || contains(route, wanted),
+    ({ route }) => keyLabel(route.start).startsWith(label) || route.start.startsWith(wanted) || mayHold(route),
   );
-  return pagedTable(
+  const table = pagedTable(
     "page",
     found.sort((a, b) => rank(b) - rank(a)),
     [
@@ -43,6 +47,10 @@ function routeTable() {
       ["Actions", ({ route }) => [explainButton("route", route.route_id), moveButton(route, "quiet")], "action"],
     ],
   );
+  return [
+    gap !== undefined && notice("info", "Some bounds are hidden from you. Any of these routes may hold the key."),
+    table,
+  ];
 }
 
 /** @param {HotRange} range */
