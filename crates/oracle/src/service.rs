@@ -171,7 +171,10 @@ impl Oracle {
                 self.stats.requests.fetch_add(1, Ordering::Relaxed);
                 return Ok(issued);
             }
-            self.wanted.notify_one();
+            // A request that waits for a poll of the clocks needs no renewal, which would only wake it again.
+            if self.clock.steady_now().is_some() {
+                self.wanted.notify_one();
+            }
             leadership.wait_for(deadline, raised).await?;
         }
     }
