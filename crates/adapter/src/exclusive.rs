@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use drover_coordinator::node::auxiliary_id;
 use drover_front::{Large, Session, pause};
 use drover_keys::Interval;
 use drover_kv::{Reservation, TxnId};
@@ -67,12 +68,14 @@ impl Exclusive {
         let large = Arc::new(pause::retry(|| first.attachment().large()).await?);
         loop {
             let (id, started) = (TxnId(rand::random()), Instant::now());
-            let reservation = Reservation::new(id, vec![self.range.clone()], Duration::MAX);
-            let renewals = self.reserve(&reservation, &large).await;
+            let renewals = self.reserve(id, &large).await;
             let result = large.run(None, Box::pin(self.run(id, &large))).await;
             drop(renewals);
-            let release = reservation.release();
-            join_all(self.stores.iter().map(|store| reserve(store, &release, None))).await;
+            let mut releases = Vec::new();
+            for (store, held) in self.reservations(id) {
+                releases.push(reserve(store, held.release(), None));
+            }
+            join_all(releases).await;
             let Err(error) = result else { return Ok(()) };
             if error.is_unknown() || arrived.elapsed() > MAX_LARGE_TIME {
                 return Err(error);
@@ -89,22 +92,30 @@ impl Exclusive {
         }
     }
 
+    /// The reservation of transaction `id` in each store. A leader keeps only one for each id, and may lead several of the
+    /// keyspaces, so each has an auxiliary id. That relation is mutual, so the transaction passes them all.
+    fn reservations(&self, id: TxnId) -> Vec<(&Arc<Store>, Reservation)> {
+        let (mut all, range) = (Vec::new(), &self.range);
+        for (number, store) in (0..).zip(&self.stores) {
+            all.push((store, Reservation::new(auxiliary_id(id, number), vec![range.clone()], Duration::MAX)));
+        }
+        all
+    }
+
     /// Reserves the range in one store after the other. Until the result is dropped, renews the reservations and the
     /// notices that keep the delayed commands from timing out.
-    async fn reserve(&self, reservation: &Reservation, large: &Large) -> JoinSet<()> {
-        let mut renewals = JoinSet::new();
-        for store in &self.stores {
-            // The run probably fails too. Waiting for the other stores would only prolong the delay of their writers.
-            if !reserve(store, reservation, None).await {
-                break;
-            }
-            let (store, reservation) = (Arc::clone(store), reservation.clone());
+    async fn reserve(&self, id: TxnId, large: &Large) -> JoinSet<()> {
+        let (mut renewals, mut is_granted) = (JoinSet::new(), true);
+        for (store, reservation) in self.reservations(id) {
+            // After a failure, as in an outage, the other stores are left to their renewals.
+            is_granted = is_granted && reserve(store, reservation.clone(), None).await;
+            let store = Arc::clone(store);
             if large.may_delay_others() {
                 renewals.spawn(async move {
                     let renew = async {
                         loop {
                             sleep(RENEWAL_PERIOD).await;
-                            reserve(&store, &reservation, Some(2 * RENEWAL_PERIOD)).await;
+                            reserve(&store, reservation.clone(), Some(2 * RENEWAL_PERIOD)).await;
                         }
                     };
                     tokio::join!(renew, store.post_notices());
@@ -117,7 +128,7 @@ impl Exclusive {
     async fn run(&mut self, id: TxnId, large: &Arc<Large>) -> Result<()> {
         for (store, rewrite) in self.stores.iter().zip(std::mem::take(&mut self.rewrites)) {
             if let Some(rewrite) = rewrite
-                && let Err(error) = rewrite.run(store, id, self.window, false).await
+                && let Err(error) = rewrite.run(store, auxiliary_id(id, 0), self.window, false).await
             {
                 tracing::debug!(%error, "failed to rewrite expiries; the next run may conflict");
             }
@@ -162,6 +173,6 @@ impl Exclusive {
 }
 
 /// Takes, renews or releases a reservation. Returns whether that succeeded.
-async fn reserve(store: &Store, reservation: &Reservation, timeout: Option<Duration>) -> bool {
-    Box::pin(store.background.reserve_ranges(store.attachment().id(), reservation.clone(), timeout)).await.is_ok()
+async fn reserve(store: &Store, reservation: Reservation, timeout: Option<Duration>) -> bool {
+    Box::pin(store.background.reserve_ranges(store.attachment().id(), reservation, timeout)).await == Ok(true)
 }
