@@ -26,7 +26,7 @@ fn a_missing_link_is_a_problem_whichever_node_is_asked() {
 #[test]
 fn a_cluster_survives_only_the_losses_that_leave_a_connected_majority() {
     let five = || cluster(5, &[&[1, 2, 3, 4, 5]]);
-    let table: [(Observation, &[(usize, u64)], usize); 7] = [
+    let table: [(Observation, &[_], usize); 7] = [
         (nodes(3), &[(2, 3), (3, 2)], 0),
         (nodes(3), &[(2, 3)], 0),
         (nodes(4), &[(2, 4), (4, 2)], 1),
