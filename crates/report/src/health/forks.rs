@@ -20,8 +20,9 @@ fn fork(node: u64, Fork { group_id, evidence, is_set_aside }: &Fork) -> Problem 
             format!("node {node} keeps a replica of group {group_id} with writes that the cluster may have lost: {evidence}"),
             format!(
                 "on node {node}, run `drover recover export --data DIR --to COPY`, start the copy with `drover server \
-                 --data COPY --listen ADDR`, and read it with `drover dump --endpoints ADDR --format jsonl`. Write back \
-                 what you need, and then run `drover recover release --data DIR --accept-data-loss`"
+                 --data COPY --listen ADDR`, and read it with `drover dump --endpoints ADDR --format jsonl`. Each other \
+                 keyspace needs its own dump, with --keyspace. Write back what you need, keep the copy, and then run \
+                 `drover recover release --data DIR --accept-data-loss`"
             ),
         ),
         false => (

@@ -134,6 +134,7 @@ async fn the_writes_of_a_lost_history_stay_until_they_are_exported_and_released(
     assert_eq!(cluster.all_rows(NodeId(1)).await.unwrap().len(), KEPT);
 
     shows(&cli, "health", 1, "degraded\n", "on node 1, run `drover recover export --data DIR --to COPY`").await;
+    shows(&cli, "health", 1, "degraded\n", "Each other keyspace needs its own dump").await;
     assert_eq!(export(&cluster).await, LOST);
     let data = cluster.node(NodeId(1)).data_dir().display();
     let again = cli.run(&format!("recover export --data {data} --to {}", cluster.dir().join("copy").display())).await;
