@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+use super::PORTS;
 use super::error::{Origin, Problem};
 use super::preset::{PRESET, Preset, TIMERS};
 use super::remembered::Remembered;
@@ -234,7 +235,11 @@ impl<'i> Reader<'i> {
     }
 
     fn take_text<T: SettingValue>(&mut self, path: &str, text: &str) -> Option<T> {
-        T::from_text(text).map_err(|message| self.refuse(path, message)).ok()
+        let hint = match text.is_empty() && PORTS.iter().any(|port| port.setting == path) {
+            true => "; to turn the port off, omit it and pass --listen with all the settings that the node should keep",
+            false => "",
+        };
+        T::from_text(text).map_err(|message| self.refuse(path, format!("{message}{hint}"))).ok()
     }
 
     fn take_toml<T: SettingValue>(&mut self, path: &str, value: &Spanned<DeValue<'i>>) -> Option<T> {

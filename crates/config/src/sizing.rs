@@ -126,6 +126,11 @@ impl Config {
         &self.explicit.1
     }
 
+    /// Whether a source has the setting, even with its default value.
+    pub fn is_given(&self, path: &'static str) -> bool {
+        self.explicit.0.contains(&path)
+    }
+
     /// Whether a source or an embedding program has set `storage.flush_interval_ms`.
     pub fn has_flush_interval(&self) -> bool {
         const PATH: &str = "storage.flush_interval_ms";

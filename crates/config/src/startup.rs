@@ -265,6 +265,7 @@ mod tests {
         for (file, flags, long, retention_s, election_ms) in [
             (None, "zone=a", &[("redis.listen", "127.0.0.1:5")][..], 7 * 86_400, 250),
             (None, "", &[("storage.gc_retention_ms", "1h")][..], 3_600, 250),
+            (None, "", &[("storage.gc_retention_ms", "10m")][..], 600, 250),
             (None, "", &[("raft.preset", "regions")][..], 7 * 86_400, 1_500),
             (None, "listen=127.0.0.1:5", none, 600, 600),
             (Some(""), "", none, 600, 600),
@@ -281,6 +282,12 @@ mod tests {
         let error = load_after(None, "", &[("limits.default_deadline_ms", "1m")], &last).unwrap_err().to_string();
         assert!(error.contains("last start: storage.gc_retention_ms: 20s is below"), "{error}");
         assert!(error.contains("last start: later.setting: this release has no such setting"), "{error}");
+    }
+
+    #[test]
+    fn an_empty_address_is_refused_with_the_way_to_turn_a_port_off() {
+        let error = load_after(None, "", &[("redis.listen", "")], &Remembered::default()).unwrap_err().to_string();
+        assert!(error.contains("to turn the port off, omit it and pass --listen"), "{error}");
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! The meaning of the `[tls]` section.
 
+use std::net::SocketAddr;
+
 use super::node::Config;
 use super::value::{Kind, SettingValue};
 
@@ -73,6 +75,11 @@ impl Config {
 
     /// Whether other hosts can connect to any port.
     pub fn is_exposed(&self) -> bool {
-        self.listeners().iter().any(|(_, listen)| !listen.ip().to_canonical().is_loopback())
+        self.exposed_listener().is_some()
+    }
+
+    /// The setting and the address of the first port that other hosts can connect to.
+    pub fn exposed_listener(&self) -> Option<(&'static str, SocketAddr)> {
+        self.listeners().into_iter().find(|(_, listen)| !listen.ip().to_canonical().is_loopback())
     }
 }

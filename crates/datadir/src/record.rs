@@ -112,10 +112,11 @@ impl StartRecord {
         config.s3.domains = s3_domains(config).or(self.s3_domains).unwrap_or_default();
         self.ports.restore(config, has_addresses);
         // Only `--insecure` turns TLS off, and new addresses need it again.
+        let keeps_insecure = !has_any_address && !config.is_given("tls.insecure");
         let tls = &mut config.tls;
         if tls.certs_dir.is_none() && !tls.insecure {
             (tls.certs_dir, tls.stage) = (self.certs_dir, tls.stage.or(self.tls_stage));
-            tls.insecure = self.insecure && !has_any_address;
+            tls.insecure = self.insecure && keeps_insecure;
         }
         if config.cluster.join.0.is_empty() {
             config.cluster.join = Addresses(self.join);
@@ -265,6 +266,7 @@ join = ["a:1", "b:1"]
         let saved = toml::to_string(&StartRecord::of(Role::Founder, &first)).unwrap();
         for (mut next, has_addresses, port, insecure) in [
             (config(&[]), false, Some(1), true),
+            (config(&[("tls.insecure", "false")]), false, Some(1), false),
             (config(&[("etcd.listen", "0.0.0.0:2")]), false, Some(2), false),
             (config(&[]), true, None, false),
         ] {

@@ -169,7 +169,7 @@ pub fn run(args: ServerArgs, expect_cluster: Option<ClusterId>) -> ExitCode {
         Err(error) => {
             finish_log(Some(&format!("drover server: {}", format_error(&error))));
             match error.downcast_ref() {
-                Some(StartError::Unprotected | StartError::StageWithoutCertificates) => ExitCode::from(USAGE),
+                Some(StartError::Unprotected { .. } | StartError::StageWithoutCertificates) => ExitCode::from(USAGE),
                 _ => ExitCode::from(FAILED),
             }
         }

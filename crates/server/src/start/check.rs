@@ -6,7 +6,7 @@ use drover_config::node::{Config, Startup};
 use drover_datadir::{DataDirError, Inspected, StartRecord};
 use futures::future::BoxFuture;
 
-use super::{StartError, StartOptions, check_expected, check_security, decide, resolve};
+use super::{StartError, StartOptions, check_expected, check_security, decide, resolve, unrecorded_start};
 use crate::node::{self, NodeError, rejoin};
 use crate::tls::NodeTls;
 
@@ -28,6 +28,7 @@ pub struct Checked {
 /// What [`super::launch`] would report.
 pub fn check(startup: Startup, options: StartOptions) -> BoxFuture<'static, Result<Checked, StartError>> {
     Box::pin(async move {
+        let mut warnings: Vec<String> = Vec::new();
         let (found, (config, saved, tls)) = match startup.complete() {
             Ok(config) => {
                 let found = with_ids(&config, options)?;
@@ -39,10 +40,11 @@ pub fn check(startup: Startup, options: StartOptions) -> BoxFuture<'static, Resu
             Err(given) => {
                 let found = Inspected::read(&given.config.node.data_dir, None)?;
                 let resolved = resolve(&given, found.as_ref(), options.expect_cluster).await?;
+                warnings.extend(unrecorded_start(&given, found.as_ref(), resolved.1.as_ref()));
                 (found, resolved)
             }
         };
-        let mut warnings = tls.warnings();
+        warnings.extend(tls.warnings());
         let action = match found {
             Some(Inspected { identity, known_nodes, .. }) => {
                 if let Some(rejoin::Evidence { text: evidence, .. }) =

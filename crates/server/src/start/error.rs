@@ -1,3 +1,5 @@
+use std::net::SocketAddr;
+
 use drover_datadir::DataDirError;
 use drover_keys::ClusterId;
 use drover_keys::advice::REPLACE_NODE;
@@ -66,10 +68,16 @@ pub enum StartError {
     NeedsConfiguration,
     /// Other hosts could use the node without authentication.
     #[error(
-        "the node would listen beyond loopback without TLS or authentication; it has not started. Pass --certs-dir \
-         (see `drover help cert`), or --insecure to let anyone who can connect read and delete everything"
+        "the node would listen beyond loopback without TLS or authentication, since {setting} is {address}; it has \
+         not started. Pass --certs-dir (see `drover help cert`), or --insecure to let anyone who can connect read and \
+         delete everything"
     )]
-    Unprotected,
+    Unprotected {
+        /// The first setting that exposes the node.
+        setting: &'static str,
+        /// Its value.
+        address: SocketAddr,
+    },
     /// The node has a TLS stage, but no certificates.
     #[error("--tls-stage needs --certs-dir; the node has not started")]
     StageWithoutCertificates,

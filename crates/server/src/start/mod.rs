@@ -124,6 +124,9 @@ async fn without_ids(
         }
         options.expect_cluster = options.expect_cluster.or_else(|| saved.expected_cluster.as_ref()?.parse().ok());
     }
+    if let Some(warning) = unrecorded_start(&given, found.as_ref(), saved.as_ref()) {
+        tracing::warn!("{warning}");
+    }
     if options.enters_directory {
         blocking::here(|| owned.as_mut().map_or_else(NewDataDir::enter, DataDir::enter))?;
     }
@@ -173,6 +176,17 @@ async fn resolve(
     Ok((config, saved, tls))
 }
 
+/// A warning for a node that has run before, but gets its addresses neither from a record nor from this start.
+fn unrecorded_start(given: &WithoutIds, found: Option<&Inspected>, saved: Option<&StartRecord>) -> Option<String> {
+    (found.is_some() && saved.is_none() && !given.has_addresses).then(|| {
+        format!(
+            "the data directory has recorded no start, as before release 0.8 with node.id, so no earlier address, port \
+             or setting returns, and the node listens on {}; to keep them, start it once with its full configuration",
+            given.config.node.grpc_listen
+        )
+    })
+}
+
 fn check_expected(found: ClusterId, expected: Option<ClusterId>) -> Result<(), StartError> {
     match expected {
         Some(expected) if expected != found => Err(StartError::UnexpectedCluster { found, expected }),
@@ -182,9 +196,9 @@ fn check_expected(found: ClusterId, expected: Option<ClusterId>) -> Result<(), S
 
 /// Checks that a node without certificates is meant to have none.
 fn check_security(config: &Config) -> Result<(), StartError> {
-    match config.tls.certs_dir {
-        None if config.tls.stage.is_some() => Err(StartError::StageWithoutCertificates),
-        None if config.is_exposed() && !config.tls.insecure => Err(StartError::Unprotected),
+    match (&config.tls.certs_dir, config.exposed_listener()) {
+        (None, _) if config.tls.stage.is_some() => Err(StartError::StageWithoutCertificates),
+        (None, Some((setting, address))) if !config.tls.insecure => Err(StartError::Unprotected { setting, address }),
         _ => Ok(()),
     }
 }

@@ -33,6 +33,7 @@ async fn a_check_runs_beside_the_node_and_writes_nothing() {
         (format!("{data} --etcd-listen {}", node.redis_address()), 5, "both use port"),
         (format!("{data} --raft-heartbeat-ms soon"), 2, "raft-heartbeat-ms"),
         (format!("{data} --etcd-listen 0.0.0.0:2379"), 2, "--insecure"),
+        (format!("{data} --etcd-listen 0.0.0.0:2379"), 2, "etcd.listen is 0.0.0.0:2379"),
         (format!("{data} --certs-dir {dir}/none"), 5, ".crt"),
         (format!("{data} --expect-cluster {}", "1".repeat(32)), 5, "belongs to cluster"),
         (format!("{data}/identity/below"), 5, "Not a directory"),
@@ -64,6 +65,8 @@ async fn configured_ids_and_certificates_are_checked() {
     expect(&cli, &format!("{config} --cluster-id {}", "1".repeat(32)), 5, "cannot use the data directory").await;
     let data = format!("--data {}", cluster.nodes()[0].data_dir().display());
     expect(&cli, &data, 0, &format!("node.grpc_listen = {}", cluster.nodes()[0].grpc_address())).await;
+    fs::remove_file(cluster.nodes()[0].data_dir().join("start.toml")).unwrap();
+    expect(&cli, &data, 0, "has recorded no start").await;
     let empty = format!("{config} --data {}/new", cluster.dir().display());
     expect(&cli, &empty, 5, "--found").await;
     expect(&cli, &format!("{empty} --found"), 0, "valid").await;
