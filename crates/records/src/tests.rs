@@ -409,6 +409,10 @@ fn an_expiry_is_read_only_as_a_dump_writes_it() {
         check(text, &Layout { drop_expiry: true, ..json() }, "1 a=b");
     }
     check(row(r#""expire_at":null"#), &json(), "1 a=b");
+    check(row(r#""expire_at":"70368744177663.0""#), &json(), "1 a=b until 70368744177663.0");
+    for late in ["70368744177664.0", "281474976710655.0"] {
+        check(row(&format!(r#""expire_at":"{late}""#)), &json(), "skip line 1*last possible expiry");
+    }
     check(row(r#""expire_at":null,"expire_at":"1795178560529.7""#), &json(), "skip line 1*more than one");
     for other in ["1795178560", "1795178560529.0", r#""1795178560.5""#, r#""1795178560529""#, r#""2027-01-05""#, "[]"] {
         let text = row(&format!(r#""expire_at":{other}"#));

@@ -15,6 +15,8 @@ pub const NOT_UTF8: &str = "is not UTF-8; pass --encoding (such as windows-1252)
 const EXPIRY: &str = "expire_at";
 /// September 2001. Unix seconds with a fraction have the syntax of a timestamp, but would mean a time before this.
 const EARLIEST_EXPIRY_MS: u64 = 1_000_000_000_000;
+/// In the year 4199. Nodes refuse an expiry from this time on (`TxnUpdate::EXPIRIES`).
+const END_OF_EXPIRIES_MS: u64 = 1 << 46;
 
 /// The members that match one wanted name.
 #[derive(Default, Clone, Copy)]
@@ -65,6 +67,9 @@ impl<'a> Object<'a> {
             Some(text) => serde_json::from_str::<String>(text).ok().filter(|text| text.contains('.')),
         };
         match text.and_then(|text| text.parse::<Timestamp>().ok()) {
+            Some(at) if at.physical().unix_ms() >= END_OF_EXPIRIES_MS => {
+                Err(format!("{EXPIRY} is beyond the last possible expiry, in 4199; --drop-expiry ignores the field"))
+            }
             Some(at) if at.physical().unix_ms() >= EARLIEST_EXPIRY_MS => Ok(Some(at)),
             _ => Err(format!(
                 "{EXPIRY} is not a timestamp in quotes, such as \"1795178560529.0\" (Unix milliseconds, a dot and a \

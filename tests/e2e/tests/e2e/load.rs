@@ -62,6 +62,8 @@ async fn a_dump_and_a_load_keep_expiry_times_or_refuse() {
 
     let expired = r#"{"key":"lock","value":"a","expire_at":"1500000000000.0"}"#;
     std::fs::write(cluster.dir().join("rows.jsonl"), expired).unwrap();
+    let dry = load("--dry-run").await;
+    assert!(dry.out.contains("would delete the key") && dry.err.contains("1 row(s) have expired"), "{}", dry.err);
     assert!(load("").await.err.contains("1 row(s) had already expired"));
     assert_eq!((stored().await, load("--verify").await.code), (before[1..].to_vec(), 0));
 }

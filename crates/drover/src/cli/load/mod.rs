@@ -5,7 +5,7 @@
 //! # Invariants
 //!
 //! - The last row of a key wins, although batches are written concurrently.
-//! - A row keeps its expiry time. If that has passed, the row leaves its key without a value.
+//! - A row keeps its expiry time. If that has passed, the row deletes its key.
 //! - A load is not atomic. If it stops, it reports how far it got.
 //! - A malformed row is skipped and counted, and the exit code is then not zero.
 
@@ -17,6 +17,7 @@ mod verify;
 mod write;
 
 use std::ops::ControlFlow;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context;
 pub use args::Args;
@@ -75,18 +76,28 @@ async fn check_not_attached(client: &Client) -> Result<(), Error> {
 
 fn dry_run(global: &Global, source: &Source, output: &mut Output) -> anyhow::Result<Exit> {
     let (limits, mut first, mut oversized) = (Limits::default(), Vec::new(), None);
+    let (now_ms, mut expired) = (SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis(), 0_u64);
     let Counts { rows, malformed } = source.read(&source.bar(), |Row { line, key, value, expire_at, .. }| {
         if key.len() > limits.key_bytes || value.len() > limits.value_bytes {
             oversized.get_or_insert(line);
         }
+        let has_expired = expire_at.is_some_and(|at| u128::from(at.physical().unix_ms()) <= now_ms);
+        expired += u64::from(has_expired);
         if first.len() < PREVIEW_ROWS {
-            let expiry = expire_at.map(|at| format!("\texpires at {at}")).unwrap_or_default();
+            let expiry = match expire_at {
+                Some(at) if has_expired => format!("\texpired at {at}, and would delete the key"),
+                Some(at) => format!("\texpires at {at}"),
+                None => String::new(),
+            };
             first.push((line, preview(global, &key), preview(global, &value) + &expiry));
         }
         ControlFlow::Continue(())
     })?;
     if let Some(line) = oversized {
         notice(&format!("warning: line {line}: the row needs a raised limits.key_bytes or limits.value_bytes"));
+    }
+    if expired > 0 {
+        notice(&format!("warning: {expired} row(s) have expired, and would delete their keys, even with newer values"));
     }
     let valid = rows - malformed;
     if global.json {

@@ -59,7 +59,7 @@ pub async fn run(client: &Client, source: Source, parallel: usize) -> anyhow::Re
     bar.finish_and_clear();
     let progress = writer.progress.take();
     if progress.expired > 0 {
-        notice(&format!("warning: {} row(s) had already expired, so their keys have no value", progress.expired));
+        notice(&format!("warning: {} row(s) had already expired, so they deleted their keys", progress.expired));
     }
     let (report, written) = (progress.report(), progress.written);
     if writer.stopping.get() {
