@@ -100,6 +100,10 @@ impl From<store::Error> for Error {
             BucketNotEmpty => ((409, "BucketNotEmpty"), "the bucket is not empty"),
             NoSuchUpload => ((404, "NoSuchUpload"), "the upload does not exist; it may be complete or aborted"),
             PreconditionFailed(name) => return Self::precondition(name.into()),
+            ConditionNeedsRead => (
+                (403, "AccessDenied"),
+                "If-Match or If-None-Match with an ETag also needs the read grant on this key, which this user lacks",
+            ),
             InvalidPart => ((400, "InvalidPart"), "a part is absent, or has another ETag or checksum"),
             InvalidPartOrder => ((400, "InvalidPartOrder"), "the parts must be in ascending order"),
             PartTooSmall => ((400, "EntityTooSmall"), "each part but the last needs at least 5 MiB"),

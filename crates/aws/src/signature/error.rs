@@ -80,10 +80,23 @@ impl SignatureError {
         match self {
             Self::Cluster(error) => error.into(),
             Self::Refused(Refusal::InvalidAccessKeyId | Refusal::InvalidToken, why) => {
-                drover_kv::node::Error::unauthenticated(why).into()
+                // A message from `Refusal::of` already starts with the words that the new error adds.
+                drover_kv::node::Error::unauthenticated(why.trim_start_matches("not authenticated: ")).into()
             }
             Self::Refused(_, why) if is_sqs => crate::Error::new("SignatureDoesNotMatch", why).with_status(403),
             Self::Refused(_, why) => crate::Error::new("InvalidSignatureException", why),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_key_is_called_not_authenticated_once() {
+        let refused = Refusal::InvalidAccessKeyId.of(drover_kv::node::Error::unauthenticated("no such key"));
+        let error = refused.in_dialect(crate::Dialect::Sqs);
+        assert_eq!(error.message().matches("not authenticated").count(), 1, "{}", error.message());
     }
 }

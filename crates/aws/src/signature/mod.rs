@@ -126,9 +126,11 @@ async fn verify_link(link: &dyn Version2, slot: &Connection, info: &ConnectionIn
 }
 
 /// Whether the request names a Drover access key. Clients that authenticate with a token or a certificate still sign,
-/// but with a dummy key.
+/// but with a dummy key. A token in the place of the key's id is no dummy: it counts, so that it is refused.
 pub(crate) fn names_access_key(head: &Parts) -> bool {
-    signed::claimed_id(head).is_some_and(|id| id.starts_with(drover_front::access_key::PREFIX))
+    signed::claimed_id(head).is_some_and(|id| {
+        id.starts_with(drover_front::access_key::PREFIX) || drover_front::token::is_intended(id.as_bytes())
+    })
 }
 
 /// A request whose time is valid and whose access key exists, but whose signature is not verified yet.

@@ -128,7 +128,9 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
                 // The group did not respond. Print the catalog's route anyway: the operator needs it most in an outage.
                 Err(error) => {
                     if !global.json
+                        && !error.is_denial()
                         && let Ok(Routes { version, routes }) = route_in_catalog(&client, &key).await
+                        && !routes.is_empty()
                     {
                         printer.list(output, version, &routes)?;
                     }

@@ -135,7 +135,9 @@ impl Authority {
         let why = match self.certificates.get() {
             Some(_) => "has no cluster.key; nothing was changed; copy another node's, or run `drover cert cluster-key`",
             None => {
-                "has no TLS, so it cannot verify an access key, and takes a placeholder such as \"any\"; nothing was changed"
+                "has no TLS, so it cannot verify an access key, and takes a placeholder such as \"any\"; nothing was \
+                 changed; to try access keys, start it with --certs-dir and --tls-stage accept, which also admits \
+                 plaintext clients"
             }
         };
         let key = self.cluster_key();
@@ -166,6 +168,9 @@ impl Authority {
     async fn find_access_key(&self, text: &str) -> Result<(Bearer, String), Error> {
         // The errors leave `text` out, because it may be a misplaced secret.
         let refusal = |why| Error::unauthenticated(format!("{why}; nothing was changed; see `drover access-key list`"));
+        if super::token::is_intended(text.as_bytes()) {
+            return Err(refusal("the access key's id is a Drover token, which cannot sign a request".to_owned()));
+        }
         let id = text.strip_prefix(PREFIX).and_then(TokenId::parse);
         let id = id.ok_or_else(|| refusal(format!("an access key's id is {PREFIX} and 16 hexadecimal digits")))?;
         let find = || {

@@ -11,6 +11,7 @@ use drover_catalog::access::{TokenHash, TokenId, check_user_name};
 use ring::digest::{SHA256, digest};
 
 const PREFIX: &str = "drover_";
+const ID_DIGITS: usize = 16;
 
 /// A well-formed token, without its secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,9 +31,10 @@ pub fn generate(user: &str) -> (Bearer, String) {
 }
 
 /// Whether `text` is meant as a Drover token, even a damaged one. Stock clients also send placeholders, and the
-/// credentials of other systems.
+/// credentials of other systems. Those may contain the prefix, as `drover_test` does, but no id after it.
 pub fn is_intended(text: &[u8]) -> bool {
-    text.windows(PREFIX.len()).any(|window| window == PREFIX.as_bytes())
+    let is_id = |digits: &[u8]| digits.iter().all(u8::is_ascii_hexdigit);
+    text.windows(PREFIX.len() + ID_DIGITS).any(|window| window.strip_prefix(PREFIX.as_bytes()).is_some_and(is_id))
 }
 
 /// Parses the value of an `authorization` header.
@@ -67,6 +69,13 @@ mod tests {
         for header in [String::new(), format!("Basic {text}"), format!("Bearer {}", &text[..40]), as_root, text] {
             assert_eq!(parse_header(header.as_bytes()), None, "{header}");
         }
+    }
+
+    #[test]
+    fn a_damaged_token_is_meant_as_one_and_a_placeholder_is_not() {
+        let (_, text) = generate("a");
+        assert!(is_intended(&text.as_bytes()[..30]) && is_intended(format!("\"{text}\"").as_bytes()));
+        assert!(!is_intended(b"any") && !is_intended(b"drover_test_password_of_some_length"));
     }
 
     #[test]

@@ -18,6 +18,8 @@ pub(crate) enum Error {
     NoSuchUpload,
     /// Has the condition's name, such as `If-Match`.
     PreconditionFailed(&'static str),
+    /// A condition compares an ETag, and the user may write the object but not read it.
+    ConditionNeedsRead,
     /// A part is absent, or has another ETag or checksum.
     InvalidPart,
     InvalidPartOrder,

@@ -114,7 +114,14 @@ impl Storage {
     /// Checks the write grant, and the read grant if the conditions need it.
     async fn check_write(&self, user: &Session, path: &Path, conditions: &Conditions) -> Result<()> {
         let object = [path.range()];
-        self.check(user, if conditions.compare_content() { &object[..] } else { &[] }, &object).await
+        self.check(user, &[], &object).await?;
+        if !conditions.compare_content() {
+            return Ok(());
+        }
+        match self.check(user, &object, &[]).await {
+            Err(Error::Cluster(error)) if error.is_permission_denied() => Err(Error::ConditionNeedsRead),
+            checked => checked,
+        }
     }
 
     /// Checks the grants, and that the bucket has recently existed.

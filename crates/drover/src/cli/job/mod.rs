@@ -383,7 +383,8 @@ impl Printer {
         let source = if plan.source_group == 0 { "?".to_owned() } else { plan.source_group.to_string() };
         output.line(&format!("would move [{start}, {end}) from group {source} to group {}", plan.target_group))?;
         if let Some(bytes) = plan.row_bytes.or(plan.approximate_bytes) {
-            let keys = plan.keys.map_or_else(|| "too many keys to count".to_owned(), |keys| format!("{keys} keys"));
+            // The count is absent if the keys are too many, or if the caller may not read them.
+            let keys = plan.keys.map_or_else(|| "keys not counted".to_owned(), |keys| format!("{keys} keys"));
             let time = match (plan.likely_copy_ms, plan.copy_ms) {
                 // Equal estimates mean that the rate limit, rather than the last move's speed, bounds the copy.
                 (Some(likely), least) if least != Some(likely) => {
@@ -588,7 +589,7 @@ mod tests {
         let text = printed(|output| TEXT.plan(output, &plan));
         assert_eq!(
             text,
-            "would move [a, -) from group 2 to group 9\nabout 1.0 MiB, too many keys to count, at least 1s to copy\n\
+            "would move [a, -) from group 2 to group 9\nabout 1.0 MiB, keys not counted, at least 1s to copy\n\
              node 1: not known, no answer\nwould be refused: UNKNOWN_GROUP: there is no group 9\n"
         );
         let json: Value = serde_json::from_str(&printed(|output| JSON.plan(output, &plan))).unwrap();

@@ -60,6 +60,9 @@ async fn only_a_reader_sees_a_key_in_routes_statistics_jobs_plans_errors_and_the
         ["OK", "PERMISSION_DENIED"]
     );
 
+    let denied = cli.run("route show s --user mona --timeout 60s").await;
+    assert!(denied.out.is_empty() && denied.err.contains("PERMISSION_DENIED"), "{}{}", denied.out, denied.err);
+
     let hot = wait_until("a hot key", TIMEOUT, async || {
         futures::future::join_all((0..200).map(|_| root.get("session:b-s3cr3t"))).await;
         let hottest = mona.hot_routes().await.unwrap().remove(0);

@@ -27,6 +27,9 @@ async fn every_port_enforces_the_credentials_that_it_gets() {
     anyone.delete_user("gone").await.unwrap();
     let token = anyone.create_token("reader", DAY).await.unwrap().token;
 
+    let refused = crate::cli::Cli::of(cluster).run("access-key create reader").await;
+    assert!(refused.err.contains("--certs-dir and --tls-stage accept"), "{}", refused.err);
+
     let native = async |token: &str| connect(cluster, 1, Client::builder().token(token)).await;
     let reader = native(&token).await.unwrap();
     assert_eq!([outcome(reader.get("k").await), outcome(reader.put("k", "v").await)], ["OK", "PERMISSION_DENIED"]);
@@ -42,6 +45,9 @@ async fn every_port_enforces_the_credentials_that_it_gets() {
     let mut client = redis.client(1).await;
     for (command, expected) in [
         ("AUTH default any", "OK"),
+        ("AUTH default drover_test", "OK"),
+        ("AUTH any", "without any password configured"),
+        ("AUTH reader any", "WRONGPASS"),
         (&format!("AUTH {gone}"), "WRONGPASS"),
         (&format!("AUTH {token}"), "OK"),
         ("EXISTS k", "0"),
@@ -83,6 +89,8 @@ async fn every_port_enforces_the_credentials_that_it_gets() {
         (old_link.replace("/a?", "?"), ""),
         (old_link.replace("9999999999", "1"), "AccessDenied"),
         (old_link.replace("=any", "=DRVK0123456789abcdef"), "InvalidAccessKeyId"),
+        (old_link.replace("=any", &format!("={token}")), "InvalidAccessKeyId"),
+        (old_link.replace("=any", "=drover_test"), ""),
     ] {
         let reply = s3.send("GET", &url, &[], "").await;
         assert_eq!((reply.code(), reply.status == 200), (code, code.is_empty()), "{url}");

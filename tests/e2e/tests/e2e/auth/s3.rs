@@ -143,6 +143,8 @@ async fn every_operation_needs_credentials_and_exactly_its_grants() {
         403,
         "a page borrows no certificate"
     );
+    let guess = walk.user.send("PUT", "/w-box/k", &[("if-match", "guess")], "").await;
+    assert!(guess.status == 403 && guess.text().contains("needs the read grant"), "{guess:?}");
     let plaintext = S3Client::new(Dialer::default(), &s3.address(1)).send("GET", "/", &[], "").await;
     assert!(plaintext.status == 400 && plaintext.text().contains("https://"), "{plaintext:?}");
 
