@@ -75,7 +75,7 @@ pub enum Command {
         #[arg(long, required = true)]
         accept_data_loss: bool,
     },
-    /// Copy a node's forked replicas into a cluster of one node, to read their writes
+    /// Make a one-node cluster of the forked replicas on a node
     ///
     /// The node may run. If it has no forked replica, it must be stopped, and all its replicas are copied.
     Export {
