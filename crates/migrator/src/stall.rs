@@ -87,6 +87,8 @@ impl Stall<'_> {
         let allowed = job.options.max_pause_ms;
         let longer =
             allow_longer_pause(job, projected.max(measures.last_pauses.map_or(Duration::ZERO, |last| last.write)));
+        let offer = |lead: &str| longer.as_ref().map_or(String::new(), |longer| format!("{lead} {longer}"));
+        let or_longer = offer(" or");
         match self {
             Stall::Failing(error) => {
                 format!("the copy has been failing for too long: {error}; fix the cause and retry")
@@ -97,37 +99,40 @@ impl Stall<'_> {
                 let target = measures.target_commit().as_millis();
                 format!(
                     "the projected write pause is {projected} ms and {allowed} ms are allowed; a commit takes \
-                     {commit} ms ({target} ms on the target): reduce commit latency or {longer}, and retry"
+                     {commit} ms ({target} ms on the target): reduce commit latency{or_longer}, and retry"
                 )
             }
             Stall::Pause(Obstacle::Locks) => {
                 let held_for = measures.locks.held_for().as_millis();
+                let or_longer = offer(", or, if they hold locks for less than a second,");
                 format!(
                     "transactions hold locks in the range, the oldest for {held_for} ms, and the maximum write pause \
-                     is {allowed} ms: end or shorten these transactions (`drover txn list`), or, if they hold locks \
-                     for less than a second, {longer}, and retry"
+                     is {allowed} ms: end or shorten these transactions (`drover txn list`){or_longer}, and retry"
                 )
             }
             Stall::Pause(Obstacle::Writers) => {
-                format!("the copy does not catch up with the writers: slow them down or {longer}, and retry")
+                format!("the copy does not catch up with the writers: slow them down{or_longer}, and retry")
             }
             Stall::TooManyLiftedFences => {
                 let (times, ms) =
                     (measures.lifted(), measures.last_pauses.map_or(0, |pauses| pauses.write.as_millis()));
+                let or_longer = offer(", or");
                 format!(
                     "the cutover timed out {times} times, most recently after pausing writes for {ms} ms: check for \
-                     slow commits, long-held locks or a slow target, or {longer}, and retry"
+                     slow commits, long-held locks or a slow target{or_longer}, and retry"
                 )
             }
         }
     }
 }
 
-/// Advises twice the pause that was `needed` or allowed, so that the retry does not fail by a narrow margin.
-fn allow_longer_pause(job: &SplitJob, needed: Duration) -> String {
+/// Advises twice the pause that was `needed` or allowed, so that the retry does not fail by a narrow margin. `None`
+/// if the job already allows the longest pause.
+fn allow_longer_pause(job: &SplitJob, needed: Duration) -> Option<String> {
     let (id, ms) = (job.id, needed.as_millis().max(job.options.max_pause_ms.into()));
     let seconds = (2 * ms).div_ceil(1_000).min(MAX_PAUSE_SECONDS);
-    format!("allow a longer pause with `drover job adjust {id} --max-pause {seconds}s`")
+    let is_longer = 1_000 * seconds > u128::from(job.options.max_pause_ms);
+    is_longer.then(|| format!("allow a longer pause with `drover job adjust {id} --max-pause {seconds}s`"))
 }
 
 #[cfg(test)]
@@ -144,6 +149,10 @@ mod tests {
                 let text = stall.explain(&job, &Measurements::default(), projected);
                 assert!(text.contains(&format!("`drover job adjust 7 --max-pause {seconds}s`")), "{text}");
             }
+            let mut at_limit = job(7, JobPhase::Backfill);
+            at_limit.options.max_pause_ms = 60_000;
+            let text = stall.explain(&at_limit, &Measurements::default(), Duration::from_secs(90));
+            assert!(!text.contains("longer pause") && text.ends_with(", and retry"), "{text}");
         }
     }
 

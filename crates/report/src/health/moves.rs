@@ -8,6 +8,8 @@ use drover_wire::proto::v1::{SplitJob, SplitJobStatus};
 const WAITING_MS: u64 = 30_000;
 /// How long a pause that was too long is reported.
 const RECENT_MS: u64 = 3_600_000;
+/// The longest pause that a job accepts.
+const MAX_PAUSE_MS: u64 = 60_000;
 
 /// `jobs` are the newest first.
 pub fn warnings(jobs: &[SplitJobStatus], now_ms: u64) -> impl Iterator<Item = String> {
@@ -21,6 +23,9 @@ fn waiting(status: &SplitJobStatus, now_ms: u64) -> Option<String> {
     let misses = progress.projected_pause_ms > job.max_pause_ms.into() && !progress.waits_for.is_empty();
     (is_copied && misses && now_ms.saturating_sub(job.changed_unix_ms) >= WAITING_MS).then(|| {
         let (id, why) = (job.job_id, &progress.waits_for);
+        if u64::from(job.max_pause_ms) >= MAX_PAUSE_MS {
+            return format!("job {id} cannot cut over and waits for {why}");
+        }
         let later = if job.actor == PLANNER_ACTOR {
             ", and for later moves with `drover balance set max_pause DURATION`"
         } else {
