@@ -90,10 +90,11 @@ impl ObjectsService {
         let key = view.history_row(&past(floor.max(*at)), name.clone(), item.clone()).await?;
         let row = Row { session, keyspace: attachment.id(), key };
         let Versions { changes, mut next, oldest } = row.versions(floor, Some(*at), limit).await?;
-        let (mut versions, mut bytes) = (Vec::new(), 0);
+        let (mut versions, mut bytes) = (Vec::<v1::ObjectVersion>::new(), 0);
         for Change { commit_ts, .. } in changes {
             if bytes >= PAGE_BYTES {
-                next = Some(commit_ts);
+                // The next page starts at the last snapshot that has its first version.
+                next = versions.last().and_then(|last| Timestamp::from_raw(last.commit_ts).prev());
                 break;
             }
             let mut version = v1::ObjectVersion { commit_ts: commit_ts.raw(), ..Default::default() };
