@@ -80,7 +80,7 @@ exports.drover = (line, env = process.env) =>
 
 /** Runs a command that the console has printed, in a shell that does not know the cluster. */
 exports.paste = (line) => {
-  assert.match(line, / --endpoints 127\.0\.0\.1:\d+/);
+  assert.match(line, / --endpoints 127\.0\.0\.1:\d+ --expect-cluster [\da-f]{32}\b/);
   return exports.drover(line, { ...process.env, DROVER_ENDPOINTS: undefined });
 };
 

@@ -18,6 +18,7 @@ async function expiries(page) {
   const { button, card, dialog } = partsOf(page);
   const restore = async (value) => {
     await card("History").getByRole("row").filter({ hasText: value }).last().getByText("Restore…").click();
+    await shows(dialog, /^Restore version/);
     await submit(page, "Save");
     await shows(card("Value"), value);
     return read("k");
@@ -47,7 +48,7 @@ async function expiries(page) {
 }
 
 async function names(page) {
-  const { button, card, link } = partsOf(page);
+  const { button, card, dialog, link } = partsOf(page);
   const create = async (folder, typed, prepare) => {
     await page.goto(`${url}#/keys?prefix=${encodeURIComponent(folder)}`);
     await shows(card("Keys"), /Modified|no keys/);
@@ -70,6 +71,14 @@ async function names(page) {
   }
   await create("", String.raw`zero\x00`, () => page.getByLabel("as a byte").check());
   assert.equal((await read(String.raw`zero\x00`)).value, "new");
+
+  await page.goto(`${url}#/keys?prefix=users/`);
+  await link("bob").waitFor();
+  await button("New key…").click();
+  await page.keyboard.type("bob");
+  await button("Save").click();
+  await shows(dialog, "This key already exists, and has the value below. new");
+  await submit(page, "Save anyway");
 
   const printable = ["price €5", "हिन्दी", "น้ำ", "🐑", String.raw`C:\temp\new`];
   for (const name of [...printable, "right\u202eleft", "no\u00a0break"]) drover(`drover put 'text/${name}' v`);

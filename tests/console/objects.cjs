@@ -74,7 +74,10 @@ async function run(page) {
     .getByLabel("Time", { exact: true })
     .fill(new Date().toLocaleString("sv").replace(" ", "T").replace(/:00$/, ""));
   await button("View at this time").press("Enter");
-  await shows(card("Earlier state"), /drover revert --endpoints \S+ --keyspace redis --prefix shop: --to \d+\.65535/);
+  await shows(
+    card("Earlier state"),
+    /drover revert --endpoints \S+ --expect-cluster \w+ --keyspace redis --prefix shop: --to \d+\.65535/,
+  );
   await visit("Stored rows");
   await shows(card("Keys"), "shop:");
 

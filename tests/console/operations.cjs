@@ -40,10 +40,11 @@ async function moves(page) {
   drover("drover route move 1 --to-group 3 --max-rate 256KiB --max-pause 10s --wait");
   await page.goto(`${url}#/routes`);
   await button("Move route 1").click();
-  await dryRun({}, /Size [12]\S* MiB Copy time at least \S+ ms/);
+  await dryRun({}, /Estimated size [12]\S* MiB Copy time at least \S+ ms/);
   await button("Close").click();
 
   await button("Move route 2").click();
+  await dryRun({ "From key": "[nope]a" }, "From key: there is no keyspace nope");
   await dryRun({ "From key": "[shop]cart/€", "Up to key": "a" }, "Up to key (excluded): this key must be after");
   await dryRun({ "Up to key": "[end of shop]", "Maximum write pause": "5" }, "refused: the maximum pause is 5 ms");
   await screenshot(page, "move-refused");
@@ -62,6 +63,22 @@ async function moves(page) {
   await dryRun({}, "The dry run passed");
   await button("Close").click();
   await dialog.waitFor({ state: "hidden" });
+  await page.getByRole("searchbox").fill("[nope]a");
+  await shows(card("Routes"), "There is no keyspace nope");
+}
+
+async function auditedKeys(page) {
+  const log = partsOf(page).card("Audit log");
+  drover(String.raw`drover route move 1 --from 'C:\\temp\\new' --to-key 'a "€5' --to-group 2 --max-pause 10s --wait`);
+  drover(String.raw`drover keyspace create euro --from-prefix 'z€\\'`);
+  for (const [search, expected] of [
+    ["€5", String.raw`"C:\temp\new" to "a "€5" of route 1`],
+    [String.raw`c:\temp`, "€5"],
+    ["z€", String.raw`with prefix "z€\"`],
+  ]) {
+    await page.goto(`${url}#/audit?${new URLSearchParams({ search })}`);
+    await shows(log, expected);
+  }
 }
 
 async function planner(page) {
@@ -100,5 +117,6 @@ async function planner(page) {
 withPage(async (page) => {
   await keyspaces(page);
   await moves(page);
+  await auditedKeys(page);
   await planner(page);
 }, /ERR_FAILED|status of 40[049]/);

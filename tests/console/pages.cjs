@@ -10,7 +10,7 @@ const REDIS_ROW = String.raw`\[queues\]jobs\\x00\\\\x00 \(row r\)`;
 /** For each page, its cards and their text. White space is collapsed. */
 const EXPECTED = {
   Overview: {
-    Health: `^Healthy .* Nodes up 3 of 3 Groups 3 Routes 4 Data ${SIZE} Requests [\\d.]*[1-9]`,
+    Health: `^Healthy .* Nodes up 3 of 3 Groups 3 Routes 4 Estimated data ${SIZE} Requests [\\d.]*[1-9]`,
     Resilience: "Survives The loss of any one node Last backup None recorded$",
     Throughput: String.raw`Reads [\d.]*[1-9].* Writes [\d.]*[1-9]`,
     Latency: String.raw`Read p99 \d.* Write p99 \d`,

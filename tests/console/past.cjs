@@ -103,6 +103,62 @@ async function enteredTimes(page, gone) {
   await screenshot(page, "past-collected");
 }
 
+/** Concurrent writes tend to share a millisecond. Each version must stay when its own time is submitted. */
+async function shownTimes(page) {
+  const { button, card, link } = partsOf(page);
+  await Promise.all(Array.from({ length: 8 }, (_, at) => redis(`SET burst value-${at}`)));
+  await redis("SET burst last");
+  await page.goto(`${url}#/keys?keyspace=redis&key=burst`);
+  await shows(card("History"), "last");
+  for (const href of await link("View or revert").evaluateAll((all) => all.map((one) => one.href))) {
+    await page.goto(href);
+    await card("Earlier state")
+      .getByText(`--to ${href.match(/at=([\d.]+)/)[1]} `)
+      .waitFor();
+    await button("View at this time").click();
+    assert.equal(page.url(), href);
+  }
+  const time = page.getByLabel("Time", { exact: true });
+  await time.fill("1969-07-20T20:17");
+  assert(await time.evaluate((field) => field.validity.rangeUnderflow));
+
+  await page.goto(`${url}#/keys?keyspace=redis&search=bur`);
+  await link("burst").waitFor();
+  await button("View at this time").click();
+  await shows(card("Earlier state"), "--prefix bur --to");
+  await link("Back to the present").click();
+  await card("Earlier state").waitFor({ state: "hidden" });
+  assert.equal(await page.getByRole("searchbox").inputValue(), "bur");
+}
+
+async function expiredVersions(page) {
+  const { card, link } = partsOf(page);
+  await redis("SET session old PX 4000");
+  await redis("SET session new");
+  await page.goto(`${url}#/keys?keyspace=redis&key=session`);
+  await shows(card("History"), /Latest .* old .*Expired View$/);
+  await link("View").click();
+  await shows(card("Earlier state"), "This version has expired since");
+  assert.doesNotMatch(await card("Earlier state").innerText(), /command|drover/);
+}
+
+/** Items that are far larger as JSON than as rows end a page of history before the rows do. */
+async function largeVersions() {
+  for (let at = 0; at < 8; at++) {
+    const Item = { id: { S: "large" }, note: { S: at + "\x01".repeat(60_000) } };
+    await aws("DynamoDB_20120810.PutItem", { TableName: "orders", Item });
+  }
+  const path = `/v1/objects/history?keyspace=dynamodb&name=orders&item=${JSON.stringify({ id: { S: "large" } })}`;
+  const first = await api("GET", path);
+  const second = await api("GET", `${path}&at=${first.next}`);
+  const raw = (timestamp) =>
+    timestamp
+      .split(".")
+      .map(BigInt)
+      .reduce((ms, counter) => (ms << 16n) + counter);
+  assert.equal(raw(second.versions[0].at), raw(first.versions.at(-1).commit_ts) - 1n);
+}
+
 async function queues(page) {
   const { card } = partsOf(page);
   const { QueueUrl } = await aws("AmazonSQS.CreateQueue", { QueueName: "jobs" });
@@ -134,7 +190,10 @@ withPage(async (page) => {
 
   await oldVersions(page, written);
   await enteredTimes(page, written - 1000);
+  await shownTimes(page);
+  await expiredVersions(page);
   await queues(page);
+  await largeVersions();
   await page.goto(secondPage);
   await shows(card("Content"), /Element 50 job-50 .* Page 2/);
 }, /status of 40[09]/);

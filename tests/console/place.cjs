@@ -46,6 +46,32 @@ async function address(page) {
   await eventually(async () => assert.equal(await page.getByLabel("Order").inputValue(), "Key order"));
 }
 
+async function focus(page) {
+  const { card, link } = partsOf(page);
+  const top = () => page.evaluate(() => scrollY);
+  await page.goto(`${url}#/keys?keyspace=default`);
+  await link("item-145").focus();
+  const left = await top();
+  assert(left > 0);
+  await page.keyboard.press("Enter");
+  await card("Value").waitFor();
+  await page.goBack();
+  await shows(page.locator("a:focus"), "item-145");
+  assert.equal(await top(), left);
+
+  for (const [label, value] of [
+    ["Folders", ":"],
+    ["Keyspace", "other"],
+  ]) {
+    const select = page.getByLabel(label, { exact: true });
+    await select.focus();
+    const old = await select.elementHandle();
+    await select.selectOption(value);
+    await old.waitForElementState("hidden");
+    await select.and(page.locator(":focus")).waitFor();
+  }
+}
+
 async function dialogs(page) {
   const { button, card, dialog, link } = partsOf(page);
   const editor = page.getByRole("textbox", { name: /^Value/ });
@@ -69,8 +95,9 @@ async function dialogs(page) {
     await editor.fill("a long text");
     for (let times = 0; times < 3; times++) {
       await answers("dismiss", leave);
-      await page.waitForFunction(() => history.state);
+      await page.waitForFunction(() => history.state === "dialog");
     }
+    await answers("dismiss", () => page.evaluate(() => location.reload()));
     assert.equal(await editor.inputValue(), "a long text");
     await answers("accept", leave);
     await dialog.waitFor({ state: "hidden" });
@@ -121,5 +148,7 @@ withPage(async (page) => {
   await address(page);
   await dialogs(page);
   drover("drover keyspace create shop --from-prefix shop/");
+  drover("drover keyspace create other");
+  await focus(page);
   await narrow(page);
 });

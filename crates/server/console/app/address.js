@@ -20,16 +20,23 @@ export function placeId() {
 }
 
 /**
- * Changes some parameters, and removes those that become empty.
+ * The address with some parameters changed, and without those that become empty.
  * @param {Record<string, string | string[]>} changes
- * @param {"pushState" | "replaceState"} how Only a pushed change is a step for Back.
  */
-export function setParameters(changes, how = "pushState") {
+export function addressWith(changes) {
   const all = parameters();
   for (const [name, values] of Object.entries(changes)) {
     all.delete(name);
     for (const value of [values].flat().filter(Boolean)) all.append(name, value);
   }
-  history[how](null, "", (pagePath() || "#/") + (all.size > 0 ? `?${all}` : ""));
+  return (pagePath() || "#/") + (all.size > 0 ? `?${all}` : "");
+}
+
+/**
+ * @param {Record<string, string | string[]>} changes
+ * @param {"pushState" | "replaceState"} how Only a pushed change is a step for Back.
+ */
+export function setParameters(changes, how = "pushState") {
+  history[how](null, "", addressWith(changes));
   redraw();
 }

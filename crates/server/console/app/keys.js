@@ -9,6 +9,7 @@ import { keyspaces } from "./data.js";
 const ESCAPES = { "\\": "\\", n: "\n", r: "\r", t: "\t", 0: "\0" };
 /** Characters that would make different keys look the same. Scripts and emoji need the joiners and the selector. */
 const INVISIBLE = /(?!\u200c|\u200d|\ufe0f)[\p{C}\p{Z}\p{DI}\ufffd]/u;
+const LABEL = /^\[(end of )?([\w-]+)\](.*)$/;
 const encoder = new TextEncoder();
 
 /** One character for each byte of the key. @param {string} key */
@@ -121,9 +122,16 @@ export function keyLabel(key) {
   return ended ? `[end of ${ended.name}]` : readable(key);
 }
 
+/** Explains a label whose brackets name no keyspace. @param {string} label */
+export function unknownKeyspace(label) {
+  const name = LABEL.exec(label)?.[2];
+  if (!name || keyspaces.value?.keyspaces.some((one) => one.name === name) !== false) return;
+  return `there is no keyspace ${name}; if the brackets are part of the key, put [default] before them`;
+}
+
 /** The inverse of `keyLabel`. Brackets that name no keyspace are part of the key. @param {string} label */
 export function routeKey(label) {
-  const [, isEnd, name, rest] = /^\[(end of )?(.+?)\](.*)$/.exec(label) ?? [];
+  const [, isEnd, name, rest] = LABEL.exec(label) ?? [];
   const owner = name && keyspaces.value?.keyspaces.find((one) => one.name === name);
   if (!owner) return typedKey(label);
   const prefix = (["alias", "switching"].includes(owner.state) ? owner.prefix : owner.route_prefix) ?? "";

@@ -4,7 +4,7 @@ import { pagePath, parameters, placeId } from "./address.js";
 import { token } from "./api.js";
 import { pollSources, session, status } from "./data.js";
 import { h, patch, redraw } from "./dom.js";
-import { keepFocus } from "./focus.js";
+import { enterPlace, keepFocus } from "./focus.js";
 import { capitalize } from "./format.js";
 import { activityPage } from "../pages/activity.js";
 import { auditPage } from "../pages/audit.js";
@@ -109,7 +109,7 @@ function frame() {
 let drawnPlace = placeId();
 document.addEventListener("redraw", () => {
   document.documentElement.dataset.theme = theme();
-  if (drawnPlace !== placeId()) scrollTo(0, 0);
+  if (drawnPlace !== placeId()) enterPlace();
   drawnPlace = placeId();
   patch(app, frame());
   drawDialog();

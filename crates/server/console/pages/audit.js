@@ -3,10 +3,13 @@
 import { audit } from "../app/data.js";
 import { h } from "../app/dom.js";
 import { capitalize, count, dateTime, duration } from "../app/format.js";
-import { visible } from "../app/keys.js";
+import { readable, visible } from "../app/keys.js";
 import { pagedTable, searchBox, searchText } from "../parts/paging.js";
 import { plain } from "../parts/prose.js";
 import { badge, card, empty } from "../parts/widgets.js";
+
+/** The details in which the catalog escapes a quoted key a second time: of a move, a split, a merge and an alias. */
+const ESCAPED_TWICE = /^("|cut at |merged with route |\w+, with prefix )/;
 
 export function auditPage() {
   return card("Audit log", audit, draw, { aside: searchBox("Filter events") });
@@ -16,9 +19,17 @@ export function auditPage() {
 function draw({ events }) {
   const wanted = searchText().toLowerCase();
   const found = events.filter(({ actor, action, subject, details }) =>
-    visible(`${actor} ${action} ${subject} ${details}`).toLowerCase().includes(wanted),
+    visible(`${actor} ${action} ${withKeys(subject)} ${withKeys(details)}`)
+      .toLowerCase()
+      .includes(wanted),
   );
   return found.length > 0 ? eventTable(found) : empty(`No match ${coverage(events)}.`);
+}
+
+/** Shows the quoted keys of an event as other pages do. @param {string} text */
+function withKeys(text) {
+  if (!ESCAPED_TWICE.test(text)) return text.replace(/".*?"(?=[ ,…]|$)/g, readable);
+  return text.replace(/"(?:\\.|[^"\\])*"/g, (key) => readable(key.replace(/\\(.)/g, "$1")));
 }
 
 /** How far the log reaches back. @param {AuditEvent[]} events */
@@ -33,8 +44,8 @@ export function eventTable(events) {
     ["Time", (event) => h("span", {}, dateTime(event.at_unix_ms))],
     ["Actor", (event) => event.actor],
     ["Action", ({ action }) => badge(action, action.includes("fail") ? "bad" : "")],
-    ["Subject", (event) => plain(event.subject)],
-    ["Details", (event) => [plain(event.details), stepList(event)], "text"],
+    ["Subject", (event) => plain(withKeys(event.subject))],
+    ["Details", (event) => [plain(withKeys(event.details)), stepList(event)], "text"],
   ]);
 }
 

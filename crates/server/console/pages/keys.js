@@ -43,6 +43,8 @@ export function keysPage(address) {
   const objectView = () => (isKey ? objectPage(place, target) : objectsPage(place, prefix));
   const keyView = () => (isKey ? keyPage(place, key) : folderPage(place, prefix));
   const keyspaces = Object.fromEntries(all.map((one) => [one.name, `Keyspace ${one.name}`]));
+  /** @type {Record<string, string>} */
+  const search = searchText() ? { search: searchText() } : {};
   const otherView = keysLink({ ...place, at: undefined, rows: !rows }, {});
   return [
     h(
@@ -53,12 +55,14 @@ export function keysPage(address) {
         "div.row.right",
         {},
         chosen.has_objects && !isKey && h("a", { href: otherView }, rows ? "Objects" : "Stored rows"),
-        showsObjects && timeForm(place, target),
+        showsObjects && timeForm(place),
         all.length > 1 &&
           chooser("Keyspace", keyspaces, chosen.name, (keyspace) => `#/keys?${new URLSearchParams({ keyspace })}`),
         !isKey &&
           !showsObjects &&
-          chooser("Folders", SEPARATORS, place.separator, (separator) => keysLink(place, { prefix, separator })),
+          chooser("Folders", SEPARATORS, place.separator, (separator) =>
+            keysLink(place, { prefix, separator, ...search }),
+          ),
       ),
     ),
     chosen.protocol &&

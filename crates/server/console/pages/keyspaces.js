@@ -31,7 +31,7 @@ function list(value) {
     ["State", stateBadge],
     ["Prefix", ({ prefix }) => (prefix ? key(prefix) : "–")],
     ["Old clients", ({ legacy }) => capitalize(legacy ?? "–")],
-    ["Size", (keyspace) => bytes(keyspace.row_bytes), "figure"],
+    ["Estimated size", (keyspace) => bytes(keyspace.row_bytes), "figure"],
     ["Quota", quotaUse, "figure"],
     ["Actions", (keyspace) => h("div.row", { key: keyspace.keyspace_id }, keyspaceButtons(keyspace)), "action"],
   ]);

@@ -80,7 +80,7 @@ function groupTable(value) {
     ],
     ["Routes", ({ group_id }) => number(owned && (owned.get(group_id)?.length ?? 0)), "figure"],
     ["Average load", ({ group_id }) => rate(measured.get(group_id)?.load), "figure"],
-    ["Size", ({ group_id }) => bytes(measured.get(group_id)?.bytes), "figure"],
+    ["Estimated size", ({ group_id }) => bytes(measured.get(group_id)?.bytes), "figure"],
     ["Planner", ({ group_id }) => explainButton("group", group_id), "action"],
   ]);
 }

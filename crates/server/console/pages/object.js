@@ -4,11 +4,11 @@ import { setParameters } from "../app/address.js";
 import { current, sourceOf } from "../app/data.js";
 import { h } from "../app/dom.js";
 import { readable } from "../app/keys.js";
-import { isLater, justBefore, keysLink, valueText } from "../app/kv.js";
+import { isLater, justBefore, keysLink, REFRESH_MS, valueText } from "../app/kv.js";
 import { dialogFooter, openDialog } from "../parts/dialog.js";
 import { valueBlock } from "../parts/key-editor.js";
 import * as objects from "../parts/objects.js";
-import { pastBanner } from "../parts/past.js";
+import { enterable, pastBanner } from "../parts/past.js";
 import { cursor, cursorButtons } from "../parts/paging.js";
 import { moment } from "../parts/prose.js";
 import { badge, card, empty, facts, table } from "../parts/widgets.js";
@@ -42,16 +42,24 @@ export function objectPage(place, target) {
   const page = current(content.source);
   const versions = latest.value?.versions ?? [];
   const isContainer = !target.item && versions.some(({ object }) => CONTAINERS.includes(object?.kind ?? ""));
-  const state = { newest: isContainer ? "" : versions[0]?.commit_ts, isAbsent: !page?.object };
+  const expires = [page, ...(history.value?.versions ?? [])].some((one) => one?.object?.expire_at);
+  // Only the cluster's clock tells what has expired.
+  const now = expires && sourceOf(objects.objectPath("/read", place, { ...query, limit: "1" }), REFRESH_MS).value?.at;
+  const state = {
+    newest: isContainer ? "" : versions[0]?.commit_ts,
+    isAbsent: !page?.object,
+    isExpired: hasExpired(page?.object, now),
+  };
+  const isKnown = page && (latest.value || latest.error) && (now || !page.object?.expire_at);
   // A version outlives the snapshots of its early days, so its last one can stand in for them.
   const lasting = !isContainer && history.value?.versions.find((version) => covers(version, place.at));
   if (lasting && lasting.at !== place.at && content.source.error?.reason === "SNAPSHOT_TOO_OLD") {
     setParameters({ at: lasting.at }, "replaceState");
   }
-  const times = { newest: versions[0]?.commit_ts, shown: page && place.at };
+  const times = { newest: versions[0]?.commit_ts, shown: page && place.at, now };
   const isDefinition = place.grants.has_items && !target.item;
   return [
-    pastBanner(place, target, page && (latest.value || latest.error) && state),
+    pastBanner(place, target, isKnown ? state : undefined),
     card("Content", content.source, (value) => details(place, target, value), {
       // A single value is cut off within its first page.
       footer: !(page?.object && objects.isSingle(page.object)) && content.buttons,
@@ -65,6 +73,11 @@ export function objectPage(place, target) {
       footer: cursorButtons("versions", history.value?.next, { labels: ["Newer", "Older"] }),
     }),
   ];
+}
+
+/** @param {StoredObject | null | undefined} object @param {string} [now] */
+function hasExpired(object, now) {
+  return Boolean(now && object?.expire_at && !isLater(object.expire_at, now));
 }
 
 /** Whether it was the current version at a time. @param {ObjectVersion} version @param {string} [time] */
@@ -116,15 +129,20 @@ function entryTable(place, { name, kind }, entries) {
   );
 }
 
-/** @param {Place} place @param {Record<string, string>} target @param {ObjectVersion[]} versions @param {{newest?: string, shown?: string}} times */
-function versionTable(place, target, versions, { newest, shown }) {
+/** @param {Place} place @param {Record<string, string>} target @param {ObjectVersion[]} versions @param {{newest?: string, shown?: string, now?: string}} times */
+function versionTable(place, target, versions, { newest, shown, now }) {
   if (versions.length === 0) return empty("No version is retained.");
   const link = (/** @type {string} */ at, /** @type {string} */ label) =>
     h("a", { key: at, href: keysLink({ ...place, at }, target) }, label);
   const view = (/** @type {ObjectVersion} */ version) => {
-    if (!version.object) return link(justBefore(version.commit_ts), "View just before");
+    if (!version.object) {
+      const [last, earlier] = [justBefore(version.commit_ts), versions[versions.indexOf(version) + 1]];
+      return link(enterable(earlier?.commit_ts ?? last, last), "View just before");
+    }
     if (covers(version, shown)) return badge("Shown", "warn");
-    return version.commit_ts === newest ? badge("Latest") : link(version.at, "View or revert");
+    const at = enterable(version.commit_ts, version.at);
+    if (hasExpired(version.object, now)) return [badge("Expired", "warn"), " ", link(at, "View")];
+    return version.commit_ts === newest ? badge("Latest") : link(at, "View or revert");
   };
   const kind = target.item ? "item" : null;
   return table(

@@ -113,7 +113,7 @@ function totals() {
     "Nodes up": nodes ? `${nodes.filter((node) => node.report).length} of ${nodes.length}` : number(null),
     Groups: number(current(groups)?.groups.length),
     Routes: number(current(routes)?.routes.length),
-    Data: bytes(sizes.includes(null) ? null : total(sizes)),
+    "Estimated data": bytes(sizes.includes(null) ? null : total(sizes)),
     Requests: rate(latest && requestRate(latest)),
     Errors: errors(latest && errorRate(latest), rate),
   });

@@ -2,8 +2,8 @@
 
 import { hotRanges, measuredRoutes, routes } from "../app/data.js";
 import { h } from "../app/dom.js";
-import { bytes, rate } from "../app/format.js";
-import { contains, hiddenAfter, keyLabel, routeKey } from "../app/keys.js";
+import { bytes, capitalize, rate } from "../app/format.js";
+import { contains, hiddenAfter, keyLabel, routeKey, unknownKeyspace } from "../app/keys.js";
 import { explainButton } from "../parts/explain.js";
 import { keyMap } from "../parts/key-map.js";
 import { moveButton } from "../parts/route.js";
@@ -41,13 +41,15 @@ function routeTable() {
       ["From", ({ route }) => key(route.start)],
       ["Up to", ({ route }) => key(route.end)],
       ["Group", ({ route }) => route.group_id, "figure"],
-      ["Size", (range) => bytes(range.bytes), "figure"],
+      ["Estimated size", (range) => bytes(range.bytes), "figure"],
       ["Load", ({ recent_load }) => [rate(recent_load), bar((recent_load ?? 0) / peak)], "figure"],
       ["Pattern", pattern],
       ["Actions", ({ route }) => [explainButton("route", route.route_id), moveButton(route, "quiet")], "action"],
     ],
   );
+  const unknown = unknownKeyspace(label);
   return [
+    unknown && notice("warn", `${capitalize(unknown)}.`),
     gap !== undefined && notice("info", "Some bounds are hidden from you. Any of these routes may hold the key."),
     table,
   ];

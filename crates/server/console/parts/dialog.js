@@ -55,6 +55,9 @@ element.addEventListener("input", ({ target }) => (state.hasText ||= !(target in
 element.addEventListener("cancel", dismiss);
 // The browser lets a page refuse only the first of two cancel events, so Escape must not cause one.
 addEventListener("keydown", (event) => element.open && event.key === "Escape" && !event.isComposing && dismiss(event));
+addEventListener("beforeunload", (event) => {
+  if (element.open && state.hasText && !state.isClosing) event.preventDefault();
+});
 addEventListener("popstate", () => {
   if (!element.open) return;
   if (mayClose()) element.close();

@@ -111,10 +111,10 @@ export function openEditor(target, from) {
       fields(),
       isMalformed() && notice("bad", "Enter pairs of hexadecimal digits."),
       isBrokenJson(form.text) && notice("warn", "This is not valid JSON. It is saved as it is."),
-      conflictNotice(edit, key()),
+      conflictNotice(edit, key(), !reading),
       dialogFooter(edit, h("button.primary", { class: conflict() && "bad" }, conflict() ? "Save anyway" : "Save")),
     );
-  openDialog(reading ? "Edit key" : "New key", draw, edit);
+  openDialog(!from ? "New key" : isRestore ? "Restore version" : "Edit key", draw, edit);
 }
 
 /** The time that a version has left. One that has expired gets its whole time again. @param {Version | undefined} version @param {number} now */
@@ -174,14 +174,13 @@ function conflictOf({ conflict }, key) {
 }
 
 /** @param {Edit} edit @param {string} key */
-function conflictNotice(edit, key) {
+function conflictNotice(edit, key, isNew = false) {
   const conflict = conflictOf(edit, key);
   if (!conflict) return null;
   const { version } = conflict;
   const expiry = version?.expire_at ? `, until it expires at ${dateTime(unixMs(version.expire_at))}` : "";
-  const found = version
-    ? `Another write came first, and the key now has the value below${expiry}.`
-    : "The key was deleted or has expired.";
+  const cause = isNew ? "This key already exists, and has" : "Another write came first, and the key now has";
+  const found = version ? `${cause} the value below${expiry}.` : "The key was deleted or has expired.";
   return h("div", {}, notice("bad", `This attempt changed nothing. ${found}`), version && valueBlock(version));
 }
 

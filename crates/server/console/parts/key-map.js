@@ -104,7 +104,10 @@ function draw() {
 function lane(id, index) {
   const measured = hotRanges.value?.groups.find((group) => group.group_id === id);
   const style = { "grid-row": index + 1 };
-  return [h("div.lane-name", { style }, h("b", {}, `Group ${id}`), bytes(measured?.bytes)), h("div.lane", { style })];
+  return [
+    h("div.lane-name", { style }, h("b", {}, `Group ${id}`), measured?.bytes != null && "≈ ", bytes(measured?.bytes)),
+    h("div.lane", { style }),
+  ];
 }
 
 /** @param {{members: HotRange[], load: number | null, style: Styles}} cell @param {number} peak @param {boolean} isFirst */

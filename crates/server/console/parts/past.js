@@ -1,29 +1,38 @@
 // Chooses an earlier time for a served keyspace, and offers the command that returns to it.
 
-import { session } from "../app/data.js";
+import { addressWith } from "../app/address.js";
 import { h, set } from "../app/dom.js";
 import { exactTime } from "../app/format.js";
 import { decoded, visible } from "../app/keys.js";
-import { endOf, isLater, keysLink, unixMs } from "../app/kv.js";
+import { endOf, isLater, unixMs } from "../app/kv.js";
 import { moment, withEndpoints } from "./prose.js";
+
+/** The times that have a timestamp in every time zone. */
+const TIMES = { min: "1970-01-02T00:00", max: "9999-12-31T00:00", step: 0.001 };
 
 const clipboard = { text: "" };
 /** The time that the form starts with. It must not change while the user types. */
 let openedAt = Date.now();
 addEventListener("hashchange", () => (openedAt = Date.now()));
 
-/** @param {Place} place @param {Record<string, string>} target */
-export function timeForm(place, target) {
+/** The same view and search at another time, or in the present. Its lists start over. */
+function timeLink(at = "") {
+  return addressWith({ at, from: "", versions: "" });
+}
+
+/** @param {Place} place */
+export function timeForm({ at }) {
+  const value = exactTime(at ? unixMs(at) : openedAt).replace(" ", "T");
   const onsubmit = (/** @type {Event & {target: HTMLFormElement}} */ event) => {
     event.preventDefault();
-    const at = lastTimestamp(Date.parse(String(new FormData(event.target).get("at"))));
-    location.hash = keysLink({ ...place, at }, target);
+    const ms = Date.parse(String(new FormData(event.target).get("at")));
+    // A timestamp is finer than the field, so an unchanged field stands for the shown one.
+    if (!at || ms !== Date.parse(value)) location.hash = timeLink(lastTimestamp(ms));
   };
-  const value = exactTime(place.at ? unixMs(place.at) : openedAt).replace(" ", "T");
   return h(
     "form.row",
     { onsubmit },
-    h("input", { type: "datetime-local", name: "at", step: 0.001, required: true, "aria-label": "Time", value }),
+    h("input", { type: "datetime-local", name: "at", ...TIMES, required: true, "aria-label": "Time", value }),
     h("button", {}, "View at this time"),
   );
 }
@@ -34,28 +43,43 @@ function lastTimestamp(ms) {
 }
 
 /**
+ * The last timestamp from `first` to `last` that a user can enter as a time. If a version was replaced too soon to have
+ * one, it is `last`.
+ * @param {string} first
+ * @param {string} last
+ */
+export function enterable(first, last) {
+  const ms = unixMs(last) - Number(last !== endOf(unixMs(last)));
+  const at = endOf(ms - Number(ms % 1000 === 0));
+  return isLater(first, at) ? last : at;
+}
+
+/**
  * Says that the page shows the past, and how to return to it.
  * @param {Place} place
  * @param {Record<string, string>} target
- * @param {{newest?: string, isAbsent?: boolean} | undefined} state Undefined while that time cannot be read, in which case no
- *   command could return to it. `newest` is the last write that the user has seen. The command overwrites no later one.
+ * @param {{newest?: string, isAbsent?: boolean, isExpired?: boolean} | undefined} state Undefined while that time cannot
+ *   be read, in which case no command could return to it. `newest` is the last write that the user has seen. The command
+ *   overwrites no later one.
  */
 export function pastBanner(place, target, state) {
   if (!place.at) return null;
-  const { newest = "", isAbsent = false } = state ?? {};
+  const { newest = "", isAbsent = false, isExpired = false } = state ?? {};
   const until = isLater(newest, place.at) ? newest : "";
   const text = revertCommand(place, target, until);
   const onclick = () => navigator.clipboard.writeText(text).then(() => set(clipboard, { text }));
-  const isOffered = state && (until || !isAbsent);
+  const isOffered = state && !isExpired && (until || !isAbsent);
+  const isPartial = place.at !== endOf(unixMs(place.at));
   return h(
     "section.notice.warn.past",
     { "aria-label": "Earlier state" },
     h(
       "div.row",
       {},
-      h("b", {}, "As of ", moment(place.at), "."),
+      h("b", {}, "As of ", isPartial && "a moment within ", moment(place.at), "."),
+      isExpired && "This version has expired since, and a revert does not bring back an expired value.",
       isOffered && effect(place, Boolean(until), isAbsent),
-      h("a.right", { href: keysLink({ ...place, at: undefined }, target) }, "Back to the present"),
+      h("a.right", { href: timeLink() }, "Back to the present"),
     ),
     isOffered &&
       h(
@@ -75,7 +99,7 @@ function effect({ grants }, overwrites, isAbsent) {
   if (isAbsent) return "It did not exist then, so this command deletes it. It asks first.";
   return overwrites
     ? "This command takes back the later versions below. It asks first."
-    : "This command puts back what is missing now. To undo changes too, add --until with the end of the mistake.";
+    : "This command puts back what is missing now, unless it has expired. To undo changes too, add --until with the end of the mistake.";
 }
 
 /** @param {Place} place @param {Record<string, string>} target @param {string} until */
@@ -84,8 +108,6 @@ function revertCommand({ grants, at = "" }, target, until) {
     flag(["keyspace", grants.name]),
     ...(target.prefix === "" ? ["--all"] : Object.entries(target).map(flag)),
     `--to ${at}${until && ` --until ${until}`}`,
-    // Through a tunnel, the node's own address may be that of another cluster.
-    `--expect-cluster ${session.value?.cluster_id}`,
   ];
   return `${withEndpoints("drover revert")} ${flags.join(" ")}`;
 }

@@ -16,11 +16,16 @@ const TIMESTAMP = /(?<=^|[\s(])(?<!--[\w-]+ )(\d{13}\.\d+)\b/;
  */
 const COMMAND_OR_KEYS = /(`drover[^`]*`|".*"|\[(?=.*, ).*\)(?:.*")?)/;
 
-/** Makes a command reach this cluster, whatever the default of the user's shell. @param {string} line */
+/**
+ * Makes a command reach this cluster or none, whatever the default of the user's shell. The address is not enough:
+ * through a tunnel, it may be that of another cluster.
+ * @param {string} line
+ */
 export function withEndpoints(line) {
-  const address = !NEEDS_NO_ENDPOINTS.test(line) && session.value?.grpc_address;
+  if (NEEDS_NO_ENDPOINTS.test(line) || !session.value) return line;
+  const { grpc_address, cluster_id } = session.value;
   // A shell would expand the brackets of an IPv6 address.
-  return address ? `${line} --endpoints ${address.replace(/^\[.*/, "'$&'")}` : line;
+  return `${line} --endpoints ${grpc_address.replace(/^\[.*/, "'$&'")} --expect-cluster ${cluster_id}`;
 }
 
 /** @param {string} timestamp */

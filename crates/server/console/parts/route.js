@@ -4,7 +4,7 @@ import { ApiError, ask, get, idempotencyKey, post } from "../app/api.js";
 import { groups, keyspaces, liveJobs, measuredRoutes, session } from "../app/data.js";
 import { h, set } from "../app/dom.js";
 import { bytes, duration, number, rate } from "../app/format.js";
-import { contains, isHidden, keyLabel, routeKey } from "../app/keys.js";
+import { contains, isHidden, keyLabel, routeKey, unknownKeyspace } from "../app/keys.js";
 import { attempt, closeDialog, dialogFooter, openDialog, withLabels } from "./dialog.js";
 import { explainButton } from "./explain.js";
 import { empty, facts, field, key, keyRange, limitFields, notice, readForm, readLimits, staleness } from "./widgets.js";
@@ -21,7 +21,7 @@ export function openRoute(route) {
       facts({
         Group: range.route.group_id,
         Load: rate(range.recent_load),
-        Size: bytes(range.bytes),
+        "Estimated size": bytes(range.bytes),
         "Hot key": range.hot_key && key(range.hot_key),
         "Load divides at": range.split_key && key(range.split_key),
       }),
@@ -107,23 +107,31 @@ function moveForm(route, move) {
 /** @param {Route} route @param {HTMLFormElement} form */
 function readMove(route, form) {
   const entered = readForm(form);
-  // Two keys can have one label, so a field that is unchanged stands for the route's own bound.
-  const isChanged = (/** @type {"start" | "end"} */ bound) =>
-    entered[bound] && entered[bound] !== keyLabel(route[bound] ?? "");
+  const typed = (/** @type {"start" | "end"} */ bound) => {
+    // Two keys can have one label, so a field that is unchanged stands for the route's own bound.
+    if (!entered[bound] || entered[bound] === keyLabel(route[bound] ?? "")) return undefined;
+    const unknown = unknownKeyspace(entered[bound]);
+    if (unknown) throw refuse(`${bound}: ${unknown}`);
+    return routeKey(entered[bound]);
+  };
   return {
     route_id: route.route_id,
-    start: isChanged("start") ? routeKey(entered.start) : route.start,
-    end: isChanged("end") ? routeKey(entered.end) : route.end,
+    start: typed("start") ?? route.start,
+    end: typed("end") ?? route.end,
     target_group: Number(entered.target),
     ...readLimits(entered),
   };
+}
+
+/** @param {string} message */
+function refuse(message) {
+  return new ApiError(message, 400, false);
 }
 
 /** The cluster would refuse these too, but in terms of route keys. @param {Route} route @param {KeyRange} range */
 function checkBounds(route, { start, end }) {
   // Only the cluster knows where a hidden bound lies.
   if (isHidden(route.start) || isHidden(route.end)) return;
-  const refuse = (/** @type {string} */ message) => new ApiError(message, 400, false);
   if (!contains(route, start)) throw refuse(`start: this key is not in route ${route.route_id}`);
   if (end === route.end) return;
   if (end === start || !contains({ start, end: route.end }, end ?? "")) {
@@ -161,7 +169,7 @@ function planSummary({ busy, isInDoubt }, plan) {
     notice("good", `The dry run passed.${busy || isInDoubt ? "" : " Nothing has changed yet."}`),
     facts({
       Keys: plan.keys === null ? "not counted" : number(plan.keys),
-      Size: bytes(plan.row_bytes),
+      "Estimated size": bytes(plan.row_bytes),
       "Copy time": plan.likely_copy_ms ? `about ${duration(plan.likely_copy_ms)}` : least,
       "Space on the target": plan.target_nodes
         .map((node) => `${bytes(node.available_bytes)} on node ${node.node_id}`)

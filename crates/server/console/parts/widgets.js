@@ -23,7 +23,11 @@ export function card(title, source, draw, { aside, footer, also = [] } = {}) {
     { "aria-label": title, tabindex: -1 },
     h("header", {}, h("h2", {}, title), aside),
     failing && staleness(failing, failing !== source),
-    h("div", { class: source.problem && "stale" }, value ? draw(value) : !source.problem && empty("Loading…")),
+    h(
+      "div",
+      { class: source.problem && "stale", "aria-busy": !value && !source.problem },
+      value ? draw(value) : !source.problem && empty("Loading…"),
+    ),
     footer,
   );
 }
