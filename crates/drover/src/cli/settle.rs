@@ -117,9 +117,9 @@ pub fn print_verdict(
     mut object: Value,
     text: &str,
 ) -> std::io::Result<()> {
-    match (global.credentials.user().filter(|user| is_negative && *user != "root"), global.json) {
+    match (global.credentials.user().filter(|_| is_negative), global.json) {
         (None, true) => output.json(&object),
-        (None, false) => output.line(text),
+        (None | Some("root"), false) => output.line(text),
         (Some(user), true) => {
             object["user"] = user.into();
             output.json(&object)

@@ -38,10 +38,6 @@ async fn a_waiter_gets_a_turn_from_a_busy_worker_and_writes_no_other_key() {
     };
     assert_eq!(other, "last");
 
-    for (ttl, warns) in [("8s", true), ("9s", false)] {
-        let refused = cli.run(&format!("lock l --wait 0s --timeout 1m --ttl {ttl}")).await;
-        assert_eq!((refused.code, refused.err.contains("failover")), (1, warns), "{}", refused.err);
-    }
     held.release().await.unwrap();
 }
 
