@@ -152,6 +152,9 @@ async fn a_revoked_token_and_a_deleted_user_do_not_return_with_an_old_catalog() 
     let put = async |login: ClientBuilder| {
         login.endpoints([cluster.node(NodeId(3)).grpc_address()]).deadline(TIMEOUT).connect().await?.put("a", "v").await
     };
+    // A node answers no credential until it has elected itself and read the users.
+    let serves = async || put(cluster.certs().builder(Some("root"))).await;
+    wait_until("the recovered node to serve", TIMEOUT, serves).await.unwrap();
     let with_token = |token: &str| cluster.certs().builder(None).token(token);
     for login in [with_token(&token.token), cluster.certs().builder(Some("bob"))] {
         let error = put(login).await.unwrap_err();
