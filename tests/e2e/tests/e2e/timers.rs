@@ -13,7 +13,7 @@ use drover_testkit::cluster::TIMEOUT;
 async fn a_leader_with_longer_timers_than_its_voters_serves_no_stale_read() {
     let (old, other) = (NodeId(3), NodeId(2));
     let builder = Cluster::builder().data_groups(1).with_proxies().set_on(old, "raft.election_max_ms", 60_000);
-    let cluster = builder.start().await.unwrap();
+    let cluster = builder.set("raft.read_mode", "lease").start().await.unwrap();
     for group in cluster.groups() {
         cluster.lead(group, old, TIMEOUT).await.unwrap();
     }
