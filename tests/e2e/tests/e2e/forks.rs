@@ -117,6 +117,7 @@ async fn return_of_node_1(cluster: &Cluster) {
     assert!(rows.len() == KEPT && rows.keys().all(|key| key.starts_with(b"kept")), "{rows:?}");
 }
 
+/// Hazard H110.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_writes_of_a_lost_history_stay_until_they_are_exported_and_released() {
     let cluster = fork(builder(), &[]).await;

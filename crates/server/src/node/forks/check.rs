@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use drover_guards::{self as guards, Guard};
 use drover_keys::NodeId;
 use drover_raftgroup::Group;
 use drover_raftlog::NodeLog;
@@ -108,6 +109,9 @@ impl ForkCheck {
     }
 
     async fn admit(&self, sender: Sender, evidence: Option<String>) -> Result<(), EndpointError> {
+        if !guards::on(Guard::ForkRefused) {
+            return Ok(());
+        }
         let result = match self.recall(sender, evidence.is_some()) {
             Some(result) => result,
             None => Box::pin(self.examine_once(sender, evidence)).await,
