@@ -25,8 +25,14 @@ impl Runner {
         self.export_tokens().await.map(drop)
     }
 
-    /// Needs the same role and cluster version as an import.
-    pub(crate) async fn export_tokens(&self) -> Result<Bytes> {
+    /// Checks that the cluster version and the caller's role allow an import. Only `admin` may list tokens.
+    pub(crate) async fn check_token_import(&self) -> Result<()> {
+        let client = &self.token_connection()?.client;
+        retry!(client.tokens())?;
+        self.export_tokens().await.map(drop)
+    }
+
+    async fn export_tokens(&self) -> Result<Bytes> {
         let client = &self.token_connection()?.client;
         Ok(retry!(client.export_access_with_tokens())?)
     }

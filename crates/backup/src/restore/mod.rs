@@ -188,7 +188,7 @@ impl Runner {
         if self.with_tokens || job.tokens {
             plan::check_tokens(&catalog, &job)?;
             // A missing role or an old cluster must show before the rows are written.
-            self.export_tokens().await?;
+            self.check_token_import().await?;
         }
         self.repository.identities.check(&catalog.backup(&job.backup)?.job)?;
         if now <= job.at && guards::on(Guard::RestoreAfterItsTime) {

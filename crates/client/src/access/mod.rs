@@ -200,7 +200,7 @@ impl Client {
         Ok(self.list_access().await?.encode_to_vec().into())
     }
 
-    /// Like [`Client::export_access`], with the hashes of the tokens. Needs role `admin` and cluster version 0.5.
+    /// Like [`Client::export_access`], with the hashes of the tokens. Needs cluster version 0.5.
     ///
     /// # Errors
     /// Always definite.

@@ -138,7 +138,8 @@ pub const RULES: &[(&str, Rule)] = &[
     ("/drover.v1.Auth/CreateAccessKey", ADMIN),
     ("/drover.v1.Auth/ListAccessKeys", ADMIN),
     ("/drover.v1.Auth/ExtendToken", ADMIN),
-    ("/drover.v1.Auth/ExportTokens", ADMIN),
+    // No port accepts a token's hash in place of the token.
+    ("/drover.v1.Auth/ExportTokens", AnyOf(&[Admin, Backup])),
     ("/drover.v1.Auth/ImportTokens", ADMIN),
     // Peers.
     ("/drover.v1.Cluster/RegisterNode", NODE),

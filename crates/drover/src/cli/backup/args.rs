@@ -67,7 +67,7 @@ pub struct SpeedArgs {
 
 #[derive(Debug, Args)]
 pub struct TakeArgs {
-    /// Include the tokens and access keys, without their secrets; needs role admin and a --recipient
+    /// Include the tokens and access keys, without their secrets; needs a --recipient
     #[arg(long)]
     pub with_tokens: bool,
     /// The repository's name in metrics and `drover backup status` [default: a digest of its location and the range]

@@ -115,8 +115,6 @@ async fn an_application_logs_in_to_a_new_cluster_with_its_old_password() {
     cli.refused(&format!("backup create {dir}/backups --with-tokens"), "FAILED_PRECONDITION").await;
     cli.refused(&format!("backup create {to} --with-tokens --prefix a"), "FAILED_PRECONDITION").await;
     assert_eq!(cli.json(&format!("backup create {to} --user nightly")).await["tokens"], false);
-    let schedule = format!("backup schedule {to} --every 1d --full-every 7d --with-tokens --user nightly");
-    assert!(cli.run(&schedule).await.err.contains("needs role admin"));
     new_cli.refused(&format!("{restore} --with-tokens"), "FAILED_PRECONDITION").await;
 
     let password = cli.text("token create shop --ttl never").await;
@@ -125,9 +123,11 @@ async fn an_application_logs_in_to_a_new_cluster_with_its_old_password() {
     for _ in 0..drover_catalog::access::MAX_IMPORTED_TOKENS {
         root.create_token("nightly", DAY).await.unwrap();
     }
-    assert_eq!(cli.json(&format!("backup create {to} --incremental --with-tokens")).await["tokens"], true);
+    assert_eq!(cli.json(&format!("backup create {to} --incremental --with-tokens --user nightly")).await["tokens"], true);
 
+    // The user that exports tokens cannot import any, which shows before the restore begins.
     new_cli.refused(&format!("{restore} --with-tokens --user nightly"), "PERMISSION_DENIED").await;
+    assert!(!cli.text(&format!("backup list {dir}/backups --json")).await.contains("unfinished"));
     assert_eq!(new_cli.run(&format!("{restore} --with-settings --prefix unused")).await.code, 0);
     assert!(log_in(&target, &password).await.is_none());
     new_root.delete_user("shop").await.unwrap();
