@@ -123,7 +123,10 @@ async fn an_application_logs_in_to_a_new_cluster_with_its_old_password() {
     for _ in 0..drover_catalog::access::MAX_IMPORTED_TOKENS {
         root.create_token("nightly", DAY).await.unwrap();
     }
-    assert_eq!(cli.json(&format!("backup create {to} --incremental --with-tokens --user nightly")).await["tokens"], true);
+    assert_eq!(
+        cli.json(&format!("backup create {to} --incremental --with-tokens --user nightly")).await["tokens"],
+        true
+    );
 
     // The user that exports tokens cannot import any, which shows before the restore begins.
     new_cli.refused(&format!("{restore} --with-tokens --user nightly"), "PERMISSION_DENIED").await;

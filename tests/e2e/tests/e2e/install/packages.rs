@@ -9,7 +9,7 @@ use super::readme::run_first_session;
 use super::sandbox::{Host, Sandbox, wait_output};
 use super::{in_checkout, output, package, read, run, try_run};
 
-const UNITS: [&str; 2] = ["drover.service", "drover-backup.service"];
+const UNITS: [&str; 3] = ["drover.service", "drover-backup.service", "drover-standby.service"];
 
 /// Starts an installed unit on a host of its own, with its user, its variables and its one writable directory.
 fn start_unit<'a>(sandbox: &'a Sandbox, name: &str, variables: &[(&str, &str)]) -> Host<'a> {
@@ -107,7 +107,10 @@ async fn the_debian_package_runs_the_first_session_and_its_units_and_a_purge_kee
     node.wait_ready(7400).await;
     assert_eq!(node.drover("kv get greeting"), "hello");
 
-    assert_eq!(root.join("etc/default/drover-backup").metadata().unwrap().mode() & 0o777, 0o600);
+    for user in ["drover-backup", "drover-standby"] {
+        assert_eq!(root.join("etc/default").join(user).metadata().unwrap().mode() & 0o777, 0o600);
+        assert!(read(root.join("etc/passwd")).contains(&format!("{user}:x:")));
+    }
     let backup = start_unit(&sandbox, "drover-backup", &[("DROVER_ENDPOINTS", "drover:7400")]);
     let list = backup.command(&["drover", "backup", "list", "/var/lib/drover-backup/repository"]);
     wait_output(list, |list| list.contains("complete")).await;
