@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use drover_client::Reason;
+use drover_client::{DEFAULT_KEYSPACE, Reason};
 
 use crate::cluster::{is_temporary, retry};
 use crate::format::checksum;
@@ -14,7 +14,7 @@ impl Runner {
     pub async fn announce(&self, job: &BackupJob, label: Option<&str>, period: Option<Duration>) -> Result<()> {
         let Some(Connection { client, .. }) = self.cluster.connection() else { return Ok(()) };
         let (chosen, id) = (label.map_or_else(|| self.default_label(job), str::to_owned), job.id.to_string());
-        match retry!(client.record_backup(&chosen, &id, job.at, period)) {
+        match retry!(client.record_backup(&chosen, &id, job.at, period, scope(job))) {
             Ok(()) => Ok(()),
             Err(error) if error.reason == Reason::FailedPrecondition && !error.is_denial() && label.is_none() => Ok(()),
             Err(error) => Err(error.into()),
@@ -28,4 +28,14 @@ impl Runner {
         let parts = [location.as_bytes(), keyspace.as_bytes(), &range.start()[..], &end[..]];
         format!("repo-{:08x}", checksum(&parts.join(&0)) >> 32)
     }
+}
+
+/// Zero for a backup of every key, and otherwise a digest of its keyspace and range.
+fn scope(job: &BackupJob) -> u64 {
+    if job.is_whole() {
+        return 0;
+    }
+    let keyspace = job.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE);
+    let end = job.range.end().as_key().cloned().unwrap_or_default();
+    checksum(&[keyspace.as_bytes(), &job.range.start()[..], &end[..]].join(&0)).max(1)
 }

@@ -370,6 +370,9 @@ impl CatalogCommandKind {
             CatalogCommandKind::StartJob(_) => Some(MOVES_SINCE),
             CatalogCommandKind::Keyspace(KeyspaceCommand::SetTimestampStep(_)) => Some(STEP_SINCE),
             CatalogCommandKind::Access(command) => Some(command.required_version()),
+            CatalogCommandKind::Hold(HoldCommand::RecordBackup(last)) if last.scope.is_some() => {
+                Some(crate::BACKUP_SCOPES_SINCE)
+            }
             CatalogCommandKind::Hold(HoldCommand::RecordBackup(_) | HoldCommand::RetireRepository(_)) => {
                 Some(LAST_BACKUPS_SINCE)
             }

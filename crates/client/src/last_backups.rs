@@ -23,23 +23,29 @@ pub struct LastBackup {
     pub age: Duration,
     /// The time between backups, if a schedule takes them.
     pub period: Option<Duration>,
+    /// Whether it covers only one keyspace or range. Unknown below cluster version 0.8.
+    pub is_partial: Option<bool>,
 }
 
 impl Client {
     /// Records that the backup `id` of the snapshot `at` is complete, unless a newer one is recorded under this label.
     ///
+    /// `scope` is zero for a backup of every key, and otherwise a digest of its keyspace and range.
+    ///
     /// # Errors
-    /// `INVALID_ARGUMENT` or `TIMESTAMP_IN_FUTURE`. Unknown if a response was lost; the call is safe to repeat.
+    /// `INVALID_ARGUMENT`, as for a partial backup under the label of another scope, or `TIMESTAMP_IN_FUTURE`. Unknown if
+    /// a response was lost; the call is safe to repeat.
     pub async fn record_backup(
         &self,
         label: &str,
         id: &str,
         at: Timestamp,
         period: Option<Duration>,
+        scope: u64,
     ) -> Result<(), Error> {
-        let (at, period_ms) = (at.raw(), period.map_or(0, millis));
+        let (at, period_ms, scope) = (at.raw(), period.map_or(0, millis), Some(scope));
         let call = self.call_any_node(|node, timeout_ms| async move {
-            let backup = Some(v1::LastBackup { repository: label.to_owned(), id: id.to_owned(), at, period_ms });
+            let backup = Some(v1::LastBackup { repository: label.to_owned(), id: id.to_owned(), at, period_ms, scope });
             node.history().record_backup(v1::RecordBackupRequest { backup, timeout_ms }).await
         });
         call.await.map(drop)
@@ -67,12 +73,13 @@ impl Client {
         });
         let v1::ListLastBackupsResponse { backups, now } = call.await?;
         let unix_ms = |raw| Timestamp::from_raw(raw).physical().unix_ms();
-        let decode = |v1::LastBackup { repository, id, at, period_ms }| LastBackup {
+        let decode = |v1::LastBackup { repository, id, at, period_ms, scope }| LastBackup {
             repository,
             id,
             at: Timestamp::from_raw(at),
             age: Duration::from_millis(unix_ms(now).saturating_sub(unix_ms(at))),
             period: (period_ms > 0).then(|| Duration::from_millis(period_ms)),
+            is_partial: scope.map(|scope| scope != 0),
         };
         Ok(backups.into_iter().map(decode).collect())
     }

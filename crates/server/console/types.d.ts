@@ -28,7 +28,7 @@ type Status = {
   healing: { down_nodes: { node_id: number; replace_in_ms: number | null }[]; under_replicated: Repair[] };
   nodes: NodeStatus[];
 };
-type LastBackup = { label: string; age_seconds: number; overdue: boolean };
+type LastBackup = { label: string; age_seconds: number; overdue: boolean; partial: boolean | null };
 type Standby = {
   state: string;
   backup: string | null;

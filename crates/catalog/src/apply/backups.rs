@@ -11,6 +11,15 @@ impl Evaluator<'_> {
         let (backups, mut new, mut rows) = (&self.contents.holds.backups, new.clone(), Vec::new());
         match backups.get(&new.repository) {
             Some(old) if old.at > new.at => return Ok(self.backups_plan(rows, None)),
+            // A backup of a few keys must not hide that those of the others have stopped.
+            Some(old) if new.is_partial() && old.scope.is_some() && old.scope != new.scope => {
+                let label = &new.repository;
+                let why = format!(
+                    "the label {label} belongs to backups of other keys: choose another --label, or free this one \
+                     with `drover backup retire {label}`"
+                );
+                return Err(CatalogRefusal::BadCommand { why });
+            }
             // A backup by hand does not end the schedule.
             Some(old) if new.period_ms == 0 => new.period_ms = old.period_ms,
             // Backups into ever new directories must neither crowd out a schedule nor end its alert.

@@ -34,16 +34,22 @@ export function standbyCard() {
   return card("Standby", standby, draw, { aside: h("span.muted", {}, "Refuses clients' writes until its promotion") });
 }
 
-/** One line for each repository, so that a working schedule cannot hide one that has stopped. */
+/**
+ * One line for each repository, so that a working schedule cannot hide one that has stopped. Backups of only some keys come
+ * last, and never stand in for a backup of the cluster.
+ */
 function lastBackups() {
   const { value, problem, updatedAt } = backups;
   if (!value) return problem ? h("span", { title: problem }, "Not available") : number(null);
   const stale = problem ? staleBadge(updatedAt) : value.isStale && badge("Stale", "warn");
   if (value.repositories.length === 0) return detailed("None recorded", "", stale);
-  return value.repositories.map(({ label, age_seconds, overdue }) => {
+  const line = (/** @type {LastBackup} */ { label, age_seconds, overdue, partial }) => {
     const seconds = Math.max(age_seconds + Math.floor((Date.now() - updatedAt) / 1000), 1);
-    return detailed(`${duration(1000 * seconds)} ago`, label, [overdue && badge("Overdue", "warn"), stale]);
-  });
+    const [age, flags] = [`${duration(1000 * seconds)} ago`, [overdue && badge("Overdue", "warn"), stale]];
+    return partial ? detailed("", `Only some keys: ${age}, ${label}`, flags) : detailed(age, label, flags);
+  };
+  const [whole, parts] = [false, true].map((is) => value.repositories.filter((one) => !!one.partial === is).map(line));
+  return [whole.length > 0 ? whole : detailed("None of the whole cluster", "", stale), parts];
 }
 
 /** Nothing without TLS. @param {Status} report */

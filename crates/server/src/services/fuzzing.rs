@@ -460,7 +460,13 @@ pub fn unary_requests() -> Vec<Vec<u8>> {
         }
         .encode_to_vec(),
         v1::RecordBackupRequest {
-            backup: Some(v1::LastBackup { repository: "r".into(), id: "i".into(), at: 5, period_ms: 7 }),
+            backup: Some(v1::LastBackup {
+                repository: "r".into(),
+                id: "i".into(),
+                at: 5,
+                period_ms: 7,
+                scope: Some(1),
+            }),
             timeout_ms: 50,
         }
         .encode_to_vec(),

@@ -3,9 +3,10 @@
 use std::time::Instant;
 
 use drover_catalog::{
-    CatalogCommandKind, CatalogReply, CatalogRow, HoldCommand, LAST_BACKUPS_SINCE, LastBackup, RequestId,
+    BACKUP_SCOPES_SINCE, CatalogCommandKind, CatalogReply, CatalogRow, HoldCommand, LAST_BACKUPS_SINCE, LastBackup,
+    RequestId,
 };
-use drover_front::Front;
+use drover_front::{Front, source};
 use drover_hlc::Timestamp;
 use drover_keys::GroupId;
 use drover_kv::Reason;
@@ -16,21 +17,26 @@ use drover_wire::{CatalogPart, WireError};
 use super::command::{actor, deadline, request_id, require_version, unexpected_reply};
 use crate::status::NodeView;
 
-pub(super) async fn record(front: &Front, request: v1::RecordBackupRequest) -> Result<v1::BackupsChanged, Error> {
+pub(super) async fn record(front: &Front, mut request: v1::RecordBackupRequest) -> Result<v1::BackupsChanged, Error> {
     let deadline = deadline(request.timeout_ms);
+    if let Some(backup) = &mut request.backup
+        && source::read_version(front.coordinator(), deadline).await? < Some(BACKUP_SCOPES_SINCE)
+    {
+        backup.scope = None;
+    }
     let command = record_command(request, front.coordinator().next_timestamp(deadline).await?)?;
     propose(front, RequestId::default(), String::new(), command, deadline).await
 }
 
 /// Refuses a time in the future, which would hide a stopped schedule.
 pub(super) fn record_command(request: v1::RecordBackupRequest, now: Timestamp) -> Result<HoldCommand, Error> {
-    let v1::LastBackup { repository, id, at, period_ms } = request.backup.ok_or(WireError::Missing("backup"))?;
+    let v1::LastBackup { repository, id, at, period_ms, scope } = request.backup.ok_or(WireError::Missing("backup"))?;
     let at = Timestamp::from_raw(at);
     if at > now {
         let message = format!("{at} is after the cluster's time, {now}; nothing was changed; send the snapshot's time");
         return Err(Error::definite(Reason::TimestampInFuture, message));
     }
-    Ok(HoldCommand::RecordBackup(LastBackup::new(repository, id, at, period_ms)))
+    Ok(HoldCommand::RecordBackup(LastBackup::new(repository, id, at, period_ms, scope)))
 }
 
 pub(super) async fn retire(front: &Front, request: v1::RetireRepositoryRequest) -> Result<v1::BackupsChanged, Error> {
@@ -57,8 +63,8 @@ pub(crate) fn last_known(view: &NodeView) -> Result<v1::ListLastBackupsResponse,
     Ok(v1::ListLastBackupsResponse { backups, now: Timestamp::new(view.clock.wall(), 0).raw() })
 }
 
-fn encode(LastBackup { repository, id, at, period_ms, .. }: LastBackup) -> v1::LastBackup {
-    v1::LastBackup { repository, id, at: at.raw(), period_ms }
+fn encode(LastBackup { repository, id, at, period_ms, scope, .. }: LastBackup) -> v1::LastBackup {
+    v1::LastBackup { repository, id, at: at.raw(), period_ms, scope }
 }
 
 async fn propose(

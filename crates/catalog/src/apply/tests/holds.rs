@@ -28,7 +28,7 @@ fn advance(to: u64) -> HoldCommand {
 }
 
 fn backup(label: &str, at: u64, period_ms: u64) -> HoldCommand {
-    HoldCommand::RecordBackup(LastBackup::new(label.to_owned(), "b".to_owned(), second(at), period_ms))
+    HoldCommand::RecordBackup(LastBackup::new(label.to_owned(), "b".to_owned(), second(at), period_ms, None))
 }
 
 pub(super) fn any_command() -> impl Strategy<Value = HoldCommand> {
@@ -191,4 +191,25 @@ fn the_last_backup_of_a_schedule_only_advances_and_stays_until_it_is_retired() {
     assert_eq!(world.audited(), "admin retire-repository repository a: its last backup was b");
     assert!(world.hold(100, backup("s3://bucket", 1, 0)).is_err());
     assert_eq!(Kind::Hold(backup("a", 1, 0)).required_version(), Some(Version::new(0, 5)));
+}
+
+#[test]
+fn a_partial_backup_advances_only_a_label_of_its_own_keys() {
+    let of = |scope, at| HoldCommand::RecordBackup(LastBackup::new("a".into(), "b".into(), second(at), 0, scope));
+    let (unknown, whole, part, other) = (None, Some(0), Some(1), Some(2));
+    for (old, new, advances) in [
+        (whole, part, false),
+        (other, part, false),
+        (part, part, true),
+        (part, whole, true),
+        (unknown, part, true),
+        (whole, unknown, true),
+    ] {
+        let mut world = World::at_version(crate::BACKUP_SCOPES_SINCE);
+        world.hold(100, of(old, 10)).unwrap();
+        assert_eq!(world.hold(100, of(new, 20)).is_ok(), advances, "{old:?} {new:?}");
+        let last = world.catalog.last_backups().next().unwrap();
+        assert_eq!((last.at, last.scope), if advances { (second(20), new) } else { (second(10), old) });
+    }
+    assert_eq!(Kind::Hold(of(whole, 1)).required_version(), Some(Version::new(0, 8)));
 }

@@ -40,6 +40,7 @@ pub async fn show(global: &Global, output: &mut Output) -> anyhow::Result<Exit> 
                 "age_seconds": last.age.as_secs(),
                 "period_seconds": last.period.map(|period| period.as_secs()),
                 "overdue": is_overdue(last),
+                "partial": last.is_partial,
             })
         };
         output.json(&json!({ "repositories": all.iter().map(object).collect::<Vec<_>>() }))
@@ -51,9 +52,10 @@ pub async fn show(global: &Global, output: &mut Output) -> anyhow::Result<Exit> 
                 Some(period) => format!("every {period}"),
                 None => "-".to_owned(),
             };
-            vec![last.repository.clone(), last.id.clone(), time(last.at), text(last.age), schedule]
+            let keys = last.is_partial.map_or("-", |is_partial| if is_partial { "partial" } else { "all" });
+            vec![last.repository.clone(), last.id.clone(), time(last.at), text(last.age), schedule, keys.to_owned()]
         };
-        output.table(&["repository", "last backup", "as of", "age", "schedule"], all.iter().map(row).collect())
+        output.table(&["repository", "last backup", "as of", "age", "schedule", "keys"], all.iter().map(row).collect())
     };
     let printed = printed.and_then(|()| output.flush());
     if all.iter().any(is_overdue) { Ok(Exit::No) } else { Ok(printed.map(|()| Exit::Done)?) }

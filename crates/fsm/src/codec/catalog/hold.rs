@@ -52,12 +52,12 @@ pub(super) fn decode(hold: pb::CatalogHold) -> Result<Arc<Hold>, String> {
 }
 
 pub(super) fn encode_backup(last: &LastBackup) -> pb::LastBackup {
-    let LastBackup { repository, id, at, period_ms, .. } = last.clone();
-    pb::LastBackup { repository, id, at: at.raw(), period_ms }
+    let LastBackup { repository, id, at, period_ms, scope, .. } = last.clone();
+    pb::LastBackup { repository, id, at: at.raw(), period_ms, scope }
 }
 
 pub(super) fn decode_backup(last: pb::LastBackup) -> LastBackup {
-    LastBackup::new(last.repository, last.id, Timestamp::from_raw(last.at), last.period_ms)
+    LastBackup::new(last.repository, last.id, Timestamp::from_raw(last.at), last.period_ms, last.scope)
 }
 
 #[cfg(test)]
@@ -72,7 +72,7 @@ mod tests {
     use crate::state::tests::ts;
 
     fn last_backup() -> LastBackup {
-        LastBackup::new("r".into(), "i".into(), ts(5), 7)
+        LastBackup::new("r".into(), "i".into(), ts(5), 7, None)
     }
 
     #[test]
@@ -82,6 +82,11 @@ mod tests {
         assert_eq!(row::encode_key(&stored.key()), key);
         assert_eq!(row::encode(&stored), bytes);
         assert_eq!(row::decode(&key, bytes.into()).unwrap(), stored);
+
+        let whole = CatalogRow::LastBackup(LastBackup::new("r".into(), "i".into(), ts(5), 7, Some(0)));
+        let bytes: &[u8] = &[162, 3, 12, 10, 1, b'r', 18, 1, b'i', 24, 5, 32, 7, 40, 0];
+        assert_eq!(row::encode(&whole), bytes);
+        assert_eq!(row::decode(&key, bytes.into()).unwrap(), whole);
     }
 
     #[test]

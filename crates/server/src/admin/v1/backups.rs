@@ -34,6 +34,8 @@ struct LastBackup {
     period_seconds: Option<u64>,
     /// Whether the schedule has missed three periods.
     overdue: bool,
+    /// Whether it covers only one keyspace or range. Null if it was recorded below cluster version 0.8, or by an older CLI.
+    partial: Option<bool>,
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -63,6 +65,7 @@ pub async fn list_last_backups(Extension(call): Extension<Call>, query: InQuery<
             age_seconds: age_ms / 1000,
             period_seconds: period_ms.map(|period| period / 1000),
             overdue: period_ms.is_some_and(|period| age_ms / OVERDUE_PERIODS > period),
+            partial: last.scope.map(|scope| scope != 0),
         }
     };
     Ok(Json(LastBackups { repositories: listed.backups.into_iter().map(describe).collect() }))

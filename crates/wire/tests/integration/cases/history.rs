@@ -12,7 +12,7 @@ use super::{Case, case};
 pub fn cases() -> Vec<Case> {
     let ts = Timestamp::from_raw;
     let hold = || Hold { name: "h".into(), at: 5, expires_at: 9, actor: "me".into(), keyspaces: vec![] };
-    let last = || LastBackup { repository: "r".into(), id: "i".into(), at: 5, period_ms: 7 };
+    let last = || LastBackup { repository: "r".into(), id: "i".into(), at: 5, period_ms: 7, scope: None };
     let cursor = || kv::ChangesCursor::new("k", ts(4));
     let query = kv::ChangesQuery::new(Interval::point("k"), ts(1), ts(5)).resume(cursor()).page(7, 8);
     let mut page = kv::ChangesPage::default();

@@ -28,11 +28,18 @@ async fn a_dead_schedule_shows_after_its_hold_and_a_restart_until_it_is_retired(
     let time = format!(r#"success_timestamp_seconds{{repository="prod"}} {}"#, last.at.physical().unix_ms() / 1_000);
     wait_metrics(&site, |all| all.contains(&time) && all.contains(r#"period_seconds{repository="prod"} 1"#)).await;
 
+    site.expect("backup create REPO --prefix nothing --label prod", 0, "belongs to backups of other keys").await;
+    site.expect("backup status", 1, "every 1s, overdue").await;
+
     // Only the first two share a label.
     site.run(&["backup create REPO", "backup create REPO/../backups/", "backup create REPO --prefix a"]).await;
     site.expect("backup create REPO --label a/b", 2, "repository name").await;
     site.expect("backup retire prod", 0, "retired").await;
     site.expect("backup retire prod", 1, "no repository").await;
-    assert_eq!(site.json("backup status").await["repositories"].as_array().unwrap().len(), 2);
+    let listed = site.json("backup status").await;
+    let mut partial: Vec<_> =
+        listed["repositories"].as_array().unwrap().iter().map(|one| one["partial"].as_bool()).collect();
+    partial.sort();
+    assert_eq!(partial, [Some(false), Some(true)]);
     wait_metrics(&site, |all| all.contains("repo-") && !all.contains("prod")).await;
 }
