@@ -30,6 +30,8 @@ pub(crate) fn of_command(command: &Command) -> u128 {
             out.tag(95);
             zones.iter().for_each(|zone| out.field(zone.as_bytes()));
         }
+        Operation::StopWrites(true) => out.tag(99),
+        Operation::StopWrites(false) => out.tag(98),
         Operation::Hold(hold) => {
             out.tag(91);
             out.hold(&hold.of_all());

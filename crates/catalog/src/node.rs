@@ -10,7 +10,7 @@ use drover_hlc::PhysicalMs;
 
 use crate::command::check_actor;
 pub use crate::hold::KeyspaceHold;
-use crate::standby::{STANDBY_SINCE, StandbyCommand};
+use crate::standby::{STANDBY_SINCE, STOP_SINCE, StandbyCommand};
 use crate::{
     CatalogChange, CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogRow, RequestId, RowKey, Version,
 };
@@ -43,6 +43,8 @@ pub enum Operation {
     OfFollower { epoch: u64, kind: CatalogCommandKind },
     /// Replaces [`crate::Policy::leader_zones`].
     LeaderZones(Vec<String>),
+    /// Stops all writes, or resumes them.
+    StopWrites(bool),
 }
 
 /// The text of an audit event that a node reports. `details` must be unique, because equal text counts as a retry.
@@ -71,6 +73,7 @@ impl Audit {
         "create-user", "change-user", "delete-user", "create-role", "change-role", "delete-role",
         "create-token", "extend-token", "import-tokens", "revoke-token",
         "begin-standby", "cancel-standby", "begin-promotion", "cancel-promotion", "promote",
+        "stop-writes", "resume-writes",
     ];
 
     /// Whether a stored event with this action was reported by a node.
@@ -120,7 +123,7 @@ impl Command {
         match &self.kind {
             Operation::Base(kind) | Operation::OfFollower { kind, .. } => kind.check(),
             Operation::Standby(command) => command.check(),
-            Operation::Audit(_) => Ok(()),
+            Operation::Audit(_) | Operation::StopWrites(_) => Ok(()),
             Operation::Hold(hold) => hold.check(),
             Operation::LeaderZones(zones) => crate::policy::check_leader_zones(zones),
         }
@@ -132,6 +135,7 @@ impl Operation {
     pub fn base(&self) -> Option<&CatalogCommandKind> {
         match self {
             Self::Base(kind) => Some(kind),
+            Self::StopWrites(_) => None,
             Self::Audit(_) | Self::Hold(_) | Self::LeaderZones(_) | Self::Standby(_) | Self::OfFollower { .. } => None,
         }
     }
@@ -144,6 +148,7 @@ impl Operation {
             Self::Hold(_) => Some(KeyspaceHold::SINCE),
             Self::Standby(_) | Self::OfFollower { .. } => Some(STANDBY_SINCE),
             Self::LeaderZones(_) => Some(crate::LEADER_ZONES_SINCE),
+            Self::StopWrites(_) => Some(STOP_SINCE),
         }
     }
 
@@ -152,7 +157,7 @@ impl Operation {
         match self {
             Self::Base(kind) | Self::OfFollower { kind, .. } => kind.is_recorded(),
             Self::Audit(_) | Self::Standby(_) => false,
-            Self::LeaderZones(_) | Self::Hold(_) => true,
+            Self::LeaderZones(_) | Self::Hold(_) | Self::StopWrites(_) => true,
         }
     }
 }

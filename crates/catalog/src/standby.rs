@@ -21,6 +21,8 @@ use crate::{Catalog, CatalogRefusal, Version};
 
 /// The cluster version that added standbys.
 pub const STANDBY_SINCE: Version = Version::new(0, 7);
+/// The cluster version from which an operator can stop writes.
+pub const STOP_SINCE: Version = Version::new(0, 8);
 const MAX_POSITION_BYTES: usize = 512 << 10;
 
 /// How far a standby has come.
@@ -54,13 +56,15 @@ pub struct Standby {
     pub period_ms: u64,
 }
 
-/// The part of a [`Standby`] that is in the route map.
+/// What the route map says of a [`Standby`], or of a cluster whose writes are stopped.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Fence {
     /// The epoch of the only writer, or zero after a promotion has failed.
     pub epoch: u64,
     /// Whether an earlier writer may still commit.
     pub is_pending: bool,
+    /// Whether an operator has stopped writes. The cluster is then no standby, and nobody may write.
+    pub is_stop: bool,
 }
 
 /// What a follower has applied.
@@ -144,5 +148,10 @@ impl Catalog {
     /// The state of the standby, unless the cluster is none or was promoted.
     pub fn standby(&self) -> Option<&Standby> {
         self.contents.as_ref()?.keyspaces.standby()
+    }
+
+    /// What keeps clients from writing: the claim of a standby, or a stop of writes.
+    pub fn fence(&self) -> Option<Fence> {
+        self.contents.as_ref()?.keyspaces.fence()
     }
 }

@@ -1,4 +1,4 @@
-//! The calls of a standby's follower, which is in `drover-backup`. They are internal.
+//! The stop of writes before a switch of sites, and the internal calls of a standby's follower, which is in `drover-backup`.
 
 use std::num::NonZeroU64;
 
@@ -8,6 +8,18 @@ use drover_wire::proto::v1;
 use crate::{Client, ClientBuilder};
 
 impl Client {
+    /// Stops or resumes all writes, and all changes to what a backup carries. Once a stop returns, no write can commit.
+    ///
+    /// # Errors
+    /// `FAILED_PRECONDITION` on a standby, and below cluster version 0.8. Unknown if earlier writes may still commit; the
+    /// call is safe to repeat.
+    pub async fn set_writes_stopped(&self, stopped: bool, actor: &str) -> Result<(), Error> {
+        let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
+            node.keyspaces().set_writes(v1::SetWritesRequest { stopped, request_id, actor, timeout_ms }).await
+        });
+        call.await.map(drop)
+    }
+
     /// Opens new connections to the same cluster, on which every call names the follower's `epoch`.
     ///
     /// # Errors

@@ -22,7 +22,7 @@ pub fn rebuild(old: &Catalog, plan: &Plan) -> Vec<CatalogRow> {
     registry.last_id = map.iter().map(|keyspace| keyspace.id).fold(registry.last_id, u32::max);
     // The map may be newer than the catalog. Rows may be lost, so no snapshot equals a backup any more, and the next
     // follower compares everything, because the cluster has a new id.
-    registry.standby = match (map.standby(), registry.standby.take()) {
+    registry.standby = match (map.standby().filter(|fence| !fence.is_stop), registry.standby.take()) {
         (Some(fence), old) => {
             let Standby { version, progress, .. } = old.unwrap_or_default();
             let progress = Progress { backup: None, consistent_at: None, ..progress };
@@ -36,6 +36,8 @@ pub fn rebuild(old: &Catalog, plan: &Plan) -> Vec<CatalogRow> {
         }
         (None, old) => old.map(|old| Standby { phase: Phase::Promoted, ..old }),
     };
+    // Writes stay stopped, because a standby may have taken over.
+    registry.write_stop = map.standby().filter(|fence| fence.is_stop);
     // The catalog may be lost, or older than the step.
     let revisions = map.iter().find_map(|keyspace| keyspace.served.as_ref()?.revisions);
     registry.timestamp_step = registry.timestamp_step.or_else(|| Step::new(revisions?.step));

@@ -22,7 +22,7 @@ pub fn encode_keyspaces(keyspaces: &Keyspaces) -> Bytes {
         is_reserved: keyspaces.is_reserved(),
         freed: keyspaces.freed().iter().map(encode_freed_prefix).collect(),
         keyspaces: keyspaces.iter().map(encode_keyspace_location).collect(),
-        standby: keyspaces.standby().map(|Fence { epoch, is_pending }| pb::StandbyFence { epoch, is_pending }),
+        standby: keyspaces.standby().map(encode_fence),
     };
     message.encode_to_vec().into()
 }
@@ -36,9 +36,19 @@ pub fn decode_keyspaces(bytes: &[u8]) -> Result<Keyspaces, WireError> {
     let all: Vec<_> = map.keyspaces.into_iter().map(decode_keyspace_location).collect::<Result<_, _>>()?;
     let freed = map.freed.into_iter().map(decode_freed_prefix).collect();
     let keyspaces = Keyspaces::new(CatalogVersion(map.version), map.marker, map.is_reserved, all).with_freed(freed);
-    let keyspaces = keyspaces.with_standby(map.standby.map(|it| Fence { epoch: it.epoch, is_pending: it.is_pending }));
+    let keyspaces = keyspaces.with_standby(map.standby.map(decode_fence));
     keyspaces.validate().map_err(|_| WireError::Malformed("keyspaces"))?;
     Ok(keyspaces)
+}
+
+/// Encodes who may write.
+pub fn encode_fence(Fence { epoch, is_pending, is_stop }: Fence) -> pb::StandbyFence {
+    pb::StandbyFence { epoch, is_pending, is_stop }
+}
+
+/// Decodes who may write.
+pub fn decode_fence(pb::StandbyFence { epoch, is_pending, is_stop }: pb::StandbyFence) -> Fence {
+    Fence { epoch, is_pending, is_stop }
 }
 
 /// Encodes what a map keeps of a dropped keyspace.

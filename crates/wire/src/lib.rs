@@ -56,8 +56,9 @@ pub use error::{ERROR_DOMAIN, code_of};
 pub use group::{CatalogPart, GroupDigest, OwnershipFacts, RangeFacts, take_newer_routes};
 pub use jobs::{decode_job_progress, decode_phase, encode_job, encode_job_progress, encode_phase};
 pub use keyspace_state::{
-    decode_freed_prefix, decode_keyspace_location, decode_keyspace_step, decode_keyspaces, decode_revisions,
-    encode_freed_prefix, encode_keyspace_location, encode_keyspace_step, encode_keyspaces,
+    decode_fence, decode_freed_prefix, decode_keyspace_location, decode_keyspace_step, decode_keyspaces,
+    decode_revisions, encode_fence, encode_freed_prefix, encode_keyspace_location, encode_keyspace_step,
+    encode_keyspaces,
 };
 pub use range::{WireError, decode_key_range, decode_range, encode_key_range, encode_range};
 #[allow(deprecated)]

@@ -20,6 +20,7 @@ mod planned;
 mod routes;
 mod served;
 mod standby;
+mod stop;
 #[cfg(test)]
 pub(crate) mod tests;
 mod tokens;
@@ -151,7 +152,11 @@ impl Catalog {
         let now = contents.meta.clock.max(command.now);
         contents.check_cluster_version(command.kind.required_version())?;
         let evaluator = Evaluator { contents, actor: &command.actor, now, planned: None };
+        if let Some(decision) = evaluator.while_stopped(&command.kind)? {
+            return Ok(decision);
+        }
         match &command.kind {
+            Operation::StopWrites(stopped) => Ok(evaluator.stop_writes(*stopped)?),
             Operation::Base(kind) => {
                 Ok(evaluator.check_follower(None, kind).and_then(|()| evaluator.evaluate(kind))?)
             }

@@ -31,19 +31,20 @@ impl Evaluator<'_> {
                 return refuse("the standby is being promoted".to_owned());
             }
             (None, StandbyStep::Claim { promotes: false }) if command.version == 0 => {
-                let fence = Fence { epoch: command.epoch, is_pending: true };
+                let fence = Fence { epoch: command.epoch, is_pending: true, ..Fence::default() };
                 standby =
                     Some(Standby { version: 1, fence, is_untouched: true, since: self.now, ..Standby::default() });
                 action = Some("begin-standby");
             }
             (None, _) => return refuse("the cluster is not a standby".to_owned()),
             (Some(old), StandbyStep::Claim { promotes }) => {
-                (old.fence, old.version) = (Fence { epoch: command.epoch, is_pending: true }, old.version + 1);
+                (old.fence, old.version) =
+                    (Fence { epoch: command.epoch, is_pending: true, ..Fence::default() }, old.version + 1);
                 if *promotes {
                     (old.phase, action) = (Phase::Promoting, Some("begin-promotion"));
                 }
             }
-            (Some(old), _) if old.fence != (Fence { epoch: command.epoch, is_pending: false }) => return replaced(),
+            (Some(old), _) if old.fence != (Fence { epoch: command.epoch, ..Fence::default() }) => return replaced(),
             (Some(old), StandbyStep::Record(progress)) => old.record(progress),
             (Some(old), StandbyStep::Resume) => {
                 (old.phase, old.version, action) = (Phase::Following, old.version + 1, Some("cancel-promotion"));
@@ -108,7 +109,7 @@ impl Standby {
 }
 
 /// Whether an operator or a port sends the command, as opposed to the keyspace driver.
-fn changes_keyspaces(command: &KeyspaceCommand) -> bool {
+pub(super) fn changes_keyspaces(command: &KeyspaceCommand) -> bool {
     !command.is_internal() || matches!(command, KeyspaceCommand::Served(ServedCommand::Create { .. }))
 }
 

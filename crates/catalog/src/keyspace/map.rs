@@ -161,7 +161,7 @@ impl Keyspaces {
         Self { standby, ..self }
     }
 
-    /// Who alone may write, if the cluster is a standby.
+    /// Who alone may write, if the cluster is a standby or its writes are stopped.
     pub fn standby(&self) -> Option<Fence> {
         self.standby
     }

@@ -38,7 +38,7 @@ pub use self::quota::{QUOTAS_SINCE, Quota};
 pub use self::record::{CopyCursor, DriverStep, KeyspaceRecord, Tries};
 pub use self::revisions::Revisions;
 pub use self::served::{SERVED_SINCE, Served, ServedCommand};
-use crate::standby::Standby;
+use crate::standby::{Fence, Standby};
 use crate::{Catalog, CatalogRow, Version};
 
 /// The version that added keyspaces.
@@ -78,6 +78,8 @@ pub struct Registry {
     pub last_revision: i64,
     /// Set if the cluster is or was a standby.
     pub standby: Option<Standby>,
+    /// Set while an operator has stopped writes.
+    pub write_stop: Option<Fence>,
 }
 
 impl Registry {
@@ -114,8 +116,11 @@ impl KeyspaceRows {
     pub(crate) fn published(&self) -> Arc<Keyspaces> {
         let Registry { version, marker, is_reserved, freed, .. } = self.registry();
         let all = self.records.values().map(|record| record.keyspace.clone());
-        let fence = self.standby().map(|standby| standby.fence);
-        Arc::new(Keyspaces::new(version, marker, is_reserved, all).with_freed(freed).with_standby(fence))
+        Arc::new(Keyspaces::new(version, marker, is_reserved, all).with_freed(freed).with_standby(self.fence()))
+    }
+
+    pub(crate) fn fence(&self) -> Option<Fence> {
+        self.registry.as_ref()?.write_stop.or(self.standby().map(|standby| standby.fence))
     }
 
     /// The standby, unless it was promoted.

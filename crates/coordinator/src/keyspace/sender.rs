@@ -43,7 +43,11 @@ impl Sender {
     pub fn check_standby(self, fence: Option<Fence>) -> Result<(), PlainError> {
         let message = match (self, fence) {
             (Self::Native | Self::Protocol { .. }, None) => return Ok(()),
-            (Self::Follower { epoch }, Some(fence)) if fence == (Fence { epoch, is_pending: false }) => return Ok(()),
+            (_, Some(Fence { is_stop: true, .. })) => {
+                "this cluster's writes are stopped, and it serves only native reads; nothing was changed; use the \
+                 cluster that replaces it, or run `drover standby resume-writes`"
+            }
+            (Self::Follower { epoch }, Some(fence)) if fence.epoch == epoch && !fence.is_pending => return Ok(()),
             _ if !guards::on(Guard::StandbyWritesFenced) => return Ok(()),
             (Self::Follower { .. }, _) => {
                 "another process has taken over the standby, or has promoted it; nothing was changed"
@@ -98,11 +102,18 @@ mod tests {
     fn only_the_current_follower_writes_a_standby_and_nothing_else() {
         let fences = [None, Some((1, true)), Some((1, false)), Some((2, false))];
         let admitted = |sender: Sender| {
-            fences
-                .map(|fence| sender.check_standby(fence.map(|(epoch, is_pending)| Fence { epoch, is_pending })).is_ok())
+            fences.map(|fence| {
+                sender
+                    .check_standby(fence.map(|(epoch, is_pending)| Fence { epoch, is_pending, ..Fence::default() }))
+                    .is_ok()
+            })
         };
         assert_eq!(admitted(Sender::Native), [true, false, false, false]);
         assert_eq!(admitted(Sender::Protocol { epoch: 1 }), [true, false, false, false]);
         assert_eq!(admitted(Sender::Follower { epoch: 1 }), [false, false, true, false]);
+        let stop = Some(Fence { epoch: 1, is_stop: true, ..Fence::default() });
+        for sender in [Sender::Native, Sender::Protocol { epoch: 1 }, Sender::Follower { epoch: 1 }] {
+            assert!(sender.check_standby(stop).is_err());
+        }
     }
 }

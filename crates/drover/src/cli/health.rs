@@ -73,6 +73,7 @@ pub async fn fetch(client: &Client) -> Result<Report, Error> {
     observed.failed_jobs = jobs.ok().map(|jobs| jobs.into_iter().filter_map(|status| status.job).collect());
     observed.recent_jobs = recent.ok();
     if let Ok(status) = keyspaces {
+        observed.writes_stopped = status.writes_stopped;
         (observed.keyspaces, observed.standby) = (Some(status.keyspaces), status.standby);
     }
     let encode = |Hold { name, at, .. }| v1::Hold { name, at: at.raw(), ..Default::default() };

@@ -43,7 +43,7 @@ impl Task {
             Task::Marker => !is_reserved && catalog.keyspaces().next().is_some(),
             Task::Keyspace(id) => is_reserved && catalog.keyspace(id).is_some_and(|record| record.has_work()),
             Task::Bootstrap => catalog.is_keyspace_bootstrap_due(),
-            Task::Standby => catalog.standby().is_some_and(|standby| standby.fence.is_pending),
+            Task::Standby => catalog.fence().is_some_and(|fence| fence.is_pending),
         }
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use drover_catalog::Catalog;
 use drover_catalog::keyspace::{DriverStep, Keyspace, KeyspaceCommand, KeyspaceEvent, KeyspaceRecord};
 use drover_catalog::node::Operation;
-use drover_catalog::standby::{Standby, StandbyCommand, StandbyStep};
+use drover_catalog::standby::{StandbyCommand, StandbyStep};
 use drover_guards::{self as guards, Guard, Place};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, Marker};
@@ -35,9 +35,10 @@ impl Driver<'_> {
         self.command(KeyspaceCommand::DrawMarker { marker }).await
     }
 
-    /// Ends the writes of everyone but the follower that has just claimed the standby.
+    /// Ends the writes of everyone but the follower that has just claimed the standby. A stop has no follower.
     pub(super) async fn fence_standby(&self, catalog: &Catalog) -> Result<(), Error> {
-        let Some(&Standby { fence, version, .. }) = catalog.standby() else { return Ok(()) };
+        let Some(fence) = catalog.fence() else { return Ok(()) };
+        let version = catalog.standby().map_or(0, |standby| standby.version);
         let requests = Requests { driver: self, subject: Subject::Standby(fence) };
         requests.log(&Interval::all(), KeyspaceStep::RequireVersion).await?;
         // An earlier transaction may still commit the keys that it has locked.

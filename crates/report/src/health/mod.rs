@@ -56,6 +56,8 @@ pub struct Observation {
     pub keyspaces: Option<Vec<Keyspace>>,
     /// Set if the cluster is or was a standby.
     pub standby: Option<drover_wire::proto::v1::Standby>,
+    /// Whether an operator has stopped writes.
+    pub writes_stopped: bool,
     /// The garbage collection holds.
     pub holds: Option<Vec<Hold>>,
     /// The observer's clock, which breaks a tie between the nodes' clocks.

@@ -260,6 +260,9 @@ pub fn warnings(cluster: &Cluster) -> Vec<String> {
         Some(_) => {
             warnings.push("this cluster is a standby, and refuses writes; see `drover standby status`".to_owned())
         }
+        None if observed.writes_stopped => warnings.push(
+            "writes are stopped; unless another cluster has taken over, run `drover standby resume-writes`".to_owned(),
+        ),
         None => warnings.extend(unreported.filter_map(not_attached)),
     }
     warnings.extend(ports::warnings(cluster));

@@ -11,6 +11,9 @@ pub fn find(cluster: &Cluster) -> Vec<String> {
     if cluster.observed.standby.as_ref().is_some_and(|standby| standby.state() != standby::State::Promoted) {
         return vec!["the cluster is a standby".to_owned()];
     }
+    if cluster.observed.writes_stopped {
+        return vec!["an operator has stopped writes".to_owned()];
+    }
     let keyspaces = cluster.observed.keyspaces.iter().flatten().filter_map(|one| Some((&one.name, cause(one)?)));
     let clauses = grouped(keyspaces, |(_, cause)| *cause).into_iter().map(|(cause, alike)| match alike[..] {
         [(name, _)] => format!("keyspace {name} is {cause}"),

@@ -127,6 +127,7 @@ pub const RULES: &[(&str, Rule)] = &[
     ("/drover.v1.Keyspaces/Detach", ADMIN),
     ("/drover.v1.Keyspaces/SetHistory", ADMIN),
     ("/drover.v1.Keyspaces/ChangeStandby", ADMIN),
+    ("/drover.v1.Keyspaces/SetWrites", ADMIN),
     // Users, roles and tokens.
     ("/drover.v1.Auth/WhoAmI", User),
     ("/drover.v1.Auth/ListAccess", AnyOf(&[Admin, Backup])),

@@ -72,7 +72,9 @@ pub(super) fn check(ports: &[PortStatus], protocol: &str) -> Check {
         State::Ready => "its keyspace is attached",
         State::Unready | State::Unspecified => "the node is starting, stopping or cut off",
         State::Waiting => "its keyspace is being created, attached or dropped",
-        State::Importing => "its keyspace is being imported or restored, or the cluster is a standby",
+        State::Importing => {
+            "its keyspace is being imported or restored, or the cluster is a standby or has stopped writes"
+        }
         State::Detached => "its keyspace is detached",
         State::Foreign => "its keyspace was not created for this protocol",
         State::Missing => "the node restarted without this port",

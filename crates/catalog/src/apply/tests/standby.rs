@@ -40,7 +40,7 @@ fn record(consistent_at: Option<Timestamp>) -> StandbyStep {
 fn each_step_needs_the_current_version_and_a_promotion_is_final() {
     let mut world = World::stable();
     assert!(!world.step(7, 0, PROMOTE) && world.step(7, 0, FOLLOW));
-    assert_eq!(world.fence(), Some(Fence { epoch: 7, is_pending: true }));
+    assert_eq!(world.fence(), Some(Fence { epoch: 7, is_pending: true, ..Fence::default() }));
     assert!(!world.step(7, 1, record(None)), "earlier writers may still commit");
     assert!(world.step(7, 1, Enforced) && world.step(7, 1, Cancel) && world.fence().is_none());
 
@@ -56,6 +56,36 @@ fn each_step_needs_the_current_version_and_a_promotion_is_final() {
 #[test]
 fn a_standby_waits_for_its_cluster_version() {
     assert!(!World::new().step(7, 0, FOLLOW));
+    assert!(!World::new().operate(Operation::StopWrites(true)));
+}
+
+#[test]
+fn a_stop_of_writes_refuses_what_a_backup_carries_and_ignores_the_report_of_an_earlier_stop() {
+    use crate::access::{AccessCommand, TokenId};
+    let mut world = World::stable();
+    assert!(world.claim(7, 0, FOLLOW) && !world.operate(Operation::StopWrites(true)));
+    assert!(world.claim(8, 1, PROMOTE) && world.step(8, 2, Finish) && world.operate(Operation::StopWrites(true)));
+    let first = world.fence().unwrap();
+    assert!(first.is_stop && first.is_pending && world.operate(Operation::StopWrites(true)));
+    assert_eq!(world.fence(), Some(first));
+
+    let create = || Kind::Keyspace(KeyspaceCommand::Create { name: "a".into(), prefix: None, adopt: None });
+    for kind in [
+        Operation::Base(create()),
+        Operation::Base(Kind::Access(AccessCommand::RevokeToken(TokenId(1)))),
+        Operation::LeaderZones(Vec::new()),
+    ] {
+        let refusal = world.catalog.preview(&Command { kind, ..world.command(Kind::Freeze).into() }).unwrap_err();
+        assert!(refusal.to_string().contains("resume-writes"), "{refusal}");
+    }
+    let hold = HoldCommand::Set { name: "backup".into(), at: Timestamp::ZERO, or_later: true, lease_ms: 60_000 };
+    assert!(world.operate(Operation::Base(Kind::Hold(hold))));
+
+    assert!(world.operate(Operation::StopWrites(false)) && world.fence().is_none());
+    assert!(world.operate(Operation::Base(create())) && world.operate(Operation::StopWrites(true)));
+    let second = world.fence().unwrap();
+    assert!(!world.step(first.epoch, 0, Enforced) && world.step(second.epoch, 0, Enforced));
+    assert_eq!(world.fence(), Some(Fence { is_pending: false, ..second }));
 }
 
 /// Hazard H61.

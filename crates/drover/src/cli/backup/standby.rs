@@ -54,6 +54,13 @@ pub enum Command {
         #[command(flatten)]
         options: Options,
     },
+    /// Make the first cluster refuse writes, so that a last backup loses nothing
+    ///
+    /// Returns when no write can commit any more. Native reads and backups still work. The ports refuse everything, and
+    /// users, tokens, keyspaces and policies cannot change.
+    StopWrites,
+    /// Undo stop-writes, unless another cluster has taken over
+    ResumeWrites,
 }
 
 #[derive(Debug, clap::Args)]
@@ -81,6 +88,12 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             });
         }
         Command::Status => return status(global, output).await,
+        Command::StopWrites | Command::ResumeWrites => {
+            let stopped = matches!(command, Command::StopWrites);
+            global.connect_cluster().await?.set_writes_stopped(stopped, &global.actor()).await?;
+            let text = if stopped { "writes are stopped; a new backup has them all" } else { "writes are accepted" };
+            global.print(output, text, json!({ "writes_stopped": stopped }))?;
+        }
         Command::Promote { yes: false, .. } => {
             let why =
                 "a promotion is final, and nothing stops the first cluster; stop that and its clients, then add --yes";
@@ -168,10 +181,11 @@ async fn promote(global: &Global, repository: Option<RepositoryArgs>, options: &
 }
 
 async fn status(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {
-    let found = global.connect_cluster().await?.keyspaces(false).await?.standby;
+    let status = global.connect_cluster().await?.keyspaces(false).await?;
+    let (found, is_stopped) = (status.standby, status.writes_stopped);
     let shown = found.clone().map(Standby::from);
     if global.json {
-        output.json(&json!({ "standby": shown }))?;
+        output.json(&json!({ "standby": shown, "writes_stopped": is_stopped }))?;
     } else if let Some((shown, progress)) = shown.as_ref().zip(found.and_then(|found| found.progress)) {
         let as_of = |id| format!("{id}, as of {}", moment(Timestamp::from_raw(progress.backup_at)));
         let lag = |seconds| {
@@ -189,6 +203,9 @@ async fn status(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {
         }
     } else {
         notice("the cluster is not a standby");
+    }
+    if is_stopped && !global.json {
+        output.line("writes         stopped")?;
     }
     Ok(if shown.is_some_and(|shown| !shown.overdue) { Exit::Done } else { Exit::No })
 }

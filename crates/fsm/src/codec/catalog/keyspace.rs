@@ -133,6 +133,7 @@ pub(super) fn encode_registry(registry: &Registry) -> pb::KeyspaceRegistry {
         bootstrap_pending: registry.bootstrap_pending,
         bootstrap_tries: Some(encode_tries(&registry.bootstrap_tries)),
         standby: registry.standby.as_ref().map(super::standby::encode),
+        write_stop: registry.write_stop.map(drover_wire::encode_fence),
     }
 }
 
@@ -150,6 +151,7 @@ pub(super) fn decode_registry(message: pb::KeyspaceRegistry) -> Result<Arc<Regis
     registry.bootstrap_pending = message.bootstrap_pending;
     registry.bootstrap_tries = decode_tries(message.bootstrap_tries)?;
     registry.standby = message.standby.map(super::standby::decode).transpose()?;
+    registry.write_stop = message.write_stop.map(drover_wire::decode_fence);
     Ok(Arc::new(registry))
 }
 

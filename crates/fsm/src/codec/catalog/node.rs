@@ -40,6 +40,7 @@ pub(crate) fn to_message(command: &Command) -> pb::CatalogCommand {
     let kind = match &command.kind {
         Operation::Base(kind) | Operation::OfFollower { kind, .. } => command::encode_kind(kind),
         Operation::Standby(command) => Kind::Standby(standby::encode_command(command)),
+        Operation::StopWrites(stopped) => Kind::StopWrites(*stopped),
         Operation::Audit(audit) => {
             let Audit { action, subject, details } = audit.clone();
             Kind::Audit(pb::AuditCommand { action, subject, details })
@@ -70,6 +71,7 @@ pub(crate) fn from_message(message: pb::CatalogCommand) -> Result<Command, Strin
             Operation::Hold(KeyspaceHold { name, at: Timestamp::from_raw(at), or_later, lease_ms, keyspaces })
         }
         Kind::LeaderZones(pb::LeaderZones { zones }) => Operation::LeaderZones(zones),
+        Kind::StopWrites(stopped) => Operation::StopWrites(stopped),
         Kind::Standby(command) => Operation::Standby(standby::decode_command(command)?),
         kind => match (message.follower_epoch, command::decode_kind(kind)?) {
             (Some(epoch), kind) => Operation::OfFollower { epoch, kind },

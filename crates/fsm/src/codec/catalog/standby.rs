@@ -1,21 +1,22 @@
 //! Encodes the state of a standby, and the commands that change it.
 
-use drover_catalog::standby::{Fence, Phase, Progress, Standby, StandbyCommand, StandbyStep};
+use drover_catalog::standby::{Phase, Progress, Standby, StandbyCommand, StandbyStep};
 use drover_hlc::Timestamp;
 use drover_wire::proto::storage::v1 as pb;
+use drover_wire::{decode_fence, encode_fence};
 use pb::catalog_standby::Phase as StoredPhase;
 use pb::standby_command::Step;
 
 use super::parts::{missing, time};
 
 pub(super) fn encode(standby: &Standby) -> pb::CatalogStandby {
-    let Standby { version, fence: Fence { epoch, is_pending }, is_untouched, since, period_ms, .. } = *standby;
+    let Standby { version, fence, is_untouched, since, period_ms, .. } = *standby;
     let phase = match standby.phase {
         Phase::Following => StoredPhase::Following,
         Phase::Promoting => StoredPhase::Promoting,
         Phase::Promoted => StoredPhase::Promoted,
     };
-    let (fence, progress) = (Some(pb::StandbyFence { epoch, is_pending }), Some(encode_progress(&standby.progress)));
+    let (fence, progress) = (Some(encode_fence(fence)), Some(encode_progress(&standby.progress)));
     let since_ms = since.unix_ms();
     pb::CatalogStandby { phase: phase.into(), version, fence, is_untouched, progress, since_ms, period_ms }
 }
@@ -27,8 +28,7 @@ pub(super) fn decode(message: pb::CatalogStandby) -> Result<Standby, String> {
         StoredPhase::Promoting => Phase::Promoting,
         StoredPhase::Promoted => Phase::Promoted,
     };
-    let pb::StandbyFence { epoch, is_pending } = fence.ok_or_else(missing("the fence"))?;
-    let (fence, progress) = (Fence { epoch, is_pending }, decode_progress(progress)?);
+    let (fence, progress) = (decode_fence(fence.ok_or_else(missing("the fence"))?), decode_progress(progress)?);
     Ok(Standby { phase, version, fence, is_untouched, progress, since: time(since_ms)?, period_ms })
 }
 
@@ -81,6 +81,7 @@ fn decode_progress(message: Option<pb::StandbyProgress>) -> Result<Progress, Str
 #[cfg(test)]
 mod tests {
     use drover_catalog::node::{Command, Operation};
+    use drover_catalog::standby::Fence;
     use drover_catalog::{CatalogCommandKind, RequestId};
     use prost::Message;
 
@@ -94,7 +95,7 @@ mod tests {
 
     #[test]
     fn a_standby_keeps_its_bytes() {
-        let (fence, since) = (Fence { epoch: 3, is_pending: true }, time(7).unwrap());
+        let (fence, since) = (Fence { epoch: 3, is_pending: true, ..Fence::default() }, time(7).unwrap());
         let (phase, progress) = (Phase::Promoting, progress());
         let standby = Standby { phase, version: 2, fence, is_untouched: true, progress, since, period_ms: 8 };
         let golden = b"\x08\x01\x10\x02\x1a\x04\x08\x03\x10\x01\x20\x01\
@@ -104,11 +105,24 @@ mod tests {
     }
 
     #[test]
+    fn a_stop_of_writes_keeps_its_bytes() {
+        let mut registry = drover_catalog::keyspace::Registry::default();
+        registry.write_stop = Some(Fence { epoch: 3, is_stop: true, ..Fence::default() });
+        let stored = super::super::keyspace::encode_registry(&registry);
+        assert!(stored.encode_to_vec().windows(7).any(|field| field == b"\x9a\x01\x04\x08\x03\x48\x01"));
+        assert_eq!(super::super::keyspace::decode_registry(stored), Ok(registry.into()));
+        let (request_id, kind) = (RequestId::default(), Operation::StopWrites(true));
+        let command = node::to_message(&Command { request_id, actor: "a".into(), now: time(7).unwrap(), kind });
+        assert!(command.encode_to_vec().windows(3).any(|field| field == b"\x98\x06\x01"));
+    }
+
+    #[test]
     fn the_commands_of_a_follower_keep_their_numbers() {
         use StandbyStep::*;
         let steps =
             [Claim { promotes: false }, Claim { promotes: true }, Enforced, Record(progress()), Resume, Cancel, Finish];
         let mut kinds = vec![Operation::OfFollower { epoch: 3, kind: CatalogCommandKind::Freeze }];
+        kinds.extend([true, false].map(Operation::StopWrites));
         for (number, step) in (1..).zip(steps) {
             let command = StandbyCommand { epoch: 3, version: 2, step };
             assert_eq!(encode_command(&command).encode_to_vec()[..6], [8, 3, 16, 2, 24, number]);

@@ -35,6 +35,7 @@ fn cluster(nodes: u64, groups: &[&[u64]]) -> Observation {
         nodes: (1..=nodes).map(node).collect(),
         reached_directly: Vec::new(),
         standby: None,
+        writes_stopped: false,
         groups: Some(listed.collect()),
         policy: Some(BalancePolicy { mode: "full".into(), paused: false, available: true, settings }),
         failed_jobs: Some(Vec::new()),

@@ -120,6 +120,7 @@ pub async fn get_status(Extension(call): Extension<Call>) -> Reply<Status> {
     observed.failed_jobs = jobs.ok().map(|jobs| jobs.jobs.into_iter().filter_map(|one| one.job).collect());
     observed.recent_jobs = recent.ok().map(|recent| recent.jobs);
     if let Ok(status) = keyspaces {
+        observed.writes_stopped = status.writes_stopped;
         (observed.keyspaces, observed.standby) = (Some(status.keyspaces), status.standby);
     }
     observed.holds = holds.ok().map(|found| found.holds);

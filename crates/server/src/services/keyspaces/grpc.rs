@@ -80,6 +80,10 @@ impl Keyspaces for KeyspacesService {
         respond(self.step(request.into_inner(), deadline).await)
     }
 
+    async fn set_writes(&self, request: Request<v1::SetWritesRequest>) -> Reply<v1::KeyspacesStatus> {
+        self.for_operator(request, |request| request.timeout_ms, |request, by| self.stop_writes(request, by)).await
+    }
+
     async fn get(&self, request: Request<v1::GetKeyspaceRequest>) -> Reply<v1::Keyspace> {
         let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
         respond(self.one(&Sessions::FromPort.caller(&request)?, request.into_inner(), deadline).await)

@@ -1,10 +1,12 @@
-//! Describes a standby, and proposes its follower's steps.
+//! Describes a standby, proposes its follower's steps, and stops the writes of the cluster that it replaces.
 
 use std::time::Instant;
 
 use drover_catalog::RequestId;
 use drover_catalog::node::Operation;
-use drover_catalog::standby::{Fence, Phase, Progress, STANDBY_SINCE, Standby, StandbyCommand, StandbyStep};
+use drover_catalog::standby::{
+    Fence, Phase, Progress, STANDBY_SINCE, STOP_SINCE, Standby, StandbyCommand, StandbyStep,
+};
 use drover_front::node::FOLLOWER;
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_kv::Reason;
@@ -15,7 +17,7 @@ use drover_wire::proto::v1::change_standby_request::Step;
 use drover_wire::proto::v1::standby::State;
 
 use super::{KeyspacesService, after_change};
-use crate::services::command::{actor, require_version};
+use crate::services::command::{actor, request_id, require_version};
 
 impl KeyspacesService {
     /// Returns the state after the step, which is empty if the cluster is no standby.
@@ -34,16 +36,43 @@ impl KeyspacesService {
         })
     }
 
-    /// Waits until the fence of `epoch` is in force. Returns `None` if another epoch has replaced it.
-    async fn enforced(&self, epoch: u64, deadline: Instant) -> Result<Option<v1::Standby>, Error> {
+    /// A stop succeeds only if it is in force.
+    pub(super) async fn stop_writes(
+        &self,
+        request: v1::SetWritesRequest,
+        deadline: Instant,
+    ) -> Result<v1::KeyspacesStatus, Error> {
+        let (id, stopped) = (request_id(&request.request_id)?, request.stopped);
+        require_version(&self.0, STOP_SINCE, deadline).await?;
+        self.0.run_catalog(id, actor(request.actor), Operation::StopWrites(stopped), deadline).await?;
+        let fence = self.fence(|fence| stopped && fence.is_stop, deadline).await.map_err(|error| {
+            let message = format!("{}; the change is recorded, but may not be in force; repeat it", error.message);
+            Error::unknown(Reason::TimeoutIndefinite, message)
+        })?;
+        if fence.is_some_and(|fence| fence.is_stop) != stopped {
+            let message = "another command has undone this one; see `drover audit`, and repeat it if you need it";
+            return Err(Error::unknown(Reason::FailedPrecondition, message));
+        }
+        self.all(false, deadline).await.map_err(after_change)
+    }
+
+    /// Returns the current fence. If it is one that `awaits`, waits until it is in force.
+    async fn fence(&self, awaits: impl Fn(Fence) -> bool, deadline: Instant) -> Result<Option<Fence>, Error> {
         let coordinator = self.0.coordinator();
         let mut routes = coordinator.confirmed_routes(deadline).await?;
-        while routes.keyspaces().standby() == Some(Fence { epoch, is_pending: true }) {
+        while routes.keyspaces().standby().is_some_and(|fence| fence.is_pending && awaits(fence)) {
             if !coordinator.routes().newer_than(routes.version(), deadline).await {
                 return Err(Error::definite(Reason::Timeout, "a group has not fenced the earlier writers"));
             }
             routes = coordinator.routes().current();
         }
+        Ok(routes.keyspaces().standby())
+    }
+
+    /// Waits until the fence of `epoch` is in force. Returns `None` if another epoch has replaced it.
+    async fn enforced(&self, epoch: u64, deadline: Instant) -> Result<Option<v1::Standby>, Error> {
+        let coordinator = self.0.coordinator();
+        self.fence(|fence| fence.epoch == epoch, deadline).await?;
         let Some(standby) = coordinator.read_keyspaces(deadline).await?.0.standby else {
             return Ok(Some(v1::Standby::default()));
         };

@@ -79,6 +79,7 @@ pub fn all(registry: &Registry, records: &[Arc<KeyspaceRecord>], now: PhysicalMs
         bootstrap: Some(v1::KeyspaceBootstrap { state: phase.into(), tries: Some(tries(&registry.bootstrap_tries)) }),
         legacy_changes: registry.legacy_changes,
         standby: registry.standby.as_ref().map(|standby| super::standby::describe(standby, now)),
+        writes_stopped: registry.write_stop.is_some(),
     }
 }
 

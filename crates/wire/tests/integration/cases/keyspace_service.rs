@@ -57,9 +57,14 @@ pub fn cases() -> Vec<Case> {
         case("Keyspace/all", keyspace),
         case(
             "KeyspacesStatus/all",
-            KeyspacesStatus { adopt: true, keyspaces: keyspaces(), bootstrap, legacy_changes: 2, standby: None },
+            KeyspacesStatus { adopt: true, keyspaces: keyspaces(), bootstrap, legacy_changes: 2, ..Default::default() },
         ),
         case("KeyspacesStatus/standby", KeyspacesStatus { standby: Some(standby.clone()), ..Default::default() }),
+        case("KeyspacesStatus/stopped", KeyspacesStatus { writes_stopped: true, ..Default::default() }),
+        case(
+            "SetWritesRequest/all",
+            SetWritesRequest { stopped: true, request_id: "i".into(), actor: "me".into(), timeout_ms: 5 },
+        ),
         case("Standby/all", standby),
         case("Standby/restoring", Standby { state: 1, ..Default::default() }),
         case("Standby/promoting", Standby { state: 3, ..Default::default() }),

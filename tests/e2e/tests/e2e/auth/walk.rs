@@ -68,7 +68,7 @@ fn allowed(service: &str, method: &str) -> &'static str {
         ("Keyspaces", "Status") => "backup monitor operator admin root node",
         ("Keyspaces", "Create" | "Adopt" | "SetPolicy" | "SetQuota") => "operator admin root node",
         ("Keyspaces", "SetLegacy" | "Drop" | "CreateServed" | "Attach" | "Detach" | "SetHistory") => "admin root node",
-        ("Keyspaces", "ChangeStandby") => "admin root node",
+        ("Keyspaces", "ChangeStandby" | "SetWrites") => "admin root node",
         ("Internal", _) | ("Cluster", "RegisterNode") => "node",
         _ => panic!("who may call {service}/{method}? Add it here, and to crates/server/src/access/rules.rs"),
     }

@@ -1,0 +1,60 @@
+//! Stops and resumes a cluster's writes, so that a last backup loses nothing.
+//!
+//! A stop is a standby's fence without a writer. The keyspace driver enforces it in the same way.
+
+use std::sync::Arc;
+
+use super::keyspaces::refuse;
+use super::standby::changes_keyspaces;
+use super::{AuditNote, Decision, Evaluator};
+use crate::keyspace::{KeyspaceCommand, KeyspaceRecord, Registry, ServedCommand};
+use crate::node::Operation;
+use crate::standby::{Fence, StandbyCommand, StandbyStep};
+use crate::{CatalogCommandKind as Kind, CatalogRefusal, CatalogRow, PlacementCommand};
+
+impl Evaluator<'_> {
+    pub(super) fn stop_writes(&self, stopped: bool) -> Result<Decision, CatalogRefusal> {
+        let registry = self.contents.keyspaces.registry();
+        if self.contents.keyspaces.standby().is_some() {
+            return refuse("the cluster is a standby, which refuses writes until `drover standby promote`".to_owned());
+        }
+        if registry.write_stop.is_some() == stopped {
+            return self.put_registry(registry, None).decided();
+        }
+        // Each stop has its own epoch, so the driver's late report of an earlier one has no effect.
+        let version = self.next_version();
+        let write_stop = stopped.then_some(Fence { epoch: version.0, is_pending: true, is_stop: true });
+        let action = if stopped { "stop-writes" } else { "resume-writes" };
+        let note = AuditNote { action, subject: "cluster".to_owned(), details: String::new() };
+        let plan = self.put_registry(Registry { write_stop, version, ..registry }, Some(note));
+        // The ports have ended their attachments, and an attachment never resumes.
+        let renewed = self.contents.keyspaces.records.values().filter(|_| stopped).filter_map(|record| {
+            let mut record = KeyspaceRecord::clone(record);
+            record.keyspace.served.as_mut()?.epoch += 1;
+            Some(CatalogRow::Keyspace(Arc::new(record)))
+        });
+        renewed.fold(plan, |plan, row| plan.put(row)).decided()
+    }
+
+    /// Decides the commands that a stop affects: the driver's report, and changes to what a backup carries.
+    pub(super) fn while_stopped(&self, operation: &Operation) -> Result<Option<Decision>, CatalogRefusal> {
+        let Some(stop) = self.contents.keyspaces.fence().filter(|fence| fence.is_stop) else { return Ok(None) };
+        let is_refused = match operation {
+            Operation::Standby(StandbyCommand { epoch, step: StandbyStep::Enforced, .. }) if *epoch == stop.epoch => {
+                let (write_stop, version) = (Some(Fence { is_pending: false, ..stop }), self.next_version());
+                let registry = Registry { write_stop, version, ..self.contents.keyspaces.registry() };
+                return self.put_registry(registry, None).decided().map(Some);
+            }
+            Operation::Base(Kind::Keyspace(KeyspaceCommand::Served(ServedCommand::Compacted { .. })))
+            | Operation::Base(Kind::Access(_) | Kind::Placement(PlacementCommand::SetPolicy { .. }))
+            | Operation::LeaderZones(_)
+            | Operation::Standby(_) => true,
+            Operation::Base(Kind::Keyspace(command)) => changes_keyspaces(command),
+            _ => false,
+        };
+        match is_refused {
+            true => refuse("the cluster's writes are stopped until `drover standby resume-writes`".to_owned()),
+            false => Ok(None),
+        }
+    }
+}
