@@ -59,7 +59,10 @@ pub enum Error {
         reason: String,
     },
     /// Compaction would be unsafe on this store.
-    #[error("the store does not enforce If-Match and If-None-Match, so nothing was compacted; use a store that does")]
+    #[error(
+        "the store ignores If-Match or If-None-Match, or refuses a correct ETag, so nothing was compacted and reads \
+         get slower with every write; use a store with conditional writes"
+    )]
     NoConditionalPut,
 }
 

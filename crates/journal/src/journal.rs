@@ -7,6 +7,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use crate::op::Batch;
+use crate::retry::within;
 use crate::store::Namespace;
 use crate::sync::Replica;
 use crate::writer::{Queue, Writer};
@@ -93,15 +94,16 @@ impl Journal {
     /// It preempts a background tick, waits for earlier flushes, and never compacts.
     ///
     /// # Errors
-    /// If the store fails, [`Options::timeout`] passes, or an object is damaged or unsupported. The local state is
+    /// If the store fails or stalls for [`Options::timeout`], or an object is damaged or unsupported. The local state is
     /// then unchanged.
     pub async fn flush(&self) -> Result<Snapshot> {
-        self.flush_within(self.replica.options.timeout).await
+        self.while_open(Box::pin(self.replica.unless_stalled(self.replica.flush()))).await?;
+        Ok(self.snapshot())
     }
 
-    /// Like [`flush`](Self::flush) with its own timeout, which aborts its requests.
+    /// Like [`flush`](Self::flush) with a limit on its total time, which aborts its requests.
     pub async fn flush_within(&self, timeout: Duration) -> Result<Snapshot> {
-        self.while_open(Box::pin(self.replica.flush(timeout))).await?;
+        self.while_open(Box::pin(within(timeout, self.replica.flush()))).await?;
         Ok(self.snapshot())
     }
 

@@ -14,6 +14,9 @@ use crate::retry::within;
 use crate::sync::{Observation, Replica};
 use crate::writer::Queue;
 
+/// One request to S3. Each batch has its own timeout, so that a backlog of any size is deleted.
+const DELETE_BATCH: usize = 1_000;
+
 /// Runs until it is dropped. The loops are separate, so that a slow compaction delays no tick and frequent flushes
 /// prevent no compaction. A reader has no queue, and only ticks.
 pub(crate) async fn run(replica: Arc<Replica>, queue: Option<Queue>, first_tick_in: Duration) {
@@ -65,20 +68,20 @@ async fn after_tick(replica: &Replica, queue: &Queue, stall: &mut Stall) -> Resu
 pub(crate) async fn compact(replica: &Replica) -> Result<usize> {
     let Some(seen) = replica.latest() else { return Ok(0) };
     let (Replica { namespace, options, .. }, Observation { base, plan, segments }) = (replica, &*seen);
-    within(options.timeout, async {
-        let mut folded = &segments[..0];
-        if let Backlog::Due { segments: old } = options.policy().backlog(plan)
-            && namespace.replace_rollup(base, &fold(&base.rollup, &segments[..old])).await?
-        {
+    let mut folded = &segments[..0];
+    if let Backlog::Due { segments: old } = options.policy().backlog(plan) {
+        let next = fold(&base.rollup, &segments[..old]);
+        if within(options.timeout, namespace.replace_rollup(base, &next)).await? {
             folded = &segments[..old];
             tracing::debug!(namespace = namespace.name, segments = old, "compacted the journal");
         }
-        let mut covered = plan.covered.clone();
-        covered.extend(folded.iter().map(|segment| segment.name));
-        namespace.delete_segments(&covered).await?;
-        Ok(folded.len())
-    })
-    .await
+    }
+    let mut covered = plan.covered.clone();
+    covered.extend(folded.iter().map(|segment| segment.name));
+    for batch in covered.chunks(DELETE_BATCH) {
+        within(options.timeout, namespace.delete_segments(batch)).await?;
+    }
+    Ok(folded.len())
 }
 
 #[cfg(test)]

@@ -39,7 +39,8 @@ impl Options {
         Self { sync_interval, ..self }
     }
 
-    /// The time allowed for a tick, a compaction or one attempt to write a segment. Default: 60 s.
+    /// The time allowed without progress in a tick or a compaction, and for one attempt to write a segment.
+    /// Default: 60 s.
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }

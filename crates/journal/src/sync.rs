@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
@@ -13,12 +13,14 @@ use tokio::sync::Notify;
 
 use crate::format::{Progress, Segment, SegmentName};
 use crate::replay::{Plan, fold};
-use crate::retry::within;
+use crate::retry::unless_stalled;
 use crate::store::{Namespace, StoredRollup};
 use crate::view::View;
 use crate::{Error, Options, Result, Snapshot};
 
 const PARALLEL_READS: usize = 16;
+/// Far more segments than compaction ever leaves.
+const LARGE_BACKLOG: usize = 10_000;
 
 /// What a tick read. Compacting from an outdated one is safe, because its conditional PUT fails.
 pub(crate) struct Observation {
@@ -53,22 +55,25 @@ impl Replica {
         self.latest.lock().clone()
     }
 
-    /// Aborts background ticks and runs a fresh one.
-    pub async fn flush(&self, timeout: Duration) -> Result<()> {
-        within(timeout, async {
-            // The lock is fair. Queueing before preempting leaves no moment for a background tick to get ahead, and
-            // `unconstrained` keeps Tokio from yielding instead of queueing.
-            let turn = tokio::task::unconstrained(self.cache.lock());
-            let (mut cache, ()) = futures::future::join(turn, async { self.preempt.notify_waiters() }).await;
-            self.tick(&mut cache).await
-        })
-        .await
+    /// Aborts background ticks and runs a fresh one. The caller applies a timeout.
+    pub async fn flush(&self) -> Result<()> {
+        // The lock is fair. Queueing before preempting leaves no moment for a background tick to get ahead, and
+        // `unconstrained` keeps Tokio from yielding instead of queueing.
+        let turn = tokio::task::unconstrained(self.cache.lock());
+        let (mut cache, ()) = futures::future::join(turn, async { self.preempt.notify_waiters() }).await;
+        self.tick(&mut cache).await
+    }
+
+    /// Times a tick out only when the store stops answering. With a limit on the total, a backlog that takes longer to
+    /// read could never be compacted.
+    pub async fn unless_stalled(&self, tick: impl Future<Output = Result<()>>) -> Result<()> {
+        unless_stalled(self.options.timeout, &self.namespace.progress, tick).await
     }
 
     /// Runs a tick, unless a flush takes its place.
     pub async fn background_tick(&self) -> Result<()> {
         let preempted = self.preempt.notified();
-        let tick = within(self.options.timeout, async { self.tick(&mut *self.cache.lock().await).await });
+        let tick = self.unless_stalled(async { self.tick(&mut *self.cache.lock().await).await });
         tokio::select! {
             biased;
             () = preempted => Ok(()),
@@ -150,6 +155,10 @@ impl Replica {
     /// Caches the live segments. Stops at the first that no longer exists, and returns its name.
     async fn fetch(&self, plan: &Plan, cache: &mut Cache) -> Result<Option<SegmentName>> {
         let unseen: Vec<_> = plan.live.iter().map(|live| live.name).filter(|name| !cache.contains_key(name)).collect();
+        if unseen.len() > LARGE_BACKLOG {
+            let (namespace, segments) = (&self.namespace.name, unseen.len());
+            tracing::warn!(namespace, segments, "the journal is slow to read until a writer has compacted it");
+        }
         let read = |name| async move { (name, self.namespace.read_segment(name).await) };
         let mut reads = stream::iter(unseen).map(read).buffer_unordered(PARALLEL_READS);
         while let Some((name, result)) = reads.next().await {

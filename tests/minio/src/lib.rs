@@ -2,6 +2,8 @@
 //!
 //! End the name of a test that uses it with `_on_minio`. `scripts/test` skips those where MinIO is not installed.
 
+mod ceph;
+
 use std::fs::{self, File};
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
@@ -13,6 +15,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Signal, set_parent_process_death_signal};
 use tempfile::TempDir;
+
+pub use self::ceph::CephProxy;
 
 /// A bucket that exists and starts empty.
 pub const BUCKET: &str = "test-bucket";

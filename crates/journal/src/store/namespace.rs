@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
 use object_store::{Error as StoreError, GetOptions, ObjectStore, ObjectStoreExt, PutMode, UpdateVersion};
+use tokio::sync::Notify;
 
 use super::{Store, directory};
 use crate::format::{Rollup, Segment, SegmentName};
@@ -26,8 +27,28 @@ pub(crate) struct StoredRollup {
     version: UpdateVersion,
 }
 
+/// How an ETag is written in a PUT's If-Match.
+#[derive(Clone, Copy)]
+enum EtagForm {
+    AsReceived,
+    /// Ceph's gateway compares the header, quotes and all, with the bare ETag.
+    Unquoted,
+}
+
+impl EtagForm {
+    fn condition(self, version: &UpdateVersion) -> PutMode {
+        let e_tag = version.e_tag.as_deref().map(|e_tag| match self {
+            Self::AsReceived => e_tag.to_owned(),
+            Self::Unquoted => e_tag.trim_matches('"').to_owned(),
+        });
+        PutMode::Update(UpdateVersion { e_tag, version: version.version.clone() })
+    }
+}
+
 pub(crate) struct Namespace {
     pub name: String,
+    /// Signals each segment that is listed or read.
+    pub progress: Notify,
     objects: Arc<dyn ObjectStore>,
     directory: Option<PathBuf>,
 }
@@ -42,6 +63,7 @@ impl Namespace {
         }
         Ok(Self {
             name: name.to_owned(),
+            progress: Notify::new(),
             objects: store.objects,
             directory: store.directory.map(|root| root.join(name)),
         })
@@ -60,6 +82,7 @@ impl Namespace {
         let mut objects = self.objects.list(Some(&prefix.as_str().into()));
         let mut listing = Vec::new();
         while let Some(object) = objects.try_next().await.map_err(|error| Error::store("list", &prefix, error))? {
+            self.progress.notify_waiters();
             // Skips the folder markers and hidden files that consoles, file managers and NFS leave behind.
             let file = object.location.as_ref().strip_prefix(&prefix).filter(|file| !file.starts_with('.'));
             let Some(file) = file else { continue };
@@ -75,6 +98,7 @@ impl Namespace {
     pub async fn read_segment(&self, name: SegmentName) -> Result<Option<Segment>> {
         let path = self.segment_path(name);
         let Some((bytes, _)) = self.get(&path, MAX_SEGMENT_BYTES, None).await? else { return Ok(None) };
+        self.progress.notify_waiters();
         let segment = Segment::decode(path.as_ref(), &bytes)?;
         if segment.name != name {
             return Err(Error::damaged(path, format!("it holds segment {}", segment.name)));
@@ -149,22 +173,40 @@ impl Namespace {
         if let Some(path) = &self.directory {
             return directory::replace_rollup(path.clone(), base.rollup.generation, bytes).await;
         }
-        self.check_conditional_put().await?;
-        self.put_if(&self.rollup_path(), bytes, PutMode::Update(base.version.clone())).await
+        let form = self.probe_conditions().await?;
+        self.put_if(&self.rollup_path(), bytes, form.condition(&base.version)).await
     }
 
-    /// Some S3 servers ignore conditions. There, a slow compactor or seeder would overwrite a newer rollup.
-    async fn check_conditional_put(&self) -> Result<()> {
+    /// Finds the form of If-Match that the store refuses for a wrong ETag, and accepts for the right one.
+    ///
+    /// On a server that ignores conditions, a slow compactor or seeder would overwrite a newer rollup. On one that
+    /// refuses them all, every compaction would seem to lose a race.
+    async fn probe_conditions(&self) -> Result<EtagForm> {
         let path = Path::from(format!("{}/scratch", self.name));
+        let accepts = |mode| self.put_if(&path, Vec::new(), mode);
         // MinIO accepts any If-Match on a missing key.
-        self.put_if(&path, Vec::new(), PutMode::Overwrite).await?;
-        let wrong = UpdateVersion { e_tag: Some(format!("\"{:032x}\"", 1)), version: Some("1".to_owned()) };
-        for mode in [PutMode::Update(wrong), PutMode::Create] {
-            if self.put_if(&path, Vec::new(), mode).await? {
-                return Err(Error::NoConditionalPut);
-            }
+        accepts(PutMode::Overwrite).await?;
+        if accepts(PutMode::Create).await? {
+            return Err(Error::NoConditionalPut);
         }
-        Ok(())
+        let wrong = UpdateVersion { e_tag: Some(format!("\"{:032x}\"", 1)), version: Some("1".to_owned()) };
+        let mut refused = None;
+        loop {
+            let found = retry(ATTEMPTS, || self.get(&path, MAX_SEGMENT_BYTES, None)).await?;
+            // Another process's probe can change the ETag, so a refusal counts only if the ETag has stayed.
+            let Some((_, right)) = found.filter(|(_, version)| refused.as_ref() != Some(version)) else {
+                return Err(Error::NoConditionalPut);
+            };
+            for form in [EtagForm::AsReceived, EtagForm::Unquoted] {
+                if accepts(form.condition(&wrong)).await? {
+                    return Err(Error::NoConditionalPut);
+                }
+                if accepts(form.condition(&right)).await? {
+                    return Ok(form);
+                }
+            }
+            refused = Some(right);
+        }
     }
 
     fn encode_rollup(&self, rollup: &Rollup) -> Result<Vec<u8>> {

@@ -1,11 +1,13 @@
 //! Scheduling of the background tasks, which is the same on every store.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use drover_journal::{Error, Journal, Store};
+use object_store::throttle::{ThrottleConfig, ThrottledStore};
 
 use crate::site::{COUNT, SOON, Site, add, flushed, manual, until};
-use crate::stores::{Fault, Verb};
+use crate::stores::{Fault, Tap, Verb};
 
 #[tokio::test]
 async fn constant_flushes_do_not_prevent_compaction() {
@@ -49,4 +51,25 @@ async fn dropping_the_last_handle_stops_the_tasks() {
     add(&journal, 1).await;
     drop(journal);
     until(async || Arc::strong_count(store.objects()) == 1).await;
+}
+
+#[tokio::test]
+#[ignore = "deep tier"]
+async fn a_backlog_that_takes_longer_than_the_timeout_is_read_and_compacted() {
+    let (site, timeout) = (Site::memory(), Duration::from_secs(5));
+    let (writer, _) = site.open().await;
+    for _ in 0..100 {
+        add(&writer, 1).await;
+    }
+    // The listing alone outlasts the timeout, and so do the reads.
+    let config =
+        ThrottleConfig { wait_list_per_entry: timeout / 90, wait_get_per_call: timeout / 5, ..Default::default() };
+    let (store, tap) = Tap::on(&site.store);
+    let slow = store.layer(|objects| Arc::new(ThrottledStore::new(objects, config)));
+    let journal = Journal::open(slow, "test", manual().timeout(timeout)).await.unwrap();
+    assert_eq!(journal.compact().await.unwrap(), 100);
+    assert_eq!((site.count().await, site.segments().await.len()), (100, 0));
+
+    let _never_released = tap.hold(Verb::Get, "/rollup", Fault::HoldRequest);
+    assert!(matches!(journal.flush().await, Err(Error::TimedOut(_))));
 }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use drover_journal::Store;
-use drover_minio::{ACCESS_KEY, Minio, REGION};
+use drover_minio::{ACCESS_KEY, REGION};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryFutureExt, TryStreamExt};
 use object_store::aws::AmazonS3Builder;
@@ -17,14 +17,14 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 #[allow(deprecated, reason = "ring is the only crypto provider in this workspace")]
-pub fn s3(minio: &Minio, bucket: &str, secret_key: &str) -> Store {
+pub fn s3(endpoint: &str, bucket: &str, secret_key: &str) -> Store {
     // Fails only if a provider is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     // An explicit proxy replaces that of the environment, and this one is never used.
-    let direct = ClientOptions::new().with_proxy_url(minio.endpoint()).with_proxy_excludes("127.0.0.1");
+    let direct = ClientOptions::new().with_proxy_url(endpoint).with_proxy_excludes("127.0.0.1");
     let builder = AmazonS3Builder::new()
         .with_client_options(direct.with_allow_http(true).with_no_system_certificates(true))
-        .with_endpoint(minio.endpoint())
+        .with_endpoint(endpoint)
         .with_region(REGION)
         .with_bucket_name(bucket)
         .with_access_key_id(ACCESS_KEY)
@@ -51,6 +51,7 @@ pub enum Fault {
     NotFound,
     IgnoreIfMatch,
     IgnoreIfNoneMatch,
+    RefuseIfMatch,
 }
 
 /// Holds a request until the test releases it.
@@ -193,6 +194,9 @@ impl ObjectStore for Tap {
             (&fault, &options.mode)
         {
             options.mode = PutMode::Overwrite;
+        }
+        if let (Some(Fault::RefuseIfMatch), PutMode::Update(_)) = (&fault, &options.mode) {
+            return Err(Error::Precondition { path: path.to_string(), source: "injected fault".into() });
         }
         inject(fault, self.inner.put_opts(path, payload, options)).await
     }

@@ -10,7 +10,7 @@ mod seeding;
 use std::cell::Cell;
 
 use drover_journal::{Error, IntMap, Journal, Map, Scalar, Set, Snapshot, Store};
-use drover_minio::{BUCKET, Minio, SECRET_KEY};
+use drover_minio::{BUCKET, CephProxy, Minio, SECRET_KEY};
 use futures::FutureExt;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -44,13 +44,14 @@ macro_rules! suite {
         #[tokio::test]
         async fn every_case_passes_on_minio() {
             let minio = Minio::start();
-            let store = s3(&minio, BUCKET, SECRET_KEY);
+            let store = s3(minio.endpoint(), BUCKET, SECRET_KEY);
             $(
                 eprintln!(stringify!($case));
                 Box::pin($module::$case(Site::new(&store, stringify!($case)))).await;
             )*
             refusals_name_their_cause(&minio).await;
             an_unchanged_rollup_is_not_downloaded(Site::new(&store, "idle")).await;
+            a_store_that_refuses_quoted_etags_is_compacted(&minio).await;
         }
     };
 }
@@ -96,10 +97,24 @@ async fn an_unchanged_rollup_is_not_downloaded(site: Site) {
     }
 }
 
+async fn a_store_that_refuses_quoted_etags_is_compacted(minio: &Minio) {
+    let proxy = CephProxy::start(minio);
+    let store = s3(proxy.endpoint(), BUCKET, SECRET_KEY);
+    let site = Site::new(&store, "ceph");
+    let (journal, _) = site.open().await;
+    for total in 1..=2 {
+        add(&journal, 1).await;
+        assert_eq!(journal.compact().await.unwrap(), 1);
+        assert_eq!((site.count().await, site.segments().await.len()), (total, 0));
+    }
+    assert!(proxy.refusals() > 0);
+    exactly_once::a_compactor_that_loses_neither_writes_nor_deletes(Site::new(&store, "ceph-race")).await;
+}
+
 async fn refusals_name_their_cause(minio: &Minio) {
     for (bucket, key, cause) in [("absent", SECRET_KEY, "NoSuchBucket"), (BUCKET, "mistyped", "SignatureDoesNotMatch")]
     {
-        let store = s3(minio, bucket, key);
+        let store = s3(minio.endpoint(), bucket, key);
         let error = Site::new(&store, "test").read().await.unwrap_err();
         assert!(error.to_string().contains(cause), "{error}");
         assert!(!format!("{store:?} {error:?}").contains(key));
@@ -118,5 +133,5 @@ async fn replicas_agree_after_a_long_soak() {
 #[ignore = "deep tier"]
 async fn replicas_agree_after_a_long_soak_on_minio() {
     let minio = Minio::start();
-    convergence::soak(Site::new(&s3(&minio, BUCKET, SECRET_KEY), "test"), 120).await;
+    convergence::soak(Site::new(&s3(minio.endpoint(), BUCKET, SECRET_KEY), "test"), 120).await;
 }
