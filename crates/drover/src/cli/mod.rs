@@ -71,6 +71,7 @@ mod tally;
 mod terminal;
 mod txn;
 mod update;
+mod warnings;
 mod watch;
 mod wildcard;
 
@@ -287,6 +288,7 @@ pub enum Command {
 
 /// Runs a command and returns its exit code.
 pub fn run(global: &Global, command: Command) -> ExitCode {
+    warnings::show();
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,
         Err(error) => return failed(global, &error.into()).into(),
