@@ -32,7 +32,7 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     let mut request = StopRequest::default();
     (request.nodes, request.zones, request.ignore_unknown) = (args.nodes, args.zone, args.ignore_unknown);
     let answer = match args.wait {
-        Some(limit) => wait(global, &request, limit).await?,
+        Some(limit) => wait(limit, || check(global, &request)).await?,
         None => check(global, &request).await?,
     };
     let printed = if global.json { output.json(&answer) } else { print(output, &answer) };
@@ -40,20 +40,24 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     if answer.can_stop { Ok(printed.map(|()| Exit::Done)?) } else { Ok(Exit::No) }
 }
 
-/// Returns the first positive answer, or the last one when the time is over.
+/// Returns the first positive answer, or a refusal when the time is over.
 ///
 /// After a refusal, it needs two in a row, a random time apart. Callers that have waited for the same node would
 /// otherwise all stop theirs at once.
-async fn wait(global: &Global, request: &StopRequest, limit: Duration) -> anyhow::Result<StopCheck> {
+async fn wait<F>(limit: Duration, check: impl Fn() -> F) -> anyhow::Result<StopCheck>
+where
+    F: Future<Output = anyhow::Result<StopCheck>>,
+{
     let mut answer = StopCheck::unobserved("no check ended within --wait");
     let repeat = async {
-        answer = check(global, request).await?;
+        answer = check().await?;
         while !answer.can_stop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            answer = check(global, request).await?;
+            answer = check().await?;
             if answer.can_stop {
+                answer = StopCheck::unobserved("--wait ended before a second check confirmed the first yes; try again");
                 tokio::time::sleep(POLL_INTERVAL.mul_f64(rand::random_range(1.0..8.0))).await;
-                answer = check(global, request).await?;
+                answer = check().await?;
             }
         }
         anyhow::Ok(())
@@ -86,4 +90,30 @@ fn print(output: &mut Output, answer: &StopCheck) -> std::io::Result<()> {
     };
     output.line(&format!("{nodes} {} stop now", if answer.can_stop { "can" } else { "cannot" }))?;
     answer.obstacles.iter().try_for_each(|obstacle| output.line(&format!("  {}", obstacle.reason)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    /// Gives these answers, and then hangs.
+    async fn wait_for(answers: &[bool], limit: Duration) -> StopCheck {
+        let answers = RefCell::new(answers.iter());
+        let check = || async {
+            let next = answers.borrow_mut().next();
+            let Some(&can_stop) = next else { return std::future::pending().await };
+            let mut answer = StopCheck::unobserved("a node is down");
+            answer.can_stop = can_stop;
+            Ok(answer)
+        };
+        wait(limit, check).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_yes_after_a_refusal_counts_only_once_it_is_confirmed() {
+        assert!(wait_for(&[true], POLL_INTERVAL).await.can_stop);
+        assert!(!wait_for(&[false, true], 2 * POLL_INTERVAL).await.can_stop);
+    }
 }
