@@ -30,6 +30,7 @@ async function run(page) {
     standby: { state: "following", backup: "b7", backup_time: at, consistent_at: at, lag_seconds: 75, overdue: true },
   });
   await answer("backups", { repositories: [{ label: "few", age_seconds: 300_000, overdue: false, partial: true }] });
+  await page.reload();
   await shows(card("Resilience"), /Last backup None of the whole cluster Only some keys: 3 d 11 h ago, few Next/);
   await answer("backups", { repositories: [{ label: "nightly", age_seconds: 300_000, overdue: true }] });
   await page.reload();

@@ -18,6 +18,7 @@ use serde::Serialize;
 use crate::chain::Checked;
 use crate::format::fact::Fact;
 use crate::format::note::Note;
+use crate::location::modes;
 use crate::{Catalog, Damage, Error, Id, Identities, Location, Result};
 
 const NAMESPACE: &str = "catalog";
@@ -61,6 +62,9 @@ impl Repository {
         let store = location.store(access == Access::Create)?;
         let (opened, directory) =
             (Self::on(store, location.to_string(), access, Options::default()).await?, location.directory());
+        if let Some(root) = directory.as_deref().filter(|_| access != Access::Read) {
+            modes::protect(root);
+        }
         Ok(Self { is_remote: directory.is_none(), directory, ..opened })
     }
 

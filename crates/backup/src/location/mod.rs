@@ -1,12 +1,11 @@
 //! Where a repository is. Parsing is pure, and refuses missing keys before any client exists.
 
 pub mod keys;
+pub mod modes;
 mod s3;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -22,8 +21,6 @@ const ENDPOINTS: [&str; 3] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_EN
 const KEY_FILE: &str = "AWS_SHARED_CREDENTIALS_FILE";
 /// These replace the system's CA certificates.
 const SYSTEM_ROOTS: [&str; 2] = ["SSL_CERT_FILE", "SSL_CERT_DIR"];
-/// The bits of a file's mode that apply to other users.
-const OTHERS: u32 = 0o007;
 
 /// A directory, or a prefix in an S3 bucket with the settings to reach it. Has no `Debug`, because it holds secrets.
 pub struct Location(Kind);
@@ -82,20 +79,18 @@ impl Location {
         if let Kind::Directory(path) = &self.0 { Some(path.clone()) } else { None }
     }
 
-    /// Whether this is a directory to which users other than its owner and its group have access.
+    /// Whether this is a directory whose files any user of the machine can reach.
     pub fn is_exposed(&self) -> bool {
-        self.directory().is_some_and(|path| path.metadata().is_ok_and(|dir| dir.permissions().mode() & OTHERS != 0))
+        self.directory().is_some_and(|path| modes::is_exposed(&path))
     }
 
-    /// Opens the store. With `create`, makes a missing directory, and closes it or an empty one to other users.
+    /// Opens the store. With `create`, makes a missing directory.
     pub(crate) fn store(&self, create: bool) -> Result<Store> {
         let failed = |error: &(dyn std::error::Error + 'static)| Error::store(&format!("open {self}"), error);
         match &self.0 {
-            Kind::Directory(path) if create && path.read_dir().map_or(!path.exists(), |all| all.count() == 0) => {
-                let mode = path.metadata().map_or(0o700, |empty| empty.permissions().mode() & !OTHERS);
+            Kind::Directory(path) if create && !path.exists() => {
                 let store = Store::create_directory(path).map_err(|error| failed(&error))?;
-                // Only the owner can do this. Otherwise the repository stays exposed, and its user is warned.
-                let _ = std::fs::set_permissions(path, Permissions::from_mode(mode));
+                modes::close(path);
                 Ok(store)
             }
             Kind::Directory(path) if matches!(path.try_exists(), Ok(false)) => {

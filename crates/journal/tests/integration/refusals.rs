@@ -74,7 +74,8 @@ async fn segments_stay_within_the_size_that_readers_accept() {
 async fn a_store_without_conditional_put_is_not_compacted() {
     let dir = tempfile::tempdir().unwrap();
     let bare = Site::new(&Store::new(Arc::new(LocalFileSystem::new_with_prefix(&dir).unwrap())), "test");
-    let faulty = [Fault::IgnoreIfMatch, Fault::IgnoreIfNoneMatch, Fault::RefuseIfMatch].map(|fault| (Site::memory(), vec![fault; 8]));
+    let faulty = [Fault::IgnoreIfMatch, Fault::IgnoreIfNoneMatch, Fault::RefuseIfMatch]
+        .map(|fault| (Site::memory(), vec![fault; 8]));
     for (site, faults) in faulty.into_iter().chain([(bare, vec![])]) {
         let (journal, tap) = site.open().await;
         add(&journal, 1).await;

@@ -106,7 +106,7 @@ impl Work<'_> {
             return Err(io::Error::other(format!("{} exists already", self.old_files.display())));
         }
         files::remove(&self.scratch)?;
-        fs::create_dir(&self.scratch)?;
+        durable::create_dir_all(&self.scratch)?;
         let (new, owner) = (self.scratch.metadata()?, self.root.join(IDENTITY).metadata()?.uid());
         if new.uid() != owner {
             return Err(io::Error::other(format!("user {owner} owns the files, so only that user may apply the plan")));

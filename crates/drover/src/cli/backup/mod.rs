@@ -109,7 +109,7 @@ impl RepositoryArgs {
         let location = self.parse()?;
         let cluster = Arc::new(Connection::new(global.connect_cluster().await?, global.actor()));
         let repository = Repository::open(&location, access).await.map_err(classify)?;
-        if access != Access::Read && location.is_exposed() {
+        if location.is_exposed() {
             let path = quoted(&location.to_string());
             notice(&format!("warning: other users have access to {location}; close it with `chmod o-rwx {path}`"));
         }
