@@ -32,16 +32,20 @@ const MAX_CONFLICTS: u32 = 8;
 /// Runs `command` in each of the stores, and commits all its writes at one timestamp. The caller has checked that
 /// `session` may write `range` in them. Callers must list stores in the same order, so that they take turns.
 ///
+/// `missing` names the keyspaces that the command would cover if they existed. If one is created before the command takes
+/// effect, this changes nothing and returns `false`.
+///
 /// # Errors
 /// As in [`Store::run`].
 pub fn run_exclusive(
     stores: Vec<Arc<Store>>,
+    missing: Vec<String>,
     session: Session,
     range: Interval,
     command: impl Command<()>,
-) -> BoxFuture<'static, Result<()>> {
+) -> BoxFuture<'static, Result<bool>> {
     let command = Box::new(command);
-    let exclusive = Exclusive { stores, session, range, command, rewrites: Vec::new(), window: MIN_WINDOW };
+    let exclusive = Exclusive { stores, missing, session, range, command, rewrites: Vec::new(), window: MIN_WINDOW };
     // The commit must run to its end even if the client leaves.
     let task = tokio::spawn(exclusive.drive());
     Box::pin(async move {
@@ -53,6 +57,7 @@ pub fn run_exclusive(
 
 struct Exclusive {
     stores: Vec<Arc<Store>>,
+    missing: Vec<String>,
     session: Session,
     range: Interval,
     command: Box<dyn Command<()>>,
@@ -62,8 +67,8 @@ struct Exclusive {
 }
 
 impl Exclusive {
-    async fn drive(mut self) -> Result<()> {
-        let Some(first) = self.stores.first() else { return Ok(()) };
+    async fn drive(mut self) -> Result<bool> {
+        let Some(first) = self.stores.first() else { return Ok(true) };
         let (arrived, mut conflicts) = (Instant::now(), 0);
         let large = Arc::new(pause::retry(|| first.attachment().large()).await?);
         loop {
@@ -76,9 +81,12 @@ impl Exclusive {
                 releases.push(reserve(store, held.release(), None));
             }
             join_all(releases).await;
-            let Err(error) = result else { return Ok(()) };
+            let Err(error) = result else { return Ok(true) };
             if error.is_unknown() || arrived.elapsed() > MAX_LARGE_TIME {
                 return Err(error);
+            }
+            if large.check_missing(&self.missing).await.is_err_and(|error| is_conflict(error.reason)) {
+                return Ok(false);
             }
             if is_conflict(error.reason) && conflicts < MAX_CONFLICTS {
                 sleep(TransactionOptions::default().backoff(conflicts, rand::random())).await;
@@ -163,11 +171,13 @@ impl Exclusive {
             requests.push((store, CommitRequest { id, number: 1, start_ts, mutations, reads, timeout_ms: None }));
         }
         // A transaction that writes nothing is serialized at its snapshot.
-        let Some(writer) = requests.iter().position(|(_, part)| !part.mutations.is_empty()) else { return Ok(()) };
+        let Some(writer) = requests.iter().position(|(_, part)| !part.mutations.is_empty()) else {
+            return large.check_missing(&self.missing).await;
+        };
         let (store, first) = requests.remove(writer);
         let identity = (id, first.start_ts, first.mutations[0].key.clone());
         let others = requests.into_iter().map(|(store, part)| (store.attachment(), part)).collect();
-        let result = large.commit_across((store.attachment(), first), others, None).await;
+        let result = large.commit_across((store.attachment(), first), others, self.missing.clone(), None).await;
         commit::outcome(store, &store.background.finishing(), identity, result.map(drop)).await
     }
 }

@@ -83,4 +83,5 @@ pub mod node {
     pub use crate::answer::Answer;
     pub use crate::dispatch::CallError;
     pub use crate::retry::Failure;
+    pub use crate::txn::OtherKeyspaces;
 }

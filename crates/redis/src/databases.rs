@@ -46,6 +46,10 @@ impl Databases {
         (0..COUNT).find(|index| self.database(*index).cached().is_some_and(|store| store.attachment().id() == keyspace))
     }
 
+    pub fn keyspace_name(&self, index: u8) -> &str {
+        self.database(index).keyspace().name()
+    }
+
     /// Database 0, which is never missing.
     pub async fn first(&self) -> Result<Arc<Store>> {
         Ok(self.database(0).current(None).await?)

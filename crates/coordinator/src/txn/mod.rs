@@ -23,6 +23,7 @@ mod spans;
 mod version;
 
 pub(crate) use backlog::Backlog;
+pub use commit::OtherKeyspaces;
 pub use held::Held;
 pub use inspect::{LockSweep, Prepared, PreparedTxn};
 pub use resolve::{LockStep, Resolution};

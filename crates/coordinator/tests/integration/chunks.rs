@@ -25,7 +25,7 @@ async fn commit(fixture: &Fixture, id: u8, start_ts: Timestamp, sides: &[&str]) 
     let (request, scope) = (request(id, start_ts, mutations.collect(), &["b"]), (Sender::Native, KeyspaceId::DEFAULT));
     Ok(fixture
         .coordinator
-        .commit_large(scope, request.into_node(), Vec::new(), None, Limits::default(), soon())
+        .commit_large(scope, request.into_node(), Default::default(), None, Limits::default(), soon())
         .await?)
 }
 

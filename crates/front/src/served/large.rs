@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_catalog::Version;
+use drover_coordinator::node::OtherKeyspaces;
 use drover_datadir::disk::DiskUse;
 use drover_hlc::Timestamp;
 use drover_kv::node::Error;
@@ -86,16 +87,26 @@ impl Large {
         poll_fn(|context| drover_seams::blocking::here(|| transaction.as_mut().poll(context))).await
     }
 
+    /// Checks that no keyspace has one of these names.
+    ///
+    /// # Errors
+    /// `TXN_CONFLICT` if one exists. Also if the catalog is unavailable.
+    pub async fn check_missing(&self, names: &[String]) -> Result<(), Error> {
+        let front = self.attachment.front();
+        front.coordinator().check_missing(names, front.deadline(0, None)).await
+    }
+
     /// Commits with the rights of [`Attachment::background`]. The caller has checked that the disks have space.
     /// Poll the future to completion.
     ///
     /// # Errors
     /// As [`Session::commit`](crate::Session::commit_by).
     pub async fn commit(&self, commit: CommitRequest, not_after: Option<Timestamp>) -> Result<Timestamp, Error> {
-        self.commit_across((&self.attachment, commit), Vec::new(), not_after).await
+        self.commit_across((&self.attachment, commit), Vec::new(), Vec::new(), not_after).await
     }
 
-    /// Like [`Large::commit`], for a transaction with parts in several keyspaces. The first part must write.
+    /// Like [`Large::commit`], for a transaction with parts in several keyspaces. The first part must write. It
+    /// conflicts if one of the `missing` keyspaces exists at its commit.
     ///
     /// # Errors
     /// As [`Large::commit`].
@@ -103,11 +114,13 @@ impl Large {
         &self,
         (first, commit): (&Attachment, CommitRequest),
         others: Vec<(&Attachment, CommitRequest)>,
+        missing: Vec<String>,
         not_after: Option<Timestamp>,
     ) -> Result<Timestamp, Error> {
         let (front, scope) =
             (self.attachment.front(), |attachment: &Attachment| (attachment.sender(), attachment.id()));
-        let others = others.into_iter().map(|(attachment, part)| (scope(attachment), part)).collect();
+        let parts = others.into_iter().map(|(attachment, part)| (scope(attachment), part)).collect();
+        let others = OtherKeyspaces { parts, missing };
         let (_permit, timer) = (front.admit(DiskUse::Negligible)?, front.metrics().requests.start("Commit"));
         let deadline = Instant::now() + front.max_commit() * DEADLINE_FACTOR;
         let _span = trace::span(Phase::Commit);

@@ -126,6 +126,11 @@ impl ServedKeyspace {
         }
     }
 
+    /// The keyspace's name.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
     /// The right to serve `NAME-number`, for a protocol that has several databases.
     #[must_use]
     pub fn numbered(&self, number: u8) -> Self {

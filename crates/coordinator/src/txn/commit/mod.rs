@@ -46,8 +46,14 @@ use crate::parking::{Interest, ParkState, WakeReason, is_fenced};
 use crate::routing::Backoff;
 use crate::txn::plan::Plan;
 
-/// What a protocol's transaction reads and writes in one of several keyspaces.
-type KeyspacePart = ((Sender, KeyspaceId), CommitRequest);
+/// What a protocol's transaction does beyond the keyspace of its primary.
+#[derive(Default)]
+pub struct OtherKeyspaces {
+    /// What it reads and writes in each.
+    pub parts: Vec<((Sender, KeyspaceId), CommitRequest)>,
+    /// The names of keyspaces that must not exist at its commit timestamp.
+    pub missing: Vec<String>,
+}
 
 /// How long a lock holder may spend resolving another transaction's lock. Its own locks block others meanwhile.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -105,6 +111,8 @@ struct Origin {
     /// The primary as a user key.
     primary: Bytes,
     keyspaces: Arc<Keyspaces>,
+    /// See [`OtherKeyspaces::missing`].
+    missing: Vec<String>,
 }
 
 /// One attempt to commit a transaction.
@@ -125,7 +133,7 @@ impl Coordinator {
     /// Commits a protocol's transaction within `limits`. These may exceed a request's from cluster version 0.5, which
     /// the caller checks. It also accounts for the memory.
     ///
-    /// `others` are the transaction's parts in further keyspaces, each within `limits`. `request` has the primary.
+    /// Each part of `others` is within `limits` too. `request` has the primary.
     ///
     /// # Errors
     /// As for any commit.
@@ -133,7 +141,7 @@ impl Coordinator {
         self: &Arc<Self>,
         (sender, keyspace): (Sender, KeyspaceId),
         request: CommitRequest,
-        others: Vec<KeyspacePart>,
+        others: OtherKeyspaces,
         not_after: Option<Timestamp>,
         limits: Limits,
         deadline: Instant,
@@ -141,17 +149,32 @@ impl Coordinator {
         async move {
             // Even a few writes may depend on more keys than one entry can validate.
             let has_many_ranges = request.reads.intervals.len() > chunks::CHUNK_RANGES;
-            // A chunked commit also resolves its locks before it responds, so none is left to depend on an outcome in a
-            // keyspace that is dropped afterwards.
-            let is_chunked = (limits != *self.limits() && (has_many_ranges || !others.is_empty()))
+            // A commit in one entry has no step between its timestamp and its decision to check the missing keyspaces.
+            let has_others = !others.parts.is_empty() || !others.missing.is_empty();
+            let is_chunked = (limits != *self.limits() && (has_many_ranges || has_others))
                 || self.limits().check_mutations(&request.mutations, &request.reads).is_err();
-            for part in others.iter().map(|(_, part)| part).chain([&request]) {
+            for part in others.parts.iter().map(|(_, part)| part).chain([&request]) {
                 limits.check_mutations(&part.mutations, &part.reads)?;
             }
             self.commit_checked((sender, keyspace), request, &others, not_after, is_chunked, deadline).await
         }
         .map_err(move |error| with_user_keys(&self.routes().peek(), keyspace, error))
         .boxed()
+    }
+
+    /// Checks that no keyspace has one of these names. One that is created later has only versions above every timestamp
+    /// that was issued before the call.
+    ///
+    /// # Errors
+    /// [`Reason::TxnConflict`] if one exists, or as [`Coordinator::confirmed_routes`].
+    pub async fn check_missing(&self, names: &[String], deadline: Instant) -> Result<(), Error> {
+        if names.is_empty() {
+            return Ok(());
+        }
+        let routes = self.confirmed_routes(deadline).boxed().await?;
+        let Some(name) = names.iter().find(|name| routes.keyspaces().named(name).is_some()) else { return Ok(()) };
+        let message = format!("keyspace {name} was created meanwhile; nothing was changed; run the transaction again");
+        Err(Error::definite(Reason::TxnConflict, message))
     }
 
     /// Commits a transaction and returns its commit timestamp. A read-only transaction commits at its snapshot. Poll
@@ -170,20 +193,20 @@ impl Coordinator {
         deadline: Instant,
     ) -> Result<Timestamp, Error> {
         self.limits().check_mutations(&request.mutations, &request.reads)?;
-        self.commit_checked((sender, keyspace), request, &[], not_after, false, deadline).await
+        self.commit_checked((sender, keyspace), request, &OtherKeyspaces::default(), not_after, false, deadline).await
     }
 
     async fn commit_checked(
         self: &Arc<Self>,
         (sender, keyspace): (Sender, KeyspaceId),
         request: CommitRequest,
-        others: &[KeyspacePart],
+        others: &OtherKeyspaces,
         not_after: Option<Timestamp>,
         is_chunked: bool,
         deadline: Instant,
     ) -> Result<Timestamp, Error> {
-        assert!(others.is_empty() || !request.mutations.is_empty(), "the first part has the primary");
-        for mutation in others.iter().flat_map(|(_, part)| &part.mutations).chain(&request.mutations) {
+        assert!(others.parts.is_empty() || !request.mutations.is_empty(), "the first part has the primary");
+        for mutation in others.parts.iter().flat_map(|(_, part)| &part.mutations).chain(&request.mutations) {
             match mutation.update {
                 TxnUpdate::Put { ttl_ms, .. } => self.check_ttl_ms(ttl_ms)?,
                 TxnUpdate::PutUntil { .. } => self.require_history(deadline).await?,
@@ -213,7 +236,7 @@ impl Coordinator {
         self: &Arc<Self>,
         (sender, keyspace): (Sender, KeyspaceId),
         request: &CommitRequest,
-        others: &[KeyspacePart],
+        others: &OtherKeyspaces,
         not_after: Option<Timestamp>,
         is_chunked: bool,
         deadline: Instant,
@@ -231,7 +254,8 @@ impl Coordinator {
                 .translate(((sender, keyspace), request), others, is_chunked, &mut park_state, &mut attempts, deadline)
                 .await?;
             let primary = request.mutations[0].key.clone();
-            let origin = Origin { sender, keyspace, primary, keyspaces: Arc::clone(routes.keyspaces()) };
+            let (keyspaces, missing) = (Arc::clone(routes.keyspaces()), others.missing.clone());
+            let origin = Origin { sender, keyspace, primary, keyspaces, missing };
             let request = &*stored.request;
             let fingerprint = txn_fingerprint(request.start_ts, &request.mutations);
             let plan = Plan::new(&routes, &request.mutations, &request.reads);
@@ -298,7 +322,7 @@ impl Coordinator {
     async fn translate<'r>(
         &self,
         (scope, request): ((Sender, KeyspaceId), &'r CommitRequest),
-        others: &[KeyspacePart],
+        others: &OtherKeyspaces,
         is_chunked: bool,
         park_state: &mut ParkState,
         attempts: &mut Attempts,
@@ -314,7 +338,7 @@ impl Coordinator {
             };
             let translated = layout(scope).and_then(|first| {
                 let mut stored = StoredCommit::new(&first, request, &limits)?;
-                for (scope, part) in others {
+                for (scope, part) in &others.parts {
                     stored.append(StoredCommit::new(&layout(*scope)?, part, &limits)?);
                 }
                 Ok(stored)

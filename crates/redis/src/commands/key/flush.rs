@@ -30,9 +30,19 @@ pub(crate) async fn flushall(client: &mut Client, args: Args<'_>) -> Result<Repl
 async fn flush(client: &mut Client, mut args: Args<'_>, indexes: std::ops::Range<u8>) -> Result<Reply> {
     let _ = args.flag("async") || args.flag("sync");
     args.end()?;
-    let (session, mut stores) = (client.session()?.clone(), Vec::new());
+    while !try_flush(client, indexes.clone()).await? {}
+    client.flush_cache();
+    Ok(Reply::OK)
+}
+
+/// Returns `false`, and changes nothing, if one of the databases was created meanwhile.
+async fn try_flush(client: &mut Client, indexes: std::ops::Range<u8>) -> Result<bool> {
+    let (session, mut stores, mut missing) = (client.session()?.clone(), Vec::new(), Vec::new());
     for index in indexes.clone() {
-        let Some(store) = client.node.databases.existing(index).await? else { continue };
+        let Some(store) = client.node.databases.existing(index).await? else {
+            missing.push(client.node.databases.keyspace_name(index).to_owned());
+            continue;
+        };
         let attachment = store.attachment();
         let checked =
             attachment.bind(&session).authorize_ranges(attachment.id(), &[], &[rows::with_prefix(b"")], None).await;
@@ -44,9 +54,7 @@ async fn flush(client: &mut Client, mut args: Args<'_>, indexes: std::ops::Range
         session.audit_deletion("flush", subject).await?;
     }
     let timers = client.node.notifications.active(&client.node).await.and_then(Setting::timers);
-    node::run_exclusive(stores, session, rows::with_prefix(b""), Flush(timers)).await.map_err(advise)?;
-    client.flush_cache();
-    Ok(Reply::OK)
+    node::run_exclusive(stores, missing, session, rows::with_prefix(b""), Flush(timers)).await.map_err(advise)
 }
 
 /// A flush cannot be made smaller, as the errors of the limits suggest.

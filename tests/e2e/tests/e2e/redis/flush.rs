@@ -2,8 +2,12 @@
 
 use std::cell::Cell;
 
+use drover_guards::{CrashPoint, Moment, Place, TxnEntry};
+use drover_keys::NodeId;
 use drover_resp::Client;
 use drover_testkit::Cluster;
+use drover_testkit::cluster::TIMEOUT;
+use drover_testkit::wait::wait_until;
 
 use super::collections::fill;
 use super::{Redis, head_key, pipeline, show, text};
@@ -79,4 +83,50 @@ async fn a_large_flush_outlasts_expiries_and_the_writers_of_other_nodes() {
     let cache = "for i = 1, 12000 do redis.call('set', 'cache' .. i, i, 'px', 10 * i) end";
     assert_eq!(show(&client.call(["EVAL", cache, "0"]).await.unwrap()), "nil");
     assert_one_instant(&redis, [2, 3], "FLUSHALL", 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flush_includes_a_database_that_gets_its_first_key_meanwhile() {
+    let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1)).await;
+    let (flusher, writer) = (&mut redis.client(1).await, &mut redis.client(1).await);
+    let (node, point) = (redis.cluster.node(NodeId(1)), CrashPoint::At(Place::TxnPrepared));
+    assert_eq!(text(writer, "SET old v").await, "OK");
+    node.arm(None, Some(point)).unwrap();
+    let write = async {
+        node.wait_held(point, 1, TIMEOUT).await.unwrap();
+        assert_eq!(pipeline(writer, "SELECT 5; SET new v").await, "OK; OK");
+        node.arm(None, None).unwrap();
+    };
+    assert_eq!(tokio::join!(text(flusher, "FLUSHALL"), write).0, "OK");
+    assert_eq!(pipeline(writer, "DBSIZE; SELECT 0; DBSIZE").await, "0; OK; 0");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_flush_whose_coordinator_died_completes_after_the_keyspace_of_its_primary_is_dropped() {
+    // Only a reader resolves the locks.
+    let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1).set("txn.lock_ttl_ms", 600_000)).await;
+    let (cluster, node, client) = (&redis.cluster, redis.cluster.node(NodeId(1)), &mut redis.client(1).await);
+    assert_eq!(pipeline(client, "SET k v; SELECT 1; SET k v").await, "OK; OK; OK");
+    let point = CrashPoint::Txn(TxnEntry::Decide, Moment::Answered);
+    node.arm(Some(point), None).unwrap();
+    client.call(["FLUSHALL"]).await.unwrap_err();
+    node.wait_crash(point, TIMEOUT).await.unwrap();
+    node.arm(None, None).unwrap();
+    // The port's background tasks must not be that reader.
+    let config = std::fs::read_to_string(node.config_path()).unwrap();
+    std::fs::write(node.config_path(), config.replace("[redis]\n", "[redis]\nkeyspace = \"other\"\n")).unwrap();
+    node.start().unwrap();
+    cluster.wait_ready(TIMEOUT).await.unwrap();
+
+    let native = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    native.detach_keyspace("redis", "test").await.unwrap();
+    native.drop_keyspace("redis", "test").await.unwrap();
+    let is_gone = async || {
+        let status = native.keyspaces(false).await.map_err(|error| error.message)?;
+        status.keyspaces.iter().all(|one| one.name != "redis").then_some(()).ok_or("dropping".to_owned())
+    };
+    wait_until("the drop", TIMEOUT, is_gone).await.unwrap();
+    assert_eq!(native.prepared_transactions(None).await.unwrap().transactions.len(), 1);
+    assert_eq!(native.keyspace("redis-1").await.unwrap().get(head_key("k")).await, Ok(None));
 }
