@@ -65,14 +65,21 @@ impl Session {
         received: Option<Received>,
     ) -> BoxFuture<'_, Result<Reply, Error>> {
         Box::pin(async move {
-            let weight =
-                |reply: &Reply| if matches!(reply.answer, Answer::Settled(Outcome::Settled)) { 0 } else { FOUND };
+            let weigh = |reply: &Reply| match &reply.answer {
+                Answer::Settled(Outcome::Settled) => (0, "never applies".to_owned()),
+                Answer::Settled(
+                    Outcome::Written { commit_ts }
+                    | Outcome::RangeDeleted { commit_ts, .. }
+                    | Outcome::Atomic { commit_ts: Some(commit_ts), .. },
+                ) => (FOUND, format!("applied at {commit_ts}")),
+                _ => (FOUND, "ran and wrote nothing".to_owned()),
+            };
             let deadline = self.front()?.deadline_of(&request, timeout);
             let ask = |owner: Option<String>, left| {
                 let (request, received) = (request.clone(), received.clone());
                 async move { self.run_by(request, Owner(owner.as_deref()), None, Some(left), received).await }
             };
-            self.ask_senders(Question { writes: true, weight }, deadline, ask).await
+            self.ask_senders(Question { writes: true, weigh }, deadline, ask).await
         })
     }
 

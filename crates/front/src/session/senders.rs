@@ -1,8 +1,9 @@
-//! Answers an administrator's question about a request that any user may have sent.
+//! Keeps an administrator from taking the answer about its own request for that about another user's.
 //!
-//! Each user has its own idempotency keys and transaction ids, and a question names no sender. Under the administrator's
-//! own id, another user's applied write would look as if it had never been sent. So unless that id finds the request,
-//! the question is repeated under the id of every user.
+//! Each user has its own idempotency keys and transaction ids, and a question names no sender. So the answer is always
+//! about the caller's request. But an administrator may mean another user's applied write, which would then look as if it
+//! had never been sent. Unless its own id finds the request, the question is therefore repeated under the id of every
+//! user. If that finds more, the node cannot tell which request is meant, and refuses with both answers.
 
 use std::time::{Duration, Instant};
 
@@ -15,46 +16,51 @@ use crate::source::read_access;
 
 /// How many users are asked at a time.
 const CONCURRENT_USERS: usize = 16;
-/// The weight of an answer that ends the search.
+/// The weight of an answer that no other can exceed.
 pub(super) const FOUND: u8 = u8::MAX;
 
 /// How to ask about a request.
 pub(super) struct Question<T> {
     /// Whether asking also prevents the request.
     pub writes: bool,
-    /// Of the users' answers, the heaviest counts.
-    pub weight: fn(&T) -> u8,
+    /// How far the request got, and that in words.
+    pub weigh: fn(&T) -> (u8, String),
 }
 
 impl Session {
     /// Calls `ask` with the owner of the caller's ids and the time that is left, and for an administrator with the other
-    /// owners too.
+    /// owners too. Returns the first answer.
     pub(super) async fn ask_senders<T, F: Future<Output = Result<T, Error>>>(
         &self,
-        Question { writes, weight }: Question<T>,
+        Question { writes, weigh }: Question<T>,
         deadline: Instant,
         ask: impl Fn(Option<String>, Duration) -> F,
     ) -> Result<T, Error> {
         let left = || deadline.saturating_duration_since(Instant::now());
         let own = self.caller.owner().0.map(str::to_owned);
-        let mut best = ask(own.clone(), left()).await?;
-        if weight(&best) == FOUND || !self.caller.speaks_for_all() {
-            return Ok(best);
+        let answer = ask(own.clone(), left()).await?;
+        let (weight, fate) = weigh(&answer);
+        if weight == FOUND || !self.caller.speaks_for_all() {
+            return Ok(answer);
         }
         let failed = |error: Error| if writes { unfinished(error) } else { error };
         let (access, _) = read_access(self.front()?.coordinator(), u32::MAX, deadline).await.map_err(failed)?;
         let mut others = Vec::from_iter(access.users.into_keys().map(Some).chain([None]));
         others.retain(|owner| *owner != own);
-        while !others.is_empty() && weight(&best) != FOUND {
-            let batch = others.split_off(others.len().saturating_sub(CONCURRENT_USERS));
-            let asked = Vec::from_iter(batch.into_iter().map(|owner| ask(owner, left())));
-            for answer in try_join_all(asked).await.map_err(failed)? {
-                if weight(&answer) > weight(&best) {
-                    best = answer;
-                }
+        for batch in others.chunks(CONCURRENT_USERS) {
+            let asked = Vec::from_iter(batch.iter().cloned().map(|owner| ask(owner, left())));
+            let answers = try_join_all(asked).await.map_err(failed)?;
+            let found = batch.iter().zip(answers.iter().map(weigh)).find(|(_, (other, _))| *other > weight);
+            if let Some((owner, (_, other_fate))) = found {
+                let message = format!(
+                    "the id is ambiguous: the request of user {} {other_fate}, and your own {fate}; no data was \
+                     changed; if you meant a third user's request, ask as that user",
+                    owner.as_deref().unwrap_or("root")
+                );
+                return Err(Error::definite(Reason::FailedPrecondition, message));
             }
         }
-        Ok(best)
+        Ok(answer)
     }
 }
 

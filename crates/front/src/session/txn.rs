@@ -109,7 +109,7 @@ impl Session {
         self.ask_about_txn(id, false, deadline, read).await
     }
 
-    /// Calls `ask` with the stored id of a transaction. For an administrator, that may be any user's.
+    /// Calls `ask` with the stored id of a transaction. For an administrator, also with those of other users.
     async fn ask_about_txn<F: Future<Output = Result<TxnStatus, Error>>>(
         &self,
         id: TxnId,
@@ -117,15 +117,16 @@ impl Session {
         deadline: Instant,
         ask: impl Fn(TxnId) -> F,
     ) -> Result<TxnStatus, Error> {
-        let weight = |status: &TxnStatus| match status {
-            TxnStatus::Nothing => 0,
+        let weigh = |status: &TxnStatus| match status {
+            TxnStatus::Nothing => (0, "has no record".to_owned()),
             // An abort also leaves this under the ids of users that sent nothing.
-            TxnStatus::RolledBack { through } if *through == Attempt::MAX => 1,
-            TxnStatus::RolledBack { .. } => 2,
-            TxnStatus::Prepared { .. } | TxnStatus::Committed { .. } => FOUND,
+            TxnStatus::RolledBack { through } if *through == Attempt::MAX => (1, "never commits".to_owned()),
+            TxnStatus::RolledBack { .. } => (2, "was rolled back".to_owned()),
+            TxnStatus::Prepared { .. } => (FOUND, "holds locks".to_owned()),
+            TxnStatus::Committed { commit_ts, .. } => (FOUND, format!("committed at {commit_ts}")),
         };
         let ask = |owner: Option<String>, _| ask(Owner(owner.as_deref()).txn_id(id));
-        self.redact(self.ask_senders(Question { writes, weight }, deadline, ask).await)
+        self.redact(self.ask_senders(Question { writes, weigh }, deadline, ask).await)
     }
 
     /// Holds off the writers of those ranges that the caller may write, and returns whether all were reserved. It

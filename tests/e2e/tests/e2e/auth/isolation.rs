@@ -20,7 +20,7 @@ async fn users_reach_only_their_own_keys_routes_and_requests() {
     let (ada, bob) = (as_user(&cluster, 1, "ada").await, as_user(&cluster, 1, "bob").await);
     idempotency_keys_are_private(&ada, &bob).await;
     transactions_are_private(&ada, &bob).await;
-    an_administrator_gets_the_truth_about_every_user(&root, &ada).await;
+    an_administrator_gets_the_truth_or_a_refusal(&root, &ada).await;
     session_calls_are_checked_one_by_one(&cluster, &root).await;
     routes_are_clipped(&cluster, &root, &ada).await;
     only_writable_ranges_are_reserved(&cluster, &root).await;
@@ -67,19 +67,25 @@ async fn transactions_are_private(ada: &Client, bob: &Client) {
     assert_eq!(ada.get("m/half").await, Ok(None));
 }
 
-async fn an_administrator_gets_the_truth_about_every_user(root: &Client, ada: &Client) {
-    let put = async |key: &drover_client::Idempotency| {
+async fn an_administrator_gets_the_truth_or_a_refusal(root: &Client, ada: &Client) {
+    let put = async |client: &Client, key: &drover_client::Idempotency| {
         let options = WriteOptions { idempotency: Some(key.clone()), ..Default::default() };
-        ada.write(WriteKind::Put { key: "m/k".into(), value: "v".into(), ttl_ms: None }, options).await
+        client.write(WriteKind::Put { key: "m/k".into(), value: "v".into(), ttl_ms: None }, options).await
     };
-    let [applied, late] = [(); 2].map(|()| ada.new_idempotency());
-    put(&applied).await.unwrap();
+    let [applied, shared, late] = [(); 3].map(|()| ada.new_idempotency());
+    put(ada, &applied).await.unwrap();
+    let Ok(Settled::Applied { commit_ts }) = ada.settle("m/k", &applied).await else { panic!("it applied") };
+    // Root may mean a write of its own, which was lost.
     for _ in 0..2 {
-        let verdict = root.settle("m/k", &applied).await;
-        assert!(matches!(verdict, Ok(Settled::Applied { .. })) && verdict == ada.settle("m/k", &applied).await);
+        let refusal = root.settle("m/k", &applied).await.unwrap_err().message;
+        assert!(refusal.contains(&format!("user ada applied at {commit_ts}, and your own never applies")), "{refusal}");
     }
+    assert_eq!(outcome(put(root, &applied).await), "IDEMPOTENCY_SETTLED");
+    put(ada, &shared).await.unwrap();
+    let commit_ts = put(root, &shared).await.and(root.latest_commit_ts("m/k").await).unwrap().unwrap();
+    assert_eq!(root.settle("m/k", &shared).await, Ok(Settled::Applied { commit_ts }));
     assert_eq!(root.settle("m/k", &late).await, Ok(Settled::Never));
-    assert_eq!(outcome(put(&late).await), "IDEMPOTENCY_SETTLED");
+    assert_eq!(outcome(put(ada, &late).await), "IDEMPOTENCY_SETTLED");
 
     for aborts_first in [true, false] {
         let txn = ada.begin();
@@ -91,8 +97,10 @@ async fn an_administrator_gets_the_truth_about_every_user(root: &Client, ada: &C
         }
         assert_eq!(outcome(txn.commit().await), if aborts_first { "TXN_ABORTED" } else { "OK" });
         let own = ada.transaction_status(id, "m/t").await;
-        assert_eq!(root.abort_transaction(id, "m/t", start_ts).await, own);
-        assert_eq!(root.transaction_status(id, "m/t").await, own);
+        for answer in [root.abort_transaction(id, "m/t", start_ts).await, root.transaction_status(id, "m/t").await] {
+            let is_refused = answer.as_ref().is_err_and(|error| error.message.contains("user ada committed at"));
+            assert!(if aborts_first { answer == own } else { is_refused }, "{answer:?}");
+        }
     }
 }
 
