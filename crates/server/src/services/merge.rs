@@ -25,7 +25,7 @@ use super::cluster::membership;
 use super::command::{actor, deadline, unexpected_reply};
 use super::jobs::request::adjustment;
 use super::jobs::{Jobs, all_jobs, job_of};
-use super::mask::{Mask, masked};
+use super::mask::{Mask, masked, reveal};
 use super::ranges::route_message;
 use crate::status::Nodes;
 
@@ -76,6 +76,7 @@ impl MergeService {
 
     async fn advance(
         &self,
+        caller: &Caller,
         request: &v1::AdvanceMergeRequest,
         deadline: Instant,
     ) -> Result<v1::AdvanceMergeResponse, Error> {
@@ -84,7 +85,7 @@ impl MergeService {
             |version: CatalogVersion, state| v1::AdvanceMergeResponse { version: version.0, state: Some(state) };
         let map = self.current_map(deadline).await?;
         let key = match StandIn::parse(key) {
-            None => key,
+            None => reveal(caller, &map, &mut key.clone()).await.map(|()| key)?,
             Some(StandIn { place: left, route: right, .. }) => match [left, right].map(|id| map.route(RouteId(id))) {
                 [_, Some(right)] => right.interval.start(),
                 [Some(left), None] => {
@@ -276,6 +277,6 @@ impl Merge for MergeService {
     async fn advance_merge(&self, request: Request<v1::AdvanceMergeRequest>) -> Reply<v1::AdvanceMergeResponse> {
         let (caller, request) = (Sessions::FromPort.caller(&request)?, request.into_inner());
         let deadline = deadline(request.timeout_ms);
-        respond(masked(&caller, &self.front, on_stable_routes(|| self.advance(&request, deadline))).await)
+        respond(masked(&caller, &self.front, on_stable_routes(|| self.advance(&caller, &request, deadline))).await)
     }
 }

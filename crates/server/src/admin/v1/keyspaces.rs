@@ -142,7 +142,8 @@ pub async fn create_keyspace(Extension(call): Extension<Call>, body: InBody<Crea
     }
     let (prefix, request_id, actor) = (prefix.unwrap_or_default().0, call.request_id.clone(), call.actor.clone());
     let request = v1::CreateKeyspaceRequest { name, prefix, adopt, request_id, actor, timeout_ms: 0 };
-    Ok(Json(call.mask()?.apply(call.services.keyspaces.change(request.into(), call.deadline(0)).await?).into()))
+    let create = call.services.keyspaces.create_for(call.session.caller(), request, call.deadline(0));
+    Ok(Json(call.mask()?.apply(create.await?).into()))
 }
 
 /// An absent limit stays as it is.

@@ -41,14 +41,16 @@ impl Distribution for DistributionService {
     }
 
     async fn split_range(&self, request: Request<v1::SplitRangeRequest>) -> Reply<v1::SplitRangeResponse> {
-        self.sessions.masked(&self.front, request, |request| self.split(request)).await
+        let caller = self.sessions.caller(&request)?;
+        self.sessions.masked(&self.front, request, |request| self.split(&caller, request)).await
     }
 
     async fn start_split_migration(
         &self,
         request: Request<v1::StartSplitMigrationRequest>,
     ) -> Reply<v1::StartSplitMigrationResponse> {
-        self.sessions.masked(&self.front, request, |request| self.jobs.start(request)).await
+        let caller = self.sessions.caller(&request)?;
+        self.sessions.masked(&self.front, request, |request| self.jobs.start(&caller, request)).await
     }
 
     async fn get_split_job(&self, request: Request<v1::GetSplitJobRequest>) -> Reply<v1::SplitJobStatus> {

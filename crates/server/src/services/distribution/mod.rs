@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use drover_catalog::job::JobOptions;
 use drover_catalog::{CatalogCommandKind, CatalogReply, Route, RouteMap};
 use drover_coordinator::RouteCache;
-use drover_front::{Caller, Front, Operation, Permissions, Privilege};
+use drover_front::{Caller, Front, Permissions};
 use drover_keys::{CatalogVersion, ClusterId, Interval, RouteId};
 use drover_kv::Reason;
 use drover_kv::node::Error;
@@ -39,9 +39,6 @@ use crate::status::Nodes;
 const PAGE: usize = 1_000;
 /// How long a newly started node waits for routes before it sends the client to another node.
 const ROUTES_TIMEOUT: Duration = Duration::from_secs(1);
-/// Looking up chosen keys finds a route's bounds by bisection. An operator needs it to split routes.
-const LOCATE_ANY_KEY: Operation =
-    Operation::new("GetRouteOwnership for a key that it may not read", &[Privilege::Operate]);
 
 /// `drover.v1.Distribution`.
 pub struct DistributionService {
@@ -124,11 +121,9 @@ impl DistributionService {
         request: v1::GetRouteOwnershipRequest,
     ) -> Result<v1::GetRouteOwnershipResponse, Error> {
         let deadline = deadline(request.timeout_ms);
-        let key = mapping(&self.front, request.keyspace_id, deadline).await?.route_key(&request.key);
+        let mut key = mapping(&self.front, request.keyspace_id, deadline).await?.route_key(&request.key);
         let map = self.map(deadline).await?;
-        if !Mask::new(caller.refreshed_permissions().await?, Arc::clone(&map)).shows(&key) {
-            caller.authorize_operation(LOCATE_ANY_KEY).await?;
-        }
+        reveal(caller, &map, &mut key).await?;
         let route = map.route_of(&key);
         let facts = describe(&self.front, route.group, vec![Interval::point(key)], deadline).await?;
         let ownership = facts.into_iter().flat_map(|facts| facts.owned).next().map(|owned| ownership(&owned));
@@ -165,11 +160,11 @@ impl DistributionService {
         Ok(v1::GetIntersectingRoutesResponse { routes })
     }
 
-    async fn split(&self, request: v1::SplitRangeRequest) -> Result<v1::SplitRangeResponse, Error> {
+    async fn split(&self, caller: &Caller, request: v1::SplitRangeRequest) -> Result<v1::SplitRangeResponse, Error> {
         let deadline = deadline(request.timeout_ms);
         let id = request_id(&request.request_id)?;
         let mut key = mapping(&self.front, request.keyspace_id, deadline).await?.route_key(&request.key);
-        reveal(&self.routes().current(), &mut key)?;
+        reveal(caller, &self.routes().current(), &mut key).await?;
         let kind = CatalogCommandKind::SplitRange {
             expected_version: CatalogVersion(request.expected_version),
             route: RouteId(request.route_id),

@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use drover_catalog::{CatalogCommandKind, CatalogReply, RequestId};
+use drover_front::Caller;
 use drover_keys::GroupId;
 use drover_kv::Reason;
 use drover_kv::node::Error;
@@ -21,11 +22,12 @@ use crate::services::ranges::describe;
 impl Jobs {
     pub async fn start(
         &self,
+        caller: &Caller,
         mut request: v1::StartSplitMigrationRequest,
     ) -> Result<v1::StartSplitMigrationResponse, Error> {
         let deadline = deadline(request.timeout_ms);
         translate_move(&self.front, &mut request, deadline).await?;
-        self.reveal_bounds(&mut request, deadline).await?;
+        self.reveal_bounds(caller, &mut request, deadline).await?;
         if request.dry_run {
             let plan = Some(self.plan(&request, deadline).await?);
             return Ok(v1::StartSplitMigrationResponse { job: None, plan });
@@ -37,9 +39,10 @@ impl Jobs {
         Ok(v1::StartSplitMigrationResponse { job: Some(job), plan: None })
     }
 
-    /// Replaces the stand-ins of hidden bounds.
+    /// Checks that the caller may name the bounds, and replaces the stand-ins of hidden ones.
     async fn reveal_bounds(
         &self,
+        caller: &Caller,
         request: &mut v1::StartSplitMigrationRequest,
         deadline: Instant,
     ) -> Result<(), Error> {
@@ -49,8 +52,8 @@ impl Jobs {
             None => Vec::new(),
         };
         for key in keys {
-            if StandIn::parse(key).is_some() {
-                reveal(&*self.front.coordinator().confirmed_routes(deadline).await?, key)?;
+            if StandIn::parse(key).is_some() || !caller.sees_all_keys() {
+                reveal(caller, &self.front.coordinator().confirmed_routes(deadline).await?, key).await?;
             }
         }
         Ok(())

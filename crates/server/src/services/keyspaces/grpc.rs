@@ -29,7 +29,8 @@ impl KeyspacesService {
 #[tonic::async_trait]
 impl Keyspaces for KeyspacesService {
     async fn create(&self, request: Request<v1::CreateKeyspaceRequest>) -> Reply<v1::Keyspace> {
-        self.for_operator(request, |request| request.timeout_ms, |request, by| self.change(request.into(), by)).await
+        let caller = Sessions::FromPort.caller(&request)?;
+        self.for_operator(request, |request| request.timeout_ms, |request, by| self.create_for(&caller, request, by)).await
     }
 
     async fn adopt(&self, request: Request<v1::AdoptKeyspaceRequest>) -> Reply<v1::Keyspace> {

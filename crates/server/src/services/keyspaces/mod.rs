@@ -31,7 +31,7 @@ use drover_kv::node::Error;
 use drover_wire::proto::v1;
 
 use crate::services::command::{actor, invalid, request_id, unexpected_reply};
-use crate::services::mask::Mask;
+use crate::services::mask::{Mask, check_prefix};
 
 pub(crate) struct KeyspacesService(pub(crate) Arc<Front>);
 
@@ -69,6 +69,16 @@ impl KeyspacesService {
         }
         self.add_usage(std::slice::from_mut(&mut keyspace));
         Ok(keyspace)
+    }
+
+    pub async fn create_for(
+        &self,
+        caller: &Caller,
+        request: v1::CreateKeyspaceRequest,
+        deadline: Instant,
+    ) -> Result<v1::Keyspace, Error> {
+        check_prefix(caller, &request.prefix).await?;
+        self.change(request.into(), deadline).await
     }
 
     fn add_usage(&self, keyspaces: &mut [v1::Keyspace]) {

@@ -12,6 +12,8 @@
 //!
 //! - Masked routes are still in order, adjacent, and in their keyspaces, so clients route and cut them as usual.
 //! - A stand-in depends on its key only through the key's route and landmark.
+//! - A request names no hidden key of the caller's choice. Its result would tell on which side of that key a bound lies, and
+//!   a bisection would find the bound. For the same reason, a caller makes landmarks only of keys that it may read.
 //! - A request may name a route's bound by its stand-in, so an operator needs no grant to move or merge routes.
 
 mod messages;
@@ -132,15 +134,33 @@ fn prefix_between(below: &[u8], above: Option<&Bytes>) -> Option<Vec<u8>> {
     Some([below, &rest[..rest.iter().position(|byte| *byte != 0)?]].concat())
 }
 
-/// Replaces a stand-in in a request with the bound that it stands for.
-pub(super) fn reveal(map: &RouteMap, key: &mut Bytes) -> Result<(), Error> {
-    let Some(StandIn { route, is_start, .. }) = StandIn::parse(key) else { return Ok(()) };
+/// Checks a route key in a request, and replaces a stand-in with the bound that it stands for.
+pub(super) async fn reveal(caller: &Caller, map: &Arc<RouteMap>, key: &mut Bytes) -> Result<(), Error> {
+    let Some(StandIn { route, is_start, .. }) = StandIn::parse(key) else {
+        let mask = Mask::new(caller.refreshed_permissions().await?, Arc::clone(map));
+        return if mask.shows(key) { Ok(()) } else { Err(unreadable("key")) };
+    };
     if !is_start {
         return Err(invalid("the key stands in for a hidden one, which only a user that may read it can name"));
     }
     let unknown = || catalog_refusal_to_error(&CatalogRefusal::UnknownRoute { route: RouteId(route) });
     *key = map.route(RouteId(route)).ok_or_else(unknown)?.interval.start().clone();
     Ok(())
+}
+
+/// Checks the prefix of a new keyspace, whose ends become landmarks.
+pub(super) async fn check_prefix(caller: &Caller, prefix: &Bytes) -> Result<(), Error> {
+    let is_readable = |permissions: Arc<Permissions>| {
+        permissions.keys.of(KeyspaceId::DEFAULT).read.covers(&Interval::prefix(prefix.clone()))
+    };
+    if prefix.is_empty() || is_readable(caller.refreshed_permissions().await?) { Ok(()) } else { Err(unreadable("prefix")) }
+}
+
+fn unreadable(what: &str) -> Error {
+    Error::permission_denied(format_args!(
+        "the user may not read the {what} that the request names, and the result would tell where hidden keys lie; \
+         nothing was changed; ask an administrator for a read grant on it"
+    ))
 }
 
 #[cfg(test)]

@@ -36,7 +36,8 @@ async fn only_a_reader_sees_a_key_in_routes_statistics_jobs_plans_errors_and_the
     create(&root, "mona", &[Grant::Read("open/".into())]).await;
     create(&root, "writer", &[Grant::Write("session:".into())]).await;
     root.grant_roles("mona", &["monitor"]).await.unwrap();
-    root.create_user("olga", &["operator"]).await.unwrap();
+    create(&root, "olga", &[Grant::Read("p".into())]).await;
+    root.grant_roles("olga", &["operator"]).await.unwrap();
     ["mona", "olga"].into_iter().for_each(|user| cluster.certs().issue(user));
     for key in ["open/k", "session:a-s3cr3t", "session:m-s3cr3t"] {
         split(&root, key).await;
@@ -82,7 +83,8 @@ async fn only_a_reader_sees_a_key_in_routes_statistics_jobs_plans_errors_and_the
     let plan: Value =
         serde_json::from_str(&olga(&format!("route move {id} --to-group {other} --dry-run --json")).await.out).unwrap();
     assert!(plan["refusal"].is_null() && plan["keys"].is_null(), "{plan}");
-    assert!(olga(&format!("route split {id} zz")).await.err.contains("does not contain"));
+    assert!(olga(&format!("route split {id} pp")).await.err.contains("does not contain"));
+    assert_no_search(&cluster, id, other).await;
     for line in [format!("route move {id} --to-group {other} --wait"), format!("route merge {id} {}", right.route_id)] {
         let result = olga(&line).await;
         assert_eq!(result.code, 0, "{line}: {}", result.err);
@@ -100,6 +102,26 @@ async fn only_a_reader_sees_a_key_in_routes_statistics_jobs_plans_errors_and_the
     assert_eq!(root.count(Interval::prefix("session:"), None).await.unwrap(), 1);
 
     assert_reports_hide(&cluster, id, &["job list", "job show 1", "audit"], &["jobs", "jobs/1", "audit"]).await;
+}
+
+/// Checks that the operator gets one answer for keys before, at, inside and after the route, which has hidden bounds.
+async fn assert_no_search(cluster: &Cluster, route: u64, group: u64) {
+    let (olga, cli) = (as_user(cluster, 1, "olga").await, Cli::of(cluster));
+    let (version, mut answers) = (olga.routes().await.unwrap().version, std::collections::BTreeSet::new());
+    for key in ["session:", "session:a-s3cr3t", "session:b", "session:n"] {
+        answers.insert(olga.route_ownership(key).await.unwrap_err().message);
+        answers.insert(olga.split_route(version, RouteId(route), key, "").await.unwrap_err().message);
+        answers.insert(olga.advance_merge(key, "").await.unwrap_err().message);
+        for line in [
+            format!("route move {route} --to-group {group} --dry-run --from {key}"),
+            format!("route move {route} --to-group {group} --to-key {key}"),
+            format!("keyspace create probe --from-prefix {key}"),
+        ] {
+            let result = cli.run(&format!("{line} --user olga --timeout 60s")).await;
+            assert!(result.out.is_empty() && result.err.contains("where hidden keys lie"), "{line}: {}", result.err);
+        }
+    }
+    assert!(answers.len() == 1 && answers.iter().all(|one| one.contains("where hidden keys lie")), "{answers:?}");
 }
 
 /// Checks that each report shows hidden keys to `root`, and not to the monitor.

@@ -111,7 +111,7 @@ async fn a_browser_logs_in_runs_a_move_and_shows_markup_as_text() {
         .env("MONITOR_TOKEN", token(&root, "mona", "monitor").await)
         .env("KEY", KEY);
     // The operator's job must show the key. The monitor sees it as the prefix of a keyspace.
-    root.create_role("reader", &[drover_client::Grant::Read("d".into())]).await.unwrap();
+    root.create_role("reader", &["d", "p"].map(|prefix| drover_client::Grant::Read(prefix.into()))).await.unwrap();
     root.grant_roles("olga", &["reader"]).await.unwrap();
     assert_passes(&mut browser).await;
     let job = http.ok("GET /v1/jobs/1").await;
