@@ -79,7 +79,7 @@ pub fn plan(inspections: &[Inspection], options: PlanOptions) -> Result<Plan, Re
         fingerprint: one.fingerprint,
     };
     let keyspaces::Planned { map: keyspace_map, keyspaces, warnings } = keyspaces::plan(&evidence, &ranges, ceiling);
-    let users = users::plan(&evidence, &groups, options.keep_users);
+    let users = users::plan(&evidence, options.keep_users);
     let mut plan = Plan {
         format: FORMAT,
         old_cluster: inspections[0].cluster,
@@ -91,7 +91,7 @@ pub fn plan(inspections: &[Inspection], options: PlanOptions) -> Result<Plan, Re
         warnings: [warnings, Vec::from_iter(users.warning), notes::warnings(&evidence, &groups, ceiling)].concat(),
         unknown: notes::unknown(&evidence, &ranges),
         commands: notes::commands(&evidence, &groups),
-        keeps_users: users.are_kept,
+        keeps_users: options.keep_users,
         user_commands: users.commands,
         groups,
         ranges,

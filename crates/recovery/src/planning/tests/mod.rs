@@ -152,21 +152,21 @@ fn a_damaged_range_within_a_span_puts_its_transaction_in_doubt() {
 }
 
 #[test]
-fn users_survive_only_in_a_current_catalog_or_on_request() {
+fn users_survive_only_on_request() {
     let users = vec![KnownUser { name: "ada".to_owned(), roles: "monitor writer".to_owned() }];
     let catalog = Some(CatalogSummary { users, ..Default::default() });
-    for (catalog_voters, data_voters, keep_users, are_kept) in [
-        (INTACT, DAMAGED, false, true),
-        (DAMAGED, INTACT, false, false),
-        (DAMAGED, INTACT, true, true),
-        // Snapshots of all nodes.
-        (INTACT, INTACT, false, false),
-        (INTACT, INTACT, true, true),
+    for (catalog_voters, data_voters, keep_users) in [
+        (DAMAGED, INTACT, false),
+        (DAMAGED, INTACT, true),
+        // The disks may be snapshots of some nodes, or of all.
+        (INTACT, DAMAGED, false),
+        (INTACT, DAMAGED, true),
+        (INTACT, INTACT, false),
     ] {
         let replicas = [Replica { catalog: catalog.clone(), ..replica(1, catalog_voters) }, owner(2, data_voters, 1)];
         let plan = plan(&[node(1, replicas)], PlanOptions { keep_users, ..OPTIONS }).unwrap();
-        let commands = Vec::from_iter((!are_kept).then_some("drover user create ada --role monitor --role writer"));
-        assert_eq!(plan.keeps_users, are_kept, "{catalog_voters:?} {data_voters:?} {keep_users}");
+        let commands = Vec::from_iter((!keep_users).then_some("drover user create ada --role monitor --role writer"));
+        assert_eq!(plan.keeps_users, keep_users, "{catalog_voters:?} {data_voters:?} {keep_users}");
         assert_eq!(plan.user_commands, commands);
     }
 }
