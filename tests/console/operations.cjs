@@ -72,7 +72,7 @@ async function auditedKeys(page) {
   drover(String.raw`drover route move 1 --from 'C:\\temp\\new' --to-key 'a "€5' --to-group 2 --max-pause 10s --wait`);
   drover(String.raw`drover keyspace create euro --from-prefix 'z€\\'`);
   for (const [search, expected] of [
-    ["€5", String.raw`"C:\temp\new" to "a "€5" of route 1`],
+    ["€5", String.raw`"C:\temp\new" to "a \x22€5" of route 1`],
     [String.raw`c:\temp`, "€5"],
     ["z€", String.raw`with prefix "z€\"`],
   ]) {

@@ -1,4 +1,4 @@
-//! Folds the audit events of each move into one entry.
+//! Makes stored audit events readable: escapes their keys once, and folds the events of each move into one entry.
 //!
 //! The catalog stores a step as `EVENT: PHASE, epoch N`, and that text never changes between releases. What an operator
 //! does to a running move keeps its own entry, so that folding hides no actor. So does any event that is not understood.
@@ -34,6 +34,9 @@ const OPERATOR_EVENTS: &[(&str, &str)] = &[
     ("adjust", "adjusted"),
 ];
 
+/// The actions whose stored details escape a quoted key a second time.
+const ESCAPED_TWICE: [&str; 4] = ["split-range", "merge-routes", "start-job", "create-keyspace"];
+
 /// An event, or a whole move.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -52,6 +55,24 @@ struct Move {
     changed_ms: u64,
     phase: String,
     paused: bool,
+}
+
+/// The details of a stored event, with its keys as commands take them.
+pub fn readable_details(action: &str, stored: &str) -> String {
+    if !ESCAPED_TWICE.contains(&action) {
+        return stored.to_owned();
+    }
+    let (mut details, mut chars, mut is_quoted) = (String::new(), stored.chars(), false);
+    while let Some(next) = chars.next() {
+        match next {
+            '\\' => details += if chars.next() == Some('"') { r"\x22" } else { r"\" },
+            // The planner's reason follows, and its keys are escaped once.
+            '(' if !is_quoted => return details + "(" + chars.as_str(),
+            _ => details.push(next),
+        }
+        is_quoted ^= next == '"';
+    }
+    details
 }
 
 /// Folds consecutive `events`, which are oldest first.
@@ -112,6 +133,17 @@ impl Move {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stored_key_is_read_as_escaped_once() {
+        for (action, stored, expected) in [
+            ("start-job", r#""a\\x00\\\\" to "(\"\\xff"… of route 1"#, r#""a\x00\\" to "(\x22\xff"… of route 1"#),
+            ("split-range", r#"cut at "\\x01", v 2 (key "\x01\\")"#, r#"cut at "\x01", v 2 (key "\x01\\")"#),
+            ("delete-range", r#"from "\x01\\""#, r#"from "\x01\\""#),
+        ] {
+            assert_eq!(readable_details(action, stored), expected);
+        }
+    }
 
     #[test]
     fn interleaved_moves_take_one_entry_each_and_hide_no_operator() {

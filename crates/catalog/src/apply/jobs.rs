@@ -6,7 +6,7 @@ use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_keys::{CatalogVersion, End, GroupId, Interval, JobEpoch, JobId, RouteId, ShardId};
 
-use super::{AuditNote, Decision, Evaluator, PendingReply, Plan, format_key};
+use super::{AuditNote, Decision, Evaluator, PendingReply, Plan, audited_key, format_key};
 use crate::job::{
     JOB_HISTORY, JOB_HISTORY_MS, JobContext, JobEvent, JobOptions, JobPhase, JobRefusal, MAX_LIVE_JOBS, NewJob,
     SplitJob,
@@ -29,7 +29,7 @@ impl Evaluator<'_> {
         }
         let route = self.contents.routes.route(*id).ok_or(CatalogRefusal::UnknownRoute { route: *id })?;
         if !route.interval.covers(interval) {
-            let (keys, wanted) = (format_interval(&route.interval), format_interval(interval));
+            let (keys, wanted) = (format_interval(&route.interval, format_key), format_interval(interval, format_key));
             return Err(CatalogRefusal::IntervalOutside { route: *id, keys, wanted });
         }
         self.check_move_target(*target)?;
@@ -37,7 +37,7 @@ impl Evaluator<'_> {
             return Err(CatalogRefusal::SameGroup { group: *target });
         }
         if let Some(job) = self.contents.overlapping_job(interval).filter(|_| guards::on(Guard::JobsDisjoint)) {
-            return Err(CatalogRefusal::RangeInMove { interval: format_interval(interval), job: job.id });
+            return Err(CatalogRefusal::RangeInMove { interval: format_interval(interval, format_key), job: job.id });
         }
         let count = |is: fn(&SplitJob) -> bool| self.contents.jobs.values().filter(|job| is(job)).count();
         let (live, freed) = (count(SplitJob::holds_range), count(|job| job.range_is_free && !job.phase.has_ended()));
@@ -59,7 +59,7 @@ impl Evaluator<'_> {
             now: self.now,
         });
         let mut details =
-            format!("{} of route {id} from group {} to group {target}", format_interval(interval), route.group);
+            format!("{} of route {id} from group {} to group {target}", format_interval(interval, audited_key), route.group);
         if let Some(neighbour) = neighbour {
             details += &format!(", into the shard of route {}", neighbour.id);
         }
@@ -179,7 +179,7 @@ impl Evaluator<'_> {
 }
 
 /// Formats an interval for messages and audit events.
-pub(super) fn format_interval(interval: &Interval) -> String {
-    let end = interval.end().as_key().map_or("the end".to_owned(), |end| format_key(end));
-    format!("{} to {end}", format_key(interval.start()))
+pub(super) fn format_interval(interval: &Interval, format: fn(&[u8]) -> String) -> String {
+    let end = interval.end().as_key().map_or("the end".to_owned(), |end| format(end));
+    format!("{} to {end}", format(interval.start()))
 }

@@ -8,7 +8,7 @@ use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, KeyspaceId};
 
 use super::served::check_detached;
-use super::{AuditNote, Decision, Evaluator, PendingReply, Plan, format_key};
+use super::{AuditNote, Decision, Evaluator, PendingReply, Plan, audited_key, format_key};
 use crate::job::JobAdjustment;
 use crate::keyspace::{
     FreedPrefix, Keyspace, KeyspaceCommand, KeyspaceEvent, KeyspaceRecord, KeyspaceState, MAX_KEYSPACES, Registry,
@@ -87,7 +87,7 @@ impl Evaluator<'_> {
         if let Ok(known) = self.named_keyspace(name) {
             check_not_dropping(&known)?;
             if known.keyspace.prefix.as_ref() != prefix {
-                return refuse(format!("keyspace {name:?} already exists {}", with_prefix(&known.keyspace)));
+                return refuse(format!("keyspace {name:?} already exists {}", with_prefix(&known.keyspace, format_key)));
             }
             return Ok(self.put_keyspace(registry, known, None));
         }
@@ -95,13 +95,13 @@ impl Evaluator<'_> {
             prefix.zip(other.prefix.as_ref()).is_some_and(|(new, old)| new.starts_with(old) || old.starts_with(new))
         };
         if let Some(other) = self.contents.routes.keyspaces().iter().find(overlaps) {
-            return refuse(format!("the prefix overlaps keyspace {:?} {}", other.name, with_prefix(other)));
+            return refuse(format!("the prefix overlaps keyspace {:?} {}", other.name, with_prefix(other, format_key)));
         }
         let mut record = self.new_keyspace(&mut registry, name, prefix)?;
         if prefix.is_some() && adopt.unwrap_or(registry.adopt) {
             self.start_adoption(&mut registry, &mut record);
         }
-        let note = note("create-keyspace", &record, &with_prefix(&record.keyspace));
+        let note = note("create-keyspace", &record, &with_prefix(&record.keyspace, audited_key));
         Ok(self.put_keyspace(registry, record, note))
     }
 
@@ -315,11 +315,11 @@ fn check_complete(KeyspaceRecord { keyspace, .. }: &KeyspaceRecord, action: &str
     }
 }
 
-fn with_prefix(keyspace: &Keyspace) -> String {
+fn with_prefix(keyspace: &Keyspace, format: fn(&[u8]) -> String) -> String {
     keyspace
         .prefix
         .as_ref()
-        .map_or("without a prefix".to_owned(), |prefix| format!("with prefix {}", format_key(prefix)))
+        .map_or("without a prefix".to_owned(), |prefix| format!("with prefix {}", format(prefix)))
 }
 
 pub(super) fn note(

@@ -3,7 +3,7 @@
 use drover_guards::{self as guards, Guard};
 use drover_keys::{CatalogVersion, RouteId};
 
-use super::{AuditNote, Decision, Evaluator, PendingReply, format_key};
+use super::{AuditNote, Decision, Evaluator, PendingReply, audited_key};
 use crate::job::JobOptions;
 use crate::node::Change;
 use crate::{CatalogRefusal, CatalogReply, Route, RouteMap, RowKey, StartJob};
@@ -40,7 +40,7 @@ impl Evaluator<'_> {
         self.check_not_held(right)?;
         let merged = left.merged_with(right)?;
         let (version, key) = (CatalogVersion(expected.0 + 1), right.interval.start());
-        let details = format!("merged with route {} at {}, version {version}", right.id, format_key(key));
+        let details = format!("merged with route {} at {}, version {version}", right.id, audited_key(key));
         let note = AuditNote { action: "merge-routes", subject: format!("route {}", left.id), details };
         let reply = CatalogReply::Merged { version, route: Box::new(merged.clone()) };
         let mut plan = self.plan(PendingReply::Ready(reply), Some(note));

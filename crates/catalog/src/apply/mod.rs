@@ -364,9 +364,19 @@ impl Plan {
     }
 }
 
-/// Formats a key for messages and audit events, truncating long keys.
+/// Formats a key for a refusal, truncating a long one.
 fn format_key(key: &[u8]) -> String {
+    let (text, dots) = shortened(key);
+    format!("\"{}\"{dots}", text.replace('"', r"\x22"))
+}
+
+/// Formats a key for an audit event. It is escaped twice, because old logs must replay to the same text. Readers undo that.
+fn audited_key(key: &[u8]) -> String {
+    let (text, dots) = shortened(key);
+    format!("{text:?}{dots}")
+}
+
+fn shortened(key: &[u8]) -> (String, &'static str) {
     const SHOWN: usize = 64;
-    let dots = if key.len() > SHOWN { "…" } else { "" };
-    format!("{:?}{dots}", drover_keys::escape(&key[..key.len().min(SHOWN)]))
+    (drover_keys::escape(&key[..key.len().min(SHOWN)]), if key.len() > SHOWN { "…" } else { "" })
 }

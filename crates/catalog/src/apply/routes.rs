@@ -4,7 +4,7 @@ use bytes::Bytes;
 use drover_keys::{CatalogVersion, End, Interval, Marker, RouteId};
 
 use super::jobs::format_interval;
-use super::{AuditNote, Decision, Evaluator, PendingReply, format_key};
+use super::{AuditNote, Decision, Evaluator, PendingReply, audited_key, format_key};
 use crate::{CatalogRefusal, CatalogReply, Route, RouteMap, Split};
 
 impl Evaluator<'_> {
@@ -22,7 +22,7 @@ impl Evaluator<'_> {
         let interval = part(key, route.interval.end().clone());
         let right = Route { id: meta.next_route, interval, ..route.clone() };
         let version = CatalogVersion(meta.version.0 + 1);
-        let details = format!("cut at {}, route {} from there on, version {version}", format_key(key), right.id);
+        let details = format!("cut at {}, route {} from there on, version {version}", audited_key(key), right.id);
         let note = AuditNote { action: "split-range", subject: format!("route {id}"), details };
         let reply = CatalogReply::Split(Box::new(Split { version, left: left.clone(), right: right.clone() }));
         let mut plan = self.plan(PendingReply::Ready(reply), Some(note));
@@ -63,7 +63,7 @@ impl RouteMap {
         if holder.id != id {
             let route = self.route(id).ok_or(CatalogRefusal::UnknownRoute { route: id })?;
             if route.interval.end().as_key().is_none_or(|end| end != key) {
-                let keys = format_interval(&route.interval);
+                let keys = format_interval(&route.interval, format_key);
                 return Err(CatalogRefusal::KeyOutside { route: id, keys, key: format_key(key), holder: holder.id });
             }
         }

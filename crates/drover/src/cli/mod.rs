@@ -144,6 +144,12 @@ impl Global {
         self.actor.clone().or_else(user).unwrap_or_else(|| "unnamed".to_owned())
     }
 
+    /// The flags besides `--endpoints` that take a suggested command to the same cluster as the same user, each after a space.
+    fn flags(&self) -> String {
+        let cluster = self.expect_cluster.map(|cluster| format!(" --expect-cluster {cluster}"));
+        cluster.unwrap_or_default() + &self.credentials.flags()
+    }
+
     fn builder(&self) -> ClientBuilder {
         let builder = Client::builder().endpoints(&self.endpoints).deadline(self.timeout).connect_timeout(self.timeout);
         let builder = self.credentials.apply(builder);
@@ -373,7 +379,7 @@ fn failed(global: &Global, error: &anyhow::Error) -> Exit {
         // Ignore write errors: the reader may have closed standard output.
         let _ = report_error(
             global,
-            Syntax::Cli(&global.endpoints, &global.credentials.flags(), &keyspace),
+            Syntax::Cli(&global.endpoints, &global.flags(), &keyspace),
             &mut Output::stdout(),
             error,
             end,

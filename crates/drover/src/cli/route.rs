@@ -275,20 +275,20 @@ fn has_hidden_bound(route: &Route) -> bool {
 /// The error for a bound outside the route to move.
 fn outside(routes: &[Route], route: &Route, key: &[u8], format: impl Fn(&[u8]) -> String) -> UsageError {
     let bounds = |route: &Route| {
-        let end = route.end.as_ref().map_or("the end".to_owned(), |end| format!("before {:?}", format(end)));
-        format!("{:?} to {end}", format(&route.start))
+        let end = route.end.as_ref().map_or("the end".to_owned(), |end| format!("before \"{}\"", format(end)));
+        format!("\"{}\" to {end}", format(&route.start))
     };
     let (id, holds, key_text) = (route.route_id, bounds(route), format(key));
     let holder = routes.iter().rev().find(|holder| *holder.start <= *key).filter(|holder| holder.route_id != id);
     let holder = holder.map_or(String::new(), |holder| {
         format!(
-            "; {key_text:?} is in route {}, {}, which group {} serves",
+            "; \"{key_text}\" is in route {}, {}, which group {} serves",
             holder.route_id,
             bounds(holder),
             holder.group_id
         )
     });
-    UsageError(format!("{key_text:?} is outside route {id}, which holds {holds}{holder}; nothing was changed"))
+    UsageError(format!("\"{key_text}\" is outside route {id}, which holds {holds}{holder}; nothing was changed"))
 }
 
 /// Starts a move and optionally watches it, or prints its plan. `what` computes the range from the current routes.

@@ -8,9 +8,6 @@ import { pagedTable, searchBox, searchText } from "../parts/paging.js";
 import { plain } from "../parts/prose.js";
 import { badge, card, empty } from "../parts/widgets.js";
 
-/** The details in which the catalog escapes a quoted key a second time: of a move, a split, a merge and an alias. */
-const ESCAPED_TWICE = /^("|cut at |merged with route |\w+, with prefix )/;
-
 export function auditPage() {
   return card("Audit log", audit, draw, { aside: searchBox("Filter events") });
 }
@@ -28,8 +25,7 @@ function draw({ events }) {
 
 /** Shows the quoted keys of an event as other pages do. @param {string} text */
 function withKeys(text) {
-  if (!ESCAPED_TWICE.test(text)) return text.replace(/".*?"(?=[ ,…]|$)/g, readable);
-  return text.replace(/"(?:\\.|[^"\\])*"/g, (key) => readable(key.replace(/\\(.)/g, "$1")));
+  return text.replace(/".*?"(?=[ ,…]|$)/g, readable);
 }
 
 /** How far the log reaches back. @param {AuditEvent[]} events */

@@ -99,6 +99,16 @@ fn invalid_splits_are_refused() {
 }
 
 #[test]
+fn a_key_is_escaped_once_in_a_refusal_and_as_ever_in_the_stored_audit_log() {
+    let mut world = World::with(CatalogSettings::default());
+    world.run(split(1, 2, "p\0\"")).unwrap();
+    let stored = &world.catalog.audit().last().unwrap().details;
+    assert_eq!(stored, r#"cut at "p\\x00\"", route 3 from there on, version 2"#);
+    let refusal = world.run(split(2, 3, "p\0\"")).unwrap_err().to_string();
+    assert!(refusal.contains(r#"starts at "p\x00\x22":"#), "{refusal}");
+}
+
+#[test]
 fn a_watcher_resumes_from_any_retained_version() {
     let mut world = World::with(CatalogSettings { delta_log: 3, ..CatalogSettings::default() });
     let mut snapshots = vec![world.catalog.routes().unwrap().clone()];

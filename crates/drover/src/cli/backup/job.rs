@@ -69,7 +69,7 @@ pub fn command(global: &Global, name: &str, repository: &RepositoryArgs, speed: 
     words.extend(repository.instance_credentials.then(|| "--instance-credentials".to_owned()));
     words.extend(speed.parallel.map(|parallel| format!("--parallel {parallel}")));
     words.extend((speed.max_rate.0 > 0).then(|| format!("--max-rate {}", speed.max_rate.0)));
-    format!("{} --endpoints {}{}", words.join(" "), global.endpoints.join(","), global.credentials.flags())
+    format!("{} --endpoints {}{}", words.join(" "), global.endpoints.join(","), global.flags())
 }
 
 /// One word for a POSIX shell.

@@ -167,8 +167,8 @@ pub fn command(global: &Global, interval: &Interval, rest: &str) -> String {
     };
     let yes = if can_ask() { "" } else { " --yes" };
     let keyspace = global.keyspace.as_ref().map_or_else(String::new, |name| format!(" --keyspace {name}"));
-    let (endpoints, credentials) = (global.endpoints.join(","), global.credentials.flags());
-    format!("drover revert{range} {rest}{yes}{keyspace} --endpoints {endpoints}{credentials}")
+    let (endpoints, flags) = (global.endpoints.join(","), global.flags());
+    format!("drover revert{range} {rest}{yes}{keyspace} --endpoints {endpoints}{flags}")
 }
 
 fn can_ask() -> bool {

@@ -11,6 +11,7 @@ use drover_guards::{self as guards, Guard};
 use drover_keys::{GroupId, NodeId, StoreId};
 use drover_kv::Reason;
 use drover_kv::node::Error;
+use drover_report::audit::readable_details;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::replica_status::Role;
 use drover_wire::{CatalogPart, catalog_refusal_to_error, encode_replicas};
@@ -217,7 +218,7 @@ pub async fn read_audit(coordinator: &Coordinator, limit: u32, until: Instant) -
             actor: event.actor.clone(),
             action: event.action.clone(),
             subject: event.subject.clone(),
-            details: event.details.clone(),
+            details: readable_details(&event.action, &event.details),
         }),
         _ => None,
     };

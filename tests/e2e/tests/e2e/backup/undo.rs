@@ -127,7 +127,11 @@ async fn a_revert_past_a_drop_does_not_empty_the_keyspace_that_took_the_name() {
     site.expect(&revert(before), 4, "was dropped after").await;
     let after = site.client.now().await.unwrap();
     site.run(&["del k --keyspace app"]).await;
-    let undo = suggested(&site.expect(&revert(after), 0, "1 put back: k").await);
+    let expected = format!(" --expect-cluster {}", site.client.cluster_id().await.unwrap());
+    let output = site.expect(&(revert(after) + &expected), 0, "1 put back: k").await;
+    let mut commands = output.lines().filter(|line| line.contains("drover revert"));
+    assert!(commands.all(|line| line.contains(&expected)), "{output}");
+    let undo = suggested(&output);
 
     site.run(&["keyspace drop app --yes", "put app/k old"]).await;
     let unnamed = site.client.now().await.unwrap();
