@@ -111,7 +111,8 @@ async fn assert_no_search(cluster: &Cluster, route: u64, group: u64) {
     for key in ["session:", "session:a-s3cr3t", "session:b", "session:n"] {
         answers.insert(olga.route_ownership(key).await.unwrap_err().message);
         answers.insert(olga.split_route(version, RouteId(route), key, "").await.unwrap_err().message);
-        answers.insert(olga.advance_merge(key, "").await.unwrap_err().message);
+        let merge = drover_client::MergePlan { boundary: key.into(), ..Default::default() };
+        answers.insert(olga.advance_merge(&merge, Default::default(), "").await.unwrap_err().message);
         for line in [
             format!("route move {route} --to-group {group} --dry-run --from {key}"),
             format!("route move {route} --to-group {group} --to-key {key}"),
