@@ -58,8 +58,11 @@ impl Evaluator<'_> {
             actor: self.actor.to_owned(),
             now: self.now,
         });
-        let mut details =
-            format!("{} of route {id} from group {} to group {target}", format_interval(interval, audited_key), route.group);
+        let mut details = format!(
+            "{} of route {id} from group {} to group {target}",
+            format_interval(interval, audited_key),
+            route.group
+        );
         if let Some(neighbour) = neighbour {
             details += &format!(", into the shard of route {}", neighbour.id);
         }

@@ -87,7 +87,10 @@ impl Evaluator<'_> {
         if let Ok(known) = self.named_keyspace(name) {
             check_not_dropping(&known)?;
             if known.keyspace.prefix.as_ref() != prefix {
-                return refuse(format!("keyspace {name:?} already exists {}", with_prefix(&known.keyspace, format_key)));
+                return refuse(format!(
+                    "keyspace {name:?} already exists {}",
+                    with_prefix(&known.keyspace, format_key)
+                ));
             }
             return Ok(self.put_keyspace(registry, known, None));
         }
@@ -316,10 +319,7 @@ fn check_complete(KeyspaceRecord { keyspace, .. }: &KeyspaceRecord, action: &str
 }
 
 fn with_prefix(keyspace: &Keyspace, format: fn(&[u8]) -> String) -> String {
-    keyspace
-        .prefix
-        .as_ref()
-        .map_or("without a prefix".to_owned(), |prefix| format!("with prefix {}", format(prefix)))
+    keyspace.prefix.as_ref().map_or("without a prefix".to_owned(), |prefix| format!("with prefix {}", format(prefix)))
 }
 
 pub(super) fn note(

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 PORT = int(os.environ["PORT"])
-INTERVAL_S = 2
+INTERVAL_S = float(os.environ["INTERVAL_S"])
 
 
 def record(file: str, job: str) -> None:

@@ -22,7 +22,7 @@ if $PROGRAM_NAME == __FILE__
   options = ['--require', __FILE__, '--concurrency', '2']
   exec RbConfig.ruby, Gem.bin_path('sidekiq', 'sidekiq'), *options if ARGV == ['work']
   0.step do |number|
-    sleep 2
+    sleep Float(ENV.fetch('INTERVAL_S'))
     job = "#{File.size('../round')}-#{number}"
     Job.perform_async(job)
     File.write('sent', "#{job}\n", mode: 'a')

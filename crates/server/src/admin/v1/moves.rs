@@ -89,7 +89,9 @@ impl Move {
 /// Returns as soon as the job exists.
 #[utoipa::path(post, path = "/v1/jobs", request_body = Move, responses((status = OK, body = Job)))]
 pub async fn start_move(Extension(call): Extension<Call>, body: InBody<Move>) -> Reply<Job> {
-    let started = call.masked(call.services.distribution.jobs.start(call.session.caller(), body?.0.into_request(&call, false))).await?;
+    let started = call
+        .masked(call.services.distribution.jobs.start(call.session.caller(), body?.0.into_request(&call, false)))
+        .await?;
     Job::new(started.job, None).map(Json)
 }
 
@@ -121,7 +123,9 @@ struct TargetNode {
 /// Check and estimate a move without starting it
 #[utoipa::path(post, path = "/v1/jobs/dry-run", request_body = Move, responses((status = OK, body = MovePlan)))]
 pub async fn dry_run_move(Extension(call): Extension<Call>, body: InBody<Move>) -> Reply<MovePlan> {
-    let result = call.masked(call.services.distribution.jobs.start(call.session.caller(), body?.0.into_request(&call, true))).await;
+    let result = call
+        .masked(call.services.distribution.jobs.start(call.session.caller(), body?.0.into_request(&call, true)))
+        .await;
     let plan = result.map_err(Error::for_read)?.plan;
     let plan = plan.ok_or_else(|| Error::definite(Reason::Internal, "the service returned no plan"))?;
     let target_nodes = plan.rooms.iter().map(|node| {

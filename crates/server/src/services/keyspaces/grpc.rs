@@ -30,7 +30,8 @@ impl KeyspacesService {
 impl Keyspaces for KeyspacesService {
     async fn create(&self, request: Request<v1::CreateKeyspaceRequest>) -> Reply<v1::Keyspace> {
         let caller = Sessions::FromPort.caller(&request)?;
-        self.for_operator(request, |request| request.timeout_ms, |request, by| self.create_for(&caller, request, by)).await
+        self.for_operator(request, |request| request.timeout_ms, |request, by| self.create_for(&caller, request, by))
+            .await
     }
 
     async fn adopt(&self, request: Request<v1::AdoptKeyspaceRequest>) -> Reply<v1::Keyspace> {

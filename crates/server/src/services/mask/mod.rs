@@ -153,7 +153,11 @@ pub(super) async fn check_prefix(caller: &Caller, prefix: &Bytes) -> Result<(), 
     let is_readable = |permissions: Arc<Permissions>| {
         permissions.keys.of(KeyspaceId::DEFAULT).read.covers(&Interval::prefix(prefix.clone()))
     };
-    if prefix.is_empty() || is_readable(caller.refreshed_permissions().await?) { Ok(()) } else { Err(unreadable("prefix")) }
+    if prefix.is_empty() || is_readable(caller.refreshed_permissions().await?) {
+        Ok(())
+    } else {
+        Err(unreadable("prefix"))
+    }
 }
 
 fn unreadable(what: &str) -> Error {

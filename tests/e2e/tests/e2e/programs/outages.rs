@@ -108,13 +108,20 @@ struct Queue {
 }
 
 impl Queue {
-    fn start(parent: &Path, (name, id, file): (&'static str, &str, &str), addresses: &Addresses) -> Self {
+    /// The producer pauses for `interval` after each job.
+    fn start(
+        parent: &Path,
+        (name, id, file): (&'static str, &str, &str),
+        addresses: &Addresses,
+        interval: Duration,
+    ) -> Self {
         let dir = parent.join(name);
         std::fs::create_dir(&dir).unwrap();
         let processes = ["work", "produce"].map(|role| {
             let mut command = crate::aws::programs::client(program(id), &addresses.aws);
             command.arg(script("outages").join(file)).arg(role).env("PYTHONPATH", python_path("outages"));
             command.env("QUEUE", name).env("PORT", addresses.redis.to_string()).env("PORTS", &addresses.sentinels);
+            command.env("INTERVAL_S", interval.as_secs_f64().to_string());
             Process::start(command, dir.join(format!("{role}.log")))
         });
         Self { name, dir, processes }
@@ -188,7 +195,7 @@ fn no_program_exits_stalls_or_loses_a_job_as_root() {
         let redis = Redis::of(etcd.cluster);
         let (cluster, dir) = (&redis.cluster, redis.cluster.dir());
         let rounds = std::fs::File::create(dir.join("round")).unwrap();
-        let mut queues = QUEUES.map(|row| Queue::start(dir, row, &addresses));
+        let mut queues = QUEUES.map(|row| Queue::start(dir, row, &addresses, Duration::from_secs(2)));
         let mut wait_all_working = async |patroni: &mut Member, round: u64, timeout: Duration| {
             rounds.set_len(round).unwrap();
             let since = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
@@ -209,6 +216,31 @@ fn no_program_exits_stalls_or_loses_a_job_as_root() {
             outage.run(cluster, victim, Duration::from_secs(seconds)).await;
             eprintln!("after {outage:?} on the node of {node_of:?}");
             wait_all_working(&mut patroni, round, RECOVERY).await;
+        }
+        join_all(queues.iter_mut().map(Queue::wait_all_done)).await;
+    });
+}
+
+/// The queues are busy, so that a kill is likely to lose the reply of a pop. Redelivery has its default setting.
+#[test]
+#[ignore = "deep tier"]
+fn celery_and_sidekiq_lose_no_job_when_their_node_is_killed_three_times_as_root() {
+    confined(async {
+        let (cluster, _, addresses) = start_cluster().await;
+        let redis = Redis::of(cluster);
+        let (cluster, dir) = (&redis.cluster, redis.cluster.dir());
+        let rounds = std::fs::File::create(dir.join("round")).unwrap();
+        // These follow Sentinel mode's master.
+        let rows = QUEUES.into_iter().filter(|(name, ..)| ["celery-sentinel", "sidekiq"].contains(name));
+        let mut queues = Vec::from_iter(rows.map(|row| Queue::start(dir, row, &addresses, Duration::from_millis(10))));
+        for round in 0..=3 {
+            if round > 0 {
+                let victim = NodeId(agreed(&redis, &[1, 2, 3]).await);
+                Outage::Kill.run(cluster, victim, Duration::ZERO).await;
+                cluster.start_all(TIMEOUT).await.unwrap();
+            }
+            rounds.set_len(round).unwrap();
+            join_all(queues.iter_mut().map(|queue| queue.wait_round(round, 5 * TIMEOUT))).await;
         }
         join_all(queues.iter_mut().map(Queue::wait_all_done)).await;
     });
