@@ -18,7 +18,10 @@ pub fn temporary_name(path: &Path) -> PathBuf {
 /// # Errors
 /// If a file system operation fails.
 pub fn write(path: &Path, content: &[u8]) -> io::Result<()> {
-    replace(path, content, |temporary| File::create(temporary))
+    replace(path, content, |temporary| {
+        // The root of a volume may be open to all users, and a recovery's plan has keys and the hashes of tokens.
+        File::options().write(true).create(true).truncate(true).mode(0o660).open(temporary)
+    })
 }
 
 /// Like [`write`], for a file outside a data directory that only its owner may read.
