@@ -121,6 +121,10 @@ spec:
                   - sh
                   - -c
                   - |
+                    # This hook also runs after a failed liveness probe. Nothing can depend on a node that hangs.
+                    probe='exec 3<>/dev/tcp/127.0.0.1/7401 && printf "GET /healthz HTTP/1.0\r\n\r\n" >&3 && grep -q "^HTTP/1.. 200" <&3'
+                    timeout 5 bash -c "$probe" || exit 0
+                    export DROVER_ENDPOINTS="${DROVER_ENDPOINTS:-127.0.0.1:7400},drover-0.drover.$NAMESPACE.svc:7400,drover-1.drover.$NAMESPACE.svc:7400,drover-2.drover.$NAMESPACE.svc:7400"
                     # With one or two nodes, no wait can help.
                     case $(drover node list --user=node --timeout=3s | grep -c :7400) in 1 | 2) exit 0 ;; esac
                     exec drover node can-stop "$POD.drover.$NAMESPACE.svc" --user=node --wait=60s

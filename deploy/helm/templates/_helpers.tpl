@@ -130,6 +130,53 @@ securityContext:
   {{- include "drover.override" (list $context .Values.podSecurityContext) | nindent 2 }}
 {{- end }}
 
+{{/*
+Keeps the nodes apart, or the pods that stand in for them. Takes a list: the context, the suffix of the pods' name, and
+whether there is a pod for every node. If not, their volumes may all be in one zone, so spreading is only preferred.
+*/}}
+{{- define "drover.placement" -}}
+{{- $values := (first .).Values }}
+{{- $nodes := include "drover.name" (first .) }}
+{{- $name := print $nodes (index . 1) }}
+{{- /* Selectors that name the nodes must select these pods instead. */}}
+{{- $own := pick $values "affinity" "topologySpreadConstraints" | toJson }}
+{{- range list `"app.kubernetes.io/name":%q` `"key":"app.kubernetes.io/name","operator":"In","values":[%q]` }}
+{{- $own = replace (printf . $nodes) (printf . $name) $own }}
+{{- end }}
+{{- $own = fromJson $own }}
+{{- $affinity := $own.affinity | default dict }}
+{{- $selector := dict "matchLabels" (dict "app.kubernetes.io/name" $name) }}
+{{- $apart := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector }}
+{{- if eq $values.antiAffinity "required" }}
+{{- $rules := $affinity.podAntiAffinity | default dict }}
+{{- $field := "requiredDuringSchedulingIgnoredDuringExecution" }}
+{{- $_ := set $affinity "podAntiAffinity" (set $rules $field (append (get $rules $field | default list) $apart)) }}
+{{- else if not (hasKey $affinity "podAntiAffinity") }}
+{{- $term := dict "weight" 100 "podAffinityTerm" $apart }}
+{{- $_ := set $affinity "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" (list $term)) }}
+{{- end }}
+{{- $spread := $own.topologySpreadConstraints | default list }}
+{{- if $values.zones.spread }}
+{{- $zones := dict "topologyKey" "topology.kubernetes.io/zone" "maxSkew" 1 "whenUnsatisfiable" "DoNotSchedule" "labelSelector" $selector }}
+{{- $spread = append $spread $zones }}
+{{- end }}
+{{- if not (last .) }}
+{{- /* Kubernetes takes one preference for each topology. */}}
+{{- $preferred := dict }}
+{{- range $spread }}
+{{- $_ := set $preferred .topologyKey (set (omit . "minDomains") "whenUnsatisfiable" "ScheduleAnyway") }}
+{{- end }}
+{{- $spread = list }}
+{{- range $preferred }}{{ $spread = append $spread . }}{{ end }}
+{{- end -}}
+affinity:
+  {{- toYaml $affinity | nindent 2 }}
+{{- with $spread }}
+topologySpreadConstraints:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
 {{/* The fields that all containers share. They end within `env`. */}}
 {{- define "drover.container" -}}
 {{- $repository := .Values.image.repository }}

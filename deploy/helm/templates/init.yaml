@@ -4,7 +4,8 @@ Nodes that have lost all their volumes look like new ones, so only an installati
 
 - `helm template` cannot tell an installation from an upgrade. Its lookups return nothing, not even an empty list.
 - An upgrade that corrects a failed installation takes over from the unfinished Job.
-- A rollback creates the installation's Job again, so the Job has a deadline.
+- A rollback creates the installation's Job again. It first runs that revision's hook, which leaves a mark that stops the
+  Job. In case of --no-hooks, the Job also has a deadline.
 */}}
 {{- $always := (.Values.init).always }}
 {{- $deadline := "" }}
@@ -20,6 +21,17 @@ Nodes that have lost all their volumes look like new ones, so only an installati
 {{- end }}
 {{- end }}
 {{- if and (or $always $deadline) (not .Values.clusterId) (not (.Values.recovery).enabled) -}}
+{{- /* Helm never deletes the mark, so its name must differ from that of a later installation. */}}
+{{- $mark := printf "%s-rolled-back-%s" $name $deadline }}
+{{- if $deadline -}}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $mark }}
+  {{- include "drover.metadata" (list $ (dict "annotations" (dict "helm.sh/hook" "pre-rollback"))) }}
+data: {rolledBack: "true"}
+---
+{{ end -}}
 # Founds the cluster, or does nothing if it exists.
 apiVersion: batch/v1
 kind: Job
@@ -43,12 +55,14 @@ spec:
         - name: init
           {{- include "drover.container" . | nindent 10 }}
           {{- with $deadline }}
+            - name: ROLLED_BACK
+              valueFrom: {configMapKeyRef: {name: {{ $mark }}, key: rolledBack, optional: true}}
           command:
             - sh
             - -c
             - |
-              [ "$(date +%s)" -ge {{ . }} ] || exec "$0" "$@"
-              echo "The chart was installed over a day ago, so nothing was founded. For a new cluster, run drover init in a node's pod."
+              [ -n "$ROLLED_BACK" ] || [ "$(date +%s)" -ge {{ . }} ] || exec "$0" "$@"
+              echo "The chart was rolled back, or installed over a day ago, so nothing was founded. For a new cluster, run drover init in a node's pod."
             - drover
           {{- end }}
           args:

@@ -37,30 +37,7 @@ spec:
       {{- end }}
       # Longer than preStop and server.drain_timeout_ms together.
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds | default (add $wait 30) | int }}
-      {{- $affinity := deepCopy (.Values.affinity | default dict) }}
-      {{- $apart := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (fromYaml $selector) }}
-      {{- if eq .Values.antiAffinity "required" }}
-      {{- $rules := $affinity.podAntiAffinity | default dict }}
-      {{- $field := "requiredDuringSchedulingIgnoredDuringExecution" }}
-      {{- $_ := set $affinity "podAntiAffinity" (set $rules $field (append (get $rules $field | default list) $apart)) }}
-      {{- else if not (hasKey $affinity "podAntiAffinity") }}
-      {{- $term := dict "weight" 100 "podAffinityTerm" $apart }}
-      {{- $_ := set $affinity "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" (list $term)) }}
-      {{- end }}
-      affinity:
-        {{- toYaml $affinity | nindent 8 }}
-      {{- if or .Values.zones.spread .Values.topologySpreadConstraints }}
-      topologySpreadConstraints:
-        {{- range .Values.topologySpreadConstraints }}
-        - {{ toJson . }}
-        {{- end }}
-        {{- if .Values.zones.spread }}
-        - topologyKey: topology.kubernetes.io/zone
-          maxSkew: 1
-          whenUnsatisfiable: DoNotSchedule
-          labelSelector: {{ $selector }}
-        {{- end }}
-      {{- end }}
+      {{- include "drover.placement" (list . "" true) | nindent 6 }}
       {{- with .Values.initContainers }}
       initContainers: {{ toJson . }}
       {{- end }}
@@ -136,6 +113,10 @@ spec:
                   - sh
                   - -c
                   - |
+                    # This hook also runs after a failed liveness probe. Nothing can depend on a node that hangs.
+                    probe='exec 3<>/dev/tcp/127.0.0.1/7401 && printf "GET /healthz HTTP/1.0\r\n\r\n" >&3 && grep -q "^HTTP/1.. 200" <&3'
+                    timeout 5 bash -c "$probe" || exit 0
+                    export DROVER_ENDPOINTS="${DROVER_ENDPOINTS:-127.0.0.1:7400},{{ include "drover.seeds" . | replace "$(NAMESPACE)" "$NAMESPACE" }}"
                     # With one or two nodes, no wait can help.
                     case $(drover node list --user=node --timeout=3s | grep -c :7400) in 1 | 2) exit 0 ;; esac
                     exec drover node can-stop "$POD.{{ $name }}.$NAMESPACE.svc" --user=node --wait={{ $wait }}s

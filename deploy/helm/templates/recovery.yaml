@@ -1,5 +1,6 @@
 {{- $name := include "drover.name" . }}
 {{- if (.Values.recovery).enabled }}
+{{- $isComplete := ge (len (.Values.recovery.survivors | default list)) (int .Values.replicas) }}
 {{- range .Values.recovery.survivors }}
 ---
 # Holds a stopped node's volume, for `kubectl exec` with `drover recover`.
@@ -13,6 +14,8 @@ spec:
   {{- with include "drover.serviceAccount" $ }}
   serviceAccountName: {{ quote . }}
   {{- end }}
+  {{- /* A volume that binds on first use stays where this pod runs, and its node must be able to follow. */}}
+  {{- include "drover.placement" (list $ "-recovery" $isComplete) | nindent 2 }}
   # As process 1, `sleep` ignores SIGTERM.
   terminationGracePeriodSeconds: 1
   containers:

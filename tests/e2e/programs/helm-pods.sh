@@ -58,7 +58,7 @@ stopped() {
 
 start_kubelet() {
     start_control_plane garbagecollector,pvc-protection
-    { machines && volumes "" plain-{1..23}; } | kubectl create -f - >/dev/null
+    { machines && volumes "" plain-{1..29}; } | kubectl create -f - >/dev/null
     kubectl create namespace second
     kubectl label namespace default second pod-security.kubernetes.io/enforce=restricted
     mkdir -p images/{0.7.0,new} snapshots
@@ -125,6 +125,23 @@ delete_all_pods() {
     kubectl uncordon --selector pool=data
     settle
     prints 1 admin get waiting
+}
+
+# The others could not spare this node, but it serves nobody while it hangs.
+stop_a_hung_node_at_once() {
+    local pid
+    pid="$(<"volumes/$(kubectl get pvc data-drover-1 -o 'jsonpath={.metadata.uid}')/LOCK")"
+    kubectl cordon --selector pool=data
+    kubectl delete pod drover-0
+    rm -f ./*.stop
+    kill -STOP "$pid"
+    kubectl delete pod drover-1 --wait=false
+    # The kubelet sends SIGTERM after the hook, and it stays pending.
+    eventually grep -q '^ShdPnd:.*4000$' "/proc/$pid/status"
+    kill -CONT "$pid"
+    stopped drover-1 ".preStop == 0 and .waited < $BOUND / 2"
+    kubectl uncordon --selector pool=data
+    settle
 }
 
 node_id() {
@@ -253,6 +270,26 @@ found_no_cluster_after_all_volumes_are_lost() {
     settle
 }
 
+found_no_cluster_in_a_rollback() {
+    local release=(drover deploy/helm --set image.tag=new)
+    NAMESPACE=second
+    kubectl config set-context test --namespace second
+    kubectl delete pvc --all
+    helm install "${release[@]}"
+    settle
+    kubectl wait --for=condition=Complete job/drover-init --timeout 5m
+    helm upgrade "${release[@]}" --set recovery.enabled=true
+    kubectl wait --for=delete pods "${NODES[@]}" --timeout 5m
+    kubectl delete pvc --all
+    helm rollback drover 1
+    eventually prints 'nothing was founded' sh -c 'cat second.drover-init-*.log'
+    eventually holds '[.items[].status.phase] == ["Running", "Running", "Running"]' pods "${NODES[@]}"
+    prints '^founded' admin init
+    helm uninstall drover
+    NAMESPACE=default
+    kubectl config set-context test --namespace default
+}
+
 uninstall() {
     rm -f ./*.stop
     helm uninstall drover
@@ -262,5 +299,6 @@ uninstall() {
 }
 
 steps start_kubelet upgrade_from_the_released_chart_and_image repair_a_rollout_while_a_pod_waits delete_all_pods \
-    shrink_only_after_removing_the_nodes back_up_to_a_server_with_a_private_ca follow_and_promote_on_one_node \
-    recover_from_a_lost_majority recover_from_snapshots found_no_cluster_after_all_volumes_are_lost uninstall
+    stop_a_hung_node_at_once shrink_only_after_removing_the_nodes back_up_to_a_server_with_a_private_ca follow_and_promote_on_one_node \
+    recover_from_a_lost_majority recover_from_snapshots found_no_cluster_after_all_volumes_are_lost \
+    found_no_cluster_in_a_rollback uninstall

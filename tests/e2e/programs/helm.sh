@@ -30,7 +30,7 @@ END
 create_surroundings() {
     {
         machines
-        volumes "" plain-{1..12}
+        volumes "" plain-{1..15}
         volumes fast fast-{1..9}
         definition cert-manager.io Certificate
         definition monitoring.coreos.com PodMonitor
@@ -80,7 +80,7 @@ install_as_in_the_manual() {
     kubectl get podmonitor/drover prometheusrule/drover
 }
 
-# A rollback would create the Job again.
+# A rollback with --no-hooks would create the Job again.
 found_only_until_a_deadline() {
     local script
     script="$(kubectl get job drover-init-2 -o 'jsonpath={.spec.template.spec.containers[0].command[2]}')"
@@ -93,6 +93,18 @@ keep_the_nodes_off_a_shared_machine() {
     eventually holds '[.items[] | .spec.nodeName // (.status.conditions[0].message | match("anti-affinity").string)] | sort ==
         ["a6", "anti-affinity", "anti-affinity"]' pods --selector app.kubernetes.io/name=small-drover
     helm uninstall small
+}
+
+# Volumes that bind on first use stay in the zones of these pods.
+spread_the_recovery_pods() {
+    local n pods=(pods --selector app.kubernetes.io/name=lost-drover-recovery)
+    for n in 0 1 2; do
+        kubectl create -f - <<<"{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data-lost-drover-$n},
+            spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 50Gi}}}}"
+    done
+    helm install lost deploy/helm --set 'zones.spread=true,recovery.enabled=true,recovery.survivors={0,1,2}'
+    eventually holds '[.items[].spec.nodeName[:1]] | sort == ["a", "b", "c"]' "${pods[@]}"
+    helm uninstall lost
 }
 
 open_a_port_in_a_rollout() {
@@ -174,5 +186,5 @@ upgrade_from_the_released_manifest() {
 }
 
 steps start_control_plane create_surroundings install_as_in_the_manual found_only_until_a_deadline open_a_port_in_a_rollout \
-    keep_the_nodes_off_a_shared_machine install_a_second_release revoke_as_in_the_manual \
+    keep_the_nodes_off_a_shared_machine spread_the_recovery_pods install_a_second_release revoke_as_in_the_manual \
     upgrade_from_the_released_chart upgrade_from_the_released_manifest

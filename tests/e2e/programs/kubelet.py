@@ -88,7 +88,7 @@ class Pod:
     def create(self) -> None:
         volumes = {volume["name"]: str(self.mount(volume)) for volume in self.spec["volumes"]}
         self.paths = {mount["mountPath"]: volumes[mount["name"]] for mount in self.container["volumeMounts"]}
-        self.paths["0.0.0.0"] = self.address
+        self.paths |= {"0.0.0.0": self.address, "/dev/tcp/127.0.0.1": f"/dev/tcp/{self.address}"}
         image = HERE / "images" / self.container["image"].rsplit(":")[-1]
         self.env = {"PATH": f"{image}:/usr/bin:/bin"}
         if "subdomain" in self.spec:
@@ -96,6 +96,10 @@ class Pod:
         for source in self.container.get("envFrom", []):
             self.env |= {key: value.decode() for key, value in self.secret(source["secretRef"]["name"]).items()}
         for variable in self.container["env"]:
+            if key := variable.get("valueFrom", {}).get("configMapKeyRef"):
+                data = api(f"{self.namespace}/configmaps/{key['name']}").get("data", {})
+                self.env[variable["name"]] = data.get(key["key"], "")
+                continue
             field = variable.get("valueFrom", {}).get("fieldRef", {}).get("fieldPath")
             value = self.metadata[field.removeprefix("metadata.")] if field else self.expand(variable["value"])
             self.env[variable["name"]] = localize(self.paths, value)

@@ -178,6 +178,23 @@ fn each_node_needs_its_own_machine_whatever_else_the_affinity_says() {
 }
 
 #[test]
+fn recovery_pods_are_placed_as_the_nodes_are() {
+    let own = "replicas=3,zones.spread=true,affinity.nodeAffinity.pool=drover,topologySpreadConstraints[0].topologyKey=rack,\
+        topologySpreadConstraints[0].labelSelector.matchLabels.app\\.kubernetes\\.io/name=drover,recovery.enabled=true";
+    let objects = with_everything(&format!("{own},recovery.survivors={{0,1,2}}"));
+    let (node, pod) = (&spec(&objects, "StatefulSet", "drover")["template"]["spec"], spec(&objects, "Pod", "drover-recovery-0"));
+    for field in ["affinity", "topologySpreadConstraints"] {
+        let expected = node[field].to_string().replace(r#"name":"drover""#, r#"name":"drover-recovery""#);
+        assert!(expected.contains("drover-recovery"));
+        assert_eq!(pod[field].to_string(), expected);
+    }
+    // The volumes of some survivors may share a zone.
+    let objects = with_everything(&format!("{own},recovery.survivors={{0,1}}"));
+    let rules = items(&spec(&objects, "Pod", "drover-recovery-0")["topologySpreadConstraints"]);
+    assert_eq!(Vec::from_iter(rules.map(|rule| text(&rule["whenUnsatisfiable"]))), ["ScheduleAnyway"; 2]);
+}
+
+#[test]
 fn new_nodes_can_join_a_survivor_that_is_not_among_the_first_three() {
     let objects = with_everything("recovery.survivors={1,4}");
     let args = strings(&spec(&objects, "StatefulSet", "drover")["template"]["spec"]["containers"][0]["args"]);
