@@ -182,7 +182,8 @@ fn recovery_pods_are_placed_as_the_nodes_are() {
     let own = "replicas=3,zones.spread=true,affinity.nodeAffinity.pool=drover,topologySpreadConstraints[0].topologyKey=rack,\
         topologySpreadConstraints[0].labelSelector.matchLabels.app\\.kubernetes\\.io/name=drover,recovery.enabled=true";
     let objects = with_everything(&format!("{own},recovery.survivors={{0,1,2}}"));
-    let (node, pod) = (&spec(&objects, "StatefulSet", "drover")["template"]["spec"], spec(&objects, "Pod", "drover-recovery-0"));
+    let (node, pod) =
+        (&spec(&objects, "StatefulSet", "drover")["template"]["spec"], spec(&objects, "Pod", "drover-recovery-0"));
     for field in ["affinity", "topologySpreadConstraints"] {
         let expected = node[field].to_string().replace(r#"name":"drover""#, r#"name":"drover-recovery""#);
         assert!(expected.contains("drover-recovery"));
