@@ -404,3 +404,16 @@ fn the_help_lists_the_exit_codes() {
     let help = Command::new(env!("CARGO_BIN_EXE_drover")).arg("--help").output().unwrap();
     assert!(out(&help).contains("3  the outcome is unknown"), "{}", out(&help));
 }
+
+#[test]
+fn a_librarys_warning_is_shown() {
+    // The journal warns of a file of this name, and carries on.
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("data")).unwrap();
+    for name in ["data/file", "catalog.json"] {
+        std::fs::write(dir.path().join(name), "text").unwrap();
+    }
+    let repaired = run(Memory::start(), &["backup", "repair", dir.path().to_str().unwrap()]);
+    assert!(err(&repaired).starts_with("warning: the legacy state is not a JSON object"), "{}", err(&repaired));
+    assert!(err(&repaired).contains("object=catalog.json"));
+}
