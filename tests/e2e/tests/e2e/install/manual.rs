@@ -34,3 +34,14 @@ async fn the_charts_pods_restart_safely_follow_and_recover_as_root() {
     let released = std::env::var_os("RELEASED_DROVER").expect("RELEASED_DROVER is set; run scripts/test --deep");
     follow("helm-pods.sh", "kube-apiserver", &[released]).await;
 }
+
+#[tokio::test]
+#[ignore = "deep tier"]
+async fn clients_outlast_a_switch_to_a_standby_the_way_back_and_a_disaster_as_root() {
+    if std::env::var_os("TEST_IS_CLIENTS").is_some() {
+        return super::standby_clients::run().await;
+    }
+    let again = drover_subprocess::this_test();
+    let clients = Vec::from_iter([again.get_program()].into_iter().chain(again.get_args()).map(OsString::from));
+    follow("standby.sh", "haproxy", &clients).await;
+}

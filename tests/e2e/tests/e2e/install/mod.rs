@@ -11,6 +11,7 @@ mod monitoring;
 mod packages;
 mod readme;
 mod sandbox;
+mod standby_clients;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
