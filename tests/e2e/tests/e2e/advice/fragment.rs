@@ -15,10 +15,10 @@ fn strip<'a>(text: &'a str, fragment: &str) -> Option<&'a str> {
     (0..=longest).rev().find_map(|end| strip(text.get(end..)?, rest))
 }
 
-/// The commands in backquotes, or else the one that ends `text`.
+/// The commands in backquotes, or else the one that ends `text`, if any.
 pub fn commands(text: &str) -> Vec<String> {
     match text.contains('`') {
         true => text.split('`').skip(1).step_by(2).map(str::to_owned).collect(),
-        false => vec![text[text.find("drover ").unwrap()..].to_owned()],
+        false => Vec::from_iter(text.find("drover ").map(|start| text[start..].to_owned())),
     }
 }
