@@ -20,7 +20,8 @@ impl Client {
         call.await?.cluster_id.parse().map_err(|_| malformed(Class::Read, "an invalid cluster id"))
     }
 
-    /// Returns a new timestamp. A snapshot at it has every write that was acknowledged before the call.
+    /// Returns a new timestamp. A snapshot at it has every write that was acknowledged before the call. A standby returns
+    /// the snapshot of the last backup that it has applied whole.
     ///
     /// # Errors
     /// Always definite.

@@ -209,7 +209,7 @@ impl Coordinator {
         deadline: Instant,
         hold: Hold<'a>,
     ) -> BoxFuture<'a, Result<Answer, Error>> {
-        let (keyspace, request) = request.into_parts();
+        let (keyspace, mut request) = request.into_parts();
         let writes = matches!(request, Request::Write { .. } | Request::DeleteRange { .. } | Request::Commit(_));
         let is_protocol_read =
             matches!(sender, Sender::Protocol { .. }) && !writes && !matches!(request, Request::Settle { .. });
@@ -219,6 +219,9 @@ impl Coordinator {
                 let is_resent = matches!(&request, Request::Commit(commit) if commit.number > 1);
                 let confirmed = Box::pin(self.confirmed_routes(deadline)).await;
                 confirmed.map_err(|error| Attempts::after(is_resent).failed_before_sending(error))?;
+            }
+            if sender == Sender::Native && self.is_standby() {
+                Box::pin(self.pin_read(&mut request, deadline)).await?;
             }
             // A future is as large as its largest branch, and every request copies it. Large branches are boxed.
             match request {

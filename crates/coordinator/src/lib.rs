@@ -56,6 +56,7 @@ mod route_cache;
 mod routing;
 mod scan;
 mod served;
+mod standby;
 mod tenants;
 mod timestamps;
 pub mod txn;

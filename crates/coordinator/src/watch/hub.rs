@@ -110,7 +110,10 @@ impl Hub {
     ) -> BoxFuture<'_, Result<Watcher, Error>> {
         async move {
             let routes = self.coordinator.routes_for(spec.keyspace, deadline).await?;
-            let now = self.coordinator.snapshot(now, deadline).await?;
+            let now = match self.coordinator.standby_snapshot(deadline).await? {
+                Some(whole) => whole,
+                None => self.coordinator.snapshot(now, deadline).await?,
+            };
             let after = self.coordinator.admit(after, deadline).await?.unwrap_or(now);
             checked_routes(&self.coordinator, routes, &spec, after, deadline).await?;
             Ok(Watcher::new(Arc::clone(self), self.feed(spec), after, now))
@@ -153,6 +156,8 @@ impl Hub {
             tokio::time::sleep(MIN_PROGRESS).await;
             let version = self.coordinator.routes().current().version();
             let all = self.is_suspect.swap(false, Relaxed) | (std::mem::replace(&mut routed_by, version) != version);
+            // On a standby, only the timer raises feeds, from one whole backup to the next.
+            let (is_standby, all) = (self.coordinator.is_standby(), all || self.coordinator.is_standby());
             let elapsed = std::mem::replace(&mut ticked_at, Instant::now()).elapsed();
             let Some(due) = self.registry.lock().tick(elapsed, all) else { return };
             // However rare the refreshes are, the node must notice that it is cut off.
@@ -161,7 +166,10 @@ impl Hub {
             }
             asked_at = ticked_at;
             let deadline = shared_deadline.take().unwrap_or_else(|| Instant::now() + CUT_OFF_AFTER);
-            if let Ok(now) = self.coordinator.next_timestamp(deadline).await {
+            if let Ok(mut now) = self.coordinator.next_timestamp(deadline).await {
+                if is_standby {
+                    now = self.coordinator.present(deadline).await.unwrap_or(Timestamp::ZERO);
+                }
                 for feed in due {
                     feed.must_subscribe.store(true, Relaxed);
                     feed.raise(now);
@@ -184,6 +192,9 @@ impl Hub {
 
     /// Takes the response to a poll.
     pub(super) fn hint(&self, mut hints: Vec<(Topic, Timestamp)>, pages: Vec<(SpanRead, SpanPage)>) {
+        if self.coordinator.is_standby() {
+            return;
+        }
         let Registry { feeds, ahead, .. } = &mut *self.registry.lock();
         for (read, page) in pages.into_iter().filter(|(read, _)| feeds.of(read.topic).next().is_some()) {
             hints.push((read.topic, read.through));

@@ -89,7 +89,7 @@ impl Round {
             Box::pin(previous::complete(hub, &mut merged, lookups, reserved)).await?;
         }
         // Versions from before the subscription have caused no hint.
-        if merged.newest > *through {
+        if merged.newest > *through && !hub.coordinator.is_standby() {
             feed.raise(merged.newest);
         }
         if must_subscribe {

@@ -18,14 +18,18 @@ use crate::served::INTERNAL_ROWS;
 use crate::trace::{self, Phase};
 
 impl Session {
-    /// Returns a timestamp that is later than every acknowledged write.
+    /// Returns a timestamp that is later than every acknowledged write. On a standby, all but the follower get the
+    /// snapshot of the last whole backup.
     ///
     /// # Errors
     /// If the credentials are no longer valid, or the oracle is unavailable.
     pub async fn next_timestamp(&self, timeout: Option<Duration>) -> Result<Timestamp, Error> {
         let (front, deadline) = self.authorize(Footprint::Nothing, timeout).await?;
         let _span = trace::span(Phase::Reads);
-        self.redact(front.coordinator().next_timestamp(deadline).await)
+        self.redact(match self.follower {
+            Some(_) => front.coordinator().next_timestamp(deadline).await,
+            None => front.coordinator().present(deadline).await,
+        })
     }
 
     /// Reserves at least `count` Unix microseconds. No other caller in the cluster gets them, and they follow those of

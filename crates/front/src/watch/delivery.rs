@@ -110,7 +110,7 @@ impl<'a> Delivery<'a> {
         // One request at a time, or a series of them could postpone the response forever.
         if self.requested.is_none() && self.control.wants_progress.swap(false, SeqCst) {
             let coordinator = self.stream.watches.front.coordinator();
-            match coordinator.next_timestamp((Instant::now() + TIMESTAMP_TIMEOUT).into()).await {
+            match coordinator.present((Instant::now() + TIMESTAMP_TIMEOUT).into()).await {
                 Ok(now) => {
                     self.watcher.want(now);
                     self.requested = Some(now);

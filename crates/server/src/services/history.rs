@@ -23,7 +23,10 @@ pub(crate) struct HistoryService(pub(crate) Arc<Front>);
 impl HistoryService {
     async fn set(&self, request: v1::SetHoldRequest, deadline: Instant) -> Result<v1::Hold, Error> {
         let id = request_id(&request.request_id)?;
-        let hold = set_command(&request, self.0.coordinator().next_timestamp(deadline).await?)?;
+        let mut hold = set_command(&request, self.0.coordinator().next_timestamp(deadline).await?)?;
+        if hold.or_later {
+            hold.at = self.0.coordinator().standby_snapshot(deadline).await?.unwrap_or(hold.at);
+        }
         let command = match !hold.keyspaces.is_empty() && self.0.has_version(KeyspaceHold::SINCE).await? {
             true => Operation::Hold(hold),
             false => Kind::Hold(hold.of_all()).into(),
