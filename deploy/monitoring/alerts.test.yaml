@@ -459,7 +459,22 @@ tests:
       - {series: 'drover_standby_lag_limit_seconds{job="drover", instance="a"}', values: '75x30'}
       - {series: 'drover_standby_lag_seconds{job="first", instance="b"}', values: '0x30'}
       - {series: 'drover_standby_lag_limit_seconds{job="first", instance="b"}', values: '0x30'}
+      - {series: 'drover_standby_failing{job="drover", instance="a"}', values: '1x30'}
+      - {series: 'drover_standby_failing{job="first", instance="b"}', values: '0x30'}
+      - {series: 'drover_port_ready{job="drover", instance="a", port="etcd", protocol="etcd"}', values: '0x30'}
+      - {series: 'drover_port_ready{job="first", instance="b", port="etcd", protocol="etcd"}', values: '0x30'}
     alert_rule_test:
+      - alertname: DroverPortDown
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: first, protocol: etcd}
+            exp_annotations: {summary: "No node serves etcd clients. Run `drover health`."}
+      - {alertname: DroverStandbyFailing, eval_time: 4m, exp_alerts: []}
+      - alertname: DroverStandbyFailing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover}
+            exp_annotations: {summary: "The standby's follower has stopped or keeps failing. Run `drover standby status`."}
       - {alertname: DroverStandbyBehind, eval_time: 6m, exp_alerts: []}
       - alertname: DroverStandbyBehind
         eval_time: 10m

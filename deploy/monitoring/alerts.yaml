@@ -188,8 +188,9 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot use its certificate files, or its ca.crl lacks a revocation. See drover status."
 
+      # The ports of a standby are closed until its promotion.
       - alert: DroverPortDown
-        expr: max by (job, protocol) (drover_port_ready) == 0
+        expr: max by (job, protocol) (drover_port_ready) == 0 unless on (job) drover_standby_lag_limit_seconds > 0
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -261,6 +262,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The standby is {{ $value | humanizeDuration }} behind. Run `drover standby status`."
+
+      - alert: DroverStandbyFailing
+        expr: max by (job) (drover_standby_failing) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The standby's follower has stopped or keeps failing. Run `drover standby status`."
 
       - alert: DroverQuotaFilling
         expr: max by (job, keyspace) (drover_keyspace_quota_used_bytes / drover_keyspace_quota_bytes) > 0.8

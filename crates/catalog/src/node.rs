@@ -146,7 +146,8 @@ impl Operation {
             Self::Base(kind) => kind.required_version(),
             Self::Audit(_) => Some(Audit::SINCE),
             Self::Hold(_) => Some(KeyspaceHold::SINCE),
-            Self::Standby(_) | Self::OfFollower { .. } => Some(STANDBY_SINCE),
+            Self::Standby(command) => Some(command.since()),
+            Self::OfFollower { .. } => Some(STANDBY_SINCE),
             Self::LeaderZones(_) => Some(crate::LEADER_ZONES_SINCE),
             Self::StopWrites(_) => Some(STOP_SINCE),
         }

@@ -23,7 +23,12 @@ use crate::{Catalog, CatalogRefusal, Version};
 pub const STANDBY_SINCE: Version = Version::new(0, 7);
 /// The cluster version from which an operator can stop writes.
 pub const STOP_SINCE: Version = Version::new(0, 8);
-const MAX_POSITION_BYTES: usize = 512 << 10;
+/// The cluster version from which a follower reports failures and the period, and records what a round has left to do.
+pub const REPORTS_SINCE: Version = Version::new(0, 8);
+/// The maximum size of [`Progress::position`].
+pub const MAX_POSITION_BYTES: usize = 512 << 10;
+/// The maximum size of [`Standby::failure`].
+pub const MAX_FAILURE_BYTES: usize = 1 << 10;
 
 /// How far a standby has come.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -52,8 +57,10 @@ pub struct Standby {
     pub progress: Progress,
     /// When the cluster became a standby.
     pub since: PhysicalMs,
-    /// The time between the last two backups that it applied, or zero.
+    /// The time between the last two backups that it applied, or zero. It stands in for [`Progress::period_ms`].
     pub period_ms: u64,
+    /// Why the follower has stopped or keeps failing, or empty.
+    pub failure: String,
 }
 
 /// What the route map says of a [`Standby`], or of a cluster whose writes are stopped.
@@ -78,6 +85,8 @@ pub struct Progress {
     pub consistent_at: Option<Timestamp>,
     /// What the next follower needs to continue. Nodes do not read it.
     pub position: Bytes,
+    /// The usual time between backups. Zero below [`REPORTS_SINCE`].
+    pub period_ms: u64,
 }
 
 /// Changes a standby whose [`Standby::version`] is `version`.
@@ -106,14 +115,27 @@ pub enum StandbyStep {
     Cancel,
     /// Ends the promotion.
     Finish,
+    /// Replaces the failure. A follower may be unable to claim, so this ignores the epoch and leaves the version as it is.
+    Report(String),
 }
 
 impl StandbyCommand {
+    /// The cluster version that it requires.
+    pub fn since(&self) -> Version {
+        match &self.step {
+            StandbyStep::Report(_) | StandbyStep::Record(Progress { period_ms: 1.., .. }) => REPORTS_SINCE,
+            _ => STANDBY_SINCE,
+        }
+    }
+
     pub(crate) fn check(&self) -> Result<(), CatalogRefusal> {
         let checked = match &self.step {
             _ if self.epoch == 0 => Err("the epoch of a follower must not be zero".to_owned()),
             StandbyStep::Record(progress) if progress.position.len() > MAX_POSITION_BYTES => {
                 Err(format!("the position of a follower has more than {MAX_POSITION_BYTES} bytes"))
+            }
+            StandbyStep::Report(failure) if failure.len() > MAX_FAILURE_BYTES => {
+                Err(format!("the failure of a follower has more than {MAX_FAILURE_BYTES} bytes"))
             }
             StandbyStep::Record(Progress { source, backup, .. }) => {
                 check_name("cluster", source).and(backup.as_ref().map_or(Ok(()), |(id, _)| check_name("backup", id)))
@@ -140,7 +162,8 @@ impl Standby {
     /// The lag above which the backups or the follower have probably stopped: three periods and a minute, or an hour
     /// while the period is unknown.
     pub fn lag_limit_ms(&self) -> u64 {
-        if self.period_ms == 0 { 3_600_000 } else { self.period_ms.saturating_mul(3).saturating_add(60_000) }
+        let period_ms = [self.progress.period_ms, self.period_ms].into_iter().find(|ms| *ms > 0);
+        period_ms.map_or(3_600_000, |ms| ms.saturating_mul(3).saturating_add(60_000))
     }
 }
 

@@ -34,7 +34,8 @@ impl Coordinator {
             (None, Some(_)) => (Reason::Unavailable, "is between two backups"),
             (None, None) => (Reason::FailedPrecondition, "has not yet applied a whole backup"),
         };
-        let message = format!("this standby {why}; nothing was read; wait until `drover standby status` shows `consistent at`");
+        let message =
+            format!("this standby {why}; nothing was read; wait until `drover standby status` shows `consistent at`");
         Err(Error::definite(reason, message))
     }
 

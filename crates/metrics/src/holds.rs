@@ -13,6 +13,7 @@ pub struct HoldMetrics {
     backup_period: IntGaugeVec,
     standby_lag: IntGauge,
     standby_lag_limit: IntGauge,
+    standby_failing: IntGauge,
 }
 
 impl HoldMetrics {
@@ -28,6 +29,8 @@ impl HoldMetrics {
                 "drover_standby_lag_limit_seconds",
                 "The lag above which a standby's backups or follower have probably stopped",
             ),
+            standby_failing: families
+                .gauge("drover_standby_failing", "1 if a standby's follower has stopped or keeps failing"),
             last_backup: families.gauges(
                 "drover_backup_last_success_timestamp_seconds",
                 "Time of the snapshot of the last complete backup",
@@ -54,6 +57,7 @@ impl HoldMetrics {
         let standby = catalog.standby();
         self.standby_lag.set(gauge_value(standby.map_or(0, |standby| standby.lag_ms(catalog.clock()) / 1_000)));
         self.standby_lag_limit.set(gauge_value(standby.map_or(0, |standby| standby.lag_limit_ms() / 1_000)));
+        self.standby_failing.set(standby.is_some_and(|standby| !standby.failure.is_empty()).into());
         let ages_ms =
             catalog.holds().map(|hold| catalog.clock().unix_ms().saturating_sub(hold.at.physical().unix_ms()));
         self.oldest_age.set(gauge_value(ages_ms.max().unwrap_or(0) / 1_000));
@@ -68,6 +72,7 @@ impl HoldMetrics {
         self.backup_period.reset();
         self.standby_lag.set(0);
         self.standby_lag_limit.set(0);
+        self.standby_failing.set(0);
         self.oldest_age.set(0);
         self.count.set(0);
         self.adoptions.set(0);

@@ -36,6 +36,7 @@ type Standby = {
   consistent_at: string | null;
   lag_seconds: number | null;
   overdue: boolean;
+  failure?: string;
 };
 type Repair = {
   group_id: number;

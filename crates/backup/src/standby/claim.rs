@@ -61,7 +61,7 @@ impl Claim {
             version: self.version,
             progress: (step == Step::Record).then(|| self.progress.clone()),
             actor: self.connection.actor.clone(),
-            timeout_ms: 0,
+            ..Default::default()
         };
         let changed = retry!(self.connection.client.change_standby(&request))?;
         self.version = changed.version;

@@ -19,6 +19,7 @@ impl Evaluator<'_> {
             (Some(Standby { fence, .. }), StandbyStep::Enforced) if fence.epoch == command.epoch => {
                 fence.is_pending = false;
             }
+            (Some(old), StandbyStep::Report(failure)) if old.is_active() => old.failure.clone_from(failure),
             // A retry.
             (Some(old), _)
                 if old.fence.epoch == command.epoch && command.version.checked_add(1) == Some(old.version) =>
@@ -56,6 +57,7 @@ impl Evaluator<'_> {
             (Some(old @ Standby { phase: Phase::Promoting, .. }), StandbyStep::Finish) => {
                 (old.phase, old.version, action) = (Phase::Promoted, old.version + 1, Some("promote"));
                 old.progress.position.clear();
+                old.failure.clear();
             }
             (Some(_), _) => return refuse("the state of the standby does not allow this step".to_owned()),
         }

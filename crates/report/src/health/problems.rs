@@ -252,6 +252,9 @@ pub fn warnings(cluster: &Cluster) -> Vec<String> {
     }
     let unreported = observed.keyspaces.iter().flatten().filter(|one| !ports::reports_detached(cluster, &one.name));
     match observed.standby.as_ref().filter(|standby| standby.state() != StandbyState::Promoted) {
+        Some(standby) if !standby.failure.is_empty() => {
+            warnings.push(format!("this standby's follower is failing: {}", standby.failure))
+        }
         Some(standby) if standby.lag_ms > standby.lag_limit_ms => warnings.push(format!(
             "this standby is {} s behind; check its follower and the backups, with `drover standby status`",
             standby.lag_ms / 1_000

@@ -25,6 +25,9 @@ pub struct Standby {
     pub lag_seconds: Option<u64>,
     /// Whether the backups or the follower have probably stopped.
     pub overdue: bool,
+    /// Why the follower has stopped or keeps failing. Absent while it works.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
 }
 
 impl From<v1::Standby> for Standby {
@@ -40,6 +43,7 @@ impl From<v1::Standby> for Standby {
             consistent_at: progress.consistent_at.map(text),
             lag_seconds: has_lag.then_some(standby.lag_ms / 1_000),
             overdue: standby.lag_ms > standby.lag_limit_ms,
+            failure: Some(standby.failure).filter(|why| !why.is_empty()),
         }
     }
 }

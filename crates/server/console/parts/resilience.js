@@ -27,6 +27,7 @@ export function standbyCard() {
   const draw = () =>
     facts({
       State: badge(capitalize(found.state), "info"),
+      ...(found.failure ? { Follower: detailed("", found.failure, badge("Failing", "warn")) } : {}),
       Lag: detailed(lag, "", found.overdue && badge("Overdue", "warn")),
       Backup: found.backup ? detailed(taken, found.backup) : "None yet",
       "Reads are consistent at": found.consistent_at ? moment(found.consistent_at) : number(null),

@@ -5,7 +5,7 @@ use super::*;
 use crate::HoldCommand;
 use crate::keyspace::{KeyspaceCommand, ServedCommand};
 use crate::node::{Command, Operation};
-use crate::standby::StandbyStep::{self, Cancel, Claim, Enforced, Finish, Record, Resume};
+use crate::standby::StandbyStep::{self, Cancel, Claim, Enforced, Finish, Record, Report, Resume};
 use crate::standby::{Fence, Progress, StandbyCommand};
 
 const FOLLOW: StandbyStep = Claim { promotes: false };
@@ -86,6 +86,21 @@ fn a_stop_of_writes_refuses_what_a_backup_carries_and_ignores_the_report_of_an_e
     let second = world.fence().unwrap();
     assert!(!world.step(first.epoch, 0, Enforced) && world.step(second.epoch, 0, Enforced));
     assert_eq!(world.fence(), Some(Fence { is_pending: false, ..second }));
+}
+
+#[test]
+fn a_report_needs_no_claim_and_a_stated_period_outranks_the_gap_between_backups() {
+    let mut world = World::stable();
+    let at = |hour: u64, period_ms| {
+        let backup = Some(("b".into(), Timestamp::new(PhysicalMs::new(hour * 3_600_000).unwrap(), 0)));
+        Record(Progress { source: "source".into(), backup, period_ms, ..Progress::default() })
+    };
+    assert!(!world.step(9, 0, Report("why".into())) && world.claim(7, 0, FOLLOW));
+    assert!(world.step(9, 0, Report("why".into())) && !world.step(9, 0, Report("x".repeat(2_000))));
+    assert!(world.step(7, 1, at(1, 1_000)) && world.step(7, 2, at(49, 1_000)));
+    let standby = world.catalog.standby().unwrap();
+    assert_eq!((&*standby.failure, standby.lag_limit_ms()), ("why", 63_000));
+    assert!(world.claim(8, 3, PROMOTE) && world.step(8, 4, Finish) && !world.step(9, 0, Report("late".into())));
 }
 
 /// Hazard H61.

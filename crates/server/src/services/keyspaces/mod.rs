@@ -184,7 +184,12 @@ impl KeyspacesService {
             // Below cluster version 0.3 there is only `default`.
             Some(_) => Default::default(),
         };
-        let mut status = status::all(&registry, &records, coordinator.next_timestamp(deadline).await?.physical());
+        let mut status = status::all(
+            &registry,
+            &records,
+            coordinator.limits(),
+            coordinator.next_timestamp(deadline).await?.physical(),
+        );
         self.add_usage(&mut status.keyspaces);
         if with_sizes {
             sizes::add(&self.0, &mut status.keyspaces, deadline).await?;

@@ -4,9 +4,7 @@ use std::time::Instant;
 
 use drover_catalog::RequestId;
 use drover_catalog::node::Operation;
-use drover_catalog::standby::{
-    Fence, Phase, Progress, STANDBY_SINCE, STOP_SINCE, Standby, StandbyCommand, StandbyStep,
-};
+use drover_catalog::standby::{Fence, Phase, Progress, STOP_SINCE, Standby, StandbyCommand, StandbyStep};
 use drover_front::node::FOLLOWER;
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_kv::Reason;
@@ -20,16 +18,19 @@ use super::{KeyspacesService, after_change};
 use crate::services::command::{actor, request_id, require_version};
 
 impl KeyspacesService {
-    /// Returns the state after the step, which is empty if the cluster is no standby.
+    /// Returns the state after the step, which is empty after a report, and if the cluster is no standby.
     pub(super) async fn step(
         &self,
         request: v1::ChangeStandbyRequest,
         deadline: Instant,
     ) -> Result<v1::Standby, Error> {
         let (named, command) = (request.actor.clone(), command(request)?);
-        let epoch = command.epoch;
-        require_version(&self.0, STANDBY_SINCE, deadline).await?;
+        let (epoch, is_report) = (command.epoch, matches!(command.step, StandbyStep::Report(_)));
+        require_version(&self.0, command.since(), deadline).await?;
         self.0.run_catalog(RequestId::default(), actor(named), Operation::Standby(command), deadline).await?;
+        if is_report {
+            return Ok(v1::Standby::default());
+        }
         self.enforced(epoch, deadline).await.map_err(after_change)?.ok_or_else(|| {
             let message = "another process has taken over the standby since this step";
             Error::unknown(Reason::FailedPrecondition, message)
@@ -88,7 +89,7 @@ pub(crate) fn command(request: v1::ChangeStandbyRequest) -> Result<StandbyComman
         Step::Follow => StandbyStep::Claim { promotes: false },
         Step::Promote => StandbyStep::Claim { promotes: true },
         Step::Record => {
-            let v1::StandbyProgress { source, backup, backup_at, consistent_at, position } =
+            let v1::StandbyProgress { source, backup, backup_at, consistent_at, position, period_ms } =
                 request.progress.ok_or(WireError::Missing("progress"))?;
             let backup = backup.map(|id| (id, Timestamp::from_raw(backup_at)));
             StandbyStep::Record(Progress {
@@ -96,18 +97,20 @@ pub(crate) fn command(request: v1::ChangeStandbyRequest) -> Result<StandbyComman
                 backup,
                 consistent_at: consistent_at.map(Timestamp::from_raw),
                 position,
+                period_ms,
             })
         }
         Step::Resume => StandbyStep::Resume,
         Step::Cancel => StandbyStep::Cancel,
         Step::Finish => StandbyStep::Finish,
+        Step::Report => StandbyStep::Report(request.failure),
     };
     Ok(StandbyCommand { epoch: request.epoch, version: request.version, step })
 }
 
 /// Leaves out the epoch, which lets its holder write, and the position, which names users.
 pub(super) fn describe(standby: &Standby, now: PhysicalMs) -> v1::Standby {
-    let Progress { source, backup, consistent_at, .. } = standby.progress.clone();
+    let Progress { source, backup, consistent_at, period_ms, .. } = standby.progress.clone();
     let state = match standby.phase {
         Phase::Following if backup.is_none() => State::Restoring,
         Phase::Following => State::Following,
@@ -120,7 +123,15 @@ pub(super) fn describe(standby: &Standby, now: PhysicalMs) -> v1::Standby {
         state: state.into(),
         version: standby.version,
         untouched: standby.is_untouched,
-        progress: Some(v1::StandbyProgress { source, backup, backup_at, consistent_at, ..Default::default() }),
+        progress: Some(v1::StandbyProgress {
+            source,
+            backup,
+            backup_at,
+            consistent_at,
+            period_ms,
+            ..Default::default()
+        }),
+        failure: standby.failure.clone(),
         lag_ms: if standby.is_active() { standby.lag_ms(now) } else { 0 },
         lag_limit_ms: standby.lag_limit_ms(),
         is_replaced: FOLLOWER.try_get().is_ok_and(|epoch| ![epoch, 0].contains(&standby.fence.epoch)),

@@ -6,6 +6,7 @@ use drover_catalog::keyspace::{
     Keyspace, KeyspaceRecord, KeyspaceState, Keyspaces, Registry, Revisions, Served, Tries,
 };
 use drover_hlc::{PhysicalMs, Timestamp};
+use drover_kv::Limits;
 use drover_wire::proto::v1::keyspace_bootstrap::State as Phase;
 use drover_wire::proto::v1::{self, keyspace::State};
 
@@ -68,7 +69,12 @@ pub fn progress(record: &KeyspaceRecord, map: &Keyspaces, now: PhysicalMs) -> v1
     }
 }
 
-pub fn all(registry: &Registry, records: &[Arc<KeyspaceRecord>], now: PhysicalMs) -> v1::KeyspacesStatus {
+pub fn all(
+    registry: &Registry,
+    records: &[Arc<KeyspaceRecord>],
+    limits: &Limits,
+    now: PhysicalMs,
+) -> v1::KeyspacesStatus {
     let keyspaces = records.iter().map(|record| record.keyspace.clone());
     let map = Keyspaces::new(registry.version, registry.marker.clone(), registry.is_reserved, keyspaces);
     let named = records.iter().map(|record| progress(record, &map, now));
@@ -79,6 +85,9 @@ pub fn all(registry: &Registry, records: &[Arc<KeyspaceRecord>], now: PhysicalMs
         bootstrap: Some(v1::KeyspaceBootstrap { state: phase.into(), tries: Some(tries(&registry.bootstrap_tries)) }),
         legacy_changes: registry.legacy_changes,
         standby: registry.standby.as_ref().map(|standby| super::standby::describe(standby, now)),
+        max_key_bytes: limits.key_bytes as u64,
+        max_value_bytes: limits.value_bytes as u64,
+        max_batch_bytes: limits.batch_bytes as u64,
         writes_stopped: registry.write_stop.is_some(),
     }
 }

@@ -53,11 +53,19 @@ fields! {
     BlockedAction: reason;
     Explanation: lines;
 
-    KeyspacesStatus: keyspaces;
+    KeyspacesStatus: keyspaces, standby;
     Tries: last_error;
     ListPreparedResponse: transactions;
     ListAuditEventsResponse: events;
     CollectDiagnosticsResponse: nodes;
+}
+
+impl HasKeys for v1::Standby {
+    fn hide(&mut self, _: &Mask) {
+        if !self.failure.is_empty() {
+            self.failure = "its log has the reason, which only a user who may read all keys can see here".to_owned();
+        }
+    }
 }
 
 impl HasKeys for Bytes {

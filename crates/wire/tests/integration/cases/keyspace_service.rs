@@ -41,7 +41,7 @@ pub fn cases() -> Vec<Case> {
     };
     let progress = || {
         let (source, backup, position) = ("s".into(), Some("b".into()), "p".into());
-        Some(StandbyProgress { source, backup, backup_at: 5, consistent_at: Some(6), position })
+        Some(StandbyProgress { source, backup, backup_at: 5, consistent_at: Some(6), position, period_ms: 0 })
     };
     let standby = Standby {
         state: 2,
@@ -51,6 +51,7 @@ pub fn cases() -> Vec<Case> {
         lag_ms: 3,
         lag_limit_ms: 4,
         is_replaced: true,
+        failure: String::new(),
     };
     vec![
         case("Served/own_history", Served { has_own_history: true, ..Default::default() }),
@@ -77,7 +78,25 @@ pub fn cases() -> Vec<Case> {
         case("StandbyProgress/all", progress().unwrap()),
         case(
             "ChangeStandbyRequest/all",
-            ChangeStandbyRequest { step: 3, epoch: 7, version: 2, progress: progress(), actor: actor(), timeout_ms },
+            ChangeStandbyRequest {
+                step: 3,
+                epoch: 7,
+                version: 2,
+                progress: progress(),
+                actor: actor(),
+                timeout_ms,
+                failure: String::new(),
+            },
+        ),
+        case(
+            "ChangeStandbyRequest/report",
+            ChangeStandbyRequest { step: 7, failure: "f".into(), ..Default::default() },
+        ),
+        case("Standby/failing", Standby { failure: "f".into(), ..Default::default() }),
+        case("StandbyProgress/period", StandbyProgress { period_ms: 9, ..Default::default() }),
+        case(
+            "KeyspacesStatus/limits",
+            KeyspacesStatus { max_key_bytes: 1, max_value_bytes: 2, max_batch_bytes: 3, ..Default::default() },
         ),
         case("KeyspaceBootstrap/complete", KeyspaceBootstrap { state: 2, tries: None }),
         case(
