@@ -31,6 +31,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "drover/storage/v1/command.proto",
         "drover/storage/v1/hold.proto",
         "drover/storage/v1/keyspace.proto",
+        "drover/storage/v1/lineage.proto",
         "drover/storage/v1/placement.proto",
         "drover/storage/v1/state.proto",
     ];

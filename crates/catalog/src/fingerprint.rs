@@ -13,6 +13,7 @@ use drover_keys::{End, Interval, NodeId};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::access::{AccessCommand, Edit};
+use crate::history::HistoryCommand;
 use crate::job::{HandoverTerms, JobEvent};
 use crate::keyspace::{KeyspaceCommand, ServedCommand};
 use crate::node::{Command, Operation};
@@ -26,6 +27,15 @@ pub(crate) fn of_command(command: &Command) -> u128 {
         Operation::Base(kind) | Operation::OfFollower { kind, .. } => out.kind(kind),
         // These have no request record, so nothing compares their fingerprints.
         Operation::Audit(_) | Operation::Standby(_) => out.tag(90),
+        Operation::History(HistoryCommand::Identify(_) | HistoryCommand::Enforced { .. }) => out.tag(90),
+        Operation::History(HistoryCommand::Descend { ancestors, ranges, .. }) => {
+            out.tagged(110, [ancestors.len() as u64]);
+            ancestors.iter().for_each(|one| out.named([one.until.raw()], &one.cluster.to_string()));
+            for (name, keys) in ranges {
+                out.field(name.as_bytes());
+                out.interval(keys);
+            }
+        }
         Operation::LeaderZones(zones) => {
             out.tag(95);
             zones.iter().for_each(|zone| out.field(zone.as_bytes()));

@@ -38,6 +38,7 @@ mod catalog;
 mod command;
 mod fingerprint;
 mod group;
+pub mod history;
 mod hold;
 pub mod job;
 pub mod keyspace;

@@ -9,6 +9,7 @@
 use drover_hlc::PhysicalMs;
 
 use crate::command::check_actor;
+use crate::history::{HISTORY_ID_SINCE, HistoryCommand};
 pub use crate::hold::KeyspaceHold;
 use crate::standby::{STANDBY_SINCE, STOP_SINCE, StandbyCommand};
 use crate::{
@@ -39,6 +40,8 @@ pub enum Operation {
     Hold(KeyspaceHold),
     /// Changes the state of a standby.
     Standby(StandbyCommand),
+    /// Changes the cluster's history.
+    History(HistoryCommand),
     /// Runs `kind` only while the follower with this epoch has the standby.
     OfFollower { epoch: u64, kind: CatalogCommandKind },
     /// Replaces [`crate::Policy::leader_zones`].
@@ -63,7 +66,7 @@ impl Audit {
     /// differ from every action that a node has ever reported.
     #[rustfmt::skip]
     const CATALOG_ACTIONS: &[&str] = &[
-        "bootstrap", "recover", "freeze", "unfreeze", "read-compat", "set-policy", "timestamp-step",
+        "bootstrap", "recover", "descend", "freeze", "unfreeze", "read-compat", "set-policy", "timestamp-step",
         "register-node", "drain-node", "decommission-node", "remove-node",
         "create-group", "activate-group", "retire-group", "remove-group", "pin-group", "transfer-leader",
         "add-replica", "promote-replica", "remove-replicas", "drop-replica",
@@ -123,6 +126,7 @@ impl Command {
         match &self.kind {
             Operation::Base(kind) | Operation::OfFollower { kind, .. } => kind.check(),
             Operation::Standby(command) => command.check(),
+            Operation::History(command) => command.check(),
             Operation::Audit(_) | Operation::StopWrites(_) => Ok(()),
             Operation::Hold(hold) => hold.check(),
             Operation::LeaderZones(zones) => crate::policy::check_leader_zones(zones),
@@ -135,7 +139,7 @@ impl Operation {
     pub fn base(&self) -> Option<&CatalogCommandKind> {
         match self {
             Self::Base(kind) => Some(kind),
-            Self::StopWrites(_) => None,
+            Self::StopWrites(_) | Self::History(_) => None,
             Self::Audit(_) | Self::Hold(_) | Self::LeaderZones(_) | Self::Standby(_) | Self::OfFollower { .. } => None,
         }
     }
@@ -146,6 +150,7 @@ impl Operation {
             Self::Base(kind) => kind.required_version(),
             Self::Audit(_) => Some(Audit::SINCE),
             Self::Hold(_) => Some(KeyspaceHold::SINCE),
+            Self::History(_) => Some(HISTORY_ID_SINCE),
             Self::Standby(command) => Some(command.since()),
             Self::OfFollower { .. } => Some(STANDBY_SINCE),
             Self::LeaderZones(_) => Some(crate::LEADER_ZONES_SINCE),
@@ -158,6 +163,7 @@ impl Operation {
         match self {
             Self::Base(kind) | Self::OfFollower { kind, .. } => kind.is_recorded(),
             Self::Audit(_) | Self::Standby(_) => false,
+            Self::History(command) => matches!(command, HistoryCommand::Descend { .. }),
             Self::LeaderZones(_) | Self::Hold(_) | Self::StopWrites(_) => true,
         }
     }

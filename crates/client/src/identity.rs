@@ -1,11 +1,14 @@
-//! The id and the time of a cluster. Any user may ask for them.
+//! The id, the history and the time of a cluster. Any user may ask for them.
 
 use drover_hlc::Timestamp;
-use drover_keys::ClusterId;
+use drover_keys::{ClusterId, Interval};
 use drover_kv::Error;
-use drover_wire::proto::v1::{GetNodeStatusRequest, TxnBeginRequest};
+use drover_wire::proto::v1::{self, GetNodeStatusRequest, TxnBeginRequest};
+use drover_wire::{Ancestor, ClusterHistory, decode_history, encode_ancestors, encode_key_range};
+use tonic::{Code, Response, Status};
 
 use crate::drive::malformed;
+use crate::node::Node;
 use crate::{Class, Client};
 
 impl Client {
@@ -20,6 +23,39 @@ impl Client {
         call.await?.cluster_id.parse().map_err(|_| malformed(Class::Read, "an invalid cluster id"))
     }
 
+    /// Returns the identity of the cluster, and what it descends from.
+    ///
+    /// # Errors
+    /// Always definite.
+    pub async fn history(&self) -> Result<ClusterHistory, Error> {
+        let call = self.read_any_node(|node, timeout_ms| async move { history_of(&node, timeout_ms).await });
+        decode_history(call.await?).map_err(|_| malformed(Class::Read, "an invalid history"))
+    }
+
+    /// Adds ancestors, and refuses all earlier timestamps in `ranges`, each of which names its keyspace. It is internal
+    /// to restores and promotions.
+    ///
+    /// # Errors
+    /// `FAILED_PRECONDITION` below cluster version 0.8. Unknown if a response was lost; the call is safe to repeat.
+    #[doc(hidden)]
+    pub async fn record_descent(
+        &self,
+        ancestors: &[Ancestor],
+        ranges: &[(String, Interval)],
+        actor: &str,
+    ) -> Result<(), Error> {
+        let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
+            let range = |(name, keys): &(String, Interval)| v1::RestoredRange {
+                keyspace: name.clone(),
+                range: Some(encode_key_range(keys)),
+            };
+            let (ancestors, ranges) = (encode_ancestors(ancestors), ranges.iter().map(range).collect());
+            let request = v1::RecordDescentRequest { ancestors, ranges, request_id, actor, timeout_ms };
+            node.history().record_descent(request).await
+        });
+        call.await.map(drop)
+    }
+
     /// Returns a new timestamp. A snapshot at it has every write that was acknowledged before the call. A standby returns
     /// the snapshot of the last backup that it has applied whole.
     ///
@@ -31,5 +67,16 @@ impl Client {
         let now = Timestamp::from_raw(call.await?.start_ts);
         self.inner.set_cluster_time(now);
         Ok(now)
+    }
+}
+
+/// Asks one node for its cluster's history. A node of release 0.7 has only a cluster id.
+pub(crate) async fn history_of(node: &Node, timeout_ms: u32) -> Result<Response<v1::ClusterHistory>, Status> {
+    match node.history().get_history(v1::GetHistoryRequest { timeout_ms }).await {
+        Err(status) if status.code() == Code::Unimplemented => {
+            let response = node.cluster().get_node_status(GetNodeStatusRequest::default()).await?;
+            Ok(response.map(|status| v1::ClusterHistory { cluster_id: status.cluster_id, ..Default::default() }))
+        }
+        response => response,
     }
 }

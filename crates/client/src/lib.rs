@@ -98,7 +98,7 @@ pub use changes::Changes;
 pub use client::{BatchGot, Client, CompareAndSet, Settled, WriteAnswer, WriteOptions};
 pub use cluster::{DigestComparison, Leadership};
 pub use drover_hlc::Timestamp;
-pub use drover_keys::{CatalogVersion, ClusterId, End, GroupId, Interval, JobId, NodeId, RouteId};
+pub use drover_keys::{CatalogVersion, ClusterId, End, GroupId, HistoryId, Interval, JobId, NodeId, RouteId};
 // The same type as `drover_kv::Error`, which clippy reports so that it stays out of the node.
 pub use drover_kv::PlainError as Error;
 pub use drover_kv::{
@@ -126,6 +126,7 @@ pub use drover_wire::proto::v1::{
 };
 /// Users and tokens, generated from `proto/drover/v1/auth.proto`.
 pub use drover_wire::proto::v1::{TokenInfo, UserInfo};
+pub use drover_wire::{Ancestor, ClusterHistory, Descent};
 pub use holds::{Hold, HoldKeeper, Holds};
 pub use init::Initialized;
 pub use jobs::{JobAction, JobFilter, JobWatch, MoveRequest, MoveWhat, has_ended};

@@ -839,6 +839,9 @@ guards! {
     /// H61: a suspended follower would drop a keyspace, or delete a user, of a cluster that was promoted.
     FollowerCommandsFenced:
         "drover-catalog" "apply::tests::standby::only_the_current_follower_changes_keyspaces";
+    /// H111: a watch that resumes on a promoted standby would keep keys that the standby never got.
+    SourceTimestampsRefused:
+        "drover-coordinator" "keyspace::breaks::tests::a_break_refuses_older_timestamps_of_its_keys_and_of_no_others";
     /// H62: a prune would see another prune's retirement, miss an earlier restore, and delete its files.
     PruneReadsTwice:
         "drover-backup" "tests::prune::a_restore_between_two_prunes_succeeds_or_is_refused_before_it_writes";

@@ -109,6 +109,11 @@ id128!(
     "a cluster id"
 );
 id128!(
+    /// The random identity of one founding of a cluster. Unlike a [`ClusterId`], no configuration can repeat it.
+    HistoryId,
+    "a history id"
+);
+id128!(
     /// The random identity of a data directory, written when the directory is created. A wiped disk gets a new one, so
     /// peers detect a node that lost its vote and log before it can vote again.
     StoreId,

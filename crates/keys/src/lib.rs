@@ -36,7 +36,9 @@ mod text;
 
 pub use controls::{escape_controls, escape_json_controls, is_control};
 pub use error::DecodeError;
-pub use ids::{CatalogVersion, ClusterId, GroupId, JobEpoch, JobId, NodeId, ReplicaId, RouteId, ShardId, StoreId};
+pub use ids::{
+    CatalogVersion, ClusterId, GroupId, HistoryId, JobEpoch, JobId, NodeId, ReplicaId, RouteId, ShardId, StoreId,
+};
 pub use interval::{End, Interval, IntervalError};
 pub use keyspace::{KeyMapping, KeyspaceId, Marker};
 pub use logical::{KeyFamily, LogicalKey};

@@ -19,6 +19,7 @@ pub fn rebuild(old: &Catalog, plan: &Plan) -> Vec<CatalogRow> {
     (registry.version, registry.marker, registry.is_reserved) =
         (map.version(), map.marker().cloned(), map.is_reserved());
     registry.freed = map.freed().to_vec();
+    registry.lineage.breaks = map.breaks().to_vec();
     registry.last_id = map.iter().map(|keyspace| keyspace.id).fold(registry.last_id, u32::max);
     // The map may be newer than the catalog. Rows may be lost, so no snapshot equals a backup any more, and the next
     // follower compares everything, because the cluster has a new id.

@@ -8,6 +8,8 @@ use drover_keys::{CatalogVersion, KeyspaceId};
 use drover_kv::{Change, KeyspaceStep};
 use prost::Message;
 
+use crate::lineage::{decode_break, encode_break};
+use crate::node::try_map;
 use crate::proto::storage::v1 as pb;
 use crate::proto::storage::v1::keyspace_location::State;
 use crate::proto::storage::v1::keyspace_step::{Backfill, Step, Version};
@@ -21,6 +23,7 @@ pub fn encode_keyspaces(keyspaces: &Keyspaces) -> Bytes {
         marker: keyspaces.marker().cloned(),
         is_reserved: keyspaces.is_reserved(),
         freed: keyspaces.freed().iter().map(encode_freed_prefix).collect(),
+        breaks: keyspaces.breaks().iter().map(encode_break).collect(),
         keyspaces: keyspaces.iter().map(encode_keyspace_location).collect(),
         standby: keyspaces.standby().map(encode_fence),
     };
@@ -37,6 +40,7 @@ pub fn decode_keyspaces(bytes: &[u8]) -> Result<Keyspaces, WireError> {
     let freed = map.freed.into_iter().map(decode_freed_prefix).collect();
     let keyspaces = Keyspaces::new(CatalogVersion(map.version), map.marker, map.is_reserved, all).with_freed(freed);
     let keyspaces = keyspaces.with_standby(map.standby.map(decode_fence));
+    let keyspaces = keyspaces.with_breaks(try_map(map.breaks, decode_break)?);
     keyspaces.validate().map_err(|_| WireError::Malformed("keyspaces"))?;
     Ok(keyspaces)
 }

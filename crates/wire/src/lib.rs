@@ -32,6 +32,7 @@ mod error_detail;
 mod group;
 mod jobs;
 mod keyspace_state;
+mod lineage;
 mod operation;
 mod range;
 mod refusal;
@@ -52,6 +53,7 @@ pub use access::{decode_role_change, decode_user_change, encode_grant};
 pub use base_checksum::{decode_base_checksum, encode_base_checksum};
 pub use catalog_refusal::catalog_refusal_to_error;
 pub use changes::{decode_changes_page, encode_changes_page, encode_changes_query};
+pub use drover_catalog::history::{Ancestor, ClusterHistory, Descent};
 pub use error::{ERROR_DOMAIN, code_of};
 pub use group::{CatalogPart, GroupDigest, OwnershipFacts, RangeFacts, take_newer_routes};
 pub use jobs::{decode_job_progress, decode_phase, encode_job, encode_job_progress, encode_phase};
@@ -59,6 +61,10 @@ pub use keyspace_state::{
     decode_fence, decode_freed_prefix, decode_keyspace_location, decode_keyspace_step, decode_keyspaces,
     decode_revisions, encode_fence, encode_freed_prefix, encode_keyspace_location, encode_keyspace_step,
     encode_keyspaces,
+};
+pub use lineage::{
+    decode_descent, decode_history, decode_history_command, decode_lineage, encode_ancestors, encode_history,
+    encode_history_command, encode_lineage,
 };
 pub use range::{WireError, decode_key_range, decode_range, encode_key_range, encode_range};
 #[allow(deprecated)]

@@ -10,6 +10,7 @@ mod bootstrap;
 mod compat;
 mod grants;
 mod groups;
+mod history;
 mod holds;
 mod jobs;
 mod keyspaces;
@@ -164,6 +165,7 @@ impl Catalog {
                 Ok(evaluator.check_follower(Some(*epoch), kind).and_then(|()| evaluator.evaluate(kind))?)
             }
             Operation::Standby(command) => Ok(evaluator.standby(command)?),
+            Operation::History(command) => Ok(evaluator.history(command)?),
             Operation::Audit(audit) => Ok(evaluator.audit(audit)?),
             Operation::LeaderZones(zones) => Ok(evaluator.set_leader_zones(zones)?),
             Operation::Hold(hold) => Ok(evaluator.hold_keyspaces(hold)?),
@@ -184,7 +186,9 @@ impl Catalog {
         rows.iter().for_each(|row| contents.apply_change(row));
         contents.publish_keyspaces();
         let mut changes = rows;
+        let before = contents.meta.cluster_version;
         let advanced = contents.advance_cluster_version();
+        changes.extend(contents.record_upgrade(before));
         if visible || advanced {
             contents.meta.revision += 1;
         }

@@ -61,6 +61,9 @@ impl Evaluator<'_> {
             }
             (Some(_), _) => return refuse("the state of the standby does not allow this step".to_owned()),
         }
+        if action == Some("promote") && self.contents.at_least(crate::history::HISTORY_ID_SINCE) {
+            registry.lineage.add_break(self.next_version(), Vec::new(), Vec::new());
+        }
         let active = standby.as_ref().filter(|standby| standby.is_active());
         if active.map(|standby| standby.fence) != before {
             registry.version = self.next_version();

@@ -9,6 +9,7 @@ use drover_keys::{CatalogVersion, Interval, KeyspaceId, Marker};
 
 use super::command::{check_name, check_prefix};
 use super::{FreedPrefix, Quota, Served};
+use crate::history::Break;
 use crate::standby::Fence;
 
 /// Where the keys of a keyspace are served.
@@ -139,6 +140,7 @@ pub struct Keyspaces {
     by_id: BTreeMap<u32, Keyspace>,
     by_prefix: BTreeMap<Bytes, u32>,
     freed: Vec<FreedPrefix>,
+    breaks: Vec<Break>,
     standby: Option<Fence>,
 }
 
@@ -152,7 +154,7 @@ impl Keyspaces {
     ) -> Self {
         let by_id: BTreeMap<_, _> = all.into_iter().map(|keyspace| (keyspace.id, keyspace)).collect();
         let by_prefix = by_id.values().filter_map(|keyspace| Some((keyspace.prefix.clone()?, keyspace.id))).collect();
-        Self { version, marker, is_reserved, by_id, by_prefix, freed: Vec::new(), standby: None }
+        Self { version, marker, is_reserved, by_id, by_prefix, freed: Vec::new(), breaks: Vec::new(), standby: None }
     }
 
     /// Returns these keyspaces on a standby with this fence.
@@ -176,6 +178,17 @@ impl Keyspaces {
     /// The freed prefixes, oldest first.
     pub fn freed(&self) -> &[FreedPrefix] {
         &self.freed
+    }
+
+    /// Returns these keyspaces with the given breaks, which must be oldest first.
+    #[must_use]
+    pub fn with_breaks(self, breaks: Vec<Break>) -> Self {
+        Self { breaks, ..self }
+    }
+
+    /// Where restores and promotions have brought rows from another history, oldest first.
+    pub fn breaks(&self) -> &[Break] {
+        &self.breaks
     }
 
     /// The map version of the last change, or zero if there never was a keyspace.

@@ -38,6 +38,7 @@ pub use self::quota::{QUOTAS_SINCE, Quota};
 pub use self::record::{CopyCursor, DriverStep, KeyspaceRecord, Tries};
 pub use self::revisions::Revisions;
 pub use self::served::{SERVED_SINCE, Served, ServedCommand};
+use crate::history::Lineage;
 use crate::standby::{Fence, Standby};
 use crate::{Catalog, CatalogRow, Version};
 
@@ -78,6 +79,8 @@ pub struct Registry {
     pub last_revision: i64,
     /// Set if the cluster is or was a standby.
     pub standby: Option<Standby>,
+    /// The cluster's history.
+    pub lineage: Lineage,
     /// Set while an operator has stopped writes.
     pub write_stop: Option<Fence>,
 }
@@ -114,9 +117,14 @@ impl KeyspaceRows {
 
     /// The part that belongs in the route map.
     pub(crate) fn published(&self) -> Arc<Keyspaces> {
-        let Registry { version, marker, is_reserved, freed, .. } = self.registry();
+        let Registry { version, marker, is_reserved, freed, lineage, .. } = self.registry();
         let all = self.records.values().map(|record| record.keyspace.clone());
-        Arc::new(Keyspaces::new(version, marker, is_reserved, all).with_freed(freed).with_standby(self.fence()))
+        Arc::new(
+            Keyspaces::new(version, marker, is_reserved, all)
+                .with_freed(freed)
+                .with_breaks(lineage.breaks)
+                .with_standby(self.fence()),
+        )
     }
 
     pub(crate) fn fence(&self) -> Option<Fence> {

@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 use drover_catalog::RouteMap;
+use drover_catalog::history::Break;
 use drover_catalog::keyspace::{FreedPrefix, Keyspace, KeyspaceState, Keyspaces};
 use drover_hlc::Timestamp;
 use drover_keys::{End, Interval, KeyMapping, KeyspaceId, Marker};
 use drover_kv::{PlainError, Reason};
 
+use super::breaks;
 use super::location::{Location, Span, is_refused, paused, refusal};
 
 /// The lowest key of a named keyspace. The empty key would be the adopted prefix itself, which stays in `default`.
@@ -23,7 +25,7 @@ pub(crate) enum Scope {
 
 /// One keyspace as one route map describes it.
 #[derive(Debug, Clone, Copy)]
-pub struct Layout<'a>(Kind<'a>);
+pub struct Layout<'a>(Kind<'a>, &'a [Break]);
 
 #[derive(Debug, Clone, Copy)]
 enum Kind<'a> {
@@ -42,7 +44,7 @@ impl<'a> Layout<'a> {
     pub fn new(routes: &'a RouteMap, id: KeyspaceId) -> Result<Self, PlainError> {
         let (keyspaces, marker) = (routes.keyspaces(), marker_of(routes));
         if id == KeyspaceId::DEFAULT {
-            return Ok(Self(marker.map_or(Kind::Plain, |marker| Kind::Default(keyspaces, marker))));
+            return Ok(Self(marker.map_or(Kind::Plain, |marker| Kind::Default(keyspaces, marker)), keyspaces.breaks()));
         }
         let Some(keyspace) = keyspaces.get(id.0).filter(|found| found.state != KeyspaceState::Dropping) else {
             let message = format!(
@@ -53,14 +55,14 @@ impl<'a> Layout<'a> {
         };
         marker
             .filter(|_| keyspaces.is_reserved())
-            .map(|marker| Self(Kind::Named(keyspace, marker, keyspaces)))
+            .map(|marker| Self(Kind::Named(keyspace, marker, keyspaces), keyspaces.breaks()))
             .ok_or_else(paused)
     }
 
     pub(crate) fn of(routes: &'a RouteMap, scope: Scope) -> Result<Self, PlainError> {
         match scope {
             Scope::Keyspace(id) => Self::new(routes, id),
-            Scope::RouteKeys => Ok(Self(Kind::Plain)),
+            Scope::RouteKeys => Ok(Self(Kind::Plain, &[])),
         }
     }
 
@@ -115,14 +117,20 @@ impl<'a> Layout<'a> {
         }
     }
 
-    /// Refuses a snapshot in which `interval` had keys of a keyspace that was dropped since.
+    /// Refuses a snapshot in which `interval` had keys of a keyspace that was dropped since, or that may be another
+    /// cluster's.
     pub(crate) fn check_history(&self, interval: &Interval, at: Timestamp) -> Result<(), PlainError> {
         self.check_freed(at, |freed| freed.overlaps(interval))
     }
 
-    /// Like [`Layout::check_history`], for any keys. `touches` tells whether a range of default keys has one of them.
+    /// Like [`Layout::check_history`], for any keys. `touches` tells whether a range of user keys has one of them.
     pub(crate) fn check_freed(&self, at: Timestamp, touches: impl Fn(&Interval) -> bool) -> Result<(), PlainError> {
-        let (Kind::Default(all, _) | Kind::Named(_, _, all)) = self.0 else { return Ok(()) };
+        let (all, named) = match self.0 {
+            Kind::Plain => return breaks::check(self.1, None, None, at, touches),
+            Kind::Default(all, _) => (all, None),
+            Kind::Named(keyspace, _, all) => (all, Some(keyspace)),
+        };
+        breaks::check(self.1, Some(all), named, at, &touches)?;
         let is_affected = |freed: Interval| match self.0 {
             Kind::Named(keyspace, ..) => keyspace.fallback().is_some_and(|fallback| fallback.overlaps(&freed)),
             Kind::Default(..) | Kind::Plain => touches(&freed),
@@ -136,6 +144,14 @@ impl<'a> Layout<'a> {
              changed; start again at a newer timestamp"
         );
         Err(PlainError::definite(Reason::SnapshotTooOld, message))
+    }
+
+    /// Like [`Layout::check_freed`], for the snapshot of a transaction.
+    pub(crate) fn check_start(&self, at: Timestamp, touches: impl Fn(&Interval) -> bool) -> Result<(), PlainError> {
+        self.check_freed(at, touches).map_err(|error| match error.reason {
+            Reason::SnapshotTooOld => PlainError { reason: Reason::TxnTooOld, ..error },
+            _ => error,
+        })
     }
 
     /// The mappings by which `key` was forwarded to keyspaces that are now dropped. Omits those that have recorded no

@@ -50,9 +50,7 @@ impl<'r> StoredCommit<'r> {
             let mut keys = request.mutations.iter().map(|mutation| &mutation.key).chain(&request.reads.keys);
             keys.any(|key| freed.contains(key)) || request.reads.intervals.iter().any(|read| read.overlaps(freed))
         };
-        layout
-            .check_freed(request.start_ts, touches)
-            .map_err(|error| Error::from(error).with_reason(Reason::TxnTooOld))?;
+        layout.check_start(request.start_ts, touches)?;
         if is_unchanged(layout, request) {
             return Ok(Self { request: Cow::Borrowed(request), is_pinned: false });
         }

@@ -46,9 +46,8 @@ impl Target {
             WriteKind::Txn(step) => {
                 location.check_settle()?;
                 if let TxnWrite::Rollback(TxnRollback { start_ts, .. }) = **step {
-                    // Its outcome may be recorded in a keyspace that was dropped.
-                    let kept = layout.check_freed(start_ts, |freed| freed.contains(&target.key));
-                    kept.map_err(|error| Error::from(error).with_reason(Reason::TxnTooOld))?;
+                    // Its outcome may be recorded in a keyspace that was dropped, or in another cluster.
+                    layout.check_start(start_ts, |freed| freed.contains(&target.key))?;
                     if let Some(former) = location.pinned_txn(start_ts) {
                         target.mapping = former;
                     }

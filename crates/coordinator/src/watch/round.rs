@@ -121,8 +121,8 @@ impl Round {
 
     fn too_old(&self) -> Error {
         let message = format!(
-            "the changes after {} are no longer kept (storage.gc_retention_ms); no event was skipped; scan the range, \
-             and watch after the scan's timestamp",
+            "the changes after {} are no longer kept (storage.gc_retention_ms), or precede a restore, a promotion or a \
+             recovery; no event was skipped; scan the range, and watch after the scan's timestamp",
             self.from.resolved()
         );
         Error::definite(Reason::SnapshotTooOld, message)

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_catalog::Catalog;
+use drover_catalog::history::Break;
 use drover_catalog::keyspace::{KeyspaceCommand, KeyspaceRecord, MAX_ERROR_BYTES};
 use drover_kv::Reason;
 use drover_kv::node::Error;
@@ -34,6 +35,7 @@ enum Task {
     Keyspace(u32),
     Bootstrap,
     Standby,
+    Breaks,
 }
 
 impl Task {
@@ -42,6 +44,7 @@ impl Task {
         match self {
             Task::Marker => !is_reserved && catalog.keyspaces().next().is_some(),
             Task::Keyspace(id) => is_reserved && catalog.keyspace(id).is_some_and(|record| record.has_work()),
+            Task::Breaks => catalog.routes().is_some_and(|map| map.keyspaces().breaks().iter().any(Break::is_pending)),
             Task::Bootstrap => catalog.is_keyspace_bootstrap_due(),
             Task::Standby => catalog.fence().is_some_and(|fence| fence.is_pending),
         }
@@ -58,7 +61,7 @@ pub(crate) fn drive<'a>(cluster: &'a Cluster, options: &'a MigratorOptions, grou
         loop {
             let known = Arc::clone(&catalog.borrow_and_update());
             let keyspaces = known.keyspaces().map(|record| Task::Keyspace(record.keyspace.id));
-            for task in keyspaces.chain([Task::Marker, Task::Bootstrap, Task::Standby]) {
+            for task in keyspaces.chain([Task::Marker, Task::Bootstrap, Task::Standby, Task::Breaks]) {
                 if task.is_due(&known) && running.insert(task) {
                     tasks.push(driver.run(task).boxed());
                 }
@@ -101,7 +104,7 @@ impl Driver<'_> {
             }
             match task {
                 Task::Keyspace(id) => self.wait(id, |record| pacing::backoff(failures, took, Some(record))).await,
-                Task::Marker | Task::Bootstrap | Task::Standby => {
+                Task::Marker | Task::Bootstrap | Task::Standby | Task::Breaks => {
                     tokio::time::sleep(pacing::backoff(failures, took, None)).await
                 }
             }
@@ -120,6 +123,7 @@ impl Driver<'_> {
                 Task::Marker => self.reserve_marker(&catalog).boxed().await?,
                 Task::Bootstrap => self.bootstrap().await?,
                 Task::Standby => self.fence_standby(&catalog).boxed().await?,
+                Task::Breaks => self.enforce_breaks(&catalog).boxed().await?,
                 Task::Keyspace(id) => {
                     let steps = Steps::new(self, &catalog, id).expect("a due keyspace exists, and so does the marker");
                     if steps.record.tries.last_error.is_empty() {
@@ -134,7 +138,7 @@ impl Driver<'_> {
 
     async fn tried(&self, task: Task, error: Option<&str>) -> Result<(), Error> {
         let id = match task {
-            Task::Marker | Task::Standby => return Ok(()),
+            Task::Marker | Task::Standby | Task::Breaks => return Ok(()),
             Task::Keyspace(id) => Some(id),
             Task::Bootstrap => None,
         };

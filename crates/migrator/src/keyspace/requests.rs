@@ -27,6 +27,7 @@ const LOCKS_PER_READ: u32 = 256;
 pub(super) enum Subject {
     Marker(Bytes),
     Standby(Fence),
+    Breaks,
     Keyspace { id: u32, version: CatalogVersion },
 }
 
@@ -35,6 +36,7 @@ impl Subject {
         match self {
             Subject::Marker(marker) => keyspaces.marker() == Some(marker),
             Subject::Standby(fence) => keyspaces.standby() == Some(*fence),
+            Subject::Breaks => true,
             Subject::Keyspace { id, version } => keyspaces.get(*id).is_some_and(|now| now.version == *version),
         }
     }

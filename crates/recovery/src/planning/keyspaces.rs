@@ -130,7 +130,10 @@ pub fn plan(evidence: &Evidence, ranges: &[Range], ceiling: Timestamp) -> Planne
     planned.warnings.extend(freed_warning(known, ranges));
     let is_reserved = known.is_reserved() || !stored.is_empty();
     let map = Keyspaces::new(evidence.next_version(), known.marker().cloned(), is_reserved, all);
-    Planned { map: map.with_freed(known.freed().to_vec()).with_standby(known.standby()), ..planned }
+    Planned {
+        map: map.with_freed(known.freed().to_vec()).with_breaks(known.breaks().to_vec()).with_standby(known.standby()),
+        ..planned
+    }
 }
 
 fn decide(keyspace: &mut Keyspace, findings: &Findings, ceiling: Timestamp) -> plan::Keyspace {

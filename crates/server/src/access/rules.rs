@@ -109,6 +109,9 @@ pub const RULES: &[(&str, Rule)] = &[
     ("/drover.v1.History/RenewHold", BACKUP),
     ("/drover.v1.History/ListHolds", AnyOf(&[Monitor, Backup])),
     ("/drover.v1.History/ReleaseHold", AnyOf(&[Operate, Backup])),
+    // A client reads the history to follow a promotion. A restore records it.
+    ("/drover.v1.History/GetHistory", User),
+    ("/drover.v1.History/RecordDescent", BACKUP),
     // The last backups. Only an operator can end the alert for one.
     ("/drover.v1.History/RecordBackup", BACKUP),
     ("/drover.v1.History/ListLastBackups", AnyOf(&[Monitor, Backup])),

@@ -122,7 +122,7 @@ pub fn start(
         .add_service(compat)
         .add_service(txn)
         .add_service(reservations)
-        .add_service(HistoryServer::new(HistoryService(Arc::clone(&front))))
+        .add_service(HistoryServer::new(HistoryService(Arc::clone(&front), config.cluster.id)))
         .add_service(ObjectsServer::new(ObjectsService::new(Arc::clone(&front), Arc::clone(ingress))))
         .add_service(internal)
         .add_service(InitServer::from_arc(member))

@@ -8,17 +8,18 @@ use drover_catalog::{CatalogCommandKind as Kind, CatalogReply, Hold, HoldCommand
 use drover_coordinator::node::Answer;
 use drover_front::Front;
 use drover_hlc::Timestamp;
+use drover_keys::ClusterId;
 use drover_kv::Reason;
 use drover_kv::node::Error;
-use drover_wire::encode_changes_page;
 use drover_wire::proto::v1::{self, history_server::History};
+use drover_wire::{encode_changes_page, encode_history};
 use tonic::Request;
 
 use super::call::{Reply, Sessions, grpc_timeout, respond};
 use super::command::{actor, request_id, unexpected_reply};
-use super::last_backups;
+use super::{last_backups, lineage};
 
-pub(crate) struct HistoryService(pub(crate) Arc<Front>);
+pub(crate) struct HistoryService(pub(crate) Arc<Front>, pub(crate) ClusterId);
 
 impl HistoryService {
     async fn set(&self, request: v1::SetHoldRequest, deadline: Instant) -> Result<v1::Hold, Error> {
@@ -140,6 +141,15 @@ impl History for HistoryService {
         request: Request<v1::ListLastBackupsRequest>,
     ) -> Reply<v1::ListLastBackupsResponse> {
         respond(last_backups::list(&self.0, request.get_ref().timeout_ms).await)
+    }
+
+    async fn get_history(&self, request: Request<v1::GetHistoryRequest>) -> Reply<v1::ClusterHistory> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(lineage::read(&self.0, self.1, deadline).await.map(|history| encode_history(&history)))
+    }
+
+    async fn record_descent(&self, request: Request<v1::RecordDescentRequest>) -> Reply<v1::RecordDescentResponse> {
+        respond(lineage::record(&self.0, request.into_inner()).await.map(|()| v1::RecordDescentResponse {}))
     }
 
     async fn changes(&self, request: Request<v1::ChangesRequest>) -> Reply<v1::ChangesResponse> {

@@ -37,6 +37,7 @@ mod jobs;
 pub(crate) mod keyspaces;
 pub(crate) mod kv;
 pub(crate) mod last_backups;
+pub(crate) mod lineage;
 pub(crate) mod mask;
 pub(crate) mod merge;
 pub(crate) mod multiplex;

@@ -146,7 +146,12 @@ pub(super) fn decode_kind(kind: Kind) -> Result<CatalogCommandKind, String> {
         Kind::Freeze(pb::FreezeVersion {}) => CatalogCommandKind::Freeze,
         Kind::Unfreeze(pb::UnfreezeVersion {}) => CatalogCommandKind::Unfreeze,
         Kind::ReadCompat(pb::ReadCompat {}) => CatalogCommandKind::ReadCompat,
-        Kind::Audit(_) | Kind::KeyspaceHold(_) | Kind::Standby(_) | Kind::StopWrites(_) | Kind::LeaderZones(_) => {
+        Kind::Audit(_)
+        | Kind::History(_)
+        | Kind::KeyspaceHold(_)
+        | Kind::Standby(_)
+        | Kind::StopWrites(_)
+        | Kind::LeaderZones(_) => {
             return Err("its kind is newer than release 0.5".to_owned());
         }
         Kind::StartJob(start) => CatalogCommandKind::StartJob(job::decode_start(start)?),

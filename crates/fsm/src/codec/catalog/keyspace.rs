@@ -132,6 +132,7 @@ pub(super) fn encode_registry(registry: &Registry) -> pb::KeyspaceRegistry {
         legacy_changes: registry.legacy_changes,
         bootstrap_pending: registry.bootstrap_pending,
         bootstrap_tries: Some(encode_tries(&registry.bootstrap_tries)),
+        lineage: drover_wire::encode_lineage(&registry.lineage),
         standby: registry.standby.as_ref().map(super::standby::encode),
         write_stop: registry.write_stop.map(drover_wire::encode_fence),
     }
@@ -150,6 +151,7 @@ pub(super) fn decode_registry(message: pb::KeyspaceRegistry) -> Result<Arc<Regis
     registry.legacy_changes = message.legacy_changes;
     registry.bootstrap_pending = message.bootstrap_pending;
     registry.bootstrap_tries = decode_tries(message.bootstrap_tries)?;
+    registry.lineage = drover_wire::decode_lineage(message.lineage).map_err(|error| error.to_string())?;
     registry.standby = message.standby.map(super::standby::decode).transpose()?;
     registry.write_stop = message.write_stop.map(drover_wire::decode_fence);
     Ok(Arc::new(registry))

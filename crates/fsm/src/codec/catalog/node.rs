@@ -5,8 +5,8 @@ use drover_catalog::RequestId;
 use drover_catalog::node::{Audit, Command, Key, KeyspaceHold, Operation, Refusal, Row};
 use drover_hlc::Timestamp;
 use drover_kv::{PlainError, Reason};
-use drover_wire::catalog_refusal_to_error;
 use drover_wire::proto::storage::v1 as pb;
+use drover_wire::{catalog_refusal_to_error, decode_history_command, encode_history_command};
 use pb::catalog_command::Kind;
 use prost::Message;
 
@@ -41,6 +41,7 @@ pub(crate) fn to_message(command: &Command) -> pb::CatalogCommand {
         Operation::Base(kind) | Operation::OfFollower { kind, .. } => command::encode_kind(kind),
         Operation::Standby(command) => Kind::Standby(standby::encode_command(command)),
         Operation::StopWrites(stopped) => Kind::StopWrites(*stopped),
+        Operation::History(command) => Kind::History(encode_history_command(command)),
         Operation::Audit(audit) => {
             let Audit { action, subject, details } = audit.clone();
             Kind::Audit(pb::AuditCommand { action, subject, details })
@@ -70,6 +71,7 @@ pub(crate) fn from_message(message: pb::CatalogCommand) -> Result<Command, Strin
             let pb::SetHold { name, at, or_later, lease_ms } = hold.ok_or_else(missing("the hold"))?;
             Operation::Hold(KeyspaceHold { name, at: Timestamp::from_raw(at), or_later, lease_ms, keyspaces })
         }
+        Kind::History(it) => Operation::History(decode_history_command(it).map_err(|error| error.to_string())?),
         Kind::LeaderZones(pb::LeaderZones { zones }) => Operation::LeaderZones(zones),
         Kind::StopWrites(stopped) => Operation::StopWrites(stopped),
         Kind::Standby(command) => Operation::Standby(standby::decode_command(command)?),

@@ -101,7 +101,7 @@ pub async fn get_status(Extension(call): Extension<Call>) -> Reply<Status> {
     let (services, timeout_ms) = (&call.services, CATALOG_TIMEOUT_MS);
     let failed = v1::ListSplitJobsRequest { phases: vec![Phase::Failed.into()], timeout_ms, ..Default::default() };
     let view = services.nodes.view();
-    let history = HistoryService(view.front.clone());
+    let history = HistoryService(view.front.clone(), services.cluster_id);
     let (status, policy, jobs, recent, keyspaces, holds) = tokio::join!(
         services.cluster.status(Default::default()),
         services.balance.policy(v1::GetPolicyRequest { timeout_ms }),

@@ -13,6 +13,7 @@ pub fn cases() -> Vec<Case> {
     let ts = Timestamp::from_raw;
     let hold = || Hold { name: "h".into(), at: 5, expires_at: 9, actor: "me".into(), keyspaces: vec![] };
     let last = || LastBackup { repository: "r".into(), id: "i".into(), at: 5, period_ms: 7, scope: None };
+    let ancestor = |descent| Ancestor { cluster_id: "a".into(), id: Some("i".into()), descent, until: 5 };
     let cursor = || kv::ChangesCursor::new("k", ts(4));
     let query = kv::ChangesQuery::new(Interval::point("k"), ts(1), ts(5)).resume(cursor()).page(7, 8);
     let mut page = kv::ChangesPage::default();
@@ -74,6 +75,21 @@ pub fn cases() -> Vec<Case> {
         case("BackupsChanged/all", BackupsChanged { changed: true }),
         case("ListLastBackupsRequest/all", ListLastBackupsRequest { timeout_ms: 8 }),
         case("ListLastBackupsResponse/all", ListLastBackupsResponse { backups: vec![last()], now: 6 }),
+        case("GetHistoryRequest/all", GetHistoryRequest { timeout_ms: 8 }),
+        case(
+            "ClusterHistory/all",
+            ClusterHistory { cluster_id: "c".into(), id: Some("h".into()), ancestors: (1..=4).map(ancestor).collect() },
+        ),
+        case(
+            "RecordDescentRequest/all",
+            RecordDescentRequest {
+                ancestors: vec![ancestor(1)],
+                ranges: vec![RestoredRange { keyspace: "k".into(), range: Some(KeyRange::default()) }],
+                request_id: "id".into(),
+                actor: "me".into(),
+                timeout_ms: 8,
+            },
+        ),
         call("GroupRequest/catalog_last_backups", GroupOp::ReadCatalog { part: CatalogPart::LastBackups, limit: 2 }),
         case("ChangesRequest/timeout", ChangesRequest { read_ts: 5, timeout_ms: 8, ..Default::default() }),
         case("ChangesRequest/markers", ChangesRequest { with_revert_markers: true, ..Default::default() }),

@@ -59,10 +59,10 @@ fn allowed(service: &str, method: &str) -> &'static str {
         ("Auth", "CreateAccessKey" | "ListAccessKeys") => "admin root node",
         ("Auth", "ExtendToken" | "ImportTokens") => "admin root node",
         ("Auth", "ExportTokens") => "backup admin root node",
-        ("History", "RecordBackup") => "backup admin root node",
+        ("History", "RecordBackup" | "RecordDescent") => "backup admin root node",
         ("History", "ListLastBackups") => "backup monitor operator admin root node",
         ("History", "RetireRepository") => "operator admin root node",
-        ("Keyspaces", "Get") => USERS,
+        ("Keyspaces", "Get") | ("History", "GetHistory") => USERS,
         // Their grants need a served keyspace: see `objects.rs`.
         ("Objects", "ListObjects" | "ReadObject" | "ObjectHistory" | "RevertObjects") => USERS,
         ("Keyspaces", "Status") => "backup monitor operator admin root node",

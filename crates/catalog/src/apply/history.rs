@@ -1,0 +1,84 @@
+//! Commands on a cluster's history.
+
+use std::sync::Arc;
+
+use drover_hlc::Timestamp;
+use drover_keys::{Interval, KeyspaceId};
+
+use super::keyspaces::refuse;
+use super::{AuditNote, Decision, Evaluator};
+use crate::catalog::Contents;
+use crate::history::{Ancestor, HISTORY_ID_SINCE, HistoryCommand, MAX_ANCESTORS};
+use crate::keyspace::{DEFAULT, Registry};
+use crate::node::Change;
+use crate::{CatalogRefusal, CatalogRow, Version};
+
+impl Evaluator<'_> {
+    pub(super) fn history(&self, command: &HistoryCommand) -> Result<Decision, CatalogRefusal> {
+        let (mut registry, mut note) = (self.contents.keyspaces.registry(), None);
+        match command {
+            HistoryCommand::Identify(id) => registry.lineage.id = registry.lineage.id.or(Some(*id)),
+            HistoryCommand::Descend { ancestors, ranges, follower } => {
+                if *follower != self.contents.keyspaces.fence().map(|fence| fence.epoch) {
+                    return refuse(
+                        "only the current writer records a descent (see `drover standby status`)".to_owned(),
+                    );
+                }
+                self.descend(&mut registry, ancestors, ranges)?;
+                let details = match ancestors.first() {
+                    Some(parent) => format!("from cluster {} until {}", parent.cluster, parent.until),
+                    None => format!("restored ranges: {}", ranges.len()),
+                };
+                note = Some(AuditNote { action: "descend", subject: "cluster".to_owned(), details });
+            }
+            HistoryCommand::Enforced { version, at } => {
+                // The breaks stay in order even if the report of a deposed driver arrives late.
+                let breaks = &mut registry.lineage.breaks;
+                let at = breaks.iter().filter(|one| !one.is_pending()).fold(*at, |at, one| at.max(one.oldest));
+                for one in breaks.iter_mut().filter(|one| one.is_pending() && one.version <= *version) {
+                    (one.oldest, registry.version) = (at, self.next_version());
+                }
+            }
+        }
+        self.put_registry(registry, note).decided()
+    }
+
+    fn descend(
+        &self,
+        registry: &mut Registry,
+        ancestors: &[Ancestor],
+        ranges: &[(String, Interval)],
+    ) -> Result<(), CatalogRefusal> {
+        let lineage = &mut registry.lineage;
+        // A standby has no data but its source's, whatever an earlier attempt at a promotion has recorded.
+        let is_standby = self.contents.keyspaces.standby().is_some();
+        let is_kept =
+            |old: &&Ancestor| !is_standby && ancestors.iter().all(|new| Ancestor { until: old.until, ..*new } != **old);
+        let all = ancestors.iter().chain(lineage.ancestors.iter().filter(is_kept));
+        lineage.ancestors = all.copied().take(MAX_ANCESTORS).collect();
+        // An emptied cluster may take the data of its own descendant. It must not become its own ancestor.
+        lineage.id.take_if(|id| ancestors.iter().any(|ancestor| ancestor.id == Some(*id)));
+        if !ranges.is_empty() {
+            let mut by_id = Vec::new();
+            for (name, keys) in ranges {
+                let id = if name == DEFAULT { 0 } else { self.named_keyspace(name)?.keyspace.id };
+                by_id.push((KeyspaceId(id), keys.clone()));
+            }
+            let held = self.contents.holds.live(self.now).map(|hold| hold.at).collect();
+            lineage.add_break(self.next_version(), by_id, held);
+            registry.version = self.next_version();
+        }
+        Ok(())
+    }
+}
+
+impl Contents {
+    /// Notes that the cluster has run without a history id, if it has just left `before`. Backups without one can then
+    /// be its own.
+    pub(super) fn record_upgrade(&mut self, before: Option<Version>) -> Option<Change> {
+        before.filter(|before| *before < HISTORY_ID_SINCE && self.at_least(HISTORY_ID_SINCE))?;
+        let mut registry = self.keyspaces.registry();
+        registry.lineage.upgraded_at = Some(Timestamp::new(self.meta.clock, 0));
+        self.put_row(CatalogRow::Registry(Arc::new(registry)))
+    }
+}

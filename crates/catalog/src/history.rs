@@ -1,0 +1,212 @@
+//! A cluster's identity and what it descends from (`docs/internals/design/0055-history.md`).
+//!
+//! A file can repeat a cluster id, and a timestamp looks valid on any cluster. So each founding gets a random
+//! [`HistoryId`], and lists its [`Ancestor`]s. Where rows have come from another history, a [`Break`] refuses older
+//! timestamps, which that history may have issued.
+
+use std::str::FromStr;
+
+use drover_hlc::Timestamp;
+pub use drover_keys::HistoryId;
+use drover_keys::{CatalogVersion, ClusterId, Interval, KeyspaceId};
+
+use crate::keyspace::MAX_KEYSPACES;
+use crate::{CatalogRefusal, Version};
+
+/// The cluster version that added this module's state.
+pub const HISTORY_ID_SINCE: Version = Version::new(0, 8);
+/// Older ancestors are forgotten.
+pub const MAX_ANCESTORS: usize = 32;
+/// The most ranges and held timestamps in all breaks. A restore of every keyspace fits several times.
+const MAX_BREAK_ITEMS: usize = 4 * MAX_KEYSPACES;
+
+/// How a history came from an ancestor.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Descent {
+    /// At least one step was a restore, which may be a drill beside the running ancestor.
+    Restore,
+    /// A standby was promoted.
+    Promotion,
+    /// `drover recover` rebuilt the cluster.
+    Recovery,
+    /// The ancestor is this cluster before it had a history id.
+    Upgrade,
+}
+
+impl Descent {
+    /// The name that operators see.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Restore => "restore",
+            Self::Promotion => "promotion",
+            Self::Recovery => "recovery",
+            Self::Upgrade => "upgrade",
+        }
+    }
+}
+
+impl FromStr for Descent {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let all = [Self::Restore, Self::Promotion, Self::Recovery, Self::Upgrade];
+        all.into_iter().find(|one| one.name() == text).ok_or_else(|| format!("{text:?} is no kind of descent"))
+    }
+}
+
+/// A history whose data a cluster has taken over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Ancestor {
+    /// Its cluster id.
+    pub cluster: ClusterId,
+    /// Absent if it had none, or if a recovery found no catalog.
+    pub id: Option<HistoryId>,
+    /// How the data came from it.
+    pub descent: Descent,
+    /// None of its later writes was taken over. In the ancestor's own time.
+    pub until: Timestamp,
+}
+
+/// The identity of a cluster, and its ancestors.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClusterHistory {
+    /// The cluster id.
+    pub cluster: ClusterId,
+    /// Absent below cluster version 0.8.
+    pub id: Option<HistoryId>,
+    /// Direct and indirect ancestors, newest first.
+    pub ancestors: Vec<Ancestor>,
+}
+
+impl ClusterHistory {
+    /// The history of a cluster or a backup from before cluster version 0.8.
+    pub fn unknown(cluster: ClusterId) -> Self {
+        Self { cluster, id: None, ancestors: Vec::new() }
+    }
+
+    /// Whether both have the same ids.
+    pub fn is(&self, other: &Self) -> bool {
+        (self.cluster, self.id) == (other.cluster, other.id)
+    }
+
+    /// The newest entry for `other` among the ancestors.
+    pub fn descent_from(&self, other: &Self) -> Option<&Ancestor> {
+        self.ancestors.iter().find(|ancestor| ancestor.is(other))
+    }
+
+    /// Whether this history is `other`, or has replaced it. A restore replaces nothing.
+    pub fn continues(&self, other: &Self) -> bool {
+        let replaces = |ancestor: &Ancestor| ancestor.is(other) && ancestor.descent != Descent::Restore;
+        // An ancestor without a history id can also match a descendant that repeats its cluster id.
+        let is_older = || other.ancestors.iter().any(|one| (one.cluster, one.id) == (self.cluster, self.id));
+        self.is(other) || self.ancestors.iter().any(replaces) && !is_older()
+    }
+
+    /// The ancestors of a history that takes over this one's data up to `until`.
+    pub fn bequeath(&self, descent: Descent, until: Timestamp) -> Vec<Ancestor> {
+        let inherit = |old: &Ancestor| match (descent, old.descent) {
+            (Descent::Restore, _) | (_, Descent::Upgrade) => Ancestor { descent, ..*old },
+            _ => *old,
+        };
+        let parent = Ancestor { cluster: self.cluster, id: self.id, descent, until };
+        std::iter::once(parent).chain(self.ancestors.iter().map(inherit)).take(MAX_ANCESTORS).collect()
+    }
+}
+
+impl Ancestor {
+    fn is(&self, other: &ClusterHistory) -> bool {
+        // `other` may have got its id after the backup, or have had it in a catalog that was lost.
+        let is_upgraded = other.ancestors.iter().any(|one| one.descent == Descent::Upgrade);
+        let may_lack_id = self.descent == Descent::Recovery || is_upgraded && self.descent != Descent::Upgrade;
+        self.cluster == other.cluster && (self.id == other.id || self.id.is_none() && may_lack_id)
+    }
+}
+
+/// Keys whose rows came from another history, so that older timestamps do not describe them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Break {
+    /// The map version that added it.
+    pub version: CatalogVersion,
+    /// The oldest snapshot that can be read. It is the maximum until the groups refuse maps without the break.
+    pub oldest: Timestamp,
+    /// User keys. Empty for all keys of all keyspaces.
+    pub ranges: Vec<(KeyspaceId, Interval)>,
+    /// The timestamps of the holds at the time. They stay readable, so that running backups and their chains continue.
+    pub held: Vec<Timestamp>,
+}
+
+impl Break {
+    /// Whether a node may still serve older timestamps.
+    pub fn is_pending(&self) -> bool {
+        self.oldest == Timestamp::MAX
+    }
+}
+
+/// What the catalog stores. It does not know its cluster id.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Lineage {
+    /// Absent until the first reader draws it.
+    pub id: Option<HistoryId>,
+    /// When the cluster reached [`HISTORY_ID_SINCE`], unless it began there.
+    pub upgraded_at: Option<Timestamp>,
+    /// Newest first.
+    pub ancestors: Vec<Ancestor>,
+    /// Oldest first. They are in the route map too.
+    pub breaks: Vec<Break>,
+}
+
+impl Lineage {
+    /// The history of the cluster that stores this.
+    pub fn history(&self, cluster: ClusterId) -> ClusterHistory {
+        let upgrade = self.upgraded_at.map(|until| Ancestor { cluster, id: None, descent: Descent::Upgrade, until });
+        ClusterHistory { cluster, id: self.id, ancestors: self.ancestors.iter().copied().chain(upgrade).collect() }
+    }
+
+    /// Adds a pending break.
+    pub(crate) fn add_break(
+        &mut self,
+        version: CatalogVersion,
+        ranges: Vec<(KeyspaceId, Interval)>,
+        held: Vec<Timestamp>,
+    ) {
+        self.breaks.push(Break { version, oldest: Timestamp::MAX, ranges, held });
+        // The catalog cannot tell when every safe point has passed a break, so the two oldest become one for all keys.
+        let items = |one: &Break| one.ranges.len() + one.held.len();
+        while self.breaks.len() > 1 && self.breaks.iter().map(items).sum::<usize>() > MAX_BREAK_ITEMS {
+            self.breaks.remove(0);
+            self.breaks[0].ranges.clear();
+        }
+    }
+}
+
+/// Changes the [`Lineage`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum HistoryCommand {
+    /// Sets the id, unless there is one.
+    Identify(HistoryId),
+    /// From a restore or a promotion. A standby takes it only from its `follower`, with that epoch.
+    Descend {
+        /// Empty if only a part of a backup was restored.
+        ancestors: Vec<Ancestor>,
+        /// The restored keys, by the name of their keyspace. The end of a promotion adds its own break.
+        ranges: Vec<(String, Interval)>,
+        follower: Option<u64>,
+    },
+    /// From the keyspace driver: since `at`, the groups have refused maps without the breaks up to `version`.
+    Enforced { version: CatalogVersion, at: Timestamp },
+}
+
+impl HistoryCommand {
+    pub(crate) fn check(&self) -> Result<(), CatalogRefusal> {
+        let Self::Descend { ancestors, ranges, follower } = self else { return Ok(()) };
+        let descent = if follower.is_some() { Descent::Promotion } else { Descent::Restore };
+        let why = if ancestors.len() > MAX_ANCESTORS || ranges.len() > 2 * MAX_KEYSPACES {
+            "a descent has too many ancestors or ranges"
+        } else if ancestors.first().is_some_and(|parent| parent.descent != descent) {
+            "a standby's follower records a promotion, and any other caller a restore"
+        } else {
+            return Ok(());
+        };
+        Err(CatalogRefusal::BadCommand { why: why.to_owned() })
+    }
+}

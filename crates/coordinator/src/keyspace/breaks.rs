@@ -1,0 +1,95 @@
+//! Refuses the timestamps that another cluster may have issued for keys that a restore or a promotion has brought here.
+
+use drover_catalog::history::Break;
+use drover_catalog::keyspace::{Keyspace, Keyspaces};
+use drover_guards::{self as guards, Guard};
+use drover_hlc::Timestamp;
+use drover_keys::{Interval, KeyMapping, KeyspaceId};
+use drover_kv::{PlainError, Reason};
+
+/// Checks a snapshot of the keyspace `named`, or of `default`. `touches` tells whether a range has one of its keys.
+pub(super) fn check(
+    breaks: &[Break],
+    all: Option<&Keyspaces>,
+    named: Option<&Keyspace>,
+    at: Timestamp,
+    touches: impl Fn(&Interval) -> bool,
+) -> Result<(), PlainError> {
+    // A prefix shows the same rows in `default` and in its keyspace.
+    let is_read = |(id, keys): &(KeyspaceId, Interval)| match named {
+        _ if id.0 == named.map_or(0, |keyspace| keyspace.id) => touches(keys),
+        Some(keyspace) => id.0 == 0 && keyspace.fallback().is_some_and(|fallback| fallback.overlaps(keys)),
+        None => {
+            let prefix = all.and_then(|all| all.get(id.0)?.prefix.clone());
+            prefix.is_some_and(|prefix| touches(&KeyMapping::new("", prefix).route_interval(keys)))
+        }
+    };
+    let mut later = breaks.iter().rev().take_while(|one| at < one.oldest);
+    let found = later.find(|one| !one.held.contains(&at) && (one.ranges.is_empty() || one.ranges.iter().any(is_read)));
+    match found.filter(|_| !named.is_some_and(|keyspace| was_open(keyspace, at))) {
+        Some(_) if !guards::on(Guard::SourceTimestampsRefused) => Ok(()),
+        Some(one) if one.is_pending() => {
+            let message =
+                "reads of these keys are paused while a restore or a promotion ends; nothing was changed; retry";
+            Err(PlainError::definite(Reason::RouteFenced, message))
+        }
+        Some(Break { oldest, .. }) => {
+            let message = format!(
+                "the snapshot at {at} precedes the restore or promotion that brought these keys here (the oldest is \
+                 {oldest}); nothing was changed; start again at a newer timestamp"
+            );
+            Err(PlainError::definite(Reason::SnapshotTooOld, message))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Whether a port had the keyspace at `at`. A promotion opens it before the break, and its first revisions must work.
+fn was_open(keyspace: &Keyspace, at: Timestamp) -> bool {
+    let served = keyspace.served.as_ref().filter(|served| served.attached);
+    served.is_some_and(|served| at >= served.revisions.map_or(keyspace.legacy_since, |revisions| revisions.origin))
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_catalog::keyspace::{KeyspaceState, Revisions, Served};
+    use drover_keys::CatalogVersion;
+
+    use super::*;
+
+    const OLD: Option<Reason> = Some(Reason::SnapshotTooOld);
+
+    /// Hazard H111.
+    #[test]
+    fn a_break_refuses_older_timestamps_of_its_keys_and_of_no_others() {
+        let ts = Timestamp::from_raw;
+        let keyspace = |id, prefix: Option<&'static str>| {
+            Keyspace::new(id, format!("k{id}"), prefix.map(Into::into), KeyspaceState::Alias)
+        };
+        let mut etcd = keyspace(3, None);
+        etcd.served = Some(Served::new("etcd".to_owned(), true, Some(Revisions::new(9, ts(8), 1, 9))));
+        let all = Keyspaces::new(CatalogVersion(1), None, true, [keyspace(1, Some("app/")), keyspace(2, None), etcd]);
+        let refusal = |one: &Break, id, key: &str, at| {
+            let touches = |keys: &Interval| keys.contains(key.as_bytes());
+            check(std::slice::from_ref(one), Some(&all), all.get(id), ts(at), touches).err().map(|error| error.reason)
+        };
+
+        let promotion = Break { version: CatalogVersion(1), oldest: ts(10), ranges: Vec::new(), held: Vec::new() };
+        assert_eq!([0, 1, 2].map(|id| refusal(&promotion, id, "k", 9)), [OLD; 3]);
+        assert_eq!([0, 1, 2].map(|id| refusal(&promotion, id, "k", 10)), [None; 3]);
+        assert_eq!([7, 8].map(|at| refusal(&promotion, 3, "k", at)), [OLD, None]);
+        let pending = Break { oldest: Timestamp::MAX, ..promotion.clone() };
+        assert_eq!(refusal(&pending, 0, "k", 11), Some(Reason::RouteFenced));
+
+        let restore = |id, prefix: &'static str| Break {
+            ranges: vec![(KeyspaceId(id), Interval::prefix(prefix))],
+            held: vec![ts(5)],
+            ..promotion.clone()
+        };
+        let reads = [(1, "a1"), (0, "app/a1"), (1, "b"), (0, "app/b"), (0, "a1"), (2, "a1")];
+        assert_eq!(reads.map(|(id, key)| refusal(&restore(1, "a"), id, key, 9)), [OLD, OLD, None, None, None, None]);
+        assert_eq!([4, 5, 6].map(|at| refusal(&restore(1, "a"), 1, "a1", at)), [OLD, None, OLD]);
+        assert_eq!([0, 1, 2].map(|id| refusal(&restore(0, "app/"), id, "app/a", 9)), [OLD, OLD, None]);
+        assert_eq!([0, 1].map(|id| refusal(&restore(0, "b"), id, "b", 9)), [OLD, None]);
+    }
+}

@@ -1,0 +1,62 @@
+//! The calls of `drover.v1.History` on a cluster's identity and ancestors.
+
+use std::time::Instant;
+
+use drover_catalog::RequestId;
+use drover_catalog::history::{Break, ClusterHistory, HISTORY_ID_SINCE, HistoryCommand, HistoryId};
+use drover_catalog::node::Operation;
+use drover_catalog::standby::Standby;
+use drover_front::node::FOLLOWER;
+use drover_front::{Front, source};
+use drover_keys::ClusterId;
+use drover_kv::Reason;
+use drover_kv::node::Error;
+use drover_wire::decode_descent;
+use drover_wire::proto::v1;
+
+use super::command::{actor, deadline, request_id, require_version};
+
+/// Returns the history, and draws its id if this is the first reader.
+pub(crate) async fn read(front: &Front, cluster: ClusterId, deadline: Instant) -> Result<ClusterHistory, Error> {
+    let coordinator = front.coordinator();
+    if source::read_version(coordinator, deadline).await? < Some(HISTORY_ID_SINCE) {
+        return Ok(ClusterHistory::unknown(cluster));
+    }
+    loop {
+        let (mut registry, _) = coordinator.read_keyspaces(deadline).await?;
+        if registry.lineage.id.is_some() {
+            // A promotion records its descent before it ends, and may still fail.
+            if registry.standby.as_ref().is_some_and(Standby::is_active) {
+                registry.lineage.ancestors.clear();
+            }
+            return Ok(registry.lineage.history(cluster));
+        }
+        let identify = Operation::History(HistoryCommand::Identify(HistoryId(rand::random())));
+        let drawn = front.run_catalog(RequestId::default(), "drover".to_owned(), identify, deadline).await;
+        drawn.map_err(Error::for_read)?;
+    }
+}
+
+pub(super) async fn record(front: &Front, request: v1::RecordDescentRequest) -> Result<(), Error> {
+    let (id, deadline) = (request_id(&request.request_id)?, deadline(request.timeout_ms));
+    let command = decode_descent(request.ancestors, request.ranges, FOLLOWER.try_get().ok())?;
+    require_version(front, HISTORY_ID_SINCE, deadline).await?;
+    front.run_catalog(id, actor(request.actor), Operation::History(command), deadline).await?;
+    await_breaks(front, deadline).await.map_err(|error| {
+        let message = format!("the descent was recorded, but may not be in force yet ({error}); repeat the call");
+        Error::unknown(error.reason, message)
+    })
+}
+
+/// Waits until no node serves a timestamp from before a break.
+pub(super) async fn await_breaks(front: &Front, deadline: Instant) -> Result<(), Error> {
+    let coordinator = front.coordinator();
+    let mut routes = coordinator.confirmed_routes(deadline).await?;
+    while routes.keyspaces().breaks().iter().any(Break::is_pending) {
+        if !coordinator.routes().newer_than(routes.version(), deadline).await {
+            return Err(Error::definite(Reason::Timeout, "a group has not refused the source's timestamps"));
+        }
+        routes = coordinator.routes().current();
+    }
+    Ok(())
+}
