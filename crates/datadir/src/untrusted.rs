@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! groups/untrusted/<group>-<replica>.<cause>   a mark: the evidence as text, dated by the file's time
-//! groups/untrusted/<group>-<replica>/          what was `groups/<group>`, until the replica is replaced or, after a fork, released
+//! groups/untrusted/<group>-<replica>/          what was `groups/<group>`, until the replica is replaced
+//! groups/untrusted/<group>-<replica>.history/  the same after a fork, until an operator releases it
 //! ```
 //!
 //! Only names carry meaning, so a bad disk cannot undo a mark by damaging its content. Replica numbers are never reused,
@@ -159,9 +160,11 @@ impl Untrusted {
         groups.chunk_by(|one, next| one == next).map(<[GroupId]>::len).max().unwrap_or(0)
     }
 
-    /// Where the files of a replica are set aside.
+    /// Where the files of a replica are set aside. Those of a fork have a name of their own, because release 0.7 ignores
+    /// its mark, and would delete them under the usual name once it has replaced the replica.
     pub fn files(&self, group: GroupId, replica: ReplicaId) -> PathBuf {
-        self.root.join(DIR).join(format!("{group}-{replica}"))
+        let is_forked = self.get(group, replica).is_some_and(|mark| mark.cause == Cause::Forked);
+        self.root.join(DIR).join(format!("{group}-{replica}{}", if is_forked { ".history" } else { "" }))
     }
 
     /// The replicas whose files are set aside, in ascending order.
@@ -213,6 +216,21 @@ mod tests {
             marks.mark(GroupId(group), ReplicaId(replica), Cause::Stopped, "why").unwrap();
             assert_eq!(marks.recent_faults(), faults);
         }
+    }
+
+    #[test]
+    fn the_files_of_a_fork_outlast_a_rollback() {
+        let (dir, group, replica) = (tempfile::tempdir().unwrap(), GroupId(2), ReplicaId(1));
+        fs::create_dir_all(dir.path().join("groups/2")).unwrap();
+        let marks = Untrusted::open(dir.path()).unwrap();
+        marks.mark(group, replica, Cause::Forked, "why").and_then(|()| marks.set_aside(group, replica)).unwrap();
+        // Release 0.7 marks the replica that it removes, and later deletes this directory.
+        fs::write(dir.path().join("groups/untrusted/2-1.stopped"), "missing").unwrap();
+        assert!(!dir.path().join("groups/untrusted/2-1").exists());
+
+        let marks = Untrusted::open(dir.path()).unwrap();
+        assert_eq!(marks.forks(), [(group, replica, "why".to_owned())]);
+        assert_eq!(marks.files(group, replica), dir.path().join("groups/untrusted/2-1.history"));
     }
 
     #[test]
