@@ -240,7 +240,7 @@ impl FsmHandle {
     }
 
     /// Runs store maintenance that can be retried later.
-    async fn run_maintenance<T: Send + 'static>(
+    pub(crate) async fn run_maintenance<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Shared) -> Result<T, ApplyError> + Send + 'static,
     ) -> io::Result<T> {

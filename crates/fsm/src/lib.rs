@@ -60,6 +60,7 @@ mod group_dir;
 mod handle;
 mod holders;
 mod join;
+mod landmarks;
 mod machine;
 pub mod moving;
 mod omitted;

@@ -6,6 +6,7 @@
 //! 0x06 kept history, if there is any
 //! 0x07 header of the spans        0x08 | lower bound      one span (see `spans::stored`)
 //! 0x09 progress of the comparison of replicas
+//! 0x0a landmarks of the log
 //! ```
 //!
 //! Retired tags are never reused.
@@ -35,12 +36,15 @@ pub(crate) fn catalog_key(name: &[u8]) -> Vec<u8> {
 pub enum MetaKey {
     /// The encoded `drover.storage.v1.GroupState`.
     GroupState,
+    /// The encoded `drover.storage.v1.Landmarks`.
+    Landmarks,
 }
 
 impl MetaKey {
     pub(crate) fn as_bytes(self) -> &'static [u8] {
         match self {
             MetaKey::GroupState => &[0x03],
+            MetaKey::Landmarks => &[0x0a],
         }
     }
 }
@@ -53,6 +57,7 @@ mod tests {
     fn meta_tags_match_golden_bytes() {
         assert_eq!(catalog_key(b"n"), [4, b'n']);
         assert_eq!([KEPT_KEY, SPANS_KEY, &[SPAN_TAG], COMPARISON_KEY].concat(), [6, 7, 8, 9]);
+        assert_eq!(MetaKey::Landmarks.as_bytes(), [10]);
         assert_eq!((FORMAT_KEY, APPLIED_KEY, MetaKey::GroupState.as_bytes()), (&[1u8][..], &[2u8][..], &[3u8][..]));
     }
 }

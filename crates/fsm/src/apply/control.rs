@@ -16,6 +16,7 @@ use crate::codec::lock::Lock;
 use crate::codec::outcome::OutcomeRecord;
 use crate::codec::txn::{TxnMarker, TxnRecord};
 use crate::join::join_intervals;
+use crate::landmarks;
 use crate::ownership::OwnershipChange;
 use crate::state::{GroupState, OracleCeiling, OwnedInterval};
 
@@ -47,6 +48,9 @@ impl Prepared<'_> {
             Command::RecordComparison(comparison) => {
                 self.batch.put_comparison(comparison.encode_to_vec().into());
                 Ok(ControlReply::Done)
+            }
+            Command::MarkLeadership(id) => {
+                landmarks::add(&mut self.batch, index, term, Some(*id)).map(|()| ControlReply::Done)
             }
         }
     }

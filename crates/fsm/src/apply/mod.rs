@@ -37,6 +37,7 @@ use crate::codec::applied::Applied;
 use crate::codec::entry::Command;
 use crate::codec::state;
 use crate::holders::LockHolders;
+use crate::landmarks;
 use crate::moving::{MoveStep, TableChunk, note_tracked, tracked_ranges};
 use crate::ownership::OwnershipChange;
 use crate::reply::Reply;
@@ -224,7 +225,7 @@ impl Prepared<'_> {
     fn apply(&mut self, entry: &DecodedEntry, kept: Option<&KeptHistory>) -> Result<Reply, ApplyError> {
         let entry_term = *entry.log_id.leader_id;
         match &entry.body {
-            Body::Blank => Ok(Reply::None),
+            Body::Blank => landmarks::add(&mut self.batch, entry.log_id.index, entry_term, None).map(|()| Reply::None),
             Body::Membership(membership) => {
                 self.applied.membership = StoredMembership::new(Some(entry.log_id), membership.clone()).into();
                 Ok(Reply::None)

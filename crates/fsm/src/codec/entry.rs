@@ -110,6 +110,8 @@ pub enum Command {
     DigestSpan(bytes::Bytes),
     /// Stores the result of comparing such digests. Since cluster version 0.6.
     RecordComparison(pb::Comparison),
+    /// Adds a landmark with this random id, which no other history of the group has. Since cluster version 0.8.
+    MarkLeadership(u64),
 }
 
 impl Command {
@@ -144,6 +146,7 @@ impl Command {
             Command::TakeDigest { request_id } => Body::TakeDigest(pb::TakeDigest { request_id: *request_id }),
             Command::DigestSpan(cursor) => Body::DigestSpan(cursor.clone()),
             Command::RecordComparison(comparison) => Body::RecordComparison(comparison.clone()),
+            Command::MarkLeadership(id) => Body::MarkLeadership(*id),
             Command::AdvanceTxnHorizon(ts) => Body::AdvanceTxnHorizon(pb::AdvanceTxnHorizon { horizon: ts.raw() }),
             Command::RemoveTxnRecords(names) => Body::RemoveTxnRecords(pb::RemoveTxnRecords {
                 records: names
@@ -206,6 +209,7 @@ impl Command {
             Body::TakeDigest(pb::TakeDigest { request_id }) => Command::TakeDigest { request_id },
             Body::DigestSpan(cursor) => Command::DigestSpan(cursor),
             Body::RecordComparison(comparison) => Command::RecordComparison(comparison),
+            Body::MarkLeadership(id) => Command::MarkLeadership(id),
             Body::AdvanceTxnHorizon(advance) => Command::AdvanceTxnHorizon(Timestamp::from_raw(advance.horizon)),
             Body::RemoveTxnRecords(remove) => {
                 let name = |name: pb::TxnRecordName| {

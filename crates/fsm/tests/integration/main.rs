@@ -14,6 +14,7 @@ mod due;
 mod failure;
 mod kept;
 mod keyspace;
+mod landmarks;
 mod moving;
 mod moving_job;
 mod openraft_suite;

@@ -460,6 +460,7 @@ fn command_seeds() -> Vec<Vec<u8>> {
         Body::RemoveRecords(stored::RemoveRecords { records: vec![name] }),
         Body::TakeDigest(stored::TakeDigest { request_id: 9 }),
         Body::DigestSpan("cursor".into()),
+        Body::MarkLeadership(7),
         Body::RecordComparison(stored::Comparison { disputed_in: Some(1), ..Default::default() }),
         Body::AdvanceTxnHorizon(stored::AdvanceTxnHorizon { horizon: 1 << 40 }),
         Body::RemoveTxnRecords(stored::RemoveTxnRecords {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use drover_guards::{self as guards, Guard};
 use drover_keys::GroupId;
 use drover_kv::Reason;
 use drover_kv::node::Error;
@@ -71,7 +72,7 @@ async fn answer(nodes: &Nodes, log: &NodeLog, question: Bytes) -> Result<Bytes, 
         let proof = group.confirm_leadership(&leadership, Instant::now() + PROOF_TIMEOUT).await;
         proven_term = proof.ok().map(|()| leadership.term);
     }
-    let log = read(log, group.id(), committed(&group), question.committed, question.committed).await;
+    let log = read(log, &group, committed(&group), question.committed, question.committed).await;
     Ok(Answer { log, proven_term, is_outdated: nodes.repairs.forks.is_outdated() }.encode_to_vec().into())
 }
 
@@ -81,10 +82,10 @@ pub fn committed(group: &Group) -> Option<Fingerprint> {
     committed.max(*group.fsm().applied_log_id().borrow()).map(Fingerprint::of_id)
 }
 
-/// Reads an excerpt for a replica whose commit index is `other`, with the window at `window`. An entry that cannot be read
-/// is left out, and proves nothing. The log reports its own damage.
-pub async fn read(log: &NodeLog, group: GroupId, committed: Option<Fingerprint>, other: u64, window: u64) -> Excerpt {
-    let mut log = log.group(group);
+/// Reads an excerpt for a replica whose commit index is `other`, with the window at `window`. Whatever cannot be read
+/// is left out, and proves nothing. The log and the store report their own damage.
+pub async fn read(log: &NodeLog, group: &Group, committed: Option<Fingerprint>, other: u64, window: u64) -> Excerpt {
+    let mut log = log.group(group.id());
     let (mut reader, mut excerpt) = (log.get_log_reader().await, Excerpt { committed, ..Excerpt::default() });
     excerpt.last_index = excerpt.commit_index();
     if let Ok(state) = log.get_log_state().await {
@@ -95,6 +96,11 @@ pub async fn read(log: &NodeLog, group: GroupId, committed: Option<Fingerprint>,
     for range in [shared..window.min(shared + 1), window..window.saturating_add(WINDOW)] {
         let entries = reader.try_get_log_entries(range).await.unwrap_or_default();
         excerpt.entries.extend(entries.iter().map(Fingerprint::of_entry));
+    }
+    if guards::on(Guard::PurgedHistoryCompared)
+        && let Ok((landmarks, applied)) = group.fsm().landmarks().await
+    {
+        excerpt.set_landmarks(&landmarks, applied, shared);
     }
     excerpt
 }

@@ -164,7 +164,7 @@ impl ForkCheck {
         }
         let finding = match self.ask(node, index, false).await? {
             Some(Answer { log: theirs, .. }) => {
-                answer::read(&self.log, group, committed, theirs.commit_index(), index).await.compare(&theirs)
+                answer::read(&self.log, &self.group, committed, theirs.commit_index(), index).await.compare(&theirs)
             }
             None => Finding::Agrees,
         };

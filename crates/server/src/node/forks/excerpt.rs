@@ -2,10 +2,15 @@
 //!
 //! Log ids alone do not show every fork. A restored node has forgotten its vote, so one term can have two leaders, whose
 //! entries have equal ids. Fingerprints therefore include the content.
+//!
+//! A purged log has no entries to compare, so each store also lists *landmarks*: the entry that starts each term, and the
+//! one in which its leader has logged a random id.
 
 use std::cmp::Ordering;
 
+use drover_fsm::node::Command;
 use drover_rafttypes::{Entry, LogId, Payload};
+use drover_wire::proto::storage::v1::Landmark;
 use prost::Message;
 
 /// How many entries are compared from the commit index on. The first entries of two terms are equal, the next are not.
@@ -31,6 +36,12 @@ impl Fingerprint {
     pub fn of_entry(entry: &Entry) -> Self {
         let command: &[u8] = if let Payload::Normal(command) = &entry.payload { &command.0 } else { &[] };
         Self { checksum: Some(xxhash_rust::xxh3::xxh3_64(command)), ..Self::of_id(entry.log_id) }
+    }
+
+    /// The fingerprint of the entry that a landmark stands for.
+    fn of_landmark(&Landmark { index, term, id }: &Landmark) -> Self {
+        let command = id.and_then(|id| Command::MarkLeadership(id).encode(term).ok()).map(|command| command.0);
+        Self { index, term, checksum: Some(xxhash_rust::xxh3::xxh3_64(&command.unwrap_or_default())) }
     }
 
     /// Whether no log can have both entries. Terms never fall along a log.
@@ -61,6 +72,12 @@ pub struct Excerpt {
     /// replica that asks. Each is left out if the log lacks it.
     #[prost(message, repeated, tag = "3")]
     pub entries: Vec<Fingerprint>,
+    /// The landmarks around the last entry that both replicas have committed. Empty below cluster version 0.8.
+    #[prost(message, repeated, tag = "4")]
+    pub landmarks: Vec<Fingerprint>,
+    /// The log has no other landmark between the first of those and this index.
+    #[prost(uint64, tag = "5")]
+    pub landmarks_through: u64,
 }
 
 /// How another replica's log relates to the local one.
@@ -81,6 +98,14 @@ impl Excerpt {
         self.committed.map_or(0, |entry| entry.index)
     }
 
+    /// Takes a [`WINDOW`] on each side of index `shared` from a store's landmarks, which are complete up to `applied`.
+    pub fn set_landmarks(&mut self, all: &[Landmark], applied: u64, shared: u64) {
+        let (middle, window) = (all.partition_point(|one| one.index <= shared), WINDOW as usize);
+        let near = all.iter().take(middle + window).skip(middle.saturating_sub(window));
+        self.landmarks = near.map(Fingerprint::of_landmark).collect();
+        self.landmarks_through = all.get(middle + window).map_or(applied, |next| next.index - 1);
+    }
+
     pub fn compare(&self, theirs: &Self) -> Finding {
         let pairs = || self.known().flat_map(|mine| theirs.known().map(move |other| (mine, other)));
         let conflicts = |(mine, other): &(Fingerprint, Fingerprint)| self.has_committed(*mine) && mine.excludes(*other);
@@ -90,7 +115,8 @@ impl Excerpt {
         let is_shared = |mine: &Fingerprint| {
             theirs.entries.iter().any(|other| (other.index, other.term) == (mine.index, mine.term))
         };
-        if let Some(index) = pairs().filter(proves).map(|(mine, _)| mine.index).min() {
+        let apart = self.landmarks_missing_from(theirs).chain(theirs.landmarks_missing_from(self));
+        if let Some(index) = pairs().filter(proves).map(|(mine, _)| mine.index).chain(apart).min() {
             Finding::Contradicts(index)
         } else if theirs.last_index < self.commit_index() || pairs().any(|pair| conflicts(&pair)) {
             Finding::Lacks(self.commit_index())
@@ -101,8 +127,15 @@ impl Excerpt {
         }
     }
 
+    /// The indexes of the landmarks at which `other` has applied something else.
+    fn landmarks_missing_from(&self, other: &Self) -> impl Iterator<Item = u64> {
+        let listed = other.landmarks.first().map_or(u64::MAX, |first| first.index)..=other.landmarks_through;
+        let missing = self.landmarks.iter().filter(move |one| !other.landmarks.contains(one));
+        missing.map(|one| one.index).filter(move |index| listed.contains(index))
+    }
+
     fn known(&self) -> impl Iterator<Item = Fingerprint> {
-        self.entries.iter().copied().chain(self.committed)
+        self.entries.iter().chain(&self.landmarks).copied().chain(self.committed)
     }
 
     fn has_committed(&self, entry: Fingerprint) -> bool {
@@ -156,9 +189,58 @@ mod tests {
         }
     }
 
+    /// A purged log that ends at `last`. Each leadership has its term, first index and id.
+    fn purged(leaderships: &[(u64, u64, u64)], last: u64, shared: u64) -> Excerpt {
+        let both = |&(term, index, id): &(u64, u64, u64)| {
+            [Landmark { index, term, id: None }, Landmark { index: index + 1, term, id: Some(id) }]
+        };
+        let all = Vec::from_iter(leaderships.iter().flat_map(both).filter(|one| one.index <= last));
+        let committed = Fingerprint { index: last, term: all.last().map_or(1, |one| one.term), checksum: None };
+        let mut log = Excerpt { committed: Some(committed), last_index: last, ..Excerpt::default() };
+        log.entries.push(committed);
+        log.set_landmarks(&all, last, shared);
+        log
+    }
+
+    #[test]
+    fn landmarks_tell_the_histories_of_purged_logs_apart() {
+        use Finding::*;
+        let many = Vec::from_iter((1..40).map(|term| (term, 10 * term - 9, 7)));
+        // The leaderships of a replica whose log ends at 20, and those of a leader whose log ends at 500.
+        let table: &[(&str, &[_], &[_], _)] = &[
+            ("far behind", &[(1, 1, 7), (2, 11, 7)], &many, Unproven),
+            ("behind the leader's list", &[(1, 1, 7), (2, 11, 7)], &many[5..], Unproven),
+            ("from before the first id", &[], &many[2..], Unproven),
+            ("one term, two leaders", &[(1, 1, 7), (2, 11, 8)], &many, Contradicts(12)),
+            ("a term that the leader has skipped", &[(1, 1, 7), (2, 11, 7)], &[(1, 1, 7), (3, 90, 7)], Contradicts(11)),
+            ("a single lost entry", &[(1, 1, 7)], &[(1, 1, 7), (2, 20, 7)], Contradicts(20)),
+            ("a term that began later", &[(1, 1, 7), (2, 5, 7)], &[(1, 1, 7), (2, 90, 8)], Contradicts(5)),
+        ];
+        for (case, mine, theirs, finding) in table {
+            assert_eq!(purged(mine, 20, 20).compare(&purged(theirs, 500, 20)), *finding, "{case}");
+        }
+        // Each excerpt leaves out landmarks that the other has.
+        for (behind, ahead) in (1..400).map(|last| (purged(&many, last, last), purged(&many, 500, last))) {
+            assert_eq!((behind.compare(&ahead), ahead.compare(&behind)), (Unproven, Lacks(500)));
+        }
+    }
+
+    #[test]
+    fn a_landmark_exposes_its_twin_in_a_log_that_is_not_known_to_be_committed() {
+        for (id, finding) in [(7, Finding::Unproven), (8, Finding::Contradicts(12))] {
+            let log_id = drover_rafttypes::decode_log_id(&drover_wire::proto::storage::v1::LogId { term: 2, index: 12 });
+            let payload = Payload::Normal(Command::MarkLeadership(id).encode(2).unwrap());
+            let mut mine = purged(&[(1, 1, 7)], 10, 10);
+            mine.entries.push(Fingerprint::of_entry(&Entry { log_id, payload }));
+            assert_eq!(mine.compare(&purged(&[(1, 1, 7), (2, 11, 7)], 500, 10)), finding);
+        }
+    }
+
     #[test]
     fn an_excerpt_keeps_its_bytes() {
-        let bytes = [0x0a, 4, 8, 1, 0x10, 2, 0x10, 1, 0x1a, 13, 8, 1, 0x10, 2, 0x19, b'a', 0, 0, 0, 0, 0, 0, 0];
-        assert_eq!(log("2a |").encode_to_vec(), bytes);
+        let entry = [13, 8, 1, 0x10, 2, 0x19, b'a', 0, 0, 0, 0, 0, 0, 0];
+        let excerpt = Excerpt { landmarks: log("2a").entries, landmarks_through: 1, ..log("2a |") };
+        let bytes = [&[0x0a, 4, 8, 1, 0x10, 2, 0x10, 1, 0x1a][..], &entry, &[0x22], &entry, &[0x28, 1]].concat();
+        assert_eq!(excerpt.encode_to_vec(), bytes);
     }
 }

@@ -131,6 +131,8 @@ pub struct Replicas {
     /// Candidate peer addresses.
     seeds: Vec<String>,
     disk: tokio::sync::watch::Receiver<DiskState>,
+    /// The cluster version as last read.
+    version: tokio::sync::watch::Sender<Version>,
     opened: Mutex<BTreeMap<GroupId, Opened>>,
     pub(super) short_of_space: Arc<super::kept_history::ShortOfSpace>,
 }
@@ -174,6 +176,7 @@ impl Replicas {
             parts,
             founders: config.bootstrap.groups.iter().map(|group| (group.id, voters(config, group))).collect(),
             seeds,
+            version: tokio::sync::watch::Sender::default(),
             opened: Mutex::default(),
             short_of_space: Arc::default(),
         })
@@ -189,7 +192,9 @@ impl Replicas {
         const RUNS_SINCE: Version = Version::new(0, 7);
         const VOTE_COUNTS_SINCE: Version = Version::new(0, 8);
         let (env, peers, votes) = (self.env.clone(), Arc::clone(&self.parts.peers), self.parts.log.votes());
+        let known = self.version.clone();
         move |version| {
+            known.send_replace(version);
             if version >= SPANS_SINCE {
                 env.persist_spans();
             }

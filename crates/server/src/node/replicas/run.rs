@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Opened, Replicas, check};
 use crate::node::endpoint::{GuardedRaft, RpcTracker};
-use crate::node::forks::ForkCheck;
+use crate::node::forks::{ForkCheck, mark_leaderships};
 use crate::node::membership::CatalogPlan;
 use crate::node::{aside, catalog, gc_floor, kept_history};
 
@@ -194,6 +194,8 @@ impl Replicas {
         let plan = CatalogPlan::new(id, self.node, Arc::clone(&self.parts.coordinator), &self.parts.caches.topology);
         let plan: Arc<dyn ReplicaPlan> = Arc::new(plan);
         tasks.spawn(Arc::clone(&group).follow_plan(plan, stop.clone()));
+        let marking = mark_leaderships(Arc::clone(&group), self.version.subscribe());
+        tasks.spawn(stop.clone().run_until_cancelled_owned(marking).map(drop));
         let containing = Arc::clone(&self).contain_damage(Arc::clone(&group), record.id);
         tasks.spawn(stop.clone().run_until_cancelled_owned(containing).map(drop));
         tokio::select! {
