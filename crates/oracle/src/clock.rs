@@ -15,11 +15,12 @@ use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 
 use crate::majority::{Clocks, Sample};
+use crate::pause::PauseWatch;
 
 /// How long a poll waits for the other voters once it can decide without them.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(100);
-/// If the wall clock gains this much on the estimate, time may be about to jump.
-const JUMP_MS: u64 = 80;
+/// If a voter's wall clock gains this much, time may be about to jump.
+pub const JUMP_MS: u64 = 80;
 /// A wall clock that is off by this much is logged.
 const WRONG_MS: u64 = 1_000;
 
@@ -29,8 +30,14 @@ pub trait VoterClocks: Send + Sync + 'static {
     fn read(&self, node: NodeId) -> BoxFuture<'_, Option<PhysicalMs>>;
 }
 
+/// The answers to one poll.
+pub struct Poll {
+    sent: Instant,
+    readings: Vec<Reading>,
+}
+
 /// A voter's wall clock, read between two instants.
-pub struct Reading {
+struct Reading {
     node: NodeId,
     time: PhysicalMs,
     sent: Instant,
@@ -45,14 +52,15 @@ impl Reading {
     }
 }
 
+/// A time that advances with the monotonic clock.
 #[derive(Debug, Clone, Copy)]
-struct Estimate {
-    time: PhysicalMs,
-    at: Instant,
+pub struct Estimate {
+    pub time: PhysicalMs,
+    pub at: Instant,
 }
 
 impl Estimate {
-    fn at(self, now: Instant) -> PhysicalMs {
+    pub fn at(self, now: Instant) -> PhysicalMs {
         self.time.saturating_add_ms(millis(now - self.at))
     }
 }
@@ -63,6 +71,7 @@ struct State {
     /// Whether the last poll left the wall clock ahead of the estimate. Its jumps then hold up no request.
     ignores_wall: bool,
     is_wall_wrong: bool,
+    pauses: PauseWatch,
 }
 
 /// One voter's estimate of the majority's time.
@@ -90,12 +99,22 @@ impl MajorityClock {
         Some(self.state.lock().estimate?.at(Instant::now()))
     }
 
-    /// Like [`MajorityClock::now`], but `None` from a jump of the wall clock until the next poll. If the others confirm
-    /// the jump, it would cut short a TTL that starts now.
+    /// Like [`MajorityClock::now`], but `None` from a jump of a voter's wall clock until the next poll. If a majority
+    /// confirms the jump, it would cut short a TTL that starts now.
     pub fn steady_now(&self) -> Option<PhysicalMs> {
-        let (state, wall) = (self.state.lock(), self.wall.now());
-        let time = state.estimate?.at(Instant::now());
-        (state.ignores_wall || wall <= time.saturating_add_ms(JUMP_MS)).then_some(time)
+        let (mut state, wall, now) = (self.state.lock(), self.wall.now(), Instant::now());
+        let estimate = state.estimate?;
+        self.group.take_follower_clocks(|node, unix_ms| {
+            state.pauses.observe(node, PhysicalMs::default().saturating_add_ms(unix_ms), estimate, now);
+        });
+        let time = estimate.at(now);
+        let is_own_steady = state.ignores_wall || wall <= time.saturating_add_ms(JUMP_MS);
+        (is_own_steady && !state.pauses.is_in_doubt()).then_some(time)
+    }
+
+    /// Whether another voter's clock has jumped since the last poll began.
+    pub fn is_in_doubt(&self) -> bool {
+        self.state.lock().pauses.is_in_doubt()
     }
 
     fn me(&self) -> NodeId {
@@ -115,8 +134,9 @@ impl MajorityClock {
     }
 
     /// Reads the clocks of the other voters.
-    pub async fn poll(&self) -> Vec<Reading> {
-        let (Some(others), sent) = (&self.others, Instant::now()) else { return Vec::new() };
+    pub async fn poll(&self) -> Poll {
+        let (sent, is_in_doubt) = (Instant::now(), self.is_in_doubt());
+        let Some(others) = &self.others else { return Poll { sent, readings: Vec::new() } };
         let voters = self.group.raft().voter_ids().map(NodeId).filter(|node| *node != self.me());
         let read = |node| async move {
             let time = others.read(node).await?;
@@ -128,7 +148,8 @@ impl MajorityClock {
             true => clocks.are_enough(),
             false => clocks.confirmed_own().is_some(),
         };
-        while !self.with_clocks(&readings, can_decide)
+        // After a pause, this node's clock and one other would make a majority that leaves the estimate as it is.
+        while (is_in_doubt || !self.with_clocks(&readings, can_decide))
             && let Some(reading) = pending.next().await
         {
             readings.extend(reading);
@@ -137,17 +158,21 @@ impl MajorityClock {
         while let Ok(Some(reading)) = tokio::time::timeout_at(deadline.into(), pending.next()).await {
             readings.extend(reading);
         }
-        readings
+        Poll { sent, readings }
     }
 
     /// Corrects the estimate, and returns whether a majority had responded. The cluster is known to have `reached` a
     /// time, which is zero if it is new.
-    pub fn correct(&self, readings: &[Reading], reached: PhysicalMs) -> bool {
+    pub fn correct(&self, poll: &Poll, reached: PhysicalMs) -> bool {
         let mut state = self.state.lock();
-        self.with_clocks(readings, |clocks, now| {
+        self.with_clocks(&poll.readings, |clocks, now| {
             let (wall, expected) = (clocks.samples[0].earliest, state.estimate.map(|estimate| estimate.at(now)));
             let agreed = clocks.time(expected, reached, self.max_step_ms);
             state.ignores_wall = agreed.or(expected).is_some_and(|time| wall > time.saturating_add_ms(JUMP_MS / 2));
+            if let Some(time) = agreed.or(expected) {
+                let times = [expected.unwrap_or(time), time].map(|time| Estimate { time, at: now });
+                state.pauses.polled(&clocks.samples[1..], poll.sent, times, now);
+            }
             let Some(time) = agreed else { return false };
             // An estimate that still holds is kept, since each new one is rounded down.
             if agreed != expected {

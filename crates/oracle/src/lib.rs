@@ -29,6 +29,7 @@ mod clock;
 mod core;
 mod majority;
 mod pacer;
+mod pause;
 #[cfg_attr(clippy, deprecated = "for released programs only", allow(deprecated))]
 mod released;
 mod service;

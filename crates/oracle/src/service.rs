@@ -237,8 +237,11 @@ impl Oracle {
     /// Runs beside the renewals, so that a voter that does not respond delays none.
     async fn poll_clocks_forever(&self) {
         loop {
-            let readings = self.clock.poll().await;
-            self.clock.correct(&readings, self.options.reached(self.replicated_ceiling()));
+            let poll = self.clock.poll().await;
+            self.clock.correct(&poll, self.options.reached(self.replicated_ceiling()));
+            if self.clock.is_in_doubt() {
+                continue;
+            }
             self.raised.notify_waiters();
             let is_follower = !self.is_leader() && self.clock.now().is_some();
             let interval = if is_follower { FOLLOWER_CLOCK_POLL_INTERVAL } else { CLOCK_POLL_INTERVAL };
@@ -328,11 +331,11 @@ impl Oracle {
         if self.with_state(leadership, |_| ()).is_some() {
             return Ok(());
         }
-        let (proof, readings) = tokio::join!(self.group.confirm_leadership(leadership, deadline), self.clock.poll());
+        let (proof, poll) = tokio::join!(self.group.confirm_leadership(leadership, deadline), self.clock.poll());
         proof?;
         let previous = self.replicated_ceiling();
         let reached = self.options.reached(previous);
-        let mut is_agreed = self.clock.correct(&readings, reached);
+        let mut is_agreed = self.clock.correct(&poll, reached);
         for _ in 1..FIRST_POLLS {
             if self.clock.now().is_none() {
                 tokio::time::sleep(FIRST_POLL_INTERVAL).await;
@@ -344,6 +347,9 @@ impl Oracle {
             self.clock.assume(reached, previous);
         }
         let wait = self.clock.now().map_or(Duration::ZERO, |now| self.options.wait(previous, now));
+        if !wait.is_zero() {
+            tracing::info!(wait_ms = wait.as_millis(), "timestamps wait until time nears the previous ceiling");
+        }
         *self.term_state.lock() = Some(TermState::new(Arc::clone(leadership), previous, Instant::now() + wait));
         // End the longer interval of a follower.
         self.poll_wanted.notify_one();

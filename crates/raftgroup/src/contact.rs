@@ -200,6 +200,14 @@ impl Group {
         followers.all(|node| round_trips.is_fresh(node, now))
     }
 
+    /// Passes `each` the followers' wall clocks that have arrived with heartbeats and proofs of leadership since the last
+    /// call, in Unix milliseconds.
+    pub fn take_follower_clocks(&self, each: impl FnMut(NodeId, u64)) {
+        if let Some(counts) = &self.vote_counts {
+            counts.acknowledgements.take_clocks(each);
+        }
+    }
+
     /// The time within which a quorum has responded to this replica.
     pub(crate) fn quorum_silence(&self) -> Option<Duration> {
         let (mut responses, now) = (self.contact.responses.lock().clone(), Instant::now());

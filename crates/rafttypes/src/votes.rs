@@ -29,16 +29,18 @@ impl VoteCounter {
         self.votes.fetch_add(u64::from(guards::on(Guard::VotesCounted)), Ordering::SeqCst);
     }
 
-    /// Returns the current count.
+    /// Returns the current count, without a clock.
     pub fn read(&self) -> VoteCount {
-        VoteCount { process: self.process, votes: self.votes.load(Ordering::SeqCst) }
+        VoteCount { process: self.process, votes: self.votes.load(Ordering::SeqCst), clock_unix_ms: 0 }
     }
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Acknowledgement {
     node: NodeId,
+    /// Zero once it is forgotten.
     term: u64,
+    /// Its clock is the latest that the node has shown since [`Acknowledgements::take_clocks`], or zero.
     count: VoteCount,
 }
 
@@ -48,15 +50,17 @@ pub struct Acknowledgements(Mutex<Vec<Acknowledgement>>);
 
 impl Acknowledgements {
     /// Records that `node` read `count`, and then accepted this replica as the leader of `term`.
-    pub fn record(&self, node: NodeId, term: u64, count: VoteCount) {
+    pub fn record(&self, node: NodeId, term: u64, mut count: VoteCount) {
         let mut all = self.0.lock();
-        all.retain(|earlier| earlier.node != node);
+        for earlier in all.extract_if(.., |earlier| earlier.node == node) {
+            count.clock_unix_ms = count.clock_unix_ms.max(earlier.count.clock_unix_ms);
+        }
         all.push(Acknowledgement { node, term, count });
     }
 
     /// Drops the acknowledgement of `node`, until it accepts another heartbeat.
     pub fn forget(&self, node: NodeId) {
-        self.0.lock().retain(|earlier| earlier.node != node);
+        self.0.lock().iter_mut().filter(|known| known.node == node).for_each(|known| known.term = 0);
     }
 
     /// The nodes that have acknowledged `term`.
@@ -65,11 +69,19 @@ impl Acknowledgements {
     }
 
     /// Returns the node whose count this is, if that node had cast no vote above `term` when it read the count. A count
-    /// below the acknowledged one was read before the acknowledgement, and terms only rise.
+    /// below the acknowledged one was read before the acknowledgement, and terms only rise. Also notes its clock.
     pub fn follower(&self, term: u64, count: VoteCount) -> Option<NodeId> {
-        let all = self.0.lock();
-        let known = all.iter().find(|known| known.count.process == count.process)?;
+        let mut all = self.0.lock();
+        let known = all.iter_mut().find(|known| known.count.process == count.process)?;
+        known.count.clock_unix_ms = known.count.clock_unix_ms.max(count.clock_unix_ms);
         (known.term == term && count.votes <= known.count.votes).then_some(known.node)
+    }
+
+    /// Passes `each` the latest wall clock, in Unix milliseconds, of each node that has shown one since the last call.
+    pub fn take_clocks(&self, mut each: impl FnMut(NodeId, u64)) {
+        for known in self.0.lock().iter_mut().filter(|known| known.count.clock_unix_ms != 0) {
+            each(known.node, std::mem::take(&mut known.count.clock_unix_ms));
+        }
     }
 }
 
@@ -94,5 +106,19 @@ mod tests {
         assert_eq!(acknowledgements.follower(5, VoteCounter::new(8).read()), None);
         counter.count();
         assert_eq!(acknowledgements.follower(5, counter.read()), None);
+    }
+
+    #[test]
+    fn the_latest_clock_of_a_node_is_taken_once_even_if_the_node_has_voted() {
+        let acknowledgements = Acknowledgements::default();
+        let count = |votes, clock_unix_ms| VoteCount { process: 7, votes, clock_unix_ms };
+        acknowledgements.record(NodeId(2), 5, count(1, 100));
+        assert_eq!(acknowledgements.follower(5, count(2, 900)), None);
+        acknowledgements.forget(NodeId(2));
+        assert_eq!((acknowledgements.nodes(5), acknowledgements.follower(5, count(1, 100))), (vec![], None));
+        acknowledgements.record(NodeId(2), 5, count(2, 200));
+        let mut clocks = Vec::new();
+        (0..2).for_each(|_| acknowledgements.take_clocks(|node, ms| clocks.push((node, ms))));
+        assert_eq!(clocks, [(NodeId(2), 900)]);
     }
 }

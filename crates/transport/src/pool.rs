@@ -2,7 +2,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use drover_hlc::{Issued, Step, Timestamp};
+use drover_hlc::{Issued, Step, Timestamp, WallClock};
 use drover_keys::{GroupId, NodeId};
 use drover_kv::node::Error;
 use drover_kv::{PlainError, Reason};
@@ -61,13 +61,15 @@ pub struct PeerPool {
     pub(crate) votes: OwnVotes,
 }
 
-/// This node's vote counter, once peers may see it.
+type CounterAndClock = (Arc<VoteCounter>, Arc<dyn WallClock>);
+
+/// This node's vote counter and wall clock, once peers may see them.
 #[derive(Clone, Default)]
-pub(crate) struct OwnVotes(Arc<OnceLock<Arc<VoteCounter>>>);
+pub(crate) struct OwnVotes(Arc<OnceLock<CounterAndClock>>);
 
 impl OwnVotes {
     pub(crate) fn read(&self) -> Option<VoteCount> {
-        self.0.get().map(|counter| counter.read())
+        self.0.get().map(|(counter, wall)| VoteCount { clock_unix_ms: wall.now().unix_ms(), ..counter.read() })
     }
 }
 
@@ -113,8 +115,8 @@ impl PeerPool {
 
     /// Sends this node's vote count with acknowledgements, reads and requests for timestamps from now on. This needs
     /// cluster version 0.8.
-    pub fn share_votes(&self, counter: &Arc<VoteCounter>) {
-        self.votes.0.get_or_init(|| Arc::clone(counter));
+    pub fn share_votes(&self, counter: &Arc<VoteCounter>, wall: &Arc<dyn WallClock>) {
+        self.votes.0.get_or_init(|| (Arc::clone(counter), Arc::clone(wall)));
     }
 
     /// Asks a peer for its vote count, which it reads after this call. The receiver fails if there is no answer.

@@ -228,7 +228,8 @@ mod tests {
     #[test]
     fn a_landmark_exposes_its_twin_in_a_log_that_is_not_known_to_be_committed() {
         for (id, finding) in [(7, Finding::Unproven), (8, Finding::Contradicts(12))] {
-            let log_id = drover_rafttypes::decode_log_id(&drover_wire::proto::storage::v1::LogId { term: 2, index: 12 });
+            let log_id =
+                drover_rafttypes::decode_log_id(&drover_wire::proto::storage::v1::LogId { term: 2, index: 12 });
             let payload = Payload::Normal(Command::MarkLeadership(id).encode(2).unwrap());
             let mut mine = purged(&[(1, 1, 7)], 10, 10);
             mine.entries.push(Fingerprint::of_entry(&Entry { log_id, payload }));

@@ -192,7 +192,7 @@ impl Replicas {
         const RUNS_SINCE: Version = Version::new(0, 7);
         const VOTE_COUNTS_SINCE: Version = Version::new(0, 8);
         let (env, peers, votes) = (self.env.clone(), Arc::clone(&self.parts.peers), self.parts.log.votes());
-        let known = self.version.clone();
+        let (known, wall) = (self.version.clone(), Arc::clone(&self.parts.time.wall));
         move |version| {
             known.send_replace(version);
             if version >= SPANS_SINCE {
@@ -202,7 +202,7 @@ impl Replicas {
                 env.set_all_replicas_skip();
             }
             if version >= VOTE_COUNTS_SINCE {
-                peers.share_votes(&votes);
+                peers.share_votes(&votes, &wall);
             }
         }
     }

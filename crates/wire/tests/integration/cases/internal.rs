@@ -119,8 +119,10 @@ fn calls() -> Vec<Case> {
     let granted = VoteResponse { vote: vote(), granted: true, last_log_id: log_id(9) };
     let first = timestamp_response::Body::First(300);
     let error = timestamp_response::Body::Error("e".into());
-    let count = Some(VoteCount { process: 1, votes: 2 });
+    let count = Some(VoteCount { process: 1, votes: 2, clock_unix_ms: 0 });
+    let with_clock = Some(VoteCount { clock_unix_ms: 3, ..VoteCount::default() });
     vec![
+        link("LinkFrame/vote_poll_clock", Body::VotePollResponse(VotePollResponse { count: with_clock })),
         link("LinkFrame/vote_poll", Body::VotePoll(VotePoll {})),
         link("LinkFrame/vote_poll_response", Body::VotePollResponse(VotePollResponse { count })),
         link("LinkFrame/raft_response_count", Body::RaftResponse(RaftResponse { body: None, count })),
