@@ -171,7 +171,8 @@ pub struct Connection {
 impl Connection {
     /// `client` is in `default`. `actor` is the name for the audit log.
     pub fn new(client: Client, actor: String) -> Self {
-        Self { client, actor }
+        // A backup or a restore must not continue on a cluster that replaces this one.
+        Self { client: client.pinned(), actor }
     }
 
     pub(crate) async fn set_policies(&self, settings: &Settings) -> Result<(), Error> {

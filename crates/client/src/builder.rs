@@ -6,6 +6,7 @@ use drover_keys::ClusterId;
 use drover_kv::{Error, Limits, Reason};
 
 use crate::credentials::Credentials;
+use crate::failover::Tag;
 use crate::node::{Caller, Node, normalize};
 use crate::{Client, RetryPolicy, refresh};
 
@@ -34,6 +35,8 @@ pub struct ClientBuilder {
     pub(crate) expected_cluster: Option<ClusterId>,
     pub(crate) credentials: Credentials,
     pub(crate) follower: Option<NonZeroU64>,
+    /// Those of the clusters that this one has replaced.
+    pub(crate) earlier_tags: Vec<Tag>,
 }
 
 impl Default for ClientBuilder {
@@ -51,6 +54,7 @@ impl Default for ClientBuilder {
             expected_cluster: None,
             credentials: Credentials::default(),
             follower: None,
+            earlier_tags: Vec::new(),
         }
     }
 }
@@ -114,7 +118,8 @@ impl ClientBuilder {
         Self { limits: Some(limits), ..self }
     }
 
-    /// Makes any other cluster refuse this client. Default: the cluster that it reaches first.
+    /// Makes any other cluster refuse this client. Default: the cluster that it reaches first, and then any that
+    /// replaces that by a promotion or a recovery.
     #[must_use]
     pub fn expect_cluster(self, cluster: ClusterId) -> Self {
         Self { expected_cluster: Some(cluster), ..self }
@@ -128,6 +133,10 @@ impl ClientBuilder {
     /// the endpoints belong to several clusters or not to the expected one. Definite.
     pub async fn connect(self) -> Result<Client, Error> {
         let (nodes, caller) = self.seeds()?;
+        self.connect_to(nodes, caller).await
+    }
+
+    pub(crate) async fn connect_to(self, nodes: Vec<Arc<Node>>, caller: Caller) -> Result<Client, Error> {
         let (topology, complete) = refresh::connect(&nodes, &self, &caller).await?;
         let client = Client::with_topology(self, topology, caller);
         if !complete {

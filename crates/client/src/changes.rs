@@ -9,7 +9,7 @@ use drover_wire::{decode_changes_page, encode_changes_query};
 use tokio::time::Instant;
 
 use crate::cluster::{MIN_NODE_TIMEOUT, node_error, timeout_error};
-use crate::drive::{no_nodes, server_timeout_ms};
+use crate::drive::server_timeout_ms;
 use crate::node::Node;
 use crate::{Class, Client, Decision, History, decide};
 
@@ -25,7 +25,7 @@ impl Client {
     /// Reads the versions that `query` selects, including deletions and expired values, in key order and newest first
     /// within a key. A page may be empty. [Hold](Client::set_hold) the lower bound until the last page.
     pub fn changes(&self, query: ChangesQuery) -> Changes {
-        Changes { client: self.clone(), query, finished: false }
+        Changes { client: self.pinned(), query, finished: false }
     }
 }
 
@@ -51,7 +51,7 @@ impl Changes {
         let (mut history, mut failed) = (History::default(), None::<Arc<Node>>);
         let key = self.client.route_key(self.query.next_key());
         loop {
-            let node = inner.topology.load().pick(&key, failed.as_ref()).ok_or_else(no_nodes)?;
+            let node = inner.pick(&key, failed.as_ref())?;
             // Leave time for another node, in case this one hangs.
             let has_fallback = inner.settings.retry.retries() && inner.topology.load().nodes().len() > 1;
             let limit = if has_fallback { remaining().min(MIN_NODE_TIMEOUT.max(remaining() / 2)) } else { remaining() };

@@ -30,6 +30,8 @@ pub struct Client {
     deadline: Duration,
     /// The keyspace as it was resolved, or `None` for `default`.
     pub(crate) keyspace: Option<Arc<v1::Keyspace>>,
+    /// Whether it stays with `inner` after another cluster has replaced that one.
+    pub(crate) is_pinned: bool,
 }
 
 /// The result of a compare-and-set. A failed comparison is not an error.
@@ -107,7 +109,7 @@ impl Client {
         let deadline = settings.deadline.min(MAX_DEADLINE);
         let inner = Arc::new(Inner::new(settings, topology, caller));
         tokio::spawn(refresh::refresh_loop(Arc::downgrade(&inner), inner.refresh.clone()));
-        Client { inner, deadline, keyspace: None }
+        Client { inner, deadline, keyspace: None, is_pinned: false }
     }
 
     /// Returns a client with a different per-call deadline, up to one day. Both clients share their connections.
@@ -126,7 +128,14 @@ impl Client {
     }
 
     pub(crate) async fn read(&self, call: Call, key: Bytes) -> Result<Answer, Error> {
-        Ok(self.inner.drive(self.in_keyspace(PendingCall::read(call, key)), self.due()).await?)
+        let due = self.due();
+        loop {
+            let this = self.current();
+            match this.inner.drive(this.in_keyspace(PendingCall::read(call.clone(), key.clone())), due).await {
+                Err(error) if self.may_follow(&this, &error) => {}
+                result => return Ok(result?),
+            }
+        }
     }
 
     /// Checks a request against the client-side limits, if the caller set any.
@@ -242,9 +251,11 @@ impl Client {
             return Err(Error::definite(Reason::InvalidArgument, message));
         }
         self.check(|limits| limits.check_write(&kind))?;
-        let foreign_key = options.idempotency.is_some();
+        let (mut this, foreign_key) = (self.current(), options.idempotency.is_some());
+        options.idempotency.iter().try_for_each(|given| this.inner.check_id(&given.key))?;
+        let new_key = |client: &Client| client.inner.new_idempotency(self.deadline);
         let mut idempotency =
-            options.idempotency.or_else(|| self.inner.uses_idempotency_keys().then(|| self.new_idempotency()));
+            options.idempotency.or_else(|| self.inner.uses_idempotency_keys().then(|| new_key(&this)));
         let class = match idempotency {
             Some(_) => Class::NamedWrite,
             None => Class::BlindWrite,
@@ -253,10 +264,15 @@ impl Client {
         let (due, mut key_is_final) = (self.due(), foreign_key);
         loop {
             let call = write_call(&kind, options.cursor.clone(), idempotency.as_ref());
-            let pending = self.in_keyspace(PendingCall { call, key: key.clone(), class, foreign_key, sent: None });
-            let error = match self.inner.drive(pending, due).await {
-                Ok(response) => return self.decode_written(response, !foreign_key),
+            let pending = this.in_keyspace(PendingCall { call, key: key.clone(), class, foreign_key, sent: None });
+            let error = match this.inner.drive(pending, due).await {
+                Ok(response) => return this.decode_written(response, !foreign_key),
                 Err(error) if error.reason == Reason::IdempotencyExpired => error,
+                Err(error) if !foreign_key && options.cursor.is_empty() && self.may_follow(&this, &error) => {
+                    this = self.current();
+                    idempotency = idempotency.map(|_| new_key(&this));
+                    continue;
+                }
                 Err(error) => return Err(error.into()),
             };
             // The key came from a clock that lags the cluster's. Fetch the cluster time, or later keys expire too.
@@ -264,7 +280,7 @@ impl Client {
             if error.is_unknown() || key_is_final || learned.is_err() {
                 return Err(error.into());
             }
-            (key_is_final, idempotency) = (true, Some(self.new_idempotency()));
+            (key_is_final, idempotency) = (true, Some(new_key(&this)));
         }
     }
 
@@ -307,7 +323,7 @@ impl Client {
 
     /// Generates an idempotency key for one write, valid from now for the deadline plus the settle window.
     pub fn new_idempotency(&self) -> Idempotency {
-        self.inner.new_idempotency(self.deadline)
+        self.current().inner.new_idempotency(self.deadline)
     }
 
     /// Returns the outcome of the operation sent to `key` with `idempotency`, or ensures that it never applies. For a
@@ -316,7 +332,8 @@ impl Client {
     /// or as an administrator.
     ///
     /// # Errors
-    /// `IDEMPOTENCY_EXPIRED` if the record may be gone: read the key instead. Any other error leaves the operation
+    /// `IDEMPOTENCY_EXPIRED` if the record may be gone: read the key instead. So too after `WRONG_CLUSTER` with an unknown
+    /// outcome, which means that another cluster has replaced the write's. Any other error leaves the operation
     /// unsettled: call this again.
     pub async fn settle(&self, key: impl Into<Bytes>, idempotency: &Idempotency) -> Result<Settled, Error> {
         self.send_settle(key.into(), Bytes::new(), idempotency).await
@@ -344,7 +361,7 @@ impl Client {
 
     /// Starts a scan; see [`Scan`].
     pub fn scan(&self, query: ScanQuery) -> Scan {
-        Scan::new(self.clone(), query)
+        Scan::new(self.pinned(), query)
     }
 
     /// Counts the live keys in the interval as of `at`, or at the latest snapshot. The deadline applies to each page.

@@ -64,7 +64,7 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn node_status(&self, address: &str) -> Result<NodeStatus, Error> {
-        let node = Node::new(address, None, self.deadline(), &self.inner.caller)?;
+        let node = Node::new(address, None, self.deadline(), &self.current().inner.caller)?;
         let mut cluster = node.cluster();
         let response = tokio::time::timeout_at(self.due(), cluster.get_node_status(GetNodeStatusRequest::default()))
             .await
@@ -89,7 +89,7 @@ impl Client {
     }
 
     async fn ask_directly(&self, silent: &NodeDiagnostics) -> Option<NodeDiagnostics> {
-        let node = Node::new(&silent.grpc_address, None, MIN_NODE_TIMEOUT, &self.inner.caller).ok()?;
+        let node = Node::new(&silent.grpc_address, None, MIN_NODE_TIMEOUT, &self.current().inner.caller).ok()?;
         let request = CollectDiagnosticsRequest { only_local: true, timeout_ms: 0 };
         let response = tokio::time::timeout(MIN_NODE_TIMEOUT, node.diagnostics().collect(request)).await.ok()?.ok()?;
         response.into_inner().nodes.pop().filter(|found| found.node_id == silent.node_id)
@@ -121,7 +121,7 @@ impl Client {
                 node.cluster().transfer_leader(request).await
             })
             .await?;
-        self.inner.refresh.notify_one();
+        self.current().inner.refresh.notify_one();
         Ok(Leadership { leader: NodeId(response.leader), term: response.term })
     }
 
@@ -192,14 +192,14 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let due = self.due();
+        let (this, due) = (self.current(), self.due());
         let mut last = Error::definite(Reason::Unavailable, "no node is known; nothing was sent or changed");
         let mut majority = LostMajority::default();
-        let mut queue: VecDeque<_> = self.nodes_in_order().into_iter().map(|node| (node, 1)).collect();
+        let mut queue: VecDeque<_> = this.nodes_in_order().into_iter().map(|node| (node, 1)).collect();
         while let Some((node, attempt)) = queue.pop_front() {
             let is_first = attempt == 1;
             let remaining = due.saturating_duration_since(Instant::now());
-            if remaining.is_zero() {
+            if remaining.is_zero() || this.inner.check_current().is_err() {
                 break;
             }
             let remaining = if split_deadline && !queue.is_empty() {
@@ -232,10 +232,13 @@ impl Client {
             };
             let detailed = drover_kv::node::Error::from(error.clone()).with_detail(detail);
             majority.observe(&detailed);
-            let (retryable, renewed) = (is_retryable(&error), self.inner.caller.has_newer_token(&detailed, epoch));
+            let (retryable, renewed) = (is_retryable(&error), this.inner.caller.has_newer_token(&detailed, epoch));
             if retryable || is_unavailable(error.reason) {
                 node.back_off();
                 node.start_redial(epoch);
+            }
+            if error.reason == Reason::WrongCluster {
+                this.inner.refresh.notify_one();
             }
             last = combine(&last, error);
             let may_repeat = retryable && queue.is_empty();
@@ -245,6 +248,9 @@ impl Client {
             } else if !retryable {
                 break;
             }
+        }
+        if let Err(replaced) = this.inner.check_current() {
+            last = combine(&last, replaced);
         }
         Err(majority.explain(last.into()).into())
     }

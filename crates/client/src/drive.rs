@@ -1,7 +1,8 @@
 //! The retry loop for one call: pick a node, send an attempt, update the topology, and decide whether to retry.
 
-use std::sync::Arc;
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwap;
@@ -17,11 +18,13 @@ use drover_wire::proto::v1::session_answer::Answer;
 use drover_wire::proto::v1::session_call::Call;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
 use crate::connection::Epoch;
 use crate::diagnosis::{LostMajority, is_unavailable};
+use crate::failover::{Successor, Tag};
 use crate::node::{Caller, LARGE_CALL_BYTES, Node};
 use crate::request::{millis, set_attempt, set_timeout};
 use crate::retry::final_error;
@@ -42,7 +45,7 @@ const MAX_HEDGED_CALLS: usize = 16;
 /// Maximum encoded size of a call. Leaves space for the calls that precede it in the same message.
 const MAX_CALL_BYTES: usize = drover_wire::MAX_MESSAGE_BYTES - (1 << 20);
 
-/// State shared by all clones of a client.
+/// State shared by all clones of a client, for one cluster.
 #[derive(Debug)]
 pub(crate) struct Inner {
     pub(crate) settings: ClientBuilder,
@@ -51,6 +54,11 @@ pub(crate) struct Inner {
     pub(crate) caller: Caller,
     /// Wakes the topology refresh task.
     pub(crate) refresh: Arc<Notify>,
+    /// Set once another cluster has replaced this one.
+    pub(crate) successor: OnceLock<Successor>,
+    pub(crate) tag: Tag,
+    /// The keyspaces that were opened, by name.
+    pub(crate) keyspace_ids: Mutex<HashMap<String, u32>>,
     in_flight: Semaphore,
     hedge_permits: Semaphore,
     began: Instant,
@@ -101,7 +109,28 @@ impl Inner {
         let (topology, refresh) = (ArcSwap::from_pointee(topology), Arc::new(Notify::new()));
         let (hedge_permits, began, cluster_origin_ms) =
             (Semaphore::new(MAX_HEDGED_CALLS), Instant::now(), AtomicU64::new(0));
-        Self { settings, topology, caller, refresh, in_flight, hedge_permits, began, cluster_origin_ms }
+        Self {
+            settings,
+            topology,
+            caller,
+            refresh,
+            successor: OnceLock::new(),
+            tag: rand::random(),
+            keyspace_ids: Mutex::default(),
+            in_flight,
+            hedge_permits,
+            began,
+            cluster_origin_ms,
+        }
+    }
+
+    /// Picks the node for `key`, if possible another than `failed`.
+    pub(crate) fn pick(&self, key: &[u8], failed: Option<&Arc<Node>>) -> Result<Arc<Node>, drover_kv::Error> {
+        let node = self.topology.load().pick(key, failed);
+        self.check_current()?;
+        node.ok_or_else(|| {
+            drover_kv::Error::definite(Reason::Unavailable, "no node is known; nothing was sent or changed")
+        })
     }
 
     /// Whether the client generates idempotency keys for its writes.
@@ -111,7 +140,7 @@ impl Inner {
 
     /// Generates an idempotency key for a write that must complete within `deadline`.
     pub(crate) fn new_idempotency(&self, deadline: Duration) -> Idempotency {
-        let key: [u8; 16] = rand::random();
+        let key = self.new_id();
         let window_ms = millis(deadline.saturating_add(self.settings.settle_window));
         // Prefer cluster time, which the servers check `not_after` against. A slow clock would get every write refused,
         // and a fast one would make the servers keep the record too long.
@@ -163,7 +192,8 @@ impl Inner {
             let mut failed: Option<Arc<Node>> = None;
             let (mut majority, mut full_disks) = (LostMajority::default(), 0);
             loop {
-                let node = self.topology.load().pick(&key, failed.as_ref()).ok_or_else(no_nodes)?;
+                let node = self.pick(&key, failed.as_ref());
+                let node = node.map_err(|error| final_error(error, history.unknown && class != Class::Read))?;
                 let epoch = node.epoch();
                 set_timeout(&mut call, server_timeout_ms(deadline.saturating_duration_since(Instant::now())));
                 if let Some(sent) = &sent {
@@ -453,10 +483,6 @@ fn no_response_error(at: &str, class: Class, cause: NoResponse) -> Error {
             Error::unknown(Reason::Unavailable, format!("{at} did not respond before the deadline; {effect}"))
         }
     }
-}
-
-pub(crate) fn no_nodes() -> Error {
-    Error::definite(Reason::Unavailable, "no node is known; nothing was sent or changed")
 }
 
 /// Describes the possible effect of a call that was sent but got no usable response.

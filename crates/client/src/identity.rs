@@ -62,10 +62,11 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn now(&self) -> Result<Timestamp, Error> {
-        let call = self
+        let this = &self.pinned();
+        let call = this
             .read_any_node(|node, timeout_ms| async move { node.txn().begin(TxnBeginRequest { timeout_ms }).await });
         let now = Timestamp::from_raw(call.await?.start_ts);
-        self.inner.set_cluster_time(now);
+        this.inner.set_cluster_time(now);
         Ok(now)
     }
 }

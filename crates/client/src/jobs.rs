@@ -143,8 +143,9 @@ impl Client {
     /// `VERSION_MISMATCH`, `UNKNOWN_ROUTE`, `UNKNOWN_GROUP`, `INVALID_ARGUMENT` if the range is outside the route or an
     /// option is invalid, `FAILED_PRECONDITION` if the move is not possible now. Unknown if a response was lost.
     pub async fn start_move(&self, spec: &MoveRequest, actor: &str) -> Result<SplitJob, Error> {
-        let request = start_request(spec, self.keyspace_id(), actor, false);
-        let response = self.call_any_node(|node, timeout_ms| start(node, &request, timeout_ms)).await?;
+        let this = &self.pinned();
+        let request = start_request(spec, this.keyspace_id(), actor, false);
+        let response = this.call_any_node(|node, timeout_ms| start(node, &request, timeout_ms)).await?;
         response.job.ok_or_else(empty_response)
     }
 
@@ -153,8 +154,9 @@ impl Client {
     /// # Errors
     /// Definite. If [`Client::start_move`] would be refused, the plan contains the refusal.
     pub async fn plan_move(&self, spec: &MoveRequest, actor: &str) -> Result<MovePlan, Error> {
-        let request = start_request(spec, self.keyspace_id(), actor, true);
-        let response = self.read_any_node(|node, timeout_ms| start(node, &request, timeout_ms)).await?;
+        let this = &self.pinned();
+        let request = start_request(spec, this.keyspace_id(), actor, true);
+        let response = this.read_any_node(|node, timeout_ms| start(node, &request, timeout_ms)).await?;
         response.plan.ok_or_else(|| empty_response().for_read())
     }
 

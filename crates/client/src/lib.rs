@@ -61,6 +61,7 @@ mod connection;
 mod credentials;
 mod diagnosis;
 mod drive;
+mod failover;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;

@@ -8,7 +8,6 @@ use arc_swap::ArcSwapOption;
 use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
 use drover_tls::Dialer;
-use drover_wire::MAX_MESSAGE_BYTES;
 use drover_wire::proto::v1::SessionAnswer;
 use drover_wire::proto::v1::activity_client::ActivityClient;
 use drover_wire::proto::v1::auth_client::AuthClient;
@@ -25,6 +24,7 @@ use drover_wire::proto::v1::objects_client::ObjectsClient;
 use drover_wire::proto::v1::reservations_client::ReservationsClient;
 use drover_wire::proto::v1::session_call::Call;
 use drover_wire::proto::v1::txn_client::TxnClient;
+use drover_wire::{MAX_MESSAGE_BYTES, NO_HISTORY_ID};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -65,6 +65,8 @@ pub(crate) struct Caller {
     /// The id of the client's cluster, once known. Every request carries it. If another cluster takes over an address,
     /// that cluster must neither apply the client's writes nor serve its reads.
     cluster: Arc<OnceLock<AsciiMetadataValue>>,
+    /// The same for its history id.
+    history: Arc<ArcSwapOption<AsciiMetadataValue>>,
     bearer: Option<Arc<Bearer>>,
     dialer: Dialer,
     /// The epoch, if the client is the follower of a standby.
@@ -112,12 +114,24 @@ impl Caller {
             self.cluster.get_or_init(|| value);
         }
     }
+
+    /// Takes the `history` that a node of `cluster` has reported, unless the client has a history id already.
+    pub(crate) fn learn_history(&self, cluster: &str, history: Option<&str>) {
+        let (history, known) = (history.unwrap_or(NO_HISTORY_ID), self.history.load());
+        let is_wanted = known.as_deref().is_none_or(|known| known == NO_HISTORY_ID);
+        if is_wanted && !history.is_empty() && self.cluster.get().is_some_and(|own| own == cluster) {
+            self.history.store(history.parse().ok().map(Arc::new));
+        }
+    }
 }
 
 impl Interceptor for Caller {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(cluster) = self.cluster.get() {
             request.metadata_mut().insert(drover_wire::CLUSTER_HEADER, cluster.clone());
+        }
+        if let Some(history) = self.history.load().as_deref() {
+            request.metadata_mut().insert(drover_wire::HISTORY_HEADER, history.clone());
         }
         if let Some(bearer) = &self.bearer {
             request.metadata_mut().insert("authorization", bearer.header());
@@ -137,8 +151,8 @@ pub(crate) struct Node {
     address: String,
     /// The node id, or zero if not yet known.
     id: AtomicU64,
-    /// The cluster id that the node first reported.
-    cluster_id: OnceLock<String>,
+    /// The cluster id and the history that the node first reported.
+    cluster: OnceLock<(String, Option<String>)>,
     /// Whether the user configured this address. An endpoint is kept even if the cluster does not advertise it.
     is_endpoint: bool,
     /// Whether a node advertises the address, which then leads to no other.
@@ -195,7 +209,7 @@ impl Node {
         Ok(Arc::new(Node {
             address,
             id: AtomicU64::new(id.map_or(0, |id| id.0)),
-            cluster_id: OnceLock::new(),
+            cluster: OnceLock::new(),
             is_endpoint: id.is_none(),
             is_direct: AtomicBool::new(id.is_some()),
             connection: Connection::new(endpoint, caller),
@@ -225,12 +239,16 @@ impl Node {
     }
 
     pub(crate) fn cluster_id(&self) -> Option<&str> {
-        self.cluster_id.get().map(String::as_str)
+        self.cluster.get().map(|(id, _)| id.as_str())
     }
 
-    pub(crate) fn set_cluster_id(&self, cluster_id: String) {
-        // The first reported id wins.
-        let _ = self.cluster_id.set(cluster_id);
+    pub(crate) fn history_id(&self) -> Option<&str> {
+        self.cluster.get()?.1.as_deref()
+    }
+
+    pub(crate) fn set_cluster(&self, id: String, history: Option<String>) {
+        // The first report wins.
+        let _ = self.cluster.set((id, history));
     }
 
     pub(crate) fn init(&self) -> InitClient<Link> {

@@ -29,11 +29,12 @@ impl Client {
         interval: Interval,
         mut progress: impl FnMut(&RangeProgress),
     ) -> Result<RangeProgress, Error> {
+        let this = &self.pinned();
         let mut so_far = RangeProgress::default();
         loop {
             let kind = WriteKind::DeleteRange { interval: interval.clone(), resume: None };
             let options = WriteOptions { idempotency: None, cursor: so_far.cursor.take().unwrap_or_default() };
-            match self.write(kind, options).await.map_err(|error| with_progress(error, &so_far))? {
+            match this.write(kind, options).await.map_err(|error| with_progress(error, &so_far))? {
                 WriteAnswer::RangeDeleted { deleted, cursor, .. } => {
                     so_far.deleted += deleted;
                     so_far.batches += 1;

@@ -5,24 +5,29 @@ use std::time::Duration;
 
 use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
-use drover_wire::proto::v1::{GetNodeStatusRequest, Route, Topology as NodeMap, WatchTopologyRequest};
+use drover_wire::proto::v1::{
+    GetNodeStatusRequest, GetNodeStatusResponse, Route, Topology as NodeMap, WatchTopologyRequest,
+};
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use tokio::sync::Notify;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tonic::{Code, Status, Streaming};
 
-use crate::ClientBuilder;
 use crate::diagnosis::connect_error;
 use crate::drive::Inner;
 use crate::keyspace::Locations;
 use crate::node::{Caller, Node, normalize};
 use crate::routes::all_routes;
 use crate::topology::Topology;
+use crate::{ClientBuilder, failover};
 
 /// Interval between refreshes when nothing triggers one earlier.
 const INTERVAL: Duration = Duration::from_secs(30);
+/// The same while no node responds, so that even an idle client soon finds a cluster that has replaced its own.
+const OUTAGE_INTERVAL: Duration = Duration::from_secs(2);
 /// Minimum interval between refreshes, however many calls fail.
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout for one node's response.
@@ -96,6 +101,11 @@ async fn topology_from(
     let (first, complete) = tokio::join!(first_routes(known), identify_majority(known, settings.connect_timeout));
     let (from, routes, locations) = first?;
     pin_cluster(known, &from, caller).await?;
+    for node in known {
+        if let Some(cluster) = node.cluster_id() {
+            caller.learn_history(cluster, node.history_id());
+        }
+    }
     let topology = Topology::new(known.to_vec(), &routes, locations);
     if settings.only_endpoints || topology.knows_all_leaders() {
         return Ok((topology, complete));
@@ -174,6 +184,7 @@ async fn refresh(inner: &Inner) -> Result<Option<Streaming<NodeMap>>, Error> {
 pub(crate) async fn refresh_loop(inner: Weak<Inner>, hints: Arc<Notify>) {
     // Run the first refresh early, so that all but the shortest-lived clients subscribe to node changes.
     let (mut changes, mut interval): (Option<Streaming<NodeMap>>, _) = (None, MIN_INTERVAL);
+    let mut probe: Option<JoinHandle<()>> = None;
     loop {
         let change = async {
             match &mut changes {
@@ -190,8 +201,17 @@ pub(crate) async fn refresh_loop(inner: Weak<Inner>, hints: Arc<Notify>) {
         }
         interval = INTERVAL;
         let Some(inner) = inner.upgrade() else { return };
+        // A probe may wait for a hung node, which must not delay the routes.
+        let is_idle = probe.as_ref().is_none_or(JoinHandle::is_finished);
+        if inner.successor.get().is_some() {
+            // This closes the connections.
+            return inner.topology.store(Arc::default());
+        } else if is_idle {
+            probe = Some(tokio::spawn(failover::probe(Arc::clone(&inner))));
+        }
         changes = refresh(&inner).await.unwrap_or_else(|error| {
             tracing::debug!(%error, "failed to refresh routes; keeping the cached routes");
+            interval = OUTAGE_INTERVAL;
             None
         });
         drop(inner);
@@ -232,11 +252,15 @@ async fn identify(nodes: &[Arc<Node>]) {
     join_all(unidentified.map(|node| fetch_identity(node))).await;
 }
 
+pub(crate) async fn identity(node: &Node) -> Result<GetNodeStatusResponse, Status> {
+    let request = GetNodeStatusRequest { history: true, ..GetNodeStatusRequest::default() };
+    Ok(bounded(node.cluster().get_node_status(request)).await?.into_inner())
+}
+
 async fn fetch_identity(node: &Node) {
-    let Ok(response) = bounded(node.cluster().get_node_status(GetNodeStatusRequest::default())).await else { return };
-    let response = response.into_inner();
+    let Ok(response) = identity(node).await else { return };
     if !response.cluster_id.is_empty() {
-        node.set_cluster_id(response.cluster_id);
+        node.set_cluster(response.cluster_id, response.history);
     }
     if let Some(status) = response.node {
         node.set_id(NodeId(status.node_id));

@@ -113,11 +113,12 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn list_routes(&self, with_sizes: bool) -> Result<Routes, Error> {
-        let call = self.read_any_node(|node, timeout_ms| async move {
+        let this = &self.pinned();
+        let call = this.read_any_node(|node, timeout_ms| async move {
             all_routes(&node, with_sizes, timeout_ms).await.map(tonic::Response::new)
         });
         let (map, locations) = call.await?;
-        Ok(match &self.keyspace {
+        Ok(match &this.keyspace {
             Some(keyspace) => Routes { routes: locations.cut(keyspace, map.routes), ..map },
             None => map,
         })
@@ -136,9 +137,10 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn route_ownership(&self, key: impl Into<Bytes>) -> Result<GetRouteOwnershipResponse, Error> {
+        let this = &self.pinned();
         let key = key.into();
-        self.read_any_node(|node, timeout_ms| {
-            let request = GetRouteOwnershipRequest { key: key.clone(), timeout_ms, keyspace_id: self.keyspace_id() };
+        this.read_any_node(|node, timeout_ms| {
+            let request = GetRouteOwnershipRequest { key: key.clone(), timeout_ms, keyspace_id: this.keyspace_id() };
             async move { node.distribution().get_route_ownership(request).await }
         })
         .await
@@ -172,12 +174,13 @@ impl Client {
         key: impl Into<Bytes>,
         actor: &str,
     ) -> Result<SplitRangeResponse, Error> {
+        let this = &self.pinned();
         let key = key.into();
-        self.change_as(actor, |node, request_id, actor, timeout_ms| {
+        this.change_as(actor, |node, request_id, actor, timeout_ms| {
             let request = SplitRangeRequest {
                 expected_version: expected.0,
                 route_id: route.0,
-                keyspace_id: self.keyspace_id(),
+                keyspace_id: this.keyspace_id(),
                 key: key.clone(),
                 request_id,
                 actor,

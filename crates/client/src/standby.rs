@@ -26,7 +26,7 @@ impl Client {
     /// As [`ClientBuilder::connect`].
     #[doc(hidden)]
     pub async fn as_follower(&self, epoch: NonZeroU64) -> Result<Client, Error> {
-        let settings = ClientBuilder { follower: Some(epoch), ..self.inner.settings.clone() };
+        let settings = ClientBuilder { follower: Some(epoch), ..self.current().inner.settings.clone() };
         settings.expect_cluster(self.cluster_id().await?).connect().await
     }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_catalog::Version;
+use drover_catalog::history::ClusterHistory;
 use drover_catalog::node::Operation;
 use drover_catalog::{CatalogReply, RequestId};
 use drover_coordinator::keyspace::Sender;
@@ -64,6 +65,7 @@ pub struct Front {
     version: parking_lot::Mutex<Option<(Version, tokio::time::Instant)>>,
     peer_disks: parking_lot::RwLock<Option<PeerDisks>>,
     quota_usage: parking_lot::Mutex<BTreeMap<u32, u64>>,
+    history: parking_lot::RwLock<Option<Arc<ClusterHistory>>>,
 }
 
 /// The disks of the other nodes that are up, as `observer` last saw them.
@@ -86,6 +88,7 @@ impl Front {
             drained: CancellationToken::new(),
             version,
             quota_usage,
+            history: Default::default(),
             peer_disks,
         })
     }
@@ -103,6 +106,11 @@ impl Front {
         let mut known = self.version.lock();
         *known = Some((version, tokio::time::Instant::now())).max(*known);
         Ok(version >= wanted)
+    }
+
+    /// The cluster's history, as this node last read it.
+    pub fn history(&self) -> &parking_lot::RwLock<Option<Arc<ClusterHistory>>> {
+        &self.history
     }
 
     /// The coordinator.

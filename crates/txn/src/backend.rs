@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
-use drover_kv::{Entry, Error, Limits, Reservation, Versioned, node};
+use drover_kv::{Entry, Error, Limits, Reservation, TxnId, Versioned, node};
 use drover_wire::ScanPageRequest;
 use futures::future::BoxFuture;
 
@@ -25,6 +25,11 @@ impl BackendError for node::Error {}
 pub trait Backend<E = Error>: Debug + Send + Sync {
     /// The time allowed for all of [`run()`](crate::run()), or for each call of any other transaction.
     fn timeout(&self) -> Duration;
+
+    /// The id of a new transaction, which must be unique.
+    fn new_id(&self) -> TxnId {
+        TxnId(rand::random())
+    }
 
     /// Limits to check before a commit makes any call. The cluster enforces its own in any case.
     fn limits(&self) -> Option<&Limits> {

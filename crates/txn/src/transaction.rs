@@ -58,7 +58,7 @@ impl<E: BackendError> Transaction<E> {
     pub(crate) fn new(backend: Arc<dyn Backend<E>>, start_ts: Option<Timestamp>, due: Option<Instant>) -> Self {
         let inner = Arc::new(Mutex::new(Buffer { start_ts, ..Buffer::default() }));
         let (first_read, committing, sent) = Default::default();
-        Self { backend, due, id: TxnId(rand::random()), inner, first_read, committing, sent }
+        Self { id: backend.new_id(), backend, due, inner, first_read, committing, sent }
     }
 
     /// The time allowed for a call that starts now.

@@ -110,6 +110,12 @@ pub const MAX_MESSAGE_BYTES: usize = 256 << 20;
 
 /// The gRPC metadata key that names the intended cluster. Any other cluster refuses the call without processing it.
 pub const CLUSTER_HEADER: &str = "drover-cluster";
+/// The same for the cluster's history id, which a cluster that is founded again from the same files does not repeat.
+pub const HISTORY_HEADER: &str = "drover-history";
+/// The value of [`HISTORY_HEADER`] for a cluster that was below cluster version 0.8.
+pub const NO_HISTORY_ID: &str = "none";
+/// In a `WRONG_CLUSTER` refusal, `CLUSTER/HISTORY` of a cluster that has replaced the caller's by a promotion or a recovery.
+pub const SUCCESSOR_HEADER: &str = "drover-successor";
 /// The gRPC metadata in which a standby's follower names its epoch.
 pub const FOLLOWER_HEADER: &str = "drover-follower";
 /// The highest configurable limit on key and value bytes in one request or response. The encoding overhead is smaller

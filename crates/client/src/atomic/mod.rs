@@ -84,16 +84,17 @@ impl Client {
         op: Atomic,
         mut before_write: impl FnMut(&WriteId),
     ) -> Result<AtomicAnswer, Error> {
-        let (key, due, mut runs) = (key.into(), self.due(), 0);
-        self.check(|limits| op.check(&key, limits))?;
+        let this = &self.pinned();
+        let (key, due, mut runs) = (key.into(), this.due(), 0);
+        this.check(|limits| op.check(&key, limits))?;
         let remaining = || due.saturating_duration_since(Instant::now());
-        let rest = || self.with_deadline(remaining());
-        if !self.inner.knows_cluster_time() {
-            Box::pin(self.wait_for_timestamp()).await?;
+        let rest = || this.with_deadline(remaining());
+        if !this.inner.knows_cluster_time() {
+            Box::pin(this.wait_for_timestamp()).await?;
         }
         loop {
             // The rest of the time is for settling.
-            let writer = self.with_deadline(remaining() * 3 / 4);
+            let writer = this.with_deadline(remaining() * 3 / 4);
             let idempotency = writer.new_idempotency();
             let id = WriteId::Idempotency(idempotency.clone());
             before_write(&id);
@@ -112,10 +113,10 @@ impl Client {
                     let updated = Box::pin(rest().update_with(key, |current| op.edit(current), before_write)).await?;
                     return op.answer(updated);
                 }
-                result => return Ok(result.inspect(|answer| self.inner.observe_timestamp(answer.commit_ts()))?),
+                result => return Ok(result.inspect(|answer| this.inner.observe_timestamp(answer.commit_ts()))?),
             }
             runs += 1;
-            self.pause_after(runs, remaining()).await?;
+            this.pause_after(runs, remaining()).await?;
         }
     }
 
@@ -130,9 +131,11 @@ impl Client {
         op: Atomic,
         idempotency: &Idempotency,
     ) -> Result<AtomicAnswer, Error> {
+        let this = &self.pinned();
         let key = key.into();
-        self.check(|limits| op.check(&key, limits))?;
-        Ok(self.send_atomic(&key, &op, idempotency, true).await?)
+        this.check(|limits| op.check(&key, limits))?;
+        this.inner.check_id(&idempotency.key)?;
+        Ok(this.send_atomic(&key, &op, idempotency, true).await?)
     }
 
     async fn send_atomic(

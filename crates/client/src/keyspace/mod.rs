@@ -34,15 +34,20 @@ impl Client {
         if name == DEFAULT_KEYSPACE {
             return Ok(self.with_keyspace(None));
         }
-        let keyspace = self.keyspace_status(name, false).await?;
+        let mut this = self.pinned();
+        let keyspace = this.keyspace_status(name, false).await?;
         if keyspace.state() == KeyspaceState::Dropping {
             let message = format!("keyspace {name} is being dropped; nothing was changed");
             return Err(Error::definite(Reason::FailedPrecondition, message));
         }
-        if self.inner.topology.load().locations.get(keyspace.id).is_none_or(|known| known.state != keyspace.state) {
-            self.inner.refresh.notify_one();
+        if this.inner.topology.load().locations.get(keyspace.id).is_none_or(|known| known.state != keyspace.state) {
+            this.inner.refresh.notify_one();
         }
-        Ok(self.with_keyspace(Some(keyspace)))
+        this.inner.keyspace_ids.lock().insert(name.to_owned(), keyspace.id);
+        // A failover that has already happened did not look up this name.
+        this.inner.check_current()?;
+        this.is_pinned = self.is_pinned;
+        Ok(this.with_keyspace(Some(keyspace)))
     }
 
     pub(crate) fn with_keyspace(&self, keyspace: Option<Keyspace>) -> Client {
@@ -56,14 +61,14 @@ impl Client {
         self.keyspace.as_ref().map_or(DEFAULT_KEYSPACE, |keyspace| &keyspace.name)
     }
 
-    /// The id of this client's keyspace, which is zero for `default`.
+    /// The id of this client's keyspace, which is zero for `default`. It may change with a failover.
     pub fn keyspace_id(&self) -> u32 {
-        self.keyspace.as_ref().map_or(0, |keyspace| keyspace.id)
+        self.current().keyspace.as_ref().map_or(0, |keyspace| keyspace.id)
     }
 
     /// The names and locations of the named keyspaces that this user may see, as of the cached routes.
     pub fn cached_keyspaces(&self) -> Vec<Keyspace> {
-        self.inner.topology.load().locations.all().to_vec()
+        self.current().inner.topology.load().locations.all().to_vec()
     }
 
     /// The key by which to pick a leader. If an alias has been adopted since it was resolved, the topology forwards it.

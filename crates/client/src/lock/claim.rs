@@ -16,7 +16,7 @@ use crate::{Class, Client, CompareAndSet, Settled, Watch, WatchQuery, WriteAnswe
 
 #[derive(Debug)]
 pub(super) struct Claim {
-    client: Client,
+    pub(super) client: Client,
     pub(super) name: Bytes,
     record: Record,
     ttl: Duration,

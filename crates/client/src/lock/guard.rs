@@ -68,7 +68,7 @@ impl LockGuard {
     /// not commit after an error.
     pub async fn check(&self, txn: &Transaction) -> Result<(), Error> {
         let claim = &self.held.claim;
-        if claim.owns(txn.version(&claim.name).await?.as_ref()) {
+        if claim.owns(txn.version(&claim.name).await?.as_ref()) && claim.client.inner.check_current().is_ok() {
             return Ok(());
         }
         let message = format!(
@@ -135,7 +135,8 @@ impl Held {
     }
 
     fn check_lease(&self) -> Result<(), Error> {
-        let Some(cause) = self.lease.borrow().loss(uptime()) else { return Ok(()) };
+        let replaced = self.claim.client.inner.check_current().err().map(|_| "its cluster was replaced".to_owned());
+        let Some(cause) = replaced.or_else(|| self.lease.borrow().loss(uptime())) else { return Ok(()) };
         let name = escape(&self.claim.name);
         let message = format!("the lock {name} is lost: {cause}; another client may hold it; acquire it again");
         Err(Error::definite(Reason::FailedPrecondition, message))

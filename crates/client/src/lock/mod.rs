@@ -64,7 +64,7 @@ impl Client {
     }
 
     fn acquire(&self, name: Bytes, options: LockOptions) -> BoxFuture<'static, Result<Option<LockGuard>, Error>> {
-        Waiter::new(self.clone(), name, options).acquire().boxed()
+        Waiter::new(self.pinned(), name, options).acquire().boxed()
     }
 
     /// Returns the holder of a lock or the leader of an election, if there is one.
@@ -73,7 +73,7 @@ impl Client {
     /// `FAILED_PRECONDITION` if the key has a value that is not a lock. Always definite.
     pub async fn holder(&self, name: impl Into<Bytes>) -> Result<Option<Holder>, Error> {
         let name = name.into();
-        self.read_lock(&name).await?.0.map(|version| Holder::of(&name, &version)).transpose()
+        self.pinned().read_lock(&name).await?.0.map(|version| Holder::of(&name, &version)).transpose()
     }
 
     /// Returns the key's version and the snapshot. It also learns the cluster time, for idempotency keys.

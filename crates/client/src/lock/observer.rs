@@ -31,11 +31,12 @@ impl Client {
     /// # Errors
     /// `KEY_EMPTY`, or as for [`Client::watch`].
     pub async fn observe(&self, name: impl Into<Bytes>) -> Result<Observer, Error> {
+        let this = &self.pinned();
         let name = name.into();
         if name.is_empty() {
             return Err(Error::definite(Reason::KeyEmpty, "the name is empty; nothing was sent; use at least 1 byte"));
         }
-        Ok(Observer { watch: self.watch(query(&name)).await?, ..Observer::new(self.clone(), name) })
+        Ok(Observer { watch: this.watch(query(&name)).await?, ..Observer::new(this.clone(), name) })
     }
 }
 

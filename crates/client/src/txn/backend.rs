@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
-use drover_kv::{Error, Limits, Reservation, Versioned};
+use drover_kv::{Error, Limits, Reservation, TxnId, Versioned};
 use drover_txn::{Backend, Commit, Reply, ScanPage};
 use drover_wire::proto::v1::session_answer::Answer;
 use drover_wire::proto::v1::session_call::Call;
@@ -20,6 +20,10 @@ use crate::{Class, Client, Decision, History, Scan, ScanQuery, decide};
 impl Backend for Client {
     fn timeout(&self) -> Duration {
         self.deadline()
+    }
+
+    fn new_id(&self) -> TxnId {
+        TxnId(self.inner.new_id())
     }
 
     fn limits(&self) -> Option<&Limits> {

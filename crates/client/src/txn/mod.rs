@@ -46,22 +46,22 @@ impl Client {
         F: Future<Output = Result<T, E>>,
         E: From<Error>,
     {
-        drover_txn::run(Arc::new(self.clone()), options, work).await
+        drover_txn::run(Arc::new(self.pinned()), options, work).await
     }
 
     /// Begins a transaction that the caller commits. The servers hold no state for it until the commit.
     pub fn begin(&self) -> Transaction {
-        drover_txn::begin(Arc::new(self.clone()), None)
+        drover_txn::begin(Arc::new(self.pinned()), None)
     }
 
     /// Like [`Client::begin`], with a past snapshot. Any write after `at` to a key that the transaction reads is a
     /// conflict. The first read or the commit fails if `at` is in the future or too old.
     pub fn begin_at(&self, at: Timestamp) -> Transaction {
-        drover_txn::begin(Arc::new(self.clone()), Some(at))
+        drover_txn::begin(Arc::new(self.pinned()), Some(at))
     }
 
     /// Returns a read-only view at `at`, or at the timestamp of its first read. It keeps no read set.
     pub fn snapshot(&self, at: Option<Timestamp>) -> Snapshot {
-        drover_txn::snapshot(Arc::new(self.clone()), at)
+        drover_txn::snapshot(Arc::new(self.pinned()), at)
     }
 }

@@ -75,13 +75,15 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn transaction_status(&self, id: TxnId, primary: impl Into<Bytes>) -> Result<TransactionStatus, Error> {
+        let this = &self.pinned();
+        this.inner.check_id(&id.0).map_err(Error::for_read)?;
         let primary = primary.into();
-        let call = self.read_any_node(|node, timeout_ms| {
+        let call = this.read_any_node(|node, timeout_ms| {
             let request = TxnStatusRequest {
                 txn_id: encode_txn_id(id),
                 primary: primary.clone(),
                 timeout_ms,
-                keyspace_id: self.keyspace_id(),
+                keyspace_id: this.keyspace_id(),
             };
             async move { node.txn().status(request).await }
         });
@@ -99,15 +101,17 @@ impl Client {
         primary: impl Into<Bytes>,
         start_ts: Timestamp,
     ) -> Result<TransactionStatus, Error> {
+        let this = &self.pinned();
+        this.inner.check_id(&id.0)?;
         let primary = primary.into();
-        let call = self.call_any_node(|node, timeout_ms| {
+        let call = this.call_any_node(|node, timeout_ms| {
             let (txn_id, primary) = (encode_txn_id(id), primary.clone());
             let request = TxnAbortRequest {
                 txn_id,
                 primary,
                 start_ts: start_ts.raw(),
                 timeout_ms,
-                keyspace_id: self.keyspace_id(),
+                keyspace_id: this.keyspace_id(),
             };
             async move { node.txn().abort(request).await }
         });
@@ -123,13 +127,15 @@ impl Client {
         id: TxnId,
         primary: impl Into<Bytes>,
     ) -> Result<TransactionStatus, Error> {
+        let this = &self.pinned();
+        this.inner.check_id(&id.0)?;
         let primary = primary.into();
-        let call = self.call_any_node(|node, timeout_ms| {
+        let call = this.call_any_node(|node, timeout_ms| {
             let request = TxnHeartbeatRequest {
                 txn_id: encode_txn_id(id),
                 primary: primary.clone(),
                 timeout_ms,
-                keyspace_id: self.keyspace_id(),
+                keyspace_id: this.keyspace_id(),
             };
             async move { node.txn().heartbeat(request).await }
         });
@@ -153,13 +159,14 @@ impl Client {
         &self,
         cursor: Option<Bytes>,
     ) -> Result<(PreparedPage, BTreeMap<TxnId, u32>), Error> {
+        let this = &self.pinned();
         let cursor = cursor.unwrap_or_default();
-        let call = self.read_any_node(|node, timeout_ms| {
+        let call = this.read_any_node(|node, timeout_ms| {
             let request = ListPreparedRequest { limit_locks: 0, cursor: cursor.clone(), timeout_ms };
             async move { node.txn().list_prepared(request).await }
         });
         let (mut page, mut keyspaces) = (call.await?, BTreeMap::new());
-        page.transactions.retain(|txn| self.keyspace.is_none() || txn.keyspace_id == self.keyspace_id());
+        page.transactions.retain(|txn| this.keyspace.is_none() || txn.keyspace_id == this.keyspace_id());
         let decode = |txn: v1::PreparedTxn| {
             let id = decode_txn_id(&txn.txn_id).map_err(|_| malformed(Class::Read, "a transaction without an id"))?;
             keyspaces.extend((txn.keyspace_id != 0).then_some((id, txn.keyspace_id)));

@@ -57,11 +57,12 @@ impl Client {
         mut edit: impl FnMut(Option<&Versioned>) -> Result<Edit, E>,
         mut before_write: impl FnMut(&WriteId),
     ) -> Result<Updated, E> {
-        let (key, due, mut runs) = (key.into(), self.due(), 0);
+        let this = &self.pinned();
+        let (key, due, mut runs) = (key.into(), this.due(), 0);
         let remaining = || due.saturating_duration_since(Instant::now());
         loop {
-            let mut read = self.with_deadline(remaining()).batch_get(vec![key.clone()], None).await?;
-            self.inner.observe_timestamp(read.read_ts);
+            let mut read = this.with_deadline(remaining()).batch_get(vec![key.clone()], None).await?;
+            this.inner.observe_timestamp(read.read_ts);
             let previous = read.versions.pop().flatten();
             let edit = edit(previous.as_ref())?;
             let value = match &edit {
@@ -70,21 +71,21 @@ impl Client {
                 Edit::Keep => previous.as_ref().map(|version| version.value.clone()),
             };
             // The rest of the time is for settling.
-            let writer = self.with_deadline(remaining() * 3 / 4);
+            let writer = this.with_deadline(remaining() * 3 / 4);
             let Some(write) = ConditionalWrite::new(writer, &key, previous.as_ref(), read.read_ts, edit) else {
                 return Ok(Updated { previous, value, commit_ts: None });
             };
             let id = write.id();
             before_write(&id);
             let commit_ts = match write.send().await {
-                Err(error) if error.is_unknown() => id.settle(&self.with_deadline(remaining()), &key, error).await?,
+                Err(error) if error.is_unknown() => id.settle(&this.with_deadline(remaining()), &key, error).await?,
                 definite => definite?,
             };
             if commit_ts.is_some() {
                 return Ok(Updated { previous, value, commit_ts });
             }
             runs += 1;
-            self.pause_after(runs, remaining()).await?;
+            this.pause_after(runs, remaining()).await?;
         }
     }
 

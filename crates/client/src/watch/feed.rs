@@ -14,7 +14,6 @@ use super::cursor::Cursor;
 use super::multiplexer::{Delivery, Subscription};
 use super::{WatchBatch, WatchEvent, WatchQuery};
 use crate::connection::Epoch;
-use crate::drive::no_nodes;
 use crate::node::Node;
 use crate::retry::is_temporary;
 use crate::{Client, RetryPolicy};
@@ -83,6 +82,7 @@ impl Feed {
     /// Waits for a response. The first batch is empty, and resolved at the start of the watch.
     pub(super) async fn next(&mut self) -> Result<WatchBatch, Error> {
         loop {
+            self.client.inner.check_current()?;
             let Some(subscription) = &mut self.subscription else {
                 if self.failures > 0 {
                     sleep_until(self.due).await;
@@ -108,10 +108,7 @@ impl Feed {
     }
 
     fn subscribe(&mut self) -> Result<(), Error> {
-        let topology = self.client.inner.topology.load();
-        let node = topology
-            .pick(&self.client.route_key(self.query.interval.start()), self.node.as_ref())
-            .ok_or_else(no_nodes)?;
+        let node = self.client.inner.pick(&self.client.route_key(self.query.interval.start()), self.node.as_ref())?;
         self.epoch = node.epoch();
         self.subscription = Some(node.watches().subscribe(WatchCreate {
             keys: Some(Keys::Range(encode_key_range(&self.query.interval))),
@@ -148,6 +145,7 @@ impl Feed {
             self.due = Instant::now();
             return Ok(());
         }
+        self.client.inner.refresh.notify_one();
         let nodes = self.client.inner.topology.load().nodes().len();
         self.failures = self.failures.saturating_add(1);
         // Another cluster may have taken over only this address.
@@ -157,7 +155,6 @@ impl Feed {
         }
         tracing::debug!(%error, node = ?self.node, "a watch was interrupted; resuming");
         self.redial = self.node.as_ref().and_then(|node| node.start_redial(self.epoch)).filter(|_| nodes == 1);
-        self.client.inner.refresh.notify_one();
         self.due = Instant::now() + RECONNECT.backoff(self.failures, rand::random());
         self.interruption = Some(error.for_read());
         Ok(())

@@ -72,7 +72,7 @@ impl Client {
             let message = "there is no history at timestamp zero; nothing was changed; omit the timestamp";
             return Err(Error::definite(Reason::SnapshotTooOld, message));
         }
-        let mut watch = Watch::new(self.clone(), query);
+        let mut watch = Watch::new(self.pinned(), query);
         match timeout_at(self.due(), watch.step()).await {
             Ok(started) => started.map(|_| watch),
             Err(_) => Err(watch.interruption().cloned().unwrap_or_else(|| {
@@ -119,8 +119,9 @@ impl Watch {
     /// deadline and retry policy. Cancelling the call loses nothing.
     ///
     /// # Errors
-    /// `SNAPSHOT_TOO_OLD` if garbage collection has passed the watch, a denial if its access was revoked, or
-    /// `FAILED_PRECONDITION` if its keyspace is gone. The watch has then ended, and later calls repeat the error.
+    /// `SNAPSHOT_TOO_OLD` if garbage collection has passed the watch, a denial if its access was revoked,
+    /// `FAILED_PRECONDITION` if its keyspace is gone, or `WRONG_CLUSTER` after a failover.
+    /// The watch has then ended, and later calls repeat the error.
     pub async fn next(&mut self) -> Result<WatchBatch, Error> {
         loop {
             if let Some(batch) = self.step().await.inspect_err(|error| self.fail(error))? {

@@ -165,13 +165,14 @@ impl Global {
     }
 
     async fn connect_with(&self, builder: ClientBuilder) -> anyhow::Result<Client> {
-        let client = builder.connect().await.map_err(endpoint_error)?;
+        // A command such as `load` must not leave half of its work on each of two clusters.
+        let client = builder.connect().await.map_err(endpoint_error)?.pinned();
         Ok(client.keyspace(self.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE)).await?)
     }
 
     /// Connects to `default`, whichever keyspace is selected.
     async fn connect_cluster(&self) -> anyhow::Result<Client> {
-        self.builder().connect().await.map_err(endpoint_error)
+        Ok(self.builder().connect().await.map_err(endpoint_error)?.pinned())
     }
 }
 

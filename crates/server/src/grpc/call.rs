@@ -24,7 +24,7 @@ use super::direct::DirectCall;
 use super::inbound::{Messages, RequestBody};
 use super::outbound;
 use crate::access::{admit, command_name};
-use crate::services::{Call, check_cluster_header, kv, unread};
+use crate::services::{Call, kv, succession, unread};
 
 pub(super) async fn serve(
     connection: Arc<Connection>,
@@ -51,7 +51,8 @@ async fn within_deadline(
     request: Request<RequestBody>,
     slot: &Slot,
 ) -> Result<Response<Outbound>, Status> {
-    check_cluster_header(connection.server.cluster, request.headers())?;
+    let server = &connection.server;
+    succession::check(&server.front, server.cluster, request.uri().path(), request.headers()).await?;
     let (timeout, backstop) = grpc::timeout(request.headers()).map(grpc::stagger).unzip();
     let routed = std::pin::pin!(route(connection, request, timeout, slot));
     match backstop {

@@ -389,6 +389,8 @@ pub(crate) async fn run_node(
     tokio::spawn(stop.clone().run_until_cancelled_owned(identities::learn(coordinator, Arc::clone(&pool), newest)));
     let following = catalog::follow_nodes(me, seeds(&config, &data), caches, Arc::clone(front.coordinator()));
     tokio::spawn(stop.clone().run_until_cancelled_owned(following));
+    let following = crate::services::succession::follow(Arc::clone(&front), config.cluster.id);
+    tokio::spawn(stop.clone().run_until_cancelled_owned(following));
     ports::report::save(&config, &data);
     let retiring = outdated.retire(Arc::clone(&data), Arc::clone(&nodes), Arc::clone(&replicas), reversion.clone());
     tokio::spawn(stop.clone().run_until_cancelled_owned(retiring));

@@ -240,7 +240,7 @@ impl Nodes {
     async fn ask_status(&self, node: NodeId, address: &str, statistics: bool) -> Result<v1::NodeStatus, String> {
         let mut client = self.client(address)?;
         let timeout = if statistics { STATUS_TIMEOUT + StatisticsReporter::TIMEOUT } else { STATUS_TIMEOUT };
-        let call = client.get_node_status(v1::GetNodeStatusRequest { statistics, traffic: false });
+        let call = client.get_node_status(v1::GetNodeStatusRequest { statistics, ..Default::default() });
         let late = |_| format!("no response within {} s", timeout.as_secs_f32());
         let answer = tokio::time::timeout(timeout, call).await.map_err(late)?;
         let answer = answer.map_err(|status| status.message().to_owned())?.into_inner();

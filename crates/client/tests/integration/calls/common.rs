@@ -339,7 +339,7 @@ impl Cluster for MockCluster {
             Some(identity) => identity.id.get().cloned().ok_or_else(|| Status::unavailable("not ready"))?,
             None => String::new(),
         };
-        Ok(Response::new(GetNodeStatusResponse { node: Some(node), cluster_id, traffic: None }))
+        Ok(Response::new(GetNodeStatusResponse { node: Some(node), cluster_id, ..Default::default() }))
     }
 
     async fn transfer_leader(

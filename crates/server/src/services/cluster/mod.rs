@@ -36,6 +36,7 @@ use tonic::{Request, Response};
 
 use crate::services::call::Sessions;
 use crate::services::cluster_id::check_cluster;
+use crate::services::succession;
 use crate::status::Nodes;
 
 /// Default timeout for a leadership transfer or a digest comparison.
@@ -93,7 +94,8 @@ impl ClusterService {
             false => v1::NodeStatus { node_id: self.nodes.view().node.0, ..Default::default() },
         };
         let traffic = (request.traffic && is_monitor).then(|| self.front.metrics().traffic.history());
-        Ok(v1::GetNodeStatusResponse { node: Some(node), cluster_id: self.cluster.to_string(), traffic })
+        let history = if request.history { Some(succession::header(&self.front, self.cluster).await) } else { None };
+        Ok(v1::GetNodeStatusResponse { node: Some(node), cluster_id: self.cluster.to_string(), history, traffic })
     }
 
     /// Another node's recent traffic, if it reports by `deadline`.

@@ -85,8 +85,13 @@ fn statistics() -> Vec<Case> {
     let leader = ReplicaStatus { statistics, follower_silence_ms: [(2, 5)].into(), ..ReplicaStatus::default() };
     vec![
         case("GetStatusRequest/statistics", GetStatusRequest { statistics: true }),
-        case("GetNodeStatusRequest/statistics", GetNodeStatusRequest { statistics: true, traffic: false }),
-        case("GetNodeStatusRequest/traffic", GetNodeStatusRequest { statistics: false, traffic: true }),
+        case("GetNodeStatusRequest/statistics", GetNodeStatusRequest { statistics: true, ..Default::default() }),
+        case("GetNodeStatusRequest/traffic", GetNodeStatusRequest { traffic: true, ..Default::default() }),
+        case("GetNodeStatusRequest/history", GetNodeStatusRequest { history: true, ..Default::default() }),
+        case(
+            "GetNodeStatusResponse/history",
+            GetNodeStatusResponse { history: Some("h".into()), ..Default::default() },
+        ),
         case("GetNodeStatusResponse/traffic", GetNodeStatusResponse { traffic, ..Default::default() }),
         case(
             "ReplicaStatus/verified",
@@ -112,7 +117,7 @@ fn status() -> Vec<Case> {
         case("GetNodeStatusRequest/empty", GetNodeStatusRequest::default()),
         case(
             "GetNodeStatusResponse/one",
-            GetNodeStatusResponse { node: Some(node()), cluster_id: "0f".into(), traffic: None },
+            GetNodeStatusResponse { node: Some(node()), cluster_id: "0f".into(), ..Default::default() },
         ),
         case("NodeStatus/follower", with(Role::Follower)),
         case("NodeStatus/candidate", with(Role::Candidate)),

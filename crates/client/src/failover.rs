@@ -1,0 +1,156 @@
+//! Follows a cluster that has replaced the client's own, by a promotion or a recovery (`docs/using/failover.md`).
+//!
+//! The node decides: it refuses a client of another cluster, and says in the refusal whether it is the successor. The
+//! client then connects to it afresh, and links the new [`Inner`] from the old one.
+//!
+//! # Invariants
+//!
+//! - An `Inner` talks to one cluster for life, and sends nothing once it has a successor.
+//! - Work of several calls runs on a [pinned](Client::pinned) client, so it never spans two clusters.
+//! - A successor has no record of its predecessor's writes. Idempotency keys and transaction ids therefore end with a
+//!   [`Tag`] of the `Inner` that made them, and no later one sends them.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use drover_kv::{Error, Reason, node};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use tonic::Status;
+
+use crate::drive::Inner;
+use crate::node::Node;
+use crate::refresh::identity;
+use crate::retry::is_temporary;
+use crate::{Client, Keyspace};
+
+pub(crate) type Tag = [u8; 4];
+
+/// The id of a keyspace that the successor lacks. No cluster gives it out, so requests fail as for a dropped one.
+const MISSING_KEYSPACE: u32 = u32::MAX;
+
+#[derive(Debug)]
+pub(crate) struct Successor {
+    cluster: String,
+    client: Client,
+    /// The keyspaces of the same names, by their ids in the replaced cluster.
+    keyspaces: HashMap<u32, Arc<Keyspace>>,
+}
+
+impl Client {
+    /// Returns a client that stays with the present cluster. Once a promotion or a recovery has replaced that, its calls
+    /// fail with `WRONG_CLUSTER`. Use it for several calls that must see one history.
+    #[must_use]
+    pub fn pinned(&self) -> Client {
+        let mut client = self.current().into_owned();
+        client.is_pinned = true;
+        client
+    }
+
+    /// This client on the cluster that its next call goes to.
+    pub(crate) fn current(&self) -> Cow<'_, Client> {
+        let mut current = Cow::Borrowed(self);
+        while let Some(next) = current.inner.successor.get().filter(|_| !self.is_pinned) {
+            let keyspace = current.keyspace.as_ref().map(|old| {
+                let missing = || Keyspace { id: MISSING_KEYSPACE, name: old.name.clone(), ..Keyspace::default() };
+                next.keyspaces.get(&old.id).cloned().unwrap_or_else(|| Arc::new(missing()))
+            });
+            let mut client = next.client.with_deadline(self.deadline());
+            client.keyspace = keyspace;
+            current = Cow::Owned(client);
+        }
+        current
+    }
+
+    /// Whether a single request that failed on the cluster of `sent` may go to its successor instead.
+    pub(crate) fn may_follow(&self, sent: &Client, error: &node::Error) -> bool {
+        !self.is_pinned
+            && !error.is_unknown()
+            && error.reason == Reason::WrongCluster
+            && sent.inner.check_current().is_err()
+    }
+}
+
+impl Inner {
+    /// Fails once the cluster has been replaced.
+    pub(crate) fn check_current(&self) -> Result<(), Error> {
+        let Some(Successor { cluster, .. }) = self.successor.get() else { return Ok(()) };
+        let message =
+            format!("cluster {cluster} has replaced the one on which this began; nothing was sent; start again");
+        Err(Error::definite(Reason::WrongCluster, message))
+    }
+
+    /// A new idempotency key or transaction id.
+    pub(crate) fn new_id(&self) -> [u8; 16] {
+        let mut id: [u8; 16] = rand::random();
+        id[12..].copy_from_slice(&self.tag);
+        id
+    }
+
+    /// Refuses an id that was made for a replaced cluster. This one would call its write unapplied, or apply it again.
+    pub(crate) fn check_id(&self, id: &[u8]) -> Result<(), Error> {
+        if id.len() != 16 || !self.settings.earlier_tags.iter().any(|tag| id.ends_with(tag)) {
+            return Ok(());
+        }
+        let message = "the write was meant for a cluster that has been replaced, so its outcome stays unknown; \
+                       nothing was sent; read its keys instead";
+        Err(Error::unknown(Reason::WrongCluster, message))
+    }
+}
+
+/// Asks the addresses that may lead to another cluster now, and follows the first successor among them.
+pub(crate) async fn probe(inner: Arc<Inner>) {
+    let topology = inner.topology.load_full();
+    let suspects = topology.nodes().iter().filter(|node| node.is_endpoint() || node.is_in_backoff());
+    let mut calls: FuturesUnordered<_> = suspects.map(|node| async move { (node, identity(node).await) }).collect();
+    while let Some((node, response)) = calls.next().await {
+        let refusal = match response {
+            // An upgrade gives a cluster its history id.
+            Ok(response) => {
+                inner.caller.learn_history(&response.cluster_id, response.history.as_deref());
+                continue;
+            }
+            Err(refusal) => refusal,
+        };
+        let Some((cluster, history)) = successor_in(&refusal) else { continue };
+        if inner.settings.expected_cluster.is_some_and(|expected| expected.to_string() != cluster) {
+            continue;
+        }
+        match follow(&inner, node, cluster, history).await {
+            Ok(()) => return inner.refresh.notify_one(),
+            Err(error) => tracing::warn!(cluster, %error, "cannot connect to the cluster that replaces this client's"),
+        }
+    }
+}
+
+fn successor_in(refusal: &Status) -> Option<(&str, &str)> {
+    refusal.metadata().get(drover_wire::SUCCESSOR_HEADER)?.to_str().ok()?.split_once('/')
+}
+
+async fn follow(old: &Inner, found: &Node, cluster: &str, history: &str) -> Result<(), Error> {
+    let mut settings = old.settings.clone();
+    settings.earlier_tags.push(old.tag);
+    let (mut nodes, caller) = settings.seeds()?;
+    caller.pin(cluster);
+    caller.learn_history(cluster, Some(history));
+    // The endpoints may be among the nodes that a recovery has left out.
+    if !found.is_endpoint() {
+        nodes.push(Node::new(found.address(), found.id(), settings.connect_timeout, &caller)?);
+    }
+    let (client, opened) = (settings.connect_to(nodes, caller).await?, old.keyspace_ids.lock().clone());
+    let mut keyspaces = HashMap::new();
+    for (name, id) in &opened {
+        match client.keyspace(name).await {
+            Ok(found) => keyspaces.extend(found.keyspace.map(|keyspace| (*id, keyspace))),
+            Err(error) if is_temporary(&error) || error.reason == Reason::WrongCluster => return Err(error),
+            Err(error) => tracing::warn!(keyspace = name, %error, "the new cluster lacks a keyspace"),
+        }
+    }
+    // If another keyspace was opened meanwhile, the next probe starts again.
+    let ids = old.keyspace_ids.lock();
+    if *ids == opened && old.successor.set(Successor { cluster: cluster.to_owned(), client, keyspaces }).is_ok() {
+        tracing::warn!(cluster, "another cluster has replaced this client's, which now follows it");
+    }
+    Ok(())
+}
