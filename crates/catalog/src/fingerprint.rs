@@ -27,7 +27,9 @@ pub(crate) fn of_command(command: &Command) -> u128 {
         Operation::Base(kind) | Operation::OfFollower { kind, .. } => out.kind(kind),
         // These have no request record, so nothing compares their fingerprints.
         Operation::Audit(_) | Operation::Standby(_) => out.tag(90),
-        Operation::History(HistoryCommand::Identify(_) | HistoryCommand::Enforced { .. }) => out.tag(90),
+        Operation::History(
+            HistoryCommand::Identify(_) | HistoryCommand::DrawSecret(_) | HistoryCommand::Enforced { .. },
+        ) => out.tag(90),
         Operation::History(HistoryCommand::Descend { ancestors, ranges, .. }) => {
             out.tagged(110, [ancestors.len() as u64]);
             ancestors.iter().for_each(|one| out.named([one.until.raw()], &one.cluster.to_string()));

@@ -147,6 +147,8 @@ impl Break {
 pub struct Lineage {
     /// Absent until the first reader draws it.
     pub id: Option<HistoryId>,
+    /// Random, and in no backup, whose bounds it encrypts. Absent until the first backup that needs it.
+    pub backup_secret: Option<[u8; 32]>,
     /// When the cluster reached [`HISTORY_ID_SINCE`], unless it began there.
     pub upgraded_at: Option<Timestamp>,
     /// Newest first.
@@ -184,6 +186,8 @@ impl Lineage {
 pub enum HistoryCommand {
     /// Sets the id, unless there is one.
     Identify(HistoryId),
+    /// Sets the backups' secret, unless there is one.
+    DrawSecret([u8; 32]),
     /// From a restore or a promotion. A standby takes it only from its `follower`, with that epoch.
     Descend {
         /// Empty if only a part of a backup was restored.

@@ -32,6 +32,18 @@ impl Client {
         decode_history(call.await?).map_err(|_| malformed(Class::Read, "an invalid history"))
     }
 
+    /// Returns the secret that hides the bounds of encrypted backups. It is internal to backups.
+    ///
+    /// # Errors
+    /// Always definite. `FAILED_PRECONDITION` below cluster version 0.8.
+    #[doc(hidden)]
+    pub async fn backup_secret(&self) -> Result<bytes::Bytes, Error> {
+        let call = self.read_any_node(|node, timeout_ms| async move {
+            node.history().get_backup_secret(v1::GetHistoryRequest { timeout_ms }).await
+        });
+        Ok(call.await?.secret)
+    }
+
     /// Adds ancestors, and refuses all earlier timestamps in `ranges`, each of which names its keyspace. It is internal
     /// to restores and promotions.
     ///

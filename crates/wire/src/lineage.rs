@@ -57,6 +57,10 @@ fn decode_ancestor(message: v1::Ancestor) -> Result<Ancestor, WireError> {
     Ok(Ancestor { cluster, id, descent, until: Timestamp::from_raw(message.until) })
 }
 
+fn decode_secret(bytes: &[u8]) -> Result<[u8; 32], WireError> {
+    bytes.try_into().map_err(|_| WireError::Malformed("secret"))
+}
+
 fn decode_id<T: FromStr>(text: String) -> Result<T, WireError> {
     text.parse().map_err(|_| WireError::Malformed("id"))
 }
@@ -65,6 +69,7 @@ fn decode_id<T: FromStr>(text: String) -> Result<T, WireError> {
 pub fn encode_lineage(lineage: &Lineage) -> Option<pb::Lineage> {
     (*lineage != Lineage::default()).then(|| pb::Lineage {
         id: lineage.id.map(|id| id.to_string()),
+        backup_secret: lineage.backup_secret.map(|secret| secret.to_vec().into()),
         upgraded_at: lineage.upgraded_at.map(Timestamp::raw),
         ancestors: encode_ancestors(&lineage.ancestors),
         breaks: lineage.breaks.iter().map(encode_break).collect(),
@@ -76,9 +81,10 @@ pub fn encode_lineage(lineage: &Lineage) -> Option<pb::Lineage> {
 /// # Errors
 /// As [`decode_history`], or if a range is invalid.
 pub fn decode_lineage(message: Option<pb::Lineage>) -> Result<Lineage, WireError> {
-    let pb::Lineage { id, upgraded_at, ancestors, breaks } = message.unwrap_or_default();
+    let pb::Lineage { id, upgraded_at, ancestors, breaks, backup_secret } = message.unwrap_or_default();
     Ok(Lineage {
         id: id.map(decode_id).transpose()?,
+        backup_secret: backup_secret.as_deref().map(decode_secret).transpose()?,
         upgraded_at: upgraded_at.map(Timestamp::from_raw),
         ancestors: try_map(ancestors, decode_ancestor)?,
         breaks: try_map(breaks, decode_break)?,
@@ -113,6 +119,7 @@ pub fn encode_history_command(command: &HistoryCommand) -> pb::HistoryCommand {
     };
     let command = match command {
         HistoryCommand::Identify(id) => Command::Identify(id.to_string()),
+        HistoryCommand::DrawSecret(secret) => Command::DrawSecret(secret.to_vec().into()),
         HistoryCommand::Descend { ancestors, ranges, follower } => Command::Descend(Descend {
             ancestors: encode_ancestors(ancestors),
             ranges: ranges.iter().map(range).collect(),
@@ -130,6 +137,7 @@ pub fn encode_history_command(command: &HistoryCommand) -> pb::HistoryCommand {
 pub fn decode_history_command(message: pb::HistoryCommand) -> Result<HistoryCommand, WireError> {
     match message.command.ok_or(WireError::Missing("command"))? {
         Command::Identify(id) => decode_id(id).map(HistoryCommand::Identify),
+        Command::DrawSecret(secret) => decode_secret(&secret).map(HistoryCommand::DrawSecret),
         Command::Descend(Descend { ancestors, ranges, follower }) => decode_descent(ancestors, ranges, follower),
         Command::Enforced(Enforced { version, at }) => {
             Ok(HistoryCommand::Enforced { version: CatalogVersion(version), at: Timestamp::from_raw(at) })

@@ -18,6 +18,9 @@ impl Evaluator<'_> {
         let (mut registry, mut note) = (self.contents.keyspaces.registry(), None);
         match command {
             HistoryCommand::Identify(id) => registry.lineage.id = registry.lineage.id.or(Some(*id)),
+            HistoryCommand::DrawSecret(secret) => {
+                registry.lineage.backup_secret.get_or_insert(*secret);
+            }
             HistoryCommand::Descend { ancestors, ranges, follower } => {
                 if *follower != self.contents.keyspaces.fence().map(|fence| fence.epoch) {
                     return refuse(

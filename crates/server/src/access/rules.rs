@@ -112,6 +112,7 @@ pub const RULES: &[(&str, Rule)] = &[
     // A client reads the history to follow a promotion. A restore records it.
     ("/drover.v1.History/GetHistory", User),
     ("/drover.v1.History/RecordDescent", BACKUP),
+    ("/drover.v1.History/GetBackupSecret", BACKUP),
     // The last backups. Only an operator can end the alert for one.
     ("/drover.v1.History/RecordBackup", BACKUP),
     ("/drover.v1.History/ListLastBackups", AnyOf(&[Monitor, Backup])),

@@ -148,6 +148,11 @@ impl History for HistoryService {
         respond(lineage::read(&self.0, self.1, deadline).await.map(|history| encode_history(&history)))
     }
 
+    async fn get_backup_secret(&self, request: Request<v1::GetHistoryRequest>) -> Reply<v1::BackupSecret> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(lineage::backup_secret(&self.0, deadline).await)
+    }
+
     async fn record_descent(&self, request: Request<v1::RecordDescentRequest>) -> Reply<v1::RecordDescentResponse> {
         respond(lineage::record(&self.0, request.into_inner()).await.map(|()| v1::RecordDescentResponse {}))
     }

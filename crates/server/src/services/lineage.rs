@@ -37,6 +37,18 @@ pub(crate) async fn read(front: &Front, cluster: ClusterId, deadline: Instant) -
     }
 }
 
+/// Returns the backups' secret, and draws it if this is the first reader.
+pub(super) async fn backup_secret(front: &Front, deadline: Instant) -> Result<v1::BackupSecret, Error> {
+    require_version(front, HISTORY_ID_SINCE, deadline).await?;
+    loop {
+        if let Some(secret) = front.coordinator().read_keyspaces(deadline).await?.0.lineage.backup_secret {
+            return Ok(v1::BackupSecret { secret: secret.to_vec().into() });
+        }
+        let draw = Operation::History(HistoryCommand::DrawSecret(rand::random()));
+        front.run_catalog(RequestId::default(), "drover".to_owned(), draw, deadline).await.map_err(Error::for_read)?;
+    }
+}
+
 pub(super) async fn record(front: &Front, request: v1::RecordDescentRequest) -> Result<(), Error> {
     let (id, deadline) = (request_id(&request.request_id)?, deadline(request.timeout_ms));
     let command = decode_descent(request.ancestors, request.ranges, FOLLOWER.try_get().ok())?;

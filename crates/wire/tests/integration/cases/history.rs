@@ -76,6 +76,7 @@ pub fn cases() -> Vec<Case> {
         case("ListLastBackupsRequest/all", ListLastBackupsRequest { timeout_ms: 8 }),
         case("ListLastBackupsResponse/all", ListLastBackupsResponse { backups: vec![last()], now: 6 }),
         case("GetHistoryRequest/all", GetHistoryRequest { timeout_ms: 8 }),
+        case("BackupSecret/all", BackupSecret { secret: "s".into() }),
         case(
             "ClusterHistory/all",
             ClusterHistory { cluster_id: "c".into(), id: Some("h".into()), ancestors: (1..=4).map(ancestor).collect() },

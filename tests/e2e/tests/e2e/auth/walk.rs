@@ -59,7 +59,7 @@ fn allowed(service: &str, method: &str) -> &'static str {
         ("Auth", "CreateAccessKey" | "ListAccessKeys") => "admin root node",
         ("Auth", "ExtendToken" | "ImportTokens") => "admin root node",
         ("Auth", "ExportTokens") => "backup admin root node",
-        ("History", "RecordBackup" | "RecordDescent") => "backup admin root node",
+        ("History", "RecordBackup" | "RecordDescent" | "GetBackupSecret") => "backup admin root node",
         ("History", "ListLastBackups") => "backup monitor operator admin root node",
         ("History", "RetireRepository") => "operator admin root node",
         ("Keyspaces", "Get") | ("History", "GetHistory") => USERS,
