@@ -7,7 +7,7 @@ use drover_client::Timestamp;
 use crate::error::refuse;
 use crate::format::fact::Fact;
 use crate::format::note::Note;
-use crate::{BackupJob, Damage, Id, RestoreJob, Result, Series, Summary};
+use crate::{BackupJob, Damage, Id, Identities, RestoreJob, Result, Summary};
 
 /// The state of a backup or restore. It only advances.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -145,9 +145,26 @@ impl Catalog {
         self.restores.values().filter(|restore| restore.state == State::Unfinished)
     }
 
-    /// The newest complete backup of a series.
-    pub(crate) fn newest(&self, series: Series<'_>) -> Option<&Backup> {
-        self.complete().find(|backup| backup.job.series() == series)
+    /// Decrypts the keys of the unfinished restores.
+    pub(crate) fn open_restore_bounds(&mut self, identities: &Identities) {
+        let open = self.restores.values_mut().filter(|restore| restore.state == State::Unfinished);
+        open.for_each(|restore| restore.job.open_bounds(identities));
+    }
+
+    /// The newest complete backup in the series of `job`.
+    pub(crate) fn newest(&self, job: &BackupJob) -> Option<&Backup> {
+        self.complete().find(|backup| backup.job.same_series(job))
+    }
+
+    /// The newest complete backup of each series, newest first.
+    pub fn series(&self) -> Vec<&Backup> {
+        let mut newest: Vec<&Backup> = Vec::new();
+        for backup in self.complete() {
+            if !newest.iter().any(|known| known.job.same_series(&backup.job)) {
+                newest.push(backup);
+            }
+        }
+        newest
     }
 
     /// Looks up a backup in any state.
@@ -183,8 +200,7 @@ impl Catalog {
         let mut child = self.backup(id)?;
         let mut chain = vec![child];
         while let Some(id) = &child.job.parent {
-            let fits = |job: &BackupJob| job.at < child.job.at && job.series() == child.job.series();
-            let Some(parent) = self.backups.get(id).filter(|parent| fits(&parent.job)) else {
+            let Some(parent) = self.backups.get(id).filter(|parent| child.job.extends(&parent.job)) else {
                 refuse!("the catalog lacks {id}, the parent of backup {}; choose another backup", child.job.id);
             };
             chain.push(parent);

@@ -78,7 +78,7 @@ impl Repository {
         let file = self.get(&path, None).await?;
         check(&file, summary.manifest_checksum).map_err(damage)?;
         match Manifest::decode(&file).map_err(damage)? {
-            manifest if manifest.job == backup.job => Ok(manifest),
+            manifest if manifest.job == backup.job.stored() => Ok(manifest),
             _ => Err(damage("it disagrees with the catalog".to_owned()).into()),
         }
     }

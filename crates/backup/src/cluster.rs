@@ -8,8 +8,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use drover_catalog::Version;
 use drover_client::{
-    AdoptOptions, AttachOptions, Change, ChangesCursor, ChangesQuery, Client, CompatAction, Entry, Error, GroupId,
-    Interval, KeyspaceOptions, KeyspaceState, Reason, ScanQuery, ServedOptions, Timestamp, Transaction,
+    AdoptOptions, AttachOptions, Change, ChangesCursor, ChangesQuery, Client, ClusterHistory, CompatAction, Entry,
+    Error, GroupId, Interval, KeyspaceOptions, KeyspaceState, Reason, ScanQuery, ServedOptions, Timestamp, Transaction,
 };
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 
@@ -29,6 +29,8 @@ pub struct Holds {
     pub now: Timestamp,
     /// The timestamp of each hold, by name.
     pub at: BTreeMap<String, Timestamp>,
+    /// The end of each hold's lease.
+    pub expires_at: BTreeMap<String, Timestamp>,
 }
 
 /// A cluster's keyspaces.
@@ -85,6 +87,9 @@ pub enum ServedChange {
 #[async_trait]
 pub trait Cluster: Send + Sync {
     async fn id(&self) -> Result<String, Error>;
+    async fn history(&self) -> Result<ClusterHistory, Error>;
+    /// A random value that belongs to the history. Fails below cluster version 0.8.
+    async fn backup_secret(&self) -> Result<Bytes, Error>;
     /// A new timestamp.
     async fn now(&self) -> Result<Timestamp, Error>;
     /// The starts of the routes, ascending.
@@ -247,6 +252,14 @@ impl Cluster for Connection {
         retry!(self.client.cluster_id()).map(|id| id.to_string())
     }
 
+    async fn history(&self) -> Result<ClusterHistory, Error> {
+        retry!(self.client.history())
+    }
+
+    async fn backup_secret(&self) -> Result<Bytes, Error> {
+        retry!(self.client.backup_secret())
+    }
+
     async fn now(&self) -> Result<Timestamp, Error> {
         retry!(self.client.now())
     }
@@ -280,7 +293,8 @@ impl Cluster for Connection {
 
     async fn holds(&self) -> Result<Holds, Error> {
         let found = retry!(self.client.holds())?;
-        Ok(Holds { now: found.now, at: found.holds.into_iter().map(|hold| (hold.name, hold.at)).collect() })
+        let expires_at = found.holds.iter().map(|hold| (hold.name.clone(), hold.expires_at)).collect();
+        Ok(Holds { now: found.now, expires_at, at: found.holds.into_iter().map(|hold| (hold.name, hold.at)).collect() })
     }
 
     async fn set_hold(&self, name: &str, at: Option<Timestamp>, lease: Duration) -> Result<Timestamp, Error> {

@@ -44,6 +44,9 @@ pub enum Error {
     /// Keys have appeared or disappeared without a write since the parent of an incremental backup.
     #[error("{0} since the last backup; nothing was changed; take a full backup")]
     KeyspacesChanged(String),
+    /// The parent of an incremental backup has other recipients.
+    #[error("{0}; nothing was changed; pass the same --recipient, or take a full backup to change the recipients")]
+    OtherRecipients(String),
 }
 
 /// A file that is missing or differs from what was written.
@@ -74,6 +77,18 @@ impl Error {
             Self::Cluster(error) => !crate::cluster::is_temporary(error) && error.reason != Reason::DiskFull,
             Self::Store(why) => STORE_REFUSALS.iter().any(|part| why.contains(part)),
             _ => true,
+        }
+    }
+
+    /// Why no incremental backup can succeed although a full one may. Fails with any other error.
+    pub(crate) fn ends_chain(self) -> Result<String> {
+        match self {
+            Self::BrokenChain(damage) => Ok(damage.to_string()),
+            Self::KeyspacesChanged(why) | Self::OtherRecipients(why) => Ok(why),
+            Self::Cluster(error) if matches!(error.reason, Reason::SnapshotTooOld | Reason::KeyTooLarge) => {
+                Ok(error.to_string())
+            }
+            error => Err(error),
         }
     }
 

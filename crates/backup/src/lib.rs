@@ -12,7 +12,8 @@
 //! ```
 //!
 //! A full backup is a scan at one timestamp. An incremental backup has every version since its *parent*. A backup and
-//! its ancestors form a *chain*, and the backups of one cluster, keyspace and range form a *series*.
+//! its ancestors form a *chain*, and the backups of one history, keyspace and range form a *series*. A *history*
+//! is one founding of a cluster, whereas a configuration file can repeat a cluster's id.
 //!
 //! Rows have the keys that clients use. A backup of every keyspace reads forwarded keys through `default`, so creating
 //! or adopting a keyspace does not change where a chain stores them.
@@ -27,6 +28,7 @@
 //! - Dropping any future is as safe as killing the process: the job stays unfinished and can be resumed.
 //! - A restore never deletes a key. Neither it nor a revert overwrites a write that was made after it began.
 //! - Only a restore needs an identity. Recipients come from the caller, never from the repository.
+//! - From cluster version 0.8, an encrypted backup and its restores store no key in plaintext.
 //! - A served keyspace is restored whole, never below its recorded cluster version, and attached only after its rows
 //!   are counted.
 
@@ -67,7 +69,7 @@ pub use create::{CreateOptions, Created, MAX_HOLD};
 pub use error::{Damage, Error, Result};
 pub use format::block::{Cursor, Row};
 pub use format::encryption::{Identities, Recipients};
-pub use format::fact::{BackupJob, RestoreJob, Series, Summary};
+pub use format::fact::{BackupJob, RestoreJob, Summary};
 pub use format::id::Id;
 pub use format::keyspace::Keyspace;
 pub use format::manifest::Settings;

@@ -1,6 +1,6 @@
 //! Retires backups and deletes the files and facts that nothing needs.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 
 use drover_guards::{self as guards, Guard};
 
@@ -64,10 +64,12 @@ impl Repository {
 
     /// Refuses to retire complete backups in favour of one that lacks a file or has a damaged one.
     async fn check_successors(&self, catalog: &Catalog, retiring: &[Id]) -> Result<()> {
-        let complete = retiring.iter().filter_map(|id| catalog.usable(Some(id)).ok());
-        let series: HashSet<_> = complete.map(|old| old.job.series()).collect();
-        for series in series {
-            if let Some(newest) = catalog.newest(series)
+        let complete: Vec<_> = retiring.iter().filter_map(|id| catalog.usable(Some(id)).ok()).collect();
+        // A hidden range may be the plain range of the backups before an upgrade.
+        let replaces =
+            |new: &BackupJob, old: &BackupJob| new.same_series(old) || (old.bounds.is_none() && new.extends(old));
+        for newest in catalog.series() {
+            if complete.iter().any(|old| replaces(&newest.job, &old.job))
                 && let Some(damage) = self.find_gap(catalog, &newest.job.id).await?
             {
                 refuse!(

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 
 use crate::chain::Checked;
+use crate::format::bounds::Opened;
 use crate::format::fact::Fact;
 use crate::format::note::Note;
 use crate::location::modes;
@@ -54,6 +55,7 @@ pub struct Repository {
     journal: Journal,
     pub(crate) is_read_only: bool,
     pub(crate) identities: Identities,
+    opened: Arc<Mutex<Opened>>,
     pub(crate) checked: Arc<Mutex<Checked>>,
 }
 
@@ -107,6 +109,7 @@ impl Repository {
             journal,
             is_read_only,
             identities: Identities::default(),
+            opened: Arc::default(),
             checked: Arc::default(),
         })
     }
@@ -114,7 +117,7 @@ impl Repository {
     /// Decrypts backups with these identities.
     #[must_use]
     pub fn decrypt_with(self, identities: Identities) -> Self {
-        Self { identities, ..self }
+        Self { identities, opened: Arc::default(), ..self }
     }
 
     /// Compacts the catalog if that is due, and closes it. An error loses nothing.
@@ -136,8 +139,14 @@ impl Repository {
     pub async fn catalog(&self) -> Result<Catalog> {
         let snapshot = self.flush().await?;
         let decoded = FACTS.members(&snapshot).and_then(|facts| Ok((facts, NOTES.members(&snapshot)?)));
-        let (facts, notes) = decoded.map_err(|error| self.failed("decode", UNDECODABLE, &error))?;
-        Ok(Catalog::new(facts).with_notes(notes))
+        let (mut facts, notes) = decoded.map_err(|error| self.failed("decode", UNDECODABLE, &error))?;
+        if self.identities.is_empty() {
+            return Ok(Catalog::new(facts).with_notes(notes));
+        }
+        self.opened.lock().open_backups(&mut facts, &self.identities);
+        let mut catalog = Catalog::new(facts).with_notes(notes);
+        catalog.open_restore_bounds(&self.identities);
+        Ok(catalog)
     }
 
     pub(crate) async fn facts(&self) -> Result<Vec<Fact>> {

@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use drover_client::Reason;
-
 use crate::format::fact::Fact;
-use crate::{BackupJob, Created, Due, Error, Pruned, Result, Retention, Runner, Schedule, State, Status};
+use crate::{BackupJob, Created, Due, Error, Pruned, Result, Retention, Runner, Schedule, State};
 
 impl Runner {
     /// Returns the next step of a schedule.
@@ -13,21 +11,13 @@ impl Runner {
         self.check_token_backup(&schedule.full()).await?;
         let catalog = self.repository.catalog().await?;
         let (holds, keyspaces) = (self.cluster.holds().await?, self.cluster.keyspaces().await?);
-        schedule.due(&catalog, &self.cluster.id().await?, &holds, &keyspaces, &self.recipients.names())
+        schedule.due(&catalog, &self.draft(&catalog, &schedule.full(), holds.now).await?, &holds, &keyspaces)
     }
 
     /// Takes a full backup of the present if `error` shows that the chain cannot continue, after telling `warn` why.
     /// Returns any other error.
     pub async fn start_over(&self, schedule: &Schedule, error: Error, warn: impl FnOnce(String)) -> Result<Created> {
-        warn(match error {
-            Error::BrokenChain(damage) => damage.to_string(),
-            Error::KeyspacesChanged(why) => why,
-            Error::Cluster(error) if matches!(error.reason, Reason::SnapshotTooOld | Reason::KeyTooLarge) => {
-                error.to_string()
-            }
-            error => return Err(error),
-        });
-        self.progress.update(|status| *status = Status::default());
+        warn(error.ends_chain()?);
         self.create(&schedule.full()).await
     }
 
@@ -37,7 +27,7 @@ impl Runner {
         let (catalog, holds) = (self.repository.catalog().await?, self.cluster.holds().await?);
         let now_unix_ms = newest.at.physical().unix_ms();
         let is_lost = |job: &&BackupJob| {
-            job.series() == newest.series()
+            job.same_series(newest)
                 && Duration::from_millis(now_unix_ms.saturating_sub(job.at.physical().unix_ms())) > age
                 && !holds.at.contains_key(&job.id.hold())
         };

@@ -9,6 +9,7 @@
 //! - The hold exists before the job is recorded, and the manifest before the job is recorded as complete.
 //! - A stored part stays. If another runner stores it first, the copy continues from the end of that part.
 
+mod by_hand;
 mod span;
 
 use std::time::Duration;
@@ -19,11 +20,12 @@ use futures::{StreamExt, TryStreamExt, stream};
 
 use crate::chain::part_files;
 use crate::error::refuse;
-use crate::format::fact::{Fact, series};
+use crate::format::bounds::BoundsKey;
+use crate::format::fact::Fact;
 use crate::format::manifest::Manifest;
 use crate::format::served::VERSION_RECORDED_SINCE;
 use crate::plan::create as plan;
-use crate::{Backup, BackupJob, Catalog, Damage, Error, Id, Read, Result, Runner, Settings, State, Summary};
+use crate::{Backup, BackupJob, Catalog, Damage, Error, Id, Read, Result, Runner, Settings, State, Status, Summary};
 
 /// The longest lease that a cluster grants.
 pub const MAX_HOLD: Duration = Duration::from_secs(366 * 86_400);
@@ -61,50 +63,37 @@ pub struct Created {
 }
 
 impl Runner {
-    /// Takes a new backup.
+    /// Takes a new backup. An incremental one includes the tokens if its parent does.
     pub async fn create(&self, options: &CreateOptions) -> Result<Created> {
+        self.progress.update(|status| *status = Status::default());
         self.check_not_standby().await?;
         self.check_token_backup(options).await?;
-        let (catalog, range) = (self.repository.catalog().await?, options.range.clone());
-        let (cluster, holds) = (self.cluster.id().await?, self.cluster.holds().await?);
+        let (catalog, holds) = (self.repository.catalog().await?, self.cluster.holds().await?);
         let now = self.cluster.now().await?;
         let at = options.at.unwrap_or(now);
         if at > now {
             refuse!("{at} is in the future: the cluster's time is {now}; nothing was changed");
         }
-        let series = series(&cluster, options.keyspace.as_deref(), &range);
-        let parent = options.incremental.then(|| plan::parent(catalog.newest(series), &holds, at));
-        let parent = parent.transpose()?;
-        let recipients = self.recipients.names();
-        plan::check_recipients(&catalog, &cluster, parent, &recipients)?;
-        if recipients.is_empty() {
-            plan::check_plaintext(self.repository.unlisted().await?.iter(), &cluster)?;
+        let mut job = self.draft(&catalog, options, now).await?;
+        let parent = options.incremental.then(|| plan::parent(catalog.newest(&job), &holds, at)).transpose()?;
+        plan::check_recipients(&catalog, &job, parent)?;
+        if job.recipients.is_empty() {
+            plan::check_plaintext(self.repository.unlisted().await?.iter(), &job.cluster)?;
         }
         if let Some(parent) = parent
             && let Some(damage) = self.repository.find_gap(&catalog, &parent.id).await?
         {
             return Err(Error::BrokenChain(damage));
         }
-        let id = Id::new(now, rand::random());
-        let from = parent.map(|parent| parent.at).or(options.at);
-        let held = match series.1 {
+        // A standby would otherwise keep the old tokens. The repository may ask for them, because only the caller's
+        // recipients can read them.
+        job.tokens |= parent.is_some_and(|parent| parent.tokens);
+        let (id, from) = (job.id.clone(), parent.map(|parent| parent.at).or(options.at));
+        let held = match &job.keyspace {
             Some(keyspace) => self.cluster.set_hold_in(keyspace, &id.hold(), from, MIN_LEASE).await?,
             None => self.cluster.set_hold(&id.hold(), from, MIN_LEASE).await?,
         };
-        let at = if parent.is_some() { at } else { held };
-        let job = BackupJob {
-            id: id.clone(),
-            keyspace: series.1.map(str::to_owned),
-            cluster,
-            range,
-            at,
-            parent: parent.map(|job| job.id.clone()),
-            splits: Vec::new(),
-            keyspaces: Vec::new(),
-            legacy_changes: 0,
-            recipients,
-            tokens: self.with_tokens,
-        };
+        (job.at, job.parent) = (if parent.is_some() { at } else { held }, parent.map(|parent| parent.id.clone()));
         if let Err(error) = self.begin(job, parent).await {
             // If this fails too, the short lease ends the hold.
             let _ = self.cluster.release_hold(&id.hold()).await;
@@ -112,6 +101,20 @@ impl Runner {
         }
         self.set_resumable(Some(&id));
         self.resume(&id, options.hold).await
+    }
+
+    /// The full backup that this runner would take at `now`, without its spans.
+    pub(crate) async fn draft(&self, catalog: &Catalog, options: &CreateOptions, now: Timestamp) -> Result<BackupJob> {
+        let mut job = plan::draft(catalog, Id::new(now, rand::random()), self.cluster.history().await?, now, options);
+        (job.recipients, job.tokens) = (self.recipients.names(), self.with_tokens);
+        if job.range != Interval::all() && hides_keys(&job) {
+            job.range_digest = Some(self.bounds_key().await?.digest(&job.range));
+        }
+        Ok(job)
+    }
+
+    async fn bounds_key(&self) -> Result<BoundsKey> {
+        Ok(BoundsKey::new(&self.cluster.backup_secret().await?))
     }
 
     /// Adds the keyspaces and spans to a job, and records it. The job has its snapshot already, so a keyspace that is
@@ -144,7 +147,10 @@ impl Runner {
             }
             job.keyspaces.push(keyspace);
         }
-        self.repository.record(&[Fact::Begun(job)]).await
+        if hides_keys(&job) {
+            job.encrypt_bounds(&self.bounds_key().await?.identity().recipients().and(&self.recipients));
+        }
+        self.repository.record(&[Fact::Begun(job.stored())]).await
     }
 
     /// Divides a range of `default`. A forwarded route may start at a key that is too long for a bound there, and a
@@ -169,22 +175,31 @@ impl Runner {
         if catalog.tombstones.contains(id) {
             return self.end_retired(id).await;
         }
-        let Backup { job, state, .. } = catalog.backup(id)?;
-        if job.cluster != self.cluster.id().await? {
-            refuse!("backup {id} is of another cluster, {}; nothing was changed", job.cluster);
+        let Backup { mut job, state, .. } = catalog.backup(id)?.clone();
+        let own = plan::draft(&catalog, id.clone(), self.cluster.history().await?, Timestamp::MAX, &Default::default());
+        if !job.same_history(&own) {
+            refuse!(
+                "backup {id} is of another cluster, or of an earlier one with the id {}; nothing was changed; check \
+                 --endpoints, or take a new backup",
+                job.cluster
+            );
         }
-        if *state == State::Unfinished {
+        if job.hides_bounds() {
+            job.open_bounds(&self.bounds_key().await?.identity());
+        }
+        if state == State::Unfinished {
             if job.recipients != self.recipients.names() {
-                refuse!("{}; nothing was changed; resume it with the same --recipient", plan::encryption(job));
+                refuse!("{}; nothing was changed; resume it with the same --recipient", plan::encryption(&job));
             }
             self.set_resumable(Some(id));
-            match self.copy_under_hold(&catalog, job, hold.max(MIN_LEASE)).await {
+            match self.copy_under_hold(&catalog, &job, hold.max(MIN_LEASE)).await {
                 Ok(summary) => self.repository.record(&[Fact::Complete { id: id.clone(), summary }]).await?,
-                Err(error) => self.stop_for_good(id, self.final_cause(job, error).await?).await?,
+                Err(error) => self.stop_for_good(id, self.final_cause(&job, error).await?).await?,
             }
             catalog = self.repository.catalog().await?;
         }
-        let Ok(backup) = catalog.usable(Some(id)).cloned() else { return self.end_retired(id).await };
+        let Ok(&Backup { state, summary, .. }) = catalog.usable(Some(id)) else { return self.end_retired(id).await };
+        let backup = Backup { job, state, summary };
         self.set_resumable(None);
         Ok(Created { hold_error: self.pass_hold(&catalog, &backup, hold).await.err(), backup })
     }
@@ -298,6 +313,11 @@ impl Runner {
         }
         Ok(())
     }
+}
+
+/// Release 0.7 cannot read such a job, so it waits for the history, which comes with cluster version 0.8.
+fn hides_keys(job: &BackupJob) -> bool {
+    job.history.is_some() && !job.recipients.is_empty()
 }
 
 /// Whether a read with wider bounds may succeed.

@@ -8,11 +8,13 @@ use std::sync::Arc;
 
 use age::x25519;
 use base64::prelude::{BASE64_STANDARD, Engine};
+use bech32::ToBase32;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::manifest::Manifest;
 use crate::error::refuse;
-use crate::{BackupJob, Error, Result};
+use crate::{BackupJob, Damage, Error, Result};
 
 const IDENTITY_PREFIX: &str = "AGE-SECRET-KEY-";
 /// Starts the reason for any damage that only an identity reveals.
@@ -27,7 +29,7 @@ pub struct Recipients(BTreeMap<String, x25519::Recipient>);
 pub struct Identities(Arc<BTreeMap<String, x25519::Identity>>);
 
 /// An encrypted JSON document, in base64.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Encrypted(String);
 
 pub fn undecryptable(why: impl std::fmt::Display) -> String {
@@ -62,6 +64,11 @@ impl Recipients {
         self.0.is_empty()
     }
 
+    pub(crate) fn and(mut self, others: &Self) -> Self {
+        self.0.extend(others.0.clone());
+        self
+    }
+
     pub(crate) fn encrypt(&self, plain: &[u8]) -> Vec<u8> {
         let recipients = self.0.values().map(|key| key as &dyn age::Recipient);
         let encryptor = age::Encryptor::with_recipients(recipients).expect("there are recipients, all of one type");
@@ -91,10 +98,23 @@ impl Identities {
         self.0.is_empty()
     }
 
-    /// Refuses a backup that none of these can decrypt.
-    pub(crate) fn check(&self, BackupJob { id, recipients, .. }: &BackupJob) -> Result<()> {
+    /// The identity with these 32 bytes as its key.
+    pub(super) fn from_bytes(key: &[u8]) -> Self {
+        let text = bech32::encode(IDENTITY_PREFIX, key.to_base32(), bech32::Variant::Bech32).expect("a valid prefix");
+        let mut identities = Self::default();
+        identities.add(&text.to_uppercase()).expect("any 32 bytes are a key");
+        identities
+    }
+
+    pub(crate) fn recipients(&self) -> Recipients {
+        Recipients(self.0.iter().map(|(name, key)| (name.clone(), key.to_public())).collect())
+    }
+
+    /// Refuses a backup that none of these can decrypt. It comes from a catalog that was read with them.
+    pub(crate) fn check(&self, job @ BackupJob { id, recipients, .. }: &BackupJob) -> Result<()> {
         if recipients.is_empty() || recipients.iter().any(|recipient| self.0.contains_key(recipient)) {
-            return Ok(());
+            let damage = || Damage::new(&Manifest::path(id), undecryptable("the bounds of its job stay hidden")).into();
+            return if job.hides_bounds() { Err(damage()) } else { Ok(()) };
         }
         let given = match self.is_empty() {
             true => "no identity was given".to_owned(),

@@ -4,6 +4,8 @@ use bytes::Bytes;
 use drover_client::{DEFAULT_KEYSPACE, End, Interval, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use super::bounds::Bounds;
+use super::history::History;
 use super::id::Id;
 use super::keyspace::Keyspace;
 use super::note::{Existing, InPlace};
@@ -35,6 +37,7 @@ pub struct BackupJob {
     pub id: Id,
     /// The id of the source cluster.
     pub cluster: String,
+    /// See [`BackupJob::hides_range`].
     #[serde(with = "text")]
     pub range: Interval,
     /// The snapshot.
@@ -60,24 +63,54 @@ pub struct BackupJob {
     /// Whether its settings include the hashes of the tokens.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tokens: bool,
-}
-
-/// The cluster, keyspace and range that the backups of a series share.
-pub type Series<'a> = (&'a str, Option<&'a str>, &'a Interval);
-
-/// A bounded range has one series, whether or not the operator names `default`.
-pub(crate) fn series<'a>(cluster: &'a str, keyspace: Option<&'a str>, range: &'a Interval) -> Series<'a> {
-    (cluster, keyspace.filter(|name| *name != DEFAULT_KEYSPACE || *range == Interval::all()), range)
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) history: Option<History>,
+    /// Identifies a bounded range that `bounds` hides.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) range_digest: Option<String>,
+    /// Set in an encrypted backup from cluster version 0.8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) bounds: Option<Bounds>,
 }
 
 impl BackupJob {
-    pub fn series(&self) -> Series<'_> {
-        (&self.cluster, self.keyspace.as_deref(), &self.range)
+    /// A full backup of all keys, in one span and in plaintext.
+    pub(crate) fn new(id: Id, cluster: String, at: Timestamp) -> Self {
+        Self {
+            id,
+            cluster,
+            range: Interval::all(),
+            at,
+            parent: None,
+            splits: Vec::new(),
+            keyspace: None,
+            keyspaces: Vec::new(),
+            legacy_changes: 0,
+            recipients: Vec::new(),
+            tokens: false,
+            history: None,
+            range_digest: None,
+            bounds: None,
+        }
+    }
+
+    /// Whether both have one history, keyspace and range.
+    pub fn same_series(&self, other: &Self) -> bool {
+        let same_range = match (&self.range_digest, &other.range_digest) {
+            (Some(own), Some(others)) => own == others,
+            _ => self.range == other.range && !self.hides_range() && !other.hides_range(),
+        };
+        same_range && self.keyspace == other.keyspace && self.same_history(other)
+    }
+
+    /// Whether `parent` can precede it in a chain. An upgrade may have hidden the range in between.
+    pub(crate) fn extends(&self, parent: &Self) -> bool {
+        parent.at < self.at && (self.same_series(parent) || (self.hides_range() && self.same_history(parent)))
     }
 
     /// Whether it covers all keys of all keyspaces.
     pub fn is_whole(&self) -> bool {
-        self.keyspace.is_none() && self.range == Interval::all()
+        self.keyspace.is_none() && self.range == Interval::all() && self.range_digest.is_none()
     }
 
     pub(crate) fn has_default(&self) -> bool {
@@ -94,8 +127,11 @@ impl BackupJob {
         self.has_default() && keyspace.is_forwarded()
     }
 
-    /// Each span with its named keyspace, or `None` if the splits do not ascend within the range.
+    /// Each span with its named keyspace, or `None` if the splits are hidden or do not ascend within the range.
     pub(crate) fn spans(&self) -> Option<Vec<(Option<&Keyspace>, Interval)>> {
+        if self.hides_bounds() {
+            return None;
+        }
         let default = self.has_default().then_some((None, &self.splits));
         let named = self.keyspaces.iter().filter(|one| !self.stores_in_default(one));
         let mut spans = Vec::new();
@@ -163,6 +199,9 @@ pub struct RestoreJob {
     /// Set if the target need not be empty. It is stored as a note.
     #[serde(skip)]
     pub(crate) in_place: Option<InPlace>,
+    /// See [`RestoreJob::hides_range`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) bounds: Option<Bounds>,
 }
 
 impl RestoreJob {

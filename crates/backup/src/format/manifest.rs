@@ -61,7 +61,8 @@ pub struct Settings {
 impl Manifest {
     pub fn new(job: BackupJob, parts: Vec<PartEntry>, mut settings: Option<Settings>, recipients: &Recipients) -> Self {
         let secret = settings.take_if(|_| !recipients.is_empty());
-        Self { job, parts, settings, encrypted_settings: secret.map(|settings| Encrypted::new(&settings, recipients)) }
+        let encrypted_settings = secret.map(|settings| Encrypted::new(&settings, recipients));
+        Self { job: job.stored(), parts, settings, encrypted_settings }
     }
 
     pub fn read_settings(&self, identities: &Identities) -> Result<Option<Settings>, Damage> {

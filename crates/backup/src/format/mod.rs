@@ -4,9 +4,11 @@
 //! know, so an older program never restores data whose meaning it misses.
 
 pub mod block;
+pub mod bounds;
 pub mod encryption;
 pub mod envelope;
 pub mod fact;
+pub mod history;
 pub mod id;
 pub mod keyspace;
 pub mod limits;

@@ -46,20 +46,8 @@ fn version_1_has_its_golden_bytes() {
         Row { key: "l".into(), commit_ts: at, value: Some("v".into()), expire_at: Some(Timestamp::MAX) },
     ];
     let part = write(&rows, Sizes { block_bytes: 20, part_bytes: 50 }).remove(0);
-    let (cluster, range) = ("c".to_owned(), Interval::all());
-    let job = BackupJob {
-        id: id("b"),
-        cluster,
-        range,
-        at,
-        parent: Some(id("a")),
-        splits: vec!["k".into()],
-        keyspace: None,
-        keyspaces: Vec::new(),
-        legacy_changes: 0,
-        recipients: Vec::new(),
-        tokens: false,
-    };
+    let job =
+        BackupJob { parent: Some(id("a")), splits: vec!["k".into()], ..BackupJob::new(id("b"), "c".to_owned(), at) };
     let settings =
         Some(Settings { access: "\n\0".into(), balance: [("mode".into(), "full".into())].into(), adopt: false });
     let parts = vec![Part::decode(part.clone().into(), &Default::default()).unwrap().entry];
@@ -83,6 +71,7 @@ fn version_1_has_its_golden_bytes() {
             creates_keyspace: false,
             all_keyspaces: false,
             in_place: None,
+            bounds: None,
         }),
         Fact::RestoreProgress { id: id("r"), rows: 7 },
         Fact::RestoreComplete(id("r")),

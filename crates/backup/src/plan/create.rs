@@ -1,17 +1,29 @@
 //! The parent and the spans of a new backup, and the holds that it makes obsolete.
 
 use bytes::Bytes;
-use drover_client::{Interval, Timestamp};
+use drover_client::{ClusterHistory, DEFAULT_KEYSPACE, Interval, Timestamp};
 use drover_guards::{self as guards, Guard};
 
 use crate::error::refuse;
-use crate::{Backup, BackupJob, Catalog, Holds, Id, Keyspace, Keyspaces, Result, State};
+use crate::format::history::History;
+use crate::{Backup, BackupJob, Catalog, CreateOptions, Error, Holds, Id, Keyspace, Keyspaces, Result, State};
 
 /// Keeps the catalog small and the parts large, however many routes there are.
 const MAX_SPANS: usize = 64;
 
-/// Whether an incremental backup can follow `parent`. Only the hold proves that the cluster still has the same history,
-/// because a rebuilt cluster may reuse the id.
+/// A full backup of the present, without its spans. It identifies the series of `options`.
+pub fn draft(catalog: &Catalog, id: Id, of: ClusterHistory, now: Timestamp, options: &CreateOptions) -> BackupJob {
+    let (cluster, range) = (of.cluster.to_string(), options.range.clone());
+    let known = catalog.backups().filter_map(|backup| backup.job.history.as_ref()).find(|known| known.of == of);
+    let since = known.map_or(now, |known| known.since);
+    // A bounded range has one series, whether or not the operator names `default`.
+    let keyspace = options.keyspace.clone().filter(|name| name != DEFAULT_KEYSPACE || range == Interval::all());
+    let history = of.id.is_some().then_some(History { of, since });
+    BackupJob { keyspace, range, history, ..BackupJob::new(id, cluster, now) }
+}
+
+/// Whether an incremental backup can follow `parent`. Below cluster version 0.8, only the hold tells the cluster from one
+/// that was rebuilt under its id.
 pub fn can_extend(parent: &BackupJob, holds: &Holds) -> bool {
     holds.at.get(&parent.id.hold()).is_some_and(|at| *at <= parent.at) || !guards::on(Guard::BackupParentHeld)
 }
@@ -38,19 +50,14 @@ pub fn parent<'a>(newest: Option<&'a Backup>, holds: &Holds, at: Timestamp) -> R
 }
 
 /// Keeps one set of recipients in a chain, and keeps a forgotten flag from storing a cluster in plaintext.
-pub fn check_recipients(
-    catalog: &Catalog,
-    cluster: &str,
-    parent: Option<&BackupJob>,
-    recipients: &[String],
-) -> Result<()> {
-    if recipients.is_empty() {
-        check_plaintext(catalog.complete().map(|backup| &backup.job), cluster)?;
+pub fn check_recipients(catalog: &Catalog, new: &BackupJob, parent: Option<&BackupJob>) -> Result<()> {
+    if new.recipients.is_empty() {
+        check_plaintext(catalog.complete().map(|backup| &backup.job), &new.cluster)?;
     }
-    if let Some(parent) = parent.filter(|parent| parent.recipients != recipients) {
-        refuse!("{}; nothing was changed; take a full backup to change the recipients", encryption(parent));
+    match parent.filter(|parent| parent.recipients != new.recipients) {
+        Some(parent) => Err(Error::OtherRecipients(encryption(parent))),
+        None => Ok(()),
     }
-    Ok(())
 }
 
 /// Refuses a plaintext backup of a cluster that has an encrypted one among `others`.
@@ -118,7 +125,7 @@ pub fn splits(range: &Interval, mut starts: Vec<Bytes>) -> Vec<Bytes> {
 
 /// The holds of the backups in the series of `new` that can no longer become a parent, and of deleted backups.
 pub fn obsolete_holds(catalog: &Catalog, new: &Backup, holds: &Holds) -> Vec<String> {
-    let series = catalog.backups().filter(|old| old.job.series() == new.job.series());
+    let series = catalog.backups().filter(|old| old.job.same_series(&new.job));
     let obsolete = series.filter(|old| match old.state {
         State::Unfinished => false,
         State::Complete => old.order() < new.order(),

@@ -11,6 +11,7 @@
 pub mod batch;
 pub mod create;
 pub mod failures;
+pub mod history;
 pub mod lanes;
 pub mod locate;
 pub mod merge;

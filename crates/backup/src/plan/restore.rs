@@ -3,6 +3,7 @@
 use chrono::{DateTime, SecondsFormat};
 use drover_client::{DEFAULT_KEYSPACE, Timestamp};
 
+use super::history::choose;
 use crate::error::refuse;
 use crate::{Backup, Catalog, Id, Keyspaces, RestoreJob, RestoreOptions, Result, State};
 
@@ -14,17 +15,22 @@ pub fn new_job(
     found: &Keyspaces,
     id: Id,
 ) -> Result<RestoreJob> {
-    let mut backup = catalog.usable(options.id.as_ref())?;
+    let mut backup = match &options.id {
+        Some(id) => catalog.usable(Some(id))?,
+        None => choose(catalog, options.source.as_deref())?,
+    };
     if options.id.is_none() {
-        let source = &backup.job.cluster;
-        if let Some(own) = catalog.complete().find(|own| own.job.cluster == cluster && source != cluster) {
+        let source = &backup.job;
+        if let Some(own) = catalog.complete().find(|own| own.job.cluster == cluster && source.cluster != cluster)
+            && options.source.is_none()
+        {
             refuse!(
                 "the newest backup, {}, is of another cluster, and this cluster's is {}; nothing was changed; give an id",
                 backup.job.id,
                 own.job.id
             );
         }
-        let fits = |other: &&Backup| other.job.cluster == *source && check(catalog, other, options).is_ok();
+        let fits = |other: &&Backup| other.job.same_history(source) && check(catalog, other, options).is_ok();
         backup = catalog.complete().find(fits).unwrap_or(backup);
     }
     check(catalog, backup, options)?;
@@ -62,6 +68,7 @@ pub fn new_job(
         to_keyspace,
         all_keyspaces,
         in_place: None,
+        bounds: None,
     })
 }
 
@@ -136,8 +143,8 @@ pub fn open_job<'a>(catalog: &'a Catalog, options: &RestoreOptions, cluster: &st
     let agrees = |job: &&RestoreJob| {
         job.cluster == cluster
             && options.id.as_ref().is_none_or(|id| *id == job.id || *id == job.backup)
-            && options.range.as_ref().is_none_or(|range| *range == job.range)
-            && options.to_prefix.as_ref().is_none_or(|target| *target == job.target)
+            && options.range.as_ref().is_none_or(|range| *range == job.range || job.hides_range())
+            && options.to_prefix.as_ref().is_none_or(|target| *target == job.target || job.hides_range())
             && options.keyspace.as_deref().is_none_or(|name| named(name) == job.keyspace && !job.all_keyspaces)
             && options.to_keyspace.as_deref().is_none_or(|name| named(name) == job.to_keyspace)
             && options.at.is_none_or(|at| at == job.at)
@@ -149,6 +156,11 @@ pub fn open_job<'a>(catalog: &'a Catalog, options: &RestoreOptions, cluster: &st
         refuse!("restore {id} is already {}; nothing was changed", state.name());
     }
     match catalog.open_restores().map(|restore| &restore.job).filter(agrees).collect::<Vec<_>>()[..] {
+        [job] if job.hides_range() => refuse!(
+            "the range of restore {0} is encrypted to the identity that it began with; nothing was changed; pass that to \
+             --identity, or end it with `drover backup prune REPO --abandon {0}` and start a new one",
+            job.id
+        ),
         [job] => Ok(job),
         [] => refuse!(
             "no unfinished restore into this cluster has these arguments; nothing was changed; see `drover backup list`"

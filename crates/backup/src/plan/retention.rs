@@ -1,6 +1,6 @@
 //! Which backups to retire, and whose files must stay.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::error::refuse;
@@ -15,7 +15,7 @@ const TOMBSTONES: usize = 1_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Retention {
-    /// Keep this many complete backups of each series.
+    /// Keep this many complete backups of each series. One that only closes a chain stays as long as the one before it.
     Last(u32),
     /// Keep the backups whose snapshot is at most `age` old.
     For { age: Duration, now_unix_ms: u64 },
@@ -36,14 +36,19 @@ impl Retention {
                 None => refuse!("the repository has no backup or restore {id}; nothing was changed"),
             },
         };
-        let (mut ranks, mut retired) = (HashMap::<_, u32>::new(), Vec::new());
+        // Each series with one of its jobs, its rank so far, and its last backup so far.
+        let mut ranks: Vec<(&BackupJob, u32, Option<&BackupJob>)> = Vec::from_iter(only.map(|job| (job, 0, None)));
+        let mut retired = Vec::new();
         for job in catalog.complete().map(|backup| &backup.job) {
-            let rank = ranks.entry(job.series()).or_default();
-            *rank += 1;
-            let is_old = *rank > count.max(1) && u128::from(job.at.physical().unix_ms()) < since_ms;
-            if is_old && only.is_none_or(|only| only.series() == job.series()) {
+            if only.is_none() && !ranks.iter().any(|(first, ..)| first.same_series(job)) {
+                ranks.push((job, 0, None));
+            }
+            let Some((_, rank, later)) = ranks.iter_mut().find(|(first, ..)| first.same_series(job)) else { continue };
+            if *rank >= count.max(1) && u128::from(job.at.physical().unix_ms()) < since_ms {
                 retired.push(job.id.clone());
             }
+            let closes_chain = job.parent.is_some() && later.is_some_and(|later| later.at == job.at);
+            (*rank, *later) = (*rank + u32::from(!closes_chain), Some(job));
         }
         retired.reverse();
         Ok(retired)

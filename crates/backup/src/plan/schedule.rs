@@ -5,8 +5,7 @@ use std::time::Duration;
 use drover_client::{Interval, Timestamp};
 
 use super::create::{can_extend, check_recipients, lost_snapshot};
-use crate::format::fact::series;
-use crate::{Backup, Catalog, CreateOptions, Holds, Id, Keyspaces, MAX_HOLD, Result, State};
+use crate::{Backup, BackupJob, Catalog, CreateOptions, Holds, Id, Keyspaces, MAX_HOLD, Result, State};
 
 /// Each resume renews the hold, so a backup that keeps failing would otherwise stop garbage collection for ever.
 const RESUME_FOR: Duration = Duration::from_secs(86_400);
@@ -52,26 +51,19 @@ impl Schedule {
         CreateOptions { keyspace, range, incremental: false, at: None, hold: self.hold() }
     }
 
-    pub(crate) fn due(
-        &self,
-        catalog: &Catalog,
-        cluster: &str,
-        holds: &Holds,
-        found: &Keyspaces,
-        recipients: &[String],
-    ) -> Result<Due> {
-        check_recipients(catalog, cluster, None, recipients)?;
+    /// `draft` is the full backup that it would take now.
+    pub(crate) fn due(&self, catalog: &Catalog, draft: &BackupJob, holds: &Holds, found: &Keyspaces) -> Result<Due> {
+        check_recipients(catalog, draft, None)?;
         let create = |incremental, at| Due::Create(CreateOptions { incremental, at, ..self.full() });
         let counts = |backup: &&Backup| match backup.state {
             State::Unfinished => {
                 holds.at.contains_key(&backup.job.id.hold())
-                    && backup.job.recipients == recipients
+                    && backup.job.recipients == draft.recipients
                     && elapsed(backup.job.at, holds.now) < RESUME_FOR.max(self.hold())
             }
             state => state == State::Complete,
         };
-        let series = series(cluster, self.keyspace.as_deref(), &self.range);
-        let newest = match catalog.backups().filter(|backup| backup.job.series() == series).rfind(counts) {
+        let newest = match catalog.backups().filter(|backup| backup.job.same_series(draft)).rfind(counts) {
             None => return Ok(create(false, None)),
             Some(backup) if backup.state == State::Unfinished => return Ok(Due::Resume(backup.job.id.clone())),
             Some(backup) => &backup.job,
@@ -82,7 +74,7 @@ impl Schedule {
             return Ok(create(false, lost_snapshot(newest, found).is_none().then_some(newest.at)));
         }
         // A full backup of the same snapshot need not sort after another, so new recipients start at the present.
-        if newest.recipients != recipients {
+        if newest.recipients != draft.recipients {
             return Ok(create(false, None));
         }
         Ok(match self.every.saturating_sub(elapsed(newest.at, holds.now)) {

@@ -7,7 +7,6 @@ use drover_client::{Interval, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::pieces::{Mode, Piece, Pieces};
-use crate::error::refuse;
 use crate::format::served::Revisions;
 use crate::format::text;
 use crate::{Backup, BackupJob, Catalog, Error, Keyspace, Keyspaces, RestoreJob, Result};
@@ -53,22 +52,27 @@ impl Position {
         zstd::encode_all(&json[..], 0).expect("memory can be read and written").into()
     }
 
-    /// Reads the position of the cluster `cluster`. An empty one has applied nothing.
+    /// Reads the position of the cluster `cluster`.
     pub fn decode(bytes: &[u8], cluster: String) -> Result<Self> {
+        let position = Self::as_stored(bytes)?;
+        Ok(if position.cluster == cluster { position } else { Self { cluster, applied: None, ..position } })
+    }
+
+    /// Reads a position, although a recovery may have voided it. An empty one has applied nothing.
+    pub fn as_stored(bytes: &[u8]) -> Result<Self> {
         if bytes.is_empty() {
-            return Ok(Self { cluster, ..Self::default() });
+            return Ok(Self::default());
         }
         let json = zstd::bulk::decompress(bytes, 16 << 20).map_err(|error| error.to_string());
         let decoded = json.and_then(|json| serde_json::from_slice::<Self>(&json).map_err(|error| error.to_string()));
-        let position = decoded.map_err(|why| {
+        decoded.map_err(|why| {
             Error::Refused(format!("cannot read the standby's position ({why}); use the release that last followed"))
-        })?;
-        Ok(if position.cluster == cluster { position } else { Self { cluster, applied: None, ..position } })
+        })
     }
 
     /// Whether the rows are those of `target`, or of a later backup that the repository no longer has.
     pub fn has(&self, target: &BackupJob) -> bool {
-        let reaches = |applied: &BackupJob| applied.cluster == target.cluster && applied.at >= target.at;
+        let reaches = |applied: &BackupJob| applied.same_history(target) && applied.at >= target.at;
         self.partial.is_none() && self.applied.as_ref().is_some_and(reaches)
     }
 
@@ -80,9 +84,7 @@ impl Position {
             Some(Partial::UpTo(reach)) => reach <= target.job.at,
             Some(Partial::Anywhere) => false,
         };
-        if !covers_partial
-            || (applied.series(), applied.legacy_changes) != (target.job.series(), target.job.legacy_changes)
-        {
+        if !covers_partial || !applied.same_series(&target.job) || applied.legacy_changes != target.job.legacy_changes {
             return None;
         }
         let (mut path, mut link) = (Vec::new(), target);
@@ -90,7 +92,7 @@ impl Position {
             // A schedule starts each chain at the snapshot where the previous one ends.
             if link.job.parent.is_none() {
                 let ends_here = |other: &&Backup| {
-                    (other.job.at, other.job.series()) == (link.job.at, link.job.series()) && other.job.parent.is_some()
+                    other.job.at == link.job.at && other.job.same_series(&link.job) && other.job.parent.is_some()
                 };
                 link = catalog.complete().find(ends_here)?;
             }
@@ -118,24 +120,6 @@ impl Position {
     }
 }
 
-/// The newest complete backup of all keys of the cluster `source`, or of any cluster.
-pub fn newest<'a>(catalog: &'a Catalog, source: Option<&str>) -> Result<&'a Backup> {
-    let fits = |backup: &&Backup| backup.job.is_whole() && source.is_none_or(|source| backup.job.cluster == source);
-    let Some(found) = catalog.complete().find(fits) else {
-        let of = source.map(|source| format!(" of cluster {source}")).unwrap_or_default();
-        refuse!("the repository has no complete backup of all keys{of}; nothing was changed; see `drover backup list`");
-    };
-    Ok(found)
-}
-
-/// Another cluster that may have taken the place of `source`, or whose place `source` may have taken although it still
-/// runs. The backups of a predecessor that has stopped all precede those of `source`.
-pub fn rival<'a>(catalog: &'a Catalog, source: &str) -> Option<&'a str> {
-    let newest_first: Vec<_> = catalog.complete().map(|backup| &backup.job).filter(|job| job.is_whole()).collect();
-    let oldest = newest_first.iter().rposition(|job| job.cluster == source)?;
-    newest_first[..oldest].iter().map(|job| &*job.cluster).find(|cluster| *cluster != source)
-}
-
 /// The job of a restore of all of `backup`.
 pub fn restore_job(backup: &BackupJob, cluster: &str) -> RestoreJob {
     RestoreJob {
@@ -152,6 +136,7 @@ pub fn restore_job(backup: &BackupJob, cluster: &str) -> RestoreJob {
         creates_keyspace: false,
         all_keyspaces: true,
         in_place: None,
+        bounds: None,
     }
 }
 
@@ -175,7 +160,7 @@ impl<'a> Round<'a> {
     pub fn new(catalog: &'a Catalog, target: &'a Backup, position: &Position, found: &Keyspaces) -> Result<Self> {
         let job = restore_job(&target.job, &position.cluster);
         let Pieces { pieces, warnings, .. } = Pieces::of(catalog, &job, &Keyspaces::default())?;
-        let mut applied = BackupJob { splits: Vec::new(), ..target.job.clone() };
+        let mut applied = BackupJob { splits: Vec::new(), bounds: None, ..target.job.clone() };
         applied.keyspaces.retain(|one| pieces.iter().any(|piece| piece.to_keyspace.as_ref() == Some(&one.name)));
         applied.keyspaces.iter_mut().for_each(|one| one.splits.clear());
 
@@ -234,19 +219,8 @@ mod tests {
     /// A backup with its number, snapshot, parent and the ids of its keyspaces, which are all named `a`.
     fn job(number: u32, at: u64, parent: Option<u32>, keyspace: Option<u32>) -> BackupJob {
         let keyspaces = Vec::from_iter(keyspace.map(|id| Keyspace { name: "a".into(), id, ..Keyspace::default() }));
-        BackupJob {
-            id: id(number),
-            cluster: "source".into(),
-            range: Interval::all(),
-            at: Timestamp::from_raw(at),
-            parent: parent.map(id),
-            splits: Vec::new(),
-            keyspace: None,
-            keyspaces,
-            legacy_changes: 0,
-            recipients: Vec::new(),
-            tokens: false,
-        }
+        let job = BackupJob::new(id(number), "source".into(), Timestamp::from_raw(at));
+        BackupJob { parent: parent.map(id), keyspaces, ..job }
     }
 
     fn catalog(jobs: &[BackupJob]) -> Catalog {
@@ -260,7 +234,7 @@ mod tests {
     fn reads(jobs: &[BackupJob], applied: &BackupJob, partial: Option<Partial>) -> [(usize, Vec<u64>); 2] {
         let (catalog, found) = (catalog(jobs), Keyspaces { named: applied.keyspaces.clone(), legacy_changes: 0 });
         let position = Position { applied: Some(applied.clone()), partial, ..Position::default() };
-        let round = Round::new(&catalog, newest(&catalog, None).unwrap(), &position, &found).unwrap();
+        let round = Round::new(&catalog, catalog.usable(None).unwrap(), &position, &found).unwrap();
         [0, 1].map(|index| {
             let (pieces, backups) = &round.reads[index];
             (pieces.len(), backups.iter().map(|backup| backup.job.at.raw()).collect())
@@ -302,18 +276,6 @@ mod tests {
         jobs.iter_mut().for_each(|job| job.keyspaces[0].prefix = "a/".into());
         jobs[0].keyspaces[0].refuse = true;
         assert_eq!(reads(&jobs, &jobs[0], None), [(0, vec![]), (3, vec![10, 20])]);
-    }
-
-    #[test]
-    fn only_a_cluster_that_stopped_before_the_source_began_is_no_rival() {
-        let rival_of_b = |clusters: &str| {
-            let of = |(number, name): (u32, char)| BackupJob {
-                cluster: name.into(),
-                ..job(number, number.into(), None, None)
-            };
-            rival(&catalog(&Vec::from_iter((1..).zip(clusters.chars()).map(of))), "b").is_some()
-        };
-        assert_eq!(["b", "aabb", "ba", "abab", "bab"].map(rival_of_b), [false, false, true, true, true]);
     }
 
     #[test]

@@ -37,6 +37,8 @@ const MANIFESTS_AT_ONCE: usize = 16;
 pub struct RestoreOptions {
     /// The backup, or the restore to resume. The default is the newest complete backup that has what is asked for.
     pub id: Option<Id>,
+    /// Without an id, the history or the cluster whose backups to use. The default is the one that has replaced all others.
+    pub source: Option<String>,
     /// The default is every keyspace of the backup, or `default` if there is a range.
     pub keyspace: Option<String>,
     /// Restore into this keyspace instead, which is created if necessary.
@@ -103,7 +105,7 @@ impl Runner {
         if is_new {
             let note = job.in_place.clone().map(|how| Note::InPlace { id: job.id.clone(), how });
             self.repository.note(note.as_slice()).await?;
-            self.repository.record(&[Fact::RestoreBegun(job.clone())]).await?;
+            self.repository.record(&[Fact::RestoreBegun(self.stored_restore(&job).await?)]).await?;
         }
         self.set_resumable(Some(&job.id));
         let found = self.find_files(&job, &pieces, is_new).await;
@@ -159,6 +161,15 @@ impl Runner {
         self.report(Fact::RestoreComplete(job.id.clone())).await?;
         self.set_resumable(None);
         Ok(Restored::new(job, pieces, tally, warnings))
+    }
+
+    /// Hides the job's keys, once the repository has a backup that release 0.7 cannot read either.
+    async fn stored_restore(&self, job: &RestoreJob) -> Result<RestoreJob> {
+        let identities = &self.repository.identities;
+        let hides = !identities.is_empty()
+            && (job.range != Interval::all() || job.target != Interval::all())
+            && self.repository.catalog().await?.backups().any(|backup| backup.job.history.is_some());
+        Ok(if hides { job.encrypted(identities) } else { job.clone() })
     }
 
     async fn define_restore(&self, options: &RestoreOptions) -> Result<(RestoreJob, Pieces)> {

@@ -21,14 +21,15 @@ pub use promote::Promoted;
 
 use self::claim::Claim;
 use crate::error::refuse;
-use crate::plan::standby::{newest, rival};
+use crate::plan::history::follow;
+use crate::plan::standby::Position;
 use crate::{Backup, BackupJob, Catalog, Connection, Result, Runner};
 
 /// Applies the backups of one cluster to a standby.
 pub struct Follower {
     runner: Runner,
     connection: Connection,
-    /// The cluster that the operator has chosen to follow.
+    /// The history or cluster that the operator has chosen to follow.
     source: Option<String>,
     claim: Option<Claim>,
 }
@@ -107,18 +108,11 @@ impl Follower {
         catalog: &'a Catalog,
         status: &drover_client::Standby,
     ) -> Result<(&'a Backup, Option<String>)> {
-        let followed = status.progress.as_ref().map(|progress| &*progress.source).filter(|id| !id.is_empty());
-        let target = newest(catalog, self.source.as_deref().or(followed))?;
+        let progress = status.progress.clone().unwrap_or_default();
+        let applied = Position::as_stored(&progress.position)?.applied;
+        let begun = Some(&*progress.source).filter(|id| !id.is_empty());
+        let (target, warning) = follow(catalog, self.source.as_deref(), applied.as_ref(), begun)?;
         self.runner.repository.identities.check(&target.job)?;
-        let source = &target.job.cluster;
-        let warning = rival(catalog, source).filter(|_| self.source.is_none()).map(|other| {
-            format!(
-                "both cluster {source} and cluster {other} write backups to the repository; choose one with --source"
-            )
-        });
-        if let Some(warning) = warning.as_ref().filter(|_| followed.is_none()) {
-            refuse!("{warning}; nothing was changed");
-        }
         Ok((target, warning))
     }
 }

@@ -5,7 +5,7 @@ use object_store::{ObjectStore, ObjectStoreExt};
 use super::*;
 use crate::format::part;
 
-fn key_pair() -> (Recipients, Identities) {
+pub fn key_pair() -> (Recipients, Identities) {
     let (key, mut pair) = (age::x25519::Identity::generate(), <(Recipients, Identities)>::default());
     pair.0.add(&key.to_public().to_string()).unwrap();
     pair.1.add(&format!("# a comment\r\n\r\n{}\r\n", key.to_string().expose_secret())).unwrap();
@@ -19,10 +19,12 @@ fn world() -> World {
         world.source.write(&format!("{key}-secret"), Some("the-secret"), None);
     }
     world.source.data().settings.access = "user-secret".into();
+    world.source.data().route_starts = Some(vec!["".into(), "m-secret".into()]);
+    world.source.data().history = Some(founded(1));
     world
 }
 
-async fn reader(world: &World, target: &Model, identities: &Identities) -> Runner {
+pub async fn reader(world: &World, target: &Model, identities: &Identities) -> Runner {
     let mut runner = world.runner(target).await;
     runner.repository = runner.repository.decrypt_with(identities.clone());
     runner
@@ -36,6 +38,80 @@ async fn assert_restores(world: &World, identities: &Identities) {
     assert_eq!(target.data().settings, world.source.data().settings);
 }
 
+/// The catalog's files may be compressed, so its facts count as one more.
+async fn files_with_secrets(world: &World) -> usize {
+    let repository = world.repository().await;
+    let mut files = vec![serde_json::to_vec(&repository.facts().await.unwrap()).unwrap()];
+    for file in world.store.list(None).try_collect::<Vec<_>>().await.unwrap() {
+        files.push(repository.get(&file.location, None).await.unwrap().to_vec());
+    }
+    files.iter().filter(|file| String::from_utf8_lossy(file).contains("-secret")).count()
+}
+
+#[tokio::test]
+async fn no_file_shows_a_range_a_prefix_or_the_target_of_a_restore() {
+    let (world, (mut recipients, identities), (second, other)) = (world(), key_pair(), key_pair());
+    recipients.add(&second.names()[0]).unwrap();
+    let app = Keyspace { name: "app".into(), prefix: "p-secret/".into(), ..Keyspace::default() };
+    for keyspace in [app, Keyspace { name: "own".into(), ..Keyspace::default() }] {
+        world.source.set_up_keyspace(&keyspace).await.unwrap();
+        world.source.named(&keyspace.name).write("z-secret", Some("the-secret"), None);
+    }
+    let runner = world.runner(&world.source).await.encrypt_to(recipients);
+    let ranges = [Interval::prefix("a-secret"), range("b-secret", "y-secret"), Interval::all()];
+    for range in &ranges {
+        let schedule = Schedule::new(range.clone(), HOUR, 2 * HOUR);
+        for incremental in [false, false, true] {
+            runner.create(&CreateOptions { incremental, ..schedule.full() }).await.unwrap();
+        }
+        assert!(matches!(runner.due(&schedule).await.unwrap(), Due::Wait(_)));
+    }
+    assert_eq!(world.prune(Retention::Last(1)).await.deleted.len(), ranges.len(), "one of each series");
+
+    let target = Model::starting_at(LATER_MS);
+    reader(&world, &target, &identities).await.restore(&RestoreOptions::default()).await.unwrap();
+    assert_eq!((target.rows(), target.named("own").rows()), (world.source.rows(), world.source.named("own").rows()));
+    assert_eq!(target.data().keyspaces.get("app").unwrap().prefix, "p-secret/");
+
+    let (range, to_prefix) = (Some(ranges[0].clone()), Some(Interval::prefix("t-secret")));
+    let options = RestoreOptions { range, to_prefix, ..RestoreOptions::default() };
+    let work = async |mut runner: Runner| {
+        runner.repository = runner.repository.decrypt_with(identities.clone());
+        runner.restore(&options).await
+    };
+    for step in 0.. {
+        assert!(!world.until(step, &target, work).await.has_ended);
+        if world.catalog().await.open_restores().next().is_some() {
+            break;
+        }
+    }
+    let resume = RestoreOptions { resume: true, ..RestoreOptions::default() };
+    assert_fails(reader(&world, &target, &other).await.restore(&resume).await, "the identity that it began with");
+    let restored = reader(&world, &target, &identities).await.restore(&resume).await.unwrap();
+    assert_eq!((restored.rows, Some(restored.job.target)), (1, options.to_prefix));
+    assert_eq!(files_with_secrets(&world).await, 0);
+}
+
+#[tokio::test]
+async fn a_range_is_plain_below_version_0_8_and_its_chain_continues_across_the_upgrade() {
+    let (world, (recipients, identities)) = (world(), key_pair());
+    let runner = world.runner(&world.source).await.encrypt_to(recipients);
+    let options = |incremental| CreateOptions { range: range("a-secret", "z"), incremental, ..full() };
+    world.source.data().history = None;
+    let first = runner.create(&options(false)).await.unwrap().backup.job;
+    assert!(first.bounds.is_none() && files_with_secrets(&world).await > 0);
+
+    world.source.data().history = Some(upgraded(1));
+    world.source.write("b-secret", None, None);
+    runner.create(&options(true)).await.unwrap();
+    assert_eq!(world.repository().await.verify(None, &Progress::default()).await.unwrap().chain.len(), 2);
+    let target = Model::starting_at(LATER_MS);
+    reader(&world, &target, &identities).await.restore(&RestoreOptions::default()).await.unwrap();
+    assert_eq!(target.rows(), world.source.rows());
+    let last = runner.create(&options(false)).await.unwrap().backup.job;
+    assert_eq!(runner.prune_before(&last, Duration::ZERO).await.unwrap().deleted.len(), 2);
+}
+
 #[tokio::test]
 async fn no_file_shows_a_key_a_value_or_a_user_and_only_a_restore_needs_an_identity() {
     let (world, (mut recipients, one), (second, other)) = (world(), key_pair(), key_pair());
@@ -46,10 +122,7 @@ async fn no_file_shows_a_key_a_value_or_a_user_and_only_a_restore_needs_an_ident
         runner.create(&options).await.unwrap();
     }
     assert_eq!(world.prune(Retention::Last(1)).await.deleted.len(), 1);
-    for file in world.store.list(None).try_collect::<Vec<_>>().await.unwrap() {
-        let bytes = runner.repository.get(&file.location, None).await.unwrap();
-        assert!(!String::from_utf8_lossy(&bytes).contains("-secret"), "{}", file.location);
-    }
+    assert_eq!(files_with_secrets(&world).await, 0);
     for (identities, cause) in [(Identities::default(), "no identity was given"), (key_pair().1, "given is for age1")] {
         let runner = reader(&world, &Model::starting_at(LATER_MS), &identities).await;
         assert_fails(runner.restore(&RestoreOptions::default()).await, cause);

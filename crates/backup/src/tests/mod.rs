@@ -1,9 +1,11 @@
 //! Whole backups, restores and prunes in memory, with tiny parts.
 
 mod aws;
+mod by_hand;
 mod create;
 mod damage;
 mod encryption;
+mod history;
 mod in_place;
 mod keyspaces;
 mod lanes;
@@ -19,10 +21,10 @@ mod steps;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_client::{End, Interval, Timestamp};
+use drover_client::{Ancestor, ClusterHistory, Descent, End, HistoryId, Interval, Timestamp};
 use drover_journal::{Options, Store};
 use futures::future::{LocalBoxFuture, MaybeDone, maybe_done};
-use model::{Model, ts};
+use model::{CLUSTER, Model, ts};
 use object_store::memory::InMemory;
 use steps::{SteppedStore, Steps};
 
@@ -54,6 +56,16 @@ fn of(backup: &BackupJob) -> RestoreOptions {
 
 fn range(start: &'static str, end: &'static str) -> Interval {
     Interval::new(start, End::Key(end.into())).unwrap()
+}
+
+/// A history of cluster version 0.8, with the id that every model has by default.
+fn founded(number: u8) -> ClusterHistory {
+    ClusterHistory { id: Some(HistoryId([number; 16])), ..ClusterHistory::unknown(CLUSTER) }
+}
+
+fn upgraded(number: u8) -> ClusterHistory {
+    let before = Ancestor { cluster: CLUSTER, id: None, descent: Descent::Upgrade, until: Timestamp::ZERO };
+    ClusterHistory { ancestors: vec![before], ..founded(number) }
 }
 
 #[track_caller]

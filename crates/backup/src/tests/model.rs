@@ -1,4 +1,4 @@
-//! A cluster in memory. Every instance has the same id, like a cluster that was rebuilt.
+//! A cluster in memory. By default, every instance has the same id and no history, like a cluster that was rebuilt.
 //!
 //! A keyspace stores its keys under its prefix, or else under `~ID/`. `default` hides those that it does not forward.
 
@@ -11,7 +11,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use drover_catalog::Version;
-use drover_client::{Error, GroupId, Interval, Reason, Timestamp};
+use drover_client::{ClusterHistory, ClusterId, Error, GroupId, Interval, Reason, Timestamp};
 use drover_kv::revert_marker::{Form, RevertMarker};
 use futures::stream::{self, BoxStream, StreamExt};
 use parking_lot::{Mutex, MutexGuard};
@@ -21,6 +21,7 @@ use crate::format::block::between;
 use crate::format::served::Revisions;
 use crate::{Cluster, Holds, Keyspace, Keyspaces, Read, Row, ServedChange, Settings};
 
+pub const CLUSTER: ClusterId = ClusterId([0xc1; 16]);
 /// Only forwarded keys are longer.
 pub const MAX_BOUND_BYTES: usize = 32;
 const PAGE_ROWS: usize = 3;
@@ -34,7 +35,9 @@ pub fn ts(ms: u64) -> Timestamp {
 #[derive(Default)]
 pub struct Data {
     pub now_ms: u64,
+    pub history: Option<ClusterHistory>,
     pub holds: BTreeMap<String, Timestamp>,
+    pub holds_expire_at: Timestamp,
     pub safe_point: Timestamp,
     pub settings: Settings,
     pub keyspaces: Keyspaces,
@@ -181,7 +184,15 @@ impl Model {
 #[async_trait]
 impl Cluster for Model {
     async fn id(&self) -> Result<String, Error> {
-        Ok("model".to_owned())
+        Ok(self.history().await?.cluster.to_string())
+    }
+
+    async fn history(&self) -> Result<ClusterHistory, Error> {
+        Ok(self.data().history.clone().unwrap_or_else(|| ClusterHistory::unknown(CLUSTER)))
+    }
+
+    async fn backup_secret(&self) -> Result<Bytes, Error> {
+        Ok(self.history().await?.id.unwrap().0.map(|byte| !byte).to_vec().into())
     }
 
     async fn now(&self) -> Result<Timestamp, Error> {
@@ -197,7 +208,11 @@ impl Cluster for Model {
     }
 
     async fn holds(&self) -> Result<Holds, Error> {
-        self.call(|data| Holds { now: data.tick(), at: data.holds.clone() }).await
+        let holds = |data: &mut Data| {
+            let expires_at = data.holds.keys().map(|name| (name.clone(), data.holds_expire_at)).collect();
+            Holds { now: data.tick(), at: data.holds.clone(), expires_at }
+        };
+        self.call(holds).await
     }
 
     async fn set_hold(&self, name: &str, at: Option<Timestamp>, _: Duration) -> Result<Timestamp, Error> {

@@ -95,9 +95,11 @@ pub struct CreateArgs {
     /// Back up as of this timestamp or RFC 3339 time [default: now]
     #[arg(long, value_name = "TIMESTAMP", value_parser = parse_time)]
     pub at: Option<Timestamp>,
-    /// How long the cluster keeps history for the next incremental backup
-    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_lease)]
-    pub hold: Duration,
+    /// How long the cluster keeps history for the next incremental backup [default: 1h]
+    ///
+    /// Without it, the hold also lasts as long as that of the previous backup would have.
+    #[arg(long, value_name = "DURATION", value_parser = parse_lease)]
+    pub hold: Option<Duration>,
     /// Finish an interrupted backup
     #[arg(long, value_name = "ID", conflicts_with_all = ["start", "end", "prefix", "incremental", "at", "with_tokens"])]
     pub resume: Option<Id>,
@@ -160,6 +162,9 @@ pub struct RestoreArgs {
     pub repository: RepositoryArgs,
     /// The backup, or the restore to resume [default: the newest complete backup with these keys and this time]
     pub id: Option<Id>,
+    /// Use the backups of this history or cluster; needed if the repository has unrelated ones
+    #[arg(long, value_name = "ID", conflicts_with = "id")]
+    pub source: Option<String>,
     #[command(flatten)]
     pub range: RangeArgs,
     /// Restore as of this timestamp or RFC 3339 time [default: the backup's]

@@ -16,7 +16,6 @@ mod schedule;
 pub mod standby;
 mod status;
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -63,7 +62,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
 pub fn classify(error: Error) -> anyhow::Error {
     match error {
         Error::Invalid(why) => UsageError(why).into(),
-        Error::Refused(_) | Error::KeyspacesChanged(_) => {
+        Error::Refused(_) | Error::KeyspacesChanged(_) | Error::OtherRecipients(_) => {
             drover_client::Error::definite(Reason::FailedPrecondition, error.to_string()).into()
         }
         Error::Cluster(error) => error.into(),
@@ -133,21 +132,25 @@ async fn close(repository: Repository) {
 
 async fn create(global: &Global, args: CreateArgs, output: &mut Output) -> anyhow::Result<()> {
     let (keyspace, range) = (global.keyspace.clone(), args.range.interval(global.notation())?);
-    let options = CreateOptions { keyspace, range, incremental: args.incremental, at: args.at, hold: args.hold };
+    let hold = args.hold.unwrap_or(CreateOptions::default().hold);
+    let mut options = CreateOptions { keyspace, range, incremental: args.incremental, at: args.at, hold };
     let recipients = args.recipients.load()?;
     let keys: String = recipients.names().iter().map(|name| format!(" --recipient {name}")).collect();
     let access = if args.incremental || args.resume.is_some() { Access::Write } else { Access::Create };
     let (repository, cluster) = args.repository.connect(global, access).await?;
     let runner = args.speed.runner(&repository, &cluster).encrypt_to(recipients).with_tokens(args.take.with_tokens);
+    if args.hold.is_none() && args.resume.is_none() {
+        runner.inherit_hold(&mut options).await.map_err(classify)?;
+    }
     let work = async {
         match &args.resume {
-            Some(id) => runner.resume(id, args.hold).await,
-            None => runner.create(&options).await,
+            Some(id) => runner.resume(id, options.hold).await,
+            None => runner.create_without_gap(&options, |note| notice(&note)).await,
         }
     };
     let advice = |id: &Id| {
         let label = args.take.label.as_ref().map(|label| format!(" --label {label}")).unwrap_or_default();
-        let rest = format!("--resume {id} --hold {}s{keys}{label}", args.hold.as_secs());
+        let rest = format!("--resume {id} --hold {}s{keys}{label}", options.hold.as_secs());
         let command = job::command(global, "backup create", &args.repository, &args.speed, &rest);
         format!("backup {id} is unfinished; continue it with `{command}`")
     };
@@ -164,6 +167,7 @@ pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) ->
     let interval = |range: &RangeArgs| (!range.is_unbounded()).then(|| range.interval(global.notation())).transpose();
     let options = RestoreOptions {
         id: args.id,
+        source: args.source,
         keyspace: global.keyspace.clone(),
         to_keyspace: args.to_keyspace,
         range: interval(&args.range)?,
@@ -175,16 +179,8 @@ pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) ->
     let identities = args.identities.load()?;
     let access = if args.read_only || args.dry_run { Access::Read } else { Access::Write };
     let (repository, cluster) = args.repository.connect(global, access).await?;
-    let catalog = repository.catalog().await.map_err(classify)?;
-    if let Some(newest) = catalog.complete().next().filter(|_| options.id.is_none() && !options.resume)
-        && let Some(other) = catalog.complete().find(|other| other.job.cluster != newest.job.cluster)
-    {
-        notice(&format!(
-            "warning: the repository has backups of several clusters; the newest is of {}, and {} is of {}",
-            newest.job.cluster, other.job.id, other.job.cluster
-        ));
-    }
     let repository = repository.decrypt_with(identities);
+    let catalog = repository.catalog().await.map_err(classify)?;
     let existing = args.missing_only.then_some(Existing::Keep).or(args.overwrite.then_some(Existing::Overwrite));
     let runner = args.speed.runner(&repository, &cluster).existing(existing).with_tokens(args.with_tokens);
     let advice = |id: &Id| match args.read_only {
@@ -205,15 +201,16 @@ pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) ->
         false => job::run(runner.progress(), Unit::Bytes, runner.restore(&options), advice).await?,
     };
     close(repository).await;
-    if let Some(other) = catalog.complete().find(|other| !restored.job.range.covers(&other.job.range))
+    let source = &catalog.backup(&restored.job.backup).map_err(classify)?.job;
+    let related = || catalog.complete().filter(|other| other.job.same_history(source) || !source.is_whole());
+    if let Some(other) = related().find(|other| !restored.job.range.covers(&other.job.range))
         && options.id.is_none()
         && options.range.is_none()
         && !options.resume
     {
         notice(&format!("warning: only {} was restored; backup {} has other keys", restored.job.range, other.job.id));
     }
-    let source = &catalog.backup(&restored.job.backup).map_err(classify)?.job;
-    let mut others = catalog.complete().filter(|other| other.job.series() != source.series());
+    let mut others = related().filter(|other| !other.job.same_series(source));
     if let Some(other) = others.find(|other| other.job.keyspace_names().any(|name| !restored.keyspaces.contains(name)))
         && options.id.is_none()
         && options.range.is_none()
@@ -260,14 +257,9 @@ async fn verify(
     if args.id.is_none() {
         let catalog = repository.catalog().await.map_err(classify)?;
         let checked = &catalog.backup(&verified.id).map_err(classify)?.job;
-        let mut series = HashSet::from([checked.series()]);
-        for other in catalog.complete().map(|backup| &backup.job) {
-            if series.insert(other.series()) {
-                notice(&format!(
-                    "warning: backup {} is of another keyspace, range or cluster, and was not checked",
-                    other.id
-                ));
-            }
+        for other in catalog.series().into_iter().filter(|other| !other.job.same_series(checked)) {
+            let id = &other.job.id;
+            notice(&format!("warning: backup {id} is of another keyspace, range or cluster, and was not checked"));
         }
         let unchecked = catalog.complete().filter(|other| !verified.chain.contains(&other.job.id)).count();
         if unchecked > 0 && !global.json {

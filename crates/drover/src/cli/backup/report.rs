@@ -26,7 +26,9 @@ fn kind(backup: &Backup) -> &'static str {
     if backup.job.parent.is_some() { "incremental" } else { "full" }
 }
 
-fn range_text(global: &Global, range: &Interval) -> String {
+/// `None` is a range that only an identity shows.
+fn range_text(global: &Global, range: Option<&Interval>) -> String {
+    let Some(range) = range else { return "an encrypted range".to_owned() };
     if *range == Interval::all() {
         return "all keys".to_owned();
     }
@@ -34,8 +36,12 @@ fn range_text(global: &Global, range: &Interval) -> String {
     format!("[{}, {end})", global.notation().format(range.start()))
 }
 
+fn shown(range: &Interval, is_hidden: bool) -> Option<&Interval> {
+    (!is_hidden).then_some(range)
+}
+
 /// A range, and its keyspace if it names one.
-fn keys_text(global: &Global, keyspace: Option<&str>, range: &Interval) -> String {
+fn keys_text(global: &Global, keyspace: Option<&str>, range: Option<&Interval>) -> String {
     range_text(global, range) + &keyspace.map(|name| format!(" of {name}")).unwrap_or_default()
 }
 
@@ -56,9 +62,10 @@ fn backup_json(global: &Global, catalog: &Catalog, backup: &Backup) -> Value {
         "state": state.name(),
         "parent": job.parent,
         "cluster": job.cluster,
+        "source": job.source(),
         "keyspace": job.keyspace,
         "keyspaces": job.keyspace_names().collect::<Vec<_>>(),
-        "range": global.notation().range_json(&job.range),
+        "range": shown(&job.range, job.hides_range()).map(|range| global.notation().range_json(range)),
         "at": job.at.to_string(),
         "time": time(job.at),
         "parts": summary.map(|summary| summary.parts),
@@ -77,10 +84,10 @@ fn restore_json(global: &Global, job: &RestoreJob, state: State, rows: u64) -> V
         "state": state.name(),
         "backup": job.backup,
         "cluster": job.cluster,
-        "range": global.notation().range_json(&job.range),
+        "range": shown(&job.range, job.hides_range()).map(|range| global.notation().range_json(range)),
         "keyspace": job.keyspace,
         "to_keyspace": job.to_keyspace,
-        "target": global.notation().range_json(&job.target),
+        "target": shown(&job.target, job.hides_range()).map(|range| global.notation().range_json(range)),
         "at": job.at.to_string(),
         "time": time(job.at),
         "rows": rows,
@@ -101,7 +108,7 @@ fn backup_table(global: &Global, catalog: &Catalog, backups: &[&Backup], output:
             summary.map(|summary| summary.rows.to_string()).unwrap_or_default(),
             summary.map(|summary| ByteSize(summary.bytes).to_string()).unwrap_or_default(),
             job.cluster.chars().take(8).collect(),
-            keys_text(global, job.keyspace.as_deref(), &job.range),
+            keys_text(global, job.keyspace.as_deref(), shown(&job.range, job.hides_range())),
         ]
     };
     let head = ["backup", "kind", "state", "as of", "rows", "size", "cluster", "range"];
@@ -121,9 +128,20 @@ pub fn list(global: &Global, catalog: &Catalog, output: &mut Output) -> io::Resu
         return output.json(&json!({ "backups": backups, "restores": restores }));
     }
     backup_table(global, catalog, &backups, output)?;
+    let mut sources: Vec<&Backup> = Vec::new();
+    for newest in catalog.series() {
+        if !sources.iter().any(|known| known.job.same_history(&newest.job)) {
+            sources.push(newest);
+        }
+    }
+    if sources.len() > 1 {
+        let row = |Backup { job, .. }: &Backup| vec![job.source(), job.cluster.clone(), job.id.to_string()];
+        output.line("")?;
+        output.table(&["source", "cluster", "newest backup"], sources.into_iter().map(row).collect())?;
+    }
     let row = |Restore { job, rows, .. }: &Restore| {
         let cluster = job.cluster.chars().take(8).collect();
-        let target = keys_text(global, job.to_keyspace.as_deref(), &job.target);
+        let target = keys_text(global, job.to_keyspace.as_deref(), shown(&job.target, job.hides_range()));
         vec![job.id.to_string(), job.backup.to_string(), time(job.at), rows.to_string(), cluster, target]
     };
     let restores: Vec<_> = catalog.open_restores().map(row).collect();
@@ -152,8 +170,9 @@ pub fn show(
     let fields = [
         ("backup", format!("{} ({}, {})", job.id, kind(backup), state_text(catalog, backup))),
         ("cluster", job.cluster.clone()),
+        ("source", job.source()),
         ("keyspaces", job.keyspace_names().collect::<Vec<_>>().join(", ")),
-        ("range", range_text(global, &job.range)),
+        ("range", range_text(global, shown(&job.range, job.hides_range()))),
         ("as of", moment(job.at)),
         ("restorable from", from.map_or_else(|| "not restorable".to_owned(), moment)),
         (

@@ -65,10 +65,10 @@ pub enum Command {
 
 #[derive(Debug, clap::Args)]
 pub struct Options {
-    /// Use the backups of this cluster [default: the one that the standby follows, or that has the newest backup]
+    /// Use the backups of this history or cluster [default: the one that the standby follows, or its successor]
     ///
-    /// If two clusters write backups to the repository, `promote` and a first `follow` refuse to run without it.
-    #[arg(long, value_name = "CLUSTER_ID")]
+    /// If the repository has unrelated histories, `promote` and a first `follow` list them and refuse to run without it.
+    #[arg(long, value_name = "ID")]
     source: Option<String>,
     #[command(flatten)]
     identities: IdentityArgs,

@@ -1,0 +1,80 @@
+//! A backup by hand, which must not take anything away from the backups before it.
+
+use std::time::Duration;
+
+use drover_client::Timestamp;
+
+use super::{CreateOptions, Created, MAX_HOLD, MIN_LEASE};
+use crate::plan::create::{can_extend, discontinuity, lost_snapshot};
+use crate::{BackupJob, Error, Holds, Result, Runner};
+
+impl Runner {
+    /// Raises the hold of `options` to what is left of the hold that the backup will replace.
+    pub async fn inherit_hold(&self, options: &mut CreateOptions) -> Result<()> {
+        if let Some((open, holds)) = self.open_chain(options).await?
+            && let Some(end) = holds.expires_at.get(&open.id.hold())
+        {
+            let left = Duration::from_millis(end.physical().unix_ms().saturating_sub(holds.now.physical().unix_ms()));
+            options.hold = options.hold.max(left).min(MAX_HOLD);
+        }
+        Ok(())
+    }
+
+    /// Like [`Runner::create`], but keeps every moment since the last backup restorable, because a full backup releases
+    /// the hold on them. It tells `note` of the other backup that this takes, and returns the last one.
+    pub async fn create_without_gap(&self, options: &CreateOptions, note: impl Fn(String)) -> Result<Created> {
+        let open = if options.incremental { None } else { self.open_chain(options).await? };
+        let Some((open, _)) = open.filter(|(open, _)| options.at.is_none_or(|at| open.at < at)) else {
+            return self.create(options).await;
+        };
+        let warn = |why: &str| {
+            note(format!("warning: {why}, so the moments between backup {} and this one cannot be restored", open.id));
+        };
+        let found = self.cluster.keyspaces().await?;
+        if let Some(why) = discontinuity(&open, &found) {
+            warn(&why);
+            return self.create(options).await;
+        }
+        let first = CreateOptions { hold: options.hold.max(MIN_LEASE), ..options.clone() };
+        let error = match self.create(&CreateOptions { incremental: true, ..first.clone() }).await {
+            Ok(closed) => {
+                let BackupJob { id, at, tokens, .. } = closed.backup.job;
+                note(format!("closed the previous chain with incremental backup {id}"));
+                return self
+                    .clone()
+                    .with_tokens(tokens)
+                    .create(&CreateOptions { at: Some(at), ..options.clone() })
+                    .await;
+            }
+            Err(error) => error,
+        };
+        let has_history = matches!(error, Error::BrokenChain(_) | Error::OtherRecipients(_));
+        let why = error.ends_chain()?;
+        if !has_history || lost_snapshot(&open, &found).is_some() {
+            warn(&why);
+            return self.create(options).await;
+        }
+        // The new chain covers those moments instead. It starts a tick later, so that it sorts after the old one.
+        let start = Timestamp::from_raw(open.at.raw() + 1);
+        let runner = self.clone().with_tokens(self.with_tokens || open.tokens);
+        let full = match runner.create(&CreateOptions { at: Some(start), ..first }).await {
+            Ok(full) => full,
+            Err(error) => {
+                warn(&error.ends_chain()?);
+                return runner.create(options).await;
+            }
+        };
+        note(format!("{why}, so full backup {} starts a new chain where that one ends", full.backup.job.id));
+        if options.at == Some(start) {
+            return Ok(full);
+        }
+        self.create(&CreateOptions { incremental: true, ..options.clone() }).await
+    }
+
+    /// The newest backup in the series of `options`, if the cluster still holds the history since.
+    async fn open_chain(&self, options: &CreateOptions) -> Result<Option<(BackupJob, Holds)>> {
+        let (catalog, holds) = (self.repository.catalog().await?, self.cluster.holds().await?);
+        let newest = catalog.newest(&self.draft(&catalog, options, holds.now).await?);
+        Ok(newest.filter(|newest| can_extend(&newest.job, &holds)).map(|newest| (newest.job.clone(), holds)))
+    }
+}

@@ -1,0 +1,105 @@
+//! The history of a backup's cluster, which tells apart the clusters that had one id.
+
+use drover_client::{Ancestor, ClusterHistory, Descent, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use super::text::{self, Text};
+use crate::{BackupJob, Error, Result};
+
+/// Recorded from cluster version 0.8.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct History {
+    #[serde(with = "text")]
+    pub of: ClusterHistory,
+    /// When the repository's first backup with these ancestors began. Later backups copy it, so it outlasts a prune.
+    #[serde(with = "text")]
+    pub since: Timestamp,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct HistoryJson {
+    cluster: String,
+    id: Option<String>,
+    ancestors: Vec<AncestorJson>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct AncestorJson {
+    cluster: String,
+    id: Option<String>,
+    descent: String,
+    until: String,
+}
+
+fn parse<T: std::str::FromStr>(text: &str) -> Result<T, String> {
+    text.parse().map_err(|_| format!("{text:?} is malformed"))
+}
+
+impl Text for ClusterHistory {
+    type Json = HistoryJson;
+
+    fn to_json(&self) -> HistoryJson {
+        let ancestor = |one: &Ancestor| AncestorJson {
+            cluster: one.cluster.to_string(),
+            id: one.id.map(|id| id.to_string()),
+            descent: one.descent.name().to_owned(),
+            until: one.until.to_string(),
+        };
+        let ancestors = self.ancestors.iter().map(ancestor).collect();
+        HistoryJson { cluster: self.cluster.to_string(), id: self.id.map(|id| id.to_string()), ancestors }
+    }
+
+    fn from_json(HistoryJson { cluster, id, ancestors }: HistoryJson) -> Result<Self, String> {
+        let ancestor = |AncestorJson { cluster, id, descent, until }| -> Result<Ancestor, String> {
+            let id = id.as_deref().map(parse).transpose()?;
+            Ok(Ancestor { cluster: parse(&cluster)?, id, descent: parse(&descent)?, until: parse(&until)? })
+        };
+        let ancestors = ancestors.into_iter().map(ancestor).collect::<Result<_, _>>()?;
+        Ok(Self { cluster: parse(&cluster)?, id: id.as_deref().map(parse).transpose()?, ancestors })
+    }
+}
+
+impl History {
+    /// Whether the cluster was founded below version 0.8, so that it may have backups without a history.
+    fn was_upgraded(&self) -> bool {
+        self.of.ancestors.iter().any(|one| one.descent == Descent::Upgrade && one.cluster == self.of.cluster)
+    }
+}
+
+impl BackupJob {
+    /// The history of its cluster, which has no id below cluster version 0.8.
+    pub fn history(&self) -> Result<ClusterHistory> {
+        match &self.history {
+            Some(history) => Ok(history.of.clone()),
+            None => parse(&self.cluster).map(ClusterHistory::unknown).map_err(Error::Refused),
+        }
+    }
+
+    /// Names its history for `--source`: the history's id, or else the cluster's.
+    pub fn source(&self) -> String {
+        let id = self.history.as_ref().and_then(|history| history.of.id);
+        id.map_or_else(|| self.cluster.clone(), |id| id.to_string())
+    }
+
+    /// Whether both are of one founding of one cluster. An upgraded cluster keeps the backups that preceded its history.
+    pub fn same_history(&self, other: &Self) -> bool {
+        let adopts = |history: &History, old: &Self| history.was_upgraded() && old.at <= history.since;
+        self.cluster == other.cluster
+            && match (&self.history, &other.history) {
+                (Some(own), Some(others)) => own.of.id == others.of.id,
+                (Some(own), None) => adopts(own, other),
+                (None, Some(others)) => adopts(others, self),
+                (None, None) => true,
+            }
+    }
+
+    /// How its cluster came from that of `old`, if it did and `old` is no later than its first backup.
+    pub(crate) fn succeeds(&self, old: &Self) -> Option<Descent> {
+        let own = self.history.as_ref().filter(|own| old.at <= own.since && !self.same_history(old))?;
+        let found = own.of.descent_from(&old.history().ok()?).map(|ancestor| ancestor.descent);
+        found.filter(|descent| *descent != Descent::Upgrade)
+    }
+}

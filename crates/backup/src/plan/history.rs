@@ -1,0 +1,133 @@
+//! Which cluster's backups a restore or a standby uses, if a repository has those of several.
+//!
+//! A history is *replaced* by a descendant whose first backup followed its last one. If it went on, as the source of a
+//! drill does, both may be in use. Only the operator chooses between histories that are not replaced, because the one
+//! with the newest backup may be an empty successor.
+
+use bytesize::ByteSize;
+use drover_client::{Descent, Timestamp};
+
+use super::restore::dated;
+use crate::error::refuse;
+use crate::{Backup, BackupJob, Catalog, Result};
+
+/// The complete backups of one history.
+#[derive(Clone, Copy)]
+struct Line<'a> {
+    newest: &'a Backup,
+    oldest: Timestamp,
+}
+
+impl Line<'_> {
+    /// When its first backup was taken, as far as the prunes have left that known.
+    fn began(self) -> Timestamp {
+        self.newest.job.history.as_ref().map_or(self.oldest, |history| history.since.min(self.oldest))
+    }
+}
+
+/// The histories of `backups`, of which `source` selects one by its id, or those of a cluster. Newest first.
+fn lines<'a>(backups: impl Iterator<Item = &'a Backup>, source: Option<&str>) -> Vec<Line<'a>> {
+    let mut lines: Vec<Line<'a>> = Vec::new();
+    for backup in backups {
+        match lines.iter_mut().find(|line| line.newest.job.same_history(&backup.job)) {
+            Some(line) => line.oldest = backup.job.at,
+            None => lines.push(Line { newest: backup, oldest: backup.job.at }),
+        }
+    }
+    let Some(source) = source else { return lines };
+    match lines.iter().find(|line| line.newest.job.source() == source) {
+        Some(line) => vec![*line],
+        None => lines.into_iter().filter(|line| line.newest.job.cluster == source).collect(),
+    }
+}
+
+fn not_replaced<'a>(lines: &[Line<'a>]) -> Vec<Line<'a>> {
+    let is_replaced = |old: &Line<'_>| lines.iter().any(|new| new.newest.job.succeeds(&old.newest.job).is_some());
+    let left: Vec<_> = lines.iter().filter(|line| !is_replaced(line)).copied().collect();
+    // Two clusters may have restored each other's backups.
+    if left.is_empty() { lines.to_vec() } else { left }
+}
+
+/// The flag that chooses each history, with the size of its newest chain.
+fn choices(catalog: &Catalog, lines: &[Line<'_>]) -> String {
+    let choice = |Line { newest: Backup { job, .. }, .. }: &Line<'_>| {
+        let summaries = catalog.chain(&job.id).unwrap_or_default().into_iter().filter_map(|link| link.summary);
+        let (rows, bytes) = summaries.fold((0, 0), |(rows, bytes), link| (rows + link.rows, bytes + link.bytes));
+        let (source, size, at) = (job.source(), ByteSize(bytes), dated(job.at));
+        format!("--source {source} for {rows} rows and {size} of cluster {}, as of {at}", job.cluster)
+    };
+    Vec::from_iter(lines.iter().map(choice)).join("; or ")
+}
+
+fn only<'a>(catalog: &Catalog, lines: &[Line<'a>], what: &str, source: Option<&str>) -> Result<Line<'a>> {
+    let of = source.map(|source| format!(" of the source {source}")).unwrap_or_default();
+    match &not_replaced(lines)[..] {
+        [line] => Ok(*line),
+        [] => refuse!("the repository has no complete {what}{of}; nothing was changed; see `drover backup list`"),
+        several => refuse!(
+            "the repository has backups of {} histories, and none has taken the place of all others; nothing was \
+             changed; choose one with {}",
+            several.len(),
+            choices(catalog, several)
+        ),
+    }
+}
+
+/// The newest complete backup of the history that a restore uses.
+pub fn choose<'a>(catalog: &'a Catalog, source: Option<&str>) -> Result<&'a Backup> {
+    only(catalog, &lines(catalog.complete(), source), "backup", source).map(|line| line.newest)
+}
+
+/// The backup that a standby must reach, with a warning if another cluster is in use too. A refusal says why it cannot
+/// follow. The standby has `applied`, or has only begun with a backup of the cluster `begun`.
+///
+/// It moves to a descendant by itself, except to a restore under another cluster id, which may be a drill.
+pub fn follow<'a>(
+    catalog: &'a Catalog,
+    source: Option<&str>,
+    applied: Option<&BackupJob>,
+    begun: Option<&str>,
+) -> Result<(&'a Backup, Option<String>)> {
+    let of = |source| lines(catalog.complete().filter(|backup| backup.job.is_whole()), source);
+    let lines = of(source);
+    // A cluster's id does not choose a later history that repeats it.
+    let is_chosen = |applied: &BackupJob| {
+        source
+            .is_some_and(|source| source != applied.cluster || lines.iter().any(|it| it.newest.job.source() == source))
+    };
+    let last = match applied.filter(|applied| !is_chosen(applied)) {
+        Some(applied) => applied,
+        None => &only(catalog, &of(source.or(begun)), "backup of all keys", source.or(begun))?.newest.job,
+    };
+    let own = lines.iter().find(|line| line.newest.job.same_history(last)).copied();
+    let last = own.map_or(last, |own| &own.newest.job);
+    let mut others = not_replaced(&lines);
+    others.retain(|Line { newest, .. }| {
+        !newest.job.same_history(last) && own.is_none_or(|own| newest.job.at > own.oldest)
+    });
+    let takes_over =
+        |new: &BackupJob| new.succeeds(last).is_some_and(|how| how != Descent::Restore || new.cluster == last.cluster);
+    let all = || choices(catalog, &Vec::from_iter(own.into_iter().chain(others.iter().copied())));
+    match (own, &others[..]) {
+        (Some(own), []) => Ok((own.newest, None)),
+        (None, []) => refuse!(
+            "the repository has no complete backup of all keys of cluster {}; nothing was changed; see `drover backup list`",
+            last.cluster
+        ),
+        (_, [next]) if takes_over(&next.newest.job) => Ok((next.newest, None)),
+        (Some(own), _) if others.iter().all(|other| other.began() < last.at) => {
+            let flags =
+                std::iter::once(&own).chain(&others).map(|line| format!("--source {}", line.newest.job.source()));
+            let flags = Vec::from_iter(flags).join(" or ");
+            let warning = format!(
+                "several clusters write backups to the repository, and the standby follows the first; choose one with {flags}"
+            );
+            Ok((own.newest, Some(warning)))
+        }
+        _ => refuse!(
+            "the standby has stopped following, because the newest backups are of another history than its data, such \
+             as a cluster that was founded again; nothing was changed; choose one with {}",
+            all()
+        ),
+    }
+}
