@@ -1,8 +1,9 @@
-//! Cluster time follows the clocks of a majority of the default group, and a failover does not move it.
+//! Cluster time follows the clocks of a majority of the default group, and neither a failover nor a pause moves it.
 
 use std::time::{Duration, Instant};
 
 use drover_client::Client;
+use drover_guards::Place;
 use drover_keys::{GroupId, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
@@ -12,6 +13,7 @@ use drover_testkit::wait::wait_until;
 use crate::admission::wait_metric;
 use crate::cli::Cli;
 use crate::redis::{Redis, text};
+use crate::upgrade::{OWN_VERSION, cluster_version};
 
 const DAY_MS: i64 = 86_400_000;
 const TTL: Duration = Duration::from_secs(600);
@@ -31,13 +33,22 @@ fn set_days_ahead(cluster: &Cluster, node: u64, days: i64) {
     set_ms_ahead(cluster, node, days * DAY_MS);
 }
 
+fn now_ms() -> u64 {
+    std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64
+}
+
+/// Requests a timestamp, and returns its time.
+async fn time_ms(client: &Client) -> Result<u64, String> {
+    let read = client.batch_get(Vec::new(), None).await.map_err(|error| error.to_string())?;
+    Ok(read.read_ts.physical().unix_ms())
+}
+
 /// Checks for two polls of the clocks that each timestamp is the time of its request, by this machine's clock.
 async fn assert_time_is_right(client: &Client) {
-    let now_ms = || std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
     let until = Instant::now() + Duration::from_secs(2);
     while Instant::now() < until {
         let sent = now_ms();
-        let time = client.batch_get(Vec::new(), None).await.unwrap().read_ts.physical().unix_ms();
+        let time = time_ms(client).await.unwrap();
         // A slow response to a poll makes time late, but never early.
         assert!((sent - 1_000..now_ms() + 100).contains(&time), "{time} was issued between {sent} and {}", now_ms());
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -90,6 +101,69 @@ async fn a_lock_lasts_for_its_ttl_across_a_failover() {
     let (held, ()) = tokio::join!(taken_again, assert_time_is_right(&client));
     let held = held.unwrap();
     assert!(held >= Duration::from_millis(1_900), "{held:?}");
+    // A busy machine prolongs the election, which only shortens the wait that follows it.
+    let logs = [2, 3].map(|node| cluster.node(NodeId(node)).log()).concat();
+    for (_, wait) in logs.lines().filter_map(|line| line.split_once("the previous ceiling wait_ms=")) {
+        assert!(wait.parse::<u64>().unwrap() <= 250, "the new leader waited for {wait} ms");
+    }
+}
+
+/// The commit of a ceiling is held instead of delayed, so a timestamp that is issued meanwhile has not waited for it.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_ceiling_outlasts_a_commit_of_500_ms_and_delays_a_failover_by_at_most_250_ms() {
+    let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
+    let (oracle, point) = (cluster.node(NodeId(1)), Place::OracleCeiling.into());
+    let client = cluster.client_of(oracle.id()).await.unwrap().with_deadline(TIMEOUT);
+    let impatient = client.clone().with_deadline(Duration::from_secs(2));
+    // On a busy machine, a renewal can begin late or the test can see it late. Both only hide a part of the headroom.
+    let headroom = wait_until("a renewal that leaves 500 ms", 4 * TIMEOUT, async || {
+        oracle.arm(None, None).unwrap();
+        cluster.lead(GroupId::DEFAULT, oracle.id(), TIMEOUT).await.unwrap();
+        assert_time_is_right(&client).await;
+        oracle.arm(None, Some(point)).unwrap();
+        oracle.wait_held(point, 1, TIMEOUT).await.unwrap();
+        let (held, mut last) = (now_ms(), 0);
+        while last < held + 2_000
+            && let Ok(time) = time_ms(&impatient).await
+        {
+            last = time;
+        }
+        match last.saturating_sub(held) {
+            headroom @ 500..2_000 => Ok(headroom),
+            other => Err(format!("timestamps for {other} ms")),
+        }
+    });
+    // The fastest election takes 900 ms, and a new leader may start 50 ms early.
+    let headroom = headroom.await.unwrap();
+    assert!(headroom <= 900 + 250 + 50, "{headroom}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_ttl_that_starts_just_after_the_oracle_was_paused_with_its_clocks_lasts() {
+    const PAUSE: Duration = Duration::from_millis(1_200);
+    let builder = Cluster::builder().set("raft.election_min_ms", 3_000).set("raft.election_max_ms", 4_000);
+    let cluster = builder.data_groups(1).with_preload().start().await.unwrap();
+    let oracle = cluster.node(NodeId(1));
+    cluster_version(&cluster.client().await.unwrap(), OWN_VERSION).await;
+    cluster.lead(GroupId::DEFAULT, oracle.id(), TIMEOUT).await.unwrap();
+    // The oracle polls a voter for its own node's request, and node 2 sends its clock along.
+    for writer in [1, 2, 1, 2].map(NodeId) {
+        cluster.lead(GroupId(2), writer, TIMEOUT).await.unwrap();
+        let client = cluster.client_of(writer).await.unwrap().with_deadline(TIMEOUT);
+        assert_time_is_right(&client).await;
+        oracle.stop().unwrap();
+        // The signal takes a moment to reach every thread.
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        tokio::time::sleep(PAUSE).await;
+        oracle.faults().frozen(PAUSE).unwrap();
+        let sent = now_ms();
+        oracle.resume().unwrap();
+        let start = client.put_ttl("k", "v", TTL).await.unwrap().physical().unix_ms();
+        // A slow response to the poll makes time late too, so the margin is wider than the promise.
+        assert!(start + PAUSE.as_millis() as u64 / 2 > sent, "the TTL starts {} ms early", sent - start);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,15 +2,17 @@
 
 use std::process::Stdio;
 
-use drover_client::NodeId;
+use drover_client::{CompatAction, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, Port, TIMEOUT, drover_binary};
 use drover_testkit::wait::wait_until;
 
 use crate::admission::wait_metric;
 use crate::cli::Cli;
+use crate::compat::{LAST_RELEASE, released_binary};
 use crate::health::shows;
 use crate::identity::{copy, wait_stamp};
+use crate::upgrade::{cluster_version, replace};
 
 const LOST: usize = 60;
 /// More than were lost, so that the new log is the longer one.
@@ -18,6 +20,19 @@ const KEPT: usize = 70;
 
 fn builder() -> ClusterBuilder {
     Cluster::builder().data_groups(1)
+}
+
+fn purging() -> ClusterBuilder {
+    let builder = builder().set("raft.log_retention_entries", 5).set("raft.purge_batch_entries", 1);
+    builder.set("storage.flush_interval_ms", 200)
+}
+
+/// Whether node 1 can tell that node 2 was restored.
+#[derive(PartialEq)]
+enum Image {
+    Old,
+    /// It has the last stamps, as if it was taken just before the writes.
+    Unnoticed,
 }
 
 async fn write(cluster: &Cluster, through: u64, prefix: &str, count: usize) {
@@ -38,8 +53,7 @@ async fn lead(cluster: &Cluster, nodes: &[u64]) {
 
 /// Leaves node 1 stopped with one history, and nodes 2 and 3 running with another. Both begin in the same term, and
 /// `old_leaders` adds terms to the first.
-async fn fork(builder: ClusterBuilder, old_leaders: &[u64]) -> Cluster {
-    let cluster = builder.start().await.unwrap();
+async fn fork(cluster: Cluster, old_leaders: &[u64], kind: Image) -> Cluster {
     let [first, restored, absent] = [1, 2, 3].map(|id| cluster.node(NodeId(id)));
     let (cli, image) = (Cli::of(&cluster), cluster.dir().join("image"));
     wait_stamp(first, restored.id()).await;
@@ -55,6 +69,9 @@ async fn fork(builder: ClusterBuilder, old_leaders: &[u64]) -> Cluster {
     write(&cluster, 1, "lost", LOST).await;
 
     cluster.kill_all().unwrap();
+    if kind == Image::Unnoticed {
+        std::fs::copy(restored.data_dir().join("raftlog/STAMPS"), image.join("raftlog/STAMPS")).unwrap();
+    }
     copy(&image, restored.data_dir());
     for node in [restored, absent] {
         node.start().unwrap();
@@ -64,6 +81,16 @@ async fn fork(builder: ClusterBuilder, old_leaders: &[u64]) -> Cluster {
     }
     write(&cluster, 3, "kept", KEPT).await;
     cluster
+}
+
+/// Writes until the leader has purged all entries that node 1 has.
+async fn purge(cluster: &Cluster) {
+    lead(cluster, &[2, 3]).await;
+    for _ in 0..2 {
+        write(cluster, 3, "kept", KEPT).await;
+    }
+    let admin = cluster.node(NodeId(3)).admin_address();
+    wait_metric(&admin, "drover_replica_purged_index{group=\"2\"}", |index| index >= 150).await;
 }
 
 /// Waits until `health` has exactly these kinds of problem.
@@ -106,12 +133,15 @@ async fn export(cluster: &Cluster) -> usize {
 }
 
 /// Starts node 1, and checks that its replicas leave while the other two keep serving.
-async fn return_of_node_1(cluster: &Cluster) {
+async fn return_of_node_1(cluster: &Cluster, image: Image) {
     cluster.node(NodeId(1)).start().unwrap();
     let cli = Cli::of(cluster);
     shows(&cli, "health", 1, "degraded\n", "node 1 keeps a replica of group 2 with writes").await;
     shows(&cli, "health", 1, "degraded\n", "node 1 keeps a replica of group 1 with writes").await;
-    wait_problems(&cli, &["forked", "node_outdated", "replica_stopped"]).await;
+    match image {
+        Image::Old => wait_problems(&cli, &["forked", "node_outdated", "replica_stopped"]).await,
+        Image::Unnoticed => wait_problems(&cli, &["forked", "replica_stopped"]).await,
+    }
     write(cluster, 2, "kept", 1).await;
     let rows = cluster.rows_through_every_node().await.unwrap();
     assert!(rows.len() == KEPT && rows.keys().all(|key| key.starts_with(b"kept")), "{rows:?}");
@@ -120,10 +150,10 @@ async fn return_of_node_1(cluster: &Cluster) {
 /// Hazard H110.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_writes_of_a_lost_history_stay_until_they_are_exported_and_released() {
-    let cluster = fork(builder(), &[]).await;
+    let cluster = fork(builder().start().await.unwrap(), &[], Image::Old).await;
     // The two logs now have equal ids up to the end of the lost one, and the leader has a later term.
     lead(&cluster, &[2, 3]).await;
-    return_of_node_1(&cluster).await;
+    return_of_node_1(&cluster, Image::Old).await;
 
     let (cli, restored) = (Cli::of(&cluster), cluster.node(NodeId(2)));
     assert!(!restored.log().contains("gave up its replicas"));
@@ -150,8 +180,8 @@ async fn the_writes_of_a_lost_history_stay_until_they_are_exported_and_released(
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn a_lost_history_with_a_later_term_deposes_no_leader_and_the_restored_node_may_restart() {
-    let cluster = fork(builder(), &[1, 2, 1, 2, 1]).await;
-    return_of_node_1(&cluster).await;
+    let cluster = fork(builder().start().await.unwrap(), &[1, 2, 1, 2, 1], Image::Old).await;
+    return_of_node_1(&cluster, Image::Old).await;
     let restored = cluster.node(NodeId(2));
     restored.restart().unwrap();
     restored.wait_ready(TIMEOUT).await.unwrap();
@@ -162,22 +192,51 @@ async fn a_lost_history_with_a_later_term_deposes_no_leader_and_the_restored_nod
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn a_snapshot_does_not_replace_a_lost_history() {
-    let purging = builder().set("raft.log_retention_entries", 5).set("raft.purge_batch_entries", 1);
-    let cluster = fork(purging.set("storage.flush_interval_ms", 200), &[]).await;
-    lead(&cluster, &[2, 3]).await;
-    for _ in 0..2 {
-        write(&cluster, 3, "kept", KEPT).await;
+    let cluster = fork(purging().start().await.unwrap(), &[], Image::Unnoticed).await;
+    purge(&cluster).await;
+    return_of_node_1(&cluster, Image::Unnoticed).await;
+    assert_eq!(export(&cluster).await, LOST);
+
+    // The landmarks arrive with the snapshots, so the new replicas agree with their leader after a restart.
+    let (cli, first) = (Cli::of(&cluster), cluster.node(NodeId(1)));
+    cli.text("balance set mode repair").await;
+    wait_problems(&cli, &["forked"]).await;
+    first.restart().unwrap();
+    lead(&cluster, &[1, 2]).await;
+    wait_problems(&cli, &["forked"]).await;
+    cluster.assert_replicas_equal().await.unwrap();
+}
+
+/// A frozen cluster has no landmarks, so only the exposed node shows that the snapshot may lack writes.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_lost_history_outlasts_a_snapshot_and_a_rollback_in_a_frozen_cluster() {
+    let (cluster, released) = (purging().prepare().unwrap(), Some(released_binary()));
+    cluster.nodes().iter().for_each(|node| node.set_binary(released.clone()));
+    cluster.start_all(TIMEOUT).await.unwrap();
+    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    cluster_version(&client, LAST_RELEASE).await;
+    client.compat(CompatAction::Freeze, "test").await.unwrap();
+    for node in 1..=3 {
+        replace(&cluster, NodeId(node), &None).await;
     }
-    let admin = cluster.node(NodeId(3)).admin_address();
-    wait_metric(&admin, "drover_replica_purged_index{group=\"2\"}", |index| index >= 150).await;
-    return_of_node_1(&cluster).await;
+    let cluster = fork(cluster, &[], Image::Old).await;
+    purge(&cluster).await;
+    return_of_node_1(&cluster, Image::Old).await;
+
+    let (cli, first) = (Cli::of(&cluster), cluster.node(NodeId(1)));
+    first.set_binary(released);
+    first.restart().unwrap();
+    cli.text("balance set mode repair").await;
+    cluster.node(NodeId(2)).wait_log("gave up its replicas", 2 * TIMEOUT).await.unwrap();
+    wait_problems(&cli, &[]).await;
     assert_eq!(export(&cluster).await, LOST);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn two_histories_without_a_majority_refuse_each_other_and_either_can_be_exported() {
-    let cluster = fork(builder(), &[1, 2, 1]).await;
+    let cluster = fork(builder().start().await.unwrap(), &[1, 2, 1], Image::Old).await;
     cluster.node(NodeId(2)).kill().unwrap();
     cluster.node(NodeId(1)).start().unwrap();
     shows(&Cli::of(&cluster), "health", 4, "unavailable\n", "refuses a node with another history").await;
