@@ -18,7 +18,7 @@
 //! - The oracle issues a timestamp only after a proof of leadership that started after the request arrived.
 //! - The physical part of an issued timestamp is at or below a ceiling applied in the issuer's own term.
 //! - Time follows the wall clocks of a majority of the voters. If they go back, timestamps advance at half speed until
-//!   they catch up.
+//!   they catch up. If the leader was paused with its clocks, it catches up before it issues.
 //! - A caller gets timestamps only from a request that was sent after its call.
 //!
 //! [`OracleCore`] holds the logic and has no access to a clock, log or network. [`Oracle`] drives it. The rest of the
