@@ -6,7 +6,7 @@ use crate::Id;
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Parts of the messages of [`Error::Store`] that waiting does not help with.
+/// Parts of the messages of [`Error::Store`] that waiting does not help with. The first two are about credentials.
 const STORE_REFUSALS: [&str; 9] = [
     "the credentials were rejected",
     "AccessDenied",
@@ -90,6 +90,11 @@ impl Error {
             }
             error => Err(error),
         }
+    }
+
+    /// Whether the repository has rejected the credentials.
+    pub fn is_denial(&self) -> bool {
+        matches!(self, Self::Store(why) if STORE_REFUSALS[..2].iter().any(|part| why.contains(part)))
     }
 
     /// Describes a store's failure. Drops the body of an S3 response, which may repeat the request's credentials.

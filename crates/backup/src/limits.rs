@@ -1,5 +1,6 @@
 //! Backs up and restores the [`Limits`] of keyspaces.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use drover_client::{Keyspace, KeyspaceState, Reason};
@@ -22,27 +23,24 @@ impl Connection {
         Ok(limits)
     }
 
-    /// Removes the quotas that could refuse the rows of `pieces`, if [`Connection::set_limits`] will replace them.
-    pub(crate) async fn lift_quotas(&self, settings: &Settings, pieces: &[Piece]) -> Result<()> {
-        let (wanted, current) = (recorded(settings)?.unwrap_or_default().quotas, self.limits().await?.quotas);
-        for Piece { to_keyspace, .. } in pieces {
-            let Some(name) = to_keyspace else { continue };
-            if wanted.contains_key(name) && current.contains_key(name) {
-                retry!(self.client.set_keyspace_quota(name, None, &self.actor))?;
-            }
+    /// Removes the quotas of these keyspaces.
+    pub(crate) async fn lift_quotas(&self, names: &BTreeSet<String>) -> Result<()> {
+        for name in self.limits().await?.quotas.keys().filter(|name| names.contains(*name)) {
+            retry!(self.client.set_keyspace_quota(name, None, &self.actor))?;
         }
         Ok(())
     }
 
     /// Runs after the rows are written, because they may exceed their quota. Returns warnings about what was left out.
-    pub(crate) async fn set_limits(&self, settings: &Settings, pieces: &[Piece]) -> Result<Vec<String>> {
+    /// `filled` has the named keyspaces that got rows, and whether each is served.
+    pub(crate) async fn set_limits(&self, settings: &Settings, filled: &BTreeMap<String, bool>) -> Result<Vec<String>> {
         let Some(Limits { quotas, without_history }) = recorded(settings)? else {
             let warning = "a backup from before release 0.6 has no quotas; set any again with `drover keyspace quota`";
-            return Ok(Vec::from_iter(pieces.iter().any(|one| one.to_keyspace.is_some()).then(|| warning.to_owned())));
+            return Ok(Vec::from_iter((!filled.is_empty()).then(|| warning.to_owned())));
         };
         for name in &without_history {
             // This cannot be undone, so it spares a keyspace that the restore has not filled.
-            if pieces.iter().any(|one| one.served.is_some() && one.to_keyspace.as_ref() == Some(name)) {
+            if filled.get(name) == Some(&true) {
                 retry!(self.client.set_keyspace_history(name, Duration::ZERO, &self.actor))?;
             }
         }
@@ -58,6 +56,12 @@ impl Connection {
         }
         Ok(warnings)
     }
+}
+
+/// The keyspaces of `pieces` whose quotas [`Connection::set_limits`] will replace, so that they need not refuse rows.
+pub(crate) fn replaced_quotas(settings: &Settings, pieces: &[Piece]) -> Result<BTreeSet<String>> {
+    let wanted = recorded(settings)?.unwrap_or_default().quotas;
+    Ok(pieces.iter().filter_map(|piece| piece.to_keyspace.clone()).filter(|name| wanted.contains_key(name)).collect())
 }
 
 fn recorded(settings: &Settings) -> Result<Option<Limits>> {

@@ -28,6 +28,8 @@ const NOTES: Set<Note> = Set::new("notes");
 const UNDECODABLE: &str = "the catalog, which a newer release may have written,";
 /// Keeps a write below the journal's size limit.
 const WRITE_BYTES: usize = drover_journal::limits::MAX_BATCH_BYTES / 4;
+/// A reader syncs whenever it reads the catalog, so it needs no listings in between.
+const READER_SYNC_INTERVAL: Duration = Duration::from_secs(86_400);
 /// The pauses between the attempts to upload a file.
 const PUT_BACKOFF_MS: [u64; 3] = [100, 500, 2_000];
 
@@ -62,8 +64,9 @@ pub struct Repository {
 impl Repository {
     pub async fn open(location: &Location, access: Access) -> Result<Self> {
         let store = location.store(access == Access::Create)?;
-        let (opened, directory) =
-            (Self::on(store, location.to_string(), access, Options::default()).await?, location.directory());
+        let options = Options::default();
+        let options = if access == Access::Read { options.sync_interval(READER_SYNC_INTERVAL) } else { options };
+        let (opened, directory) = (Self::on(store, location.to_string(), access, options).await?, location.directory());
         if let Some(root) = directory.as_deref().filter(|_| access != Access::Read) {
             modes::protect(root);
         }

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use crate::format::fact::Fact;
 use crate::format::part::Sizes;
+use crate::plan::fit::Fit;
 use crate::{Cluster, Existing, Id, Progress, Recipients, Repository, Result};
 
 /// Runs one backup or restore. After an error, [`Runner::progress`] names the job to resume, if there is one.
@@ -23,7 +24,10 @@ pub struct Runner {
     pub(crate) recipients: Recipients,
     pub(crate) existing: Option<Existing>,
     pub(crate) is_dry_run: bool,
+    /// What a dry run checks each row against.
+    pub(crate) fit: Option<Arc<Fit>>,
     pub(crate) with_tokens: bool,
+    pub(crate) every: Option<Duration>,
     bytes_per_second: u64,
     /// When the bytes so far are paid for.
     paced_until: Arc<Mutex<Instant>>,
@@ -42,7 +46,9 @@ impl Runner {
             recipients: Recipients::default(),
             existing: None,
             is_dry_run: false,
+            fit: None,
             with_tokens: false,
+            every: None,
             bytes_per_second: 0,
             paced_until: Arc::new(Mutex::new(Instant::now())),
         }
@@ -70,6 +76,12 @@ impl Runner {
     #[must_use]
     pub fn with_tokens(self, with_tokens: bool) -> Self {
         Self { with_tokens, ..self }
+    }
+
+    /// Records the period of a schedule in its backups, so that a standby knows when they are overdue.
+    #[must_use]
+    pub fn every(self, period: Duration) -> Self {
+        Self { every: Some(period), ..self }
     }
 
     /// Lets a restore write into a range that is in use. With `None`, the target must be empty.

@@ -8,7 +8,7 @@ use drover_client::Interval;
 
 use crate::cluster::{is_temporary, retry};
 use crate::error::refuse;
-use crate::{BackupJob, Connection, CreateOptions, RestoreJob, Result, Runner, Settings};
+use crate::{BackupJob, Cluster, Connection, CreateOptions, Result, Runner, Settings};
 
 impl Runner {
     /// Checks that a backup can include the tokens, if it should.
@@ -27,13 +27,13 @@ impl Runner {
 
     /// Checks that the cluster version and the caller's role allow an import. Only `admin` may list tokens.
     pub(crate) async fn check_token_import(&self) -> Result<()> {
-        let client = &self.token_connection()?.client;
+        let client = &token_connection(&*self.cluster)?.client;
         retry!(client.tokens())?;
         self.export_tokens().await.map(drop)
     }
 
     async fn export_tokens(&self) -> Result<Bytes> {
-        let client = &self.token_connection()?.client;
+        let client = &token_connection(&*self.cluster)?.client;
         Ok(retry!(client.export_access_with_tokens())?)
     }
 
@@ -51,27 +51,30 @@ impl Runner {
         }
         Ok(settings)
     }
+}
 
-    /// Returns warnings about what was left out.
-    pub(crate) async fn write_settings(&self, job: &RestoreJob, settings: &Settings) -> Result<Vec<String>> {
-        let (missing, expired) = if job.tokens {
-            let connection = self.token_connection()?;
-            connection.set_policies(settings).await?;
-            let imported = retry!(connection.client.import_access_with_tokens(&settings.access))?;
-            (imported.missing_keyspaces, imported.expired_tokens.into_iter().map(|token| token.user).collect())
-        } else {
-            (self.cluster.set_settings(settings).await?, BTreeSet::new())
-        };
-        let grants = |name| format!("the cluster has no keyspace {name}, so the grants on it were not restored");
-        let tokens =
-            |user| format!("a token or key of user {user} has expired since the backup, so it was not restored");
-        Ok(missing.iter().map(grants).chain(expired.iter().map(tokens)).collect())
-    }
+/// Returns warnings about what was left out.
+pub(crate) async fn write_settings(
+    cluster: &dyn Cluster,
+    with_tokens: bool,
+    settings: &Settings,
+) -> Result<Vec<String>> {
+    let (missing, expired) = if with_tokens {
+        let connection = token_connection(cluster)?;
+        connection.set_policies(settings).await?;
+        let imported = retry!(connection.client.import_access_with_tokens(&settings.access))?;
+        (imported.missing_keyspaces, imported.expired_tokens.into_iter().map(|token| token.user).collect())
+    } else {
+        (cluster.set_settings(settings).await?, BTreeSet::new())
+    };
+    let grants = |name| format!("the cluster has no keyspace {name}, so the grants on it were not restored");
+    let tokens = |user| format!("a token or key of user {user} has expired since the backup, so it was not restored");
+    Ok(missing.iter().map(grants).chain(expired.iter().map(tokens)).collect())
+}
 
-    fn token_connection(&self) -> Result<&Connection> {
-        let Some(connection) = self.cluster.connection() else {
-            refuse!("this cluster cannot export or import tokens; nothing was changed");
-        };
-        Ok(connection)
-    }
+fn token_connection(cluster: &dyn Cluster) -> Result<&Connection> {
+    let Some(connection) = cluster.connection() else {
+        refuse!("this cluster cannot export or import tokens; nothing was changed");
+    };
+    Ok(connection)
 }

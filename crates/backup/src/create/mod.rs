@@ -107,6 +107,7 @@ impl Runner {
     pub(crate) async fn draft(&self, catalog: &Catalog, options: &CreateOptions, now: Timestamp) -> Result<BackupJob> {
         let mut job = plan::draft(catalog, Id::new(now, rand::random()), self.cluster.history().await?, now, options);
         (job.recipients, job.tokens) = (self.recipients.names(), self.with_tokens);
+        job.every_ms = self.every.filter(|_| job.history.is_some()).map(|period| period.as_millis() as u64);
         if job.range != Interval::all() && hides_keys(&job) {
             job.range_digest = Some(self.bounds_key().await?.digest(&job.range));
         }

@@ -4,6 +4,7 @@
 use std::io::Read;
 
 use bytes::Bytes;
+use drover_catalog::Version;
 use drover_client::{Interval, Timestamp};
 use prost::Message;
 use serde::{Deserialize, Serialize};
@@ -11,6 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::encryption::{Identities, Recipients, undecryptable};
 use super::{check, checksum, is_default, text};
 
+/// The cluster version from which a block records [`Block::longest`]. Earlier releases refuse such a part.
+pub const LONGEST_SINCE: Version = Version::new(0, 8);
 /// Higher levels make compression slower than the scan.
 const ZSTD_LEVEL: i32 = 1;
 /// Above any block that ends with the largest value that a cluster can allow.
@@ -92,6 +95,9 @@ pub struct Block {
     pub checksum: u64,
     #[serde(default, skip_serializing_if = "is_default")]
     pub encrypted: bool,
+    /// The sizes of its longest key and its longest value. Recorded from [`LONGEST_SINCE`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub longest: Option<(u32, u32)>,
 }
 
 impl Block {
@@ -103,7 +109,7 @@ impl Block {
         }
         stored.shrink_to_fit();
         let [raw_bytes, bytes] = [raw.len(), stored.len()].map(|n| u32::try_from(n).expect("values are far smaller"));
-        (Self { keys, rows, raw_bytes, bytes, checksum: checksum(&stored), encrypted }, stored.into())
+        (Self { keys, rows, raw_bytes, bytes, checksum: checksum(&stored), encrypted, longest: None }, stored.into())
     }
 
     pub fn decode(&self, stored: &[u8], identities: &Identities) -> Result<Vec<Row>, String> {

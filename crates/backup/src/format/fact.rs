@@ -65,6 +65,9 @@ pub struct BackupJob {
     pub tokens: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) history: Option<History>,
+    /// The period of the schedule that took it. Recorded only with a history.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) every_ms: Option<u64>,
     /// Identifies a bounded range that `bounds` hides.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) range_digest: Option<String>,
@@ -89,6 +92,7 @@ impl BackupJob {
             recipients: Vec::new(),
             tokens: false,
             history: None,
+            every_ms: None,
             range_digest: None,
             bounds: None,
         }

@@ -34,6 +34,17 @@ impl Keyspace {
         !self.prefix.is_empty() && !self.refuse
     }
 
+    /// Whether it has taken keys out of `default`'s storage, so that dropping it deletes them.
+    pub(crate) fn is_adopted(&self) -> bool {
+        !self.prefix.is_empty() && !self.alias
+    }
+
+    /// Whether one cluster cannot have both.
+    pub(crate) fn excludes(&self, other: &Self) -> bool {
+        let covers = |one: &Self, other: &Self| !one.prefix.is_empty() && other.prefix.starts_with(&one.prefix);
+        self.name == other.name || covers(self, other) || covers(other, self)
+    }
+
     pub(crate) fn revisions(&self) -> Option<Revisions> {
         self.served.as_ref()?.revisions
     }

@@ -154,12 +154,24 @@ pub struct PartWriter {
     first: Vec<u8>,
     rows: u32,
     raw: Vec<u8>,
+    /// [`Block::longest`] of the open block. It is recorded only if this starts as `Some`.
+    pub longest: Option<(u32, u32)>,
 }
 
 impl PartWriter {
     pub fn new(position: Position, sizes: Sizes, recipients: Recipients) -> Self {
         let last = position.after.clone();
-        Self { sizes, recipients, position, blocks: Vec::new(), last, first: Vec::new(), rows: 0, raw: Vec::new() }
+        Self {
+            sizes,
+            recipients,
+            position,
+            blocks: Vec::new(),
+            last,
+            first: Vec::new(),
+            rows: 0,
+            raw: Vec::new(),
+            longest: None,
+        }
     }
 
     /// Adds a row, and returns the part if that filled it.
@@ -170,6 +182,9 @@ impl PartWriter {
         }
         self.last = Some(Cursor { key: row.key.clone(), commit_ts: row.commit_ts });
         self.rows += 1;
+        if let Some((key, value)) = &mut self.longest {
+            (*key, *value) = ((*key).max(row.key.len() as u32), (*value).max((row.size() - row.key.len()) as u32));
+        }
         row.encode(&mut self.raw);
         if self.raw.len() < self.sizes.block_bytes {
             return None;
@@ -190,7 +205,8 @@ impl PartWriter {
             // Frees the page that the key came from.
             last.key = last.key.to_vec().into();
             let (rows, raw) = (std::mem::take(&mut self.rows), std::mem::take(&mut self.raw));
-            self.blocks.push(Block::compress(between(&self.first, &last.key), rows, &raw, &self.recipients));
+            let (block, stored) = Block::compress(between(&self.first, &last.key), rows, &raw, &self.recipients);
+            self.blocks.push((Block { longest: self.longest.as_mut().map(std::mem::take), ..block }, stored));
         }
     }
 

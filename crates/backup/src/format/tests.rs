@@ -37,6 +37,19 @@ fn read(file: &[u8]) -> Vec<Row> {
 }
 
 #[test]
+fn each_block_records_its_own_longest_key_and_value() {
+    let position = Position { backup: id("b"), span: 0, number: 0, after: None };
+    let mut writer = PartWriter::new(position, Sizes { block_bytes: 20, part_bytes: 1_000 }, Default::default());
+    writer.longest = Some((0, 0));
+    for (key, value) in [("a", "12"), ("bcd", "1234567"), ("e", "1")] {
+        let row = Row { key: key.into(), commit_ts: Timestamp::ZERO, value: Some(value.into()), expire_at: None };
+        assert!(writer.push(row).is_none());
+    }
+    let index = serde_json::to_string(&writer.finish().index).unwrap();
+    assert!(index.contains(r#","longest":[3,7]},"#) && index.contains(r#","longest":[1,1]}]"#), "{index}");
+}
+
+#[test]
 fn version_1_has_its_golden_bytes() {
     let at = Timestamp::from_raw((1 << 53) + 1);
     let key = Bytes::from_static(b"k\0\xff");

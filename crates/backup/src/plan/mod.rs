@@ -9,8 +9,10 @@
 //! Nothing here does I/O or reads a clock: the time is an argument.
 
 pub mod batch;
+pub mod cadence;
 pub mod create;
 pub mod failures;
+pub mod fit;
 pub mod history;
 pub mod lanes;
 pub mod locate;
@@ -23,6 +25,7 @@ pub mod retention;
 pub mod revert;
 pub mod schedule;
 pub mod served;
+pub mod staging;
 pub mod standby;
 pub mod survey;
 pub mod window;

@@ -1,5 +1,6 @@
 //! Which keyspaces a restore sets up, and which stored keys go into each.
 
+use drover_catalog::keyspace::MAX_KEYSPACES;
 use drover_client::{End, Interval};
 use drover_keys::{KeyMapping, escape};
 
@@ -155,16 +156,20 @@ impl Pieces {
 
     /// Checks that the cluster's keyspaces allow those of the restore.
     pub fn check(&self, found: &Keyspaces) -> Result<()> {
-        let overlap = |one: &[u8], other: &[u8]| !other.is_empty() && one.starts_with(other);
         for new in &self.keyspaces {
-            let conflicts = |old: &&Keyspace| match old.name == new.name {
-                true => old.prefix != new.prefix,
-                false => overlap(&old.prefix, &new.prefix) || overlap(&new.prefix, &old.prefix),
-            };
+            let conflicts = |old: &&Keyspace| old.excludes(new) && (&old.name, &old.prefix) != (&new.name, &new.prefix);
             if let Some(old) = found.named.iter().find(conflicts) {
                 let why = difference(new, old);
                 refuse!("{why}; nothing was changed; drop that keyspace, or use --keyspace with --to-keyspace");
             }
+        }
+        let names = self.pieces.iter().filter_map(|piece| piece.to_keyspace.as_ref());
+        let count = found.named.len() + names.filter(|name| found.get(name).is_none()).count();
+        if count > MAX_KEYSPACES {
+            refuse!(
+                "the cluster would have {count} keyspaces, but its limit is {MAX_KEYSPACES}; nothing was changed; drop \
+                 some, or restore single ones with --keyspace"
+            );
         }
         Ok(())
     }
@@ -201,7 +206,7 @@ fn piece(backup: &BackupJob, keyspace: Option<&Keyspace>, keys: Interval) -> Pie
 }
 
 /// The keys of `default` that belong to none of `keyspaces`.
-fn outside_prefixes(keyspaces: &[Keyspace]) -> Vec<Interval> {
+pub fn outside_prefixes(keyspaces: &[Keyspace]) -> Vec<Interval> {
     let prefixes = keyspaces.iter().map(|one| &one.prefix).filter(|prefix| !prefix.is_empty());
     let mut taken: Vec<_> = prefixes.map(|prefix| Interval::under(prefix)).collect();
     taken.sort_by(|one, other| one.start().cmp(other.start()));

@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use drover_catalog::keyspace::MAX_KEYSPACES;
 use drover_client::{Interval, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::pieces::{Mode, Piece, Pieces};
+use super::staging::{Staged, is_alike, reversible, stage, unwanted};
 use crate::format::served::Revisions;
 use crate::format::text;
-use crate::{Backup, BackupJob, Catalog, Error, Keyspace, Keyspaces, RestoreJob, Result};
+use crate::{Backup, BackupJob, Catalog, Error, Keyspace, Keyspaces, RestoreJob, Result, Settings};
 
 /// What a follower knows of the standby. The cluster stores it, as compressed JSON, before each change that it describes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,13 +19,19 @@ use crate::{Backup, BackupJob, Catalog, Error, Keyspace, Keyspaces, RestoreJob, 
 pub struct Position {
     /// The standby's own id. A recovery changes it, and may lose rows.
     pub cluster: String,
-    /// The last backup that was applied whole, with those of its keyspaces that the standby still has.
+    /// The last backup whose rows were all written.
     pub applied: Option<BackupJob>,
     /// How the rows may differ from that backup.
     pub partial: Option<Partial>,
     /// Every mapping that the repository has shown for a keyspace of each name.
     pub revisions: BTreeMap<String, Vec<Revisions>>,
     pub imported: Imported,
+    /// Set until the keyspaces are those of `applied`. Like `settings`, it is stored only from cluster version 0.8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub staged: Option<Vec<Staged>>,
+    /// The settings of `applied`, until they are imported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<Settings>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,7 +63,15 @@ impl Position {
     /// Reads the position of the cluster `cluster`.
     pub fn decode(bytes: &[u8], cluster: String) -> Result<Self> {
         let position = Self::as_stored(bytes)?;
-        Ok(if position.cluster == cluster { position } else { Self { cluster, applied: None, ..position } })
+        if position.cluster == cluster {
+            return Ok(position);
+        }
+        Ok(Self { cluster, applied: None, staged: None, settings: None, ..position })
+    }
+
+    /// Whether the round of `applied` has steps left. They need no repository.
+    pub fn is_unfinished(&self) -> bool {
+        self.staged.is_some() || self.settings.is_some()
     }
 
     /// Reads a position, although a recovery may have voided it. An empty one has applied nothing.
@@ -74,6 +90,10 @@ impl Position {
     pub fn has(&self, target: &BackupJob) -> bool {
         let reaches = |applied: &BackupJob| applied.same_history(target) && applied.at >= target.at;
         self.partial.is_none() && self.applied.as_ref().is_some_and(reaches)
+    }
+
+    pub fn has_keyspace(&self, name: &str) -> bool {
+        self.applied.as_ref().is_some_and(|applied| applied.keyspace_names().any(|own| own == name))
     }
 
     /// The incremental backups that bring the rows to the state of `target`, if there are any such.
@@ -143,21 +163,31 @@ pub fn restore_job(backup: &BackupJob, cluster: &str) -> RestoreJob {
 /// What it takes to bring a standby to the state of one backup.
 pub struct Round<'a> {
     pub job: RestoreJob,
-    /// The standby's keyspaces that must go first.
+    /// Whether the standby keeps the previous backup until all rows are written.
+    pub is_reversible: bool,
+    /// The keyspaces to drop, and then those to set up, before the rows are written.
     pub drops: Vec<Keyspace>,
-    /// Whether it changes which keys `default` shows, so that older snapshots can no longer be read whole.
-    pub ends_history: bool,
+    pub keyspaces: Vec<Keyspace>,
+    /// The value of [`Position::staged`] after the rows.
+    pub staged: Option<Vec<Staged>>,
     /// The pieces, with the backups that have their rows.
     pub reads: Vec<(Vec<Piece>, Vec<&'a Backup>)>,
     /// The position from the first change on.
     pub during: Position,
-    /// The value of [`Position::applied`] at the end. It lists the keyspaces to set up.
+    /// The value of [`Position::applied`] after the rows.
     pub applied: BackupJob,
     pub warnings: Vec<String>,
 }
 
 impl<'a> Round<'a> {
-    pub fn new(catalog: &'a Catalog, target: &'a Backup, position: &Position, found: &Keyspaces) -> Result<Self> {
+    /// `is_held` says whether the standby has a snapshot of the previous backup.
+    pub fn new(
+        catalog: &'a Catalog,
+        target: &'a Backup,
+        position: &Position,
+        found: &Keyspaces,
+        is_held: bool,
+    ) -> Result<Self> {
         let job = restore_job(&target.job, &position.cluster);
         let Pieces { pieces, warnings, .. } = Pieces::of(catalog, &job, &Keyspaces::default())?;
         let mut applied = BackupJob { splits: Vec::new(), bounds: None, ..target.job.clone() };
@@ -165,29 +195,35 @@ impl<'a> Round<'a> {
         applied.keyspaces.iter_mut().for_each(|one| one.splits.clear());
 
         let wanted = |old: &Keyspace| applied.keyspaces.iter().find(|new| is_alike(old, new));
-        let drops: Vec<_> = found.named.iter().filter(|old| wanted(old).is_none()).cloned().collect();
+        let mut drops = unwanted(&found.named, &applied);
         // Dropping an adopted prefix takes keys out of `default` without a deletion in any backup. The source has also
         // done that if it forwards a prefix again, in a chain that has not ended.
-        let drops_adopted = drops.iter().any(|old| !old.prefix.is_empty() && !old.alias);
+        let drops_adopted = drops.iter().any(Keyspace::is_adopted);
         let forwards_again = found.named.iter().any(|old| old.refuse && wanted(old).is_some_and(|new| !new.refuse));
         let path = position.path(catalog, target).filter(|_| !drops_adopted && !forwards_again);
-        let is_refused = |new: &Keyspace| found.named.iter().any(|old| old.refuse && is_alike(old, new));
-        let ends_history = drops_adopted || applied.keyspaces.iter().any(|new| new.refuse != is_refused(new));
+
+        // Each keyspace that stays until the end may need another for staging.
+        let is_reversible = is_held && applied.keyspaces.len() + 2 * drops.len() <= MAX_KEYSPACES;
+        // The others are left over from an interrupted round.
+        let is_needed = |old: &mut Keyspace| is_reversible && (old.is_adopted() || position.has_keyspace(&old.name));
+        let kept: Vec<_> = drops.extract_if(.., is_needed).collect();
+        let (pieces, staged) = stage(pieces, &applied, &kept);
+        let keyspaces =
+            if is_reversible { reversible(&applied, &found.named, &staged) } else { applied.keyspaces.clone() };
+        let staged = (!kept.is_empty() || keyspaces != applied.keyspaces).then_some(staged);
 
         let mut during = position.clone();
         during.partial = Some(if path.is_some() { Partial::UpTo(target.job.at) } else { Partial::Anywhere });
         during.learn_revisions(catalog);
-        if let Some(before) = &mut during.applied {
-            before.keyspaces.retain(|old| drops.iter().all(|dropped| dropped.name != old.name));
-        }
         // An import changes what the timestamps of a keyspace's unchanged rows stand for.
         let continues = |id: u32| {
             let [old, new] = [during.applied.as_ref(), Some(&applied)]
                 .map(|job| job?.keyspaces.iter().find(|one| one.id == id).map(Keyspace::revisions));
             old == new
         };
+        let gets_changes = |piece: &Piece| piece.mode != Mode::Compare && piece.stored_in.is_none_or(continues);
         let (mut changed, mut compared): (Vec<_>, Vec<_>) =
-            pieces.into_iter().partition(|piece| path.is_some() && piece.stored_in.is_none_or(continues));
+            pieces.into_iter().partition(|piece| path.is_some() && gets_changes(piece));
         changed.iter_mut().for_each(|piece| piece.mode = Mode::Changes);
         compared.iter_mut().for_each(|piece| piece.mode = Mode::Compare);
         let has_rows = |backup: &&Backup| {
@@ -196,14 +232,8 @@ impl<'a> Round<'a> {
         };
         let chain = catalog.chain(&target.job.id)?.into_iter().filter(has_rows).collect();
         let reads = vec![(changed, path.unwrap_or_default()), (compared, chain)];
-        Ok(Self { job, drops, ends_history, reads, during, applied, warnings })
+        Ok(Self { job, is_reversible, drops, keyspaces, staged, reads, during, applied, warnings })
     }
-}
-
-/// Whether the standby's keyspace `old` can hold the rows of `new`.
-fn is_alike(old: &Keyspace, new: &Keyspace) -> bool {
-    let [old_protocol, new_protocol] = [old, new].map(|one| one.served.as_ref().map(|served| &served.protocol));
-    (&old.name, &old.prefix, old_protocol) == (&new.name, &new.prefix, new_protocol)
 }
 
 #[cfg(test)]
@@ -234,7 +264,7 @@ mod tests {
     fn reads(jobs: &[BackupJob], applied: &BackupJob, partial: Option<Partial>) -> [(usize, Vec<u64>); 2] {
         let (catalog, found) = (catalog(jobs), Keyspaces { named: applied.keyspaces.clone(), legacy_changes: 0 });
         let position = Position { applied: Some(applied.clone()), partial, ..Position::default() };
-        let round = Round::new(&catalog, catalog.usable(None).unwrap(), &position, &found).unwrap();
+        let round = Round::new(&catalog, catalog.usable(None).unwrap(), &position, &found, true).unwrap();
         [0, 1].map(|index| {
             let (pieces, backups) = &round.reads[index];
             (pieces.len(), backups.iter().map(|backup| backup.job.at.raw()).collect())
@@ -270,6 +300,63 @@ mod tests {
         assert_eq!(reads(&jobs, &jobs[0], None), [(1, vec![30, 20]), (1, vec![30])]);
     }
 
+    /// What a round from the keyspaces `old` to `new` drops and sets up before its rows, and what it stages. A
+    /// keyspace is `NAME:PREFIX`, then `?` for an alias or `!` for a refused prefix. `left` is in no backup.
+    fn steps(old: &str, new: &str, is_held: bool) -> String {
+        let parse = |text: &str| {
+            let (name, rest) = text.split_once(':').unwrap();
+            let prefix = rest.trim_end_matches(['?', '!']).to_owned().into();
+            let (alias, refuse) = (rest.ends_with('?'), rest.ends_with('!'));
+            Keyspace { name: name.into(), id: name.as_bytes()[0].into(), prefix, alias, refuse, ..Keyspace::default() }
+        };
+        let mut jobs = [job(1, 10, None, None), job(2, 20, None, None)];
+        [jobs[0].keyspaces, jobs[1].keyspaces] = [old, new].map(|all| all.split_whitespace().map(parse).collect());
+        let found = Keyspaces { named: jobs[0].keyspaces.clone(), legacy_changes: 0 };
+        jobs[0].keyspaces.retain(|one| one.name != "left");
+        let (catalog, position) = (catalog(&jobs), Position { applied: Some(jobs[0].clone()), ..Position::default() });
+        let round = Round::new(&catalog, catalog.usable(None).unwrap(), &position, &found, is_held).unwrap();
+        let name = |name: &str| name.replace(&format!("standby-{}-", id(2)), "#");
+        let show = |one: &Keyspace| {
+            format!(
+                "+{}{}",
+                name(&one.name),
+                if one.alias {
+                    "?"
+                } else if one.refuse {
+                    "!"
+                } else {
+                    ""
+                }
+            )
+        };
+        let mut steps: Vec<_> = round.drops.iter().map(|one| format!("-{}", one.name)).collect();
+        steps.extend(round.keyspaces.iter().map(show));
+        steps.extend(round.staged.iter().map(|_| "then".to_owned()));
+        for Staged { keyspace, to_keyspace, keys } in round.staged.into_iter().flatten() {
+            steps.push(format!("{}>{}", name(&keyspace), to_keyspace.unwrap_or_else(|| keys.to_string())));
+        }
+        steps.join(" ")
+    }
+
+    #[test]
+    fn a_round_changes_no_keyspace_of_the_previous_backup_before_its_rows_are_written() {
+        for (old, new, expected) in [
+            ("a: left:", "a: b:", "-left +a +b"),
+            ("a:", "b:", "+b then"),
+            ("", "a:p!", "+a? then"),
+            ("a:p?", "a:p", "+a? then"),
+            ("a:p", "a:p!", "+a then"),
+            ("a:p!", "a:p", "+a! then"),
+            ("a:", "a:p", "+#0 then #0>a"),
+            ("a:p?", "b:pq", "+#0 then #0>b"),
+            ("a:p", "a:p?", "+#0 then #0>a"),
+            ("a:p!", "", r"+#0 then #0>[p\x00, q)"),
+        ] {
+            assert_eq!(steps(old, new, true), expected, "from {old} to {new}");
+        }
+        assert_eq!(steps("a:", "a:p!", false), "-a +a!");
+    }
+
     #[test]
     fn a_prefix_that_was_dropped_and_claimed_again_is_compared() {
         let mut jobs = [job(1, 10, None, Some(1)), job(2, 20, Some(1), Some(2))];
@@ -283,7 +370,12 @@ mod tests {
         let json = r#"{"cluster":"c","applied":null,"partial":{"up_to":"0.5"},"revisions":{},"imported":{"users":["u"],"roles":[],"tokens":{"t":1},"checksum":2}}"#;
         let position: Position = serde_json::from_str(json).unwrap();
         assert_eq!(serde_json::to_string(&position).unwrap(), json);
+        let left = r#","staged":[{"keyspace":"s","to_keyspace":"t","keys":["a",null]}],"settings":{"access":"x","balance":{}}}"#;
+        let json = json[..json.len() - 1].to_owned() + left;
+        let position: Position = serde_json::from_str(&json).unwrap();
+        assert_eq!(serde_json::to_string(&position).unwrap(), json);
         let position = Position { applied: Some(job(1, 10, None, None)), ..position };
+        assert!(!Position::decode(&position.encode(), "new".into()).unwrap().is_unfinished());
         assert_eq!(Position::decode(&position.encode(), "c".into()).unwrap(), position);
         assert_eq!(Position::decode(&position.encode(), "new".into()).unwrap().applied, None);
         assert!(Position::decode(b"other", "c".into()).is_err());

@@ -21,11 +21,21 @@ pub struct Sample {
     pub bytes: u64,
 }
 
+/// Upper bounds on the rows of a piece.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Extent {
+    pub key_bytes: u64,
+    pub value_bytes: u64,
+    pub rows: u64,
+    pub bytes: u64,
+}
+
 /// The survey of one piece.
 #[derive(Debug, Default)]
 pub struct Survey {
     backups: BTreeMap<Id, Link>,
     largest_block_bytes: usize,
+    pub extent: Extent,
 }
 
 #[derive(Debug, Default)]
@@ -44,6 +54,11 @@ impl Survey {
             let bytes = block.raw_bytes as usize;
             link.merge_bytes = link.merge_bytes.max(bytes + block.rows as usize * ROW_OVERHEAD_BYTES);
             self.largest_block_bytes = self.largest_block_bytes.max(bytes);
+            let ((key, value), extent) =
+                (block.longest.unwrap_or((block.raw_bytes, block.raw_bytes)), &mut self.extent);
+            (extent.key_bytes, extent.value_bytes) =
+                (extent.key_bytes.max(key.into()), extent.value_bytes.max(value.into()));
+            (extent.rows, extent.bytes) = (extent.rows + u64::from(block.rows), extent.bytes + bytes as u64);
         }
         blocks.retain(|block| piece.stored.contains(block.keys.start()));
         for run in blocks.chunks((blocks.len() * parts).div_ceil(SAMPLES).max(1)) {

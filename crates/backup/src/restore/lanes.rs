@@ -132,7 +132,9 @@ impl Transfer {
                 let Some(row) = row else { continue };
                 // The key that equals a prefix belongs to `default`.
                 let Some(key) = piece.mapping.user_key(&row.key).filter(|key| !key.is_empty()) else { continue };
-                if let Some(batch) = batcher.push(Row { key: self.job.target_key(key), ..row }) {
+                let row = Row { key: self.job.target_key(key), ..row };
+                runner.fit.iter().try_for_each(|fit| fit.check(piece, &row))?;
+                if let Some(batch) = batcher.push(row) {
                     writer.start(&self.target, batch).await?;
                 }
             }

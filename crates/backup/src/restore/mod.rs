@@ -5,6 +5,7 @@
 //! been changed or rebuilt in between.
 
 mod budget;
+mod check;
 mod in_place;
 mod lanes;
 pub(crate) mod mirror;
@@ -26,9 +27,13 @@ use crate::cluster::first_row;
 use crate::error::refuse;
 use crate::format::fact::Fact;
 use crate::format::note::{InPlace, Note};
+use crate::limits::replaced_quotas;
 use crate::plan::pieces::{Piece, Pieces};
 use crate::plan::restore as plan;
-use crate::{Backup, Damage, Id, Keyspace, Keyspaces, Outcome, RestoreJob, Result, Row, Runner, Settings, Tally};
+use crate::settings::write_settings;
+use crate::{
+    Backup, Damage, Error, Id, Keyspace, Keyspaces, Outcome, RestoreJob, Result, Row, Runner, Settings, Tally,
+};
 
 const MANIFESTS_AT_ONCE: usize = 16;
 
@@ -114,12 +119,21 @@ impl Runner {
         }
         let (parts, settings) = found?;
         let sources = self.survey(&job, &pieces, parts).await?;
-        let total = sources.iter().flat_map(|source| &source.parts).map(|part| part.entry.bytes).sum();
-        self.progress.update(|status| status.total = total);
+        let replaced =
+            settings.as_ref().map(|settings| replaced_quotas(settings, &pieces)).transpose()?.unwrap_or_default();
+        let fit = self.read_fit(|name| !replaced.contains(name), job.in_place.is_none() && !options.resume).await?;
         if self.is_dry_run {
-            let tally = self.write_rows(&job, sources).await?;
+            let mut runner = self.clone();
+            runner.fit = fit;
+            runner.start_progress(&sources);
+            let tally = runner.write_rows(&job, sources).await?;
             return Ok(Restored::new(job, pieces, tally, warnings));
         }
+        let checked = self.check_fit(&job, &sources, fit).await;
+        if is_new && matches!(checked, Err(Error::Refused(_))) {
+            self.give_up(&job.id).await?;
+        }
+        checked?;
         for keyspace in &keyspaces {
             self.check_open(&job.id).await?;
             self.cluster.set_up_keyspace(keyspace).await?;
@@ -142,9 +156,9 @@ impl Runner {
             warnings.extend(self.place(&job.id, &open).await?);
         }
         let limits = self.cluster.connection().zip(settings.as_ref());
-        if let Some((connection, settings)) = limits {
+        if let Some((connection, _)) = limits {
             self.check_open(&job.id).await?;
-            connection.lift_quotas(settings, &pieces).await?;
+            connection.lift_quotas(&replaced).await?;
         }
         let tally = self.write_rows(&job, open).await?;
         self.check_open(&job.id).await?;
@@ -153,10 +167,11 @@ impl Runner {
             self.end_served(&job, served).await?;
         }
         if let Some((connection, settings)) = limits {
-            warnings.extend(connection.set_limits(settings, &pieces).await?);
+            let filled = pieces.iter().filter_map(|piece| Some((piece.to_keyspace.clone()?, piece.served.is_some())));
+            warnings.extend(connection.set_limits(settings, &filled.collect()).await?);
         }
         if let Some(settings) = settings {
-            warnings.extend(self.write_settings(&job, &settings).await?);
+            warnings.extend(write_settings(&*self.cluster, job.tokens, &settings).await?);
         }
         self.report(Fact::RestoreComplete(job.id.clone())).await?;
         self.set_resumable(None);

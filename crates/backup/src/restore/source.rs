@@ -6,17 +6,19 @@ use tokio_util::task::AbortOnDropHandle;
 use super::read::read_index;
 use crate::chain::PartFile;
 use crate::plan::pieces::Piece;
-use crate::plan::survey::{Sample, Survey};
+use crate::plan::survey::{Extent, Sample, Survey};
 use crate::{RestoreJob, Result, Runner};
 
 const INDEXES_AT_ONCE: usize = 32;
 
 /// A piece, with the parts that hold its rows and what their [`Survey`] found.
+#[derive(Clone)]
 pub struct Source {
     pub piece: Piece,
     pub parts: Vec<PartFile>,
     pub samples: Vec<Sample>,
     pub lane_bytes: usize,
+    pub extent: Extent,
 }
 
 impl Runner {
@@ -46,6 +48,7 @@ impl Runner {
                 parts,
                 samples: survey.samples(),
                 lane_bytes: survey.lane_bytes(),
+                extent: survey.extent,
             });
         }
         Ok(sources)

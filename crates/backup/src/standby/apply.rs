@@ -1,23 +1,38 @@
 //! Brings a standby to the state of one backup.
+//!
+//! A round first writes the rows, which history can undo. One record then *commits* it, with all that is left to do: the
+//! changes of keyspaces and settings, which cannot be undone. Any follower or promotion can finish it from that record.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use drover_catalog::standby::{MAX_POSITION_BYTES, REPORTS_SINCE};
 use drover_client::Timestamp;
 
 use super::Applied;
 use super::claim::Claim;
 use super::settings::Update;
 use crate::error::refuse;
+use crate::plan::cadence::Period;
 use crate::plan::pieces::Mode;
-use crate::plan::standby::{Partial, Round};
-use crate::{Backup, Catalog, Cluster, Error, Result, Runner, Status};
+use crate::plan::standby::{Partial, Position, Round};
+use crate::{Backup, BackupJob, Catalog, Cluster, Error, Result, Runner, Status};
 
 /// How long to wait for the standby's clock to pass a backup's.
 const MAX_CLOCK_WAIT: Duration = Duration::from_secs(10);
 
 impl Claim {
+    /// Only finishes the last round if the standby has the rows of `target`.
     pub async fn apply(&mut self, runner: &Runner, catalog: &Catalog, target: &Backup) -> Result<Applied> {
+        if self.position.has(&target.job) {
+            let warnings = self.finish().await?;
+            return Ok(Applied { backup: self.applied()?.clone(), rows: 0, compared: false, warnings });
+        }
+        // Unfinished settings are left to this round. The cluster may have refused them for good.
+        if self.position.staged.is_some() {
+            self.finish_keyspaces().await?;
+            self.publish().await?;
+        }
         let chain = catalog.chain(&target.job.id)?;
         match self.run_round(runner, catalog, target).await {
             // The changes came from an older chain, which a comparison does not need.
@@ -37,8 +52,8 @@ impl Claim {
         runner.progress.update(|status| *status = Status::default());
         // Read and check everything first, so that a damaged or pruned backup mostly fails before the first change.
         let found = self.connection.keyspaces().await?;
-        let Round { job, drops, ends_history, reads, during, applied, mut warnings } =
-            Round::new(catalog, target, &self.position, &found)?;
+        let Round { job, is_reversible, drops, keyspaces, staged, reads, during, applied, mut warnings } =
+            Round::new(catalog, target, &self.position, &found, self.progress.consistent_at.is_some())?;
         let (version, mut sources) = (self.connection.version().await?, Vec::new());
         for (pieces, backups) in &reads {
             pieces.iter().filter_map(|piece| piece.served.as_ref()).try_for_each(|one| one.check_version(version))?;
@@ -46,36 +61,82 @@ impl Claim {
         }
         sources.retain(|source| source.piece.mode == Mode::Compare || !source.parts.is_empty());
         let compared = sources.iter().any(|source| source.piece.mode == Mode::Compare);
-        let total = sources.iter().flat_map(|source| &source.parts).map(|part| part.entry.bytes).sum();
-        runner.progress.update(|status| status.total = total);
         let settings = runner.repository.manifest(target).await?.read_settings(&runner.repository.identities)?;
         let update = Update::new(settings, &applied, &self.position.imported)?;
         self.wait_until_after(job.at).await?;
+        // No quota applies to a follower.
+        runner.check_fit(&job, &sources, runner.read_fit(|_| false, false).await?).await?;
 
-        // The record precedes the changes that it allows for.
+        // Save the position first, so that a crash leaves the rows marked partial.
+        let is_current = version >= Some(REPORTS_SINCE);
         (self.is_spent, self.position, self.progress.source) = (true, during, applied.cluster.clone());
-        update.iter().for_each(|update| update.announce(&mut self.position.imported));
-        self.progress.consistent_at.take_if(|_| ends_history);
+        self.progress.period_ms = if is_current { Period::of(catalog, &target.job).ms } else { 0 };
+        self.progress.consistent_at.take_if(|_| !is_reversible);
         self.record().await?;
 
         self.connection.drop_keyspaces(&drops).await?;
-        self.connection.set_up_keyspaces(&applied.keyspaces).await?;
+        self.connection.set_up_keyspaces(&keyspaces).await?;
         if self.position.applied.is_none() {
             warnings.extend(runner.place(&job.id, &sources).await?);
         }
         let rows = runner.write_rows(&job, sources).await?.written();
-        // The settings follow the keyspaces, because grants and quotas name them.
-        if let Some(update) = update {
-            let pieces: Vec<_> = reads.into_iter().flat_map(|(pieces, _)| pieces).collect();
-            warnings.extend(update.apply(&runner, &self.connection, &job, &pieces, &mut self.position.imported).await?);
-        }
 
-        (self.progress.backup, self.progress.backup_at) = (Some(applied.id.to_string()), applied.at.raw());
-        self.progress.consistent_at = Some(self.connection.now().await?.raw());
-        (self.position.applied, self.position.partial) = (Some(applied.clone()), None);
-        self.record().await?;
-        self.is_spent = false;
+        let settings = update.map(|update| update.announce(&mut self.position.imported));
+        let whole =
+            Position { applied: Some(applied.clone()), partial: None, staged, settings, ..self.position.clone() };
+        self.commit(whole, is_current).await?;
+        warnings.extend(self.finish().await?);
         Ok(Applied { backup: applied, rows, compared, warnings })
+    }
+
+    /// Records what is left to do. If that is impossible, it gives up the previous backup instead, so that a promotion
+    /// without the repository refuses until the round has ended.
+    async fn commit(&mut self, position: Position, may_store: bool) -> Result<()> {
+        if position.is_unfinished() {
+            let is_stored = may_store && position.encode().len() <= MAX_POSITION_BYTES;
+            // A keyspace that replaces another of its name would look empty at the held snapshot.
+            let has_staged = position.staged.as_ref().is_some_and(|staged| !staged.is_empty());
+            self.progress.consistent_at.take_if(|_| !is_stored || has_staged);
+            if is_stored {
+                self.position = position.clone();
+            }
+            self.record().await?;
+        }
+        self.position = position;
+        Ok(())
+    }
+
+    /// Completes a round whose rows are written, without the repository. Returns warnings.
+    pub async fn finish(&mut self) -> Result<Vec<String>> {
+        self.finish_keyspaces().await?;
+        // The settings follow the keyspaces, because grants and quotas name them.
+        let (applied, settings) = (self.applied()?.clone(), self.position.settings.take());
+        let warnings = match Update::new(settings, &applied, &self.position.imported)? {
+            Some(update) => update.apply(&self.connection, &applied, &mut self.position.imported).await?,
+            None => Vec::new(),
+        };
+        self.publish().await?;
+        self.is_spent = false;
+        Ok(warnings)
+    }
+
+    async fn finish_keyspaces(&mut self) -> Result<()> {
+        self.is_spent = true;
+        let Some(staged) = self.position.staged.take() else { return Ok(()) };
+        self.connection.change_keyspaces(self.applied()?, &staged).await
+    }
+
+    /// Shows the applied backup to the status and to readers.
+    async fn publish(&mut self) -> Result<()> {
+        let (id, at) = self.applied().map(|applied| (applied.id.to_string(), applied.at.raw()))?;
+        (self.progress.backup, self.progress.backup_at) = (Some(id), at);
+        self.progress.consistent_at = Some(self.connection.now().await?.raw());
+        self.record().await
+    }
+
+    pub fn applied(&self) -> Result<&BackupJob> {
+        let Some(applied) = &self.position.applied else { refuse!("the standby has applied no backup") };
+        Ok(applied)
     }
 
     /// On a clock that is behind, keys would outlive their expiry, and the ports' stored times would lie in the future.

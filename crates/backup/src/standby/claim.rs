@@ -3,6 +3,7 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
+use drover_catalog::standby::MAX_FAILURE_BYTES;
 use drover_client::{DEFAULT_KEYSPACE, Interval, Standby, StandbyProgress};
 use drover_protocols::Protocol;
 use drover_wire::proto::v1::ChangeStandbyRequest;
@@ -49,6 +50,12 @@ impl Claim {
         Ok(claim)
     }
 
+    /// Continues the epoch with the credentials of `connection`.
+    pub async fn reconnect(&mut self, connection: &Connection) -> Result<()> {
+        self.connection.client = connection.client.as_follower(self.epoch).await?;
+        Ok(())
+    }
+
     pub async fn record(&mut self) -> Result<()> {
         self.progress.position = self.position.encode();
         self.send(Step::Record).await.map(drop)
@@ -73,6 +80,16 @@ impl Connection {
     /// The state is unspecified if the cluster never was a standby.
     pub(super) async fn standby(&self) -> Result<Standby> {
         Ok(retry!(self.client.keyspaces(false))?.standby.unwrap_or_default())
+    }
+
+    /// Stores why the follower fails, or with an empty text that it works again.
+    pub(super) async fn report(&self, failure: &str) -> Result<()> {
+        let failure = failure[..failure.floor_char_boundary(MAX_FAILURE_BYTES)].to_owned();
+        let (step, actor) = (Step::Report.into(), self.actor.clone());
+        self.client
+            .change_standby(&ChangeStandbyRequest { step, epoch: 1, failure, actor, ..Default::default() })
+            .await?;
+        Ok(())
     }
 
     /// Refuses a cluster with a client's data. The ports' own rows do not count.

@@ -2,20 +2,58 @@
 
 use std::time::Duration;
 
-use drover_client::KeyspaceState;
+use drover_client::{DEFAULT_KEYSPACE, KeyspaceState};
+use futures::TryStreamExt;
 
 use crate::cluster::{is_temporary, retry};
-use crate::{Cluster, Connection, Keyspace, Result, ServedChange};
+use crate::plan::batch::Batcher;
+use crate::plan::staging::{Staged, unwanted};
+use crate::restore::mirror::compare;
+use crate::{BackupJob, Cluster, Connection, Cursor, Keyspace, Read, Result, ServedChange};
 
 const DROP_POLL: Duration = Duration::from_millis(50);
+const BATCH_ROWS: usize = 1_024;
 
 impl Connection {
+    /// Takes the steps that cannot be undone. After an interruption, the same call completes them.
+    pub(super) async fn change_keyspaces(&self, backup: &BackupJob, staged: &[Staged]) -> Result<()> {
+        let found = self.keyspaces().await?;
+        let is_staging = |one: &Keyspace| staged.iter().any(|staged| staged.keyspace == one.name);
+        let (staging, old): (Vec<_>, Vec<_>) = unwanted(&found.named, backup).into_iter().partition(is_staging);
+        self.drop_keyspaces(&old).await?;
+        self.set_up_keyspaces(&backup.keyspaces).await?;
+        for one in staged.iter().filter(|one| found.get(&one.keyspace).is_some()) {
+            self.unstage(one).await?;
+        }
+        self.drop_keyspaces(&staging).await
+    }
+
+    async fn unstage(&self, Staged { keyspace, to_keyspace, keys }: &Staged) -> Result<()> {
+        let from = self.keyspace(keyspace).await?;
+        let to = self.keyspace(to_keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE)).await?;
+        let (mut batcher, mut after) = (Batcher::new(keys.clone(), to.route_starts().await?, BATCH_ROWS), None);
+        loop {
+            // Each page has its own snapshot, because a long copy would outlast one.
+            let pages = from.read(Read { after, ..Read::new(keys.clone(), self.now().await?, None) });
+            let page = pages.try_filter(|page| std::future::ready(!page.is_empty())).try_next().await?;
+            let Some(page) = page else { break };
+            after = page.last().map(|row| Cursor { key: row.key.clone(), commit_ts: row.commit_ts });
+            for row in page {
+                if let Some(batch) = batcher.push(row) {
+                    compare(&*to, &batch).await?;
+                }
+            }
+        }
+        compare(&*to, &batcher.finish()).await?;
+        Ok(())
+    }
+
     /// Returns when these keyspaces are gone, and any that an earlier follower began to drop.
     pub(super) async fn drop_keyspaces(&self, keyspaces: &[Keyspace]) -> Result<()> {
         for keyspace in keyspaces {
             if keyspace.served.is_some() {
                 self.change_served(keyspace, ServedChange::Detach).await?;
-            } else if keyspace.is_forwarded() && !keyspace.alias {
+            } else if keyspace.is_adopted() {
                 self.set_up_keyspace(&Keyspace { refuse: true, ..keyspace.clone() }).await?;
             }
             // A repeated drop would be refused once the keyspace is gone.

@@ -16,14 +16,20 @@ mod keyspaces;
 mod promote;
 mod settings;
 
-use drover_client::StandbyState;
+use std::time::Duration;
+
+use drover_client::{Standby, StandbyState};
 pub use promote::Promoted;
 
 use self::claim::Claim;
 use crate::error::refuse;
+use crate::plan::cadence::{Period, Poll};
 use crate::plan::history::follow;
 use crate::plan::standby::Position;
-use crate::{Backup, BackupJob, Catalog, Connection, Result, Runner};
+use crate::{Backup, BackupJob, Catalog, Cluster, Connection, Result, Runner};
+
+/// How often a follower asks whether a promotion has ended.
+const PROMOTION_POLL: Duration = Duration::from_millis(500);
 
 /// Applies the backups of one cluster to a standby.
 pub struct Follower {
@@ -32,6 +38,7 @@ pub struct Follower {
     /// The history or cluster that the operator has chosen to follow.
     source: Option<String>,
     claim: Option<Claim>,
+    poll: Poll,
 }
 
 /// The result of [`Follower::step`].
@@ -41,6 +48,8 @@ pub enum Step {
     /// There is no newer backup, or a promotion is running.
     Idle {
         warning: Option<String>,
+        /// How long to wait before the next step.
+        pause: Duration,
     },
     /// Another follower has taken over.
     Replaced,
@@ -62,7 +71,23 @@ impl Follower {
     /// `runner` has the repository and the limits, and `connection` leads to its cluster.
     pub fn new(mut runner: Runner, connection: Connection, source: Option<String>) -> Self {
         runner.repository.is_read_only = true;
-        Self { runner, connection, source, claim: None }
+        Self { runner, connection, source, claim: None, poll: Poll::default() }
+    }
+
+    /// Continues with both ends opened again. It keeps its epoch, so that it still notices another follower.
+    pub async fn reopen(&mut self, runner: Runner, connection: Connection) -> Result<()> {
+        if let Some(claim) = &mut self.claim {
+            claim.reconnect(&connection).await?;
+        }
+        *self = Self { claim: self.claim.take(), ..Self::new(runner, connection, self.source.take()) };
+        Ok(())
+    }
+
+    /// Shows in the standby's status why the follower fails, until a step succeeds. Nodes do not learn the location.
+    ///
+    /// It does nothing if the cluster is down, is no standby, or is below version 0.8. The lag then shows the failure.
+    pub async fn report(&self, failure: &str) {
+        let _ = self.connection.report(&failure.replace(&self.runner.repository.canonical_name(), "REPO")).await;
     }
 
     /// Checks the repository, and makes an empty cluster a standby or takes one over.
@@ -82,20 +107,30 @@ impl Follower {
             StandbyState::Promoted => return Ok(Step::Promoted),
             StandbyState::Promoting => {
                 self.claim = None;
-                return Ok(Step::Idle { warning: None });
+                return Ok(Step::Idle { warning: None, pause: PROMOTION_POLL });
             }
             StandbyState::Unspecified => return Ok(Step::Replaced),
             _ if status.is_replaced => return Ok(Step::Replaced),
             _ => {}
         }
+        let step = self.follow(&status).await?;
+        if !status.failure.is_empty() {
+            self.connection.report("").await?;
+        }
+        Ok(step)
+    }
+
+    async fn follow(&mut self, status: &Standby) -> Result<Step> {
         let catalog = self.runner.repository.catalog().await?;
-        let (target, warning) = self.target(&catalog, &status)?;
+        let (target, warning) = self.target(&catalog, status)?;
         let claim = match self.claim.take().filter(|claim| !claim.is_spent && claim.version == status.version) {
             Some(claim) => self.claim.insert(claim),
-            None => self.claim.insert(Claim::take(&self.connection, &status, false).await?),
+            None => self.claim.insert(Claim::take(&self.connection, status, false).await?),
         };
-        if claim.position.has(&target.job) {
-            return Ok(Step::Idle { warning });
+        let now = claim.connection.now().await?;
+        self.poll.see(target.job.at, Period::of(&catalog, &target.job), now);
+        if claim.position.has(&target.job) && !claim.position.is_unfinished() {
+            return Ok(Step::Idle { warning, pause: self.poll.pause(now) });
         }
         Ok(Step::Applied(Box::new(claim.apply(&self.runner, &catalog, target).await?)))
     }

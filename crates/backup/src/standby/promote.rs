@@ -1,6 +1,6 @@
 //! Makes a standby an ordinary cluster, with the rows of exactly one backup.
 
-use drover_client::{Interval, Standby, StandbyState, Timestamp};
+use drover_client::{DEFAULT_KEYSPACE, Interval, Standby, StandbyState, Timestamp};
 use drover_wire::proto::v1::change_standby_request::Step;
 use futures::TryStreamExt;
 use futures::future::try_join_all;
@@ -9,10 +9,11 @@ use super::Follower;
 use super::claim::Claim;
 use crate::error::refuse;
 use crate::patch::get_some;
+use crate::plan::pieces::outside_prefixes;
 use crate::plan::served::{last_revision, mark};
 use crate::plan::standby::restore_job;
 use crate::restore::mirror::overwrite;
-use crate::{BackupJob, Cluster, Connection, Error, Keyspace, Read, Result, ServedChange};
+use crate::{Cluster, Connection, Error, Keyspace, Read, Result, ServedChange};
 
 /// How often a promotion tries to take over from a follower that keeps recording its progress.
 const CLAIM_ATTEMPTS: u32 = 10;
@@ -44,19 +45,23 @@ impl Follower {
             let catalog = read(&status).await?;
             let (target, _) = self.target(&catalog, &status)?;
             claim.position.learn_revisions(&catalog);
-            match claim.position.has(&target.job) {
-                true => Ok(Vec::new()),
-                false => Ok(claim.apply(&self.runner, &catalog, target).await?.warnings),
-            }
+            Ok(claim.apply(&self.runner, &catalog, target).await?.warnings)
         })
         .await
     }
 
     /// Opens the cluster at the last backup that it has applied whole, without the repository.
     pub async fn promote_last_applied(connection: &Connection) -> Result<Promoted> {
-        let check =
-            async |status: &Standby| consistent_at(status.progress.as_ref().and_then(|it| it.consistent_at)).map(drop);
-        promote(connection, check, async |claim: &mut Claim| claim.roll_back().await.map(|()| Vec::new())).await
+        let check = async |status: &Standby| {
+            status.progress.as_ref().and_then(|it| it.backup.as_ref()).map(drop).ok_or_else(no_whole_backup)
+        };
+        promote(connection, check, async |claim: &mut Claim| {
+            if claim.position.partial.is_some() {
+                claim.roll_back().await?;
+            }
+            claim.finish().await
+        })
+        .await
     }
 }
 
@@ -107,29 +112,24 @@ fn promoted(status: Standby, warnings: Vec<String>) -> Promoted {
     Promoted { source: progress.source, backup, at, warnings }
 }
 
-fn consistent_at(recorded: Option<u64>) -> Result<Timestamp> {
-    let Some(at) = recorded else {
-        refuse!(
-            "the standby has no whole backup to return to, because it is in its first restore or in a change of \
-             forwarding; nothing was changed; promote it with the repository"
-        );
-    };
-    Ok(Timestamp::from_raw(at))
+fn no_whole_backup() -> Error {
+    let why = "the standby has no whole backup to return to; nothing was changed; promote it with the repository";
+    Error::Refused(why.to_owned())
 }
 
 impl Claim {
-    fn applied(&self) -> Result<&BackupJob> {
-        let Some(applied) = &self.position.applied else { refuse!("the standby has applied no backup") };
-        Ok(applied)
-    }
-
-    /// Undoes the rows of a backup that was applied in part, from the history that the standby holds.
-    async fn roll_back(&self) -> Result<()> {
-        let (since, connection) = (consistent_at(self.progress.consistent_at)?, &self.connection);
-        let (applied, at) = (self.applied()?, connection.now().await?);
-        for name in applied.keyspace_names().filter(|_| self.position.partial.is_some()) {
-            let cluster = connection.keyspace(name).await?;
-            let mut pages = cluster.read(Read::new(Interval::all(), at, Some(since)));
+    /// Undoes a round that was not committed, from the history that the standby holds.
+    async fn roll_back(&mut self) -> Result<()> {
+        let since = Timestamp::from_raw(self.progress.consistent_at.ok_or_else(no_whole_backup)?);
+        let connection = &self.connection;
+        let (mut found, at) = (connection.keyspaces().await?.named, connection.now().await?);
+        // A forwarded key may be too long for `default`, so each prefix is undone through its keyspace.
+        let named = found.iter().filter(|one| !one.prefix.is_empty() || self.position.has_keyspace(&one.name));
+        let mut ranges: Vec<_> = named.map(|one| (one.name.clone(), Interval::all())).collect();
+        ranges.extend(outside_prefixes(&found).into_iter().map(|keys| (DEFAULT_KEYSPACE.to_owned(), keys)));
+        for (name, range) in ranges {
+            let cluster = connection.keyspace(&name).await?;
+            let mut pages = cluster.read(Read::new(range, at, Some(since)));
             while let Some(page) = pages.try_next().await? {
                 let mut keys: Vec<_> = page.into_iter().map(|version| version.key).collect();
                 keys.dedup();
@@ -141,10 +141,11 @@ impl Claim {
                 }
             }
         }
-        // A new keyspace with a prefix stays, because it has taken over keys of `default`.
-        let mut added = connection.keyspaces().await?.named;
-        added.retain(|one| one.prefix.is_empty() && applied.keyspace_names().all(|name| name != one.name));
-        connection.drop_keyspaces(&added).await
+        // A prefix that a follower of release 0.7 has adopted stays, because it has taken over keys of `default`.
+        found.retain(|one| !one.is_adopted() && !self.position.has_keyspace(&one.name));
+        connection.drop_keyspaces(&found).await?;
+        self.position.partial = None;
+        Ok(())
     }
 
     /// Ends the import of each served keyspace as a restore does. The ports stay closed until the promotion ends.

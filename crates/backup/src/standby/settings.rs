@@ -10,9 +10,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::cluster::{is_temporary, retry};
 use crate::format::limits::Limits;
-use crate::plan::pieces::Piece;
 use crate::plan::standby::Imported;
-use crate::{BackupJob, Connection, Error, RestoreJob, Result, Runner, Settings};
+use crate::settings::write_settings;
+use crate::{BackupJob, Connection, Error, Result, Settings};
 
 /// Settings that differ from those that were last applied.
 pub(super) struct Update {
@@ -41,23 +41,22 @@ impl Update {
         Ok((wanted.checksum != imported.checksum).then_some(Self { settings, wanted }))
     }
 
-    /// Adds what [`Update::apply`] may import, so that a later follower can remove it.
-    pub fn announce(&self, imported: &mut Imported) {
+    /// Adds what [`Update::apply`] may import, so that a later follower can remove it. Returns the settings.
+    pub fn announce(self, imported: &mut Imported) -> Settings {
         imported.users.extend(self.wanted.users.iter().cloned());
         imported.roles.extend(self.wanted.roles.iter().cloned());
         for (id, expires) in &self.wanted.tokens {
             imported.tokens.entry(id.clone()).or_insert(*expires);
         }
         imported.checksum = 0;
+        self.settings
     }
 
     /// Returns warnings about what was left out.
     pub async fn apply(
         self,
-        runner: &Runner,
         connection: &Connection,
-        job: &RestoreJob,
-        pieces: &[Piece],
+        backup: &BackupJob,
         imported: &mut Imported,
     ) -> Result<Vec<String>> {
         let (Self { settings, wanted }, Connection { client, actor }) = (self, connection);
@@ -72,8 +71,9 @@ impl Update {
         for name in connection.limits().await?.quotas.keys().filter(|name| !quotas.contains_key(*name)) {
             retry!(client.set_keyspace_quota(name, None, actor))?;
         }
-        let mut warnings = connection.set_limits(&settings, pieces).await?;
-        warnings.extend(runner.write_settings(job, &settings).await?);
+        let filled = backup.keyspaces.iter().map(|one| (one.name.clone(), one.served.is_some())).collect();
+        let mut warnings = connection.set_limits(&settings, &filled).await?;
+        warnings.extend(write_settings(connection, backup.tokens, &settings).await?);
         // A role can go only after its users have lost it. One that a user of the standby has stays.
         for role in imported.roles.difference(&wanted.roles) {
             unless_gone(retry!(client.delete_role(role)))?;

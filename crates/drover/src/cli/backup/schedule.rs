@@ -45,7 +45,7 @@ impl Scheduler<'_> {
         let (mut failures, pause) = (Failures::default(), (self.args.every / 2).min(MAX_WAIT));
         loop {
             let runner = self.args.speed.runner(&self.repository, &self.cluster).encrypt_to(self.recipients.clone());
-            let runner = runner.with_tokens(self.args.take.with_tokens);
+            let runner = runner.with_tokens(self.args.take.with_tokens).every(self.args.every);
             let started = Instant::now();
             let wait = match self.step(&runner, &mut failures, output).await.map_err(anyhow::Error::downcast::<Error>) {
                 Ok(wait) => wait,

@@ -16,10 +16,11 @@ use crate::cli::interrupt::until_signal;
 use crate::cli::output::Output;
 use crate::cli::{Global, format_error, notice};
 
-/// The shortest time between two reads of the repository's catalog.
-const POLL: Duration = Duration::from_millis(500);
-/// The longest pause after a failure.
+/// The first and the longest pause after a failure.
+const MIN_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// After this many failures, rejected credentials end the follower. Only a new process gets new variables.
+const DENIALS: u32 = 5;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -35,7 +36,8 @@ pub enum Command {
     },
     /// Show the last applied backup, the lag and a consistent timestamp
     ///
-    /// Exits with 1 if the lag is over three periods of the backups and a minute, or the cluster never was a standby.
+    /// Exits with 1 if the follower keeps failing, the lag is over three periods of the backups and a minute, or the
+    /// cluster never was a standby.
     Status,
     /// Apply the newest backup, and open the standby to its clients
     Promote {
@@ -79,9 +81,7 @@ pub struct Options {
 pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
     match command {
         Command::Follow { repository, options } => {
-            let (runner, mut follower) = options.open(global, &repository).await?;
-            follower.start().await.map_err(classify)?;
-            let followed = until_signal(follow(global, &runner, &mut follower, output)).await?.transpose()?;
+            let followed = until_signal(follow(global, &repository, &options, output)).await?.transpose()?;
             notice(match followed {
                 Some(()) => "the cluster was promoted, so there is nothing left to follow",
                 None => "stopped; the cluster stays a standby, and the same command continues",
@@ -116,25 +116,48 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
 }
 
 impl Options {
-    async fn open(&self, global: &Global, repository: &RepositoryArgs) -> anyhow::Result<(Runner, Follower)> {
+    async fn open(&self, global: &Global, repository: &RepositoryArgs) -> anyhow::Result<(Runner, Connection)> {
         let identities = self.identities.load()?;
         let (repository, cluster) = repository.connect(global, Access::Read).await?;
         let runner = self.speed.runner(&repository.decrypt_with(identities), &cluster);
         let connection = cluster.connection().expect("a real cluster has a connection").clone();
-        Ok((runner.clone(), Follower::new(runner, connection, self.source.clone())))
+        Ok((runner, connection))
     }
 }
 
-/// Returns once the cluster is promoted. It outlasts every failure, because the alert on the lag reports them.
-async fn follow(global: &Global, runner: &Runner, follower: &mut Follower, output: &mut Output) -> anyhow::Result<()> {
-    let (mut backoff, mut warned) = (POLL, Vec::new());
+/// Returns once the cluster is promoted. After a failure, it opens the repository and the cluster again, and reads its
+/// credentials and identities again.
+async fn follow(
+    global: &Global,
+    repository: &RepositoryArgs,
+    options: &Options,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let (mut runner, connection) = options.open(global, repository).await?;
+    let mut follower = Follower::new(runner.clone(), connection, options.source.clone());
+    if let Err(error) = follower.start().await.map_err(classify) {
+        follower.report(&format_error(&error)).await;
+        return Err(error);
+    }
+    let (mut failures, mut warned) = (0_u32, Vec::new());
     loop {
-        let began = Instant::now();
+        let reopened = async {
+            if failures > 0 {
+                let (opened, connection) = options.open(global, repository).await?;
+                follower.reopen(opened.clone(), connection).await.map_err(classify)?;
+                runner = opened;
+            }
+            anyhow::Ok(())
+        };
+        // Step even if that failed, because the cluster may have been promoted without its repository.
+        let (reopened, began) = (reopened.await, Instant::now());
         let (warnings, pause) = match with_bar(runner.progress(), Unit::Bytes, follower.step()).await {
             Ok(Step::Promoted) => return Ok(()),
             Ok(Step::Replaced) => anyhow::bail!("another follower has taken over the standby, so this one has stopped"),
             // A large catalog takes long to read.
-            Ok(Step::Idle { warning }) => (Vec::from_iter(warning), (began.elapsed() * 2).clamp(POLL, MAX_BACKOFF)),
+            Ok(Step::Idle { warning, pause }) => {
+                (Vec::from_iter(warning), (began.elapsed() * 2).clamp(pause, MAX_BACKOFF))
+            }
             Ok(Step::Applied(applied)) => {
                 // As text, because a broken pipe would count as success.
                 let printed = print_applied(global, &applied, output);
@@ -142,9 +165,18 @@ async fn follow(global: &Global, runner: &Runner, follower: &mut Follower, outpu
                 (applied.warnings, Duration::ZERO)
             }
             Err(error) => {
-                notice(&format!("error: {}; trying again in {backoff:?}", format_error(&classify(error))));
+                let error = reopened.err().unwrap_or_else(|| classify(error));
+                let backoff = (MIN_BACKOFF * (1 << failures.min(8))).min(MAX_BACKOFF);
+                failures += 1;
+                // One failure may be a backup that was pruned meanwhile.
+                if failures > 1 {
+                    follower.report(&format_error(&error)).await;
+                }
+                if failures >= DENIALS && is_denial(&error) {
+                    return Err(error.context("the follower has stopped; start it again with valid credentials"));
+                }
+                notice(&format!("error: {}; trying again in {backoff:?}", format_error(&error)));
                 tokio::time::sleep(backoff).await;
-                backoff = (backoff * 2).min(MAX_BACKOFF);
                 continue;
             }
         };
@@ -156,9 +188,14 @@ async fn follow(global: &Global, runner: &Runner, follower: &mut Follower, outpu
         }
         // Some warnings name a backup, so the list must not grow for ever.
         warned.drain(..warned.len().saturating_sub(64));
-        backoff = POLL;
+        failures = 0;
         tokio::time::sleep(pause).await;
     }
+}
+
+fn is_denial(error: &anyhow::Error) -> bool {
+    error.downcast_ref().is_some_and(drover_backup::Error::is_denial)
+        || error.downcast_ref().is_some_and(drover_client::Error::is_denial)
 }
 
 fn print_applied(global: &Global, applied: &Applied, output: &mut Output) -> std::io::Result<()> {
@@ -176,7 +213,8 @@ async fn promote(global: &Global, repository: Option<RepositoryArgs>, options: &
         let connection = Connection::new(global.connect_cluster().await?, global.actor());
         return Follower::promote_last_applied(&connection).await.map_err(classify);
     };
-    let (runner, follower) = options.open(global, &repository).await?;
+    let (runner, connection) = options.open(global, &repository).await?;
+    let follower = Follower::new(runner.clone(), connection, options.source.clone());
     with_bar(runner.progress(), Unit::Bytes, follower.promote()).await.map_err(classify)
 }
 
@@ -201,11 +239,14 @@ async fn status(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {
         ] {
             output.line(&format!("{name:14} {}", value.as_deref().unwrap_or("-")))?;
         }
+        if let Some(failure) = &shown.failure {
+            output.line(&format!("{:14} {failure}", "failure"))?;
+        }
     } else {
         notice("the cluster is not a standby");
     }
     if is_stopped && !global.json {
         output.line("writes         stopped")?;
     }
-    Ok(if shown.is_some_and(|shown| !shown.overdue) { Exit::Done } else { Exit::No })
+    Ok(if shown.is_some_and(|shown| !shown.overdue && shown.failure.is_none()) { Exit::Done } else { Exit::No })
 }

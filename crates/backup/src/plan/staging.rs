@@ -1,0 +1,73 @@
+//! How a round writes a backup's rows while the standby keeps the keyspaces of the previous backup.
+
+use drover_client::Interval;
+use serde::{Deserialize, Serialize};
+
+use super::pieces::{Mode, Piece, outside_prefixes};
+use crate::format::text;
+use crate::{BackupJob, Keyspace};
+
+/// Rows that wait in a keyspace of their own, because a keyspace that must be dropped has their name or their keys.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Staged {
+    pub keyspace: String,
+    /// Where they belong, unless that is `default`.
+    pub to_keyspace: Option<String>,
+    #[serde(with = "text")]
+    pub keys: Interval,
+}
+
+/// Whether the standby's keyspace `old` can become `new`. An adoption cannot be undone.
+pub fn is_alike(old: &Keyspace, new: &Keyspace) -> bool {
+    let [old_protocol, new_protocol] = [old, new].map(|one| one.served.as_ref().map(|served| &served.protocol));
+    (&old.name, &old.prefix, old_protocol) == (&new.name, &new.prefix, new_protocol) && (old.alias || !new.alias)
+}
+
+/// The keyspaces of the standby that `backup` lacks.
+pub fn unwanted(found: &[Keyspace], backup: &BackupJob) -> Vec<Keyspace> {
+    found.iter().filter(|old| !backup.keyspaces.iter().any(|new| is_alike(old, new))).cloned().collect()
+}
+
+/// Sends the rows of `backup` that a keyspace in `kept` blocks to new keyspaces.
+pub fn stage(pieces: Vec<Piece>, backup: &BackupJob, kept: &[Keyspace]) -> (Vec<Piece>, Vec<Staged>) {
+    let adopted: Vec<_> = kept.iter().filter(|old| old.is_adopted()).cloned().collect();
+    let (mut direct, mut blocked) = (Vec::new(), Vec::new());
+    for piece in pieces {
+        let part = |keys: Interval| {
+            let keys = keys.intersection(&piece.target)?;
+            Some(Piece { stored: keys.clone(), target: keys, ..piece.clone() })
+        };
+        match backup.keyspaces.iter().find(|new| piece.to_keyspace.as_ref() == Some(&new.name)) {
+            Some(new) if kept.iter().any(|old| old.excludes(new)) => blocked.push(piece),
+            Some(_) => direct.push(piece),
+            None => {
+                direct.extend(outside_prefixes(&adopted).into_iter().filter_map(part));
+                blocked.extend(adopted.iter().map(|old| Interval::under(&old.prefix)).filter_map(part));
+            }
+        }
+    }
+    let mut staged = Vec::new();
+    for mut piece in blocked {
+        let keyspace = format!("standby-{}-{}", backup.id, staged.len());
+        let to_keyspace = piece.to_keyspace.replace(keyspace.clone());
+        staged.push(Staged { keyspace, to_keyspace, keys: piece.target.clone() });
+        direct.push(Piece { mode: Mode::Compare, ..piece });
+    }
+    (direct, staged)
+}
+
+/// The keyspaces that take the rows. Setting them up changes none that exists, and dropping the new ones undoes it.
+pub fn reversible(backup: &BackupJob, found: &[Keyspace], staged: &[Staged]) -> Vec<Keyspace> {
+    let is_direct = |new: &&Keyspace| staged.iter().all(|one| one.to_keyspace.as_ref() != Some(&new.name));
+    let mut all: Vec<_> = backup.keyspaces.iter().filter(is_direct).cloned().collect();
+    for new in &mut all {
+        let old = found.iter().find(|old| is_alike(old, new));
+        (new.alias, new.refuse) = old.map_or((!new.prefix.is_empty(), false), |old| (old.alias, old.refuse));
+        if let Some((new, old)) = new.served.as_mut().zip(old.and_then(|old| old.served.as_ref())) {
+            new.history_ms = old.history_ms;
+        }
+    }
+    all.extend(staged.iter().map(|one| Keyspace { name: one.keyspace.clone(), ..Keyspace::default() }));
+    all
+}

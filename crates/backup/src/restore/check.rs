@@ -1,0 +1,51 @@
+//! Refuses a backup whose rows the cluster would refuse, before the first of them is written.
+
+use std::sync::Arc;
+
+use drover_client::Interval;
+
+use super::source::Source;
+use crate::cluster::{is_temporary, retry};
+use crate::plan::fit::{Fit, Quota};
+use crate::{RestoreJob, Result, Runner};
+
+impl Runner {
+    /// The cluster's limits, and the quotas that `stays` selects. With `adds`, all rows are new to their keyspaces.
+    /// Returns `None` if the cluster does not tell its limits.
+    pub(crate) async fn read_fit(&self, stays: impl Fn(&str) -> bool, adds: bool) -> Result<Option<Arc<Fit>>> {
+        let Some(connection) = self.cluster.connection() else { return Ok(None) };
+        let status = retry!(connection.client.keyspaces(false))?;
+        let quotas = status.keyspaces.into_iter().filter(|one| stays(&one.name)).filter_map(|one| {
+            let (quota, is_forwarded) = (one.quota?, !one.prefix.is_empty() && !one.refuse);
+            Some(Quota {
+                keyspace: one.name,
+                forwarded: is_forwarded.then(|| Interval::under(&one.prefix)),
+                bytes: quota.bytes,
+                used: quota.used_bytes.filter(|_| adds).unwrap_or(0).into(),
+            })
+        });
+        let (key_bytes, value_bytes, batch_bytes) =
+            (status.max_key_bytes, status.max_value_bytes, status.max_batch_bytes);
+        let fit = Fit { key_bytes, value_bytes, batch_bytes, quotas: quotas.collect(), now: self.cluster.now().await? };
+        Ok((key_bytes > 0).then(|| Arc::new(fit)))
+    }
+
+    /// Reads the sources whose indexes do not prove that they fit, in a dry run. Then starts the progress of the writes.
+    pub(crate) async fn check_fit(&self, job: &RestoreJob, sources: &[Source], fit: Option<Arc<Fit>>) -> Result<()> {
+        let may_fail = |one: &&Source| fit.as_ref().is_some_and(|fit| fit.may_refuse(job, &one.piece, one.extent));
+        let unproven: Vec<_> = sources.iter().filter(may_fail).cloned().collect();
+        if !unproven.is_empty() {
+            let mut runner = self.clone().max_rate(0);
+            (runner.fit, runner.is_dry_run, runner.repository.is_read_only) = (fit, true, true);
+            self.start_progress(&unproven);
+            runner.write_rows(&RestoreJob { in_place: None, ..job.clone() }, unproven).await?;
+        }
+        self.start_progress(sources);
+        Ok(())
+    }
+
+    pub(super) fn start_progress(&self, sources: &[Source]) {
+        let total = sources.iter().flat_map(|source| &source.parts).map(|part| part.entry.bytes).sum();
+        self.progress.update(|status| (status.done, status.rows, status.total) = (0, 0, total));
+    }
+}
