@@ -20,6 +20,7 @@ _log = logging.getLogger("drover")
 _CLOCK_CHECK = 1.0
 _KEY_CHANGED = "its key expired, or was deleted or replaced"
 _CLIENT_CLOSED = "its client was closed"
+_REPLACED = "its cluster was replaced"
 
 
 class Claim:
@@ -45,6 +46,8 @@ class Claim:
             self._end("no renewal succeeded for two thirds of its TTL")
         elif self._session.pool.closed:
             self._end(_CLIENT_CLOSED)
+        elif self._session.pool.successor:
+            self._end(_REPLACED)
         return not self._ended.is_set()
 
     def check(self, txn: Transaction) -> Operation[None]:
@@ -57,7 +60,9 @@ class Claim:
             entry = await txn.get_entry(self.name)
         finally:
             txn._unfinished_checks -= 1
-        if not (entry and _holder.is_owned_by(entry, self._owner)):
+        if self._session.pool.successor:
+            self._end(_REPLACED)
+        if self._session.pool.successor or not (entry and _holder.is_owned_by(entry, self._owner)):
             raise self._lost() from self._renewal_error
 
     async def release(self) -> None:

@@ -8,11 +8,12 @@ from dataclasses import replace
 from typing import TypeVar
 
 from . import _atomic, _history, _holder, _lock, _scan, _transaction, _update
-from ._errors import DroverError, UnknownOutcomeError
+from ._errors import DefiniteError, DroverError, UnknownOutcomeError
 from ._holder import Holder
 from ._lock import Lock
 from ._observer import Observer
 from ._opening import Opening
+from ._pool import REPLACED
 from ._session import Session
 from ._transaction import Transaction
 from ._types import (
@@ -48,14 +49,35 @@ class Client:
     def __init__(self, session: Session) -> None:
         if not isinstance(session, Session):
             raise TypeError("create a client with drover.aio.connect")
-        self._session = session
+        self._latest = session
+
+    @property
+    def _session(self) -> Session:
+        self._latest = self._latest.current()
+        return self._latest
+
+    async def _single(self, request: Callable[[Session], Awaitable[T]]) -> T:
+        """Sends a request that a failover has certainly kept from applying to the new cluster."""
+        while True:
+            session = self._session
+            try:
+                return await request(session)
+            except DefiniteError as error:
+                if error.reason != "WRONG_CLUSTER" or not session.pool.successor:
+                    raise
 
     async def keyspace(self, name: str) -> "Client":
         """Returns a client for an existing keyspace, with the same connections."""
         if name == "default":
             return Client(replace(self._session, keyspace_id=0))
-        found = await self._session.call("Keyspaces/Get", GetKeyspaceRequest(name=name), Keyspace)
-        return Client(replace(self._session, keyspace_id=found.id))
+
+        async def resolve(session: Session) -> Client:
+            found = await session.call("Keyspaces/Get", GetKeyspaceRequest(name=name), Keyspace)
+            if not session.pool.register(name, found.id):
+                raise DefiniteError(REPLACED.reason, REPLACED.message)
+            return Client(replace(session, keyspace_id=found.id))
+
+        return await self._single(resolve)
 
     def with_timeout(self, timeout: Duration) -> "Client":
         """Returns a client with another timeout and the same connections."""
@@ -90,11 +112,12 @@ class Client:
 
     async def get_entry(self, key: Data, *, at: int | None = None) -> Entry | None:
         """Like `get`, with the timestamps."""
-        return await self._session.get(to_bytes(key), to_timestamp("at", at))
+        return await self._single(lambda session: session.get(to_bytes(key), to_timestamp("at", at)))
 
     async def get_many(self, keys: Iterable[Data], *, at: int | None = None) -> list[bytes | None]:
         """Returns the values from one snapshot, in the order of `keys`."""
-        entries, _ = await self._session.get_many(to_keys(keys), to_timestamp("at", at))
+        wanted = to_keys(keys)
+        entries, _ = await self._single(lambda session: session.get_many(wanted, to_timestamp("at", at)))
         return [entry.value if entry else None for entry in entries]
 
     def scan(
@@ -127,22 +150,22 @@ class Client:
     async def put(self, key: Data, value: Data, *, ttl: Duration | None = None) -> int:
         """Writes a key, and returns the commit timestamp."""
         request = kv.PutRequest(key=to_bytes(key), value=to_bytes(value), ttl_ms=to_ttl_ms(ttl))
-        return (await self._session.write("Kv/Put", request, kv.PutResponse)).commit_ts
+        return (await self._single(lambda session: session.write("Kv/Put", request, kv.PutResponse))).commit_ts
 
     async def delete(self, key: Data) -> int:
         """Deletes a key, which may be absent, and returns the commit timestamp."""
-        return (
-            await self._session.write("Kv/Delete", kv.DeleteRequest(key=to_bytes(key)), kv.DeleteResponse)
-        ).commit_ts
+        request = kv.DeleteRequest(key=to_bytes(key))
+        return (await self._single(lambda session: session.write("Kv/Delete", request, kv.DeleteResponse))).commit_ts
 
     async def delete_range(
         self, prefix: Data | None = None, *, start: Data | None = None, end: Data | None = None
     ) -> int:
         """Deletes a range, and returns the number of keys. Each batch is atomic, and an error concerns the last."""
         request, deleted = kv.DeleteRangeRequest(range=Span.explicit(prefix, start, end).encode()), 0
+        session = self._session
         while True:
             try:
-                batch = await self._session.write("Kv/DeleteRange", request, kv.DeleteRangeResponse)
+                batch = await session.write("Kv/DeleteRange", request, kv.DeleteRangeResponse)
             except DroverError as error:
                 if deleted:
                     error.message += f"; earlier batches deleted {deleted} key(s)"
@@ -166,7 +189,7 @@ class Client:
         else:
             expectation = kv.Expectation(value=to_bytes(expect))
         put = None if value is None else kv.PutUpdate(value=to_bytes(value), ttl_ms=to_ttl_ms(ttl))
-        return await self._session.compare_and_set(to_bytes(key), expectation, put)
+        return await self._single(lambda session: session.compare_and_set(to_bytes(key), expectation, put))
 
     async def settle(self, error: UnknownOutcomeError) -> int | None:
         """Returns the write's commit timestamp, or `None` if it wrote nothing and never will.

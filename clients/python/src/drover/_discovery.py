@@ -37,6 +37,11 @@ class Discovery:
         self._pages = 1
         self._revision = 0
         self._running = threading.Lock()
+        self._next: Discovery | None = None
+
+    def following(self, successor: Pool) -> "Discovery":
+        self._next = self._next or Discovery(successor)
+        return self._next
 
     def refresh_if_due(self) -> None:
         interval = _MIN_INTERVAL if self._pool.failed_at >= self._began_at else _INTERVAL

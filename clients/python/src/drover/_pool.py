@@ -2,15 +2,19 @@
 
 Any node serves any request. A request goes to its key's leader if that is known and healthy, and otherwise to the
 current node, which the pool keeps until it fails. Retries go through the other nodes in turn.
+
+A pool talks to one cluster for life. When a node says that its cluster has replaced that one, by a promotion or a
+recovery, the pool gets a successor and sends nothing more (docs/using/failover.md).
 """
 
 import logging
 import math
+import os
 import random
 import threading
 import time
 from collections.abc import Awaitable, Callable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from weakref import WeakSet
 
 from google.protobuf.message import Message
@@ -22,8 +26,10 @@ from ._routes import Routes
 from ._runtime import Call, M, Runtime, T
 from ._status import RpcStatus, to_failure
 from .v1.cluster_pb2 import GetNodeStatusRequest, GetNodeStatusResponse
+from .v1.keyspaces_pb2 import GetKeyspaceRequest, Keyspace
 
 CLOSED = Failure("FAILED_PRECONDITION", "the client is closed")
+REPLACED = Failure("WRONG_CLUSTER", "another cluster has replaced the one on which this began; start again")
 
 _log = logging.getLogger("drover")
 # How many nodes a request expects behind an only endpoint that may be a load balancer.
@@ -32,6 +38,13 @@ _BALANCED_NODES = 3
 _STALL_TIMEOUT = 2.0
 # The most seconds for which `close` waits for background work, whose calls it has cancelled.
 _JOIN_TIMEOUT = 5
+
+
+@dataclass(frozen=True)
+class Successor:
+    pool: "Pool"
+    keyspace_ids: dict[int, int]
+    """The ids of the keyspaces of the same names, by their ids in the replaced cluster."""
 
 
 class Pool:
@@ -47,6 +60,15 @@ class Pool:
         # `Client.close` calls each with a timeout, while the channels are still open.
         self.on_close: set[Callable[[float], Awaitable[None]]] = set()
         self._headers = headers
+        self.successor: Successor | None = None
+        # The keyspaces that were opened, by name.
+        self.keyspace_ids: dict[str, int] = {}
+        self._expected = headers.get("drover-cluster")
+        # Idempotency keys and transaction ids end with the tag of the pool that made them.
+        self._tag = os.urandom(4)
+        self._earlier_tags: tuple[bytes, ...] = ()
+        # This client's pools for all clusters, by `CLUSTER/HISTORY`.
+        self._family = {"": self}
         self._current = self.nodes[0]
         # Nodes that have left the cluster, for as long as a call or a watch uses them.
         self._removed: WeakSet[Node] = WeakSet()
@@ -55,6 +77,13 @@ class Pool:
     def usable(self) -> list[Node]:
         """The endpoints, and the learned nodes that have ever responded."""
         return [node for node in self.nodes if node.is_endpoint or node.has_responded]
+
+    def new_id(self) -> bytes:
+        return os.urandom(12) + self._tag
+
+    def is_of_predecessor(self, write_id: bytes) -> bool:
+        """Whether the id was made for a replaced cluster. This one has no record of its write."""
+        return write_id.endswith(self._earlier_tags)
 
     def to_call(self, method: str, request: Message, secrets: Secrets) -> Call:
         bearer = {"authorization": f"Bearer {secrets.token}"} if secrets.token else {}
@@ -84,7 +113,7 @@ class Pool:
         while True:
             unreachable, began = None, time.monotonic()
             try:
-                if retry.attempts or not node.responsive:
+                if retry.attempts or not node.responsive or "drover-history" not in self._headers:
                     unreachable = await self.probe(node, retry.attempt_timeout(deadline - began))
                 remaining = deadline - time.monotonic()
                 result = unreachable or await attempt(node, remaining if slow else retry.attempt_timeout(remaining))
@@ -104,6 +133,9 @@ class Pool:
 
     async def send(self, node: Node, method: str, request: Message, response: type[M], timeout: float) -> M | Failure:
         """Makes one attempt."""
+        if self.successor:
+            return REPLACED
+        deadline = time.monotonic() + timeout
         if timeout <= 0:
             return Failure("TIMEOUT", "the deadline passed before the request was sent")
         secrets = self.credentials.current()
@@ -115,17 +147,64 @@ class Pool:
                 return result
             failure = self.failure(node, result, secrets)
             node.report(connection, failure)
-            return failure
         finally:
             node.release(connection)
+        if failure.successor:
+            await self._follow(node, failure.successor, deadline)
+        return REPLACED if failure.successor and self.successor else failure
+
+    async def _follow(self, found: Node, name: str, deadline: float) -> None:
+        """Makes the cluster of `found` the successor. After a failure, the next refusal tries again."""
+        cluster, _, history = name.partition("/")
+        if self._expected not in (None, cluster):
+            return
+        with self._lock:
+            if self.closed or self.successor:
+                return
+            if name not in self._family:
+                # The endpoints may be among the nodes that a recovery has left out.
+                addresses = dict.fromkeys([found.address, *(node.address for node in self.nodes if node.is_endpoint)])
+                headers = {"drover-cluster": cluster, "drover-history": history}
+                pool = self._family[name] = Pool(self.runtime, list(addresses), self.credentials, headers)
+                pool.on_close, pool._family, pool._lock = self.on_close, self._family, self._lock
+                pool._expected, pool._earlier_tags = self._expected, (*self._earlier_tags, self._tag)
+        pool, opened, ids = self._family[name], self.keyspace_ids.copy(), {0: 0}
+        source = next((node for node in pool.nodes if node.address == found.address), pool.nodes[0])
+        if await pool.probe(source, deadline - time.monotonic()):
+            return
+        for keyspace, old_id in opened.items():
+            request = GetKeyspaceRequest(name=keyspace)
+            result = await pool.send(source, "Keyspaces/Get", request, Keyspace, deadline - time.monotonic())
+            if not isinstance(result, Failure):
+                ids[old_id] = pool.keyspace_ids[keyspace] = result.id
+            elif result.is_transient or result.reason == "WRONG_CLUSTER":
+                return
+        with self._lock:
+            if self.successor or self.keyspace_ids != opened:
+                return
+            self.successor = Successor(pool, ids)
+        _log.warning("cluster %s has replaced this client's, which now follows it", cluster)
+        for node in self.nodes:
+            node.disconnect()
+
+    def register(self, keyspace: str, keyspace_id: int) -> bool:
+        """Has a failover look up the keyspace. Returns false if it is too late."""
+        with self._lock:
+            self.keyspace_ids[keyspace] = keyspace_id
+            return not self.successor
 
     async def probe(self, node: Node, timeout: float) -> Failure | None:
         """Checks and identifies a node, because a write that is sent to a hung one has an unknown outcome."""
-        status = await self.send(node, "Cluster/GetNodeStatus", GetNodeStatusRequest(), GetNodeStatusResponse, timeout)
+        request = GetNodeStatusRequest(history=True)
+        status = await self.send(node, "Cluster/GetNodeStatus", request, GetNodeStatusResponse, timeout)
         if isinstance(status, Failure):
             return replace(status, unknown=False)
         # From now on, a node of any other cluster refuses this client.
-        self._headers.setdefault("drover-cluster", status.cluster_id)
+        is_own = self._headers.setdefault("drover-cluster", status.cluster_id) == status.cluster_id
+        history = status.history if status.HasField("history") else "none"
+        # An upgrade gives a cluster its history id.
+        if is_own and history and self._headers.get("drover-history", "none") == "none":
+            self._headers["drover-history"] = history
         node.mark_responsive(status.node.node_id)
         node.direct |= status.node.grpc_address == node.address
         return None
@@ -169,8 +248,9 @@ class Pool:
 
     async def close(self) -> None:
         with self._lock:
-            self.closed = True
-            nodes = [*self.nodes, *self._removed]
+            for pool in self._family.values():
+                pool.closed = True
+            nodes = [node for pool in self._family.values() for node in (*pool.nodes, *pool._removed)]
         for node in nodes:
             node.close()
         await self.runtime.join(_JOIN_TIMEOUT)

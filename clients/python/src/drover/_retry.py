@@ -46,6 +46,8 @@ class Failure:
     """One of the details in docs/reference/errors.md, or `UNIMPLEMENTED` if the node lacks the call."""
     lost_majority: str | None = None
     """Describes the majority that the node does not reach, if that is the cause."""
+    successor: str = ""
+    """`CLUSTER/HISTORY` of the node's cluster, if that has replaced the client's."""
 
     @property
     def is_transient(self) -> bool:

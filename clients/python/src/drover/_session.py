@@ -1,7 +1,6 @@
 """Requests in one keyspace. Writes carry an idempotency key or a transaction id, so retries apply them at most once."""
 
 import math
-import os
 import time
 from dataclasses import dataclass, field, replace
 
@@ -33,6 +32,8 @@ _CLOCK_MAX_AGE = 60
 # A larger request may be slow only because of its size.
 _LARGE_BYTES = 256 << 10
 _MAX_BYTES = 255 << 20
+# The id of a keyspace that a successor lacks. No cluster gives it out, so requests fail as for a dropped one.
+_MISSING_KEYSPACE = 2**32 - 1
 
 
 @dataclass
@@ -43,11 +44,21 @@ class _Clock:
 
 @dataclass(frozen=True)
 class Session:
+    """It stays with one cluster, so work of several requests never spans two."""
+
     pool: Pool
     discovery: Discovery | None
     timeout: float
     keyspace_id: int = 0
     clock: _Clock = field(default_factory=_Clock)
+
+    def current(self) -> "Session":
+        """This session on the cluster that has replaced its own, if one has."""
+        if not (successor := self.pool.successor):
+            return self
+        keyspace_id = successor.keyspace_ids.get(self.keyspace_id, _MISSING_KEYSPACE)
+        discovery = self.discovery and self.discovery.following(successor.pool)
+        return Session(successor.pool, discovery, self.timeout, keyspace_id).current()
 
     def until(self, deadline: float) -> "Session":
         return Session(self.pool, self.discovery, deadline - time.monotonic(), self.keyspace_id, self.clock)
@@ -122,7 +133,10 @@ class Session:
             raise
 
     async def settle(self, request: kv.SettleRequest | txn.TxnAbortRequest) -> int | None:
+        write_id = request.options.idempotency_key if isinstance(request, kv.SettleRequest) else request.txn_id
         try:
+            if self.pool.is_of_predecessor(write_id):
+                raise DefiniteError("WRONG_CLUSTER", "the write's cluster has been replaced; read its keys instead")
             if isinstance(request, kv.SettleRequest):
                 response = await self.call("Kv/Settle", request, kv.SettleResponse)
                 if response.verdict in (response.VERDICT_APPLIED, response.VERDICT_NEVER):
@@ -151,7 +165,7 @@ class Session:
             await self.until(deadline).timestamp()
         timestamp, sampled = self.clock.sample
         request.options.not_after = timestamp + int((deadline + _SETTLE_WINDOW - sampled) * TICKS_PER_SECOND)
-        request.options.idempotency_key = os.urandom(16)
+        request.options.idempotency_key = self.pool.new_id()
         request.options.keyspace_id = self.keyspace_id
         try:
             return await self.until(deadline).call(method, request, response)

@@ -36,13 +36,15 @@ class RpcStatus:
     code: grpc.StatusCode
     message: str
     details: bytes = b""
+    successor: str = ""
 
     @staticmethod
     def of(error: grpc.RpcError) -> "RpcStatus":
         # Both of gRPC's APIs yield pairs, which their type stubs do not say.
         trailers: Any = error.trailing_metadata() or ()
         details = next((value for key, value in trailers if key == "grpc-status-details-bin"), b"")
-        return RpcStatus(error.code(), error.details() or "", details)
+        successor = next((value for key, value in trailers if key == "drover-successor"), "")
+        return RpcStatus(error.code(), error.details() or "", details, successor)
 
 
 CANCELLED = RpcStatus(grpc.StatusCode.CANCELLED, "the client closed the call")
@@ -61,6 +63,7 @@ def to_failure(address: str, status: RpcStatus) -> Failure:
             unknown=info.metadata.get("certainty") != "definite",
             retry_after=int(delay_ms) / 1000 if delay_ms.isdecimal() else 0,
             bad_endpoint=info.reason == "WRONG_CLUSTER",
+            successor=status.successor,
             detail=detail,
             lost_majority=_NO_MAJORITY.format(*map(fields.get, _MAJORITY_FIELDS)) if detail == "NO_MAJORITY" else None,
         )

@@ -6,7 +6,7 @@ from typing import Generic
 from google.protobuf.message import Message
 
 from ._node import Node
-from ._pool import CLOSED, Pool
+from ._pool import CLOSED, REPLACED, Pool
 from ._retry import Failure
 from ._runtime import M, Reader
 from ._status import RpcStatus
@@ -25,6 +25,8 @@ class Stream(Generic[M]):
 
     async def receive(self, timeout: float) -> M | Failure | None:
         """Returns `None` after the timeout. A failure is the last result."""
+        if self._pool.successor:
+            return REPLACED
         if not self._reader:
             return CLOSED
         result = await self._reader.receive(max(timeout, 0))

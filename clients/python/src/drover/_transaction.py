@@ -1,6 +1,5 @@
 """Optimistic transactions: read one snapshot, buffer the writes, and send both sets in the commit."""
 
-import os
 import random
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator
@@ -30,7 +29,7 @@ class Transaction:
 
     def __init__(self, session: Session) -> None:
         self._session = session
-        self._id = os.urandom(16)
+        self._id = session.pool.new_id()
         self._start_ts = 0
         self._writes: dict[bytes, kv.Mutation] = {}
         self._read_keys: set[bytes] = set()
