@@ -12,6 +12,7 @@ mod site_loss;
 mod standby;
 mod status;
 mod stores;
+mod switch;
 mod undo;
 mod workload;
 

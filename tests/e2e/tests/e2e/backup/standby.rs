@@ -41,13 +41,13 @@ impl Site {
         all
     }
 
-    async fn wait_dropped(&self, name: &str) {
+    pub(super) async fn wait_dropped(&self, name: &str) {
         let is_gone = async || self.client.keyspace_status(name, false).await.map_or(Ok(()), |_| Err("listed"));
         wait_until("the keyspace to be dropped", TIMEOUT, is_gone).await.unwrap();
     }
 }
 
-async fn two_sites(builder: fn() -> ClusterBuilder) -> (Site, Site) {
+pub(super) async fn two_sites(builder: fn() -> ClusterBuilder) -> (Site, Site) {
     let (source, standby) = tokio::join!(Site::start(builder()), Site::start(builder()));
     let standby = Site { repository: source.repository.clone(), ..standby };
     (source, standby)
