@@ -82,7 +82,7 @@ impl Writer {
         // No segment may precede the rollup, or a lost rollup would look like a new namespace.
         let seeded = match self.replica.latest() {
             Some(_) => Ok(()),
-            None => self.replica.flush(self.replica.options.timeout).await,
+            None => self.replica.unless_stalled(self.replica.flush()).await,
         };
         let (ops, replies) = self.accept(first);
         if replies.is_empty() {
