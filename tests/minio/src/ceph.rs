@@ -12,7 +12,13 @@ use crate::Minio;
 #[derive(Debug)]
 pub struct CephProxy {
     endpoint: String,
-    refusals: Arc<AtomicUsize>,
+    counts: Arc<Counts>,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    refusals: AtomicUsize,
+    listings: AtomicUsize,
 }
 
 impl CephProxy {
@@ -24,8 +30,8 @@ impl CephProxy {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
         let endpoint = format!("http://{}", listener.local_addr().expect("the listener is bound"));
         let server = minio.endpoint().strip_prefix("http://").expect("the server has no TLS").to_owned();
-        let refusals = Arc::new(AtomicUsize::new(0));
-        let counter = Arc::clone(&refusals);
+        let counts = Arc::new(Counts::default());
+        let counter = Arc::clone(&counts);
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let (server, counter) = (server.clone(), Arc::clone(&counter));
@@ -33,7 +39,7 @@ impl CephProxy {
                 thread::spawn(move || relay(&client, &server, &counter));
             }
         });
-        Self { endpoint, refusals }
+        Self { endpoint, counts }
     }
 
     /// `http://127.0.0.1:PORT`.
@@ -43,12 +49,17 @@ impl CephProxy {
 
     /// How many requests it has refused.
     pub fn refusals(&self) -> usize {
-        self.refusals.load(Ordering::SeqCst)
+        self.counts.refusals.load(Ordering::SeqCst)
+    }
+
+    /// How many listings it has passed on.
+    pub fn listings(&self) -> usize {
+        self.counts.listings.load(Ordering::SeqCst)
     }
 }
 
 /// Serves one request, and closes the connection. Signed headers pass unchanged.
-fn relay(mut client: &TcpStream, server: &str, refusals: &AtomicUsize) -> io::Result<()> {
+fn relay(mut client: &TcpStream, server: &str, counts: &Counts) -> io::Result<()> {
     let (mut reader, mut head) = (BufReader::new(client), String::new());
     while !head.ends_with("\r\n\r\n") {
         if reader.read_line(&mut head)? == 0 {
@@ -60,9 +71,10 @@ fn relay(mut client: &TcpStream, server: &str, refusals: &AtomicUsize) -> io::Re
     let mut body = vec![0; header("content-length:").map_or(Ok(0), str::parse).map_err(io::Error::other)?];
     reader.read_exact(&mut body)?;
     if head.starts_with("PUT ") && header("if-match:").is_some_and(|e_tag| e_tag.starts_with('"')) {
-        refusals.fetch_add(1, Ordering::SeqCst);
+        counts.refusals.fetch_add(1, Ordering::SeqCst);
         client.write_all(b"HTTP/1.1 412 Precondition Failed\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")?;
     } else {
+        counts.listings.fetch_add(head.contains("list-type=2").into(), Ordering::SeqCst);
         let mut server = TcpStream::connect(server)?;
         server.write_all(&[head.trim_end().as_bytes(), b"\r\nconnection: close\r\n\r\n", &body].concat())?;
         io::copy(&mut server, &mut client)?;

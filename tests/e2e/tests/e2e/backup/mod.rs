@@ -3,10 +3,13 @@
 mod catalog_rows;
 mod commands;
 mod drill;
+mod follower;
 mod keyspaces;
+mod limits;
 mod markers;
 mod pairs;
 mod placement;
+mod rounds;
 mod schedule;
 mod site_loss;
 mod standby;

@@ -26,8 +26,18 @@ impl Site {
         wait_until("the standby to apply the backup", TIMEOUT, has_it).await.unwrap()
     }
 
+    /// Waits until `standby status` exits with `code` and prints `part`.
+    pub(super) async fn wait_status(&self, code: i32, part: &str) -> String {
+        let shows_it = async || {
+            let output = self.command("standby status").output().await.unwrap();
+            let shown = String::from_utf8(output.stdout).unwrap();
+            if output.status.code() == Some(code) && shown.contains(part) { Ok(shown) } else { Err(shown) }
+        };
+        wait_until(part, TIMEOUT, shows_it).await.unwrap()
+    }
+
     /// The definitions of the keyspaces, and the rows of each.
-    async fn contents(&self) -> Vec<String> {
+    pub(super) async fn contents(&self) -> Vec<String> {
         let mut all = Vec::new();
         for one in self.client.keyspaces(false).await.unwrap().keyspaces {
             let client = self.client.keyspace(&one.name).await.unwrap();
@@ -53,7 +63,7 @@ pub(super) async fn two_sites(builder: fn() -> ClusterBuilder) -> (Site, Site) {
     (source, standby)
 }
 
-fn signal(child: &Child, signal: Signal) {
+pub(super) fn signal(child: &Child, signal: Signal) {
     kill_process(Pid::from_raw(child.id().unwrap().cast_signed()).unwrap(), signal).unwrap();
 }
 
@@ -166,32 +176,6 @@ async fn a_standby_follows_keyspaces_and_compares_where_the_chains_do_not_meet()
     let id = source.client.cluster_id().await.unwrap();
     standby.run(&[&format!("standby promote REPO --yes --source {id}")]).await;
     assert_eq!(Site::of(standby.cluster).await.contents().await, source.contents().await);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn without_its_repository_a_standby_returns_to_the_last_whole_backup() {
-    let (source, standby) = two_sites(one_node).await;
-    source.run(&["put a/kept 1", "put a/deleted 1", "backup create REPO"]).await;
-    let mut follower = standby.follow("--max-rate 300KB --parallel 1");
-    standby.wait_applied(&source).await;
-    let expected = source.contents().await;
-    source.run(&["put a/kept 2", "del a/deleted", "keyspace create new"]).await;
-    for number in 0..100 {
-        source.client.put(format!("b/{number}"), vec![0; 200_000]).await.unwrap();
-    }
-    source.run(&["backup create REPO --incremental"]).await;
-    let has_begun = async || standby.client.get("a/deleted").await.unwrap().map_or(Ok(()), |_| Err("not yet"));
-    wait_until("a part of the backup", TIMEOUT, has_begun).await.unwrap();
-
-    signal(&follower, Signal::STOP);
-    std::fs::remove_dir_all(&source.repository).unwrap();
-    standby.expect("standby promote REPO --yes", 5, "").await;
-    standby.run(&["standby promote --last-applied --yes"]).await;
-    // It wakes in the middle of its batches.
-    signal(&follower, Signal::CONT);
-    assert!(follower.wait().await.unwrap().success());
-    assert_eq!(standby.contents().await, expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -303,11 +303,24 @@ async fn the_encrypted_backup_of_release_0_7_restores_every_port_its_rules_and_i
     site.assert_same_answers(CLIENTS_OF_0_7).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_backup_of_release_0_7_with_too_long_a_key_is_refused_before_the_first_write() {
+    let site = Site::new("0.7", Cluster::builder().set("limits.key_bytes", 8));
+    start_at(&site.cluster, unpack(&recorded("0.7", "backups.tar.gz"), &site.cluster)).await;
+    let mut restore = Cli::of(&site.cluster).command("--timeout 1m restore backups --identity backup.key");
+    let output = restore.current_dir(site.cluster.dir()).output().await.unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("needs limits.key_bytes"), "{output:?}");
+    assert_eq!(site.run("scan").await, "");
+}
+
 /// Promotes the standby that was killed in the middle of a round.
 async fn promote_standby_of_0_7(promotion: &str) -> Site {
     let site = site_of_0_7();
     start_at(&site.cluster, unpack(&recorded("0.7", "standby.tar.gz"), &site.cluster)).await;
-    site.assert_same_answers(&["read_standby", promotion]).await;
+    // The release showed a part of the round.
+    assert_eq!(site.run("scan").await, "a\tfull\ndeleted\tfull\n");
+    site.assert_functions(&["read_standby", promotion]).await;
     wait_all_serving(&site.cluster).await;
     site
 }
