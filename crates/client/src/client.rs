@@ -329,7 +329,7 @@ impl Client {
     /// Returns the outcome of the operation sent to `key` with `idempotency`, or ensures that it never applies. For a
     /// range delete, `key` is the start of the range. Use [`settle_continued`](Self::settle_continued) for a batch that
     /// was sent with a cursor. Each user has its own idempotency keys, so settle as the user that sent the operation,
-    /// or as an administrator.
+    /// because the answer is about the caller's own. An administrator gets an error if another user's has applied.
     ///
     /// # Errors
     /// `IDEMPOTENCY_EXPIRED` if the record may be gone: read the key instead. So too after `WRONG_CLUSTER` with an unknown
