@@ -75,7 +75,8 @@ fn a_stop_of_writes_refuses_what_a_backup_carries_and_ignores_the_report_of_an_e
         Operation::Base(Kind::Access(AccessCommand::RevokeToken(TokenId(1)))),
         Operation::LeaderZones(Vec::new()),
     ] {
-        let refusal = world.catalog.preview(&Command { kind, ..world.command(Kind::Freeze).into() }).unwrap_err();
+        let command = Command { kind, ..world.command(Kind::Freeze).into() };
+        let refusal = world.catalog.run(&command).unwrap_err();
         assert!(refusal.to_string().contains("resume-writes"), "{refusal}");
     }
     let hold = HoldCommand::Set { name: "backup".into(), at: Timestamp::ZERO, or_later: true, lease_ms: 60_000 };
