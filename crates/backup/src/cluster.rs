@@ -8,8 +8,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use drover_catalog::Version;
 use drover_client::{
-    AdoptOptions, AttachOptions, Change, ChangesCursor, ChangesQuery, Client, ClusterHistory, CompatAction, Entry,
-    Error, GroupId, Interval, KeyspaceOptions, KeyspaceState, Reason, ScanQuery, ServedOptions, Timestamp, Transaction,
+    AdoptOptions, Ancestor, AttachOptions, Change, ChangesCursor, ChangesQuery, Client, ClusterHistory, CompatAction,
+    Entry, Error, GroupId, Interval, KeyspaceOptions, KeyspaceState, Reason, ScanQuery, ServedOptions, Timestamp,
+    Transaction,
 };
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 
@@ -245,6 +246,16 @@ macro_rules! retry {
     }};
 }
 pub(crate) use retry;
+
+impl Connection {
+    pub(crate) async fn record_descent(
+        &self,
+        ancestors: &[Ancestor],
+        ranges: &[(String, Interval)],
+    ) -> Result<(), Error> {
+        retry!(self.client.record_descent(ancestors, ranges, &self.actor))
+    }
+}
 
 #[async_trait]
 impl Cluster for Connection {

@@ -27,6 +27,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::answer::{Answer, Hold};
 use crate::cursor::Cursor;
 use crate::dispatch::{Attempts, Dispatcher};
+use crate::keyspace::breaks;
 use crate::keyspace::{Layout, Scope, Sender, needs_current_map, with_user_keys};
 use crate::options::CoordinatorOptions;
 use crate::parking::Parking;
@@ -295,6 +296,7 @@ impl Coordinator {
             && at > self.next_timestamp(deadline).await?
             && guards::on(Guard::ReadTimestampIssued)
         {
+            breaks::check_future(self.routes().current().keyspaces().breaks(), at)?;
             let message = format!("read timestamp {at} is above every issued timestamp; nothing was read");
             return Err(Error::definite(Reason::TimestampInFuture, message));
         }

@@ -23,7 +23,7 @@ pub mod text;
 use drover_guards::{self as guards, Guard};
 pub use xxhash_rust::xxh3::xxh3_64 as checksum;
 
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 

@@ -11,6 +11,7 @@
 pub mod batch;
 pub mod cadence;
 pub mod create;
+pub mod descent;
 pub mod failures;
 pub mod fit;
 pub mod history;

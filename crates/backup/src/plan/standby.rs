@@ -32,6 +32,10 @@ pub struct Position {
     /// The settings of `applied`, until they are imported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<Settings>,
+    /// How many milliseconds the source's clock has been ahead, and the last snapshot that showed a lead. Stored only from
+    /// cluster version 0.8.
+    #[serde(default, skip_serializing_if = "crate::format::is_default")]
+    pub lead: (u64, u64),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,6 +94,19 @@ impl Position {
     pub fn has(&self, target: &BackupJob) -> bool {
         let reaches = |applied: &BackupJob| applied.same_history(target) && applied.at >= target.at;
         self.partial.is_none() && self.applied.as_ref().is_some_and(reaches)
+    }
+
+    /// Notes that a backup's snapshot `at` was first seen at `now`. Returns whether the source's lead has grown.
+    pub fn note_lead(&mut self, at: Timestamp, now: Timestamp) -> bool {
+        let (known_ms, shown_by) = self.lead;
+        let lead_ms = at.physical().unix_ms().saturating_sub(now.physical().unix_ms());
+        self.lead = match lead_ms {
+            // A later attempt at the same backup proves nothing.
+            0 if at.raw() == shown_by => self.lead,
+            0 => (0, 0),
+            _ => (known_ms.max(lead_ms), at.raw()),
+        };
+        lead_ms > known_ms
     }
 
     pub fn has_keyspace(&self, name: &str) -> bool {
@@ -269,6 +286,14 @@ mod tests {
             let (pieces, backups) = &round.reads[index];
             (pieces.len(), backups.iter().map(|backup| backup.job.at.raw()).collect())
         })
+    }
+
+    #[test]
+    fn a_lead_lasts_until_a_later_backup_shows_none() {
+        let (mut position, ms) = (Position::default(), |ms: u64| Timestamp::from_raw(ms << 16));
+        let seen = [(50, 20), (50, 45), (50, 60), (90, 80), (95, 99)];
+        let leads = seen.map(|(at, now)| (position.note_lead(ms(at), ms(now)), position.lead.0));
+        assert_eq!(leads, [(true, 30), (false, 30), (false, 30), (false, 30), (false, 0)]);
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! Restores a backup: check the target, record the job, find the files, set up the keyspaces, place the target,
-//! write the rows, count them, attach the served keyspaces, record the end.
+//! write the rows, count them, record the descent, attach the served keyspaces, record the end.
 //!
 //! A resumed restore compares every row again instead of trusting its recorded progress, because the target may have
 //! been changed or rebuilt in between.
@@ -28,6 +28,7 @@ use crate::error::refuse;
 use crate::format::fact::Fact;
 use crate::format::note::{InPlace, Note};
 use crate::limits::replaced_quotas;
+use crate::plan::descent::{self, Record};
 use crate::plan::pieces::{Piece, Pieces};
 use crate::plan::restore as plan;
 use crate::settings::write_settings;
@@ -162,6 +163,7 @@ impl Runner {
         }
         let tally = self.write_rows(&job, open).await?;
         self.check_open(&job.id).await?;
+        self.record_descent(&job, &pieces).await?;
         // The settings may take the right to attach from the caller.
         for served in &detached {
             self.end_served(&job, served).await?;
@@ -176,6 +178,19 @@ impl Runner {
         self.report(Fact::RestoreComplete(job.id.clone())).await?;
         self.set_resumable(None);
         Ok(Restored::new(job, pieces, tally, warnings))
+    }
+
+    /// Refuses the source's timestamps from now on. Only after the last row does the cluster descend from it.
+    async fn record_descent(&self, job: &RestoreJob, pieces: &[Piece]) -> Result<()> {
+        let Some(connection) = self.cluster.connection() else { return Ok(()) };
+        let (own, found) = (self.cluster.history().await?, self.cluster.keyspaces().await?);
+        let catalog = self.repository.catalog().await?;
+        let Record { ancestors, ranges } =
+            descent::of_restore(&own, &found, &catalog.backup(&job.backup)?.job, job, pieces)?;
+        if own.id.is_some() && !ranges.is_empty() {
+            connection.record_descent(&ancestors, &ranges).await?;
+        }
+        Ok(())
     }
 
     /// Hides the job's keys, once the repository has a backup that release 0.7 cannot read either.

@@ -51,10 +51,13 @@ impl Claim {
         runner.cluster = Arc::new(self.connection.clone());
         runner.progress.update(|status| *status = Status::default());
         // Read and check everything first, so that a damaged or pruned backup mostly fails before the first change.
+        let version = self.connection.version().await?;
+        let is_current = version >= Some(REPORTS_SINCE);
+        self.wait_until_after(target.job.at, is_current).await?;
         let found = self.connection.keyspaces().await?;
         let Round { job, is_reversible, drops, keyspaces, staged, reads, during, applied, mut warnings } =
             Round::new(catalog, target, &self.position, &found, self.progress.consistent_at.is_some())?;
-        let (version, mut sources) = (self.connection.version().await?, Vec::new());
+        let mut sources = Vec::new();
         for (pieces, backups) in &reads {
             pieces.iter().filter_map(|piece| piece.served.as_ref()).try_for_each(|one| one.check_version(version))?;
             sources.extend(runner.survey(&job, pieces, runner.find_parts(backups, pieces).await?).await?);
@@ -63,12 +66,10 @@ impl Claim {
         let compared = sources.iter().any(|source| source.piece.mode == Mode::Compare);
         let settings = runner.repository.manifest(target).await?.read_settings(&runner.repository.identities)?;
         let update = Update::new(settings, &applied, &self.position.imported)?;
-        self.wait_until_after(job.at).await?;
         // No quota applies to a follower.
         runner.check_fit(&job, &sources, runner.read_fit(|_| false, false).await?).await?;
 
         // Save the position first, so that a crash leaves the rows marked partial.
-        let is_current = version >= Some(REPORTS_SINCE);
         (self.is_spent, self.position, self.progress.source) = (true, during, applied.cluster.clone());
         self.progress.period_ms = if is_current { Period::of(catalog, &target.job).ms } else { 0 };
         self.progress.consistent_at.take_if(|_| !is_reversible);
@@ -140,12 +141,13 @@ impl Claim {
     }
 
     /// On a clock that is behind, keys would outlive their expiry, and the ports' stored times would lie in the future.
-    async fn wait_until_after(&self, at: Timestamp) -> Result<()> {
-        loop {
-            let now = self.connection.now().await?;
-            if now > at {
-                return Ok(());
-            }
+    /// Notes the source's lead for a promotion, if the cluster may store that.
+    async fn wait_until_after(&mut self, at: Timestamp, may_store: bool) -> Result<()> {
+        let mut now = self.connection.now().await?;
+        if may_store && self.position.note_lead(at, now) && self.position.applied.is_some() {
+            self.record().await?;
+        }
+        while now <= at {
             let behind = Duration::from_millis(at.physical().unix_ms() - now.physical().unix_ms() + 1);
             if behind > MAX_CLOCK_WAIT {
                 refuse!(
@@ -154,6 +156,8 @@ impl Claim {
                 );
             }
             tokio::time::sleep(behind).await;
+            now = self.connection.now().await?;
         }
+        Ok(())
     }
 }

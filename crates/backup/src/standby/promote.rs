@@ -1,6 +1,8 @@
 //! Makes a standby an ordinary cluster, with the rows of exactly one backup.
 
-use drover_client::{DEFAULT_KEYSPACE, Interval, Standby, StandbyState, Timestamp};
+use std::time::Duration;
+
+use drover_client::{DEFAULT_KEYSPACE, Descent, Interval, Standby, StandbyState, Timestamp};
 use drover_wire::proto::v1::change_standby_request::Step;
 use futures::TryStreamExt;
 use futures::future::try_join_all;
@@ -17,6 +19,10 @@ use crate::{Cluster, Connection, Error, Keyspace, Read, Result, ServedChange};
 
 /// How often a promotion tries to take over from a follower that keeps recording its progress.
 const CLAIM_ATTEMPTS: u32 = 10;
+/// How much further ahead a source's clock may be than its backups have shown. They are seconds old when they are read.
+const LEAD_MARGIN_MS: u64 = 10_000;
+/// The longest that a promotion waits for a source's clock.
+const MAX_LEAD_MS: u64 = 60_000;
 
 /// A complete promotion.
 #[derive(Debug)]
@@ -79,7 +85,9 @@ async fn promote(
     }
     let mut claim = take_over(connection).await?;
     let finished = async {
-        let warnings = complete(&mut claim).await?;
+        let began = claim.connection.now().await?;
+        let mut warnings = complete(&mut claim).await?;
+        warnings.extend(claim.record_descent(began).await?);
         claim.open_keyspaces().await?;
         Ok(promoted(claim.send(Step::Finish).await?, warnings))
     };
@@ -146,6 +154,28 @@ impl Claim {
         connection.drop_keyspaces(&found).await?;
         self.position.partial = None;
         Ok(())
+    }
+
+    /// Records the source as an ancestor, and waits until the cluster's time has passed the timestamps that the source had
+    /// issued when the promotion `began`. The end of the promotion then refuses them all. Returns a warning.
+    async fn record_descent(&self, began: Timestamp) -> Result<Option<String>> {
+        let (applied, connection, lead_ms) = (self.applied()?, &self.connection, self.position.lead.0);
+        if connection.history().await?.id.is_none() {
+            return Ok(Some(
+                "below cluster version 0.8, its source's timestamps are not refused: start watches afresh".to_owned(),
+            ));
+        }
+        connection.record_descent(&applied.history()?.bequeath(Descent::Promotion, applied.at), &[]).await?;
+        let passed = began.physical().saturating_add_ms(lead_ms.min(MAX_LEAD_MS) + LEAD_MARGIN_MS);
+        while lead_ms > 0 && connection.now().await?.physical() <= passed {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        Ok((lead_ms > MAX_LEAD_MS).then(|| {
+            format!(
+                "the source's clock was {} s ahead, so its last timestamps may seem valid: start watches afresh",
+                lead_ms / 1_000
+            )
+        }))
     }
 
     /// Ends the import of each served keyspace as a restore does. The ports stay closed until the promotion ends.

@@ -7,6 +7,22 @@ use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyMapping, KeyspaceId};
 use drover_kv::{PlainError, Reason};
 
+/// How far a source's clock may have been ahead.
+const CLOCK_MARGIN_MS: u64 = 3_600_000;
+
+/// Refuses a timestamp that this cluster has not issued, if a source may have. A client that was told that it lies in the
+/// future would wait, and then be served.
+pub(crate) fn check_future(breaks: &[Break], at: Timestamp) -> Result<(), PlainError> {
+    if breaks.last().is_none_or(|last| last.oldest.physical() < at.physical().saturating_sub_ms(CLOCK_MARGIN_MS)) {
+        return Ok(());
+    }
+    let message = format!(
+        "this cluster has not issued the timestamp {at}, which may be of the source of its recent restore or promotion; \
+         nothing was read; start again without a timestamp"
+    );
+    Err(PlainError::definite(Reason::SnapshotTooOld, message))
+}
+
 /// Checks a snapshot of the keyspace `named`, or of `default`. `touches` tells whether a range has one of its keys.
 pub(super) fn check(
     breaks: &[Break],
@@ -79,6 +95,8 @@ mod tests {
         assert_eq!([0, 1, 2].map(|id| refusal(&promotion, id, "k", 10)), [None; 3]);
         assert_eq!([7, 8].map(|at| refusal(&promotion, 3, "k", at)), [OLD, None]);
         let pending = Break { oldest: Timestamp::MAX, ..promotion.clone() };
+        let hours = |n: u64| ts((n * CLOCK_MARGIN_MS) << 16);
+        assert_eq!([1, 2].map(|n| check_future(std::slice::from_ref(&promotion), hours(n)).is_ok()), [false, true]);
         assert_eq!(refusal(&pending, 0, "k", 11), Some(Reason::RouteFenced));
 
         let restore = |id, prefix: &'static str| Break {

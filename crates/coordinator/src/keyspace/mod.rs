@@ -14,7 +14,7 @@
 //! - The map that translates a write also decides whether its [`Sender`] may write the keyspace.
 //! - Only `dual` and `freshness` do I/O.
 
-mod breaks;
+pub(crate) mod breaks;
 mod dual;
 mod freshness;
 mod layout;

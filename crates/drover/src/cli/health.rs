@@ -6,6 +6,7 @@ use drover_client::{BalancePolicy, Client, ClusterStatus, Error, GroupId, Hold, 
 use drover_report::health::{
     Departure, Healing, Health, Observation, Verdict, assess, departure_warnings, leaderless_groups,
 };
+use drover_report::json::History;
 use drover_wire::proto::v1;
 use futures::future::join_all;
 
@@ -25,6 +26,8 @@ pub struct Report {
     pub status: ClusterStatus,
     /// `None` if the catalog did not respond, or no node runs release 0.3.
     pub policy: Option<BalancePolicy>,
+    /// `None` if the catalog did not respond.
+    pub history: Option<History>,
     pub health: Health,
     pub leaderless: Vec<u64>,
 }
@@ -58,13 +61,14 @@ pub async fn fetch(client: &Client) -> Result<Report, Error> {
     });
     let failed = JobFilter { phases: vec![JobPhase::Failed], ..JobFilter::default() };
     let recent = JobFilter { limit: Some(RECENT_JOBS), ..JobFilter::default() };
-    let (policy, groups, jobs, recent, keyspaces, holds, reached) = tokio::join!(
+    let (policy, groups, jobs, recent, keyspaces, holds, history, reached) = tokio::join!(
         client.balance_policy(),
         client.cached_groups(),
         client.jobs(&failed),
         client.jobs(&recent),
         client.keyspaces(false),
         client.holds(),
+        client.history(),
         join_all(silent)
     );
     let mut observed = Observation::default();
@@ -79,7 +83,14 @@ pub async fn fetch(client: &Client) -> Result<Report, Error> {
     let encode = |Hold { name, at, .. }| v1::Hold { name, at: at.raw(), ..Default::default() };
     observed.holds = holds.ok().map(|found| found.holds.into_iter().map(encode).collect());
     observed.clock_unix_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64);
-    Ok(Report { status, health: assess(&observed), leaderless: leaderless_groups(&observed), policy: observed.policy })
+    let history = history.ok().as_ref().map(History::from);
+    Ok(Report {
+        status,
+        history,
+        health: assess(&observed),
+        leaderless: leaderless_groups(&observed),
+        policy: observed.policy,
+    })
 }
 
 /// What a listing of the catalog adds about lost replicas. The listing is useful without it, so a failure is a notice.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use drover_client::{NodeStatus, ReplicaStatus, Role};
+use drover_client::{Descent, NodeStatus, ReplicaStatus, Role};
 use drover_report::health::balance_summary;
 use drover_report::json::{self, extend};
 use indicatif::HumanBytes;
@@ -23,21 +23,27 @@ pub async fn run(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {
 }
 
 /// What `drover status --json` prints.
-pub fn to_json(Report { status, policy, health, .. }: &Report) -> Value {
+pub fn to_json(Report { status, policy, history, health, .. }: &Report) -> Value {
     let nodes: Vec<_> = status.nodes.iter().map(node_json).collect();
     let balance = policy.as_ref().map(balance::policy_json);
-    extend(health, json!({ "cluster_id": status.cluster_id, "nodes": nodes, "balance": balance }))
+    extend(health, json!({ "cluster_id": status.cluster_id, "history": history, "nodes": nodes, "balance": balance }))
 }
 
 /// Prints the verdict, then nodes, ports, groups and leaders.
 pub fn show(as_json: bool, output: &mut Output, report: &Report) -> std::io::Result<()> {
-    let Report { status, policy, health, leaderless } = report;
+    let Report { status, policy, history, health, leaderless } = report;
     if as_json {
         return output.json(&to_json(report));
     }
     health::print(output, health)?;
     output.line("")?;
     output.line(&format!("cluster {}", status.cluster_id))?;
+    if let Some(json::History { id: Some(id), ancestors, .. }) = history {
+        let parent = ancestors.first().filter(|parent| parent.descent != Descent::Upgrade.name());
+        let origin =
+            parent.map(|one| format!(", from a {} of cluster {} up to {}", one.descent, one.cluster_id, one.until));
+        output.line(&format!("history {id}{}", origin.unwrap_or_default()))?;
+    }
     if let Some(summary) = policy.as_ref().map(balance_summary)
         && !health.warnings.iter().any(|warning| warning == summary)
     {

@@ -110,6 +110,8 @@ fn ceiling(evidence: &Evidence, options: PlanOptions) -> Result<Timestamp, Recov
         stored.chain(evidence.keyspaces().iter().flat_map(|one| one.switch_ts.into_iter().chain([one.history_start])));
     let mappings = evidence.keyspaces().iter().filter_map(|one| one.served.as_ref()?.revisions);
     let stored = stored.chain(mappings.map(|revisions| revisions.timestamp(revisions.floor)));
+    let stored =
+        stored.chain(evidence.keyspaces().breaks().iter().filter(|one| !one.is_pending()).map(|one| one.oldest));
     // The median, so that one wrong clock does not move time for good. Of two it takes the later: either may be wrong,
     // and the timestamps of a lost group must not repeat.
     let mut clocks: Vec<_> = evidence.nodes.values().map(|node| node.clock).collect();

@@ -9,6 +9,7 @@
 mod activity;
 mod balance;
 mod cluster;
+mod history;
 mod job;
 mod keyspace;
 mod standby;
@@ -17,6 +18,7 @@ pub use activity::{Clients, SlowLog};
 pub use balance::{Explanation, Plan};
 pub use cluster::{AuditEvent, PortStatus, ReplicaStatus, Resources, group_state};
 use drover_wire::proto::v1;
+pub use history::History;
 pub use job::{Progress, Refusal};
 pub use keyspace::{Bootstrap, Legacy, Quota, Served, ServedState, Tries};
 use serde::Serialize;

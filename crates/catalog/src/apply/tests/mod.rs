@@ -4,6 +4,7 @@ mod access;
 mod compat;
 mod grants;
 mod groups;
+mod history;
 mod holds;
 mod jobs;
 mod keyspaces;

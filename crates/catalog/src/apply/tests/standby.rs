@@ -12,18 +12,18 @@ const FOLLOW: StandbyStep = Claim { promotes: false };
 const PROMOTE: StandbyStep = Claim { promotes: true };
 
 impl World {
-    fn operate(&mut self, kind: Operation) -> bool {
+    pub(super) fn operate(&mut self, kind: Operation) -> bool {
         let command = Command { kind, ..self.command(Kind::Freeze).into() };
         let is_done = self.catalog.run(&command).is_ok();
         assert_eq!(Catalog::load(self.catalog.all_rows()).as_ref(), Ok(&self.catalog));
         is_done
     }
 
-    fn step(&mut self, epoch: u64, version: u64, step: StandbyStep) -> bool {
+    pub(super) fn step(&mut self, epoch: u64, version: u64, step: StandbyStep) -> bool {
         self.operate(Operation::Standby(StandbyCommand { epoch, version, step }))
     }
 
-    fn claim(&mut self, epoch: u64, version: u64, step: StandbyStep) -> bool {
+    pub(super) fn claim(&mut self, epoch: u64, version: u64, step: StandbyStep) -> bool {
         self.step(epoch, version, step) && self.step(epoch, version + 1, Enforced)
     }
 

@@ -114,3 +114,61 @@ pub fn refusal_to_error(refusal: &Refusal) -> PlainError {
         Refusal::Base(refusal) => catalog_refusal_to_error(refusal),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use drover_catalog::history::{Ancestor, Break, Descent, HistoryCommand, HistoryId, Lineage};
+    use drover_catalog::keyspace::Keyspaces;
+    use drover_keys::{CatalogVersion, ClusterId, Interval, KeyspaceId};
+
+    use super::*;
+
+    #[test]
+    fn a_history_and_its_commands_keep_their_bytes() {
+        let (ts, id, version) = (Timestamp::from_raw, HistoryId([0; 16]), CatalogVersion(3));
+        let ancestors =
+            vec![Ancestor { cluster: ClusterId([0; 16]), id: None, descent: Descent::Restore, until: ts(5) }];
+        let breaks =
+            vec![Break { version, oldest: ts(6), ranges: vec![(KeyspaceId(1), Interval::all())], held: vec![ts(4)] }];
+        // `#` stands for an id.
+        let bytes = |golden: &str| golden.replace('#', &"0".repeat(32)).into_bytes();
+        let (ancestor, one_break) =
+            ("\x26\x0a\x20#\x18\x01\x20\x05", "\x0d\x08\x03\x10\x06\x1a\x04\x08\x01\x12\x00\x22\x01\x04");
+
+        let map = Keyspaces::default().with_breaks(breaks.clone());
+        assert_eq!(drover_wire::encode_keyspaces(&map), bytes(&format!("\x7a{one_break}")));
+        assert_eq!(drover_wire::decode_keyspaces(&drover_wire::encode_keyspaces(&map)).unwrap(), map);
+        let lineage = Lineage {
+            id: Some(id),
+            upgraded_at: Some(ts(2)),
+            ancestors: ancestors.clone(),
+            breaks,
+            ..Lineage::default()
+        };
+        let stored = drover_wire::encode_lineage(&lineage);
+        assert_eq!(
+            stored.as_ref().unwrap().encode_to_vec(),
+            bytes(&format!("\x0a\x20#\x10\x02\x1a{ancestor}\x22{one_break}"))
+        );
+        assert_eq!(drover_wire::decode_lineage(stored).unwrap(), lineage);
+        assert_eq!(drover_wire::encode_lineage(&Lineage::default()), None);
+
+        let descend =
+            HistoryCommand::Descend { ancestors, ranges: vec![("k".into(), Interval::all())], follower: Some(7) };
+        for (command, golden) in [
+            (HistoryCommand::Identify(id), "\x0a\x20#".to_owned()),
+            (descend, format!("\x12\x31\x0a{ancestor}\x12\x05\x0a\x01k\x12\x00\x18\x07")),
+            (HistoryCommand::Enforced { version, at: ts(6) }, "\x1a\x04\x08\x03\x10\x06".to_owned()),
+        ] {
+            let (kind, now) = (Operation::History(command), time(0).unwrap());
+            let command = Command { request_id: RequestId::default(), actor: String::new(), now, kind };
+            let golden = bytes(&golden);
+            assert!(
+                to_message(&command)
+                    .encode_to_vec()
+                    .ends_with(&[&[0xf2, 0x06, golden.len() as u8][..], &golden].concat())
+            );
+            assert_eq!(from_message(to_message(&command)), Ok(command));
+        }
+    }
+}

@@ -83,6 +83,23 @@ fn the_timestamp_step_outlives_the_catalog() {
 }
 
 #[test]
+fn a_recovery_records_its_descent_and_the_breaks_outlive_the_catalog() {
+    use drover_catalog::history::{Break, Descent};
+    let oldest = Timestamp::from_raw(1 << 60);
+    let breaks = vec![Break { version: CatalogVersion(8), oldest, ranges: Vec::new(), held: Vec::new() }];
+    let plan = plan(&[survivor(map(9, 1, Complete).with_breaks(breaks.clone()), "liI")], OPTIONS).unwrap();
+    let lineage = |catalog: &Catalog| catalog.keyspace_registry().unwrap().lineage.clone();
+    let catalog = rebuild(&Catalog::default(), &plan).unwrap();
+    assert!(plan.ceiling > oldest && catalog.routes().unwrap().keyspaces().breaks() == breaks);
+    let parent = lineage(&catalog).ancestors[0];
+    assert_eq!((parent.cluster, parent.id, parent.descent), (plan.old_cluster, None, Descent::Recovery));
+
+    // Its cluster version is what the keyspaces prove, so the next recovery may not write a history.
+    assert!(!catalog.at_least(drover_catalog::history::HISTORY_ID_SINCE));
+    assert_eq!(lineage(&rebuild(&catalog, &plan).unwrap()), lineage(&catalog));
+}
+
+#[test]
 fn rows_that_no_map_explains_stay_reachable_and_are_reported() {
     let drawn = Keyspaces::new(CatalogVersion(3), Some(marker().as_bytes().to_vec().into()), false, []);
     let named = plan(&[survivor(drawn, "liI")], OPTIONS).unwrap();

@@ -2,7 +2,7 @@
 
 use axum::{Extension, Json};
 use drover_report::health::{Health, Observation, assess};
-use drover_report::json::{PortStatus, ReplicaStatus, Resources, present};
+use drover_report::json::{History, PortStatus, ReplicaStatus, Resources, present};
 use drover_wire::encode_topology;
 use drover_wire::proto::v1::{self, split_job::Phase};
 use serde::Serialize;
@@ -11,6 +11,7 @@ use utoipa::ToSchema;
 use crate::admin::call::Call;
 use crate::admin::error::Reply;
 use crate::services::history::HistoryService;
+use crate::services::lineage;
 
 /// How long to wait for the catalog. The verdict does not need it, and matters most when it is down.
 const CATALOG_TIMEOUT_MS: u32 = 2_000;
@@ -45,6 +46,8 @@ pub async fn get_session(Extension(call): Extension<Call>) -> Reply<Session> {
 #[derive(Serialize, ToSchema)]
 pub struct Status {
     cluster_id: String,
+    /// Null if the catalog did not respond.
+    history: Option<History>,
     /// The node that observed the cluster.
     node_id: u64,
     #[serde(flatten)]
@@ -101,14 +104,15 @@ pub async fn get_status(Extension(call): Extension<Call>) -> Reply<Status> {
     let (services, timeout_ms) = (&call.services, CATALOG_TIMEOUT_MS);
     let failed = v1::ListSplitJobsRequest { phases: vec![Phase::Failed.into()], timeout_ms, ..Default::default() };
     let view = services.nodes.view();
-    let history = HistoryService(view.front.clone(), services.cluster_id);
-    let (status, policy, jobs, recent, keyspaces, holds) = tokio::join!(
+    let service = HistoryService(view.front.clone(), services.cluster_id);
+    let (status, policy, jobs, recent, keyspaces, holds, history) = tokio::join!(
         services.cluster.status(Default::default()),
         services.balance.policy(v1::GetPolicyRequest { timeout_ms }),
         services.distribution.jobs.list(failed),
         services.distribution.jobs.list(v1::ListSplitJobsRequest { timeout_ms, ..Default::default() }),
         services.keyspaces.list(call.session.caller(), false, call.deadline(timeout_ms)),
-        history.list(call.deadline(timeout_ms)),
+        service.list(call.deadline(timeout_ms)),
+        lineage::read(&view.front, services.cluster_id, call.deadline(timeout_ms)),
     );
     let mask = call.mask()?;
     let [jobs, recent] = [jobs, recent].map(|listed| mask.result(listed));
@@ -126,7 +130,8 @@ pub async fn get_status(Extension(call): Extension<Call>) -> Reply<Status> {
     observed.holds = holds.ok().map(|found| found.holds);
     observed.clock_unix_ms = view.clock.wall().unix_ms();
     let (health, nodes) = (assess(&observed), observed.nodes.into_iter().map(node).collect());
-    Ok(Json(Status { cluster_id: status.cluster_id, node_id: view.node.0, health, nodes }))
+    let history = history.ok().as_ref().map(History::from);
+    Ok(Json(Status { cluster_id: status.cluster_id, history, node_id: view.node.0, health, nodes }))
 }
 
 fn node(node: v1::NodeStatus) -> NodeStatus {

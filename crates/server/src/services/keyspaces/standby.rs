@@ -16,6 +16,7 @@ use drover_wire::proto::v1::standby::State;
 
 use super::{KeyspacesService, after_change};
 use crate::services::command::{actor, request_id, require_version};
+use crate::services::lineage;
 
 impl KeyspacesService {
     /// Returns the state after the step, which is empty after a report, and if the cluster is no standby.
@@ -26,10 +27,14 @@ impl KeyspacesService {
     ) -> Result<v1::Standby, Error> {
         let (named, command) = (request.actor.clone(), command(request)?);
         let (epoch, is_report) = (command.epoch, matches!(command.step, StandbyStep::Report(_)));
+        let is_last = command.step == StandbyStep::Finish;
         require_version(&self.0, command.since(), deadline).await?;
         self.0.run_catalog(RequestId::default(), actor(named), Operation::Standby(command), deadline).await?;
         if is_report {
             return Ok(v1::Standby::default());
+        }
+        if is_last {
+            lineage::await_breaks(&self.0, deadline).await.map_err(after_change)?;
         }
         self.enforced(epoch, deadline).await.map_err(after_change)?.ok_or_else(|| {
             let message = "another process has taken over the standby since this step";

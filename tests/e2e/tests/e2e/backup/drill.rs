@@ -213,4 +213,7 @@ async fn every_port_of_a_standby_stays_closed_and_then_serves_as_after_a_restore
         let found = new.call(range).await.unwrap();
         assert!(found.kvs.is_empty() && found.header.unwrap().revision > last);
     }
+    let at = |revision| pb::RangeRequest { revision, ..etcd::range("k") };
+    assert!(new.call(at(last)).await.unwrap_err().message().contains("compacted"));
+    new.call(at(new.call(at(0)).await.unwrap().header.unwrap().revision)).await.unwrap();
 }

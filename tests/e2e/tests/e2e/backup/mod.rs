@@ -4,6 +4,7 @@ mod catalog_rows;
 mod commands;
 mod drill;
 mod follower;
+mod history;
 mod keyspaces;
 mod limits;
 mod markers;

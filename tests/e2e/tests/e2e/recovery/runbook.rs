@@ -71,6 +71,7 @@ async fn the_runbook_brings_back_the_data_and_three_equal_replicas() {
     txn.commit().await.unwrap();
     old.delete("deleted").await.unwrap();
     let last = old.put_ttl("ttl", "v", Duration::from_secs(3600)).await.unwrap();
+    let history = old.history().await.unwrap();
     let expected = rows(&old).await;
     let says = |line: &str, code, parts: &[&str]| {
         let text = run(&cluster, line, code).unwrap();
@@ -99,6 +100,11 @@ async fn the_runbook_brings_back_the_data_and_three_equal_replicas() {
     let client = cluster.client_of(SURVIVOR).await.unwrap().with_deadline(TIMEOUT);
     assert_eq!((expected.len(), rows(&client).await), (501, expected));
     assert_eq!(client.get_at("deleted", first).await.unwrap_err().reason, Reason::SnapshotTooOld);
+    let resumed =
+        async { client.watch(drover_client::WatchQuery::new(Interval::all()).after(last)).await?.next().await };
+    assert_eq!(resumed.await.unwrap_err().reason, Reason::SnapshotTooOld);
+    let recovered = client.history().await.unwrap();
+    assert!(recovered.continues(&history) && recovered.id != history.id && recovered.ancestors[0].id == history.id);
     assert!(client.put("new", "v").await.unwrap() > last);
     converged(&client, "three replicas again", replicated).await;
     for line in checks {
