@@ -91,6 +91,7 @@ async fn a_lock_lasts_for_its_ttl_across_a_failover() {
     let client = cluster.client_of(NodeId(3)).await.unwrap().with_deadline(TIMEOUT);
     cluster.lead(GroupId(2), NodeId(3), TIMEOUT).await.unwrap();
     cluster.lead(GroupId::DEFAULT, NodeId(1), TIMEOUT).await.unwrap();
+    let logged = [2, 3].map(|id| (cluster.node(NodeId(id)), cluster.node(NodeId(id)).log().len()));
     let sent = Instant::now();
     assert_eq!(text(&mut locker, "SET lock a NX PX 2000").await, "OK");
     cluster.node(NodeId(1)).kill().unwrap();
@@ -102,7 +103,7 @@ async fn a_lock_lasts_for_its_ttl_across_a_failover() {
     let held = held.unwrap();
     assert!(held >= Duration::from_millis(1_900), "{held:?}");
     // A busy machine prolongs the election, which only shortens the wait that follows it.
-    let logs = [2, 3].map(|node| cluster.node(NodeId(node)).log()).concat();
+    let logs = logged.map(|(node, before)| node.log().split_off(before)).concat();
     for (_, wait) in logs.lines().filter_map(|line| line.split_once("the previous ceiling wait_ms=")) {
         assert!(wait.parse::<u64>().unwrap() <= 250, "the new leader waited for {wait} ms");
     }
