@@ -1,6 +1,7 @@
 //! Refuses a backup whose rows the cluster would refuse, before the first of them is written.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use drover_client::Interval;
 
