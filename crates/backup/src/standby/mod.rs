@@ -18,7 +18,7 @@ mod settings;
 
 use std::time::Duration;
 
-use drover_client::{Standby, StandbyState};
+use drover_client::{Standby, StandbyProgress, StandbyState};
 pub use promote::Promoted;
 
 use self::claim::Claim;
@@ -94,7 +94,7 @@ impl Follower {
     pub async fn start(&mut self) -> Result<()> {
         let status = self.connection.standby().await?;
         if !matches!(status.state(), StandbyState::Promoting | StandbyState::Promoted) {
-            self.target(&self.runner.repository.catalog().await?, &status)?;
+            self.target(&self.runner.repository.catalog().await?, status.progress.as_ref())?;
             self.claim = Some(Claim::take(&self.connection, &status, false).await?);
         }
         Ok(())
@@ -122,11 +122,13 @@ impl Follower {
 
     async fn follow(&mut self, status: &Standby) -> Result<Step> {
         let catalog = self.runner.repository.catalog().await?;
-        let (target, warning) = self.target(&catalog, status)?;
         let claim = match self.claim.take().filter(|claim| !claim.is_spent && claim.version == status.version) {
-            Some(claim) => self.claim.insert(claim),
-            None => self.claim.insert(Claim::take(&self.connection, status, false).await?),
+            Some(claim) => claim,
+            None => Claim::take(&self.connection, status, false).await?,
         };
+        let target = self.target(&catalog, Some(&claim.progress));
+        let claim = self.claim.insert(claim);
+        let (target, warning) = target?;
         let now = claim.connection.now().await?;
         self.poll.see(target.job.at, Period::of(&catalog, &target.job), now);
         if claim.position.has(&target.job) && !claim.position.is_unfinished() {
@@ -141,10 +143,12 @@ impl Follower {
     fn target<'a>(
         &self,
         catalog: &'a Catalog,
-        status: &drover_client::Standby,
+        progress: Option<&StandbyProgress>,
     ) -> Result<(&'a Backup, Option<String>)> {
-        let progress = status.progress.clone().unwrap_or_default();
-        let applied = Position::as_stored(&progress.position)?.applied;
+        let progress = progress.cloned().unwrap_or_default();
+        // Only a claim has the position. A check before it looks the applied backup up, unless that was pruned.
+        let listed = || Some(catalog.backup(&progress.backup.as_ref()?.parse().ok()?).ok()?.job.clone());
+        let applied = Position::as_stored(&progress.position)?.applied.or_else(listed);
         let begun = Some(&*progress.source).filter(|id| !id.is_empty());
         let (target, warning) = follow(catalog, self.source.as_deref(), applied.as_ref(), begun)?;
         self.runner.repository.identities.check(&target.job)?;

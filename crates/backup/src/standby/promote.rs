@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use drover_client::{DEFAULT_KEYSPACE, Descent, Interval, Standby, StandbyState, Timestamp};
+use drover_client::{DEFAULT_KEYSPACE, Descent, Interval, Standby, StandbyProgress, StandbyState, Timestamp};
 use drover_wire::proto::v1::change_standby_request::Step;
 use futures::TryStreamExt;
 use futures::future::try_join_all;
@@ -37,19 +37,18 @@ pub struct Promoted {
 impl Follower {
     /// Applies the newest backup, and opens the cluster. Repeating it completes an interrupted promotion.
     pub async fn promote(&self) -> Result<Promoted> {
-        let read = async |status: &Standby| {
+        let read = async |progress: Option<&StandbyProgress>| {
             let catalog = self.runner.repository.catalog().await?;
-            if let (_, Some(warning)) = self.target(&catalog, status)? {
+            if let (_, Some(warning)) = self.target(&catalog, progress)? {
                 refuse!("{warning}; nothing was changed");
             }
             Ok(catalog)
         };
-        let check = async |status: &Standby| read(status).await.map(drop);
+        let check = async |status: &Standby| read(status.progress.as_ref()).await.map(drop);
         promote(&self.connection, check, async |claim: &mut Claim| {
             // Read the catalog again. The follower may have begun a backup that the first read lacked.
-            let status = claim.connection.standby().await?;
-            let catalog = read(&status).await?;
-            let (target, _) = self.target(&catalog, &status)?;
+            let catalog = read(Some(&claim.progress)).await?;
+            let (target, _) = self.target(&catalog, Some(&claim.progress))?;
             claim.position.learn_revisions(&catalog);
             Ok(claim.apply(&self.runner, &catalog, target).await?.warnings)
         })
