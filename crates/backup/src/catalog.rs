@@ -172,7 +172,7 @@ impl Catalog {
         match self.backups.get(id) {
             Some(backup) => Ok(backup),
             None if self.tombstones.contains(id) => refuse!("backup {id} is retired and deleted; choose another"),
-            None if self.restores.contains_key(id) => refuse!("{id} is a restore, not a backup"),
+            None if self.restores.contains_key(id) => refuse!("{id} is a restore; choose a backup from `drover backup list`"),
             None => refuse!("the repository has no backup {id}; `drover backup list` shows the ids"),
         }
     }
@@ -180,7 +180,7 @@ impl Catalog {
     /// Looks up a backup that must be complete. The default is the newest.
     pub fn usable(&self, id: Option<&Id>) -> Result<&Backup> {
         let Some(backup) = id.map(|id| self.backup(id)).transpose()?.or_else(|| self.complete().next()) else {
-            refuse!("the repository has no complete backup");
+            refuse!("the repository has no complete backup; check the path, or take a full backup");
         };
         match backup.state {
             State::Complete => Ok(backup),

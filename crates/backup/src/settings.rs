@@ -74,7 +74,7 @@ pub(crate) async fn write_settings(
 
 fn token_connection(cluster: &dyn Cluster) -> Result<&Connection> {
     let Some(connection) = cluster.connection() else {
-        refuse!("this cluster cannot export or import tokens; nothing was changed");
+        refuse!("this cluster cannot export or import tokens; nothing was changed; omit --with-tokens");
     };
     Ok(connection)
 }

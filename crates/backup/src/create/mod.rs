@@ -72,7 +72,7 @@ impl Runner {
         let now = self.cluster.now().await?;
         let at = options.at.unwrap_or(now);
         if at > now {
-            refuse!("{at} is in the future: the cluster's time is {now}; nothing was changed");
+            refuse!("{at} is in the future: the cluster's time is {now}; nothing was changed; omit --at");
         }
         let mut job = self.draft(&catalog, options, now).await?;
         let parent = options.incremental.then(|| plan::parent(catalog.newest(&job), &holds, at)).transpose()?;

@@ -63,7 +63,10 @@ fn only<'a>(catalog: &Catalog, lines: &[Line<'a>], what: &str, source: Option<&s
     let of = source.map(|source| format!(" of the source {source}")).unwrap_or_default();
     match &not_replaced(lines)[..] {
         [line] => Ok(*line),
-        [] => refuse!("the repository has no complete {what}{of}; nothing was changed; see `drover backup list`"),
+        [] => refuse!(
+            "the repository has no complete {what}{of}; nothing was changed; take one, or check the arguments against \
+             `drover backup list`"
+        ),
         several => refuse!(
             "the repository has backups of {} histories, and none has taken the place of all others; nothing was \
              changed; choose one with {}",

@@ -138,7 +138,7 @@ impl Pieces {
     fn of_one(backup: &BackupJob, job: &RestoreJob, found: &Keyspaces) -> Result<Self> {
         let source = backup.keyspaces.iter().find(|one| Some(&one.name) == job.keyspace.as_ref());
         if let (Some(name), None) = (&job.keyspace, source) {
-            refuse!("backup {} has no keyspace {name}; nothing was changed", backup.id);
+            refuse!("backup {} has no keyspace {name}; nothing was changed; choose another backup or time", backup.id);
         }
         // A copy under another name must not claim the prefix of the original.
         let created = job.to_keyspace.clone().filter(|_| job.creates_keyspace).map(|name| match source {

@@ -25,7 +25,8 @@ pub fn new_job(
             && options.source.is_none()
         {
             refuse!(
-                "the newest backup, {}, is of another cluster, and this cluster's is {}; nothing was changed; give an id",
+                "the newest backup, {}, is of another cluster, and this cluster's is {}; nothing was changed; add one \
+                 of those ids after the repository",
                 backup.job.id,
                 own.job.id
             );
@@ -85,10 +86,13 @@ fn named(keyspace: &str) -> Option<String> {
 fn check(catalog: &Catalog, backup: &Backup, options: &RestoreOptions) -> Result<()> {
     let (id, has, to) = (&backup.job.id, &backup.job.range, backup.job.at);
     if let Some(range) = options.range.as_ref().filter(|range| !has.covers(range)) {
-        refuse!("backup {id} has only the keys {has}, not all of {range}; nothing was changed");
+        refuse!("backup {id} has only the keys {has}, not all of {range}; nothing was changed; choose a narrower range");
     }
     if options.settings && !backup.summary.is_some_and(|summary| summary.settings) {
-        refuse!("backup {id} has no settings, because it is not a backup of all keys; nothing was changed");
+        refuse!(
+            "backup {id} has no settings, because it is not a backup of all keys; nothing was changed; omit \
+             --with-settings and --with-tokens, or choose another backup"
+        );
     }
     let from = catalog.chain(id)?[0].job.at;
     if let Some(at) = options.at.filter(|at| !(from..=to).contains(at)) {
@@ -153,7 +157,7 @@ pub fn open_job<'a>(catalog: &'a Catalog, options: &RestoreOptions, cluster: &st
     if let Some(id) = options.id.as_ref().filter(|id| catalog.backup(id).is_err() && !catalog.tombstones.contains(id))
         && let Some(state @ (State::Complete | State::Retired)) = catalog.state(id)
     {
-        refuse!("restore {id} is already {}; nothing was changed", state.name());
+        refuse!("restore {id} is already {}; nothing was changed; omit the id and --resume to start again", state.name());
     }
     match catalog.open_restores().map(|restore| &restore.job).filter(agrees).collect::<Vec<_>>()[..] {
         [job] if job.hides_range() => refuse!(

@@ -92,5 +92,5 @@ fn unless_gone(result: Result<(), drover_client::Error>) -> Result<()> {
 }
 
 fn malformed(why: prost::DecodeError) -> Error {
-    Error::Refused(format!("the backup's settings are malformed: {why}"))
+    Error::Refused(format!("the backup's settings are malformed: {why}; take a new backup"))
 }

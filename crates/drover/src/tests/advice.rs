@@ -12,12 +12,14 @@ const OTHER_PROGRAMS: &str =
 /// Commands that only show something, besides the subcommands `list`, `show` and `status`. They need only parse.
 const READS: &str =
     "audit, balance plan, group digests, health, help, history, job watch, objects, scan, slow, status, user whoami";
+/// Every refusal in these directories needs a way out and an entry, even if it names no command.
+const BACKUPS: [&str; 2] = ["backup/", "drover/cli/backup/"];
 /// One of these must fit each placeholder.
 const VALUES: [&str; 7] = ["1", "token", "tsv", "1s", "1.0", "127.0.0.1:1", "20261228-073443-5f0c9a1e"];
 
 /// A line of the table that accounts for messages.
 struct Entry<'a> {
-    /// `>`, `test` or `name`.
+    /// `>`, `test`, `rare` or `name`.
     kind: &'a str,
     file: &'a str,
     fragment: &'a str,
@@ -27,7 +29,7 @@ impl<'a> Entry<'a> {
     fn parse(line: &'a str) -> Option<Self> {
         let (head, fragment) = line.split_once(": ").unwrap_or((line, ""));
         let (kind, file) = (head.split(' ').next()?, head.rsplit(' ').next()?);
-        [">", "test", "name"].contains(&kind).then_some(Self { kind, file, fragment })
+        [">", "test", "rare", "name"].contains(&kind).then_some(Self { kind, file, fragment })
     }
 
     fn is_of(&self, file: &str, message: &str) -> bool {
@@ -88,6 +90,17 @@ fn every_command_in_a_message_parses_and_a_test_follows_it() {
         (Vec::from_iter(table.lines().filter_map(Entry::parse)), literals::all(&workspace.join("crates")));
     let mut faults = Vec::new();
     for (file, message) in &messages {
+        if BACKUPS.iter().any(|directory| file.starts_with(directory))
+            && !file.ends_with("revert.rs")
+            && let Some((why, advice)) = message.split_once("; nothing was changed")
+        {
+            // A cause that is only a placeholder may include its advice.
+            if advice.is_empty() && why.contains(' ') {
+                faults.push(format!("{file}: {message:?} names no way out"));
+            } else if !entries.iter().any(|entry| entry.is_of(file, message)) {
+                faults.push(format!("{file}: nothing in {TABLE} follows {message:?}"));
+            }
+        }
         for command in commands(&root, message) {
             let words = Vec::from_iter(command.split(' '));
             let entry = entries.iter().find(|entry| entry.is_of(file, message) && entry.covers(command));
