@@ -172,7 +172,9 @@ impl Catalog {
         match self.backups.get(id) {
             Some(backup) => Ok(backup),
             None if self.tombstones.contains(id) => refuse!("backup {id} is retired and deleted; choose another"),
-            None if self.restores.contains_key(id) => refuse!("{id} is a restore; choose a backup from `drover backup list`"),
+            None if self.restores.contains_key(id) => {
+                refuse!("{id} is a restore; choose a backup from `drover backup list`")
+            }
             None => refuse!("the repository has no backup {id}; `drover backup list` shows the ids"),
         }
     }

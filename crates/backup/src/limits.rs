@@ -65,5 +65,6 @@ pub(crate) fn replaced_quotas(settings: &Settings, pieces: &[Piece]) -> Result<B
 }
 
 fn recorded(settings: &Settings) -> Result<Option<Limits>> {
-    Limits::read(&settings.access).map_err(|why| Error::Refused(format!("the backup's settings are malformed: {why}; use another backup")))
+    Limits::read(&settings.access)
+        .map_err(|why| Error::Refused(format!("the backup's settings are malformed: {why}; use another backup")))
 }

@@ -86,7 +86,9 @@ fn named(keyspace: &str) -> Option<String> {
 fn check(catalog: &Catalog, backup: &Backup, options: &RestoreOptions) -> Result<()> {
     let (id, has, to) = (&backup.job.id, &backup.job.range, backup.job.at);
     if let Some(range) = options.range.as_ref().filter(|range| !has.covers(range)) {
-        refuse!("backup {id} has only the keys {has}, not all of {range}; nothing was changed; choose a narrower range");
+        refuse!(
+            "backup {id} has only the keys {has}, not all of {range}; nothing was changed; choose a narrower range"
+        );
     }
     if options.settings && !backup.summary.is_some_and(|summary| summary.settings) {
         refuse!(
@@ -157,7 +159,10 @@ pub fn open_job<'a>(catalog: &'a Catalog, options: &RestoreOptions, cluster: &st
     if let Some(id) = options.id.as_ref().filter(|id| catalog.backup(id).is_err() && !catalog.tombstones.contains(id))
         && let Some(state @ (State::Complete | State::Retired)) = catalog.state(id)
     {
-        refuse!("restore {id} is already {}; nothing was changed; omit the id and --resume to start again", state.name());
+        refuse!(
+            "restore {id} is already {}; nothing was changed; omit the id and --resume to start again",
+            state.name()
+        );
     }
     match catalog.open_restores().map(|restore| &restore.job).filter(agrees).collect::<Vec<_>>()[..] {
         [job] if job.hides_range() => refuse!(

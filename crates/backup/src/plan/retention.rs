@@ -32,8 +32,12 @@ impl Retention {
             Retention::Abandon(id) => match catalog.state(id) {
                 Some(State::Unfinished) => return Ok(vec![id.clone()]),
                 Some(State::Retired) => return Ok(Vec::new()),
-                Some(State::Complete) => refuse!("{id} is complete; nothing was changed; delete backups with --keep-last or --keep-for"),
-                None => refuse!("the repository has no backup or restore {id}; nothing was changed; see `drover backup list`"),
+                Some(State::Complete) => {
+                    refuse!("{id} is complete; nothing was changed; delete backups with --keep-last or --keep-for")
+                }
+                None => refuse!(
+                    "the repository has no backup or restore {id}; nothing was changed; see `drover backup list`"
+                ),
             },
         };
         // Each series with one of its jobs, its rank so far, and its last backup so far.

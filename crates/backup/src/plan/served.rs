@@ -58,8 +58,10 @@ impl ServedPiece {
         let (from, protocol, revisions) = (&source.name, &served.protocol, served.revisions);
         let rules = Protocol::named(protocol);
         if !rules.is_restorable() || rules.has_revisions() != revisions.is_some() {
-            refuse!("this release cannot restore keyspace {from}, which serves {protocol}; nothing was changed; use the \
-                 release that took the backup, or restore other keyspaces with --keyspace");
+            refuse!(
+                "this release cannot restore keyspace {from}, which serves {protocol}; nothing was changed; use the \
+                 release that took the backup, or restore other keyspaces with --keyspace"
+            );
         }
         if piece.stored != Interval::all() || piece.target != Interval::all() {
             refuse!(

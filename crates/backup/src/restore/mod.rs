@@ -347,7 +347,9 @@ impl Runner {
             && self.repository.has_ended(id, true).await?
         {
             self.set_resumable(None);
-            refuse!("another process completed or abandoned restore {id}, so this one has stopped; see `drover backup list`");
+            refuse!(
+                "another process completed or abandoned restore {id}, so this one has stopped; see `drover backup list`"
+            );
         }
         Ok(())
     }

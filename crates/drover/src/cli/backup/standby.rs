@@ -153,7 +153,9 @@ async fn follow(
         let (reopened, began) = (reopened.await, Instant::now());
         let (warnings, pause) = match with_bar(runner.progress(), Unit::Bytes, follower.step()).await {
             Ok(Step::Promoted) => return Ok(()),
-            Ok(Step::Replaced) => anyhow::bail!("another follower has taken over, so this one has stopped; run only one"),
+            Ok(Step::Replaced) => {
+                anyhow::bail!("another follower has taken over, so this one has stopped; run only one")
+            }
             // A large catalog takes long to read.
             Ok(Step::Idle { warning, pause }) => {
                 (Vec::from_iter(warning), (began.elapsed() * 2).clamp(pause, MAX_BACKOFF))
