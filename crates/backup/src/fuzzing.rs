@@ -61,11 +61,16 @@ pub fn catalog(bytes: &[u8]) -> bool {
     for restore in catalog.open_restores() {
         let _ = Pieces::of(&catalog, &restore.job, &Default::default());
     }
+    let _ = crate::plan::history::follow(&catalog, None, catalog.complete().last().map(|oldest| &oldest.job), None);
     Retention::Last(1).select(&catalog, None).is_ok()
 }
 
 pub fn catalogs() -> Vec<Vec<u8>> {
-    vec![include_bytes!("format/golden/facts-1").to_vec(), include_bytes!("format/golden/facts-keyspaces-1").to_vec()]
+    vec![
+        include_bytes!("format/golden/facts-1").to_vec(),
+        include_bytes!("format/golden/facts-keyspaces-1").to_vec(),
+        include_bytes!("format/golden/facts-history-1").to_vec(),
+    ]
 }
 
 /// Parses a location and an endpoint, separated by a space. Opens nothing.

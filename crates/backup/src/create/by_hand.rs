@@ -73,7 +73,7 @@ impl Runner {
 
     /// The newest backup in the series of `options`, if the cluster still holds the history since.
     async fn open_chain(&self, options: &CreateOptions) -> Result<Option<(BackupJob, Holds)>> {
-        let (catalog, holds) = (self.repository.catalog().await?, self.cluster.holds().await?);
+        let (holds, catalog) = (self.cluster.holds().await?, self.repository.catalog().await?);
         let newest = catalog.newest(&self.draft(&catalog, options, holds.now).await?);
         Ok(newest.filter(|newest| can_extend(&newest.job, &holds)).map(|newest| (newest.job.clone(), holds)))
     }

@@ -68,7 +68,8 @@ impl Runner {
         self.progress.update(|status| *status = Status::default());
         self.check_not_standby().await?;
         self.check_token_backup(options).await?;
-        let (catalog, holds) = (self.repository.catalog().await?, self.cluster.holds().await?);
+        // In this order, a backup that completes meanwhile does not seem to have left no hold.
+        let (holds, catalog) = (self.cluster.holds().await?, self.repository.catalog().await?);
         let now = self.cluster.now().await?;
         let at = options.at.unwrap_or(now);
         if at > now {

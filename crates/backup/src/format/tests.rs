@@ -4,6 +4,7 @@ use bytes::Bytes;
 use drover_client::{Interval, Timestamp};
 use proptest::prelude::*;
 
+use super::bounds::BoundsKey;
 use super::envelope;
 use super::fact::Fact;
 use super::limits::Limits;
@@ -104,6 +105,22 @@ fn keyspaces_have_their_golden_bytes_and_span_numbers() {
     let Fact::Begun(job) = &facts[0] else { panic!("{facts:?}") };
     let spans = job.spans().unwrap().into_iter().map(|(of, keys)| format!("{} {keys}", of.map_or(0, |of| of.id)));
     assert_eq!(spans.collect::<Vec<_>>(), ["0 [, ∞)", "2 [, m)", "2 [m, ∞)"]);
+}
+
+#[test]
+fn a_history_and_hidden_bounds_have_their_golden_bytes() {
+    let text = include_str!("golden/facts-history-1");
+    let Fact::Begun(mut job) = serde_json::from_str::<Vec<Fact>>(text).unwrap().remove(0) else { panic!("{text}") };
+    assert_eq!(job.history().unwrap().ancestors[0].descent, drover_client::Descent::Promotion);
+    job.open_bounds(&BoundsKey::new(&[8; 32]).identity());
+    assert!(job.hides_range() && !job.is_whole() && job.spans().is_none());
+
+    let key = BoundsKey::new(&[7; 32]);
+    job.open_bounds(&key.identity());
+    let spans = job.spans().unwrap().into_iter().map(|(_, keys)| keys.to_string());
+    assert_eq!(spans.collect::<Vec<_>>(), ["[a, m)", "[m, z)", "[a, k)", "[k, z)"]);
+    assert_eq!((&job.keyspaces[0].prefix[..], &job.range_digest), (&b"p/"[..], &Some(key.digest(&job.range))));
+    assert_eq!(serde_json::to_string(&[Fact::Begun(job.stored())]).unwrap(), text);
 }
 
 #[test]

@@ -116,7 +116,7 @@ pub struct CreateArgs {
 pub struct PruneArgs {
     #[command(flatten)]
     pub repository: RepositoryArgs,
-    /// Keep this many backups of each cluster, keyspace and range
+    /// Keep this many backups of each history, keyspace and range
     #[arg(long, value_name = "N", group = "retention", value_parser = value_parser!(u32).range(1..))]
     pub keep_last: Option<u32>,
     /// Keep the backups up to this age, and always the newest

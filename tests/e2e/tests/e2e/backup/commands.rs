@@ -44,9 +44,12 @@ async fn a_mistaken_range_delete_is_undone_by_a_restore_to_just_before_it() {
     site.expect("backup list REPO", 0, &damaged).await;
     site.expect("restore REPO --prefix user/ --to-prefix x/", 5, &damaged).await;
 
+    // The damaged chain cannot be closed, so the new one starts where it ends.
+    site.expect("backup create REPO", 0, "starts a new chain where that one ends").await;
+    site.client.release_hold(&site.client.holds().await.unwrap().holds[0].name, "test").await.unwrap();
     let newest = site.json("backup create REPO").await;
     site.expect("backup prune REPO --keep-for 7", 2, "with a unit").await;
-    site.expect("backup prune REPO --keep-last 1", 0, "deleted the files of 2 backup(s)").await;
+    site.expect("backup prune REPO --keep-last 1", 0, "deleted the files of 4 backup(s)").await;
     assert_eq!(site.json("backup list REPO").await, serde_json::json!({ "backups": [newest], "restores": [] }));
     assert_eq!(std::fs::read_dir(format!("{}/data", site.repository)).unwrap().count(), 1);
     assert_eq!(site.client.holds().await.unwrap().holds.len(), 1);

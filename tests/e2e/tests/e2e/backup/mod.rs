@@ -3,7 +3,9 @@
 mod catalog_rows;
 mod commands;
 mod drill;
+mod encrypted;
 mod follower;
+mod histories;
 mod history;
 mod keyspaces;
 mod limits;

@@ -1,0 +1,45 @@
+//! Several histories in one repository. `crates/backup/src/tests/history.rs` has the other combinations.
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_site_that_is_founded_again_from_its_files_erases_nothing_and_is_followed_once_it_is_restored() {
+    let (site, standby, new) = tokio::join!(Site::start(one_node()), Site::start(one_node()), Site::start(one_node()));
+    let [standby, new] = [standby, new].map(|other| Site { repository: site.repository.clone(), ..other });
+    site.run(&["put a 1", "put b 2"]).await;
+    let (old, expected) = (site.json("backup create REPO").await, site.rows(None).await);
+    let _follower = standby.follow("");
+    standby.wait_applied(&site).await;
+
+    site.cluster.kill_all().unwrap();
+    std::fs::remove_dir_all(site.cluster.nodes()[0].data_dir()).unwrap();
+    site.cluster.nodes()[0].set_found(true);
+    site.cluster.start_all(TIMEOUT).await.unwrap();
+    let site = Site::of(site.cluster).await;
+    wait_until("the cluster version to allow holds", TIMEOUT, async || site.client.holds().await).await.unwrap();
+    let mut schedule = site.command("backup schedule REPO --every 1s --full-every 1d --keep-for 1ms");
+    let _schedule = schedule.stdout(Stdio::null()).stderr(Stdio::inherit()).spawn().unwrap();
+    let has_stopped = async || {
+        let output = standby.command("standby status").output().await.unwrap();
+        let status = String::from_utf8(output.stdout).unwrap();
+        if output.status.code() == Some(1) && status.contains("stopped following") { Ok(()) } else { Err(status) }
+    };
+    wait_until("the standby to say why it has stopped", TIMEOUT, has_stopped).await.unwrap();
+    assert_eq!(standby.rows(None).await, expected);
+    assert_eq!(site.json("backup show REPO").await["cluster"], old["cluster"]);
+
+    let source = format!("--source {}", text(&old["source"]));
+    for (target, line) in
+        [(&site, "restore REPO"), (&new, "standby follow REPO"), (&standby, "standby promote REPO --yes")]
+    {
+        target.expect(line, 4, &format!("{source} for 2 rows")).await;
+    }
+    site.run(&[&format!("restore REPO {source}"), "put c 3"]).await;
+    let expected = site.rows(None).await;
+    let has_followed = async || (standby.rows(None).await == expected).then_some(()).ok_or(0);
+    wait_until("the standby to follow the restored site", TIMEOUT, has_followed).await.unwrap();
+    standby.expect("standby status", 0, "following").await;
+    new.run(&["restore REPO"]).await;
+    assert_eq!(new.rows(None).await, expected);
+}
