@@ -249,6 +249,9 @@ pub fn unary_request(bytes: &[u8]) -> bool {
         60 => read(bytes, |request| super::objects::request::reverted_names(&request).is_ok()),
         61 => is_keyspace_change::<v1::SetKeyspaceQuotaRequest>(bytes),
         62 => read(bytes, |request| super::keyspaces::standby::command(request).is_ok()),
+        63 => read(bytes, |request: v1::RecordDescentRequest| {
+            drover_wire::decode_descent(request.ancestors, request.ranges, None).is_ok()
+        }),
         _ => false,
     }
 }
@@ -475,6 +478,12 @@ pub fn unary_requests() -> Vec<Vec<u8>> {
         v1::SetKeyspaceQuotaRequest { name: "app".into(), request_id: id(), ..Default::default() }.encode_to_vec(),
         v1::ChangeStandbyRequest { step: 3, epoch: 1, progress: Some(Default::default()), ..Default::default() }
             .encode_to_vec(),
+        v1::RecordDescentRequest {
+            ancestors: vec![v1::Ancestor { cluster_id: "0".repeat(32), descent: 1, ..Default::default() }],
+            ranges: vec![v1::RestoredRange::default()],
+            ..Default::default()
+        }
+        .encode_to_vec(),
     ];
     (0u8..).zip(requests).map(|(call, request)| [&[call][..], &request].concat()).collect()
 }
