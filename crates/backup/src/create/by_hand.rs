@@ -21,7 +21,7 @@ impl Runner {
     }
 
     /// Like [`Runner::create`], but keeps every moment since the last backup restorable, because a full backup releases
-    /// the hold on them. It tells `note` of the other backup that this takes, and returns the last one.
+    /// the hold on them. It returns the last backup that this takes, and tells `note` if the open chain cannot be closed.
     pub async fn create_without_gap(&self, options: &CreateOptions, note: impl Fn(String)) -> Result<Created> {
         let open = if options.incremental { None } else { self.open_chain(options).await? };
         let Some((open, _)) = open.filter(|(open, _)| options.at.is_none_or(|at| open.at < at)) else {
@@ -39,12 +39,9 @@ impl Runner {
         let error = match self.create(&CreateOptions { incremental: true, ..first.clone() }).await {
             Ok(closed) => {
                 let BackupJob { id, at, tokens, .. } = closed.backup.job;
-                note(format!("closed the previous chain with incremental backup {id}"));
-                return self
-                    .clone()
-                    .with_tokens(tokens)
-                    .create(&CreateOptions { at: Some(at), ..options.clone() })
-                    .await;
+                let (runner, full) =
+                    (self.clone().with_tokens(tokens), CreateOptions { at: Some(at), ..options.clone() });
+                return Ok(Created { closing: Some(id), ..runner.create(&full).await? });
             }
             Err(error) => error,
         };

@@ -60,6 +60,8 @@ pub struct Created {
     pub backup: Backup,
     /// Why the holds could not be updated afterwards.
     pub hold_error: Option<Error>,
+    /// The incremental backup that closed the previous chain first.
+    pub closing: Option<Id>,
 }
 
 impl Runner {
@@ -203,7 +205,7 @@ impl Runner {
         let Ok(&Backup { state, summary, .. }) = catalog.usable(Some(id)) else { return self.end_retired(id).await };
         let backup = Backup { job, state, summary };
         self.set_resumable(None);
-        Ok(Created { hold_error: self.pass_hold(&catalog, &backup, hold).await.err(), backup })
+        Ok(Created { hold_error: self.pass_hold(&catalog, &backup, hold).await.err(), backup, closing: None })
     }
 
     async fn end_retired(&self, id: &Id) -> Result<Created> {

@@ -187,7 +187,11 @@ pub fn show(
     backup_table(global, catalog, chain, output)
 }
 
-pub fn created(global: &Global, Created { backup, hold_error, .. }: &Created, output: &mut Output) -> io::Result<()> {
+pub fn created(
+    global: &Global,
+    Created { backup, hold_error, closing, .. }: &Created,
+    output: &mut Output,
+) -> io::Result<()> {
     if let Some(error) = hold_error {
         notice(&format!("warning: the backup is complete, but the next may have to be a full one: {error}"));
     }
@@ -203,7 +207,7 @@ pub fn created(global: &Global, Created { backup, hold_error, .. }: &Created, ou
     if backup.job.keyspace.is_some() || !backup.job.keyspaces.is_empty() {
         output.line(&format!("keyspaces: {}", backup.job.keyspace_names().collect::<Vec<_>>().join(", ")))?;
     }
-    Ok(())
+    closing.iter().try_for_each(|id| output.line(&format!("closed the previous chain with incremental backup {id}")))
 }
 
 pub fn restored(

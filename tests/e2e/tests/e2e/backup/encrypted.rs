@@ -58,8 +58,7 @@ async fn a_backup_by_hand_keeps_the_tokens_the_label_the_hold_and_every_moment()
     for (flag, kind) in [("--incremental", "incremental"), ("", "full")] {
         let before = site.client.put("k", kind).await.unwrap();
         site.run(&["del k"]).await;
-        let output = site.command(&format!("backup create REPO {to} {flag} --json")).output().await.unwrap();
-        let backup: Value = serde_json::from_slice(&output.stdout).unwrap();
+        let backup = site.json(&format!("backup create REPO {to} {flag}")).await;
         assert_eq!((text(&backup["kind"]), &backup["tokens"]), (kind, &Value::Bool(true)));
         let (holds, records) = (site.client.holds().await.unwrap(), site.client.last_backups().await.unwrap());
         assert!(holds.holds[0].expires_at.physical().unix_ms() > holds.now.physical().unix_ms() + 71 * 3_600_000);

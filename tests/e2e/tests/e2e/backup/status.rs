@@ -32,7 +32,7 @@ async fn a_dead_schedule_shows_after_its_hold_and_a_restart_until_it_is_retired(
     site.expect("backup status", 1, "every 1s, overdue").await;
 
     // Only the first two share a label.
-    site.run(&["backup create REPO", "backup create REPO/../backups/", "backup create REPO --prefix a"]).await;
+    site.run(&["backup create REPO-2", "backup create REPO-2/../backups-2/", "backup create REPO-2 --prefix a"]).await;
     site.expect("backup create REPO --label a/b", 2, "repository name").await;
     site.expect("backup retire prod", 0, "retired").await;
     site.expect("backup retire prod", 1, "no repository").await;

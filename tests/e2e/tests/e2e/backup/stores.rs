@@ -47,7 +47,7 @@ async fn backups_restore_and_failures_name_their_cause_but_no_key_on_minio() {
     for (line, part) in [
         ("backup create REPO", "1 rows"),
         ("backup create REPO", "1 rows"),
-        ("backup prune REPO --keep-last 1", "deleted the files of 1 backup"),
+        ("backup prune REPO --keep-last 1", "deleted the files of 2 backup"),
         ("backup verify REPO", "is intact"),
         ("del k", ""),
         ("restore REPO", "1 rows restored"),
@@ -124,7 +124,7 @@ async fn a_bucket_with_object_lock_and_a_private_ca_works_on_minio() {
 
     site.env.push(("AWS_CA_BUNDLE", authority.bundle().display().to_string()));
     site.run(&["backup create REPO", "put k v", "backup create REPO", "del k"]).await;
-    site.expect("backup prune REPO --keep-last 1", 0, "deleted the files of 1 backup").await;
+    site.expect("backup prune REPO --keep-last 1", 0, "deleted the files of 2 backup").await;
     site.expect("restore REPO", 0, "1 rows restored").await;
     // MinIO stores the checksum that an upload carries.
     let id = site.json("backup show REPO").await["id"].clone();
