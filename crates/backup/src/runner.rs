@@ -19,6 +19,8 @@ pub struct Runner {
     pub(crate) progress: Progress,
     pub(crate) parallel: Option<usize>,
     pub(crate) sizes: Sizes,
+    /// Whether blocks record their longest key and value.
+    pub(crate) records_longest: bool,
     pub(crate) merge_bytes: usize,
     pub(crate) batch_rows: usize,
     pub(crate) recipients: Recipients,
@@ -41,6 +43,7 @@ impl Runner {
             progress: Progress::default(),
             parallel: None,
             sizes: Sizes { block_bytes: 512 << 10, part_bytes: 16 << 20 },
+            records_longest: false,
             merge_bytes: 96 << 20,
             batch_rows: 1_024,
             recipients: Recipients::default(),

@@ -280,7 +280,8 @@ impl Runner {
         let stored = &self.repository.files(&job.id).await?;
         let spans: Vec<_> = spans.into_iter().map(|(of, keys)| (of.map(|of| of.name.clone()), keys)).collect();
         let copies = stream::iter((0..).zip(spans)).map(|(span, (name, interval))| async move {
-            let runner = self.in_keyspace(name.as_deref()).await?;
+            let mut runner = self.in_keyspace(name.as_deref()).await?;
+            runner.records_longest = job.history.is_some();
             runner.copy_span(&job.id, span, Read::new(interval, job.at, since), stored).await
         });
         let mut parts = copies.buffer_unordered(self.parallel.unwrap_or(DEFAULT_PARALLEL)).try_concat().await?;

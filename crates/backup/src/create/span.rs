@@ -10,7 +10,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::refuses_bounds;
 use crate::error::refuse;
-use crate::format::block::LONGEST_SINCE;
 use crate::format::manifest::PartEntry;
 use crate::format::part::{Part, PartWriter, Position};
 use crate::{Damage, Id, Read, Result, Row, Runner};
@@ -68,7 +67,7 @@ impl Runner {
         let last_ts = from.after.as_ref().map(|after| after.commit_ts);
         let mut pages = self.cluster.read(Read { after: after.clone(), ..read.clone() });
         let mut writer = PartWriter::new(from, self.sizes, self.recipients.clone());
-        writer.longest = (self.cluster.version().await? >= Some(LONGEST_SINCE)).then_some((0, 0));
+        writer.longest = self.records_longest.then_some((0, 0));
         let mut page = match pages.try_next().await {
             // A forwarded key can be too long for a bound in `default`, so the stored rows are read and skipped.
             Err(error) if after.is_some() && refuses_bounds(&error) => {

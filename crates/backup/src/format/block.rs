@@ -4,7 +4,6 @@
 use std::io::Read;
 
 use bytes::Bytes;
-use drover_catalog::Version;
 use drover_client::{Interval, Timestamp};
 use prost::Message;
 use serde::{Deserialize, Serialize};
@@ -12,8 +11,6 @@ use serde::{Deserialize, Serialize};
 use super::encryption::{Identities, Recipients, undecryptable};
 use super::{check, checksum, is_default, text};
 
-/// The cluster version from which a block records [`Block::longest`]. Earlier releases refuse such a part.
-pub const LONGEST_SINCE: Version = Version::new(0, 8);
 /// Higher levels make compression slower than the scan.
 const ZSTD_LEVEL: i32 = 1;
 /// Above any block that ends with the largest value that a cluster can allow.
@@ -95,7 +92,7 @@ pub struct Block {
     pub checksum: u64,
     #[serde(default, skip_serializing_if = "is_default")]
     pub encrypted: bool,
-    /// The sizes of its longest key and its longest value. Recorded from [`LONGEST_SINCE`].
+    /// The sizes of its longest key and its longest value. Recorded from cluster version 0.8, since earlier releases refuse it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub longest: Option<(u32, u32)>,
 }
