@@ -70,7 +70,8 @@ def test_a_client_follows_two_promotions_and_ends_what_it_had_begun(api, stack, 
 
     third.kill(0)
     first.start(0)
-    wait_for(lambda: first.cli("get", "k0", "--keyspace=app") == "1")
+    with first.connect(keyspace="app") as stale:
+        assert stale.get("k0") == b"1"
     balancer.target = first.endpoints[0]
     with pytest.raises(DefiniteError):
-        db.with_timeout(2).get("k0")
+        db.with_timeout(5).get("k0")

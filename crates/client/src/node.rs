@@ -115,6 +115,10 @@ impl Caller {
         }
     }
 
+    pub(crate) fn knows_history(&self) -> bool {
+        self.history.load().is_some()
+    }
+
     /// Takes the `history` that a node of `cluster` has reported, unless the client has a history id already.
     pub(crate) fn learn_history(&self, cluster: &str, history: Option<&str>) {
         let (history, known) = (history.unwrap_or(NO_HISTORY_ID), self.history.load());

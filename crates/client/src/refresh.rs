@@ -27,7 +27,8 @@ use crate::{ClientBuilder, failover};
 /// Interval between refreshes when nothing triggers one earlier.
 const INTERVAL: Duration = Duration::from_secs(30);
 /// The same while no node responds, so that even an idle client soon finds a cluster that has replaced its own.
-const OUTAGE_INTERVAL: Duration = Duration::from_secs(2);
+/// It also applies until the client knows its cluster's history.
+const SHORT_INTERVAL: Duration = Duration::from_secs(2);
 /// Minimum interval between refreshes, however many calls fail.
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout for one node's response.
@@ -199,8 +200,8 @@ pub(crate) async fn refresh_loop(inner: Weak<Inner>, hints: Arc<Notify>) {
             () = change => {}
             () = tokio::time::sleep(interval) => {}
         }
-        interval = INTERVAL;
         let Some(inner) = inner.upgrade() else { return };
+        interval = if inner.caller.knows_history() { INTERVAL } else { SHORT_INTERVAL };
         // A probe may wait for a hung node, which must not delay the routes.
         let is_idle = probe.as_ref().is_none_or(JoinHandle::is_finished);
         if inner.successor.get().is_some() {
@@ -211,7 +212,7 @@ pub(crate) async fn refresh_loop(inner: Weak<Inner>, hints: Arc<Notify>) {
         }
         changes = refresh(&inner).await.unwrap_or_else(|error| {
             tracing::debug!(%error, "failed to refresh routes; keeping the cached routes");
-            interval = OUTAGE_INTERVAL;
+            interval = SHORT_INTERVAL;
             None
         });
         drop(inner);

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_catalog::history::{ClusterHistory, Descent};
-use drover_front::Front;
+use drover_catalog::history::{ClusterHistory, Descent, HISTORY_ID_SINCE};
+use drover_front::{Front, source};
 use drover_keys::ClusterId;
 use drover_kv::Reason;
 use drover_kv::node::Error;
@@ -56,12 +56,17 @@ async fn read(front: &Front, cluster: ClusterId, timeout: Duration) -> Result<Ar
 
 /// What a client of this cluster sends as [`HISTORY_HEADER`], or nothing if the node cannot tell yet.
 pub(super) async fn header(front: &Front, cluster: ClusterId) -> String {
-    let cached = front.history().read().clone();
-    let history = match cached {
-        Some(cached) => Some(cached),
-        None => read(front, cluster, STATUS_TIMEOUT).await.ok(),
+    let cached = front.history().read().as_ref().and_then(|cached| cached.id);
+    if let Some(id) = cached {
+        return id.to_string();
+    }
+    let id = match source::read_version(front.coordinator(), Instant::now() + STATUS_TIMEOUT).boxed().await {
+        Ok(Some(version)) if version < HISTORY_ID_SINCE => return NO_HISTORY_ID.to_owned(),
+        Ok(Some(_)) => read(front, cluster, STATUS_TIMEOUT).await.ok().and_then(|history| history.id),
+        // A new cluster has no version at first. It will get its id without an upgrade, and then refuse `NO_HISTORY_ID`.
+        Ok(None) | Err(_) => None,
     };
-    history.map_or_else(String::new, |history| history.id.map_or(NO_HISTORY_ID.to_owned(), |id| id.to_string()))
+    id.map_or_else(String::new, |id| id.to_string())
 }
 
 /// Refuses a call whose metadata names another cluster or another history.
