@@ -42,12 +42,21 @@ impl Retention {
         };
         // Each series with one of its jobs, its rank so far, and its last backup so far.
         let mut ranks: Vec<(&BackupJob, u32, Option<&BackupJob>)> = Vec::from_iter(only.map(|job| (job, 0, None)));
-        let mut retired = Vec::new();
+        let (mut retired, mut series_of_parents) = (Vec::new(), BTreeMap::<&Id, usize>::new());
         for job in catalog.complete().map(|backup| &backup.job) {
-            if only.is_none() && !ranks.iter().any(|(first, ..)| first.same_series(job)) {
-                ranks.push((job, 0, None));
-            }
-            let Some((_, rank, later)) = ranks.iter_mut().find(|(first, ..)| first.same_series(job)) else { continue };
+            // Only a child tells that a plain range from before an upgrade is the one that is hidden since.
+            let known = series_of_parents.remove(&job.id);
+            let series = known.or_else(|| ranks.iter().position(|(first, ..)| first.same_series(job)));
+            let series = match series {
+                Some(series) => series,
+                None if only.is_some() => continue,
+                None => {
+                    ranks.push((job, 0, None));
+                    ranks.len() - 1
+                }
+            };
+            series_of_parents.extend(job.parent.iter().map(|parent| (parent, series)));
+            let (_, rank, later) = &mut ranks[series];
             if *rank >= count.max(1) && u128::from(job.at.physical().unix_ms()) < since_ms {
                 retired.push(job.id.clone());
             }

@@ -109,6 +109,8 @@ async fn a_range_is_plain_below_version_0_8_and_its_chain_continues_across_the_u
     reader(&world, &target, &identities).await.restore(&RestoreOptions::default()).await.unwrap();
     assert_eq!(target.rows(), world.source.rows());
     let last = runner.create(&options(false)).await.unwrap().backup.job;
+    let without_key = world.process(&world.source, Access::Read).await.0.repository;
+    assert_eq!(without_key.prune(&Retention::Last(1), None).await.unwrap().deleted.len(), 2);
     assert_eq!(runner.prune_before(&last, Duration::ZERO).await.unwrap().deleted.len(), 2);
 }
 
