@@ -80,6 +80,7 @@ move_the_load_balancer() {
     } | sed 's/bind :/bind db.example:/; s/maxconn .*/maxconn 200/' >haproxy.cfg
     [[ $SOURCE == db ]] || sed -i 's/db1/dr1/g; /db[23]/d' haproxy.cfg
     start haproxy haproxy -db -f haproxy.cfg
+    eventually at "$SOURCE" drover user whoami --endpoints db.example:7400
 }
 
 # Tells the clients their phase.
