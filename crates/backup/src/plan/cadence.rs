@@ -97,7 +97,10 @@ mod tests {
 
     #[test]
     fn a_schedule_states_its_period_from_its_first_backup() {
-        let job = |ms, every_ms| BackupJob { every_ms, ..BackupJob::new(Id::new(at(ms), 0), "c".into(), at(ms)) };
+        let job = |ms: u64, every_ms| BackupJob {
+            every_ms,
+            ..BackupJob::new(Id::new(at(ms), ms as u32), "c".into(), at(ms))
+        };
         let jobs = [job(1, None), job(2, None), job(3, Some(86_400_000)), job(4, None), job(5, None)];
         let facts = |job: &BackupJob| {
             [Fact::Begun(job.clone()), Fact::Complete { id: job.id.clone(), summary: Summary::default() }]
