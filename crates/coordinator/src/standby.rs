@@ -28,7 +28,10 @@ impl Coordinator {
         }
         let rows = Box::pin(self.catalog_rows(CatalogPart::Keyspaces, 1, deadline)).await?;
         let Some(CatalogRow::Registry(registry)) = rows.first() else { return Ok(None) };
-        let Some(standby) = registry.standby.as_ref().filter(|standby| standby.is_active()) else { return Ok(None) };
+        let Some(standby) = registry.standby.as_ref().filter(|standby| standby.is_active()) else {
+            // Only the map of the promotion ends the watches, which would otherwise deliver a round that it has undone.
+            return Box::pin(self.confirmed_routes(deadline)).await.map(|_| None);
+        };
         let (reason, why) = match (standby.progress.consistent_at, &standby.progress.backup) {
             (Some(at), _) => return Ok(Some(at)),
             (None, Some(_)) => (Reason::Unavailable, "is between two backups"),

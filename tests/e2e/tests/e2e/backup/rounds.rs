@@ -51,7 +51,8 @@ async fn in_the_middle_of_a_round_reads_and_a_promotion_get_the_last_whole_backu
     assert_eq!(rows(&standby.expect("dump --format tsv", 0, "").await), rows(&dump));
     // The round began seconds ago, so its events would have arrived.
     let started = client.watch(WatchQuery::new(Interval::all())).await.unwrap();
-    for mut watch in [watch, started] {
+    let mut watches = [watch, started];
+    for watch in &mut watches {
         let has_more = async {
             while watch.next().await.is_ok_and(|batch| batch.resolved_ts <= whole && batch.events.is_empty()) {}
         };
@@ -65,6 +66,11 @@ async fn in_the_middle_of_a_round_reads_and_a_promotion_get_the_last_whole_backu
     signal(&follower, Signal::CONT);
     assert!(follower.wait().await.unwrap().success());
     assert_eq!(standby.contents().await, expected);
+    for mut watch in watches {
+        while let Ok(batch) = tokio::time::timeout(TIMEOUT, watch.next()).await.unwrap() {
+            assert!(batch.events.is_empty() && batch.resolved_ts <= whole, "the undone round must stay unseen");
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
