@@ -72,6 +72,7 @@ pub fn cases() -> Vec<Case> {
                 timeout_ms: 8,
             },
         ),
+        case("LastBackup/scope", LastBackup { scope: Some(3), ..Default::default() }),
         case("BackupsChanged/all", BackupsChanged { changed: true }),
         case("ListLastBackupsRequest/all", ListLastBackupsRequest { timeout_ms: 8 }),
         case("ListLastBackupsResponse/all", ListLastBackupsResponse { backups: vec![last()], now: 6 }),
