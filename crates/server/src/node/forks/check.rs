@@ -155,7 +155,7 @@ impl ForkCheck {
         result
     }
 
-    /// Compares the logs. The outer error means that the sender did not answer.
+    /// Compares the logs. The outer error means that the sender did not answer, or has left a doubt open.
     async fn examine(&self, sender: Sender, evidence: Option<String>) -> Result<Result<(), String>, String> {
         let (node, group, committed) = (sender.node, self.group.id(), answer::committed(&self.group));
         let (must_have_committed, index) = (self.must_have_committed(sender), committed.map_or(0, |last| last.index));
@@ -183,7 +183,8 @@ impl ForkCheck {
         } else if proof.is_some() {
             self.nodes.repairs.forks.dispute(group, &why);
         } else {
-            return Ok(Ok(()));
+            // The proof may only have been slow. If the leader needs this replica, `MAX_UNASKED` ends the wait.
+            return Err(format!("{why}, and has not proven a majority"));
         }
         Ok(Err(why))
     }
