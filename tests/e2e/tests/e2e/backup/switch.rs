@@ -196,9 +196,9 @@ async fn nothing_commits_after_a_stop_of_writes_until_they_are_resumed() {
     }
     assert!(matches!(redis("INCR n").await, Reply::Error(_)));
     source.expect("standby status", 1, "stopped").await;
-    source.expect("audit", 0, "stop-writes").await;
+    source.expect("audit --limit 1000", 0, "stop-writes").await;
     let health = source.command("health").output().await.unwrap();
-    assert!(String::from_utf8(health.stdout).unwrap().contains("stopped writes"));
+    assert!(String::from_utf8(health.stdout).unwrap().contains("writes are stopped"));
     source.run(&["standby stop-writes", "backup create REPO"]).await;
     target.run(&["restore REPO --with-settings"]).await;
     assert_eq!(target.rows(None).await, last);
