@@ -18,7 +18,7 @@ fn world() -> World {
     for key in ["a", "b", "c", "d", "e", "x"] {
         world.source.write(&format!("{key}-secret"), Some("the-secret"), None);
     }
-    world.source.data().settings.access = "user-secret".into();
+    world.source.data().settings.access = "\n\x0buser-secret".into();
     world.source.data().route_starts = Some(vec!["".into(), "m-secret".into()]);
     world.source.data().history = Some(founded(1));
     world
