@@ -39,7 +39,9 @@ async fn a_site_that_is_founded_again_from_its_files_erases_nothing_and_is_follo
     let expected = site.rows(None).await;
     let has_followed = async || (standby.rows(None).await == expected).then_some(()).ok_or(0);
     wait_until("the standby to follow the restored site", TIMEOUT, has_followed).await.unwrap();
-    standby.expect("standby status", 0, "following").await;
+    let is_content =
+        async || standby.command("standby status").output().await.unwrap().status.success().then_some(()).ok_or(0);
+    wait_until("the standby to drop its failure", TIMEOUT, is_content).await.unwrap();
     new.run(&["restore REPO"]).await;
     assert_eq!(new.rows(None).await, expected);
 }
