@@ -8,11 +8,17 @@ from pathlib import Path
 
 PORT = int(os.environ["PORT"])
 INTERVAL_S = float(os.environ["INTERVAL_S"])
+# A producer is faster than a worker, which must catch up in every round.
+MAX_BACKLOG = 50
 
 
 def record(file: str, job: str) -> None:
     with Path(file).open("a") as jobs:
         jobs.write(f"{job}\n")
+
+
+def count(file: str) -> int:
+    return Path(file).read_text().count("\n") if Path(file).exists() else 0
 
 
 def perform(job: str) -> None:
@@ -33,3 +39,5 @@ def produce(send: Callable[[str], object], *expected: type[Exception]) -> None:
         except expected as error:
             print(job, repr(error), flush=True)
         time.sleep(INTERVAL_S)
+        while count("sent") - count("done") > MAX_BACKLOG:
+            time.sleep(0.1)
