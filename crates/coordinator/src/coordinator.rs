@@ -31,6 +31,7 @@ use crate::keyspace::breaks;
 use crate::keyspace::{Layout, Scope, Sender, needs_current_map, with_user_keys};
 use crate::options::CoordinatorOptions;
 use crate::parking::Parking;
+use crate::standby::{check_present, unset_read_ts};
 use crate::reads::PointRead;
 use crate::retry::Repeat;
 use crate::route_cache::RouteCache;
@@ -214,6 +215,8 @@ impl Coordinator {
         let writes = matches!(request, Request::Write { .. } | Request::DeleteRange { .. } | Request::Commit(_));
         let is_protocol_read =
             matches!(sender, Sender::Protocol { .. }) && !writes && !matches!(request, Request::Settle { .. });
+        let reads_present = sender == Sender::Native && unset_read_ts(&mut request).is_some();
+        let was_standby = reads_present && self.is_standby();
         async move {
             let is_refused = writes && self.check_sender(sender, keyspace).is_err();
             if is_refused || needs_current_map(&self.routes().peek(), keyspace, &request) {
@@ -221,8 +224,8 @@ impl Coordinator {
                 let confirmed = Box::pin(self.confirmed_routes(deadline)).await;
                 confirmed.map_err(|error| Attempts::after(is_resent).failed_before_sending(error))?;
             }
-            if sender == Sender::Native && self.is_standby() {
-                Box::pin(self.pin_read(&mut request, deadline)).await?;
+            if was_standby && let Some(read_ts) = unset_read_ts(&mut request) {
+                *read_ts = Box::pin(self.standby_snapshot(deadline)).await?;
             }
             // A future is as large as its largest branch, and every request copies it. Large branches are boxed.
             match request {
@@ -279,7 +282,13 @@ impl Coordinator {
         }
         // Maps only get newer. If the current one still has the sender's epoch, so had the map of every attempt.
         .map(move |answer| {
-            if is_protocol_read { self.check_sender(sender, keyspace).map_err(Error::from).and(answer) } else { answer }
+            if is_protocol_read {
+                self.check_sender(sender, keyspace).map_err(Error::from).and(answer)
+            } else if reads_present {
+                check_present(was_standby, self.routes().peek().keyspaces(), answer)
+            } else {
+                answer
+            }
         })
         .map_err(move |error| with_user_keys(&self.routes().peek(), keyspace, error))
         .boxed()

@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use drover_catalog::CatalogRow;
+use drover_catalog::keyspace::Keyspaces;
 use drover_hlc::Timestamp;
 use drover_kv::Reason;
 use drover_kv::node::Error;
@@ -14,7 +15,7 @@ use crate::coordinator::Coordinator;
 impl Coordinator {
     /// Whether the cached route map is that of a standby.
     pub(crate) fn is_standby(&self) -> bool {
-        self.routes().peek().keyspaces().standby().is_some_and(|fence| !fence.is_stop)
+        is_standby(self.routes().peek().keyspaces())
     }
 
     /// The snapshot of the last backup that was applied whole, or `None` if the newest rows may be read. A standby asks
@@ -23,6 +24,10 @@ impl Coordinator {
     /// # Errors
     /// If a standby has no such snapshot, or the catalog cannot be read; definite.
     pub async fn standby_snapshot(&self, deadline: Instant) -> Result<Option<Timestamp>, Error> {
+        // A node that has just started cannot tell whether it belongs to a standby.
+        if !self.routes().is_known() {
+            Box::pin(self.confirmed_routes(deadline)).await?;
+        }
         if !self.is_standby() {
             return Ok(None);
         }
@@ -52,17 +57,62 @@ impl Coordinator {
             None => self.next_timestamp(deadline).await,
         }
     }
+}
 
-    /// Gives a read without a timestamp the standby's snapshot.
-    pub(crate) async fn pin_read(&self, request: &mut Request, deadline: Instant) -> Result<(), Error> {
-        let read_ts = match request {
-            Request::Get { options, .. } | Request::BatchGet { options, .. } => &mut options.read_ts,
-            Request::Scan(scan) if scan.cursor.is_none() => &mut scan.options.read_ts,
-            _ => return Ok(()),
-        };
-        if read_ts.is_none() {
-            *read_ts = self.standby_snapshot(deadline).await?;
+fn is_standby(keyspaces: &Keyspaces) -> bool {
+    keyspaces.standby().is_some_and(|fence| !fence.is_stop)
+}
+
+/// The timestamp of a read that has left its choice to the node.
+pub(crate) fn unset_read_ts(request: &mut Request) -> Option<&mut Option<Timestamp>> {
+    let read_ts = match request {
+        Request::Get { options, .. } | Request::BatchGet { options, .. } => &mut options.read_ts,
+        Request::Scan(scan) if scan.cursor.is_none() => &mut scan.options.read_ts,
+        _ => return None,
+    };
+    read_ts.is_none().then_some(read_ts)
+}
+
+/// Has the client repeat a read of the present if the map that routed it, `now`, rules out the node's choice of a snapshot.
+/// The node may have learned only then that it belongs to a standby, or a break may have ended while the read waited.
+pub(crate) fn check_present<T>(was_standby: bool, now: &Keyspaces, answer: Result<T, Error>) -> Result<T, Error> {
+    let is_overtaken = match &answer {
+        Ok(_) => !was_standby && is_standby(now),
+        Err(error) => error.reason == Reason::SnapshotTooOld && !now.breaks().is_empty(),
+    };
+    if !is_overtaken {
+        return answer;
+    }
+    let message = "a restore, a promotion or a standby's follower has overtaken the read; nothing was changed; retry";
+    Err(Error::definite(Reason::RouteFenced, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_catalog::history::Break;
+    use drover_catalog::standby::Fence;
+    use drover_keys::CatalogVersion;
+
+    use super::*;
+
+    #[test]
+    fn a_read_of_the_present_is_repeated_if_a_standby_or_a_break_has_overtaken_it() {
+        let fenced = |is_stop| Keyspaces::default().with_standby(Some(Fence { is_stop, ..Fence::default() }));
+        let one = Break { version: CatalogVersion(1), oldest: Timestamp::from_raw(9), ranges: vec![], held: vec![] };
+        let promoted = Keyspaces::default().with_breaks(vec![one]);
+        let (old, repeat) = (Some(Reason::SnapshotTooOld), Some(Reason::RouteFenced));
+        for (was_standby, now, failure, expected) in [
+            (false, fenced(false), None, repeat),
+            (true, fenced(false), None, None),
+            (false, fenced(true), None, None),
+            (true, promoted.clone(), None, None),
+            (true, promoted.clone(), old, repeat),
+            (false, promoted, old, repeat),
+            (false, Keyspaces::default(), old, old),
+        ] {
+            let answer = failure.map_or(Ok(()), |reason| Err(Error::definite(reason, "refused")));
+            let found = check_present(was_standby, &now, answer).err().map(|error| error.reason);
+            assert_eq!(found, expected, "{was_standby} {now:?}");
         }
-        Ok(())
     }
 }
