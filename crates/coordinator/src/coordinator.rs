@@ -31,10 +31,10 @@ use crate::keyspace::breaks;
 use crate::keyspace::{Layout, Scope, Sender, needs_current_map, with_user_keys};
 use crate::options::CoordinatorOptions;
 use crate::parking::Parking;
-use crate::standby::{check_present, unset_read_ts};
 use crate::reads::PointRead;
 use crate::retry::Repeat;
 use crate::route_cache::RouteCache;
+use crate::standby::{check_present, unset_read_ts};
 use crate::txn::Backlog;
 
 /// Routes client requests to the groups that own their keys.

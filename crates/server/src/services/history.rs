@@ -154,7 +154,8 @@ impl History for HistoryService {
     }
 
     async fn record_descent(&self, request: Request<v1::RecordDescentRequest>) -> Reply<v1::RecordDescentResponse> {
-        respond(lineage::record(&self.0, request.into_inner()).await.map(|()| v1::RecordDescentResponse {}))
+        let session = Sessions::FromPort.of(&request)?;
+        respond(lineage::record(&self.0, &session, request.into_inner()).await.map(|()| v1::RecordDescentResponse {}))
     }
 
     async fn changes(&self, request: Request<v1::ChangesRequest>) -> Reply<v1::ChangesResponse> {

@@ -7,8 +7,8 @@ use drover_catalog::history::{Break, ClusterHistory, HISTORY_ID_SINCE, HistoryCo
 use drover_catalog::node::Operation;
 use drover_catalog::standby::Standby;
 use drover_front::node::FOLLOWER;
-use drover_front::{Front, source};
-use drover_keys::ClusterId;
+use drover_front::{Front, Session, source};
+use drover_keys::{ClusterId, Interval, KeyspaceId};
 use drover_kv::Reason;
 use drover_kv::node::Error;
 use drover_wire::decode_descent;
@@ -49,15 +49,32 @@ pub(super) async fn backup_secret(front: &Front, deadline: Instant) -> Result<v1
     }
 }
 
-pub(super) async fn record(front: &Front, request: v1::RecordDescentRequest) -> Result<(), Error> {
+pub(super) async fn record(front: &Front, session: &Session, request: v1::RecordDescentRequest) -> Result<(), Error> {
     let (id, deadline) = (request_id(&request.request_id)?, deadline(request.timeout_ms));
     let command = decode_descent(request.ancestors, request.ranges, FOLLOWER.try_get().ok())?;
     require_version(front, HISTORY_ID_SINCE, deadline).await?;
+    authorize(front, session, &command, deadline).await?;
     front.run_catalog(id, actor(request.actor), Operation::History(command), deadline).await?;
     await_breaks(front, deadline).await.map_err(|error| {
         let message = format!("the descent was recorded, but may not be in force yet ({error}); repeat the call");
         Error::unknown(error.reason, message)
     })
+}
+
+/// A descent ends the watches and the history of its keys, so the caller must be allowed to write them, as a restore is.
+/// Only a restore of all keys has ancestors.
+async fn authorize(front: &Front, session: &Session, command: &HistoryCommand, deadline: Instant) -> Result<(), Error> {
+    let HistoryCommand::Descend { ancestors, ranges, .. } = command else { return Ok(()) };
+    if !ancestors.is_empty() {
+        session.authorize_ranges(KeyspaceId::DEFAULT, &[], &[Interval::all()], None).await?;
+    }
+    let routes = front.coordinator().confirmed_routes(deadline).await?;
+    for (name, keys) in ranges {
+        // Any other name is `default`, or one that the catalog refuses.
+        let id = routes.keyspaces().named(name).map_or(KeyspaceId::DEFAULT, |keyspace| KeyspaceId(keyspace.id));
+        session.authorize_ranges(id, &[], std::slice::from_ref(keys), None).await?;
+    }
+    Ok(())
 }
 
 /// Waits until no node serves a timestamp from before a break.

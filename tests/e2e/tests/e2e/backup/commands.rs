@@ -1,7 +1,7 @@
 //! What an operator does with the commands.
 
 use drover_backup::{Cluster as _, Connection};
-use drover_client::{CompatAction, Grant, NodeId, Reason};
+use drover_client::{CompatAction, Descent, Grant, NodeId, Reason};
 use drover_testkit::cluster::build_with_version;
 use drover_testkit::terminal::Terminal;
 use rustix::process::{Pid, Signal, kill_process};
@@ -102,6 +102,14 @@ async fn a_user_with_the_grant_takes_a_backup_that_restores_users_roles_and_poli
     }
     let at = text(&source.json("backup create REPO --incremental").await["at"]).parse().unwrap();
     source.expect("restore REPO --prefix app/ --to-prefix x/", 4, "PERMISSION_DENIED").await;
+    // Nor may a user who only reads end the history of a key, or give the cluster an ancestor.
+    let token = root.create_token("backups", HOUR).await.unwrap().token;
+    let builder = source.cluster.certs().builder(None).token(&*token);
+    let reader = builder.endpoints(source.cluster.endpoints()).deadline(TIMEOUT).connect().await.unwrap();
+    let ancestors = root.history().await.unwrap().bequeath(Descent::Restore, at);
+    for (ancestors, ranges) in [(ancestors, vec![]), (vec![], vec![("default".to_owned(), Interval::prefix("app/"))])] {
+        assert!(reader.record_descent(&ancestors, &ranges, "test").await.unwrap_err().is_permission_denied());
+    }
 
     target.repository.clone_from(&source.repository);
     target.wait_past(at).await;
