@@ -9,7 +9,7 @@ use drover_testkit::cluster::{TIMEOUT, drover_binary};
 use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::wait::wait_until;
 
-use super::{apply_and_start, apply_line, layout, plan};
+use super::{apply_and_start, apply_line, layout, plan, plan_with};
 use crate::cli::Cli;
 use crate::compat::{LAST_RELEASE, released_binary};
 use crate::registered::all_can_move;
@@ -109,7 +109,7 @@ async fn a_cluster_frozen_at_the_release_still_runs_on_it_after_a_recovery() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn users_roles_tokens_and_the_policy_of_an_intact_catalog_survive_but_holds_do_not() {
+async fn users_that_the_operator_keeps_and_the_policy_survive_but_holds_do_not() {
     let cluster = layout([&[2], &[1, 2], &[1, 2]]).with_tls().start().await.unwrap();
     let (root, hour) = (cluster.client().await.unwrap().with_deadline(TIMEOUT), Duration::from_secs(3600));
     wait_until("a hold", TIMEOUT, async || root.set_hold("backup", None, hour, "test").await).await.unwrap();
@@ -119,7 +119,7 @@ async fn users_roles_tokens_and_the_policy_of_an_intact_catalog_survive_but_hold
     root.set_balance_policy("dead_after", "17m", "test").await.unwrap();
     cluster.kill_all().unwrap();
 
-    apply_and_start(&cluster, &plan(&cluster, &[2]).await).await;
+    apply_and_start(&cluster, &plan_with(&cluster, &[2], "--keep-users").await).await;
     let ada = cluster.certs().builder(None).token(token).endpoints(cluster.endpoints()).deadline(TIMEOUT);
     let ada = wait_until("ada to connect", TIMEOUT, async || ada.clone().connect().await).await.unwrap();
     ada.put("a", "v").await.unwrap();
