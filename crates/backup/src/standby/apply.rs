@@ -28,8 +28,9 @@ impl Claim {
             let warnings = self.finish().await?;
             return Ok(Applied { backup: self.applied()?.clone(), rows: 0, compared: false, warnings });
         }
-        // Unfinished settings are left to this round. The cluster may have refused them for good.
-        if self.position.staged.is_some() {
+        // The held snapshot must be that of `applied`, because a promotion may return to it from this round. Unfinished
+        // settings are left to this round. The cluster may have refused them for good.
+        if self.position.is_unfinished() && self.position.partial.is_none() {
             self.finish_keyspaces().await?;
             self.publish().await?;
         }

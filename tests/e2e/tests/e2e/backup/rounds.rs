@@ -87,6 +87,41 @@ async fn a_standby_refuses_reads_until_its_first_backup_is_whole() {
     standby.expect("standby promote --last-applied --yes", 4, "no whole backup").await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_round_after_one_whose_settings_were_refused_returns_to_the_rows_of_that_one() {
+    let (source, standby) = two_sites(|| one_node().with_tls()).await;
+    source.run(&["put k 1", "backup create REPO"]).await;
+    let mut follower = standby.follow("");
+    standby.wait_applied(&source).await;
+    // The standby has no room for the source's new role.
+    for number in 0..1_024 {
+        if let Err(error) = standby.client.create_role(&format!("own{number}"), &[]).await {
+            assert_eq!(error.reason, Reason::FailedPrecondition, "{error}");
+        }
+    }
+    source.run(&["put k 2", "role create new --read="]).await;
+    let (second, expected) = (source.json("backup create REPO --incremental").await, source.contents().await);
+    standby.wait_status(1, "failure").await;
+    follower.kill().await.unwrap();
+
+    for number in 0..100 {
+        source.client.put(format!("b/{number}"), vec![0; 200_000]).await.unwrap();
+    }
+    source.run(&["backup create REPO --incremental"]).await;
+    let mut follower = standby.follow("--max-rate 300KB --parallel 1");
+    let has_begun = async || {
+        let now = standby.client.holds().await.unwrap().now;
+        standby.client.get_at("b/10", now).await.unwrap().ok_or("not yet")
+    };
+    wait_until("a part of the backup", TIMEOUT, has_begun).await.unwrap();
+    follower.kill().await.unwrap();
+    standby.client.delete_role("own0").await.unwrap();
+    standby.expect("standby promote --last-applied --yes", 0, text(&second["id"])).await;
+    assert_eq!(standby.contents().await, expected);
+    standby.expect("role list", 0, "new").await;
+}
+
 impl Site {
     /// All that a backup carries.
     async fn state(&self) -> (Vec<String>, Bytes, bool, bool) {
