@@ -96,10 +96,11 @@ impl BackupJob {
             }
     }
 
-    /// How its cluster came from that of `old`, if it did and `old` is no later than its first backup.
-    pub(crate) fn succeeds(&self, old: &Self) -> Option<Descent> {
+    /// How its cluster came from that of `old`, if it took over all that `old` has, and `old` is no later than its first
+    /// backup.
+    pub fn succeeds(&self, old: &Self) -> Option<Descent> {
         let own = self.history.as_ref().filter(|own| old.at <= own.since && !self.same_history(old))?;
-        let found = own.of.descent_from(&old.history().ok()?).map(|ancestor| ancestor.descent);
-        found.filter(|descent| *descent != Descent::Upgrade)
+        let ancestor = own.of.descent_from(&old.history().ok()?)?;
+        (ancestor.descent != Descent::Upgrade && old.at <= ancestor.until).then_some(ancestor.descent)
     }
 }

@@ -1,8 +1,8 @@
 //! Which cluster's backups a restore or a standby uses, if a repository has those of several.
 //!
-//! A history is *replaced* by a descendant whose first backup followed its last one. If it went on, as the source of a
-//! drill does, both may be in use. Only the operator chooses between histories that are not replaced, because the one
-//! with the newest backup may be an empty successor.
+//! A history is *replaced* by a descendant that took over the data of its last backup, and began its own backups after
+//! that one. If it went on, as the source of a drill does, it has writes that the descendant lacks. Only the operator
+//! chooses between histories that are not replaced, because the one with the newest backup may be an empty successor.
 
 use bytesize::ByteSize;
 use drover_client::{Descent, Timestamp};

@@ -25,7 +25,7 @@ use drover_backup::{
     Access, Cluster, Connection, CreateOptions, Error, Existing, Id, Identities, Location, Progress, Repository,
     RestoreOptions, Retention, Runner, Tally,
 };
-use drover_client::Reason;
+use drover_client::{Descent, Reason};
 pub use job::quoted;
 use job::{Unit, with_bar};
 pub use report::moment;
@@ -202,6 +202,18 @@ pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) ->
     };
     close(repository).await;
     let source = &catalog.backup(&restored.job.backup).map_err(classify)?.job;
+    // A drill that restored the last backup looks like a replacement.
+    if let Some(old) = catalog.complete().find(|old| source.succeeds(&old.job) == Some(Descent::Restore))
+        && options.id.is_none()
+        && options.source.is_none()
+        && !options.resume
+    {
+        notice(&format!(
+            "warning: backup {} is of a cluster that was itself restored; if that was a drill, use --source {} instead",
+            source.id,
+            old.job.source()
+        ));
+    }
     let related = || catalog.complete().filter(|other| other.job.same_history(source) || !source.is_whole());
     if let Some(other) = related().find(|other| !restored.job.range.covers(&other.job.range))
         && options.id.is_none()

@@ -42,6 +42,6 @@ async fn a_site_that_is_founded_again_from_its_files_erases_nothing_and_is_follo
     let is_content =
         async || standby.command("standby status").output().await.unwrap().status.success().then_some(()).ok_or(0);
     wait_until("the standby to drop its failure", TIMEOUT, is_content).await.unwrap();
-    new.run(&["restore REPO"]).await;
+    new.expect("restore REPO", 0, &format!("if that was a drill, use {source}")).await;
     assert_eq!(new.rows(None).await, expected);
 }
