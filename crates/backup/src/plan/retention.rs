@@ -11,7 +11,7 @@ use crate::{BackupJob, Catalog, Id, Result, State};
 /// journal orders the removal of its facts before their addition. Older additions have long been compacted.
 const TOMBSTONES: usize = 1_000;
 
-/// What a prune retires. The newest complete backup of each series always stays.
+/// What a prune retires. The newest complete backup of each series stays, unless its history is abandoned.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Retention {
@@ -19,7 +19,7 @@ pub enum Retention {
     Last(u32),
     /// Keep the backups whose snapshot is at most `age` old.
     For { age: Duration, now_unix_ms: u64 },
-    /// End one unfinished backup or restore.
+    /// End one unfinished backup or restore, or retire all backups of the history with this [`BackupJob::source`].
     Abandon(Id),
 }
 
@@ -35,9 +35,7 @@ impl Retention {
                 Some(State::Complete) => {
                     refuse!("{id} is complete; nothing was changed; delete backups with --keep-last or --keep-for")
                 }
-                None => refuse!(
-                    "the repository has no backup or restore {id}; nothing was changed; see `drover backup list`"
-                ),
+                None => return catalog.backups_of_source(id),
             },
         };
         // Each series with one of its jobs, its rank so far, and its last backup so far.
@@ -69,6 +67,24 @@ impl Retention {
 }
 
 impl Catalog {
+    /// The backups of a history that are not retired, oldest first.
+    fn backups_of_source(&self, id: &Id) -> Result<Vec<Id>> {
+        let (source, series) = (id.to_string(), self.series());
+        // The backups from before an upgrade belong to the upgraded history, and not to its cluster's id.
+        let is_selected = |job: &BackupJob| {
+            let owner = series.iter().find(|newest| newest.job.history.is_some() && newest.job.same_history(job));
+            owner.map_or(job, |newest| &newest.job).source() == source
+        };
+        let (own, others): (Vec<_>, Vec<_>) = self.backups().partition(|backup| is_selected(&backup.job));
+        if own.is_empty() {
+            refuse!("the repository has no backup or restore {id}; nothing was changed; see `drover backup list`");
+        }
+        if others.iter().all(|backup| backup.state != State::Complete) {
+            refuse!("no other source has a complete backup; nothing was changed; back up the cluster that stays first");
+        }
+        Ok(own.iter().filter(|backup| backup.state != State::Retired).map(|backup| backup.job.id.clone()).collect())
+    }
+
     /// Selects the facts that nothing needs once the files of the `deleted` backups are gone.
     pub(crate) fn obsolete(&self, mut facts: Vec<Fact>, deleted: &BTreeSet<&Id>) -> Vec<Fact> {
         let expired: BTreeSet<_> = self.tombstones.iter().rev().skip(TOMBSTONES).collect();

@@ -39,6 +39,28 @@ async fn a_site_that_is_founded_again_neither_continues_nor_prunes_nor_hides_its
 }
 
 #[tokio::test]
+async fn an_abandoned_history_is_deleted_whole_unless_it_is_the_only_one() {
+    let abandon = |source: String| Retention::Abandon(source.parse().unwrap());
+    let (world, first) = World::changed().await;
+    world.source.data().history = Some(upgraded(1));
+    let second = world.backup(incremental()).await;
+    assert_fails(world.repository().await.prune(&abandon(second.source()), None).await, "no other source");
+
+    let successor = site(founded(2));
+    successor.write("new", Some("1"), None);
+    world.runner(&successor).await.create(&full()).await.unwrap();
+    assert_fails(world.restored(RestoreOptions::default()).await, "choose one with");
+    assert_fails(world.repository().await.prune(&abandon(first.source()), None).await, "no backup or restore");
+
+    // A damaged history can go too.
+    let repository = world.repository().await;
+    repository.delete(&second.id, repository.files(&second.id).await.unwrap().into_keys().collect()).await.unwrap();
+    assert_eq!(world.prune(abandon(second.source())).await.retired, [first.id, second.id]);
+    assert_eq!(repository.stored().await.unwrap().len(), 1);
+    assert_eq!(world.restored(RestoreOptions::default()).await.unwrap().len(), 1);
+}
+
+#[tokio::test]
 async fn a_chain_and_its_retention_continue_across_an_upgrade() {
     let (world, first) = World::changed().await;
     world.source.data().history = Some(upgraded(1));

@@ -122,7 +122,7 @@ pub struct PruneArgs {
     /// Keep the backups up to this age, and always the newest
     #[arg(long, value_name = "DURATION", group = "retention", value_parser = parse_period)]
     pub keep_for: Option<Duration>,
-    /// End an unfinished backup or restore
+    /// End an unfinished backup or restore, or delete all backups of a source that `drover backup list` shows
     #[arg(long, value_name = "ID", group = "retention")]
     pub abandon: Option<Id>,
     /// Show what would be deleted
