@@ -11,7 +11,8 @@ use crate::{BackupJob, Error, Holds, Result, Runner};
 impl Runner {
     /// Raises the hold of `options` to what is left of the hold that the backup will replace.
     pub async fn inherit_hold(&self, options: &mut CreateOptions) -> Result<()> {
-        if let Some((open, holds)) = self.open_chain(options).await?
+        if let Some((open, holds)) = self.previous(options).await?
+            && can_extend(&open, &holds)
             && let Some(end) = holds.expires_at.get(&open.id.hold())
         {
             let left = Duration::from_millis(end.physical().unix_ms().saturating_sub(holds.now.physical().unix_ms()));
@@ -23,10 +24,18 @@ impl Runner {
     /// Like [`Runner::create`], but keeps every moment since the last backup restorable, because a full backup releases
     /// the hold on them. It returns the last backup that this takes, and tells `note` if the open chain cannot be closed.
     pub async fn create_without_gap(&self, options: &CreateOptions, note: impl Fn(String)) -> Result<Created> {
-        let open = if options.incremental { None } else { self.open_chain(options).await? };
-        let Some((open, _)) = open.filter(|(open, _)| options.at.is_none_or(|at| open.at < at)) else {
-            return self.create(options).await;
-        };
+        let previous = if options.incremental { None } else { self.previous(options).await? };
+        let Some((previous, holds)) = previous else { return self.create(options).await };
+        // A standby would otherwise keep the old tokens. Without recipients, the backup is refused as plaintext.
+        let runner = self.clone().with_tokens(self.with_tokens || (previous.tokens && !self.recipients.is_empty()));
+        if can_extend(&previous, &holds) && options.at.is_none_or(|at| previous.at < at) {
+            runner.close_and_create(previous, options, note).await
+        } else {
+            runner.create(options).await
+        }
+    }
+
+    async fn close_and_create(&self, open: BackupJob, options: &CreateOptions, note: impl Fn(String)) -> Result<Created> {
         let warn = |why: &str| {
             note(format!("warning: {why}, so the moments between backup {} and this one cannot be restored", open.id));
         };
@@ -38,10 +47,9 @@ impl Runner {
         let first = CreateOptions { hold: options.hold.max(MIN_LEASE), ..options.clone() };
         let error = match self.create(&CreateOptions { incremental: true, ..first.clone() }).await {
             Ok(closed) => {
-                let BackupJob { id, at, tokens, .. } = closed.backup.job;
-                let (runner, full) =
-                    (self.clone().with_tokens(tokens), CreateOptions { at: Some(at), ..options.clone() });
-                return Ok(Created { closing: Some(id), ..runner.create(&full).await? });
+                let BackupJob { id, at, .. } = closed.backup.job;
+                let full = CreateOptions { at: Some(at), ..options.clone() };
+                return Ok(Created { closing: Some(id), ..self.create(&full).await? });
             }
             Err(error) => error,
         };
@@ -53,12 +61,11 @@ impl Runner {
         }
         // The new chain covers those moments instead. It starts a tick later, so that it sorts after the old one.
         let start = Timestamp::from_raw(open.at.raw() + 1);
-        let runner = self.clone().with_tokens(self.with_tokens || open.tokens);
-        let full = match runner.create(&CreateOptions { at: Some(start), ..first }).await {
+        let full = match self.create(&CreateOptions { at: Some(start), ..first }).await {
             Ok(full) => full,
             Err(error) => {
                 warn(&error.ends_chain()?);
-                return runner.create(options).await;
+                return self.create(options).await;
             }
         };
         note(format!("{why}, so full backup {} starts a new chain where that one ends", full.backup.job.id));
@@ -68,10 +75,10 @@ impl Runner {
         self.create(&CreateOptions { incremental: true, ..options.clone() }).await
     }
 
-    /// The newest backup in the series of `options`, if the cluster still holds the history since.
-    async fn open_chain(&self, options: &CreateOptions) -> Result<Option<(BackupJob, Holds)>> {
+    /// The newest backup in the series of `options`.
+    async fn previous(&self, options: &CreateOptions) -> Result<Option<(BackupJob, Holds)>> {
         let (holds, catalog) = (self.cluster.holds().await?, self.repository.catalog().await?);
         let newest = catalog.newest(&self.draft(&catalog, options, holds.now).await?);
-        Ok(newest.filter(|newest| can_extend(&newest.job, &holds)).map(|newest| (newest.job.clone(), holds)))
+        Ok(newest.map(|newest| (newest.job.clone(), holds)))
     }
 }

@@ -69,4 +69,9 @@ async fn a_backup_by_hand_keeps_the_tokens_the_label_the_hold_and_every_moment()
         site.run(&[&format!("restore REPO {from} --prefix k --at {before}")]).await;
         site.expect("get k", 0, kind).await;
     }
+    // A schedule's hold expires soon after the schedule has stopped.
+    for hold in site.client.holds().await.unwrap().holds {
+        site.client.release_hold(&hold.name, "test").await.unwrap();
+    }
+    assert_eq!(site.json(&format!("backup create REPO {to}")).await["tokens"], true);
 }
