@@ -51,6 +51,12 @@ impl IdentityArgs {
         Ok(identities)
     }
 
+    /// Reads the files again. A pipe, such as `<(age -d FILE)`, can be read only once, so then `loaded` stays.
+    pub fn reload(&self, loaded: &Identities) -> anyhow::Result<Identities> {
+        let is_pipe = |path: &PathBuf| path.metadata().is_ok_and(|found| !found.is_file());
+        if self.identity.iter().any(is_pipe) { Ok(loaded.clone()) } else { self.load() }
+    }
+
     /// The same arguments for a shell, each after a space.
     pub fn flags(&self) -> String {
         self.identity.iter().map(|path| format!(" --identity {}", quoted(&path.to_string_lossy()))).collect()
@@ -66,4 +72,17 @@ fn read(path: &Path) -> anyhow::Result<String> {
     read.with_context(|| format!("cannot read the key file {}", path.display()))?;
     anyhow::ensure!((bytes.len() as u64) < MAX_FILE_BYTES, "{} is too large for a key file", path.display());
     Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_regular_files_are_read_again() {
+        let reload = |path: &str| IdentityArgs { identity: vec![path.into()] }.reload(&Identities::default());
+        // Like a pipe that was read, it is empty.
+        assert!(reload("/dev/null").is_ok());
+        assert!(reload(concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml")).is_err());
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use drover_backup::{Access, Applied, Connection, Follower, Promoted, Runner, Step};
+use drover_backup::{Access, Applied, Connection, Follower, Identities, Promoted, Runner, Step};
 use drover_client::{Reason, Timestamp};
 use drover_report::json::Standby;
 use serde_json::json;
@@ -116,8 +116,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
 }
 
 impl Options {
-    async fn open(&self, global: &Global, repository: &RepositoryArgs) -> anyhow::Result<(Runner, Connection)> {
-        let identities = self.identities.load()?;
+    async fn open(&self, global: &Global, repository: &RepositoryArgs, identities: Identities) -> anyhow::Result<(Runner, Connection)> {
         let (repository, cluster) = repository.connect(global, Access::Read).await?;
         let runner = self.speed.runner(&repository.decrypt_with(identities), &cluster);
         let connection = cluster.connection().expect("a real cluster has a connection").clone();
@@ -133,7 +132,8 @@ async fn follow(
     options: &Options,
     output: &mut Output,
 ) -> anyhow::Result<()> {
-    let (mut runner, connection) = options.open(global, repository).await?;
+    let identities = options.identities.load()?;
+    let (mut runner, connection) = options.open(global, repository, identities.clone()).await?;
     let mut follower = Follower::new(runner.clone(), connection, options.source.clone());
     if let Err(error) = follower.start().await.map_err(classify) {
         follower.report(&format_error(&error)).await;
@@ -143,7 +143,7 @@ async fn follow(
     loop {
         let reopened = async {
             if failures > 0 {
-                let (opened, connection) = options.open(global, repository).await?;
+                let (opened, connection) = options.open(global, repository, options.identities.reload(&identities)?).await?;
                 follower.reopen(opened.clone(), connection).await.map_err(classify)?;
                 runner = opened;
             }
@@ -215,7 +215,7 @@ async fn promote(global: &Global, repository: Option<RepositoryArgs>, options: &
         let connection = Connection::new(global.connect_cluster().await?, global.actor());
         return Follower::promote_last_applied(&connection).await.map_err(classify);
     };
-    let (runner, connection) = options.open(global, &repository).await?;
+    let (runner, connection) = options.open(global, &repository, options.identities.load()?).await?;
     let follower = Follower::new(runner.clone(), connection, options.source.clone());
     with_bar(runner.progress(), Unit::Bytes, follower.promote()).await.map_err(classify)
 }
