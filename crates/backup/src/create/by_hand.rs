@@ -35,7 +35,12 @@ impl Runner {
         }
     }
 
-    async fn close_and_create(&self, open: BackupJob, options: &CreateOptions, note: impl Fn(String)) -> Result<Created> {
+    async fn close_and_create(
+        &self,
+        open: BackupJob,
+        options: &CreateOptions,
+        note: impl Fn(String),
+    ) -> Result<Created> {
         let warn = |why: &str| {
             note(format!("warning: {why}, so the moments between backup {} and this one cannot be restored", open.id));
         };

@@ -116,7 +116,12 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
 }
 
 impl Options {
-    async fn open(&self, global: &Global, repository: &RepositoryArgs, identities: Identities) -> anyhow::Result<(Runner, Connection)> {
+    async fn open(
+        &self,
+        global: &Global,
+        repository: &RepositoryArgs,
+        identities: Identities,
+    ) -> anyhow::Result<(Runner, Connection)> {
         let (repository, cluster) = repository.connect(global, Access::Read).await?;
         let runner = self.speed.runner(&repository.decrypt_with(identities), &cluster);
         let connection = cluster.connection().expect("a real cluster has a connection").clone();
@@ -143,7 +148,8 @@ async fn follow(
     loop {
         let reopened = async {
             if failures > 0 {
-                let (opened, connection) = options.open(global, repository, options.identities.reload(&identities)?).await?;
+                let (opened, connection) =
+                    options.open(global, repository, options.identities.reload(&identities)?).await?;
                 follower.reopen(opened.clone(), connection).await.map_err(classify)?;
                 runner = opened;
             }
