@@ -91,15 +91,28 @@ impl ClusterHistory {
 
     /// The newest entry for `other` among the ancestors.
     pub fn descent_from(&self, other: &Self) -> Option<&Ancestor> {
-        self.ancestors.iter().find(|ancestor| ancestor.is(other))
+        self.entries_for(other).next()
     }
 
     /// Whether this history is `other`, or has replaced it. A restore replaces nothing.
     pub fn continues(&self, other: &Self) -> bool {
-        let replaces = |ancestor: &Ancestor| ancestor.is(other) && ancestor.descent != Descent::Restore;
-        // An ancestor without a history id can also match a descendant that repeats its cluster id.
-        let is_older = || other.ancestors.iter().any(|one| (one.cluster, one.id) == (self.cluster, self.id));
-        self.is(other) || self.ancestors.iter().any(replaces) && !is_older()
+        self.is(other) || self.entries_for(other).any(|ancestor| ancestor.descent != Descent::Restore)
+    }
+
+    /// The ancestors that stand for `other`, newest first.
+    ///
+    /// An entry without an id may stand for a history with one, which got it after the backup or had it in a catalog
+    /// that was lost. It does not if an ancestor is another founding of that cluster, or if `other` is a descendant.
+    fn entries_for<'a>(&'a self, other: &Self) -> impl Iterator<Item = &'a Ancestor> + use<'a> {
+        let (cluster, id) = (other.cluster, other.id);
+        let of_cluster = move || self.ancestors.iter().filter(move |one| one.cluster == cluster);
+        let is_other_founding = of_cluster().any(|one| one.id.is_some()) && of_cluster().all(|one| one.id != id);
+        let is_descendant = other.ancestors.iter().any(|one| (one.cluster, one.id) == (self.cluster, self.id));
+        let is_upgraded = other.ancestors.iter().any(|one| one.descent == Descent::Upgrade);
+        of_cluster().filter(move |one| {
+            let may_lack_id = one.descent == Descent::Recovery || is_upgraded && one.descent != Descent::Upgrade;
+            one.id == id || one.id.is_none() && may_lack_id && !is_other_founding && !is_descendant
+        })
     }
 
     /// The ancestors of a history that takes over this one's data up to `until`.
@@ -110,15 +123,6 @@ impl ClusterHistory {
         };
         let parent = Ancestor { cluster: self.cluster, id: self.id, descent, until };
         std::iter::once(parent).chain(self.ancestors.iter().map(inherit)).take(MAX_ANCESTORS).collect()
-    }
-}
-
-impl Ancestor {
-    fn is(&self, other: &ClusterHistory) -> bool {
-        // `other` may have got its id after the backup, or have had it in a catalog that was lost.
-        let is_upgraded = other.ancestors.iter().any(|one| one.descent == Descent::Upgrade);
-        let may_lack_id = self.descent == Descent::Recovery || is_upgraded && self.descent != Descent::Upgrade;
-        self.cluster == other.cluster && (self.id == other.id || self.id.is_none() && may_lack_id)
     }
 }
 

@@ -76,6 +76,7 @@ async fn a_chain_and_its_retention_continue_across_an_upgrade() {
 /// `a` and `u` are one cluster before and after its upgrade. `f` was founded again with its id, and `s` is `f` after a
 /// restore of `u`. `x` is unrelated. `p` and `q` are promoted standbys of `u`, `d` is a drill, and `g` a standby of `p`.
 /// `e` and `r` are like `s` and `p`, but took over only the first backup in the repository.
+/// `v` is a recovery of `u`.
 fn history(name: char) -> ClusterHistory {
     let until = if matches!(name, 'e' | 'r') { ts(0) } else { Timestamp::MAX };
     let own = |parent: Option<(char, Descent)>| ClusterHistory {
@@ -91,6 +92,7 @@ fn history(name: char) -> ClusterHistory {
         'e' => ClusterHistory { ancestors: history('u').bequeath(Descent::Restore, until), ..founded(2) },
         'p' | 'q' | 'r' => own(Some(('u', Descent::Promotion))),
         'd' => own(Some(('u', Descent::Restore))),
+        'v' => own(Some(('u', Descent::Recovery))),
         'g' => own(Some(('p', Descent::Promotion))),
         _ => own(None),
     }
@@ -115,9 +117,9 @@ fn only_a_history_that_has_replaced_all_others_needs_no_flag() {
     #[rustfmt::skip]
     let cases = [
         ("au", Some("u1")), ("aup", Some("p2")), ("ap", Some("p1")), ("ud", Some("d1")), ("upg", Some("g2")),
-        ("ug", Some("g1")), ("ufs", Some("s2")),
+        ("ug", Some("g1")), ("ufs", Some("s2")), ("auv", Some("v2")),
         // Unrelated, also under one id.
-        ("uf", None), ("af", None), ("ua", None), ("ux", None), ("xu", None),
+        ("uf", None), ("af", None), ("ua", None), ("ux", None), ("xu", None), ("fv", None),
         // Siblings, and a source that goes on beside a drill or after a promotion.
         ("upq", None), ("udu", None), ("udud", None), ("upup", None),
         // A descendant that lacks the writes of the last backup.
@@ -148,6 +150,7 @@ fn a_standby_follows_its_history_and_its_successor_and_stops_for_any_other() {
         ("au", 0, "u1"), ("up", 0, "p1"), ("ufs", 0, "s2"), ("xu", 1, "u1"), ("up", 1, "p1"),
         ("uf", 0, stopped), ("af", 0, stopped), ("ux", 0, stopped), ("ud", 0, stopped), ("upq", 0, stopped),
         ("ue", 0, "e1"), ("uue", 1, stopped), ("uur", 1, stopped),
+        ("fv", 0, stopped),
         // Both are in use, so it stays where it is, with a warning.
         ("udu", 0, "u2!"), ("udud", 0, "u2!"), ("upu", 1, "p1!"),
     ];

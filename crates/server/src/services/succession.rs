@@ -99,10 +99,7 @@ fn admit(own: &ClusterHistory, named: &ClusterHistory) -> Result<(), Status> {
     if own.is(named) || own.descent_from(named).is_some_and(|ancestor| ancestor.descent == Descent::Upgrade) {
         return Ok(());
     }
-    // A recovery's ancestor without an id matches any founding of its cluster, even a later one. An entry with an id is exact.
-    let ids = || own.ancestors.iter().filter(|one| one.cluster == named.cluster).filter_map(|one| one.id);
-    let is_other_founding = named.id.is_some_and(|id| ids().next().is_some() && ids().all(|known| known != id));
-    let successor = own.id.filter(|_| own.continues(named) && !is_other_founding);
+    let successor = own.id.filter(|_| own.continues(named));
     let (cluster, theirs) = (own.cluster, named.cluster);
     let message = match successor {
         Some(_) => format!("this is cluster {cluster}, which has replaced the client's, {theirs}"),

@@ -62,6 +62,22 @@ fn a_history_continues_through_promotions_and_recoveries_but_never_through_a_res
 }
 
 #[test]
+fn the_heir_of_an_upgraded_cluster_descends_from_no_other_founding_with_its_cluster_id() {
+    let old = ClusterHistory::unknown(ClusterId([1; 16]));
+    let upgraded = |id| child(&old, Upgrade, 1, id);
+    for descent in [Promotion, Recovery, Restore] {
+        let heir = child(&upgraded(1), descent, 2, 2);
+        let found = |other: &ClusterHistory| heir.descent_from(other).map(|ancestor| ancestor.descent);
+        assert_eq!([&old, &upgraded(1)].map(found), [Some(descent); 2]);
+        for other in [founded(1, 3), upgraded(3)] {
+            assert_eq!((found(&other), heir.continues(&other)), (None, false), "{descent:?} {other:?}");
+        }
+    }
+    let blind = child(&old, Recovery, 2, 2);
+    assert_eq!(blind.descent_from(&child(&blind, Promotion, 1, 3)), None);
+}
+
+#[test]
 fn only_an_upgraded_cluster_owns_the_backups_without_a_history() {
     let (cluster, old) = (ClusterId([1; 16]), Version::new(0, 7));
     let mut new = World::at_version(HISTORY_ID_SINCE);
