@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use drover_catalog::history::{ClusterHistory, Descent, HISTORY_ID_SINCE};
 use drover_front::{Front, source};
-use drover_keys::ClusterId;
+use drover_keys::{ClusterId, GroupId};
 use drover_kv::Reason;
 use drover_kv::node::Error;
 use drover_wire::node::error_to_status;
@@ -54,6 +54,16 @@ async fn read(front: &Front, cluster: ClusterId, timeout: Duration) -> Result<Ar
     Ok(history)
 }
 
+/// The history in this node's replica of the catalog, which needs no leader.
+fn local(front: &Front, cluster: ClusterId) -> Option<ClusterHistory> {
+    let group = front.coordinator().dispatcher().directory().running(GroupId::DEFAULT)?;
+    let catalog = Arc::clone(&group.fsm().catalog().borrow());
+    if catalog.meta()?.cluster_version? < HISTORY_ID_SINCE {
+        return Some(ClusterHistory::unknown(cluster));
+    }
+    Some(catalog.keyspace_registry()?.lineage.history(cluster)).filter(|history| history.id.is_some())
+}
+
 /// What a client of this cluster sends as [`HISTORY_HEADER`], or nothing if the node cannot tell yet.
 pub(super) async fn header(front: &Front, cluster: ClusterId) -> String {
     let cached = front.history().read().as_ref().and_then(|cached| cached.id);
@@ -83,6 +93,8 @@ pub(crate) async fn check(front: &Front, cluster: ClusterId, path: &str, headers
     let own = match cached {
         Some(own) => own,
         None if same_cluster.is_err() => return same_cluster,
+        // A replica may be stale, so it admits a client but refuses none.
+        None if local(front, cluster).is_some_and(|own| admit(&own, &named).is_ok()) => return Ok(()),
         None => match read(front, cluster, if is_status() { STATUS_TIMEOUT } else { READ_TIMEOUT }).await {
             Ok(own) => own,
             Err(_) if is_status() => return Ok(()),
