@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use drover_catalog::Version;
 use drover_client::{
-    AdoptOptions, Ancestor, AttachOptions, Change, ChangesCursor, ChangesQuery, Client, ClusterHistory, CompatAction,
+    AdoptOptions, Ancestor, AttachOptions, Change, ChangesCursor, ChangesQuery, Client, ClusterHistory,
     Entry, Error, GroupId, Interval, KeyspaceOptions, KeyspaceState, Reason, ScanQuery, ServedOptions, Timestamp,
     Transaction,
 };
@@ -462,10 +462,10 @@ impl Cluster for Connection {
     }
 
     async fn version(&self) -> Result<Option<Version>, Error> {
-        let version = match retry!(self.client.compat(CompatAction::Show, &self.actor)) {
+        let version = match retry!(self.client.cluster_version(&self.actor)) {
             // Release 0.4 requires the monitor role, which its backups did not need.
             Err(error) if error.is_permission_denied() => None,
-            state => state?.cluster_version,
+            version => version?,
         };
         Ok(version.map(|version| Version::new(version.major as u16, version.minor as u16)))
     }

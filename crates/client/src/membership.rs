@@ -185,7 +185,7 @@ impl Client {
     /// outcome does not match the action.
     pub async fn compat(&self, action: CompatAction, actor: &str) -> Result<CompatResponse, Error> {
         let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
-            let request = CompatRequest { request_id, actor, timeout_ms };
+            let request = CompatRequest { request_id, actor, timeout_ms, version_only: false };
             let mut compat = node.compat();
             match action {
                 CompatAction::Show => compat.get_compat(request).await,
@@ -195,5 +195,17 @@ impl Client {
         });
         let state = call.await?;
         if action.expects(state.outcome()) { Ok(state) } else { Err(unexpected_outcome(state.outcome)) }
+    }
+
+    /// Returns the cluster version. Only nodes before release 0.8 record an audit event. It is internal to backups.
+    ///
+    /// # Errors
+    /// Unknown if a response was lost; the call is safe to repeat.
+    #[doc(hidden)]
+    pub async fn cluster_version(&self, actor: &str) -> Result<Option<SoftwareVersion>, Error> {
+        let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
+            node.compat().get_compat(CompatRequest { request_id, actor, timeout_ms, version_only: true }).await
+        });
+        Ok(call.await?.cluster_version)
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use drover_catalog::{CatalogCommandKind, CatalogReply, CatalogRow, CompatOutcome, CompatState, Version};
-use drover_front::Front;
+use drover_front::{Front, source};
 use drover_keys::NodeId;
 use drover_kv::node::Error;
 use drover_kv::{Certainty, Reason};
@@ -106,7 +106,16 @@ fn encode_outcome(outcome: CompatOutcome) -> Outcome {
 #[tonic::async_trait]
 impl Compat for CompatService {
     async fn get_compat(&self, request: Request<v1::CompatRequest>) -> Reply<v1::CompatResponse> {
-        respond(self.execute(request.into_inner(), CatalogCommandKind::ReadCompat).await)
+        let request = request.into_inner();
+        if !request.version_only {
+            return respond(self.execute(request, CatalogCommandKind::ReadCompat).await);
+        }
+        let version = source::read_version(self.front.coordinator(), deadline(request.timeout_ms)).await;
+        respond(version.map(|version| v1::CompatResponse {
+            outcome: Outcome::Read.into(),
+            cluster_version: version.map(software_version),
+            ..Default::default()
+        }))
     }
 
     async fn freeze(&self, request: Request<v1::CompatRequest>) -> Reply<v1::CompatResponse> {

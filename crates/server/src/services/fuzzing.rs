@@ -352,7 +352,7 @@ pub fn unary_requests() -> Vec<Vec<u8>> {
             timeout_ms: 50,
         }
         .encode_to_vec(),
-        v1::CompatRequest { request_id: id(), actor: actor(), timeout_ms: 50 }.encode_to_vec(),
+        v1::CompatRequest { request_id: id(), actor: actor(), timeout_ms: 50, version_only: false }.encode_to_vec(),
         v1::WatchTopologyRequest { known_revision: 3, cluster_id: cluster_id.clone(), only_nodes: true }
             .encode_to_vec(),
         v1::WatchRoutesRequest { known_version: 3, cluster_id }.encode_to_vec(),

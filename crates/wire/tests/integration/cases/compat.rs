@@ -25,8 +25,9 @@ pub fn cases() -> Vec<Case> {
     vec![
         case(
             "CompatRequest/all",
-            CompatRequest { request_id: vec![8; 16].into(), actor: "me".into(), timeout_ms: 300 },
+            CompatRequest { request_id: vec![8; 16].into(), actor: "me".into(), timeout_ms: 300, version_only: false },
         ),
+        case("CompatRequest/version_only", CompatRequest { version_only: true, ..CompatRequest::default() }),
         case("CompatResponse/frozen", frozen),
         case("CompatResponse/read", only(Outcome::Read)),
         case("CompatResponse/already_frozen", only(Outcome::AlreadyFrozen)),

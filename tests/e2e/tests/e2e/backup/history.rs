@@ -46,6 +46,9 @@ async fn an_indexer_cannot_resume_on_a_promoted_standby() {
     assert!(late.commit().await.is_err());
     assert_eq!(resume(&standby.client, Interval::all(), standby.client.put("new", "1").await.unwrap()).await, Ok(()));
 
+    let events = standby.client.audit_events(1_000).await.unwrap();
+    assert!(events.iter().all(|event| event.action != "read-compat"), "the follower floods the audit log: {events:?}");
+
     let new = standby.client.history().await.unwrap();
     assert!(new.continues(&old) && !old.continues(&new) && new.id.is_some() && new.id != old.id);
     standby.expect("status", 0, &format!("promotion of cluster {}", old.cluster)).await;
