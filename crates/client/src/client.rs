@@ -263,7 +263,10 @@ impl Client {
         let key = if options.cursor.is_empty() { kind.record_key() } else { &options.cursor };
         let (due, mut key_is_final) = (self.due(), foreign_key);
         loop {
-            let call = write_call(&kind, options.cursor.clone(), idempotency.as_ref());
+            let mut call = write_call(&kind, options.cursor.clone(), idempotency.as_ref());
+            if let (Call::Settle(settle), Some(idempotency)) = (&mut call, &idempotency) {
+                settle.sent_here = this.inner.has_made(&idempotency.key);
+            }
             let pending = this.in_keyspace(PendingCall { call, key: key.clone(), class, foreign_key, sent: None });
             let error = match this.inner.drive(pending, due).await {
                 Ok(response) => return this.decode_written(response, !foreign_key),
@@ -332,9 +335,9 @@ impl Client {
     /// because the answer is about the caller's own. An administrator gets an error if another user's has applied.
     ///
     /// # Errors
-    /// `IDEMPOTENCY_EXPIRED` if the record may be gone: read the key instead. So too after `WRONG_CLUSTER` with an unknown
-    /// outcome, which means that another cluster has replaced the write's. Any other error leaves the operation
-    /// unsettled: call this again.
+    /// `IDEMPOTENCY_EXPIRED` if the record may be gone, or may have been in a cluster that this one has replaced: read the
+    /// key instead. So too after `WRONG_CLUSTER` with an unknown outcome, which means that another cluster has replaced
+    /// the write's. Any other error leaves the operation unsettled: call this again.
     pub async fn settle(&self, key: impl Into<Bytes>, idempotency: &Idempotency) -> Result<Settled, Error> {
         self.send_settle(key.into(), Bytes::new(), idempotency).await
     }

@@ -88,6 +88,11 @@ impl Inner {
         id
     }
 
+    /// Whether this client made the id for its present cluster.
+    pub(crate) fn has_made(&self, id: &[u8]) -> bool {
+        id.len() == 16 && id.ends_with(&self.tag)
+    }
+
     /// Refuses an id that was made for a replaced cluster. This one would call its write unapplied, or apply it again.
     pub(crate) fn check_id(&self, id: &[u8]) -> Result<(), Error> {
         if id.len() != 16 || !self.settings.earlier_tags.iter().any(|tag| id.ends_with(tag)) {

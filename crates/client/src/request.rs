@@ -58,7 +58,7 @@ pub(crate) fn write_call(kind: &WriteKind, cursor: Bytes, idempotency: Option<&I
         WriteKind::DeleteRange { interval, .. } => {
             Call::DeleteRange(v1::DeleteRangeRequest { range: Some(encode_key_range(&interval)), cursor, options })
         }
-        WriteKind::Settle { key } => Call::Settle(v1::SettleRequest { key, options, cursor }),
+        WriteKind::Settle { key } => Call::Settle(v1::SettleRequest { key, options, cursor, sent_here: false }),
         WriteKind::Txn(_) => unreachable!("only nodes send transaction steps"),
     }
 }

@@ -267,12 +267,15 @@ impl Coordinator {
                         other => Err(unexpected_response(&other)),
                     }
                 }
-                Request::Settle { key, cursor, idempotency_key, not_after, timeout_ms: _ } => {
+                Request::Settle { key, cursor, idempotency_key, not_after, sent_here, timeout_ms: _ } => {
                     let key = cursor.map_or(Ok(key), |token| Cursor::start_of(&token))?;
                     let key_to_settle = IdempotencyKey { key: idempotency_key, not_after: Some(not_after) };
                     let idempotency = self.idempotency(Some(key_to_settle))?;
                     self.check_position(keyspace, &key)?;
                     let (scope, settle) = (Scope::Keyspace(keyspace), WriteKind::Settle { key });
+                    if let Some(idempotency) = idempotency.as_ref().filter(|_| !sent_here) {
+                        Box::pin(self.check_foreign_settle(keyspace, &settle, idempotency, deadline)).await?;
+                    }
                     self.routed_write(None, scope, settle, idempotency, deadline).await.map(Answer::Settled)
                 }
                 Request::Commit(commit) => {

@@ -76,7 +76,7 @@ pub enum Request {
     /// `LatestCommitTs`.
     LatestCommitTs { key: Bytes, options: ReadOptions },
     /// `Settle`. The idempotency key and its `not_after` are both set. With a cursor there is no key.
-    Settle { key: Bytes, cursor: Option<Bytes>, idempotency_key: Bytes, not_after: Timestamp, timeout_ms: Option<u32> },
+    Settle { key: Bytes, cursor: Option<Bytes>, idempotency_key: Bytes, not_after: Timestamp, sent_here: bool, timeout_ms: Option<u32> },
     /// `Commit` of a transaction.
     Commit(CommitRequest),
     /// Any other request, in a named keyspace. Build it with [`Request::in_keyspace`].
@@ -260,6 +260,7 @@ impl TryFrom<v1::SettleRequest> for Request {
             cursor,
             idempotency_key: idempotency.key,
             not_after: idempotency.not_after.ok_or(WireError::Missing("not_after"))?,
+            sent_here: request.sent_here,
             timeout_ms: options.timeout_ms,
         }
         .in_keyspace(keyspace))
@@ -415,7 +416,7 @@ mod tests {
         assert!(matches!(get(options(0, "i", 0, 0)), Err(WireError::Contradiction(_))));
         let latest = |options| Request::try_from(v1::LatestCommitTsRequest { key: "k".into(), options });
         assert!(matches!(latest(options(3, "", 0, 0)), Err(WireError::Contradiction(_))));
-        let both = v1::SettleRequest { key: "k".into(), cursor: "c".into(), options: options(0, "i", 1, 0) };
+        let both = v1::SettleRequest { key: "k".into(), cursor: "c".into(), options: options(0, "i", 1, 0), sent_here: false };
         assert!(matches!(Request::try_from(both), Err(WireError::Contradiction(_))));
     }
 

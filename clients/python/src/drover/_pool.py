@@ -81,6 +81,10 @@ class Pool:
     def new_id(self) -> bytes:
         return os.urandom(12) + self._tag
 
+    def has_made(self, write_id: bytes) -> bool:
+        """Whether this client made the id for its present cluster."""
+        return write_id.endswith(self._tag)
+
     def is_of_predecessor(self, write_id: bytes) -> bool:
         """Whether the id was made for a replaced cluster. This one has no record of its write."""
         return write_id.endswith(self._earlier_tags)

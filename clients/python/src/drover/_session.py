@@ -138,6 +138,7 @@ class Session:
             if self.pool.is_of_predecessor(write_id):
                 raise DefiniteError("WRONG_CLUSTER", "the write's cluster has been replaced; read its keys instead")
             if isinstance(request, kv.SettleRequest):
+                request.sent_here = self.pool.has_made(write_id)
                 response = await self.call("Kv/Settle", request, kv.SettleResponse)
                 if response.verdict in (response.VERDICT_APPLIED, response.VERDICT_NEVER):
                     return response.commit_ts if response.succeeded else None

@@ -147,7 +147,7 @@ impl Reader<'_> {
         }
     }
 
-    async fn has_outcome(&mut self, key: &Bytes, idempotency: &Idempotency) -> Result<bool, CallError> {
+    pub(super) async fn has_outcome(&mut self, key: &Bytes, idempotency: &Idempotency) -> Result<bool, CallError> {
         match self.read(key, ReadOp::HasOutcome { key: key.clone(), idempotency: idempotency.clone() }).await? {
             ReadReply::HasOutcome(found) => Ok(found),
             other => Err(unexpected(&other)),

@@ -12,10 +12,11 @@
 //!   the map that translated it. Only the steps that end a transaction attempt may use a newer one.
 //! - While a switch is paused, nothing but those steps is sent to the prefix.
 //! - The map that translates a write also decides whether its [`Sender`] may write the keyspace.
-//! - Only `dual` and `freshness` do I/O.
+//! - Only `dual`, `foreign` and `freshness` do I/O.
 
 pub(crate) mod breaks;
 mod dual;
+mod foreign;
 mod freshness;
 mod layout;
 mod location;

@@ -29,7 +29,7 @@ pub enum Request {
     Changes { query: ChangesQuery, timeout_ms: Option<u32> },
     DeleteRange { interval: Interval, cursor: Option<Bytes>, options: WriteOptions },
     LatestCommitTs { key: Bytes, options: ReadOptions },
-    Settle { key: Bytes, cursor: Option<Bytes>, idempotency_key: Bytes, not_after: Timestamp, timeout_ms: Option<u32> },
+    Settle { key: Bytes, cursor: Option<Bytes>, idempotency_key: Bytes, not_after: Timestamp, sent_here: bool, timeout_ms: Option<u32> },
     Commit(CommitRequest),
     InKeyspace { keyspace: KeyspaceId, request: Box<Request> },
 }
@@ -94,7 +94,8 @@ mirror! {
     enum Request => node::Request {
         Get { key, options }, BatchGet { keys, options }, Write { options; kind }, Scan(; scan),
         Changes { query, timeout_ms }, DeleteRange { interval, cursor, options }, LatestCommitTs { key, options },
-        Settle { key, cursor, idempotency_key, not_after, timeout_ms }, Commit(; commit), InKeyspace { keyspace; request }
+        Settle { key, cursor, idempotency_key, not_after, sent_here, timeout_ms }, Commit(; commit),
+        InKeyspace { keyspace; request }
     }
 }
 

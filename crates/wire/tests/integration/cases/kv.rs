@@ -82,6 +82,7 @@ fn calls() -> Vec<Case> {
         call("SessionRequest/settle", {
             Call::Settle(SettleRequest { key: "k".into(), options: writes(), ..SettleRequest::default() })
         }),
+        case("SettleRequest/sent_here", SettleRequest { sent_here: true, ..SettleRequest::default() }),
         call("SessionRequest/settle_continued", {
             Call::Settle(SettleRequest { cursor: "c".into(), options: writes(), ..SettleRequest::default() })
         }),

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use drover_client::{ClientBuilder, Error, LockOptions, Reason, WriteKind, WriteOptions};
+use drover_client::{ClientBuilder, Error, LockOptions, Reason, Settled, WriteKind, WriteOptions};
 use drover_resp::Reply;
 
 use super::standby::two_sites;
@@ -89,6 +89,19 @@ async fn a_running_client_follows_a_planned_switch_and_what_it_had_begun_ends() 
     assert_ended(client.settle("k", &idempotency).await, true);
     assert_ended(client.write(put, options).await, true);
     assert_ended(client.abort_transaction(txn_id, "lost", start_ts).await, true);
+
+    // Another process cannot tell which cluster an id was for. It learns what this one has recorded, and nothing else.
+    let other = standby.client.keyspace("app").await.unwrap();
+    let error = other.settle("k", &idempotency).await.unwrap_err();
+    assert_eq!((error.reason, error.is_unknown()), (Reason::IdempotencyExpired, true), "{error}");
+    assert_eq!(other.abort_transaction(txn_id, "lost", start_ts).await.unwrap_err().reason, Reason::TxnTooOld);
+    let (applied, unsent) = (client.new_idempotency(), client.new_idempotency());
+    let options = WriteOptions { idempotency: Some(applied.clone()), ..WriteOptions::default() };
+    client.write(WriteKind::Delete { key: "k".into() }, options).await.unwrap();
+    assert!(matches!(other.settle("k", &applied).await.unwrap(), Settled::Applied { .. }));
+    for settler in [&client, &other] {
+        assert_eq!(settler.settle("k", &unsent).await.unwrap(), Settled::Never);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

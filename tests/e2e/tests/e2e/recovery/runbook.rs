@@ -106,6 +106,8 @@ async fn the_runbook_brings_back_the_data_and_three_equal_replicas() {
     let recovered = client.history().await.unwrap();
     assert!(recovered.continues(&history) && recovered.id != history.id && recovered.ancestors[0].id == history.id);
     assert!(client.put("new", "v").await.unwrap() > last);
+    let earlier = drover_client::Idempotency { key: "earlier".into(), ..client.new_idempotency() };
+    assert_eq!(client.settle("new", &earlier).await.unwrap_err().reason, Reason::IdempotencyExpired);
     converged(&client, "three replicas again", replicated).await;
     for line in checks {
         wait_until(line, TIMEOUT, async || run(&cluster, line, 0)).await.unwrap();
