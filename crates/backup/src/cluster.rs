@@ -8,9 +8,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use drover_catalog::Version;
 use drover_client::{
-    AdoptOptions, Ancestor, AttachOptions, Change, ChangesCursor, ChangesQuery, Client, ClusterHistory,
-    Entry, Error, GroupId, Interval, KeyspaceOptions, KeyspaceState, Reason, ScanQuery, ServedOptions, Timestamp,
-    Transaction,
+    AdoptOptions, Ancestor, AttachOptions, Change, ChangesCursor, ChangesQuery, Client, ClusterHistory, Entry, Error,
+    GroupId, Interval, KeyspaceOptions, KeyspaceState, Reason, ScanQuery, ServedOptions, Timestamp, Transaction,
 };
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 

@@ -76,7 +76,14 @@ pub enum Request {
     /// `LatestCommitTs`.
     LatestCommitTs { key: Bytes, options: ReadOptions },
     /// `Settle`. The idempotency key and its `not_after` are both set. With a cursor there is no key.
-    Settle { key: Bytes, cursor: Option<Bytes>, idempotency_key: Bytes, not_after: Timestamp, sent_here: bool, timeout_ms: Option<u32> },
+    Settle {
+        key: Bytes,
+        cursor: Option<Bytes>,
+        idempotency_key: Bytes,
+        not_after: Timestamp,
+        sent_here: bool,
+        timeout_ms: Option<u32>,
+    },
     /// `Commit` of a transaction.
     Commit(CommitRequest),
     /// Any other request, in a named keyspace. Build it with [`Request::in_keyspace`].
@@ -416,7 +423,8 @@ mod tests {
         assert!(matches!(get(options(0, "i", 0, 0)), Err(WireError::Contradiction(_))));
         let latest = |options| Request::try_from(v1::LatestCommitTsRequest { key: "k".into(), options });
         assert!(matches!(latest(options(3, "", 0, 0)), Err(WireError::Contradiction(_))));
-        let both = v1::SettleRequest { key: "k".into(), cursor: "c".into(), options: options(0, "i", 1, 0), sent_here: false };
+        let both =
+            v1::SettleRequest { key: "k".into(), cursor: "c".into(), options: options(0, "i", 1, 0), sent_here: false };
         assert!(matches!(Request::try_from(both), Err(WireError::Contradiction(_))));
     }
 

@@ -37,7 +37,14 @@ async fn a_range_delete_batch_is_settled_by_its_start_key_or_cursor() {
     assert_eq!(fixture.delete(cursor.clone(), "second").await, None);
     for (name, cursor, expect) in [("first", None, 1), ("second", cursor, 2)] {
         let (key, not_after) = (Bytes::new(), Timestamp::MAX);
-        let settle = Request::Settle { key, cursor, idempotency_key: name.into(), not_after, sent_here: false, timeout_ms: None };
+        let settle = Request::Settle {
+            key,
+            cursor,
+            idempotency_key: name.into(),
+            not_after,
+            sent_here: false,
+            timeout_ms: None,
+        };
         match fixture.handled(settle).await {
             Answer::Settled(Outcome::RangeDeleted { deleted, .. }) => assert_eq!(deleted, expect, "{name}"),
             other => panic!("{name}: {other:?}"),

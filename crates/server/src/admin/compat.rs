@@ -98,7 +98,10 @@ pub(super) async fn unfreeze(Extension(call): Extension<Call>) -> Reply<CompatVe
 
 async fn execute(call: &Call, kind: CatalogCommandKind) -> Result<v1::CompatResponse, Error> {
     let (request_id, actor) = (call.request_id.clone(), call.actor.clone());
-    call.services.compat.execute(v1::CompatRequest { request_id, actor, timeout_ms: TIMEOUT_MS, version_only: false }, kind).await
+    call.services
+        .compat
+        .execute(v1::CompatRequest { request_id, actor, timeout_ms: TIMEOUT_MS, version_only: false }, kind)
+        .await
 }
 
 fn respond(call: &Call, result: Result<v1::CompatResponse, Error>) -> Reply<CompatVersion> {

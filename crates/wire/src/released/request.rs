@@ -22,16 +22,45 @@ pub struct ScanPageRequest {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
-    Get { key: Bytes, options: ReadOptions },
-    BatchGet { keys: Vec<Bytes>, options: ReadOptions },
-    Write { kind: WriteKind, options: WriteOptions },
+    Get {
+        key: Bytes,
+        options: ReadOptions,
+    },
+    BatchGet {
+        keys: Vec<Bytes>,
+        options: ReadOptions,
+    },
+    Write {
+        kind: WriteKind,
+        options: WriteOptions,
+    },
     Scan(ScanPageRequest),
-    Changes { query: ChangesQuery, timeout_ms: Option<u32> },
-    DeleteRange { interval: Interval, cursor: Option<Bytes>, options: WriteOptions },
-    LatestCommitTs { key: Bytes, options: ReadOptions },
-    Settle { key: Bytes, cursor: Option<Bytes>, idempotency_key: Bytes, not_after: Timestamp, sent_here: bool, timeout_ms: Option<u32> },
+    Changes {
+        query: ChangesQuery,
+        timeout_ms: Option<u32>,
+    },
+    DeleteRange {
+        interval: Interval,
+        cursor: Option<Bytes>,
+        options: WriteOptions,
+    },
+    LatestCommitTs {
+        key: Bytes,
+        options: ReadOptions,
+    },
+    Settle {
+        key: Bytes,
+        cursor: Option<Bytes>,
+        idempotency_key: Bytes,
+        not_after: Timestamp,
+        sent_here: bool,
+        timeout_ms: Option<u32>,
+    },
     Commit(CommitRequest),
-    InKeyspace { keyspace: KeyspaceId, request: Box<Request> },
+    InKeyspace {
+        keyspace: KeyspaceId,
+        request: Box<Request>,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -496,3 +496,24 @@ async fn founders_restart_from_the_catalog_after_leaving_the_default_group() {
     client.put("k", "w").await.unwrap();
     cluster.assert_replicas_equal().await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_node_that_restarts_while_the_catalog_has_no_leader_serves_a_running_clients_reads() {
+    let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
+    let admin = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    admin.set_balance_policy("mode", "off", ACTOR).await.unwrap();
+    for node in [NodeId(3), NodeId(2)] {
+        remove(&admin, GroupId(2), &[node]).await;
+    }
+    wait_until("a history id", TIMEOUT, async || admin.history().await.unwrap().id.ok_or("none yet")).await.unwrap();
+    // A client that connects now names that history in every call.
+    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    client.put("k", "v").await.unwrap();
+    cluster.wait_caught_up(GroupId::DEFAULT, TIMEOUT).await.unwrap();
+
+    cluster.node(NodeId(1)).terminate(TIMEOUT).await.unwrap();
+    cluster.kill_all().unwrap();
+    cluster.node(NodeId(1)).start().unwrap();
+    assert_eq!(client.get("k").await.unwrap().unwrap().value, "v");
+}

@@ -299,7 +299,8 @@ impl Workload {
         };
         if let Some((key, cursor, options)) = recorded {
             let (idempotency_key, not_after) = (options.idempotency.unwrap().key, Timestamp::MAX);
-            let settle = Request::Settle { key, cursor, idempotency_key, not_after, sent_here: false, timeout_ms: None };
+            let settle =
+                Request::Settle { key, cursor, idempotency_key, not_after, sent_here: false, timeout_ms: None };
             assert_ne!(self.send(id, settle).await.unwrap(), Answer::Settled(Outcome::Settled));
         }
         assert_eq!(self.send(id, request).await, Ok(answer));
