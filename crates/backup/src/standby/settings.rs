@@ -73,7 +73,8 @@ impl Update {
         }
         let filled = backup.keyspaces.iter().map(|one| (one.name.clone(), one.served.is_some())).collect();
         let mut warnings = connection.set_limits(&settings, &filled).await?;
-        warnings.extend(write_settings(connection, backup.tokens, &settings).await?);
+        let written = write_settings(connection, backup.tokens, &settings).await;
+        warnings.extend(written.map_err(|error| explain_limit(error, backup))?);
         // A role can go only after its users have lost it. One that a user of the standby has stays.
         for role in imported.roles.difference(&wanted.roles) {
             unless_gone(retry!(client.delete_role(role)))?;
@@ -81,6 +82,18 @@ impl Update {
         *imported = wanted;
         Ok(warnings)
     }
+}
+
+/// Names the way out of the limit on users, roles or tokens. The standby's own count too, and only the operator may delete
+/// them. A promotion must not skip the settings, because clients would keep grants that the source has revoked.
+fn explain_limit(error: Error, backup: &BackupJob) -> Error {
+    let Error::Cluster(refusal) = &error else { return error };
+    let Some((count, _)) = refusal.message.split_once(", which is the limit") else { return error };
+    Error::Refused(format!(
+        "the standby has the rows of backup {}, but its settings exceed a limit ({count}); it stays a standby; delete \
+         some of those on the standby that the source does not have, and try again",
+        backup.id
+    ))
 }
 
 /// Ignores the catalog's refusal to delete something, which mostly means that an earlier attempt has.
