@@ -55,12 +55,15 @@ impl Evaluator<'_> {
         let lineage = &mut registry.lineage;
         // A standby has no data but its source's, whatever an earlier attempt at a promotion has recorded.
         let is_standby = self.contents.keyspaces.standby().is_some();
+        // A cluster that takes the data of its own descendant must not become its own ancestor. After a restore it keeps
+        // its id, which its running clients name. A standby gets a new one, or each history would continue the other.
+        let own = ancestors.iter().position(|ancestor| ancestor.id.is_some() && ancestor.id == lineage.id);
+        let ancestors = &ancestors[..own.filter(|_| !is_standby).unwrap_or(ancestors.len())];
+        lineage.id.take_if(|_| is_standby && own.is_some());
         let is_kept =
             |old: &&Ancestor| !is_standby && ancestors.iter().all(|new| Ancestor { until: old.until, ..*new } != **old);
         let all = ancestors.iter().chain(lineage.ancestors.iter().filter(is_kept));
         lineage.ancestors = all.copied().take(MAX_ANCESTORS).collect();
-        // An emptied cluster may take the data of its own descendant. It must not become its own ancestor.
-        lineage.id.take_if(|id| ancestors.iter().any(|ancestor| ancestor.id == Some(*id)));
         if !ranges.is_empty() {
             let mut by_id = Vec::new();
             for (name, keys) in ranges {

@@ -120,10 +120,22 @@ fn a_restore_is_recorded_once_and_its_break_waits_for_the_groups() {
     assert_eq!(world.oldest(), [20, u64::MAX]);
     assert!(world.operate(enforced(second, 10)));
     assert_eq!(world.oldest(), [20, 20]);
+}
 
-    // An emptied cluster takes the data of its own descendant.
-    assert!(world.identify(9) && world.operate(descend(&child(&founded(9, 9), Promotion, 2, 2), None, &[])));
-    assert_eq!((world.lineage().id, world.lineage().ancestors.len()), (None, 3));
+#[test]
+fn a_cluster_that_takes_the_data_of_its_descendant_keeps_its_id_unless_it_is_a_standby() {
+    let own = child(&ClusterHistory::unknown(ClusterId([9; 16])), Upgrade, 9, 9);
+    let descendant = child(&own, Promotion, 2, 2);
+    let mut live = World::at_version(HISTORY_ID_SINCE);
+    assert!(live.identify(9) && live.operate(descend(&descendant, None, &["default"])));
+    assert_eq!((live.lineage().id, live.oldest().len()), (own.id, 1));
+    assert_eq!(live.lineage().ancestors, founded(2, 2).bequeath(Restore, ts(5)));
+
+    let mut standby = World::at_version(HISTORY_ID_SINCE);
+    assert!(standby.identify(9) && standby.claim(7, 0, StandbyStep::Claim { promotes: false }));
+    assert!(standby.claim(8, 1, StandbyStep::Claim { promotes: true }));
+    assert!(standby.operate(descend(&descendant, Some(8), &[])));
+    assert_eq!((standby.lineage().id, standby.lineage().ancestors.len()), (None, 3));
 }
 
 #[test]

@@ -116,3 +116,19 @@ async fn a_restore_refuses_older_timestamps_only_where_it_has_replaced_the_histo
     assert_refused(&source.client.keyspace("app").await.unwrap(), "k", saved).await;
     assert_eq!(source.client.history().await.unwrap(), old);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_restore_from_a_descendant_keeps_the_history_id_and_the_running_clients() {
+    let (live, staging) = two_sites(one_node).await;
+    live.run(&["put k 1", "backup create REPO"]).await;
+    let (old, saved) = (live.client.history().await.unwrap(), live.client.now().await.unwrap());
+    staging.run(&["restore REPO", "put k 2", "backup create REPO-staging"]).await;
+
+    live.run(&["restore REPO-staging --overwrite --yes"]).await;
+    assert_eq!(live.client.get("k").await.unwrap().unwrap().value, "2");
+    assert_refused(&live.client, "k", saved).await;
+    let (new, parent) = (live.client.history().await.unwrap(), staging.client.history().await.unwrap());
+    assert!(new.is(&old));
+    assert_eq!(Vec::from_iter(new.ancestors.iter().map(|one| one.id)), [parent.id]);
+}
