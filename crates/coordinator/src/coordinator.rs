@@ -34,7 +34,7 @@ use crate::parking::Parking;
 use crate::reads::PointRead;
 use crate::retry::Repeat;
 use crate::route_cache::RouteCache;
-use crate::standby::{check_present, unset_read_ts};
+use crate::standby::{check_latest, check_present, unset_read_ts};
 use crate::txn::Backlog;
 
 /// Routes client requests to the groups that own their keys.
@@ -215,7 +215,8 @@ impl Coordinator {
         let writes = matches!(request, Request::Write { .. } | Request::DeleteRange { .. } | Request::Commit(_));
         let is_protocol_read =
             matches!(sender, Sender::Protocol { .. }) && !writes && !matches!(request, Request::Settle { .. });
-        let reads_present = sender == Sender::Native && unset_read_ts(&mut request).is_some();
+        let reads_present = sender == Sender::Native
+            && (unset_read_ts(&mut request).is_some() || matches!(request, Request::LatestCommitTs { .. }));
         let was_standby = reads_present && self.is_standby();
         async move {
             let is_refused = writes && self.check_sender(sender, keyspace).is_err();
@@ -262,8 +263,9 @@ impl Coordinator {
                 }
                 Request::LatestCommitTs { key, options: _ } => {
                     self.options.limits.check_key(&key)?;
+                    let whole = if was_standby { Box::pin(self.standby_snapshot(deadline)).await? } else { None };
                     match self.read(keyspace, &key, PointRead::LatestCommitTs, deadline).await? {
-                        ReadReply::LatestCommitTs(commit_ts) => Ok(Answer::LatestCommitTs(commit_ts)),
+                        ReadReply::LatestCommitTs(at) => check_latest(at, whole).map(Answer::LatestCommitTs),
                         other => Err(unexpected_response(&other)),
                     }
                 }

@@ -73,6 +73,15 @@ pub(crate) fn unset_read_ts(request: &mut Request) -> Option<&mut Option<Timesta
     read_ts.is_none().then_some(read_ts)
 }
 
+/// Refuses a key's newest commit timestamp if it is above `whole`, a standby's snapshot. The group tells no earlier one.
+pub(crate) fn check_latest(latest: Option<Timestamp>, whole: Option<Timestamp>) -> Result<Option<Timestamp>, Error> {
+    if whole.is_none() || latest <= whole {
+        return Ok(latest);
+    }
+    let message = "this standby is applying a backup that changes the key; nothing was read; retry";
+    Err(Error::definite(Reason::Unavailable, message))
+}
+
 /// Has the client repeat a read of the present if the map that routed it, `now`, rules out the node's choice of a snapshot.
 /// The node may have learned only then that it belongs to a standby, or a break may have ended while the read waited.
 pub(crate) fn check_present<T>(was_standby: bool, now: &Keyspaces, answer: Result<T, Error>) -> Result<T, Error> {
@@ -94,6 +103,15 @@ mod tests {
     use drover_keys::CatalogVersion;
 
     use super::*;
+
+    #[test]
+    fn a_standby_tells_no_commit_timestamp_of_a_backup_that_is_not_whole() {
+        let at = |raw| Some(Timestamp::from_raw(raw));
+        for (latest, whole) in [(at(6), None), (None, at(5)), (at(4), at(5)), (at(5), at(5))] {
+            assert_eq!(check_latest(latest, whole).unwrap(), latest);
+        }
+        assert_eq!(check_latest(at(6), at(5)).unwrap_err().reason, Reason::Unavailable);
+    }
 
     #[test]
     fn a_read_of_the_present_is_repeated_if_a_standby_or_a_break_has_overtaken_it() {

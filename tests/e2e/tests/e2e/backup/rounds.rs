@@ -46,6 +46,7 @@ async fn in_the_middle_of_a_round_reads_and_a_promotion_get_the_last_whole_backu
     assert!(client.batch_get(vec!["a/deleted".into()], None).await.unwrap().versions[0].is_some());
     assert_eq!(client.begin().get("a/kept").await.unwrap().unwrap(), "1");
     assert_eq!((client.now().await.unwrap(), client.count(Interval::all(), None).await.unwrap()), (whole, 3));
+    assert!(client.latest_commit_ts("a/watched").await.unwrap().is_some_and(|at| at <= whole));
     standby.expect("get k --keyspace old", 0, "v").await;
     let rows = |dump: &str| Vec::from_iter(dump.lines().filter(|line| line.contains('\t')).map(str::to_owned));
     assert_eq!(rows(&standby.expect("dump --format tsv", 0, "").await), rows(&dump));
