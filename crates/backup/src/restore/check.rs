@@ -32,11 +32,18 @@ impl Runner {
     }
 
     /// Reads the sources whose indexes do not prove that they fit, in a dry run. Then starts the progress of the writes.
-    pub(crate) async fn check_fit(&self, job: &RestoreJob, sources: &[Source], fit: Option<Arc<Fit>>) -> Result<()> {
+    /// The rate limit applies only if `is_paced`.
+    pub(crate) async fn check_fit(
+        &self,
+        job: &RestoreJob,
+        sources: &[Source],
+        fit: Option<Arc<Fit>>,
+        is_paced: bool,
+    ) -> Result<()> {
         let may_fail = |one: &&Source| fit.as_ref().is_some_and(|fit| fit.may_refuse(job, &one.piece, one.extent));
         let unproven: Vec<_> = sources.iter().filter(may_fail).cloned().collect();
         if !unproven.is_empty() {
-            let mut runner = self.clone().max_rate(0);
+            let mut runner = if is_paced { self.clone() } else { self.clone().max_rate(0) };
             (runner.fit, runner.is_dry_run, runner.repository.is_read_only) = (fit, true, true);
             self.start_progress(&unproven);
             runner.write_rows(&RestoreJob { in_place: None, ..job.clone() }, unproven).await?;

@@ -130,7 +130,7 @@ impl Runner {
             let tally = runner.write_rows(&job, sources).await?;
             return Ok(Restored::new(job, pieces, tally, warnings));
         }
-        let checked = self.check_fit(&job, &sources, fit).await;
+        let checked = self.check_fit(&job, &sources, fit, false).await;
         if is_new && matches!(checked, Err(Error::Refused(_))) {
             self.give_up(&job.id).await?;
         }

@@ -10,13 +10,14 @@ use drover_catalog::standby::{MAX_POSITION_BYTES, REPORTS_SINCE};
 use drover_client::Timestamp;
 
 use super::Applied;
-use super::claim::Claim;
+use super::claim::{Claim, Misfit};
 use super::settings::Update;
 use crate::error::refuse;
 use crate::plan::cadence::Period;
 use crate::plan::pieces::Mode;
 use crate::plan::standby::{Partial, Position, Round};
-use crate::{Backup, BackupJob, Catalog, Cluster, Error, Result, Runner, Status};
+use crate::restore::source::Source;
+use crate::{Backup, BackupJob, Catalog, Cluster, Error, RestoreJob, Result, Runner, Status};
 
 /// How long to wait for the standby's clock to pass a backup's.
 const MAX_CLOCK_WAIT: Duration = Duration::from_secs(10);
@@ -67,8 +68,7 @@ impl Claim {
         let compared = sources.iter().any(|source| source.piece.mode == Mode::Compare);
         let settings = runner.repository.manifest(target).await?.read_settings(&runner.repository.identities)?;
         let update = Update::new(settings, &applied, &self.position.imported)?;
-        // No quota applies to a follower.
-        runner.check_fit(&job, &sources, runner.read_fit(|_| false, false).await?).await?;
+        self.check_limits(&runner, &job, &sources).await?;
 
         // Save the position first, so that a crash leaves the rows marked partial.
         (self.is_spent, self.position, self.progress.source) = (true, during, applied.cluster.clone());
@@ -89,6 +89,25 @@ impl Claim {
         self.commit(whole, is_current).await?;
         warnings.extend(self.finish().await?);
         Ok(Applied { backup: applied, rows, compared, warnings })
+    }
+
+    /// A refusal may last for days, so a refused backup is read again only under other limits, and later ones are paced.
+    async fn check_limits(&mut self, runner: &Runner, job: &RestoreJob, sources: &[Source]) -> Result<()> {
+        // No quota applies to a follower.
+        let fit = runner.read_fit(|_| false, false).await?;
+        let limits = fit.as_ref().map(|fit| [fit.key_bytes, fit.value_bytes, fit.batch_bytes]);
+        if let Some(last) = self.misfit.as_ref().filter(|last| last.backup == job.backup && last.limits == limits) {
+            return Err(Error::Refused(last.why.clone()));
+        }
+        let checked = runner.check_fit(job, sources, fit, self.misfit.is_some()).await;
+        match &checked {
+            Ok(()) => self.misfit = None,
+            Err(Error::Refused(why)) => {
+                self.misfit = Some(Misfit { backup: job.backup.clone(), limits, why: why.clone() });
+            }
+            Err(_) => {}
+        }
+        checked
     }
 
     /// Records what is left to do. If that is impossible, it gives up the previous backup instead, so that a promotion

@@ -13,7 +13,7 @@ use futures::TryStreamExt;
 use crate::cluster::{is_temporary, retry};
 use crate::error::refuse;
 use crate::plan::standby::Position;
-use crate::{Cluster, Connection, Read, Result};
+use crate::{Cluster, Connection, Id, Read, Result};
 
 pub(super) struct Claim {
     /// Its calls fail once another epoch has begun.
@@ -25,6 +25,15 @@ pub(super) struct Claim {
     pub position: Position,
     /// Whether a write of this epoch may still be in flight.
     pub is_spent: bool,
+    /// Set while the backups exceed the cluster's limits.
+    pub misfit: Option<Misfit>,
+}
+
+/// The refusal of a backup, under these limits on a key, a value and a batch.
+pub(super) struct Misfit {
+    pub backup: Id,
+    pub limits: Option<[u64; 3]>,
+    pub why: String,
 }
 
 impl Claim {
@@ -36,7 +45,7 @@ impl Claim {
         let epoch = rand::random();
         let connection = Connection::new(retry!(connection.client.as_follower(epoch))?, connection.actor.clone());
         let (version, (progress, position)) = (status.version, Default::default());
-        let mut claim = Self { connection, epoch, version, progress, position, is_spent: false };
+        let mut claim = Self { connection, epoch, version, progress, position, is_spent: false, misfit: None };
         let taken = claim.send(if promotes { Step::Promote } else { Step::Follow }).await?;
         // A client may have written until the claim took effect.
         if taken.untouched
