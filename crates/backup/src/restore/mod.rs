@@ -206,6 +206,7 @@ impl Runner {
         let catalog = self.repository.catalog().await?;
         // Listing the holds also checks the cluster version and the caller's grant.
         let (cluster, now) = (self.cluster.id().await?, self.cluster.holds().await?.now);
+        self.check_takes_writes().await?;
         let found = self.cluster.keyspaces().await?;
         let job = match options.resume && !self.repository.is_read_only {
             true => plan::open_job(&catalog, options, &cluster)?.clone(),

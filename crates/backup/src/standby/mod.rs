@@ -22,6 +22,7 @@ use drover_client::{Standby, StandbyProgress, StandbyState};
 pub use promote::Promoted;
 
 use self::claim::Claim;
+use crate::cluster::{is_temporary, retry};
 use crate::error::refuse;
 use crate::plan::cadence::{Period, Poll};
 use crate::plan::history::follow;
@@ -162,6 +163,19 @@ impl Runner {
         let Some(connection) = self.cluster.connection() else { return Ok(()) };
         if !matches!(connection.standby().await?.state(), StandbyState::Unspecified | StandbyState::Promoted) {
             refuse!("the cluster is a standby; nothing was changed; back it up after its promotion");
+        }
+        Ok(())
+    }
+
+    /// The cluster would refuse only a restore's first write, which leaves an unfinished job in the repository.
+    pub(crate) async fn check_takes_writes(&self) -> Result<()> {
+        let Some(connection) = self.cluster.connection() else { return Ok(()) };
+        let found = retry!(connection.client.keyspaces(false))?;
+        if !matches!(found.standby.unwrap_or_default().state(), StandbyState::Unspecified | StandbyState::Promoted) {
+            refuse!("the cluster is a standby; nothing was changed; check --endpoints, or restore after its promotion");
+        }
+        if found.writes_stopped {
+            refuse!("writes are stopped; nothing was changed; check --endpoints, or run `drover standby resume-writes`");
         }
         Ok(())
     }
