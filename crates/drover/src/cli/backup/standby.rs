@@ -221,7 +221,13 @@ async fn promote(global: &Global, repository: Option<RepositoryArgs>, options: &
         let connection = Connection::new(global.connect_cluster().await?, global.actor());
         return Follower::promote_last_applied(&connection).await.map_err(classify);
     };
-    let (runner, connection) = options.open(global, &repository, options.identities.load()?).await?;
+    let advise = |error: anyhow::Error| match error.downcast_ref::<drover_backup::Error>() {
+        Some(drover_backup::Error::Store(_)) => {
+            error.context("cannot read the repository; if it is lost, pass --last-applied in its place")
+        }
+        _ => error,
+    };
+    let (runner, connection) = options.open(global, &repository, options.identities.load()?).await.map_err(advise)?;
     let follower = Follower::new(runner.clone(), connection, options.source.clone());
     with_bar(runner.progress(), Unit::Bytes, follower.promote()).await.map_err(classify)
 }
