@@ -175,7 +175,9 @@ impl Runner {
             refuse!("the cluster is a standby; nothing was changed; check --endpoints, or restore after its promotion");
         }
         if found.writes_stopped {
-            refuse!("writes are stopped; nothing was changed; check --endpoints, or run `drover standby resume-writes`");
+            refuse!(
+                "writes are stopped; nothing was changed; check --endpoints, or run `drover standby resume-writes`"
+            );
         }
         Ok(())
     }
