@@ -170,7 +170,7 @@ async fn refresh(inner: &Inner) -> Result<Option<Streaming<NodeMap>>, Error> {
     let (from, routes, locations) = first_routes(known.nodes()).await?;
     pin_cluster(known.nodes(), &from, &inner.caller).await?;
     // Publish the routes before waiting for nodes that may hang.
-    let topology = Arc::new(Topology::new(known.nodes().to_vec(), &routes, locations));
+    let topology = Arc::new(known.with_routes(&routes, locations));
     inner.topology.store(Arc::clone(&topology));
     identify(topology.nodes()).await;
     let (nodes, changes) = match inner.settings.only_endpoints {

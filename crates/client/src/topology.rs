@@ -34,7 +34,8 @@ pub(crate) struct Topology {
     leaders: Vec<AtomicU64>,
     nodes: Vec<Arc<Node>>,
     by_id: HashMap<NodeId, Arc<Node>>,
-    next: AtomicUsize,
+    /// The round-robin position. It outlives a refresh, or retries could keep choosing the same node.
+    next: Arc<AtomicUsize>,
     pub(crate) locations: Locations,
 }
 
@@ -55,7 +56,12 @@ impl Topology {
             .collect();
         entries.sort_by(|a, b| a.start.cmp(&b.start));
         let by_id = by_id(&nodes);
-        Self { routes: entries, leaders, locations, nodes, by_id, next: AtomicUsize::new(0) }
+        Self { routes: entries, leaders, locations, nodes, by_id, next: Arc::default() }
+    }
+
+    /// Returns a copy with the same nodes but different routes.
+    pub(crate) fn with_routes(&self, routes: &[Route], locations: Locations) -> Self {
+        Self { next: Arc::clone(&self.next), ..Self::new(self.nodes.clone(), routes, locations) }
     }
 
     /// Returns a copy with the same routes and leaders but different nodes.
@@ -68,7 +74,7 @@ impl Topology {
             locations: self.locations.clone(),
             nodes,
             by_id,
-            next: AtomicUsize::new(0),
+            next: Arc::clone(&self.next),
         }
     }
 
