@@ -24,7 +24,7 @@ const DENIALS: u32 = 5;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Make a new cluster a standby, and apply each backup until stopped
+    /// Make a new cluster a standby, and keep applying backups
     ///
     /// The cluster refuses clients' writes, and its ports refuse everything, until it is promoted. The command then
     /// exits with 0.
@@ -34,7 +34,7 @@ pub enum Command {
         #[command(flatten)]
         options: Options,
     },
-    /// Show the last applied backup, the lag and a consistent timestamp
+    /// Show the last applied backup and the lag
     ///
     /// Exits with 1 if the follower keeps failing, the lag is over three periods of the backups and a minute, or the
     /// cluster never was a standby.
@@ -56,7 +56,7 @@ pub enum Command {
         #[command(flatten)]
         options: Options,
     },
-    /// Make the first cluster refuse writes, so that a last backup loses nothing
+    /// Refuse writes, so that a last backup loses nothing
     ///
     /// Returns when no write can commit any more. Native reads and backups still work. The ports refuse everything, and
     /// users, tokens, keyspaces and policies cannot change.

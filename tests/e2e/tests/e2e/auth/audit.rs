@@ -345,15 +345,18 @@ async fn new_directories_are_closed_to_other_users_and_an_open_one_gets_a_warnin
     let cluster = Cluster::builder().start_alone(None).await.unwrap();
     let (node, cli) = (cluster.node(NodeId(1)), Cli::of(&cluster));
     assert_eq!(["", "raftlog", "groups", "snapshots"].map(|name| mode(&node.data_dir().join(name))), [0o700; 4]);
-    let warns = async |path: &Path| {
+    let back_up = async |path: &Path| {
         let result = cli.run(&format!("backup create {}", path.display())).await;
-        (result.err.contains(WARNING), mode(path))
+        assert!(!result.err.contains(WARNING), "{}", result.err);
+        ["", "catalog", "data"].map(|name| mode(&path.join(name)))
     };
     let [new, empty] = ["new", "empty"].map(|name| cluster.dir().join(name));
     open(&empty);
-    assert_eq!([warns(&new).await, warns(&empty).await], [(false, 0o700), (false, 0o750)]);
+    assert_eq!(back_up(&new).await[0], 0o700);
     open(&new);
-    assert_eq!(warns(&new).await, (true, 0o755));
+    for path in [&empty, &new] {
+        assert_eq!(back_up(path).await, [0o755, 0o700, 0o700]);
+    }
 
     assert!(!node.log().contains(WARNING));
     open(node.data_dir());
