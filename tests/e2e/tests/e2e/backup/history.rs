@@ -125,7 +125,7 @@ async fn a_restore_from_a_descendant_keeps_the_history_id_and_the_running_client
     let (old, saved) = (live.client.history().await.unwrap(), live.client.now().await.unwrap());
     staging.run(&["restore REPO", "put k 2", "backup create REPO-staging"]).await;
 
-    live.run(&["restore REPO-staging --overwrite --yes"]).await;
+    live.run(&["restore REPO-staging --overwrite"]).await;
     assert_eq!(live.client.get("k").await.unwrap().unwrap().value, "2");
     assert_refused(&live.client, "k", saved).await;
     let (new, parent) = (live.client.history().await.unwrap(), staging.client.history().await.unwrap());
