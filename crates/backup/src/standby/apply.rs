@@ -150,8 +150,12 @@ impl Claim {
     /// Shows the applied backup to the status and to readers.
     async fn publish(&mut self) -> Result<()> {
         let (id, at) = self.applied().map(|applied| (applied.id.to_string(), applied.at.raw()))?;
+        // A later snapshot of the same backup would have the watches deliver the round that a promotion has undone.
+        let is_shown = self.progress.consistent_at.is_some() && self.progress.backup.as_ref() == Some(&id);
+        if !(self.promotes && is_shown) {
+            self.progress.consistent_at = Some(self.connection.now().await?.raw());
+        }
         (self.progress.backup, self.progress.backup_at) = (Some(id), at);
-        self.progress.consistent_at = Some(self.connection.now().await?.raw());
         self.record().await
     }
 

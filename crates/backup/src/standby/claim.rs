@@ -20,6 +20,8 @@ pub(super) struct Claim {
     pub connection: Connection,
     epoch: NonZeroU64,
     pub version: u64,
+    /// Whether the epoch is that of a promotion.
+    pub promotes: bool,
     /// With `position`, what [`Claim::record`] stores.
     pub progress: StandbyProgress,
     pub position: Position,
@@ -45,7 +47,7 @@ impl Claim {
         let epoch = rand::random();
         let connection = Connection::new(retry!(connection.client.as_follower(epoch))?, connection.actor.clone());
         let (version, (progress, position)) = (status.version, Default::default());
-        let mut claim = Self { connection, epoch, version, progress, position, is_spent: false, misfit: None };
+        let mut claim = Self { connection, epoch, version, promotes, progress, position, is_spent: false, misfit: None };
         let taken = claim.send(if promotes { Step::Promote } else { Step::Follow }).await?;
         // A client may have written until the claim took effect.
         if taken.untouched
