@@ -47,7 +47,8 @@ impl Claim {
         let epoch = rand::random();
         let connection = Connection::new(retry!(connection.client.as_follower(epoch))?, connection.actor.clone());
         let (version, (progress, position)) = (status.version, Default::default());
-        let mut claim = Self { connection, epoch, version, promotes, progress, position, is_spent: false, misfit: None };
+        let mut claim =
+            Self { connection, epoch, version, promotes, progress, position, is_spent: false, misfit: None };
         let taken = claim.send(if promotes { Step::Promote } else { Step::Follow }).await?;
         // A client may have written until the claim took effect.
         if taken.untouched

@@ -124,7 +124,7 @@ async fn a_user_with_the_grant_takes_a_backup_that_restores_users_roles_and_poli
 
     // The repository now holds two clusters.
     target.json("backup create REPO").await;
-    source.expect("restore REPO --prefix app/ --to-prefix y/", 4, "is of another cluster").await;
+    source.expect("restore REPO --prefix app/ --to-prefix y/", 4, "has backups of 2 histories").await;
     source.expect("backup verify REPO", 0, "was not checked").await;
 }
 

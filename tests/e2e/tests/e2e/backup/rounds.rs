@@ -69,7 +69,8 @@ async fn in_the_middle_of_a_round_reads_and_a_promotion_get_the_last_whole_backu
     assert_eq!(standby.contents().await, expected);
     for mut watch in watches {
         while let Ok(batch) = tokio::time::timeout(TIMEOUT, watch.next()).await.unwrap() {
-            assert!(batch.events.is_empty() && batch.resolved_ts <= whole, "the undone round must stay unseen");
+            let (events, at) = (batch.events.len(), batch.resolved_ts);
+            assert!(events == 0 && at <= whole, "the undone round must stay unseen: {events} events up to {at}");
         }
     }
 }
@@ -174,7 +175,8 @@ async fn a_round_that_is_interrupted_at_any_step_is_whole_or_did_not_happen() {
     source.run(&["keyspace create new", "put k 2 --keyspace new", "keyspace quota new --bytes 2MiB"]).await;
     source.run(&["user delete left", "role delete reader", "role create writer --write= --keyspace other"]).await;
     source.run(&["user create joined --role writer", "balance set dead_after 17m"]).await;
-    let second = text(&source.json("backup create REPO").await["id"]).to_owned();
+    source.expect("backup create REPO", 0, "`drover keyspace legacy` has changed").await;
+    let second = text(&source.json("backup show REPO").await["id"]).to_owned();
     let later = source.state().await;
 
     let mut outcomes = Vec::new();
