@@ -18,6 +18,11 @@ const SPACING: Duration = Duration::from_millis(1);
 /// Callers turn to other peers long before. This bounds the polls that wait for a paused one.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
+/// After this many polls in a row with one caller, a poll no longer waits for more. That wait costs a system call.
+const LONE_POLLS: u32 = 8;
+/// How often a poll lets the ready tasks and the sockets add callers.
+const MAX_YIELDS: usize = 4;
+
 type Caller = oneshot::Sender<VoteCount>;
 
 /// The polls of one peer.
@@ -28,8 +33,12 @@ impl VotePolls {
     pub(crate) fn start(connection: impl Fn() -> Option<Arc<Connection>> + Send + 'static) -> Self {
         let (queue, mut waiting) = mpsc::unbounded_channel();
         tokio::spawn(async move {
-            let mut callers = Vec::new();
+            let (mut callers, mut lone_polls) = (Vec::new(), LONE_POLLS);
             while waiting.recv_many(&mut callers, usize::MAX).await > 0 {
+                if lone_polls < LONE_POLLS {
+                    gather(&mut waiting, &mut callers).await;
+                }
+                lone_polls = if callers.len() == 1 { lone_polls.saturating_add(1) } else { 0 };
                 let mut poll = Box::pin(poll(connection(), std::mem::take(&mut callers)));
                 if timeout(SPACING, &mut poll).await.is_err() {
                     tokio::spawn(poll);
@@ -45,6 +54,17 @@ impl VotePolls {
         // If the runtime is stopping, this drops the caller, which reports the failure.
         let _ = self.0.send(caller);
         count
+    }
+}
+
+/// Adds the callers that are about to arrive. tokio runs a woken task next, so the first would otherwise poll alone.
+async fn gather(waiting: &mut mpsc::UnboundedReceiver<Caller>, callers: &mut Vec<Caller>) {
+    for _ in 0..MAX_YIELDS {
+        tokio::task::yield_now().await;
+        if waiting.is_empty() {
+            return;
+        }
+        callers.extend(std::iter::from_fn(|| waiting.try_recv().ok()));
     }
 }
 

@@ -90,7 +90,7 @@ impl Outbox {
     fn new(max_calls: usize) -> (Self, Messages) {
         let (answers, outgoing) = mpsc::unbounded_channel();
         let unanswered = Arc::new(Semaphore::new(max_calls.min(Semaphore::MAX_PERMITS)));
-        (Self { answers, unanswered }, Messages { answers: outgoing, carried: None })
+        (Self { answers, unanswered }, Messages { answers: outgoing, carried: None, yielded: false })
     }
 
     /// Spawns a task that executes `run` for each call. Waits while too many calls are unanswered. `run` receives the
@@ -116,12 +116,20 @@ struct Messages {
     answers: mpsc::UnboundedReceiver<Queued>,
     /// A response that did not fit into the previous message.
     carried: Option<Queued>,
+    /// Whether the next message has already waited for more responses.
+    yielded: bool,
 }
 
 impl Stream for Messages {
     type Item = (v1::SessionResponse, Vec<Charge>);
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        // Calls that shared a proof or an entry finish together, so let the others run first. Each holds a sender.
+        let may_gain = !self.yielded && !self.answers.is_empty() && self.answers.sender_strong_count() > 1;
+        self.yielded = may_gain && pin!(tokio::task::yield_now()).poll(cx).is_pending();
+        if self.yielded {
+            return Poll::Pending;
+        }
         let (mut answers, mut charges, mut bytes) = (Vec::new(), Vec::new(), 0);
         while answers.len() < RESPONSES_PER_MESSAGE {
             let carried = self.carried.take();
