@@ -104,7 +104,7 @@ async fn a_round_after_one_whose_settings_were_refused_returns_to_the_rows_of_th
     }
     source.run(&["put k 2", "role create new --read="]).await;
     let (second, expected) = (source.json("backup create REPO --incremental").await, source.contents().await);
-    let advice = "(there are 1024 roles); it stays a standby; delete some of those on the standby";
+    let advice = "there are 1024 roles); it stays a standby; delete some of those on the standby";
     standby.wait_status(1, advice).await;
     follower.kill().await.unwrap();
     for line in ["standby promote REPO --yes", "standby promote --last-applied --yes"] {
