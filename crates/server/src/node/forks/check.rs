@@ -160,7 +160,8 @@ impl ForkCheck {
         let (node, group, committed) = (sender.node, self.group.id(), answer::committed(&self.group));
         let (must_have_committed, index) = (self.must_have_committed(sender), committed.map_or(0, |last| last.index));
         if self.group.raft().metrics().borrow_watched().last_log_index.is_none() && evidence.is_none() {
-            return Ok(Ok(()));
+            // Raft's metrics are also empty until its task has first run, and a leader may be faster.
+            return if committed.is_none() { Ok(Ok(())) } else { Err("this replica is starting".to_owned()) };
         }
         let finding = match self.ask(node, index, false).await? {
             Some(Answer { log: theirs, .. }) => {

@@ -113,7 +113,10 @@ impl Excerpt {
             pair.0.is_twin_of(pair.1) || (conflicts(pair) && theirs.has_committed(pair.1))
         };
         let is_shared = |mine: &Fingerprint| {
-            theirs.entries.iter().any(|other| (other.index, other.term) == (mine.index, mine.term))
+            // The id of a purged entry does not show that it had the same content.
+            let mut comparable =
+                theirs.entries.iter().filter(|other| other.checksum.is_some() || mine.checksum.is_none());
+            comparable.any(|other| (other.index, other.term) == (mine.index, mine.term))
         };
         let apart = self.landmarks_missing_from(theirs).chain(theirs.landmarks_missing_from(self));
         if let Some(index) = pairs().filter(proves).map(|(mine, _)| mine.index).chain(apart).min() {
@@ -187,6 +190,13 @@ mod tests {
         for (mine, theirs, finding) in table {
             assert_eq!(log(mine).compare(&log(theirs)), finding, "{mine} against {theirs}");
         }
+    }
+
+    #[test]
+    fn the_id_of_a_purged_entry_proves_no_agreement() {
+        let mut theirs = log("- 2x 3c |");
+        theirs.entries[0].checksum = None;
+        assert_eq!(log("1a 2b |").compare(&theirs), Finding::Unproven);
     }
 
     /// A purged log that ends at `last`. Each leadership has its term, first index and id.

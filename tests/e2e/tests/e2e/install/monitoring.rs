@@ -52,7 +52,8 @@ fn names(query: &str) -> impl Iterator<Item = &str> {
     let is_boundary = |c: char| !c.is_ascii_alphanumeric() && c != '_';
     let words = query.split('"').step_by(2).flat_map(move |code| code.split_inclusive(is_boundary));
     words.filter(|word| !word.ends_with('(')).map(move |word| word.trim_end_matches(is_boundary)).filter(|word| {
-        word.starts_with(char::is_lowercase) && !["sum", "min", "max", "by", "on", "and", "or", "unless", "bool"].contains(word)
+        word.starts_with(char::is_lowercase)
+            && !["sum", "min", "max", "by", "on", "and", "or", "unless", "bool"].contains(word)
     })
 }
 
