@@ -652,6 +652,11 @@ mod tests {
         // No probe lets vote polls through a partition, or holds a forwarded read until its value has expired.
         Guard::VotesCounted,
         Guard::SenderCountPrecedesTimestamp,
+        // No fault lets a restored node elect a leader before its witness returns.
+        Guard::ForkRefused,
+        Guard::PurgedHistoryCompared,
+        // No workload sends a source's timestamps to its promoted standby.
+        Guard::SourceTimestampsRefused,
         // No probe restarts a voter with shorter timers while an isolated leader holds its lease.
         Guard::SilentAfterRestart,
         // No probe restores an image while a replica joins.
