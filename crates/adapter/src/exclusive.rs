@@ -1,7 +1,7 @@
 //! Runs a command on a whole range of one or several keyspaces, as one large transaction.
 //!
-//! Any write to the range would make it conflict, so it reserves the range before its first snapshot, and writers wait.
-//! As in a batch, that only adds speed: the command must validate what it reads.
+//! Any write to the range would conflict with the transaction, so it reserves the range before its first snapshot, and
+//! writers wait. As in a batch, the reservation is only an optimization: the command must still validate its reads.
 //!
 //! The command runs once for each keyspace, all at one snapshot. Each such *part* has the limits of a large
 //! transaction, but they share its memory and its commit.
@@ -26,7 +26,8 @@ use crate::rewrite::{MAX_WINDOW, Rewrite};
 
 /// How far ahead expiries are postponed after the first conflict, besides a multiple of the run's duration.
 const MIN_WINDOW: Duration = Duration::from_secs(2);
-/// With the range reserved and its expiries postponed, further conflicts need repeated failovers.
+/// Limit on retries after a conflict. Once the range is reserved and its expiries are postponed, only repeated
+/// failovers cause further conflicts.
 const MAX_CONFLICTS: u32 = 8;
 
 /// Runs `command` in each of the stores, and commits all its writes at one timestamp. The caller has checked that
@@ -100,8 +101,9 @@ impl Exclusive {
         }
     }
 
-    /// The reservation of transaction `id` in each store. A leader keeps only one for each id, and may lead several of the
-    /// keyspaces, so each has an auxiliary id. That relation is mutual, so the transaction passes them all.
+    /// The reservation of transaction `id` in each store. A leader keeps one reservation per id and may lead several of
+    /// the keyspaces, so each reservation uses its own auxiliary id. A transaction and its auxiliary ids pass each
+    /// other's reservations, so none of these blocks the transaction.
     fn reservations(&self, id: TxnId) -> Vec<(&Arc<Store>, Reservation)> {
         let (mut all, range) = (Vec::new(), &self.range);
         for (number, store) in (0..).zip(&self.stores) {
@@ -115,7 +117,7 @@ impl Exclusive {
     async fn reserve(&self, id: TxnId, large: &Large) -> JoinSet<()> {
         let (mut renewals, mut is_granted) = (JoinSet::new(), true);
         for (store, reservation) in self.reservations(id) {
-            // After a failure, as in an outage, the other stores are left to their renewals.
+            // After one failure, as in an outage, skip the remaining stores. Their renewal tasks reserve them later.
             is_granted = is_granted && reserve(store, reservation.clone(), None).await;
             let store = Arc::clone(store);
             if large.may_delay_others() {
@@ -146,7 +148,7 @@ impl Exclusive {
         for store in &self.stores {
             let mut txn = Txn::begin_part(store, id, at, large);
             txn.act_for(store.attachment().bind(&self.session));
-            // A part counts the memory of those before it.
+            // The parts share one memory limit, so charge this part for the memory of the earlier ones.
             txn.hold(parts.last().map_or(0, Txn::memory_bytes))?;
             let savepoint = txn.savepoint();
             let result = self.command.run(&mut txn).await;

@@ -1,8 +1,8 @@
 //! A cluster's identity and what it descends from (`docs/internals/design/0055-history.md`).
 //!
-//! A file can repeat a cluster id, and a timestamp looks valid on any cluster. So each founding gets a random
-//! [`HistoryId`], and lists its [`Ancestor`]s. Where rows have come from another history, a [`Break`] refuses older
-//! timestamps, which that history may have issued.
+//! A configuration file can give two clusters the same id, and a timestamp looks valid on any cluster. So each newly
+//! founded cluster gets a random [`HistoryId`], and lists its [`Ancestor`]s. For keys whose rows came from another
+//! history, a [`Break`] refuses reads at older timestamps, which that history may have issued.
 
 use std::str::FromStr;
 
@@ -63,7 +63,7 @@ pub struct Ancestor {
     pub id: Option<HistoryId>,
     /// How the data came from it.
     pub descent: Descent,
-    /// None of its later writes was taken over. In the ancestor's own time.
+    /// The cluster took over no write of the ancestor after this timestamp, which is on the ancestor's clock.
     pub until: Timestamp,
 }
 
@@ -99,10 +99,11 @@ impl ClusterHistory {
         self.is(other) || self.entries_for(other).any(|ancestor| ancestor.descent != Descent::Restore)
     }
 
-    /// The ancestors that stand for `other`, newest first.
+    /// The ancestor entries that match `other`, newest first.
     ///
-    /// An entry without an id may stand for a history with one, which got it after the backup or had it in a catalog
-    /// that was lost. It does not if an ancestor is another founding of that cluster, or if `other` is a descendant.
+    /// An entry without a history id can match a history that has one: the ancestor may have got its id after the
+    /// backup, or a recovery may have lost the catalog that held it. Such an entry does not match if the list names a
+    /// different founding of that cluster, or if `other` descends from this history.
     fn entries_for<'a>(&'a self, other: &Self) -> impl Iterator<Item = &'a Ancestor> + use<'a> {
         let (cluster, id) = (other.cluster, other.id);
         let of_cluster = move || self.ancestors.iter().filter(move |one| one.cluster == cluster);
@@ -131,11 +132,13 @@ impl ClusterHistory {
 pub struct Break {
     /// The map version that added it.
     pub version: CatalogVersion,
-    /// The oldest snapshot that can be read. It is the maximum until the groups refuse maps without the break.
+    /// The oldest readable snapshot of these keys. It is `Timestamp::MAX` until the groups refuse requests routed by a
+    /// map that lacks this break.
     pub oldest: Timestamp,
     /// User keys. Empty for all keys of all keyspaces.
     pub ranges: Vec<(KeyspaceId, Interval)>,
-    /// The timestamps of the holds at the time. They stay readable, so that running backups and their chains continue.
+    /// The timestamps of the holds that existed when the break was added. They stay readable, so that running backups
+    /// and their chains can continue.
     pub held: Vec<Timestamp>,
 }
 
@@ -146,12 +149,13 @@ impl Break {
     }
 }
 
-/// What the catalog stores. It does not know its cluster id.
+/// The history as the catalog stores it. It omits the cluster id, which the catalog does not know.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Lineage {
-    /// Absent until the first reader draws it.
+    /// The history id. Generated at random when the history is first read.
     pub id: Option<HistoryId>,
-    /// Random, and in no backup, whose bounds it encrypts. Absent until the first backup that needs it.
+    /// A random secret for encrypting the key bounds of backups. No backup contains it. Absent until a backup first
+    /// needs it.
     pub backup_secret: Option<[u8; 32]>,
     /// When the cluster reached [`HISTORY_ID_SINCE`], unless it began there.
     pub upgraded_at: Option<Timestamp>,
@@ -176,7 +180,8 @@ impl Lineage {
         held: Vec<Timestamp>,
     ) {
         self.breaks.push(Break { version, oldest: Timestamp::MAX, ranges, held });
-        // The catalog cannot tell when every safe point has passed a break, so the two oldest become one for all keys.
+        // Bound the size by merging the two oldest breaks into one that covers all keys. The catalog cannot simply drop
+        // a break, because it does not know when every GC safe point has passed it.
         let items = |one: &Break| one.ranges.len() + one.held.len();
         while self.breaks.len() > 1 && self.breaks.iter().map(items).sum::<usize>() > MAX_BREAK_ITEMS {
             self.breaks.remove(0);
@@ -192,7 +197,7 @@ pub enum HistoryCommand {
     Identify(HistoryId),
     /// Sets the backups' secret, unless there is one.
     DrawSecret([u8; 32]),
-    /// From a restore or a promotion. A standby takes it only from its `follower`, with that epoch.
+    /// Records a restore or a promotion. A standby accepts it only if `follower` is the epoch of its current follower.
     Descend {
         /// Empty if only a part of a backup was restored.
         ancestors: Vec<Ancestor>,
@@ -200,7 +205,7 @@ pub enum HistoryCommand {
         ranges: Vec<(String, Interval)>,
         follower: Option<u64>,
     },
-    /// From the keyspace driver: since `at`, the groups have refused maps without the breaks up to `version`.
+    /// The keyspace driver reports that, since `at`, the groups refuse route maps that lack the breaks up to `version`.
     Enforced { version: CatalogVersion, at: Timestamp },
 }
 

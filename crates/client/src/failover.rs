@@ -1,7 +1,7 @@
 //! Follows a cluster that has replaced the client's own, by a promotion or a recovery (`docs/using/failover.md`).
 //!
-//! The node decides: it refuses a client of another cluster, and says in the refusal whether it is the successor. The
-//! client then connects to it afresh, and links the new [`Inner`] from the old one.
+//! A node refuses a client of another cluster, and says in the refusal whether its own cluster is the successor. If so,
+//! the client opens new connections to that cluster, and links the new [`Inner`] from the old one.
 //!
 //! # Invariants
 //!
@@ -27,14 +27,15 @@ use crate::{Client, Keyspace};
 
 pub(crate) type Tag = [u8; 4];
 
-/// The id of a keyspace that the successor lacks. No cluster gives it out, so requests fail as for a dropped one.
+/// Placeholder id for a keyspace that the successor lacks. No cluster assigns this id, so requests fail as they do for
+/// a dropped keyspace.
 const MISSING_KEYSPACE: u32 = u32::MAX;
 
 #[derive(Debug)]
 pub(crate) struct Successor {
     cluster: String,
     client: Client,
-    /// The keyspaces of the same names, by their ids in the replaced cluster.
+    /// Maps each keyspace id of the replaced cluster to the successor's keyspace of the same name.
     keyspaces: HashMap<u32, Arc<Keyspace>>,
 }
 
@@ -48,7 +49,8 @@ impl Client {
         client
     }
 
-    /// This client on the cluster that its next call goes to.
+    /// Returns the client that the next call should use: that of the newest successor, or this one if it is pinned or
+    /// has no successor.
     pub(crate) fn current(&self) -> Cow<'_, Client> {
         let mut current = Cow::Borrowed(self);
         while let Some(next) = current.inner.successor.get().filter(|_| !self.is_pinned) {
@@ -93,7 +95,8 @@ impl Inner {
         id.len() == 16 && id.ends_with(&self.tag)
     }
 
-    /// Refuses an id that was made for a replaced cluster. This one would call its write unapplied, or apply it again.
+    /// Refuses an id that was made for a replaced cluster. The current cluster has no record of that write, so it would
+    /// report it as not applied, or apply it twice.
     pub(crate) fn check_id(&self, id: &[u8]) -> Result<(), Error> {
         if id.len() != 16 || !self.settings.earlier_tags.iter().any(|tag| id.ends_with(tag)) {
             return Ok(());
@@ -104,7 +107,8 @@ impl Inner {
     }
 }
 
-/// Asks the addresses that may lead to another cluster now, and follows the first successor among them.
+/// Probes the configured endpoints and the nodes in backoff, which may now belong to another cluster. Switches to the
+/// first successor that answers.
 pub(crate) async fn probe(inner: Arc<Inner>) {
     let topology = inner.topology.load_full();
     let suspects = topology.nodes().iter().filter(|node| node.is_endpoint() || node.is_in_backoff());

@@ -1,9 +1,9 @@
-//! The settings of a start, kept as text for the next one.
+//! The settings that a node was started with, saved as text for its next start.
 //!
-//! A start with a file, an address of the node or ids is *complete*: what it omits has its default, so removing a line
-//! from a file or a chart takes effect. Any other start, such as one with `--data` alone, *amends* the last one: it reads
-//! the remembered settings as its lowest source, and validates them with the rest. Only given settings are remembered,
-//! so the others follow the defaults of a new release.
+//! A start that gives a configuration file, a node address or ids is *complete*: omitted settings get their defaults,
+//! so removing a line from a file or a Helm chart takes effect. Any other start, such as one with only `--data`,
+//! *amends* the last one: it reads the remembered settings at the lowest precedence, and validates them with the rest.
+//! Only explicit settings are remembered, so the others follow the defaults of a new release.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -37,7 +37,7 @@ impl Remembered {
     }
 }
 
-/// Takes the keys with a dot, so that the table may have other fields.
+/// Reads only the keys that contain a dot, so that the table can hold other fields too.
 impl TryFrom<toml::Table> for Remembered {
     type Error = toml::de::Error;
 
@@ -47,10 +47,11 @@ impl TryFrom<toml::Table> for Remembered {
     }
 }
 
-/// The directory itself has the ids and the outcome of `[bootstrap]`. Addresses and TLS return by rules of their own.
+/// Whether to save the setting for the next start. The data directory already stores the ids and the outcome of
+/// `[bootstrap]`, and separate rules restore addresses and TLS settings.
 fn is_remembered(setting: &Setting) -> bool {
     match setting.section_and_field() {
-        // The constraints between the storage budgets depend on the memory.
+        // Remember `node.memory`, because the storage budgets are validated against it.
         ("node", field) => field == "memory",
         ("cluster", "id" | "join") | ("tls" | "bootstrap", _) => false,
         ("etcd", "timestamp_step") | ("s3", "domains") | (_, "keyspace") => false,
@@ -59,7 +60,8 @@ fn is_remembered(setting: &Setting) -> bool {
     }
 }
 
-/// The next start may have another working directory. `-` is standard output.
+/// Makes a path setting absolute, because the next start may have another working directory. Skips `-`, which means
+/// standard output.
 fn absolute_path(setting: &Setting, text: &str) -> Option<String> {
     if setting.kind != PathBuf::KIND || text == "-" {
         return None;

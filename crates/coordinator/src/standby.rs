@@ -1,4 +1,5 @@
-//! The snapshot that a standby's clients read. Its newest rows may be only a part of a backup.
+//! Chooses the snapshot that a standby's clients read. They must not read the newest rows, which may come from a partly
+//! applied backup.
 
 use std::time::Instant;
 
@@ -34,7 +35,8 @@ impl Coordinator {
         let rows = Box::pin(self.catalog_rows(CatalogPart::Keyspaces, 1, deadline)).await?;
         let Some(CatalogRow::Registry(registry)) = rows.first() else { return Ok(None) };
         let Some(standby) = registry.standby.as_ref().filter(|standby| standby.is_active()) else {
-            // Only the map of the promotion ends the watches, which would otherwise deliver a round that it has undone.
+            // The standby was promoted, so refresh the route map first. Only the new map ends the watches, which would
+            // otherwise deliver writes that the promotion has rolled back.
             return Box::pin(self.confirmed_routes(deadline)).await.map(|_| None);
         };
         let (reason, why) = match (standby.progress.consistent_at, &standby.progress.backup) {
@@ -47,7 +49,7 @@ impl Coordinator {
         Err(Error::definite(reason, message))
     }
 
-    /// The timestamp at which a client reads the present: a new one, or [`Coordinator::standby_snapshot`].
+    /// The timestamp for a read of the latest data: a new timestamp, or on a standby [`Coordinator::standby_snapshot`].
     ///
     /// # Errors
     /// All errors are definite.
@@ -63,7 +65,7 @@ fn is_standby(keyspaces: &Keyspaces) -> bool {
     keyspaces.standby().is_some_and(|fence| !fence.is_stop)
 }
 
-/// The timestamp of a read that has left its choice to the node.
+/// Returns the `read_ts` field of a read if the client left it unset for the node to choose.
 pub(crate) fn unset_read_ts(request: &mut Request) -> Option<&mut Option<Timestamp>> {
     let read_ts = match request {
         Request::Get { options, .. } | Request::BatchGet { options, .. } => &mut options.read_ts,
@@ -73,7 +75,8 @@ pub(crate) fn unset_read_ts(request: &mut Request) -> Option<&mut Option<Timesta
     read_ts.is_none().then_some(read_ts)
 }
 
-/// Refuses a key's newest commit timestamp if it is above `whole`, a standby's snapshot. The group tells no earlier one.
+/// Refuses to return a key's newest commit timestamp if it is above `whole`, the standby's snapshot. The group reports
+/// only the newest commit, so the one visible at the snapshot is unknown.
 pub(crate) fn check_latest(latest: Option<Timestamp>, whole: Option<Timestamp>) -> Result<Option<Timestamp>, Error> {
     if whole.is_none() || latest <= whole {
         return Ok(latest);
@@ -82,8 +85,9 @@ pub(crate) fn check_latest(latest: Option<Timestamp>, whole: Option<Timestamp>) 
     Err(Error::definite(Reason::Unavailable, message))
 }
 
-/// Has the client repeat a read of the present if the map that routed it, `now`, rules out the node's choice of a snapshot.
-/// The node may have learned only then that it belongs to a standby, or a break may have ended while the read waited.
+/// Makes the client retry a read of the latest data if the current map, `now`, shows that the node chose an invalid
+/// snapshot. The node may have learned only during the read that it belongs to a standby, or a pending break may have
+/// taken effect while the read waited.
 pub(crate) fn check_present<T>(was_standby: bool, now: &Keyspaces, answer: Result<T, Error>) -> Result<T, Error> {
     let is_overtaken = match &answer {
         Ok(_) => !was_standby && is_standby(now),

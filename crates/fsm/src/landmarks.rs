@@ -1,7 +1,9 @@
-//! The entries that tell a group's history from a fork of it (`docs/internals/design/0053-forks.md`).
+//! Landmarks: the log entries that distinguish a group's history from a fork of it
+//! (`docs/internals/design/0053-forks.md`).
 //!
 //! The store lists where each term begins, and the random id that its leader has logged. Unlike the log, the list
-//! survives purges and travels with snapshots. It starts with the first id, so the logs of older releases leave none.
+//! survives purges and is part of snapshots. It stays empty until a leader logs the first id, so entries written by
+//! older releases add no landmarks.
 
 use std::io;
 
@@ -14,7 +16,7 @@ use crate::ApplyError;
 use crate::codec::applied::Applied;
 use crate::handle::FsmHandle;
 
-/// Two for each leadership. All replicas must use the same limit.
+/// How many landmarks the store keeps; each leadership adds two. All replicas must use the same limit.
 const MAX_LANDMARKS: usize = 2_000;
 
 fn decode(stored: Option<Bytes>) -> Result<Vec<Landmark>, ApplyError> {
@@ -22,7 +24,7 @@ fn decode(stored: Option<Bytes>) -> Result<Vec<Landmark>, ApplyError> {
     Ok(Landmarks::decode(stored.unwrap_or_default()).map_err(corrupt)?.landmarks)
 }
 
-/// Lists the entry that logs a leader's `id`, or else starts a term.
+/// Records a landmark for the entry that logs a leader's `id`, or for the first entry of a term if `id` is `None`.
 pub(crate) fn add(batch: &mut Batch<'_>, index: u64, term: u64, id: Option<u64>) -> Result<(), ApplyError> {
     let mut landmarks = decode(batch.meta(MetaKey::Landmarks)?)?;
     if id.is_some() || !landmarks.is_empty() {

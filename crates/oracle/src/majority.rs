@@ -125,7 +125,7 @@ mod tests {
     }
 
     proptest! {
-        /// Also one wrong clock of two, and a majority with a single right clock.
+        /// Also covers two voters with one wrong clock, and a responding majority in which only one clock is right.
         #[test]
         fn a_right_estimate_survives_any_wrong_minority(
             voters in 2usize..=7,

@@ -1,7 +1,8 @@
 //! Notices that this node has been paused together with its clocks, before it issues a timestamp that is too early.
 //!
-//! The node's own clocks cannot show that, but those of the other voters then seem to jump ahead. Each proof of leadership
-//! brings one, which was read after the request was sent. A delay only makes it look earlier, so load raises no doubt.
+//! The node's own clocks cannot show such a pause, but the other voters' clocks then appear to jump ahead. Each
+//! leadership proof returns a voter's clock, read after the request was sent. Network delay only makes that reading
+//! look earlier, so load causes no false alarm.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -12,7 +13,8 @@ use drover_keys::NodeId;
 use crate::clock::{Estimate, JUMP_MS};
 use crate::majority::Sample;
 
-/// How long a voter raises no further doubt, unless time has really jumped. Its clock may run fast.
+/// After a voter's clock jumps, its further jumps are ignored for this long, unless cluster time really jumped.
+/// Otherwise a clock that runs fast would keep delaying timestamps.
 const QUIET: Duration = Duration::from_secs(10);
 
 struct Voter {
@@ -24,7 +26,7 @@ struct Voter {
 #[derive(Default)]
 pub struct PauseWatch {
     voters: BTreeMap<NodeId, Voter>,
-    /// When a clock last jumped, until a later poll has ended.
+    /// When a voter's clock last jumped. Cleared when a poll sent after that time completes.
     doubt: Option<Instant>,
 }
 
@@ -56,7 +58,8 @@ impl PauseWatch {
                 self.observe(sample.node, sample.earliest, after, now);
             }
             let clock = &mut self.voters.entry(sample.node).or_insert(Voter { clock: after, doubted: None }).clock;
-            // A clock that still holds is kept, since each new one is rounded down.
+            // Keep the estimate if it is within the sample's range. Each new estimate is rounded down, so replacing it
+            // every time would make it drift.
             let time = clock.at(now).max(sample.earliest).min(sample.latest);
             if time != clock.at(now) {
                 *clock = Estimate { time, at: now };

@@ -1,8 +1,8 @@
-//! Fits the ceiling to the election timeouts, so that a failover does not move time.
+//! Sizes the timestamp ceiling from the election timeouts, so that a failover does not make cluster time jump.
 //!
-//! A new leader must issue above the old ceiling. If it did so at once, time would jump and running TTLs would end
-//! early. So it waits until its clock has nearly reached that ceiling. The ceiling is only so far ahead that the
-//! election has used up most of it.
+//! A new leader must issue timestamps above the old ceiling. If it did so at once, time would jump and running TTLs
+//! would end early, so it waits until its clock has nearly reached that ceiling. To keep the wait short, a leader sets
+//! the ceiling only a little more than one election ahead.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use drover_hlc::PhysicalMs;
 const MAX_JUMP_MS: u64 = 50;
 /// How much longer than the fastest election a failover may take.
 const MAX_WAIT_MS: u64 = 250;
-/// The least headroom, which lasts for one interval and a commit of over 500 ms.
+/// The minimum distance of the ceiling ahead of the time. It covers one renewal interval plus a commit of over 500 ms.
 const MIN_AHEAD_MS: u64 = 650;
 const MIN_INTERVAL_MS: u64 = 100;
 /// The headroom that is left when a renewal begins, if the interval allows it.
@@ -54,8 +54,9 @@ impl OracleOptions {
         ceiling.saturating_sub_ms(self.ceiling_ahead_ms)
     }
 
-    /// How long a leader that begins at `now` waits before it issues above the `previous` ceiling. If that is further
-    /// ahead than any leader sets it, cluster time was ahead of the clocks already, and waiting could take hours.
+    /// How long a leader elected at `now` waits before it issues timestamps above the `previous` ceiling. It does not
+    /// wait if that ceiling is more than `ceiling_ahead_ms` ahead: cluster time was then already ahead of the clocks,
+    /// and the wait could take hours.
     pub(crate) fn wait(&self, previous: PhysicalMs, now: PhysicalMs) -> Duration {
         let lead_ms = previous.unix_ms().saturating_sub(now.unix_ms());
         Duration::from_millis(if lead_ms > self.ceiling_ahead_ms { 0 } else { lead_ms.saturating_sub(MAX_JUMP_MS) })

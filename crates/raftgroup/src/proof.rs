@@ -44,8 +44,9 @@ impl Group {
         self.confirm_leadership_for(leadership, None, deadline).await
     }
 
-    /// Like [`Group::confirm_leadership`], for a request that carries the vote count of its `sender`. The moment may
-    /// then be as early as when the request was sent, so the proof covers no timestamp that was issued since.
+    /// Like [`Group::confirm_leadership`], for a request that carries the vote count of its `sender`. This may prove
+    /// leadership only as of when the request was sent, so the caller must not rely on it for a timestamp issued after
+    /// that.
     ///
     /// # Errors
     /// As [`Group::confirm_leadership`].
@@ -56,7 +57,7 @@ impl Group {
         deadline: Instant,
     ) -> Result<(), Error> {
         self.stats.proof();
-        // A proof may not wait at all, so a loop of them would otherwise never yield its worker.
+        // A proof can complete without awaiting anything, so a loop of proofs would otherwise never yield its worker.
         tokio::task::consume_budget().await;
         let lease = self.lease();
         if self.is_current(leadership, lease) {
@@ -134,7 +135,7 @@ impl Group {
                 Ok(Some((node, Ok(count)))) if acknowledgements.follower(leadership.term, count) == Some(node) => {
                     confirmed.push(node);
                 }
-                // The node has voted, probably in another group, or is gone. Heartbeats find out.
+                // The node has voted, probably in another group, or is unreachable. Fall back to a round of heartbeats.
                 Ok(Some((node, _))) => {
                     acknowledgements.forget(node);
                     return false;
@@ -189,7 +190,8 @@ impl Group {
             tracing::warn!(group = %self.id, "the machine was suspended; reads contact a quorum until the lease is renewed");
         }
         let lease = self.options.lease(trusts_lease);
-        // A voter that connects after this check also acknowledges after the proof began, which needs no promise.
+        // A voter that connects after this check is safe to count: it acknowledges after the proof began, so the proof
+        // does not rely on its lease.
         let is_too_long = !lease.is_zero() && self.lease_check.as_ref().is_some_and(|check| !check(lease));
         if is_too_long { Duration::ZERO } else { lease }
     }

@@ -1,4 +1,5 @@
-//! Lets one number from a node confirm the leaders of all its groups (`docs/internals/design/0054-leadership-proofs.md`).
+//! Vote counts, with which one poll of a node confirms the leaders of all groups that it follows
+//! (`docs/internals/design/0054-leadership-proofs.md`).
 //!
 //! A replica turns to another leader or candidate only by saving a vote. A node counts the votes that it saves, and
 //! returns the count with each heartbeat that it accepts. While the count is unchanged, the node still follows every
@@ -38,9 +39,10 @@ impl VoteCounter {
 #[derive(Debug, Clone, Copy)]
 struct Acknowledgement {
     node: NodeId,
-    /// Zero once it is forgotten.
+    /// The acknowledged term, or zero after [`Acknowledgements::forget`].
     term: u64,
-    /// Its clock is the latest that the node has shown since [`Acknowledgements::take_clocks`], or zero.
+    /// The acknowledged count. Its `clock_unix_ms` is the node's latest clock reading since the last
+    /// [`Acknowledgements::take_clocks`], or zero.
     count: VoteCount,
 }
 

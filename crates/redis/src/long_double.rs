@@ -16,7 +16,7 @@ const FRACTION_BITS: u64 = 16_445;
 const INTEGER_BITS: u64 = 16_384;
 /// Redis refuses text of this length.
 const MAX_TEXT_BYTES: usize = 5 << 10;
-/// With a larger decimal exponent, no digits of that length are in range.
+/// With a larger decimal exponent, any nonzero number that fits in [`MAX_TEXT_BYTES`] is out of range.
 const MAX_EXPONENT: u32 = 11_000;
 /// Redis prints a sum with at most this many decimals.
 const DECIMALS: usize = 17;
@@ -65,7 +65,7 @@ impl LongDouble {
         Ok(format!("{sign}{integer}.{fraction}").trim_end_matches('0').trim_end_matches('.').to_owned().into())
     }
 
-    /// The number that is nearest to a quotient of units.
+    /// Rounds `dividend / divisor`, counted in multiples of the smallest number, to the nearest `long double`.
     fn nearest(sign: Sign, dividend: &BigUint, divisor: &BigUint) -> Self {
         let excess_bits = (dividend / divisor).bits().saturating_sub(SIGNIFICAND_BITS);
         Self(BigInt::from_biguint(sign, divide(dividend, &(divisor << excess_bits)) << excess_bits))

@@ -1,14 +1,15 @@
 //! What a caller gets in place of a key that it may not read.
 //!
-//! In a field, it gets a [`StandIn`]. In a text, it gets `(hidden)`. Texts are stored in the audit log and come from nodes
-//! of other releases, so their keys are found by what surrounds them.
+//! A key in a field becomes a [`StandIn`], and a key in a message becomes `(hidden)`. Messages may come from the audit
+//! log or from nodes of other releases, so this module finds their keys by the surrounding delimiters.
 
 const MARK: &[u8] = b"\0hidden/";
 const HIDDEN: &str = "(hidden)";
 /// What precedes and follows a key in a message: quotes, an interval, a damaged row, and a lock.
 const DELIMITERS: [(&str, &str); 4] = [("\"", "\""), ("[", ")"), ("row ", " of "), ("lock on ", ";")];
 
-/// A key that says only where a hidden key lies: `PREFIX \0hidden/PLACE/ROUTE`, and `+` unless it starts the route.
+/// A placeholder key that reveals only the position of a hidden key. Its format is `PREFIX \0hidden/PLACE/ROUTE`,
+/// followed by `+` unless the hidden key is the route's first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StandIn {
     /// Orders the stand-ins that have the same prefix.
@@ -40,7 +41,7 @@ pub fn without_keys(text: &str) -> String {
     let spans = DELIMITERS.iter().filter_map(|(open, close)| {
         let start = text.find(open)?;
         let end = start + open.len() + text[start + open.len()..].rfind(close)?;
-        // Words stay, and brackets go.
+        // Keep delimiters that are words, and hide quotes and brackets along with the key.
         Some(if open.ends_with(' ') { start + open.len()..end } else { start..end + close.len() })
     });
     match spans.reduce(|all, span| all.start.min(span.start)..all.end.max(span.end)) {
@@ -49,7 +50,8 @@ pub fn without_keys(text: &str) -> String {
     }
 }
 
-/// Like [`without_keys`] for an error, which keeps more of its words: the catalog escapes the quotes inside a key.
+/// Like [`without_keys`], but keeps the text between the quoted keys of an error. That is safe because the catalog
+/// escapes quotes inside a key.
 pub fn error_without_keys(message: &str) -> String {
     let (mut kept, mut chars) = (String::new(), message.chars());
     while let Some(next) = chars.next() {

@@ -23,7 +23,7 @@ impl Drop for OpenLink {
 }
 
 impl PeerPool {
-    /// How long `node` has been connected to this node without a break, or `None` if it is not connected.
+    /// The time since `node` last opened a link to this node, or `None` if it has no open link.
     pub fn inbound_age(&self, node: NodeId) -> Option<Duration> {
         self.callers.lock().get(&node).filter(|(links, _)| *links > 0).map(|(_, since)| since.elapsed())
     }

@@ -1,7 +1,7 @@
 //! Asks one peer for its [vote count](drover_rafttypes::VoteCounter) on behalf of all groups.
 //!
-//! A caller never joins a poll that has been sent, so its answer was read after its call. Callers that arrive during a
-//! poll share the next one.
+//! A caller never joins a poll that is already in flight, so the peer always reads its count after the call began.
+//! Callers that arrive during a poll share the next one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,14 +13,16 @@ use tokio::time::{Instant, timeout};
 use crate::connection::Connection;
 use crate::pending::LinkBody;
 
-/// How long a poll delays the next one. On a long link polls overlap, so that a caller waits for only one round trip.
+/// The longest that a poll in flight delays the next one. On a high-latency link polls overlap, so that a caller waits
+/// for only one round trip.
 const SPACING: Duration = Duration::from_millis(1);
-/// Callers turn to other peers long before. This bounds the polls that wait for a paused one.
+/// Timeout of a poll, which limits how many pile up for a paused peer. Callers ask other peers long before it expires.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// After this many polls in a row with one caller, a poll no longer waits for more. That wait costs a system call.
+/// After this many polls in a row with a single caller, the task stops yielding to batch more callers. Yielding costs a
+/// system call.
 const LONE_POLLS: u32 = 8;
-/// How often a poll lets the ready tasks and the sockets add callers.
+/// How many times the task yields before a poll, so that ready tasks and socket reads can add callers.
 const MAX_YIELDS: usize = 4;
 
 type Caller = oneshot::Sender<VoteCount>;
@@ -57,7 +59,8 @@ impl VotePolls {
     }
 }
 
-/// Adds the callers that are about to arrive. tokio runs a woken task next, so the first would otherwise poll alone.
+/// Yields to batch the callers that are about to arrive. tokio runs a woken task next, so the first caller would
+/// otherwise get a poll to itself.
 async fn gather(waiting: &mut mpsc::UnboundedReceiver<Caller>, callers: &mut Vec<Caller>) {
     for _ in 0..MAX_YIELDS {
         tokio::task::yield_now().await;

@@ -1,4 +1,5 @@
-//! A backup by hand, which must not take anything away from the backups before it.
+//! Manual backups. A manual backup must not shorten the previous backup's hold or leave a gap in the restorable time
+//! range.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use crate::plan::create::{can_extend, discontinuity, lost_snapshot};
 use crate::{BackupJob, Error, Holds, Result, Runner};
 
 impl Runner {
-    /// Raises the hold of `options` to what is left of the hold that the backup will replace.
+    /// Extends `options.hold` to at least the remaining time of the hold that this backup will replace.
     pub async fn inherit_hold(&self, options: &mut CreateOptions) -> Result<()> {
         if let Some((open, holds)) = self.previous(options).await?
             && can_extend(&open, &holds)
@@ -21,12 +22,14 @@ impl Runner {
         Ok(())
     }
 
-    /// Like [`Runner::create`], but keeps every moment since the last backup restorable, because a full backup releases
-    /// the hold on them. It returns the last backup that this takes, and tells `note` if the open chain cannot be closed.
+    /// Like [`Runner::create`], but keeps every point in time since the last backup restorable. A full backup releases
+    /// the hold on that history, so this first closes the open chain with an incremental backup. Returns the last
+    /// backup taken, and calls `note` if the chain cannot be closed.
     pub async fn create_without_gap(&self, options: &CreateOptions, note: impl Fn(String)) -> Result<Created> {
         let previous = if options.incremental { None } else { self.previous(options).await? };
         let Some((previous, holds)) = previous else { return self.create(options).await };
-        // A standby would otherwise keep the old tokens. Without recipients, the backup is refused as plaintext.
+        // Include tokens if the previous backup did, or a standby would keep the old ones. This needs recipients,
+        // because a plaintext backup with tokens is refused.
         let runner = self.clone().with_tokens(self.with_tokens || (previous.tokens && !self.recipients.is_empty()));
         if can_extend(&previous, &holds) && options.at.is_none_or(|at| previous.at < at) {
             runner.close_and_create(previous, options, note).await
@@ -64,7 +67,8 @@ impl Runner {
             warn(&why);
             return self.create(options).await;
         }
-        // The new chain covers those moments instead. It starts a tick later, so that it sorts after the old one.
+        // The old chain cannot be extended, so start a new chain where it ends. Start one tick later, so that the new
+        // chain sorts after the old one.
         let start = Timestamp::from_raw(open.at.raw() + 1);
         let full = match self.create(&CreateOptions { at: Some(start), ..first }).await {
             Ok(full) => full,

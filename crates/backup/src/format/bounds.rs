@@ -1,7 +1,8 @@
 //! Hides the users' keys that a job names: ranges, the bounds of spans, and the prefixes of keyspaces.
 //!
-//! The stored job has placeholders, and the keys in one age file. A backup's file is encrypted to its recipients and to
-//! its cluster's [`BoundsKey`], so a resume needs no identity. A restore's is encrypted to the identities that it runs with.
+//! The stored job has placeholders, and keeps the real keys in one age-encrypted file. For a backup, the file is
+//! encrypted to the recipients and to the cluster's [`BoundsKey`], so resuming needs no age identity. For a restore, it
+//! is encrypted to the identities that the restore runs with.
 
 use std::collections::HashMap;
 
@@ -15,10 +16,11 @@ use super::fact::Fact;
 use super::text::{self, Text};
 use crate::{BackupJob, RestoreJob};
 
-/// Stands for a prefix. Code without an identity only asks whether a keyspace has one.
+/// Placeholder for a non-empty prefix. Code that cannot decrypt the prefix only checks whether it is empty.
 const HIDDEN_PREFIX: Bytes = Bytes::from_static(b"?");
 
-/// Derived from a secret that a cluster stores and no repository has. It opens no row and no setting.
+/// The key that protects a backup's bounds. It is derived from a secret that the cluster stores and that no repository
+/// contains. It cannot decrypt rows or settings.
 pub struct BoundsKey(hmac::Key);
 
 impl BoundsKey {
@@ -30,7 +32,8 @@ impl BoundsKey {
         Identities::from_bytes(hmac::sign(&self.0, b"identity").as_ref())
     }
 
-    /// Equal for equal ranges. Without the key, it cannot confirm a guess.
+    /// A keyed digest of `range`, for comparing ranges without decrypting them. A reader who lacks the key cannot use
+    /// it to confirm a guessed range.
     pub fn digest(&self, range: &Interval) -> String {
         let json = serde_json::to_vec(&range.to_json()).expect("a range has a JSON form");
         hmac::sign(&self.0, &json).as_ref()[..16].iter().map(|byte| format!("{byte:02x}")).collect()
@@ -132,7 +135,8 @@ impl RestoreJob {
     }
 }
 
-/// The keys of the backups in the last catalog. A follower reads the catalog often, and must not decrypt them each time.
+/// Caches the decrypted keys of the backups in the last catalog read. A standby's follower reads the catalog often, and
+/// must not decrypt them each time.
 #[derive(Default)]
 pub struct Opened(HashMap<Encrypted, Option<BackupKeys>>);
 

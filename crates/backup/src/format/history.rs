@@ -1,4 +1,5 @@
-//! The history of a backup's cluster, which tells apart the clusters that had one id.
+//! Records which cluster history a backup belongs to. This distinguishes clusters that were founded with the same
+//! cluster id.
 
 use drover_client::{Ancestor, ClusterHistory, Descent, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -12,7 +13,8 @@ use crate::{BackupJob, Error, Result};
 pub struct History {
     #[serde(with = "text")]
     pub of: ClusterHistory,
-    /// When the repository's first backup with these ancestors began. Later backups copy it, so it outlasts a prune.
+    /// When the repository's first backup with these ancestors began. Later backups copy the value, so it survives when
+    /// that backup is pruned.
     #[serde(with = "text")]
     pub since: Timestamp,
 }
@@ -84,7 +86,8 @@ impl BackupJob {
         id.map_or_else(|| self.cluster.clone(), |id| id.to_string())
     }
 
-    /// Whether both are of one founding of one cluster. An upgraded cluster keeps the backups that preceded its history.
+    /// Whether both backups come from the same founding of the same cluster. A backup without a history matches an
+    /// upgraded cluster if it is no later than that cluster's first backup with a history.
     pub fn same_history(&self, other: &Self) -> bool {
         let adopts = |history: &History, old: &Self| history.was_upgraded() && old.at <= history.since;
         self.cluster == other.cluster
@@ -96,8 +99,8 @@ impl BackupJob {
             }
     }
 
-    /// How its cluster came from that of `old`, if it took over all that `old` has, and `old` is no later than its first
-    /// backup.
+    /// Returns how this backup's cluster descends from the cluster of `old`. Returns `None` unless it took over all the
+    /// data in `old`, and `old` is no later than this history's first backup.
     pub fn succeeds(&self, old: &Self) -> Option<Descent> {
         let own = self.history.as_ref().filter(|own| old.at <= own.since && !self.same_history(old))?;
         let ancestor = own.of.descent_from(&old.history().ok()?)?;

@@ -1,7 +1,8 @@
 //! Keeps the machine's other users out of a repository in a directory.
 //!
-//! A mount point usually belongs to root and is open to all, so its two subdirectories are closed instead. If the
-//! directory itself is closed to others, its group is the operator's choice.
+//! The repository's directory is often a mount point, owned by root and world-readable, so this restricts its two
+//! subdirectories instead. If the directory already denies access to others, this leaves group access as the operator
+//! set it.
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -22,18 +23,21 @@ pub fn is_exposed(root: &Path) -> bool {
     is_open(root) && SUBDIRECTORIES.iter().any(|name| is_open(&root.join(name)))
 }
 
-/// Leaves a directory to its owner, and to a group that shares it. Only the owner can do this, and only on a file system
-/// with modes. A failure must not stop the backups, so callers warn if the repository [`is_exposed`].
+/// Restricts a directory to its owner, and to its group if it is setgid. This fails unless the process owns the
+/// directory and the file system supports modes. A failure must not stop backups, so callers only warn if the
+/// repository [`is_exposed`].
 pub fn close(path: &Path) {
     let Ok(mode) = path.metadata().map(|found| found.mode()) else { return };
     let removed = if mode & SETGID == 0 { GROUP | OTHERS } else { OTHERS };
     let _ = fs::set_permissions(path, Permissions::from_mode(mode & !removed));
 }
 
-/// Closes the subdirectories of an open directory, before any backup is written into them.
+/// If other users can access `root`, creates and restricts its subdirectories. Runs before any backup is written into
+/// them.
 pub fn protect(root: &Path) {
     for path in SUBDIRECTORIES.iter().map(|name| root.join(name)).filter(|_| is_open(root)) {
-        // The store syncs only the entries that it creates. Where this fails, so do its writes, with the reason.
+        // Sync `root` here, because the store syncs only directory entries that it creates itself. Ignore errors: the
+        // store's writes would fail too, and report the cause.
         let _ = fs::create_dir(&path).and_then(|()| File::open(root)?.sync_all());
         close(&path);
     }

@@ -1,4 +1,4 @@
-//! How often a cluster's backups come, and when a follower looks for the next one.
+//! Estimates the interval between a cluster's backups, and decides when a standby's follower polls for the next one.
 
 use std::time::Duration;
 
@@ -6,9 +6,9 @@ use drover_client::Timestamp;
 
 use crate::{BackupJob, Catalog};
 
-/// How many of the newest backups show the period.
+/// How many of the newest backups are used to estimate the period.
 const RECENT: usize = 17;
-/// The period that a few backups are at least taken to have. It allows a lag of an hour.
+/// The minimum period assumed while there are too few backups for an estimate. It allows a standby to lag by an hour.
 const UNKNOWN_PERIOD_MS: u64 = 20 * 60_000;
 /// The pauses between two reads of the catalog. S3 bills each as a listing.
 const MIN_PAUSE_MS: u64 = 500;
@@ -22,7 +22,8 @@ pub struct Period {
 }
 
 impl Period {
-    /// The period of the backups that `newest` continues: as their schedule states it, or else by their times.
+    /// The period of the backups in the history of `newest`. Uses the period that a schedule recorded, or else
+    /// estimates it from the backups' timestamps.
     pub fn of(catalog: &Catalog, newest: &BackupJob) -> Self {
         let jobs = catalog.complete().map(|backup| &backup.job);
         let recent: Vec<_> = jobs.filter(|job| job.is_whole() && job.same_history(newest)).take(RECENT).collect();
@@ -32,8 +33,8 @@ impl Period {
         Self::estimate(recent.windows(2).map(|pair| unix_ms(pair[0].at) - unix_ms(pair[1].at)).collect())
     }
 
-    /// An outage makes one gap longer, and each backup by hand makes one or two shorter. The latter are more common,
-    /// so this takes a long gap, but not the longest.
+    /// Picks a long gap between backups, but not the longest. An outage lengthens one gap, while each manual backup
+    /// shortens one or two, and manual backups are more common.
     fn estimate(mut gaps_ms: Vec<u64>) -> Self {
         gaps_ms.retain(|gap| *gap > 0);
         gaps_ms.sort_by(|one, other| other.cmp(one));
@@ -57,8 +58,8 @@ impl Poll {
         if std::mem::replace(&mut self.newest, newest) == newest {
             return;
         }
-        // The next backup will take about as long as this one. If that was there before a poll expected it, it may have
-        // taken much less than it seems.
+        // Expect the next backup to take about as long as this one. If this one was already complete when it became
+        // due, `took_ms` may be far too high, so start polling earlier next time.
         let (now_ms, took_ms) = (unix_ms(now), unix_ms(now).saturating_sub(unix_ms(newest)));
         let was_awaited = self.due_ms.is_some_and(|due_ms| now_ms >= due_ms + MIN_PAUSE_MS);
         let lead_ms = if was_awaited { took_ms / 8 } else { took_ms / 2 };

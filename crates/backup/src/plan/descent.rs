@@ -12,7 +12,8 @@ pub struct Record {
     pub ranges: Vec<(String, Interval)>,
 }
 
-/// What the cluster `own`, which now has the keyspaces `found`, records once it has the rows of `pieces`.
+/// Computes what the target cluster records in its history after restoring `pieces`. `own` is its history, and `found`
+/// its current keyspaces.
 pub fn of_restore(
     own: &ClusterHistory,
     found: &Keyspaces,
@@ -22,7 +23,8 @@ pub fn of_restore(
 ) -> Result<Record> {
     let source = backup.history()?;
     let is_foreign = !own.continues(&source);
-    // A watch of the cluster's own keys sees a restore as writes, but never saw the drop of a keyspace as deletions.
+    // Restoring the cluster's own backup normally needs no break, because watches see it as writes. A keyspace that was
+    // dropped and recreated does need one, because watches never saw the drop as deletions.
     let is_recreated = |piece: &&Piece| {
         let stored = backup.keyspaces.iter().find(|one| Some(one.id) == piece.stored_in);
         let is_replaced = |name, id| found.get(name).is_some_and(|now| now.id != id);

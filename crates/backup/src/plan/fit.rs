@@ -11,7 +11,7 @@ use crate::{RestoreJob, Result, Row};
 
 /// About what a quota counts for each row, besides its key and value.
 const ROW_BYTES: u64 = 22;
-/// More than a restore adds to a value when it stores its revisions.
+/// Upper bound on the bytes that a restore adds to a value to store its revisions.
 const REVISION_BYTES: u64 = 64;
 /// How much of a key an error shows.
 const SHOWN_BYTES: usize = 100;
@@ -30,15 +30,15 @@ pub struct Fit {
 #[derive(Debug)]
 pub struct Quota {
     pub keyspace: String,
-    /// The keys of `default` that count too.
+    /// The range of `default` that is forwarded to this keyspace, and so counts against its quota.
     pub forwarded: Option<Interval>,
     pub bytes: u64,
-    /// Includes the rows that were checked.
+    /// Bytes used, including the rows that [`Fit::check`] has counted so far.
     pub used: Mutex<u64>,
 }
 
 impl Fit {
-    /// Whether the indexes leave it open that [`Fit::check`] refuses a row of `piece`.
+    /// Whether [`Fit::check`] might refuse a row of `piece`, based only on the sizes in the backup's indexes.
     pub fn may_refuse(&self, job: &RestoreJob, piece: &Piece, extent: Extent) -> bool {
         let (key_growth, value_growth) =
             (job.target.start().len() as u64, piece.served.as_ref().map_or(0, |_| REVISION_BYTES));
@@ -48,10 +48,11 @@ impl Fit {
             || quotas.any(|quota| *quota.used.lock() + bytes > quota.bytes)
     }
 
-    /// Checks a row that has the target's key, and counts it.
+    /// Checks a row against the limits and adds it to the quotas' usage. The row's key must already be mapped to the
+    /// target range.
     pub fn check(&self, piece: &Piece, row: &Row) -> Result<()> {
         let value = row.value.as_ref().filter(|_| row.is_live_at(self.now));
-        // Only a round of changes sends the key of a row that is gone.
+        // Skip deleted and expired rows. Only `Mode::Changes` sends their keys to the cluster, as deletions.
         if value.is_none() && piece.mode != Mode::Changes {
             return Ok(());
         }
@@ -86,7 +87,7 @@ impl Fit {
         let needs = [
             ("key_bytes", key_bytes, self.key_bytes),
             ("value_bytes", value_bytes, self.value_bytes),
-            // Its transaction also names the key as both ends of the range that it has read.
+            // The key counts three times: once in the write, and once for each end of the transaction's read range.
             ("batch_bytes", 3 * key_bytes + 1 + value_bytes, self.batch_bytes),
         ];
         needs.into_iter().find(|(_, needed, limit)| needed > limit)

@@ -1,8 +1,9 @@
 //! Which cluster's backups a restore or a standby uses, if a repository has those of several.
 //!
-//! A history is *replaced* by a descendant that took over the data of its last backup, and began its own backups after
-//! that one. If it went on, as the source of a drill does, it has writes that the descendant lacks. Only the operator
-//! chooses between histories that are not replaced, because the one with the newest backup may be an empty successor.
+//! A history is *replaced* when a descendant took over the data of its last backup, and began its own backups after
+//! that one. A history that kept taking backups, like the source of a restore drill, is not replaced: it has writes
+//! that the descendant lacks. If several histories remain, the operator must choose, because the newest backup may come
+//! from a newly founded, empty cluster.
 
 use bytesize::ByteSize;
 use drover_client::{Descent, Timestamp};
@@ -19,13 +20,14 @@ struct Line<'a> {
 }
 
 impl Line<'_> {
-    /// When its first backup was taken, as far as the prunes have left that known.
+    /// When this history's first backup was taken. If pruning has erased that, the earliest time still known.
     fn began(self) -> Timestamp {
         self.newest.job.history.as_ref().map_or(self.oldest, |history| history.since.min(self.oldest))
     }
 }
 
-/// The histories of `backups`, of which `source` selects one by its id, or those of a cluster. Newest first.
+/// Groups `backups` by history, newest first. `source` selects one history by its id, or all histories of a cluster by
+/// the cluster id.
 fn lines<'a>(backups: impl Iterator<Item = &'a Backup>, source: Option<&str>) -> Vec<Line<'a>> {
     let mut lines: Vec<Line<'a>> = Vec::new();
     for backup in backups {
@@ -81,10 +83,12 @@ pub fn choose<'a>(catalog: &'a Catalog, source: Option<&str>) -> Result<&'a Back
     only(catalog, &lines(catalog.complete(), source), "backup", source).map(|line| line.newest)
 }
 
-/// The backup that a standby must reach, with a warning if another cluster is in use too. A refusal says why it cannot
-/// follow. The standby has `applied`, or has only begun with a backup of the cluster `begun`.
+/// Returns the backup that a standby should catch up to, with a warning if another cluster also writes to the
+/// repository. An error says why the standby cannot follow. `applied` is the last backup that it applied; if there is
+/// none, `begun` names the cluster whose backup it has started to apply.
 ///
-/// It moves to a descendant by itself, except to a restore under another cluster id, which may be a drill.
+/// The standby switches to a descendant history automatically. The exception is a restore under another cluster id,
+/// which may be a drill.
 pub fn follow<'a>(
     catalog: &'a Catalog,
     source: Option<&str>,
@@ -93,7 +97,7 @@ pub fn follow<'a>(
 ) -> Result<(&'a Backup, Option<String>)> {
     let of = |source| lines(catalog.complete().filter(|backup| backup.job.is_whole()), source);
     let lines = of(source);
-    // A cluster's id does not choose a later history that repeats it.
+    // Passing the applied backup's cluster id as `source` does not select a later history that reuses that id.
     let is_chosen = |applied: &BackupJob| {
         source
             .is_some_and(|source| source != applied.cluster || lines.iter().any(|it| it.newest.job.source() == source))

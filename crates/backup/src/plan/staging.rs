@@ -1,4 +1,4 @@
-//! How a round writes a backup's rows while the standby keeps the keyspaces of the previous backup.
+//! Plans how a standby writes a new backup's rows while it still keeps the keyspaces of the previous backup.
 
 use drover_client::Interval;
 use serde::{Deserialize, Serialize};
@@ -7,12 +7,13 @@ use super::pieces::{Mode, Piece, outside_prefixes};
 use crate::format::text;
 use crate::{BackupJob, Keyspace};
 
-/// Rows that wait in a keyspace of their own, because a keyspace that must be dropped has their name or their keys.
+/// Rows held in a temporary keyspace, because an old keyspace that has yet to be dropped occupies their keyspace name
+/// or their prefix.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Staged {
     pub keyspace: String,
-    /// Where they belong, unless that is `default`.
+    /// The destination keyspace, or `None` for `default`.
     pub to_keyspace: Option<String>,
     #[serde(with = "text")]
     pub keys: Interval,
@@ -29,7 +30,7 @@ pub fn unwanted(found: &[Keyspace], backup: &BackupJob) -> Vec<Keyspace> {
     found.iter().filter(|old| !backup.keyspaces.iter().any(|new| is_alike(old, new))).cloned().collect()
 }
 
-/// Sends the rows of `backup` that a keyspace in `kept` blocks to new keyspaces.
+/// Redirects pieces to temporary keyspaces if a keyspace in `kept` occupies their destination's name or prefix.
 pub fn stage(pieces: Vec<Piece>, backup: &BackupJob, kept: &[Keyspace]) -> (Vec<Piece>, Vec<Staged>) {
     let adopted: Vec<_> = kept.iter().filter(|old| old.is_adopted()).cloned().collect();
     let (mut direct, mut blocked) = (Vec::new(), Vec::new());
@@ -57,7 +58,8 @@ pub fn stage(pieces: Vec<Piece>, backup: &BackupJob, kept: &[Keyspace]) -> (Vec<
     (direct, staged)
 }
 
-/// The keyspaces that take the rows. Setting them up changes none that exists, and dropping the new ones undoes it.
+/// The keyspaces to set up before the rows are written. Existing keyspaces keep their settings, so dropping the new
+/// ones undoes the setup.
 pub fn reversible(backup: &BackupJob, found: &[Keyspace], staged: &[Staged]) -> Vec<Keyspace> {
     let is_direct = |new: &&Keyspace| staged.iter().all(|one| one.to_keyspace.as_ref() != Some(&new.name));
     let mut all: Vec<_> = backup.keyspaces.iter().filter(is_direct).cloned().collect();

@@ -11,8 +11,9 @@ use crate::plan::fit::{Fit, Quota};
 use crate::{RestoreJob, Result, Runner};
 
 impl Runner {
-    /// The cluster's limits, and the quotas that `stays` selects. With `adds`, all rows are new to their keyspaces.
-    /// Returns `None` if the cluster does not tell its limits.
+    /// Reads the cluster's limits, and the quotas of the keyspaces for which `stays` returns true. `adds` means that
+    /// every row is new, so current usage counts against the quota too. Returns `None` if the cluster does not report
+    /// its limits.
     pub(crate) async fn read_fit(&self, stays: impl Fn(&str) -> bool, adds: bool) -> Result<Option<Arc<Fit>>> {
         let Some(connection) = self.cluster.connection() else { return Ok(None) };
         let status = retry!(connection.client.keyspaces(false))?;
@@ -31,8 +32,8 @@ impl Runner {
         Ok((key_bytes > 0).then(|| Arc::new(fit)))
     }
 
-    /// Reads the sources whose indexes do not prove that they fit, in a dry run. Then starts the progress of the writes.
-    /// The rate limit applies only if `is_paced`.
+    /// Checks in a dry run each source whose indexes do not prove that it fits. Then resets the progress counters for
+    /// the real writes. The rate limit applies to the dry run only if `is_paced`.
     pub(crate) async fn check_fit(
         &self,
         job: &RestoreJob,

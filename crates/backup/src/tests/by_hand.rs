@@ -1,7 +1,7 @@
 use super::encryption::{key_pair, reader};
 use super::*;
 
-/// A backup, and the moment before a mistake after it.
+/// Takes a backup and later deletes all keys. Returns the backup and a timestamp just before the deletion.
 async fn mistake() -> (World, BackupJob, Timestamp) {
     let (world, first) = World::changed().await;
     let before = world.source.now().await.unwrap();

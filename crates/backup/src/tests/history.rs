@@ -151,7 +151,7 @@ fn a_standby_follows_its_history_and_its_successor_and_stops_for_any_other() {
         ("uf", 0, stopped), ("af", 0, stopped), ("ux", 0, stopped), ("ud", 0, stopped), ("upq", 0, stopped),
         ("ue", 0, "e1"), ("uue", 1, stopped), ("uur", 1, stopped),
         ("fv", 0, stopped),
-        // Both are in use, so it stays where it is, with a warning.
+        // Both clusters still take backups, so the standby stays with its history and warns.
         ("udu", 0, "u2!"), ("udud", 0, "u2!"), ("upu", 1, "p1!"),
     ];
     for (names, applied, expected) in cases {

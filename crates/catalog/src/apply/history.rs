@@ -53,10 +53,11 @@ impl Evaluator<'_> {
         ranges: &[(String, Interval)],
     ) -> Result<(), CatalogRefusal> {
         let lineage = &mut registry.lineage;
-        // A standby has no data but its source's, whatever an earlier attempt at a promotion has recorded.
+        // A standby holds only its source's data, so drop any ancestors that an earlier promotion attempt recorded.
         let is_standby = self.contents.keyspaces.standby().is_some();
-        // A cluster that takes the data of its own descendant must not become its own ancestor. After a restore it keeps
-        // its id, which its running clients name. A standby gets a new one, or each history would continue the other.
+        // A cluster that takes the data of its own descendant must not become its own ancestor. After a restore it
+        // keeps its history id, which its running clients send, and cuts the ancestor list there. A standby gets a new
+        // id instead, or each of the two histories would claim to have replaced the other.
         let own = ancestors.iter().position(|ancestor| ancestor.id.is_some() && ancestor.id == lineage.id);
         let ancestors = &ancestors[..own.filter(|_| !is_standby).unwrap_or(ancestors.len())];
         lineage.id.take_if(|_| is_standby && own.is_some());
@@ -79,8 +80,8 @@ impl Evaluator<'_> {
 }
 
 impl Contents {
-    /// Notes that the cluster has run without a history id, if it has just left `before`. Backups without one can then
-    /// be its own.
+    /// Records the time of the upgrade if the cluster version has just risen from `before` to one with history ids. The
+    /// cluster can then recognize backups without a history id as its own.
     pub(super) fn record_upgrade(&mut self, before: Option<Version>) -> Option<Change> {
         before.filter(|before| *before < HISTORY_ID_SINCE && self.at_least(HISTORY_ID_SINCE))?;
         let mut registry = self.keyspaces.registry();

@@ -1,6 +1,7 @@
 //! Stops and resumes a cluster's writes, so that a last backup loses nothing.
 //!
-//! A stop is a standby's fence without a writer. The keyspace driver enforces it in the same way.
+//! A write stop uses the same fence as a standby, except that no follower may write through it. The keyspace driver
+//! enforces both in the same way.
 
 use std::sync::Arc;
 
@@ -27,7 +28,8 @@ impl Evaluator<'_> {
         let action = if stopped { "stop-writes" } else { "resume-writes" };
         let note = AuditNote { action, subject: "cluster".to_owned(), details: String::new() };
         let plan = self.put_registry(Registry { write_stop, version, ..registry }, Some(note));
-        // The ports have ended their attachments, and an attachment never resumes.
+        // A stop ends the protocol ports' attachments to their keyspaces, and an ended attachment never resumes. Bump
+        // each served keyspace's epoch, so that the ports attach again.
         let renewed = self.contents.keyspaces.records.values().filter(|_| stopped).filter_map(|record| {
             let mut record = KeyspaceRecord::clone(record);
             record.keyspace.served.as_mut()?.epoch += 1;
@@ -36,7 +38,8 @@ impl Evaluator<'_> {
         renewed.fold(plan, |plan, row| plan.put(row)).decided()
     }
 
-    /// Decides the commands that a stop affects: the driver's report, and changes to what a backup carries.
+    /// Handles commands while writes are stopped: applies the driver's report that the stop is enforced, and refuses
+    /// changes to anything that a backup contains. Returns `None` for all other commands.
     pub(super) fn while_stopped(&self, operation: &Operation) -> Result<Option<Decision>, CatalogRefusal> {
         let Some(stop) = self.contents.keyspaces.fence().filter(|fence| fence.is_stop) else { return Ok(None) };
         let is_refused = match operation {

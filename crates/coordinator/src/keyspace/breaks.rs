@@ -1,4 +1,4 @@
-//! Refuses the timestamps that another cluster may have issued for keys that a restore or a promotion has brought here.
+//! Refuses reads of restored or promoted keys at timestamps that the source cluster may have issued.
 
 use drover_catalog::history::Break;
 use drover_catalog::keyspace::{Keyspace, Keyspaces};
@@ -10,8 +10,8 @@ use drover_kv::{PlainError, Reason};
 /// How far a source's clock may have been ahead.
 const CLOCK_MARGIN_MS: u64 = 3_600_000;
 
-/// Refuses a timestamp that this cluster has not issued, if a source may have. A client that was told that it lies in the
-/// future would wait, and then be served.
+/// Refuses a future timestamp as too old if the source of a recent restore or promotion may have issued it. If the
+/// error said that it is in the future, the client would wait, retry, and read from the wrong history.
 pub(crate) fn check_future(breaks: &[Break], at: Timestamp) -> Result<(), PlainError> {
     if breaks.last().is_none_or(|last| last.oldest.physical() < at.physical().saturating_sub_ms(CLOCK_MARGIN_MS)) {
         return Ok(());
@@ -60,7 +60,8 @@ pub(super) fn check(
     }
 }
 
-/// Whether a port had the keyspace at `at`. A promotion opens it before the break, and its first revisions must work.
+/// Whether a protocol port already served the keyspace at `at`. A promotion opens the keyspace before it adds the
+/// break, and the revisions issued in between must stay readable.
 fn was_open(keyspace: &Keyspace, at: Timestamp) -> bool {
     let served = keyspace.served.as_ref().filter(|served| served.attached);
     served.is_some_and(|served| at >= served.revisions.map_or(keyspace.legacy_since, |revisions| revisions.origin))

@@ -1,8 +1,8 @@
 //! Keeps `Settle` from reporting a write as unapplied if it may have gone to a cluster that this one has replaced.
 //!
-//! A backup has a write's rows but not its idempotency record, and a recovery may lose either. The only time in a `Settle`
-//! is `not_after`, which lies an unknown while after the write. So a missing record proves nothing until that time and the
-//! present are both [`DOUBT_MS`] past the takeover.
+//! A backup has a write's rows but not its idempotency record, and a recovery may lose either. A `Settle` does not say
+//! when the write was sent; it has only `not_after`, which is later by an unknown amount. So a missing record proves
+//! nothing until both `not_after` and the current time are [`DOUBT_MS`] past the takeover.
 
 use std::time::Instant;
 
@@ -21,12 +21,13 @@ use crate::coordinator::Coordinator;
 use crate::dispatch::{Attempts, CallError};
 use crate::routing::{Backoff, Reader};
 
-/// How far ahead a source's client may have set `not_after`. Drover's clients take two minutes beyond the deadline.
+/// Assumed upper bound on the time from a write to its `not_after`. Drover's clients set it to two minutes after the
+/// deadline.
 const DOUBT_MS: u64 = 3_600_000;
 
 impl Coordinator {
-    /// Refuses a `settle` that would find no record, if another cluster may have had one. It leaves no record of its own,
-    /// which would give a later caller a definite answer.
+    /// Fails with an unknown outcome if this cluster has no record of the write but a predecessor may have had one.
+    /// Writes no record itself, because that would give a later caller a definite answer that may be wrong.
     pub(crate) async fn check_foreign_settle(
         &self,
         keyspace: KeyspaceId,
@@ -38,7 +39,7 @@ impl Coordinator {
         if self.routes().is_known() && self.dispatcher().directory().members(GroupId::DEFAULT).is_empty() {
             return Ok(());
         }
-        // The route map has no recoveries, and may be stale.
+        // Read the catalog, because the route map does not list recoveries and may be stale.
         let rows = self.catalog_rows(CatalogPart::Keyspaces, 1, deadline).await?;
         let Some(CatalogRow::Registry(registry)) = rows.first() else { return Ok(()) };
         if !registry.standby.as_ref().is_some_and(Standby::is_active) {
@@ -86,9 +87,9 @@ impl Reader<'_> {
     }
 }
 
-/// Whether `key` came from another history later than [`DOUBT_MS`] before `by`.
+/// Whether `key` was taken over from another history after `by` minus [`DOUBT_MS`].
 fn is_recent_takeover(lineage: &Lineage, all: &Keyspaces, keyspace: KeyspaceId, key: &[u8], by: Timestamp) -> bool {
-    // A break exempts the exact timestamps of holds, and none has this counter.
+    // Use the maximum logical counter so that `at` matches no hold. A break exempts the exact timestamps of holds.
     let at = Timestamp::new(by.physical().saturating_sub_ms(DOUBT_MS), u16::MAX);
     lineage.ancestors.iter().any(|ancestor| ancestor.descent == Descent::Recovery && at < ancestor.until)
         || breaks::check(&lineage.breaks, Some(all), all.get(keyspace.0), at, |keys| keys.contains(key)).is_err()

@@ -1,4 +1,5 @@
-//! Shows what the libraries warn of, such as a catalog that cannot be compacted or a token file that cannot be reread.
+//! Prints the warnings that libraries log, such as a catalog that cannot be compacted or a token file that cannot be
+//! reread.
 
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Subscriber};

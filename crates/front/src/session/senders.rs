@@ -1,9 +1,9 @@
-//! Keeps an administrator from taking the answer about its own request for that about another user's.
+//! Prevents a misleading answer when an administrator asks for the outcome of another user's request.
 //!
-//! Each user has its own idempotency keys and transaction ids, and a question names no sender. So the answer is always
-//! about the caller's request. But an administrator may mean another user's applied write, which would then look as if it
-//! had never been sent. Unless its own id finds the request, the question is therefore repeated under the id of every
-//! user. If that finds more, the node cannot tell which request is meant, and refuses with both answers.
+//! Idempotency keys and transaction ids are scoped per user, and an outcome query names no user, so the answer is
+//! always about the caller's own request. An administrator may mean another user's applied write, which would then look
+//! as if it was never sent. So unless the administrator's own request is found, the node repeats the query for every
+//! user. If another user's request got further, the id is ambiguous, and the node returns an error with both outcomes.
 
 use std::time::{Duration, Instant};
 
@@ -16,20 +16,20 @@ use crate::source::read_access;
 
 /// How many users are asked at a time.
 const CONCURRENT_USERS: usize = 16;
-/// The weight of an answer that no other can exceed.
+/// The highest weight: the request was found, so other users need not be checked.
 pub(super) const FOUND: u8 = u8::MAX;
 
 /// How to ask about a request.
 pub(super) struct Question<T> {
-    /// Whether asking also prevents the request.
+    /// Whether the query also writes, to keep the request from applying later.
     pub writes: bool,
-    /// How far the request got, and that in words.
+    /// Returns a weight that ranks how far the request got, and a description for the error message.
     pub weigh: fn(&T) -> (u8, String),
 }
 
 impl Session {
-    /// Calls `ask` with the owner of the caller's ids and the time that is left, and for an administrator with the other
-    /// owners too. Returns the first answer.
+    /// Calls `ask` with the owner of the caller's ids and the remaining time. For an administrator, also calls it for
+    /// every other user to detect an ambiguous id. Returns the answer about the caller's own request.
     pub(super) async fn ask_senders<T, F: Future<Output = Result<T, Error>>>(
         &self,
         Question { writes, weigh }: Question<T>,
@@ -64,7 +64,8 @@ impl Session {
     }
 }
 
-/// A definite error would claim that nothing was changed.
+/// Reports an unknown outcome, because the request is already settled for some users. A definite error would claim that
+/// nothing was changed.
 fn unfinished(error: Error) -> Error {
     if error.reason == Reason::IdempotencyExpired {
         return error;

@@ -1,7 +1,8 @@
-//! Gets the writes of a lost history out of a data directory, and deletes its files afterwards.
+//! Exports the writes on the losing side of a fork from a data directory, and later deletes the forked replicas' files.
 //!
-//! An export is a recovery of a copy with this node as the only survivor. The result is a cluster of one node, so every
-//! tool and port can read it. A node never opens the files of a forked replica again, so it may run meanwhile.
+//! An export copies the files and runs a recovery on the copy, with this node as the only survivor. The result is a
+//! one-node cluster, so every tool and port can read it. The node may keep running during the export, because it never
+//! reopens the files of a forked replica.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
@@ -48,14 +49,16 @@ pub fn export(root: &Path, to: &Path, now: PhysicalMs) -> Result<Plan, RecoveryE
 
 fn copy(root: &Path, untrusted: &Untrusted, forks: &[(GroupId, ReplicaId, String)], to: &Path) -> io::Result<()> {
     let mut names = vec![IDENTITY];
-    // The node's file of keyspaces may have followed the other history.
+    // Skip the node's keyspaces file if the catalog group has forked, because the file may now reflect the winning
+    // history.
     names.extend(forks.iter().all(|(group, ..)| *group != GroupId::DEFAULT).then_some(keyspaces::FILE));
     names.extend([REPLICAS, RAFTLOG, GROUPS].into_iter().filter(|_| forks.is_empty()));
     for name in names.into_iter().filter(|name| root.join(name).exists()) {
         files::checkpoint(&root.join(name), &to.join(name))?;
     }
     let mut copied = BTreeSet::new();
-    // Of several forks of one group, the oldest comes first. The next is exported once that is released.
+    // If a group has several forks, export only the oldest. The next can be exported after `release` has deleted that
+    // one.
     for (group, replica, _) in forks.iter().filter(|(group, ..)| copied.insert(*group)) {
         files::checkpoint(&untrusted.files(*group, *replica), &to.join(GROUPS).join(group.to_string()))?;
     }

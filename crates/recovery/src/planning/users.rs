@@ -1,4 +1,4 @@
-//! Decides whether the users survive.
+//! Decides whether a recovery keeps the users and their credentials.
 //!
 //! An old catalog may lack a revocation: of a token, an access key, a role or a grant, or the deletion of a user who has
 //! a certificate. The survivors cannot tell which. Nor can they prove that a catalog is current, because a disk that was

@@ -1,7 +1,8 @@
 //! Holds the input of a stalled connection.
 //!
-//! Most libraries send a whole pipeline before they read. Once the socket takes no more replies, the node must therefore
-//! buffer the rest of the pipeline, or neither side could go on. That has its own pool, so it delays no other client.
+//! Most client libraries send a whole pipeline before they read. Once the socket takes no more replies, the node must
+//! buffer the rest of the pipeline, or both sides would deadlock. These buffers use a separate memory pool, so they
+//! delay no other client.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -71,7 +72,7 @@ impl ReadAhead {
         self.grown_at.is_some_and(|at| at.elapsed() < time)
     }
 
-    /// Whether it holds a part of a pool that has run out.
+    /// Whether the pool is exhausted and this connection holds some of it.
     pub fn blocks_others(&self) -> bool {
         !self.chunks.is_empty() && self.pool.0.available_permits() == 0
     }

@@ -1,9 +1,11 @@
 //! Decides from `redis.redeliver` which pops are recorded.
 //!
-//! A pattern covers every pop from its lists. The default, `auto`, must not surprise a program that happens to use a
-//! queue's name, so it covers only a library's own fetch: its list, its command and its format together.
+//! A pattern in the setting records every pop from the lists that match it. The default, `auto`, must not affect a
+//! program that happens to use a queue's name. It therefore records a pop only if the list name, the command and the
+//! element's format all match a known job library.
 //!
-//! Celery's queues may have any name. Its fetch shows in the further lists that it names for each queue's priorities.
+//! Celery's queues may have any name. A Celery worker is recognized by its `BRPOP`, which also names each queue's
+//! priority lists.
 
 use bytes::Bytes;
 
@@ -25,7 +27,7 @@ struct Library {
 static LIBRARIES: [Library; 3] = [
     Library { prefix: b"celery", command: "brpop", is_job: |element| celery::tag_of(element).is_some() },
     Library { prefix: b"queue:", command: "brpop", is_job: is_sidekiq_job },
-    // An element is a job's id, which may be any text. But the prefix names the library.
+    // RQ's elements are job ids, which may be any text. The prefix alone is specific enough to identify RQ.
     Library { prefix: b"rq:queue:", command: "blpop", is_job: |_| true },
 ];
 
@@ -71,8 +73,8 @@ impl Coverage {
         !self.patterns.is_empty()
     }
 
-    /// Whether the name says that the list may have records. Deleting a Celery queue of another name leaves its records,
-    /// as it leaves the tasks that Celery itself holds.
+    /// Whether the list may have redelivery records, based on its name alone. This misses Celery queues with custom
+    /// names, so deleting one leaves its records, just as it leaves the tasks that Celery itself holds.
     pub fn may_record(&self, list: &[u8]) -> bool {
         self.matches(list) || (self.is_auto && library_of(list).is_some())
     }

@@ -1,4 +1,5 @@
-//! What the nodes report of their connections. The leader's view of its followers does not show whether they reach each other.
+//! Finds broken links from the connections that each node reports. A leader's view does not show whether its followers
+//! reach each other.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,8 @@ pub fn are_linked(one: &NodeStatus, other: &NodeStatus) -> bool {
     !one.unconnected_nodes.contains(&other.node_id) && !other.unconnected_nodes.contains(&one.node_id)
 }
 
-/// One problem for each running node to which others cannot connect, unless the observer has already found that.
+/// Reports each running node to which other nodes cannot connect. Skips nodes that the observer itself could not reach,
+/// which are reported already.
 pub(super) fn problems(cluster: &Cluster) -> Vec<Problem> {
     let is_settled = |node: &&NodeStatus| node.uptime_ms >= MIN_UPTIME_MS && !node.draining;
     let problem = |to: &NodeStatus| {
@@ -32,7 +34,8 @@ pub(super) fn problems(cluster: &Cluster) -> Vec<Problem> {
     cluster.observed.nodes.iter().filter(|node| node.error.is_empty()).filter(is_settled).filter_map(problem).collect()
 }
 
-/// Whether one of the running voters `left` has links with a majority of the group among them.
+/// Whether the voters in `left` can elect a leader: one of them must be linked to enough of the others to form a
+/// majority of the group.
 pub(super) fn can_elect(cluster: &Cluster, group: &Group, left: &BTreeSet<u64>) -> bool {
     let linked = |one: &u64| left.iter().filter(|other| are_linked(cluster.up[one], cluster.up[*other])).count();
     left.iter().any(|one| group.is_majority(linked(one)))

@@ -16,7 +16,7 @@ use drover_wire::proto::v1;
 
 use super::command::{actor, deadline, request_id, require_version};
 
-/// Returns the history, and draws its id if this is the first reader.
+/// Returns the cluster's history. The first read generates the history id.
 pub(crate) async fn read(front: &Front, cluster: ClusterId, deadline: Instant) -> Result<ClusterHistory, Error> {
     let coordinator = front.coordinator();
     if source::read_version(coordinator, deadline).await? < Some(HISTORY_ID_SINCE) {
@@ -25,7 +25,8 @@ pub(crate) async fn read(front: &Front, cluster: ClusterId, deadline: Instant) -
     loop {
         let (mut registry, _) = coordinator.read_keyspaces(deadline).await?;
         if registry.lineage.id.is_some() {
-            // A promotion records its descent before it ends, and may still fail.
+            // Hide the ancestors while the cluster is still a standby. A promotion records them before it finishes, and
+            // may still fail.
             if registry.standby.as_ref().is_some_and(Standby::is_active) {
                 registry.lineage.ancestors.clear();
             }
@@ -37,7 +38,7 @@ pub(crate) async fn read(front: &Front, cluster: ClusterId, deadline: Instant) -
     }
 }
 
-/// Returns the backups' secret, and draws it if this is the first reader.
+/// Returns the secret that encrypts the key bounds of backups. The first read generates it.
 pub(super) async fn backup_secret(front: &Front, deadline: Instant) -> Result<v1::BackupSecret, Error> {
     require_version(front, HISTORY_ID_SINCE, deadline).await?;
     loop {
@@ -61,8 +62,9 @@ pub(super) async fn record(front: &Front, session: &Session, request: v1::Record
     })
 }
 
-/// A descent ends the watches and the history of its keys, so the caller must be allowed to write them, as a restore is.
-/// Only a restore of all keys has ancestors.
+/// Requires write permission on the affected keys, as a restore does, because recording a descent ends their watches
+/// and makes their older versions unreadable. A command with ancestors comes from a restore of all keys, so it needs
+/// permission on all keys.
 async fn authorize(front: &Front, session: &Session, command: &HistoryCommand, deadline: Instant) -> Result<(), Error> {
     let HistoryCommand::Descend { ancestors, ranges, .. } = command else { return Ok(()) };
     if !ancestors.is_empty() {

@@ -18,7 +18,8 @@ use super::cluster_id::check_cluster_header;
 use super::lineage;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
-/// The same for the calls that diagnose a cluster without a catalog. They run even if the history stays unknown.
+/// The read timeout for [`STATUS_CALLS`]. Operators use them when the catalog is unavailable, so they proceed even if
+/// the history cannot be read.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 const STATUS_CALLS: [&str; 4] =
     ["/drover.v1.Cluster/Get", "/drover.v1.Cluster/WatchTopology", "/drover.v1.Diagnostics/", "/drover.v1.Activity/"];
@@ -46,7 +47,8 @@ pub(crate) async fn follow(front: Arc<Front>, cluster: ClusterId) {
 
 async fn read(front: &Front, cluster: ClusterId, timeout: Duration) -> Result<Arc<ClusterHistory>, Error> {
     let history = Arc::new(lineage::read(front, cluster, Instant::now() + timeout).boxed().await?);
-    // Only `follow` replaces a history that has an id, because a call's read may be older than its.
+    // Only `follow` may replace a cached history that has an id. A read made for a client's call may be older than the
+    // one that `follow` cached.
     let mut cached = front.history().write();
     if cached.as_ref().is_none_or(|cached| cached.id.is_none()) {
         *cached = Some(Arc::clone(&history));
@@ -73,7 +75,8 @@ pub(super) async fn header(front: &Front, cluster: ClusterId) -> String {
     let id = match source::read_version(front.coordinator(), Instant::now() + STATUS_TIMEOUT).boxed().await {
         Ok(Some(version)) if version < HISTORY_ID_SINCE => return NO_HISTORY_ID.to_owned(),
         Ok(Some(_)) => read(front, cluster, STATUS_TIMEOUT).await.ok().and_then(|history| history.id),
-        // A new cluster has no version at first. It will get its id without an upgrade, and then refuse `NO_HISTORY_ID`.
+        // Send nothing while the version is unknown. A new cluster has no version at first and gets its id without an
+        // upgrade, so it would later refuse a client that sends `NO_HISTORY_ID`.
         Ok(None) | Err(_) => None,
     };
     id.map_or_else(String::new, |id| id.to_string())
@@ -87,13 +90,14 @@ pub(crate) async fn check(front: &Front, cluster: ClusterId, path: &str, headers
         return same_cluster;
     };
     let named = ClusterHistory { id: id.parse().ok(), ..ClusterHistory::unknown(named) };
-    // A client may have learned from another node that an upgrade has given the cluster its id.
+    // Ignore a cached history without an id if the client sends one. The client may have learned from another node that
+    // an upgrade has given the cluster its id.
     let cached = front.history().read().clone().filter(|own| own.id.is_some() || named.id.is_none());
     let is_status = || STATUS_CALLS.iter().any(|call| path.starts_with(call));
     let own = match cached {
         Some(own) => own,
         None if same_cluster.is_err() => return same_cluster,
-        // A replica may be stale, so it admits a client but refuses none.
+        // The local catalog replica may be stale, so use it only to admit a client, never to refuse one.
         None if local(front, cluster).is_some_and(|own| admit(&own, &named).is_ok()) => return Ok(()),
         None => match read(front, cluster, if is_status() { STATUS_TIMEOUT } else { READ_TIMEOUT }).await {
             Ok(own) => own,

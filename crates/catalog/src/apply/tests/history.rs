@@ -52,7 +52,7 @@ fn a_history_continues_through_promotions_and_recoveries_but_never_through_a_res
     assert_eq!(all.map(continued), [vec![0], vec![0, 1], vec![0, 1, 2], vec![3], vec![3, 4], vec![5]]);
     assert_eq!(after_drill.descent_from(&first).map(|ancestor| ancestor.descent), Some(Restore));
 
-    // A recovery without a catalog knows only the cluster id, which the way back repeats.
+    // A recovery without a catalog knows only its ancestor's cluster id, and a later failback reuses that id.
     let blind = child(&ClusterHistory::unknown(first.cluster), Recovery, 2, 2);
     let back = child(&blind, Promotion, 1, 3);
     assert!(blind.continues(&first) && back.continues(&blind) && !blind.continues(&back));

@@ -1,4 +1,4 @@
-//! Shows a part of a replica's log to a peer that asks.
+//! Answers a peer's fork check with an excerpt of the local replica's log.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,7 +20,8 @@ use crate::status::Nodes;
 
 /// The name under which nodes answer a [`Question`]. An older release answers that it has no such port.
 pub const PORT: &str = "forks";
-/// How long a leader tries to reach a majority. It cannot if it needs the replica that asks.
+/// How long a leader tries to confirm its leadership with a majority. That fails if the majority needs the asking
+/// replica.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Message)]
@@ -48,7 +49,7 @@ pub struct Answer {
 
 /// Answers questions from now on.
 pub fn serve(peers: &PeerPool, nodes: &Arc<Nodes>, log: &Arc<NodeLog>) {
-    // The pool must keep neither alive.
+    // Use weak references, so that the peer pool does not keep `nodes` or `log` alive.
     let (nodes, log) = (Arc::downgrade(nodes), Arc::downgrade(log));
     peers.serve_port(PORT, move |_, question| {
         let parts = nodes.upgrade().zip(log.upgrade());
@@ -82,8 +83,9 @@ pub fn committed(group: &Group) -> Option<Fingerprint> {
     committed.max(*group.fsm().applied_log_id().borrow()).map(Fingerprint::of_id)
 }
 
-/// Reads an excerpt for a replica whose commit index is `other`, with the window at `window`. Whatever cannot be read
-/// is left out, and proves nothing. The log and the store report their own damage.
+/// Reads an excerpt to compare with a replica whose commit index is `other`. The window of entries starts at index
+/// `window`. Unreadable entries are left out and do not count as evidence; the log and the store report their own
+/// corruption.
 pub async fn read(log: &NodeLog, group: &Group, committed: Option<Fingerprint>, other: u64, window: u64) -> Excerpt {
     let mut log = log.group(group.id());
     let (mut reader, mut excerpt) = (log.get_log_reader().await, Excerpt { committed, ..Excerpt::default() });

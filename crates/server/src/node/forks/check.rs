@@ -1,4 +1,4 @@
-//! Admits a leader or a candidate to a replica only if their logs belong to one history.
+//! Lets messages from a leader or a candidate reach a replica only if both logs belong to the same history.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,10 +23,11 @@ use crate::status::Nodes;
 const ASK_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a refusal holds before the node is asked again.
 const REFUSAL_TTL: Duration = Duration::from_secs(1);
-/// A node that was connected for this long while the group worked has been checked by its leader.
+/// A peer needs no check if it had been connected for this long at the replica's last contact with a leader or quorum.
+/// The group's leader has then already checked it.
 const SETTLED: Duration = Duration::from_secs(5);
-/// A node that has been connected for this long and cannot be asked is checked by log ids alone. The link may work in one
-/// direction only, and the group may have no other leader.
+/// If a peer has been connected for this long and still cannot be queried, the replica checks only its log ids. The
+/// link may work in one direction only, and the group may have no other leader.
 const MAX_UNASKED: Duration = Duration::from_secs(10);
 
 /// Checks the messages to one replica.
@@ -87,7 +88,7 @@ impl ForkCheck {
         self.admit(sender(request.vote, false), None).await
     }
 
-    /// What a leader's message proves by itself.
+    /// Returns evidence of a fork that the leader's message contains by itself, without a log comparison.
     fn evidence_in(&self, vote: Vote, mut ids: impl Iterator<Item = LogId>) -> Option<String> {
         let (committed, mine) = (answer::committed(&self.group), self.vote());
         let (leader, term) = (vote.leader_id.voted_for, vote.leader_id.term);
@@ -119,7 +120,8 @@ impl ForkCheck {
         result.map_err(|why| EndpointError(format!("{why}; nothing was changed")))
     }
 
-    /// The result, if it needs no exchange. A fork needs a separation, so an admission lasts as long as its connection.
+    /// Returns the verdict if it is known without querying the sender. Histories can fork only while the nodes are
+    /// disconnected, so an admission stays valid for as long as the connection lasts.
     fn recall(&self, sender: Sender, has_evidence: bool) -> Option<Result<(), String>> {
         if let Some(evidence) = &*self.forked.borrow() {
             return Some(Err(evidence.clone()));
@@ -155,7 +157,8 @@ impl ForkCheck {
         result
     }
 
-    /// Compares the logs. The outer error means that the sender did not answer, or has left a doubt open.
+    /// Compares the logs. The inner result is the verdict. The outer error means that there is none yet: the sender did
+    /// not answer, or a fork is suspected but unproven.
     async fn examine(&self, sender: Sender, evidence: Option<String>) -> Result<Result<(), String>, String> {
         let (node, group, committed) = (sender.node, self.group.id(), answer::committed(&self.group));
         let (must_have_committed, index) = (self.must_have_committed(sender), committed.map_or(0, |last| last.index));
@@ -184,13 +187,15 @@ impl ForkCheck {
         } else if proof.is_some() {
             self.nodes.repairs.forks.dispute(group, &why);
         } else {
-            // The proof may only have been slow. If the leader needs this replica, `MAX_UNASKED` ends the wait.
+            // Do not cache a verdict: the leadership proof may just have been slow. If the leader needs this replica
+            // for its majority, `MAX_UNASKED` ends the wait.
             return Err(format!("{why}, and has not proven a majority"));
         }
         Ok(Err(why))
     }
 
-    /// Entries that the leader cannot show may have been acknowledged, if a restored node has helped to elect it.
+    /// Returns a reason to suspect a fork if a connected voter was restored from an old disk image. Its vote may have
+    /// elected a leader that lacks acknowledged entries.
     async fn doubt(&self, leader: NodeId, committed: u64) -> Option<String> {
         let voters = Vec::from_iter(self.group.raft().voter_ids().map(NodeId));
         let asked = voters.into_iter().filter(|node| self.peers.is_connected(*node)).map(|node| async move {

@@ -1,4 +1,4 @@
-//! What two replicas tell each other of their logs, and what follows from it. This module does no I/O.
+//! The log excerpts that two replicas exchange, and the rules that detect a fork from them. This module does no I/O.
 //!
 //! Log ids alone do not show every fork. A restored node has forgotten its vote, so one term can have two leaders, whose
 //! entries have equal ids. Fingerprints therefore include the content.
@@ -13,7 +13,8 @@ use drover_rafttypes::{Entry, LogId, Payload};
 use drover_wire::proto::storage::v1::Landmark;
 use prost::Message;
 
-/// How many entries are compared from the commit index on. The first entries of two terms are equal, the next are not.
+/// How many entries are compared, starting at the commit index. One is not enough: two leaders of the same term write
+/// identical first entries, and only the later ones differ.
 pub const WINDOW: u64 = 8;
 
 /// Identifies one entry.
@@ -75,7 +76,7 @@ pub struct Excerpt {
     /// The landmarks around the last entry that both replicas have committed. Empty below cluster version 0.8.
     #[prost(message, repeated, tag = "4")]
     pub landmarks: Vec<Fingerprint>,
-    /// The log has no other landmark between the first of those and this index.
+    /// `landmarks` is complete from its first element up to this index.
     #[prost(uint64, tag = "5")]
     pub landmarks_through: u64,
 }

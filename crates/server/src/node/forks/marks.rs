@@ -8,14 +8,15 @@ use drover_fsm::node::Command;
 use drover_raftgroup::Group;
 use tokio::sync::watch;
 
-/// An older replica stops at the command.
+/// The first cluster version with `MarkLeadership`. A replica of an older release would stop on that command.
 const SINCE: Version = Version::new(0, 8);
 const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Marks each leadership of `group`, once the cluster `version` allows it. Runs until it is dropped.
 pub async fn mark_leaderships(group: Arc<Group>, mut version: watch::Receiver<Version>) {
-    // A node that has just started may accept writes before it has read the version. A landmark proves it too.
+    // Skip waiting for the cluster version if a landmark exists, which proves that the version is high enough. A node
+    // that has just started may accept writes before it has read the version.
     let is_marked = group.fsm().landmarks().await.is_ok_and(|(landmarks, _)| !landmarks.is_empty());
     if !is_marked && version.wait_for(|version| *version >= SINCE).await.is_err() {
         return;

@@ -1,7 +1,9 @@
-//! Lets a restored node serve until its groups can spare it, if it was already serving when a peer exposed it.
+//! Keeps a node that was restored from an old disk image running until its groups have a majority without it. This
+//! applies only if the node was already serving when a peer detected the restore.
 //!
-//! Such a node may have committed new writes with a majority, and the peer's replicas may be the ones that must go.
-//! Stopping it would then undo nothing, and leave no majority. A node that is exposed before it has served stops at once.
+//! Such a node may have committed new writes with a majority, so the peer's replicas may be the ones to discard.
+//! Stopping the node would then undo nothing, and leave no majority. A node whose restore is detected before it has
+//! served stops at once.
 
 use std::io;
 use std::path::Path;
@@ -37,9 +39,9 @@ impl Outdated {
         Ok(Self(watch::Sender::new(saved)))
     }
 
-    /// Returns the function that decides whether the node stays when a peer exposes it.
+    /// Returns the callback that decides whether the node keeps serving when a peer detects that it was restored.
     pub fn tolerance(&self, directory: &Arc<GroupDirectory>) -> impl Fn(&str) -> bool + use<> {
-        // The directory's groups keep the transport, which keeps this function.
+        // Use a weak reference to avoid a cycle: the directory's groups own the transport, which owns this callback.
         let (this, directory) = (self.clone(), Arc::downgrade(directory));
         move |evidence: &str| {
             if directory.upgrade().is_some_and(|directory| has_served(&directory)) {

@@ -1,7 +1,7 @@
-//! Stops a replica whose history a majority has left, and sets its files aside for the operator.
+//! Stops a replica whose history has forked from the majority's, and sets its files aside for the operator.
 //!
-//! The store lacks what it has not flushed, and the replica may not know that its last entries were committed. The log
-//! goes when the replica is replaced, so all of it is applied to the store first.
+//! The node applies the whole log to the store first, because the log is deleted when the replica is replaced. The
+//! store lacks unflushed writes, and the replica may not know that its last entries were committed.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -29,9 +29,10 @@ impl Replicas {
         self.parts.service.withdraw(id);
         self.parts.directory.set(id, Replica::Stopped(why.clone()));
         group.shutdown().await;
-        // The attempt to open it again sets the files aside.
+        // Schedule an immediate attempt to reopen the replica. That attempt sets the files aside.
         self.faults().stopped(id, replica, Some(Severity::Fatal), Some(Instant::now()));
-        // The caches of the catalog only move forward, and those of the lost history may be ahead of the cluster.
+        // Restart the node if the catalog group has forked. Catalog caches accept only newer versions, and those from
+        // the losing history may be ahead of the cluster's.
         if id == GroupId::DEFAULT && !self.parts.untrusted.has_unsaved() {
             let why = format!("its copy of the catalog is wrong, because {why}");
             self.parts.reversion.restart(why, reversion::Cause::CatalogForked);

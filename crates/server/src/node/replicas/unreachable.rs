@@ -1,7 +1,7 @@
 //! Gives up the leaderships of a node to which the other voters cannot connect.
 //!
-//! Heartbeats and their responses use the leader's own connections, so Raft notices nothing. Forwarded requests use those
-//! of the other nodes, which then serve nothing.
+//! Heartbeats and their responses use the leader's outbound connections, so Raft notices nothing. But the other nodes
+//! forward requests over their own connections to the leader, so they cannot serve their clients.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +27,8 @@ impl Replicas {
             tokio::time::sleep(POLL_INTERVAL).await;
             let is_one_way = |node: &NodeId| peers.is_connected(*node) && peers.inbound_age(*node).is_none();
             let one_way: BTreeSet<NodeId> = peers.nodes().into_iter().filter(is_one_way).collect();
-            // One connection of a pair always comes first, so a single poll shows nothing.
+            // Require two polls in a row. The two directions never connect at the same instant, so a new link is
+            // briefly one-way.
             let blocked = &one_way & &before;
             before = one_way;
             if blocked.is_empty() {
@@ -42,7 +43,8 @@ impl Replicas {
         }
     }
 
-    /// Keeps the leadership unless another voter has links with a majority, because this node still serves its own clients.
+    /// Transfers leadership to a voter that has links with a majority. If there is none, this node stays leader,
+    /// because it can still serve its own clients.
     async fn yield_group(&self, group: Arc<Group>, statuses: &[NodeStatus]) {
         let up = || statuses.iter().filter(|one| one.error.is_empty());
         let is_linked =

@@ -1,4 +1,4 @@
-//! Where each management response has keys.
+//! Lists the fields of each management response that can contain keys, and masks them.
 
 use bytes::Bytes;
 use drover_keys::{End, Interval};
@@ -153,7 +153,7 @@ impl HasKeys for v1::TxnState {
     fn hide(&mut self, _: &Mask) {}
 }
 
-/// The service hides the boundary, because it takes it back.
+/// The merge service masks the boundary itself, because the client sends it back and the service must resolve it.
 impl HasKeys for v1::MergePlan {
     fn hide(&mut self, _: &Mask) {}
 }

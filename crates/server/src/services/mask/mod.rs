@@ -5,15 +5,16 @@
 //! Route bounds, hot keys and locked keys are users' keys, and a key can be a secret such as a session id. A [`Mask`]
 //! replaces each with a [`StandIn`], and `messages` applies it to every response that has keys.
 //!
-//! A *landmark* is a key that the caller knows anyway: an end of one of its grants, or of a keyspace. A stand-in extends
-//! the last landmark below its key, and stays below the next.
+//! A *landmark* is a key that the caller already knows: a bound of one of its grants, or of a keyspace. A stand-in
+//! starts with the last landmark below the hidden key, and sorts before the next landmark.
 //!
 //! # Invariants
 //!
 //! - Masked routes are still in order, adjacent, and in their keyspaces, so clients route and cut them as usual.
 //! - A stand-in depends on its key only through the key's route and landmark.
-//! - A request names no hidden key of the caller's choice. Its result would tell on which side of that key a bound lies, and
-//!   a bisection would find the bound. For the same reason, a caller makes landmarks only of keys that it may read.
+//! - A request may not name a key that the caller cannot read. The result would show on which side of that key a route
+//!   bound lies, so a binary search would find the bound. For the same reason, a caller may create landmarks only at
+//!   keys that it may read.
 //! - A request may name a route's bound by its stand-in, so an operator needs no grant to move or merge routes.
 
 mod messages;
@@ -51,7 +52,8 @@ pub(crate) async fn masked<T: HasKeys>(
     front: &Front,
     work: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
-    // A denial must precede the work, and the map must follow it.
+    // Get the permissions before the work, so that a denied call changes nothing. Get the route map after it, so that
+    // the map has any routes that the work created.
     let permissions = caller.current_permissions()?;
     let result = work.await;
     Mask::new(permissions, front.coordinator().routes().current()).result(result)
@@ -128,7 +130,8 @@ impl Mask {
     }
 }
 
-/// A prefix whose stand-ins lie between two landmarks. `None` if they differ only by zeros, as do all keys between them.
+/// Returns a prefix whose stand-ins sort between two landmarks. Returns `None` if `above` is `below` followed by zero
+/// bytes: every key between them has that form too, so there is nothing to hide.
 fn prefix_between(below: &[u8], above: Option<&Bytes>) -> Option<Vec<u8>> {
     let Some(rest) = above.and_then(|above| above.strip_prefix(below)) else { return Some(below.to_vec()) };
     Some([below, &rest[..rest.iter().position(|byte| *byte != 0)?]].concat())
