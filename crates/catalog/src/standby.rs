@@ -1,7 +1,7 @@
 //! A cluster that follows the backups of another (`docs/internals/design/0052-standby.md`).
 //!
-//! One process at a time, the *follower*, may change a standby's keys and keyspaces. It names itself with a random
-//! *epoch*, which the route map carries.
+//! Only one process at a time, the *follower*, may change a standby's keys and keyspaces. It identifies itself with a
+//! random *epoch*, a fencing token that the route map carries. This is not a Raft follower.
 //!
 //! ```text
 //! none ⇄ Following ⇄ Promoting ─▶ Promoted
@@ -9,8 +9,8 @@
 //!
 //! # Invariants
 //!
-//! - A follower writes nothing until the groups refuse the maps of all earlier epochs.
-//! - Each change names the version that it follows, so a delayed one has no effect.
+//! - A follower writes nothing until the groups reject requests that use the route map of an earlier epoch.
+//! - Each change carries the version that it expects, so a delayed change has no effect.
 //! - A promotion is final. Otherwise a follower that is restarted would overwrite the cluster's new data.
 
 use bytes::Bytes;
@@ -30,7 +30,7 @@ pub const MAX_POSITION_BYTES: usize = 512 << 10;
 /// The maximum size of [`Standby::failure`].
 pub const MAX_FAILURE_BYTES: usize = 1 << 10;
 
-/// How far a standby has come.
+/// A standby's stage on the way to promotion.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Phase {
     /// Any follower may take over.
@@ -45,7 +45,7 @@ pub enum Phase {
 /// The state of a standby.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Standby {
-    /// How far it has come.
+    /// Whether it is following, being promoted or promoted.
     pub phase: Phase,
     /// Counts the followers' changes.
     pub version: u64,
@@ -57,13 +57,13 @@ pub struct Standby {
     pub progress: Progress,
     /// When the cluster became a standby.
     pub since: PhysicalMs,
-    /// The time between the last two backups that it applied, or zero. It stands in for [`Progress::period_ms`].
+    /// The time between the last two applied backups, or zero. Used when [`Progress::period_ms`] is zero.
     pub period_ms: u64,
     /// Why the follower has stopped or keeps failing, or empty.
     pub failure: String,
 }
 
-/// What the route map says of a [`Standby`], or of a cluster whose writes are stopped.
+/// The write fence in the route map of a [`Standby`], or of a cluster whose writes are stopped.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Fence {
     /// The epoch of the only writer, or zero after a promotion has failed.
@@ -115,7 +115,8 @@ pub enum StandbyStep {
     Cancel,
     /// Ends the promotion.
     Finish,
-    /// Replaces the failure. A follower may be unable to claim, so this ignores the epoch and leaves the version as it is.
+    /// Replaces the failure message. A failing follower may hold no claim, so this ignores the epoch and does not
+    /// change the version.
     Report(String),
 }
 
@@ -152,8 +153,8 @@ impl Standby {
         self.phase != Phase::Promoted
     }
 
-    /// How much a promotion at `now` would lose, if no newer backup existed. Until the first backup is applied, it is the
-    /// age of the standby.
+    /// The age of the last applied backup: the window of writes that a promotion at `now` would lose without a newer
+    /// backup. Until the first backup is applied, it is the age of the standby.
     pub fn lag_ms(&self, now: PhysicalMs) -> u64 {
         let from = self.progress.backup.as_ref().map_or(self.since, |(_, at)| at.physical());
         now.unix_ms().saturating_sub(from.unix_ms())
@@ -168,7 +169,7 @@ impl Standby {
 }
 
 impl Catalog {
-    /// The state of the standby, unless the cluster is none or was promoted.
+    /// The state of the standby. `None` if the cluster is not a standby or was promoted.
     pub fn standby(&self) -> Option<&Standby> {
         self.contents.as_ref()?.keyspaces.standby()
     }

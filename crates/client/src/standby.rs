@@ -1,4 +1,4 @@
-//! The stop of writes before a switch of sites, and the internal calls of a standby's follower, which is in `drover-backup`.
+//! Calls that stop writes before a switchover, and the internal calls of a standby's follower (see `drover-backup`).
 
 use std::num::NonZeroU64;
 
@@ -30,7 +30,7 @@ impl Client {
         settings.expect_cluster(self.cluster_id().await?).connect().await
     }
 
-    /// Takes a follower's step, and returns the state after it.
+    /// Sends one state change from a follower, and returns the standby's new state.
     ///
     /// # Errors
     /// `FAILED_PRECONDITION` if the standby has changed. Unknown if a response was lost; the call is safe to repeat.

@@ -1,4 +1,4 @@
-//! The directory that a process has locked, as opposed to whatever its path leads to later.
+//! Tracks the directory that the process has locked, even if its path later points elsewhere.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use crate::{DataDirError, DirLock, durable};
 pub(crate) struct Home {
     /// The path through which files are opened: the given one, or `.` after [`Home::enter`].
     pub root: PathBuf,
-    /// Has the absolute form of the given path.
+    /// The open directory, with the absolute form of the given path.
     pub anchor: Anchor,
     is_entered: bool,
     _lock: DirLock,
@@ -30,7 +30,7 @@ impl Home {
 
     /// Makes it the working directory, and opens its files by relative paths from now on.
     pub fn enter(&mut self) -> Result<(), DataDirError> {
-        // All that was read so far must have come from this directory.
+        // Check first that the path still points here, so that earlier reads came from this directory.
         self.check_root()?;
         if !guards::on(Guard::DirectoryEntered) {
             return Ok(());

@@ -1,7 +1,8 @@
 //! The file `OWNER` in `raftlog/` and in `groups/`, which may be volumes of their own. It has the format of `identity`.
 //!
-//! Without it, a node that is given another node's volume would vote with that node's log, accuse its peers with that
-//! node's stamps, and delete stores that it has no record of. Nodes write it from cluster version 0.7.
+//! The file detects that another node's volume is mounted. Without it, this node would vote with the other node's log,
+//! use its stamps to wrongly report peers as restored from an old copy, and delete stores that it has no record of.
+//! Nodes write the file from cluster version 0.7.
 
 use std::{fs, io};
 
@@ -19,7 +20,8 @@ impl DataDir {
         self.home.check_root()?;
         for dir in [RAFTLOG, GROUPS].map(|name| self.root().join(name)) {
             let refusal = |source| DataDirError::Io { doing: "use", path: dir.clone(), source };
-            // A recovery changes the cluster id, and keeps the store id. A damaged file names nobody.
+            // Compare store ids, because a recovery changes the cluster id but keeps the store id. Ignore a damaged
+            // file.
             match fs::read(dir.join(FILE)).map(|bytes| Identity::decode(&bytes)) {
                 Ok(Ok(Identity { cluster, node, store, .. })) if store != self.store_id() => {
                     return Err(refusal(io::Error::other(format!(

@@ -12,15 +12,16 @@ use parking_lot::Mutex;
 use crate::audit::LocalEvent;
 use crate::{Front, Ingress};
 
-/// A subject can quote a request, and every replica of the catalog keeps thousands of them in memory.
+/// Subjects are truncated to this size. A subject can quote a request, and every catalog replica keeps thousands of
+/// them in memory.
 const MAX_SUBJECT_BYTES: usize = 384;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// How many range deletes of one source the log takes at once, and the time in which it gains another.
+/// Token bucket per source: `BURST` range deletes are audited at once, then one more per `REFILL`.
 const BURST: u32 = 20;
 const REFILL: Duration = Duration::from_secs(600);
 
-/// Limits the range deletes in the cluster's audit log. A program may send many a second, which would displace all
-/// other events. Each source has the time by which its burst is whole again.
+/// Rate-limits range-delete events in the cluster's audit log. A program may send many a second, which would displace
+/// all other events. Maps each source to the time at which its token bucket is full again.
 #[derive(Default)]
 pub(crate) struct RangeDeletes(Mutex<HashMap<String, Instant>>);
 
@@ -69,7 +70,8 @@ impl Ingress {
             let front = ingress.front.wait().await;
             let mut details = None;
             let mut result = ingress.attempt(front, &event, &mut details).await;
-            // The node may stop before the catalog returns, so the audit file gets the event now.
+            // Write the event to the local audit file now, because the node may stop before the catalog is available
+            // again.
             if result.is_err() {
                 ingress.events().record(event.clone());
             }

@@ -1,4 +1,4 @@
-//! The one function from evidence to action.
+//! Maps the evidence about a failure to the node's next action.
 
 use drover_guards::{self as guards, Guard};
 
@@ -31,13 +31,13 @@ pub enum Action {
     Retry,
     /// Offer the replica for replacement. The planner removes it only if the other voters can commit without it.
     Replace,
-    /// Copy the log's votes, windows and live entries into new files, and delete the old ones.
+    /// Copy the log's votes, index ranges and live entries into new files, and delete the old ones.
     RewriteLog,
-    /// Stop voting and start again, which opens every directory again.
+    /// Stop voting and restart, which reopens every directory.
     Restart,
     /// Record that the log must never be used again, and restart.
     DistrustLog,
-    /// Give up the log and all replicas. This cannot be undone.
+    /// Discard the log and all replicas. This cannot be undone.
     GiveUpLog,
 }
 
@@ -51,7 +51,7 @@ pub fn decide(subject: Subject, finding: &Finding) -> Action {
         Subject::Store => Action::Replace,
         Subject::LogFile => Action::RewriteLog,
         Subject::LiveEntries | Subject::LogDirectory if is_proven => Action::DistrustLog,
-        // The node still serves, and after a restart it could not open this log.
+        // Do not restart: the node still serves now, but could not open this log again.
         Subject::LiveEntries => Action::Retry,
         Subject::LogDirectory | Subject::Directory => Action::Restart,
         Subject::ClosedLog { is_dispensable: true } => Action::GiveUpLog,

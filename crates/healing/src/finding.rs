@@ -6,11 +6,13 @@ use crate::Grade;
 
 /// How long a suspicion must last before a node acts on it.
 pub const TOLERANCE: Duration = Duration::from_secs(15);
-/// The most that one failure adds. Two short faults with a slow check between them must not look like a long one.
+/// Cap on the time that one failure adds to a suspicion's duration. Otherwise two short faults with a slow check
+/// between them would look like one long fault.
 const MAX_STEP: Duration = Duration::from_secs(5);
-/// A fault that returns this often persists too, so that a replica that keeps stopping is replaced in the end.
+/// A fault that recurs this many times also counts as persistent, so that a replica that keeps stopping is eventually
+/// replaced.
 const MAX_EPISODES: u8 = 15;
-/// How long a disproved suspicion is remembered.
+/// The episode count resets if a cleared fault does not recur within this time.
 const MEMORY: Duration = Duration::from_secs(60);
 
 /// The evidence against one store, log or directory. Times are readings of any one monotonic clock.
@@ -18,9 +20,9 @@ const MEMORY: Duration = Duration::from_secs(60);
 pub struct Finding {
     /// `None` before the first failure, and after a success.
     grade: Option<Grade>,
-    /// For how long the failures since the last success have been suspicions.
+    /// The total duration of `Suspicion` failures since the last success.
     lasted: Duration,
-    /// How often a suspicion has begun within [`MEMORY`] of the failure before it.
+    /// The number of separate suspicions, each starting within [`MEMORY`] of the previous failure.
     episodes: u8,
     /// When the last failure was.
     last: Duration,

@@ -1,11 +1,12 @@
-//! How much one failure says about a file.
+//! Classifies an I/O failure by how strongly it indicates a damaged file.
 
 use std::io::{self, ErrorKind};
 
 /// The system's messages for a lack of descriptors, memory or space. RocksDB and raft-engine return no error numbers.
 const SHORTAGES: [&str; 4] =
     ["Too many open files", "Cannot allocate memory", "No space left on device", "Disk quota exceeded"];
-/// Both libraries may also report corruption when a call has failed or a file is absent.
+/// A corruption report with one of these phrases is not proof. Both libraries may also report corruption when a system
+/// call fails or a file is missing.
 const NOT_WRONG_BYTES: [&str; 4] = ["IO error", "(os error ", "No such file", "is missing"];
 
 /// The strength of the evidence, from weakest to strongest.
@@ -29,7 +30,8 @@ impl Grade {
         }
     }
 
-    /// Grades the message of a storage library, which `claims_corruption` or not.
+    /// Grades a storage library's error message. `claims_corruption` says whether the library reported it as
+    /// corruption.
     pub fn of_message(message: &str, claims_corruption: bool) -> Self {
         let mentions = |phrases: &[&str]| phrases.iter().any(|phrase| message.contains(phrase));
         if mentions(&SHORTAGES) {

@@ -7,8 +7,8 @@
 //!
 //! # Invariant
 //!
-//! Whatever a node does by itself leaves its cluster at least as able to serve, and to recover, as doing nothing would.
-//! Most faults pass, and many hit all nodes at once, so nothing irreversible follows from a fault that may still pass.
+//! No automatic action leaves the cluster less able to serve or recover than doing nothing would. Most faults are
+//! transient, and many hit all nodes at once, so a node does nothing irreversible while a fault may still be transient.
 //!
 //! This crate does no I/O and reads no clock.
 

@@ -1,5 +1,6 @@
-//! Unique microseconds. A millisecond's 65,536 timestamps are spread evenly over its 1,000 microseconds, and a
-//! microsecond belongs to the holder of its first timestamp.
+//! Derives unique microsecond values from timestamps. A millisecond's 65,536 timestamps are spread evenly over its
+//! 1,000 microseconds. Each microsecond belongs to the first timestamp that falls in it, so disjoint ranges of
+//! timestamps never share one.
 
 use std::ops::Range;
 

@@ -1,6 +1,7 @@
 //! Whether a group can commit without some of its voters.
 //!
-//! Heartbeats do not show that. A follower that waits for a snapshot, or has no space for entries, answers them all.
+//! Heartbeats do not show that: a follower still answers them while it waits for a snapshot or has no space for
+//! entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,9 +29,9 @@ pub struct Quorum {
 enum Standing {
     /// It appends new entries as they come.
     Appends,
-    /// So does this one, but its disk is full, and clients' writes need a majority with space.
+    /// It appends new entries, but its disk is full. Client writes need a majority with free space.
     Full,
-    /// It does not, for a reason that completes "node 3 ...".
+    /// It cannot append. The reason completes the sentence "node 3 ...".
     Cannot(&'static str),
 }
 
@@ -61,7 +62,8 @@ impl Quorum {
     /// Names a voter that would be needed, and why it cannot help.
     pub fn check_absence(&self, voters: &[NodeId], absent: &[NodeId]) -> Result<(), String> {
         let present: Vec<NodeId> = voters.iter().copied().filter(|node| !absent.contains(node)).collect();
-        // The ports accept writes while a majority has space, even if some of it lags.
+        // Require free space only if a majority has it now, lagging voters included, because the ports then accept
+        // writes.
         let needs_space = 2 * voters.iter().filter(|node| self.with_space.contains(node)).count() > voters.len();
         self.check(&present, voters.len(), needs_space, if absent.len() > 1 { "them" } else { "it" })
     }
@@ -75,7 +77,7 @@ impl Quorum {
             .map_err(|why| format!("the replica on node {removed} stays, because {why}"))
     }
 
-    /// Checks that those `left` are a majority of `size` voters.
+    /// Checks that the nodes in `left` that can append form a majority of `size` voters.
     fn check(&self, left: &[NodeId], size: usize, needs_space: bool, missing: &str) -> Result<(), String> {
         if !self.has_leader {
             return Err(format!("group {} has no leader", self.group));
@@ -103,7 +105,7 @@ fn standing((node, replica): Report, (leader_node, leader): Report) -> Standing 
     let follows = matches!(replica.role(), Role::Follower | Role::Learner)
         && replica.term == leader.term
         && leader.follower_silence_ms.get(&id).is_none_or(|ms| *ms < MAX_FOLLOWER_SILENCE_MS);
-    // Behind the start of the leader's log, only a snapshot helps.
+    // A follower that is behind the start of the leader's log needs a snapshot, however small its lag.
     let max_lag = MAX_LAG_ENTRIES.min(leader.last_log_index.saturating_sub(leader.purged_index));
     let is_caught_up = leader.follower_lag.get(&id).is_some_and(|lag| *lag <= max_lag)
         && !leader_node.snapshots.iter().any(|one| (one.group_id, one.to_node) == (leader.group_id, id));

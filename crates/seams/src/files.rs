@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Advice, fadvise};
 
-/// A directory that the process holds open, and the path by which it found it. A mount, an unmount or a rename can make
-/// that path lead elsewhere, and files that are then written or deleted by name would be another directory's.
+/// An open handle to a directory, and the path that it was opened by. A mount, unmount or rename can make the path
+/// point elsewhere, and writes or deletes by name would then hit another directory.
 #[derive(Debug)]
 pub struct Anchor {
     path: PathBuf,
@@ -61,7 +61,7 @@ impl Anchor {
         }
     }
 
-    /// Makes it the working directory of the process. Relative paths then lead into it wherever it goes.
+    /// Makes this the working directory of the process. Relative paths then resolve inside it even if it is moved.
     pub fn enter(&self) -> io::Result<()> {
         Ok(rustix::process::fchdir(&self.dir)?)
     }

@@ -21,8 +21,8 @@ pub(crate) fn is_selected(own: &Certificate, public: &Certificate, name: &Server
     matches!(name, ServerName::DnsName(_)) && public.has_name(name) && !own.has_name(name)
 }
 
-/// Parses the pair, and refuses one that would give its holder any rights. The company that issued it may also use it
-/// on other servers.
+/// Parses the public certificate and its key. Refuses a pair that could authenticate to the cluster, because the same
+/// pair may also be installed on other servers.
 pub(crate) fn parse(
     pair: &(Pem, Pem),
     own: Option<&Identity>,

@@ -1,12 +1,14 @@
-//! Timers, which lead the sweeper to an object soon after it expires.
+//! Expiry timers, which make the sweeper visit an object soon after it expires.
 //!
-//! A timer is the empty row `00 00 'e' | second (8, BE) | key of the metadata row`. It lies in another group than its
-//! object, so the node writes it after the commit, together with others. One that a crash loses leaves its object to
-//! the walk. Any node may fire it: that sweeps the object's rows, and sets a new timer if the object will still expire.
+//! A timer is the empty row `00 00 'e' | second (8, BE) | key of the metadata row`. It may be in a different group from
+//! its object, so the node writes timers in batches after the commit. If a crash loses a timer, the sweeper's periodic
+//! scan finds the object. Any node may fire a timer: it sweeps the object's rows, and sets a new timer if the object
+//! still has an expiry.
 //!
-//! A renewal therefore needs no write. Timers are never cancelled, so [`due_second`] keeps them few.
+//! Extending a TTL therefore needs no timer write. Timers are never cancelled, so [`due_second`] rounds their times to
+//! make duplicates share a row.
 //!
-//! Such a timer is up to 24 s late, which is too long for large objects that live for a second. Those also get a
+//! A stored timer fires up to 24 s late, which is too long for large objects that live for a second. Those also get a
 //! *prompt* timer, which exists only in the memory of the node that wrote them.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +32,7 @@ use crate::{Row, Version};
 
 const PREFIX: &[u8] = b"\0\0e";
 const SINCE: Version = Version::new(0, 7);
-/// The periods of the grids on which timers lie, in seconds. Each divides the one before it.
+/// Timers are rounded to multiples of these periods, in seconds. Each period divides the one before it.
 const GRIDS: [u64; 3] = [4_096, 256, 16];
 /// Limits the timers that wait to be written.
 const MAX_UNSAVED_BYTES: usize = 8 << 20;
@@ -43,8 +45,9 @@ const PROMPT_MS: u64 = 60_000;
 const PROMPT_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_PROMPT_TIMERS: usize = 4_096;
 
-/// When to look at an object next. That is the last point before its expiry on the coarsest grid that has one left, and
-/// finally the first point after it. All timers of an object thus come to be the same row, and none lasts 70 minutes.
+/// The second at which to check an object next. It is the last grid point up to the expiry, on the coarsest grid that
+/// still has such a point in the future; the final timer is the first point after the expiry. An object's timers thus
+/// converge on one row, and none is set 70 minutes or more ahead.
 fn due_second(key: &[u8], now: Timestamp, expire_at: Timestamp) -> u64 {
     // Each object has its own grids, so that their timers do not all fire together.
     let offset = xxh3_64(key) % GRIDS[0];
@@ -66,7 +69,7 @@ fn split(row: &Bytes) -> Option<(u64, Bytes)> {
 /// The timers that a node has yet to write, and its prompt ones.
 #[derive(Default)]
 pub(crate) struct Timers {
-    /// Their rows, and the size of those.
+    /// The rows of the unwritten timers, and their total size in bytes.
     unsaved: Mutex<(BTreeSet<Bytes>, usize)>,
     added: Notify,
     saved: Notify,
@@ -77,7 +80,8 @@ pub(crate) struct Timers {
 
 impl Timers {
     pub fn add(&self, key: &[u8], now: Timestamp, expire_at: Timestamp) {
-        // Many objects are deleted long before they expire. Their timers count against the quota, so the first is short.
+        // Set the first timer only minutes ahead. Many objects are deleted long before they expire, and their timers
+        // count against the quota until they fire.
         let soon = Timestamp::new(now.physical().saturating_add_ms(1_000 * GRIDS[1]), 0);
         self.push(row_key(due_second(key, now, expire_at.min(soon)), key));
     }
@@ -114,7 +118,8 @@ impl Store {
             loop {
                 let fired = Sweeper { store: self, layout }.fire_timers().await;
                 let fired = fired.inspect_err(|error| tracing::debug!(%error, "failed to fire timers; retrying"));
-                // Another node may write an earlier timer and then stop.
+                // Poll at least every `TURN_INTERVAL`: another node may write an earlier timer and stop before firing
+                // it.
                 let _ = timeout(fired.unwrap_or(RETRY_PAUSE).min(TURN_INTERVAL), self.timers.saved.notified()).await;
                 sleep(MAX_DELAY.mul_f64(rand::random())).await;
             }
@@ -198,7 +203,8 @@ impl Sweeper<'_> {
         Ok(())
     }
 
-    /// Sweeps an object, and returns its next timer. An object that expires in between still gets one.
+    /// Sweeps an object, and returns its next timer. The expiry is read first, so an object that expires during the
+    /// sweep still gets a timer.
     async fn fire(&self, key: &Bytes, now: Timestamp) -> Result<Option<Bytes>> {
         let expire_at = self.get(key.clone(), None).await?.and_then(|meta| Row::from(meta).expire_at);
         self.follow(Interval::prefix(key.clone())).await;
@@ -222,7 +228,7 @@ mod tests {
             let timers = Vec::from_iter(std::iter::successors(Some(start), next).take(9));
             assert!(timers.len() <= 6 && (expiry + 1..=expiry + 16).contains(timers.last().unwrap()), "{timers:?}");
         }
-        // A timer of each second, for an object that is always an hour from its expiry.
+        // Start with one timer per second, for an object whose TTL is constantly renewed to an hour.
         let mut timers = BTreeSet::from_iter(1_000_000..1_003_600);
         while let Some(now) = timers.pop_first().filter(|now| *now < 1_020_000) {
             timers.insert(due_second(b"k", second(now), second(now + 3_600)));

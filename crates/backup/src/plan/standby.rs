@@ -1,4 +1,4 @@
-//! Which backup a standby applies next, and how: by its changes, or by comparing.
+//! Plans how a standby reaches a backup: by applying incremental changes, or by comparing all rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,8 @@ use crate::format::served::Revisions;
 use crate::format::text;
 use crate::{Backup, BackupJob, Catalog, Error, Keyspace, Keyspaces, RestoreJob, Result, Settings};
 
-/// What a follower knows of the standby. The cluster stores it, as compressed JSON, before each change that it describes.
+/// The follower's checkpoint. The follower saves it in the cluster, as compressed JSON, before making the changes that
+/// it describes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Position {
@@ -23,17 +24,18 @@ pub struct Position {
     pub applied: Option<BackupJob>,
     /// How the rows may differ from that backup.
     pub partial: Option<Partial>,
-    /// Every mapping that the repository has shown for a keyspace of each name.
+    /// By keyspace name, every mapping from timestamps to etcd revisions that the follower has seen in a backup.
     pub revisions: BTreeMap<String, Vec<Revisions>>,
     pub imported: Imported,
-    /// Set until the keyspaces are those of `applied`. Like `settings`, it is stored only from cluster version 0.8.
+    /// Set while the keyspace changes of `applied` are pending; lists the rows that wait in staging keyspaces. Like
+    /// `settings`, it is stored only from cluster version 0.8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub staged: Option<Vec<Staged>>,
     /// The settings of `applied`, until they are imported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<Settings>,
-    /// How many milliseconds the source's clock has been ahead, and the last snapshot that showed a lead. Stored only from
-    /// cluster version 0.8.
+    /// The largest observed lead of the source's clock in milliseconds, and the raw timestamp of the last backup that
+    /// showed a lead. Stored only from cluster version 0.8.
     #[serde(default, skip_serializing_if = "crate::format::is_default")]
     pub lead: (u64, u64),
 }
@@ -41,12 +43,13 @@ pub struct Position {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "snake_case")]
 pub enum Partial {
-    /// Only in keys that the source changed up to this time.
+    /// Rows differ only in keys that the source changed up to this time.
     UpTo(#[serde(with = "text")] Timestamp),
     Anywhere,
 }
 
-/// The settings that may have come from the source. The standby's own users are not among them, and so are never deleted.
+/// The users, roles and tokens that the follower may have imported from the source. It deletes only these, so the
+/// standby's own users are safe.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Imported {
@@ -54,7 +57,7 @@ pub struct Imported {
     pub roles: BTreeSet<String>,
     /// The expiry of each token, in Unix milliseconds.
     pub tokens: BTreeMap<String, u64>,
-    /// Of the settings that were last applied whole, or zero.
+    /// The checksum of the last fully applied settings, or zero.
     pub checksum: u64,
 }
 
@@ -64,7 +67,8 @@ impl Position {
         zstd::encode_all(&json[..], 0).expect("memory can be read and written").into()
     }
 
-    /// Reads the position of the cluster `cluster`.
+    /// Decodes the position for the cluster with the id `cluster`. If a recovery has changed the id, rows may be lost,
+    /// so the result has no applied backup.
     pub fn decode(bytes: &[u8], cluster: String) -> Result<Self> {
         let position = Self::as_stored(bytes)?;
         if position.cluster == cluster {
@@ -73,12 +77,13 @@ impl Position {
         Ok(Self { cluster, applied: None, staged: None, settings: None, ..position })
     }
 
-    /// Whether the round of `applied` has steps left. They need no repository.
+    /// Whether keyspace or settings changes of `applied` are still pending. Finishing them needs no repository.
     pub fn is_unfinished(&self) -> bool {
         self.staged.is_some() || self.settings.is_some()
     }
 
-    /// Reads a position, although a recovery may have voided it. An empty one has applied nothing.
+    /// Decodes a position without checking whether a recovery has invalidated it. Empty input means that nothing has
+    /// been applied.
     pub fn as_stored(bytes: &[u8]) -> Result<Self> {
         if bytes.is_empty() {
             return Ok(Self::default());
@@ -101,7 +106,7 @@ impl Position {
         let (known_ms, shown_by) = self.lead;
         let lead_ms = at.physical().unix_ms().saturating_sub(now.physical().unix_ms());
         self.lead = match lead_ms {
-            // A later attempt at the same backup proves nothing.
+            // Keep the lead on a retry of the same backup: the local clock has merely passed its snapshot since.
             0 if at.raw() == shown_by => self.lead,
             0 => (0, 0),
             _ => (known_ms.max(lead_ms), at.raw()),
@@ -140,12 +145,14 @@ impl Position {
             }
             link = catalog.backup(parent).ok().filter(|parent| parent.job.at < link.job.at)?;
         }
-        // Two backups that ran at once have one parent. The changes since then include those since either.
+        // Concurrent backups share a parent, so the path may start at an ancestor of `applied`. That is safe: the
+        // changes since the ancestor include all changes since `applied`.
         let is_ancestor = || catalog.chain(&applied.id).is_ok_and(|chain| chain.contains(&link));
         (link.job.at == applied.at || is_ancestor()).then_some(path)
     }
 
-    /// Adds the mappings of all backups. A later one than that of the applied backup may have reached higher revisions.
+    /// Records the revision mappings of all backups in the catalog. A backup newer than the applied one may show that
+    /// the source has issued higher revisions.
     pub fn learn_revisions(&mut self, catalog: &Catalog) {
         for keyspace in catalog.backups().flat_map(|backup| &backup.job.keyspaces) {
             let Some(mapping) = keyspace.revisions() else { continue };
@@ -177,21 +184,21 @@ pub fn restore_job(backup: &BackupJob, cluster: &str) -> RestoreJob {
     }
 }
 
-/// What it takes to bring a standby to the state of one backup.
+/// The plan that brings a standby to the state of one backup.
 pub struct Round<'a> {
     pub job: RestoreJob,
-    /// Whether the standby keeps the previous backup until all rows are written.
+    /// Whether the standby can roll back to the previous backup until all rows are written.
     pub is_reversible: bool,
     /// The keyspaces to drop, and then those to set up, before the rows are written.
     pub drops: Vec<Keyspace>,
     pub keyspaces: Vec<Keyspace>,
-    /// The value of [`Position::staged`] after the rows.
+    /// The value of [`Position::staged`] once the rows are written.
     pub staged: Option<Vec<Staged>>,
     /// The pieces, with the backups that have their rows.
     pub reads: Vec<(Vec<Piece>, Vec<&'a Backup>)>,
-    /// The position from the first change on.
+    /// The position to save before the round's first change. It marks the rows as partial.
     pub during: Position,
-    /// The value of [`Position::applied`] after the rows.
+    /// The value of [`Position::applied`] once the rows are written.
     pub applied: BackupJob,
     pub warnings: Vec<String>,
 }
@@ -213,15 +220,16 @@ impl<'a> Round<'a> {
 
         let wanted = |old: &Keyspace| applied.keyspaces.iter().find(|new| is_alike(old, new));
         let mut drops = unwanted(&found.named, &applied);
-        // Dropping an adopted prefix takes keys out of `default` without a deletion in any backup. The source has also
-        // done that if it forwards a prefix again, in a chain that has not ended.
+        // Compare all rows if an adopted prefix was dropped: that removes keys from `default`, and no backup records
+        // their deletion. A refused prefix that is forwarded again means that the source dropped and re-adopted it
+        // within one backup chain.
         let drops_adopted = drops.iter().any(Keyspace::is_adopted);
         let forwards_again = found.named.iter().any(|old| old.refuse && wanted(old).is_some_and(|new| !new.refuse));
         let path = position.path(catalog, target).filter(|_| !drops_adopted && !forwards_again);
 
-        // Each keyspace that stays until the end may need another for staging.
+        // A reversible round postpones its drops, and each postponed drop may need a staging keyspace too.
         let is_reversible = is_held && applied.keyspaces.len() + 2 * drops.len() <= MAX_KEYSPACES;
-        // The others are left over from an interrupted round.
+        // Postpone only the drops that a rollback needs. The other keyspaces are leftovers of an interrupted round.
         let is_needed = |old: &mut Keyspace| is_reversible && (old.is_adopted() || position.has_keyspace(&old.name));
         let kept: Vec<_> = drops.extract_if(.., is_needed).collect();
         let (pieces, staged) = stage(pieces, &applied, &kept);
@@ -232,7 +240,7 @@ impl<'a> Round<'a> {
         let mut during = position.clone();
         during.partial = Some(if path.is_some() { Partial::UpTo(target.job.at) } else { Partial::Anywhere });
         during.learn_revisions(catalog);
-        // An import changes what the timestamps of a keyspace's unchanged rows stand for.
+        // An import renumbers revisions, so compare every row of a keyspace whose revision mapping has changed.
         let continues = |id: u32| {
             let [old, new] = [during.applied.as_ref(), Some(&applied)]
                 .map(|job| job?.keyspaces.iter().find(|one| one.id == id).map(Keyspace::revisions));
@@ -325,8 +333,9 @@ mod tests {
         assert_eq!(reads(&jobs, &jobs[0], None), [(1, vec![30, 20]), (1, vec![30])]);
     }
 
-    /// What a round from the keyspaces `old` to `new` drops and sets up before its rows, and what it stages. A
-    /// keyspace is `NAME:PREFIX`, then `?` for an alias or `!` for a refused prefix. `left` is in no backup.
+    /// Describes a round from the keyspaces `old` to `new`: what it drops and sets up before writing rows, and what it
+    /// stages. A keyspace is `NAME:PREFIX`, then `?` for an alias or `!` for a refused prefix. The keyspace named
+    /// `left` exists only on the standby.
     fn steps(old: &str, new: &str, is_held: bool) -> String {
         let parse = |text: &str| {
             let (name, rest) = text.split_once(':').unwrap();

@@ -1,4 +1,4 @@
-//! Writes rows over whatever a standby has. Its follower is the only writer, so nothing else needs protection.
+//! Overwrites a standby's rows. The follower is the only writer, so there are no client writes to preserve.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::{Cluster, Read, Row};
 pub async fn compare(cluster: &dyn Cluster, batch: &Batch) -> Result<Timestamp, Error> {
     let mut is_equal = vec![false; batch.rows.len()];
     let mut pages = cluster.read(Read::new(batch.interval.clone(), cluster.now().await?, None));
-    // The interval may have any number of other keys, so each page's are deleted at once.
+    // Delete extra keys page by page, because the interval may hold any number of them.
     while let Some(page) = pages.try_next().await? {
         let mut deletions = Vec::new();
         for found in page {
@@ -33,8 +33,8 @@ pub async fn compare(cluster: &dyn Cluster, batch: &Batch) -> Result<Timestamp, 
 
 /// Writes rows, and deletes the keys of those that have no value or have expired. Returns the last snapshot.
 ///
-/// Each transaction reads its keys. An attempt whose outcome stayed unknown therefore conflicts with its repetition, and
-/// cannot commit after the rows of a later backup.
+/// Each transaction reads the keys that it writes. An attempt with an unknown outcome therefore conflicts with its
+/// retry, and cannot commit late and overwrite the rows of a later backup.
 pub async fn overwrite(cluster: &dyn Cluster, mut rows: &[Row]) -> Result<Timestamp, Error> {
     let (mut limit, mut pauses) = (rows.len(), BACKOFF_MS.into_iter());
     loop {

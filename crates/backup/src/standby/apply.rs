@@ -1,7 +1,8 @@
 //! Brings a standby to the state of one backup.
 //!
-//! A round first writes the rows, which history can undo. One record then *commits* it, with all that is left to do: the
-//! changes of keyspaces and settings, which cannot be undone. Any follower or promotion can finish it from that record.
+//! A *round* applies one backup. It first writes the rows, which can be undone from MVCC history. It then *commits* by
+//! saving a position that lists the remaining, irreversible changes to keyspaces and settings. Any follower or
+//! promotion can finish the round from that position.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,21 +24,23 @@ use crate::{Backup, BackupJob, Catalog, Cluster, Error, RestoreJob, Result, Runn
 const MAX_CLOCK_WAIT: Duration = Duration::from_secs(10);
 
 impl Claim {
-    /// Only finishes the last round if the standby has the rows of `target`.
+    /// Applies `target`. If the standby already has its rows, this only finishes the last round.
     pub async fn apply(&mut self, runner: &Runner, catalog: &Catalog, target: &Backup) -> Result<Applied> {
         if self.position.has(&target.job) {
             let warnings = self.finish().await?;
             return Ok(Applied { backup: self.applied()?.clone(), rows: 0, compared: false, warnings });
         }
-        // The held snapshot must be that of `applied`, because a promotion may return to it from this round. Unfinished
-        // settings are left to this round. The cluster may have refused them for good.
+        // Publish the previous round first: a promotion may roll this round back to the held snapshot, which must match
+        // `applied`. Skip its pending settings, because the cluster may refuse them permanently; this round brings its
+        // own.
         if self.position.is_unfinished() && self.position.partial.is_none() {
             self.finish_keyspaces().await?;
             self.publish().await?;
         }
         let chain = catalog.chain(&target.job.id)?;
         match self.run_round(runner, catalog, target).await {
-            // The changes came from an older chain, which a comparison does not need.
+            // The damage is in an older chain, which was read only for its changes. Fall back to a full comparison,
+            // which needs only the target's chain.
             Err(Error::Damaged(damage)) if chain.iter().all(|link| !damage.is_in(&link.job.id)) => {
                 self.position.partial = Some(Partial::Anywhere);
                 let mut applied = self.run_round(runner, catalog, target).await?;
@@ -91,7 +94,8 @@ impl Claim {
         Ok(Applied { backup: applied, rows, compared, warnings })
     }
 
-    /// A refusal may last for days, so a refused backup is read again only under other limits, and later ones are paced.
+    /// Checks that the backup's rows fit the cluster's size limits. A refusal may last for days, so a refused backup is
+    /// read again only if the limits change, and checks of later backups are rate-limited.
     async fn check_limits(&mut self, runner: &Runner, job: &RestoreJob, sources: &[Source]) -> Result<()> {
         // No quota applies to a follower.
         let fit = runner.read_fit(|_| false, false).await?;
@@ -110,12 +114,14 @@ impl Claim {
         checked
     }
 
-    /// Records what is left to do. If that is impossible, it gives up the previous backup instead, so that a promotion
-    /// without the repository refuses until the round has ended.
+    /// Commits the round by saving `position` with its pending steps. If the cluster cannot store it, this releases the
+    /// snapshot of the previous backup instead, so that a promotion without the repository is refused until the round
+    /// ends.
     async fn commit(&mut self, position: Position, may_store: bool) -> Result<()> {
         if position.is_unfinished() {
             let is_stored = may_store && position.encode().len() <= MAX_POSITION_BYTES;
-            // A keyspace that replaces another of its name would look empty at the held snapshot.
+            // Staging releases the held snapshot too: a keyspace that replaces one of the same name would look empty at
+            // that snapshot.
             let has_staged = position.staged.as_ref().is_some_and(|staged| !staged.is_empty());
             self.progress.consistent_at.take_if(|_| !is_stored || has_staged);
             if is_stored {
@@ -130,7 +136,7 @@ impl Claim {
     /// Completes a round whose rows are written, without the repository. Returns warnings.
     pub async fn finish(&mut self) -> Result<Vec<String>> {
         self.finish_keyspaces().await?;
-        // The settings follow the keyspaces, because grants and quotas name them.
+        // Apply the settings after the keyspaces, because grants and quotas refer to keyspaces.
         let (applied, settings) = (self.applied()?.clone(), self.position.settings.take());
         let warnings = match Update::new(settings, &applied, &self.position.imported)? {
             Some(update) => update.apply(&self.connection, &applied, &mut self.position.imported).await?,
@@ -147,10 +153,11 @@ impl Claim {
         self.connection.change_keyspaces(self.applied()?, &staged).await
     }
 
-    /// Shows the applied backup to the status and to readers.
+    /// Records the applied backup for the status, and the snapshot at which readers see exactly that backup.
     async fn publish(&mut self) -> Result<()> {
         let (id, at) = self.applied().map(|applied| (applied.id.to_string(), applied.at.raw()))?;
-        // A later snapshot of the same backup would have the watches deliver the round that a promotion has undone.
+        // A promotion keeps the existing snapshot of this backup. With a later one, watches would deliver the writes of
+        // a round that the promotion has rolled back.
         let is_shown = self.progress.consistent_at.is_some() && self.progress.backup.as_ref() == Some(&id);
         if !(self.promotes && is_shown) {
             self.progress.consistent_at = Some(self.connection.now().await?.raw());
@@ -164,8 +171,9 @@ impl Claim {
         Ok(applied)
     }
 
-    /// On a clock that is behind, keys would outlive their expiry, and the ports' stored times would lie in the future.
-    /// Notes the source's lead for a promotion, if the cluster may store that.
+    /// Waits until the standby's clock has passed `at`. Otherwise keys would outlive their expiry, and times stored by
+    /// the protocol ports would be in the future. If `may_store`, it also records how far the source's clock is ahead,
+    /// which a promotion needs.
     async fn wait_until_after(&mut self, at: Timestamp, may_store: bool) -> Result<()> {
         let mut now = self.connection.now().await?;
         if may_store && self.position.note_lead(at, now) && self.position.applied.is_some() {

@@ -1,4 +1,5 @@
-//! One epoch of a follower: its right to write, and its record in the cluster.
+//! A follower's claim on a standby: the exclusive right to write during one epoch, and the progress that it stores in
+//! the cluster.
 
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -22,7 +23,7 @@ pub(super) struct Claim {
     pub version: u64,
     /// Whether the epoch is that of a promotion.
     pub promotes: bool,
-    /// With `position`, what [`Claim::record`] stores.
+    /// [`Claim::record`] stores this together with `position`.
     pub progress: StandbyProgress,
     pub position: Position,
     /// Whether a write of this epoch may still be in flight.
@@ -31,7 +32,7 @@ pub(super) struct Claim {
     pub misfit: Option<Misfit>,
 }
 
-/// The refusal of a backup, under these limits on a key, a value and a batch.
+/// Caches why a backup was refused, with the key, value and batch size limits in force at the time.
 pub(super) struct Misfit {
     pub backup: Id,
     pub limits: Option<[u64; 3]>,
@@ -89,12 +90,12 @@ impl Claim {
 }
 
 impl Connection {
-    /// The state is unspecified if the cluster never was a standby.
+    /// Reads the standby's status. Its state is `Unspecified` if the cluster never was a standby.
     pub(super) async fn standby(&self) -> Result<Standby> {
         Ok(retry!(self.client.keyspaces(false))?.standby.unwrap_or_default())
     }
 
-    /// Stores why the follower fails, or with an empty text that it works again.
+    /// Stores the follower's failure message. An empty `failure` clears it.
     pub(super) async fn report(&self, failure: &str) -> Result<()> {
         let failure = failure[..failure.floor_char_boundary(MAX_FAILURE_BYTES)].to_owned();
         let (step, actor) = (Step::Report.into(), self.actor.clone());
@@ -104,7 +105,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Refuses a cluster with a client's data. The ports' own rows do not count.
+    /// Fails if the cluster holds client data. The protocol ports' internal rows do not count.
     async fn check_empty(&self) -> Result<()> {
         let (found, at) = (self.keyspaces().await?, self.now().await?);
         let named = found.named.iter().map(|one| (&*one.name, one.served.as_ref().map(|served| &*served.protocol)));

@@ -1,4 +1,5 @@
-//! Gives a standby the keyspaces of a backup. The served ones stay detached, and marked as importing.
+//! Makes a standby's keyspaces match those of a backup. Keyspaces that a protocol port serves stay detached and marked
+//! as importing.
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ const DROP_POLL: Duration = Duration::from_millis(50);
 const BATCH_ROWS: usize = 1_024;
 
 impl Connection {
-    /// Takes the steps that cannot be undone. After an interruption, the same call completes them.
+    /// Makes the irreversible keyspace changes: drops old keyspaces, sets up new ones and copies the staged rows into
+    /// place. Repeat the call to finish after an interruption.
     pub(super) async fn change_keyspaces(&self, backup: &BackupJob, staged: &[Staged]) -> Result<()> {
         let found = self.keyspaces().await?;
         let is_staging = |one: &Keyspace| staged.iter().any(|staged| staged.keyspace == one.name);
@@ -33,7 +35,7 @@ impl Connection {
         let to = self.keyspace(to_keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE)).await?;
         let (mut batcher, mut after) = (Batcher::new(keys.clone(), to.route_starts().await?, BATCH_ROWS), None);
         loop {
-            // Each page has its own snapshot, because a long copy would outlast one.
+            // Read each page at a new snapshot, because a single snapshot would expire during a long copy.
             let pages = from.read(Read { after, ..Read::new(keys.clone(), self.now().await?, None) });
             let page = pages.try_filter(|page| std::future::ready(!page.is_empty())).try_next().await?;
             let Some(page) = page else { break };
@@ -48,7 +50,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Returns when these keyspaces are gone, and any that an earlier follower began to drop.
+    /// Drops these keyspaces and waits until they are gone. Also waits for drops that an earlier follower began.
     pub(super) async fn drop_keyspaces(&self, keyspaces: &[Keyspace]) -> Result<()> {
         for keyspace in keyspaces {
             if keyspace.served.is_some() {
@@ -56,7 +58,7 @@ impl Connection {
             } else if keyspace.is_adopted() {
                 self.set_up_keyspace(&Keyspace { refuse: true, ..keyspace.clone() }).await?;
             }
-            // A repeated drop would be refused once the keyspace is gone.
+            // Do not retry: the catalog refuses a second drop once the keyspace is gone.
             self.client.drop_keyspace(&keyspace.name, &self.actor).await?;
         }
         while retry!(self.client.keyspaces(false))?.keyspaces.iter().any(|one| one.state() == KeyspaceState::Dropping) {
@@ -65,7 +67,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends no command for a keyspace that needs none, since this runs for every backup.
+    /// Creates or updates the `wanted` keyspaces. It skips those that already match, because it runs for every backup.
     pub(super) async fn set_up_keyspaces(&self, wanted: &[Keyspace]) -> Result<()> {
         let found = self.keyspaces().await?;
         for keyspace in wanted {

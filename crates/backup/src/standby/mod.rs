@@ -1,8 +1,8 @@
 //! Keeps a cluster at the state of the newest backup in a repository, and promotes it
 //! (`docs/internals/design/0052-standby.md`).
 //!
-//! `claim` makes this process the only writer, and stores its position. `apply` brings the standby to one backup, with
-//! `keyspaces` and `settings`. `promote` ends it all. `plan::standby` decides.
+//! `claim` makes this process the only writer, and stores its position. `apply` brings the standby to one backup, using
+//! `keyspaces` and `settings`. `promote` turns the standby into an ordinary cluster. `plan::standby` plans each round.
 //!
 //! # Invariants
 //!
@@ -75,7 +75,8 @@ impl Follower {
         Self { runner, connection, source, claim: None, poll: Poll::default() }
     }
 
-    /// Continues with both ends opened again. It keeps its epoch, so that it still notices another follower.
+    /// Switches to a reopened repository and cluster connection. The follower keeps its epoch, so that it still notices
+    /// if another follower has taken over.
     pub async fn reopen(&mut self, runner: Runner, connection: Connection) -> Result<()> {
         if let Some(claim) = &mut self.claim {
             claim.reconnect(&connection).await?;
@@ -84,7 +85,8 @@ impl Follower {
         Ok(())
     }
 
-    /// Shows in the standby's status why the follower fails, until a step succeeds. Nodes do not learn the location.
+    /// Reports `failure` in the standby's status, where it stays until a step succeeds. The repository's location is
+    /// redacted from the message.
     ///
     /// It does nothing if the cluster is down, is no standby, or is below version 0.8. The lag then shows the failure.
     pub async fn report(&self, failure: &str) {
@@ -138,16 +140,18 @@ impl Follower {
         Ok(Step::Applied(Box::new(claim.apply(&self.runner, &catalog, target).await?)))
     }
 
-    /// The backup to reach, and a warning if another cluster might be meant.
+    /// Chooses the backup to apply. Also returns a warning if the operator might have meant another source cluster.
     ///
-    /// A standby stays with its source. A site that was rebuilt empty would otherwise erase it with its first backup.
+    /// A standby keeps following the same source. Otherwise the first backup of a site that was rebuilt empty would
+    /// erase the standby.
     fn target<'a>(
         &self,
         catalog: &'a Catalog,
         progress: Option<&StandbyProgress>,
     ) -> Result<(&'a Backup, Option<String>)> {
         let progress = progress.cloned().unwrap_or_default();
-        // Only a claim has the position. A check before it looks the applied backup up, unless that was pruned.
+        // The position is available only after a claim. Before that, look the applied backup up in the catalog, which
+        // fails if it was pruned.
         let listed = || Some(catalog.backup(&progress.backup.as_ref()?.parse().ok()?).ok()?.job.clone());
         let applied = Position::as_stored(&progress.position)?.applied.or_else(listed);
         let begun = Some(&*progress.source).filter(|id| !id.is_empty());
@@ -158,7 +162,8 @@ impl Follower {
 }
 
 impl Runner {
-    /// A snapshot of a standby may have half of a backup, and its ports' keyspaces could not be restored.
+    /// Refuses to back up a standby. Its snapshot may hold a half-applied backup, and the keyspaces of its protocol
+    /// ports could not be restored.
     pub(crate) async fn check_not_standby(&self) -> Result<()> {
         let Some(connection) = self.cluster.connection() else { return Ok(()) };
         if !matches!(connection.standby().await?.state(), StandbyState::Unspecified | StandbyState::Promoted) {
@@ -167,7 +172,8 @@ impl Runner {
         Ok(())
     }
 
-    /// The cluster would refuse only a restore's first write, which leaves an unfinished job in the repository.
+    /// Refuses a restore up front if the cluster accepts no writes. Otherwise the restore would fail at its first
+    /// write, and leave an unfinished job in the repository.
     pub(crate) async fn check_takes_writes(&self) -> Result<()> {
         let Some(connection) = self.cluster.connection() else { return Ok(()) };
         let found = retry!(connection.client.keyspaces(false))?;

@@ -19,7 +19,8 @@ use crate::{Cluster, Connection, Error, Keyspace, Read, Result, ServedChange};
 
 /// How often a promotion tries to take over from a follower that keeps recording its progress.
 const CLAIM_ATTEMPTS: u32 = 10;
-/// How much further ahead a source's clock may be than its backups have shown. They are seconds old when they are read.
+/// Added to the observed lead of the source's clock. Backups are seconds old when the follower reads them, so they
+/// understate the lead.
 const LEAD_MARGIN_MS: u64 = 10_000;
 /// The longest that a promotion waits for a source's clock.
 const MAX_LEAD_MS: u64 = 60_000;
@@ -70,7 +71,7 @@ impl Follower {
     }
 }
 
-/// Runs `check` while the follower still works, and `complete` once it cannot.
+/// Promotes the standby. Runs `check` before fencing the follower, and `complete` after.
 async fn promote(
     connection: &Connection,
     check: impl AsyncFn(&Standby) -> Result<()>,
@@ -125,7 +126,7 @@ fn no_whole_backup() -> Error {
 }
 
 impl Claim {
-    /// Undoes a round that was not committed, from the history that the standby holds.
+    /// Rolls back an uncommitted round, by restoring each changed key to its value at the held snapshot.
     async fn roll_back(&mut self) -> Result<()> {
         let since = Timestamp::from_raw(self.progress.consistent_at.ok_or_else(no_whole_backup)?);
         let connection = &self.connection;
@@ -148,15 +149,17 @@ impl Claim {
                 }
             }
         }
-        // A prefix that a follower of release 0.7 has adopted stays, because it has taken over keys of `default`.
+        // Drop the keyspaces that the round created. Keep a prefix that a 0.7 follower adopted, because its keyspace
+        // now owns keys that were in `default`.
         found.retain(|one| !one.is_adopted() && !self.position.has_keyspace(&one.name));
         connection.drop_keyspaces(&found).await?;
         self.position.partial = None;
         Ok(())
     }
 
-    /// Records the source as an ancestor, and waits until the cluster's time has passed the timestamps that the source had
-    /// issued when the promotion `began`. The end of the promotion then refuses them all. Returns a warning.
+    /// Records the source as an ancestor, and waits until the cluster's clock has passed every timestamp that the
+    /// source had issued when the promotion `began`. Once promoted, the cluster can then reject all those timestamps.
+    /// Returns a warning if it cannot guarantee that.
     async fn record_descent(&self, began: Timestamp) -> Result<Option<String>> {
         let (applied, connection, lead_ms) = (self.applied()?, &self.connection, self.position.lead.0);
         if connection.history().await?.id.is_none() {
@@ -181,7 +184,8 @@ impl Claim {
     async fn open_keyspaces(&self) -> Result<()> {
         let (applied, connection) = (self.applied()?, &self.connection);
         let served: Vec<_> = applied.keyspaces.iter().filter(|one| one.served.is_some()).cloned().collect();
-        // An earlier promotion may have attached some, with revisions that the source has passed since.
+        // Restart the imports. A failed promotion may have attached some keyspaces, at revisions that the source has
+        // since passed.
         connection.set_up_keyspaces(&served).await?;
         let (now, mark) = (connection.now().await?, [mark(&restore_job(applied, &self.position.cluster))]);
         let open = async |keyspace: &Keyspace| {

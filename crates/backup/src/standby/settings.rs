@@ -23,25 +23,27 @@ pub(super) struct Update {
 impl Update {
     pub fn new(settings: Option<Settings>, backup: &BackupJob, imported: &Imported) -> Result<Option<Self>> {
         let Some(mut settings) = settings else { return Ok(None) };
-        // Zones belong to one site.
+        // Do not import `leader_zones`: zone names are specific to the source's site.
         settings.balance.remove(LEADER_ZONES);
         let ListAccessResponse { users, roles, tokens } = Message::decode(&settings.access[..]).map_err(malformed)?;
         let tokens = tokens.into_iter().filter_map(|token| token.info).map(|info| (info.id, info.expires_unix_ms));
-        // A keyspace that was created again has lost its grants and its quota.
+        // Include the keyspaces in the checksum. A recreated keyspace has lost its grants and quota, so the settings
+        // must be applied again.
         let keyspaces: Vec<_> = backup.keyspaces.iter().map(|one| (&one.name, one.id, one.alias)).collect();
         let described =
             serde_json::to_vec(&(&settings, &backup.cluster, keyspaces)).expect("settings have a JSON form");
         let wanted = Imported {
             users: users.into_iter().map(|user| user.name).collect(),
             roles: roles.into_iter().map(|role| role.name).collect(),
-            // A backup by hand that omits the tokens must not lock the applications out.
+            // Keep the current tokens if a manual backup omits them. Revoking them would lock the applications out.
             tokens: if backup.tokens { tokens.collect() } else { imported.tokens.clone() },
             checksum: xxh3_64(&described),
         };
         Ok((wanted.checksum != imported.checksum).then_some(Self { settings, wanted }))
     }
 
-    /// Adds what [`Update::apply`] may import, so that a later follower can remove it. Returns the settings.
+    /// Adds everything that [`Update::apply`] may import to `imported` in advance, so that a later follower can remove
+    /// it even after a crash. Returns the settings.
     pub fn announce(self, imported: &mut Imported) -> Settings {
         imported.users.extend(self.wanted.users.iter().cloned());
         imported.roles.extend(self.wanted.roles.iter().cloned());
@@ -52,7 +54,7 @@ impl Update {
         self.settings
     }
 
-    /// Returns warnings about what was left out.
+    /// Applies the settings. Returns warnings about those that it skipped.
     pub async fn apply(
         self,
         connection: &Connection,
@@ -75,7 +77,8 @@ impl Update {
         let mut warnings = connection.set_limits(&settings, &filled).await?;
         let written = write_settings(connection, backup.tokens, &settings).await;
         warnings.extend(written.map_err(|error| explain_limit(error, backup))?);
-        // A role can go only after its users have lost it. One that a user of the standby has stays.
+        // Delete roles last, because the catalog refuses while a user has the role. A role that one of the standby's
+        // own users has therefore stays.
         for role in imported.roles.difference(&wanted.roles) {
             unless_gone(retry!(client.delete_role(role)))?;
         }
@@ -84,8 +87,9 @@ impl Update {
     }
 }
 
-/// Names the way out of the limit on users, roles or tokens. The standby's own count too, and only the operator may delete
-/// them. A promotion must not skip the settings, because clients would keep grants that the source has revoked.
+/// Adds advice to an error about the limit on users, roles or tokens. The standby's own entries count towards the
+/// limit, and only the operator may delete them. A promotion must not skip the settings, because clients would keep
+/// grants that the source has revoked.
 fn explain_limit(error: Error, backup: &BackupJob) -> Error {
     let Error::Cluster(refusal) = &error else { return error };
     let Some((count, _)) = refusal.message.split_once(", which is the limit") else { return error };
@@ -96,7 +100,7 @@ fn explain_limit(error: Error, backup: &BackupJob) -> Error {
     ))
 }
 
-/// Ignores the catalog's refusal to delete something, which mostly means that an earlier attempt has.
+/// Ignores the catalog's refusal of a delete, which usually means that an earlier attempt succeeded.
 fn unless_gone(result: Result<(), drover_client::Error>) -> Result<()> {
     match result {
         Err(error) if error.reason != Reason::FailedPrecondition || error.is_denial() => Err(error.into()),

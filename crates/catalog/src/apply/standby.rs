@@ -76,7 +76,8 @@ impl Evaluator<'_> {
         compacted.into_iter().fold(self.put_registry(registry, note), |plan, row| plan.put(row)).decided()
     }
 
-    /// No client compacts a standby's etcd keyspaces, so they would keep a day of versions that nothing can read.
+    /// Compacts a standby's etcd keyspaces up to its consistent snapshot. No client does that on a standby, so they
+    /// would otherwise keep a day of unreadable versions.
     fn compacted_histories(&self, standby: Option<&Standby>) -> Vec<CatalogRow> {
         let Some(at) = standby.and_then(|standby| standby.progress.consistent_at) else { return Vec::new() };
         let is_due = |record: &&Arc<KeyspaceRecord>| {
@@ -88,7 +89,8 @@ impl Evaluator<'_> {
         self.contents.keyspaces.records.values().filter(is_due).map(compact).collect()
     }
 
-    /// Checks that a command comes from the current follower, if it comes from one or changes a standby's keyspaces.
+    /// Rejects a command from a replaced follower. On a standby, also rejects keyspace changes that do not come from
+    /// the follower.
     pub(super) fn check_follower(&self, epoch: Option<u64>, kind: &Kind) -> Result<(), CatalogRefusal> {
         let current = self.contents.keyspaces.standby().map(|standby| standby.fence.epoch);
         match (epoch, kind) {

@@ -36,14 +36,14 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
         None => check(global, &request).await?,
     };
     let printed = if global.json { output.json(&answer) } else { print(output, &answer) };
-    // A closed pipe counts as success, so it must not replace a refusal.
+    // Ignore a print error after a refusal: the CLI treats a broken pipe as success, and would exit with 0.
     if answer.can_stop { Ok(printed.map(|()| Exit::Done)?) } else { Ok(Exit::No) }
 }
 
 /// Returns the first positive answer, or a refusal when the time is over.
 ///
-/// After a refusal, it needs two in a row, a random time apart. Callers that have waited for the same node would
-/// otherwise all stop theirs at once.
+/// After a refusal, it requires two positive answers in a row, a random delay apart. Otherwise all callers that waited
+/// for the same node to return would stop their own nodes at once.
 async fn wait<F>(limit: Duration, check: impl Fn() -> F) -> anyhow::Result<StopCheck>
 where
     F: Future<Output = anyhow::Result<StopCheck>>,

@@ -1,4 +1,4 @@
-//! Keeps the commands in messages runnable, and the table that follows them complete.
+//! Checks that every command suggested in a message parses, and has an entry in the e2e advice table.
 
 use std::path::Path;
 
@@ -9,15 +9,16 @@ use super::literals;
 const TABLE: &str = "tests/e2e/tests/e2e/advice/table.txt";
 const OTHER_PROGRAMS: &str =
     "aws chmod chown etcd etcdctl etcdutl iconv kubectl openssl redis-cli sysctl systemctl timedatectl";
-/// Commands that only show something, besides the subcommands `list`, `show` and `status`. They need only parse.
+/// Read-only commands, in addition to the subcommands `list`, `show` and `status`. They must parse, but need no table
+/// entry.
 const READS: &str =
     "audit, balance plan, group digests, health, help, history, job watch, objects, scan, slow, status, user whoami";
-/// Every refusal in these directories needs a way out and an entry, even if it names no command.
+/// Every refusal in these directories needs advice and a table entry, even if it names no command.
 const BACKUPS: [&str; 2] = ["backup/", "drover/cli/backup/"];
-/// One of these must fit each placeholder.
+/// Sample arguments. For each placeholder in a command, one of them must parse.
 const VALUES: [&str; 7] = ["1", "token", "tsv", "1s", "1.0", "127.0.0.1:1", "20261228-073443-5f0c9a1e"];
 
-/// A line of the table that accounts for messages.
+/// A line of the advice table, which covers the messages of `file` that contain `fragment`.
 struct Entry<'a> {
     /// `>`, `test`, `rare` or `name`.
     kind: &'a str,
@@ -94,7 +95,7 @@ fn every_command_in_a_message_parses_and_a_test_follows_it() {
             && !file.ends_with("revert.rs")
             && let Some((why, advice)) = message.split_once("; nothing was changed")
         {
-            // A cause that is only a placeholder may include its advice.
+            // If the cause is only a placeholder, the advice may be in the substituted text.
             if advice.is_empty() && why.contains(' ') {
                 faults.push(format!("{file}: {message:?} names no way out"));
             } else if !entries.iter().any(|entry| entry.is_of(file, message)) {

@@ -26,7 +26,7 @@ pub(super) async fn range_deletes(call: &Call, access: &Access, path: &Path<'_>,
     Ok(())
 }
 
-/// The range that `delete` names, unless it names a single key or finds none.
+/// The range of `delete`. `None` for a single-key delete, or if the range holds no key.
 fn occupied_range(delete: &pb::DeleteRangeRequest, rows: &Rows) -> Option<Interval> {
     let end = match delete.range_end[..] {
         [] => return None,

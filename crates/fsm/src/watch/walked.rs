@@ -1,8 +1,8 @@
-//! The results of walks, which wait for the reads that need them.
+//! Caches the results of store scans (*walks*) until a lagging watch reads them.
 //!
-//! A watch advances only when all its parts can be read at once, so evicting one part's result for another's could go
-//! on for ever. When memory is short, results therefore shrink instead, down to one position each. Only a result that
-//! has been read to its end, or not for a whole lease, is removed.
+//! A watch advances only when all its parts can be read at once, so evicting one part's result to fit another's could
+//! livelock. Under memory pressure, results are therefore truncated instead, down to one position each. A result is
+//! evicted only if it was read to its end, or went unread for a whole lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

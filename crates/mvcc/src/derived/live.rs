@@ -1,4 +1,5 @@
-//! Scans that skip dead keys: by the runs where the store has them, and elsewhere key by key, which finds new runs.
+//! Scans that skip dead (deleted or expired) keys. Where the store has a *run*, a range of mostly dead keys, a scan
+//! looks up only the run's live keys. Elsewhere it reads every key, and records the new runs that it finds.
 //!
 //! A run describes the latest state, which may be newer than the scan's view. That is safe because the caller's
 //! timestamp is resolved: no later write lies at or below it, so both states have the same rows there.
@@ -21,7 +22,8 @@ use crate::store::GroupStore;
 use crate::value::Stored;
 use crate::view::{Caching, View};
 
-/// The most that dead keys can save up for listing the live keys behind them.
+/// Cap on credit: each dead key earns one, and each listed live key spends its lookup cost. A run ends when the credit
+/// cannot pay for the next live key.
 const MAX_CREDIT: usize = 24;
 
 type Scanned = Result<ControlFlow<()>, StoreError>;
@@ -134,7 +136,8 @@ impl<'a, 'v> LiveScan<'a, 'v> {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Reads every key of `range`, and offers the store its runs if it `is_new`.
+    /// Reads every key of `range`. If `is_new`, no run covers the range yet, and the runs found in it are offered to
+    /// the store.
     fn walk(
         &'a self,
         range: PhysicalRange,
@@ -169,7 +172,7 @@ struct OpenRun {
     start: Edge,
     run: Run,
     last_prefix: Vec<u8>,
-    /// The steps that its last dead keys have saved, less the cost of the live keys among them.
+    /// Iterator steps saved by skipping the recent dead keys, minus the lookup cost of the live keys among them.
     credit: usize,
     live: usize,
 }
@@ -179,14 +182,15 @@ struct Finder<'a, 'v> {
     scan: &'a LiveScan<'a, 'v>,
     is_new: bool,
     keys: u64,
-    /// Where the walk or the last run has left off, if no key lies between there and the next one. A run that starts
-    /// there can join its neighbour.
+    /// The start of the walk or the end of the last run, while no key has been passed since. A run that starts at this
+    /// bound is adjacent to its neighbour, so the two can merge.
     edge: Option<Edge>,
     open: Option<OpenRun>,
 }
 
 impl Finder<'_, '_> {
-    /// Returns whether the next key must be added. A live key outside a run costs no more than this.
+    /// Returns whether the caller must pass the next key to `add`. For a live key outside a run, this check is the only
+    /// overhead.
     fn needs(&mut self, life: Option<Life>) -> bool {
         self.keys += 1;
         let is_dead = life.is_some_and(|life| life.is_dead_at(self.scan.dead_by));
@@ -208,7 +212,7 @@ impl Finder<'_, '_> {
             OpenRun { start, run, last_prefix: Vec::new(), credit: 0, live: 0 }
         });
         prefix.clone_into(&mut open.last_prefix);
-        // A key that has only newer versions is among the recent writes.
+        // The key has only versions newer than the scan. `close` adds it from the list of recent writes.
         let Some(life) = life else { return };
         if life.is_dead_at(self.scan.dead_by) {
             open.credit = MAX_CREDIT.min(open.credit + 1);
@@ -222,7 +226,7 @@ impl Finder<'_, '_> {
         }
     }
 
-    /// Ends the open run at `end`, or behind its last key, and offers it to the store.
+    /// Ends the open run at `end`, or just past its last key, and offers it to the store.
     fn close(&mut self, end: Option<Edge>) {
         let Some(OpenRun { start, mut run, last_prefix, .. }) = self.open.take() else { return };
         let LiveScan { store, view, at, dead_by, reverse, .. } = *self.scan;
@@ -232,8 +236,8 @@ impl Finder<'_, '_> {
         if reverse {
             run.listed.reverse();
         }
-        // The walk has missed the versions above its timestamp, and those written since its view. Commits wait while
-        // these are added, so a short run is not worth a long search.
+        // Add the versions that the walk could not see: those above its timestamp, and those written since its view.
+        // This holds a lock that blocks commits, so the search is limited in proportion to the run's size.
         let max_blocks = 2 + (run.dead + run.listed.len()) / 64;
         let derived = &mut *store.derived();
         let Some(missed) = derived.recent.missed(&run.range, view.sequence(), at, max_blocks) else { return };

@@ -1,5 +1,5 @@
-//! The keys of a store's locks. Locks are few and brief, but each leaves a deletion in RocksDB, which a scan of the
-//! locks must step over until a compaction.
+//! An in-memory list of a store's locked keys, which saves scanning for them. Locks are few and brief, but each leaves
+//! a RocksDB tombstone that a scan must step over until a compaction.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -17,7 +17,7 @@ const MAX_RELEASED: usize = 256;
 const NEVER: Sequence = Sequence(u64::MAX);
 
 pub(crate) struct LockKeys {
-    /// With the write that released each lock.
+    /// Maps each key to the sequence number of the write that released its lock, or to `NEVER` while the lock is held.
     keys: BTreeMap<Bytes, Sequence>,
     released: VecDeque<(Bytes, Sequence)>,
     held: u64,
@@ -35,8 +35,8 @@ impl Default for LockKeys {
 impl LockKeys {
     /// Records the locks that a batch has taken and released, after which the store has `count`.
     ///
-    /// Every lock that the list shows as held exists. So it is complete if the numbers are equal, which they become
-    /// again once the locks from before a restart, or beyond its limit, are gone.
+    /// Every lock listed as held exists in the store, so the list is complete when it holds `count` locks. After a
+    /// restart or an overflow, it becomes complete again once the unlisted locks are released.
     pub fn written(&mut self, locks: &BTreeMap<Vec<u8>, Option<Bytes>>, count: Option<u64>, sequence: Sequence) {
         for (key, lock) in locks {
             match (self.keys.get_mut(&key[..]), lock.is_some()) {

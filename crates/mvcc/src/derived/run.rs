@@ -5,15 +5,15 @@ use drover_hlc::Timestamp;
 
 use crate::bounds::PhysicalRange;
 
-/// The dead keys of a full run. It bounds what a reader walks if its snapshot is too old for the run.
+/// The maximum number of dead keys in a run. It bounds what a reader must scan if its snapshot is too old for the run.
 pub(super) const MAX_DEAD: usize = 4_096;
-/// The list of a full run. Writes may double it before the run is split.
+/// The number of listed keys in a full run. Writes may double it before the run is split.
 pub(super) const MAX_LISTED: usize = 256;
-/// A scan steps over fewer dead keys about as fast as it seeks past them.
+/// The minimum number of dead keys in a run. Below it, stepping over them is about as fast as a seek.
 const MIN_DEAD: usize = 16;
 /// A key stays listed this long after its death, for the readers whose snapshots are older than that.
 const RECENT_MS: u64 = 10_000;
-/// How many such keys a run lists.
+/// The maximum number of recently dead keys that a run lists.
 pub(super) const MAX_RECENT: usize = 128;
 /// The memory of a run or of a listed key, besides the bytes of keys.
 const RUN_BYTES: usize = 192;
@@ -32,7 +32,7 @@ pub(super) struct Life {
 impl Life {
     pub fn new(commit_ts: Timestamp, absent_from: Option<Timestamp>, value_bytes: usize) -> Self {
         let dead_from = absent_from.map_or(Timestamp::MAX, |absent_from| absent_from.max(commit_ts));
-        // A lookup reads the whole value, which the cache of heads would spare a count.
+        // The cost grows with the value: a lookup reads all of it, while a counting scan could use the cache of heads.
         Self { commit_ts, dead_from, cost: 3 + value_bytes / 256 }
     }
 
@@ -58,7 +58,7 @@ pub(super) struct Run {
     pub listed: Vec<Listed>,
 }
 
-/// The timestamp up to which a key's death is no longer recent at `now`.
+/// The cutoff for recent deaths, `RECENT_MS` before `now`. Keys that were dead by then need not stay listed.
 pub(super) fn long_before(now: Timestamp) -> Timestamp {
     Timestamp::new(now.physical().saturating_sub_ms(RECENT_MS), 0)
 }
@@ -94,7 +94,8 @@ impl Run {
         self.listed = listed;
     }
 
-    /// Whether a scan at `now` gains from the run, if its lookups may cost `factor` times the steps that it saves.
+    /// Whether the run is worth having for a scan at `now`: it skips enough dead keys, and its lookups cost at most
+    /// `factor` times the steps saved.
     pub fn is_useful(&self, now: Timestamp, factor: usize) -> bool {
         let (mut steps, mut cost) = (self.dead, 0);
         for Listed { life, .. } in &self.listed {
@@ -103,7 +104,7 @@ impl Run {
         steps >= MIN_DEAD && cost <= steps * factor
     }
 
-    /// Whether it takes under a byte for each dead key. Only such runs get the last of the memory.
+    /// Whether the run uses at most one byte of memory per dead key. When memory is short, only such runs are admitted.
     pub fn is_compact(&self) -> bool {
         self.bytes() <= self.dead
     }
@@ -125,7 +126,8 @@ impl Run {
         Self { range, dead_from: dead_from.max(next.dead_from), dead: self.dead + next.dead, ..self }
     }
 
-    /// Splits it at `edge`. Each half gets half of the estimate, so that splits of an empty range soon end.
+    /// Splits the run at `edge`. Each half gets half of the `dead` estimate, so that a range without dead keys is not
+    /// split indefinitely.
     pub fn split(mut self, edge: Vec<u8>) -> [Self; 2] {
         let rest = self.listed.split_off(self.listed.partition_point(|listed| listed.prefix < edge));
         let ((low, high), dead_from, dead) = (self.range.split_at(edge), self.dead_from, self.dead / 2);

@@ -15,9 +15,10 @@ use crate::bounds::PhysicalRange;
 use crate::gc::EffectiveRules;
 use crate::scan::RowPrefix;
 
-/// Above this part of the pool, new runs must be [compact](Run::is_compact).
+/// When the memory pool is fuller than this, new runs must be [compact](Run::is_compact).
 const SPARE_PERCENT: usize = 50;
-/// How long a run lasts without a scan once its keys are garbage, and how long while memory is short.
+/// An unscanned run is dropped after `MAX_IDLE` if its dead keys can be garbage-collected, or after `MAX_IDLE_IF_SHORT`
+/// if memory is short.
 const MAX_IDLE: Duration = Duration::from_secs(3_600);
 const MAX_IDLE_IF_SHORT: Duration = Duration::from_secs(180);
 
@@ -26,7 +27,7 @@ struct Known {
     scanned: Instant,
 }
 
-/// The part of a run that a scan meets.
+/// The overlap of a run with a scan's range.
 pub(super) struct Meeting {
     pub part: PhysicalRange,
     /// The keys to look up, in ascending order. `None` if the scan's snapshot is too old for the run.
@@ -36,7 +37,8 @@ pub(super) struct Meeting {
 pub(super) struct Runs {
     /// Disjoint, by lower bound.
     known: BTreeMap<Vec<u8>, Known>,
-    /// An older snapshot may have rows that were since deleted without a version.
+    /// The last write that removed rows without leaving tombstone versions. Older snapshots may still have those rows,
+    /// so they must not use runs.
     cleared_at: Sequence,
     memory: Share,
 }
@@ -74,7 +76,8 @@ impl Runs {
                 return Some(Meeting { part, keys: None });
             }
             let lower = run.range.lower.clone();
-            // Writes have filled it. This scan finds the parts that are still worth a run.
+            // Writes have added too many live keys, so drop the run. This scan then creates new runs for the parts that
+            // are still mostly dead.
             if !run.is_useful(now, 2) {
                 self.take(&lower);
                 continue;

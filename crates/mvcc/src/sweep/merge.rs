@@ -1,7 +1,8 @@
 //! Finds the small table files that are worth merging.
 //!
-//! A move ingests a file for every second of its copy. They land in the last level, where no compaction comes unless
-//! their rows are overwritten. Each costs a file descriptor and memory, and the limits assume files of full size.
+//! A move ingests one SST file per second of copying. The files land in the last level, which RocksDB does not compact
+//! unless their rows are overwritten. Each costs a file descriptor and memory, and the limits on those assume full-size
+//! files.
 
 use crate::bounds::PhysicalRange;
 use crate::engine::{Db, FILE_BYTES, Family};
@@ -9,11 +10,12 @@ use crate::engine::{Db, FILE_BYTES, Family};
 /// RocksDB's default.
 const LAST_LEVEL: i32 = 6;
 const SMALL_BYTES: u64 = FILE_BYTES / 4 * 3;
-/// This many small files fit in fewer full ones, so merging ends.
+/// Merging this many small files always yields fewer files, so repeated merging terminates.
 const MIN_FILES: usize = 4;
 const MAX_MERGE_BYTES: u64 = 8 * FILE_BYTES;
 
-/// The ranges to compact, with `free_bytes` of space. They lie in `owned`, so a range that is still arriving waits.
+/// The ranges to compact, given `free_bytes` of disk space. Only files that start in `owned` count, so a range that is
+/// still being moved in is skipped.
 pub(super) fn ranges(db: &Db, owned: &[PhysicalRange], free_bytes: u64) -> Vec<PhysicalRange> {
     let mut files = db.live_files().unwrap_or_default();
     files.retain(|file| file.level == LAST_LEVEL && file.column_family_name == Family::Data.name());

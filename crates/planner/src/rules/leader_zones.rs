@@ -1,6 +1,6 @@
 //! Keeps a voter of each group in the policy's `leader_zones`, and its leader in the first of them that can serve.
 //!
-//! Every step here leads to a better zone, and balancing never leads to a worse one, so the steps end.
+//! Every step moves to a more preferred zone, and balancing never moves to a less preferred one, so the rule converges.
 
 use drover_catalog::{LEADER_ZONES, PolicySetting};
 
@@ -12,12 +12,14 @@ use crate::{Rule, Step, Subject};
 
 const RULE: Rule = Rule::LeaderZones;
 
-/// Unlike balancing, this runs while nodes are silent: the loss of one zone is when the next one matters.
+/// Transfers leaders to more preferred zones. Unlike balancing, this runs while nodes are unreachable, because the next
+/// zone in the list matters exactly when one is lost.
 pub(super) fn leaders(round: &mut Round) {
     let cluster = round.cluster;
     let mut counts: Vec<usize> = cluster.nodes.iter().map(|node| node.leads.len()).collect();
     let mut left = TRANSFERS.max(cluster.nodes.len());
-    // Group 1 comes last. Its transfer starts a new term, in which the other groups would wait for another cooldown.
+    // Transfer group 1 last. That starts a new term for the planner, and the other groups would have to wait out
+    // another cooldown.
     for group in cluster.groups.values().rev() {
         let better = possible(cluster, group).filter(|transfer| transfer.to.rank < transfer.from.rank);
         let checked = better.map(|transfer| (transfer, check_ready(round, transfer)));
@@ -35,7 +37,8 @@ pub(super) fn leaders(round: &mut Round) {
     }
 }
 
-/// A node behind a link that keeps failing never restarts, and must not get the leaders back each time either.
+/// Checks that the target may take the leadership. It must wait one cooldown after a missed poll, so that a flapping
+/// node gets no leaders.
 fn check_ready(round: &Round, transfer: Transfer) -> Result<(), String> {
     let (cluster, to) = (round.cluster, transfer.to.id);
     check_successor(round, transfer)?;
@@ -70,7 +73,7 @@ pub(super) fn voters(round: &mut Round) {
     }
 }
 
-/// The zone of a node in a listed one.
+/// Names the zone of `node`, which must be one of the `leader_zones`.
 fn zone(round: &Round, node: &Node) -> String {
     format!("zone {}", round.cluster.policy.leader_zones[node.rank])
 }

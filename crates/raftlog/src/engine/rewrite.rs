@@ -8,8 +8,8 @@
 //! | `rewrite.complete` | durable | It is deleted if the old log still has its `DURABLE` file. Otherwise the old files are |
 //! | `rewrite.moving` | the old files are gone | Its files move up, `DURABLE` last |
 //!
-//! Removing the old `DURABLE` is the commit point. So a release that knows no rewrites finds a whole log or a missing
-//! one, and if it goes on with the old log, the copy is never used.
+//! Removing the old `DURABLE` is the commit point. An older release without rewrite support therefore sees either a
+//! complete log or a missing one. If it continues with the old log, the copy is never used.
 
 use std::fs::{self, File};
 use std::io;
@@ -61,7 +61,7 @@ fn copy_groups(old: &dyn LogEngine, new: &dyn LogEngine) -> Result<(), LogError>
     new.write(&changes).map(drop)
 }
 
-/// Makes the copy the log. [`finish`] does the rest, once the old engine is closed.
+/// Commits the rewrite, so that the copy replaces the log. [`finish`] moves the files once the old engine is closed.
 pub fn commit(dir: &Path) -> Result<(), LogError> {
     let steps = || {
         fs::rename(dir.join(PARTIAL), dir.join(COMPLETE))?;
@@ -73,7 +73,7 @@ pub fn commit(dir: &Path) -> Result<(), LogError> {
     steps().map_err(failed(dir))
 }
 
-/// Removes the copy after a failed [`commit`]. Returns whether the old log may go on.
+/// Removes the copy after a failed [`commit`]. Returns whether the old log is still usable.
 pub fn abandon(dir: &Path) -> bool {
     dir.join(mark::NAME).exists() && finish(dir).is_ok()
 }

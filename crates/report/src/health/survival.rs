@@ -1,4 +1,4 @@
-//! Which losses of nodes and zones leave every group a majority that is connected.
+//! Computes which node and zone failures would leave every group with a connected majority.
 //!
 //! A node without a zone shares its failure domain with no other. A node that is down reports no zone, and counts as lost.
 
@@ -102,7 +102,7 @@ pub(super) fn warnings(cluster: &Cluster) -> Vec<String> {
     let zones = Zones::of(cluster);
     let warning = |(name, nodes): (&&str, &BTreeSet<u64>)| {
         let groups = dependents(cluster, nodes);
-        // A bad placement outlasts a voter that is down, so its remedy comes first.
+        // Advise on a badly placed group first, because bad placement persists after a failed voter returns.
         let worst = groups.iter().min_by_key(|group| outlasts(&group.voters, nodes))?;
         let (ids, fix) = (list("group", groups.iter().map(|group| &group.id)), remedy(cluster, &zones, worst, nodes));
         Some(format!("losing zone {name} would take the majority of {ids}; {fix}"))

@@ -1,7 +1,7 @@
-//! Aborts the multipart uploads that a bucket's lifecycle rules give up on.
+//! Aborts the incomplete multipart uploads that are overdue under their bucket's lifecycle rules.
 //!
-//! Every node with an S3 port looks for them. An abort validates the bucket's row, so it never follows a change of the
-//! rules that spares the upload.
+//! Every node with an S3 port scans for them. The aborting transaction validates the bucket's row, so it cannot commit
+//! after a rule change that would keep the upload.
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ impl Bucket {
 }
 
 impl Storage {
-    /// When a rule aborts this upload, and its id.
+    /// When a lifecycle rule will abort this upload, in Unix milliseconds, and the id of that rule.
     pub async fn abort_date(&self, user: &Session, path: &Path, upload_id: &str) -> Result<Option<(u64, String)>> {
         let bucket = self.head_bucket(user, path.bucket()).await?;
         Ok(bucket.abort_of(path.key(), upload_id).map(|(due_ms, rule)| (due_ms, rule.to_owned())))
@@ -98,7 +98,7 @@ async fn abort(txn: &mut Txn, upload_row: &Bytes, bucket_row: &Bytes) -> Result<
     let bucket = load::<Bucket>(txn, bucket_row).await?;
     let Some(upload) = bucket.and_then(|bucket| bucket.overdue(upload_row, now_ms(txn))) else { return Ok(()) };
     txn.admit_as(Purpose::Frees);
-    // The row is not decoded, so even a damaged upload goes.
+    // Do not decode the row, so that a damaged upload is removed too.
     if txn.get(upload_row).await?.is_some() { uploads::discard(txn, &upload) } else { Ok(()) }
 }
 

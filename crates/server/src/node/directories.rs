@@ -1,7 +1,8 @@
-//! Watches where the paths of the data directory and of its stores lead.
+//! Detects when the path of the data directory or of the stores starts to point elsewhere.
 //!
-//! A server works from within its data directory, so it goes on if that is moved or covered. The stores may be a volume
-//! of their own, which it reaches by name. If another directory takes that name, the node must let go of them at once.
+//! The data directory is the server's working directory, so the server keeps running if it is moved or mounted over.
+//! The stores may be a separate volume, which the server opens by path. If another directory appears at that path, the
+//! node must close the stores at once.
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +18,8 @@ use super::reversion::{Cause, Reversion};
 use crate::status::Nodes;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Release 0.6 takes any other file among the stores for a mistake.
+/// The cluster version from which nodes write `OWNER` files. Release 0.6 treats an unknown file among the stores as an
+/// error.
 const OWNERS_SINCE: Version = Version::new(0, 7);
 
 /// Watches one node's directories.
@@ -40,7 +42,8 @@ impl DirectoryMonitor {
                 this.check_root();
                 this.check_stores(&mut stores, started.elapsed());
                 let may_record = stores.grade().is_none() && *this.cluster_version.borrow() >= OWNERS_SINCE;
-                // The log and the stores report a disk that takes no writes. The next poll tries again.
+                // Ignore a failed write; the next poll retries. The log and the stores report an unwritable disk
+                // themselves.
                 (stores, has_owner || (may_record && this.data.record_ownership().is_ok()))
             })
             .await;
@@ -83,10 +86,12 @@ impl DirectoryMonitor {
     }
 }
 
-/// Whether a node that has just taken the identity `own` on an empty mount point gives way to the volume's.
+/// Whether the node must restart with the identity `found`. It created the identity `own` on an empty mount point, and
+/// a volume was mounted there afterwards.
 ///
-/// If it has founded a cluster, it would report every stored key as absent. If it has joined the volume's cluster as a new
-/// node, it stays, because the planner may already have given it the old node's replicas and removed that node.
+/// A node that founded a new cluster must restart, or it would report every stored key as absent. A node that joined
+/// the volume's cluster under a new id keeps running, because the planner may already have given it the old node's
+/// replicas and removed that node.
 fn takes_precedence(found: &Identity, own: &Identity) -> bool {
     found.store != own.store && (found.cluster != own.cluster || found.node == own.node)
 }

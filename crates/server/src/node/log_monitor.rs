@@ -28,7 +28,8 @@ use crate::status::{Nodes, index};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a rewrite that has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// How many rewrites in a row must meet an unreadable entry that is not applied. Once it is, a purge removes it.
+/// The node distrusts the log only after this many rewrites in a row fail on an unreadable, unapplied entry. The entry
+/// may be applied meanwhile, and a purge then removes it.
 const REWRITE_ATTEMPTS: u32 = 5;
 /// The key of the warning in the node's status.
 const TOPIC: &str = "log";
@@ -37,7 +38,7 @@ const TOPIC: &str = "log";
 pub struct LogMonitor {
     pub log: Arc<NodeLog>,
     pub data: Arc<DataDir>,
-    /// The directory of the log, wherever it goes.
+    /// An open handle to the log's directory, which stays valid if the directory is moved.
     pub held: File,
     pub nodes: Arc<Nodes>,
     pub reversion: Reversion,
@@ -54,7 +55,8 @@ impl LogMonitor {
             sleep(POLL_INTERVAL).await;
             if let Err(displaced) = self.aside(|this| this.log.check_directory()).await {
                 let grade = if matches!(displaced, Displaced::Deleted) { Grade::Proof } else { Grade::Suspicion };
-                // Writes follow the open files, and no stamp rises meanwhile. A copy at the path would lack them unnoticed.
+                // Give the log a new id, so that the next start rejects any copy at the old path. Writes still go to
+                // the moved files and the stamps do not advance, so nothing else would show that the copy lacks them.
                 has_outdated_copies = has_outdated_copies || self.aside(Self::outdate_copies).await.is_ok();
                 directory.observe(grade, started.elapsed());
                 let why = describe(&self.data.raftlog(), &displaced.into(), grade);
@@ -91,7 +93,7 @@ impl LogMonitor {
         log_reset::outdate_copies(self.data.root(), self.data.identity().cluster, &held)
     }
 
-    /// Purges and rewrites the log until that succeeds, or until a suspicion is disproved.
+    /// Purges and rewrites the log until that succeeds, or until the suspected files pass a check.
     async fn rewrite(self: &Arc<Self>, why: &str, grade: Grade) -> Action {
         let (started, mut entries, mut attempts) = (Instant::now(), Finding::default(), 0);
         let mut unreadable = BTreeSet::new();
@@ -123,8 +125,8 @@ impl LogMonitor {
         }
     }
 
-    /// Flushes and purges every running replica. A follower that is behind keeps its entries, unless some of its group's
-    /// are `unreadable`. Returns whether those groups now have only entries that they have not applied.
+    /// Flushes and purges every running replica. Entries that a lagging follower needs are kept, except in the
+    /// `unreadable` groups. Returns whether those groups now hold only unapplied entries.
     async fn purge_all(&self, unreadable: &BTreeSet<GroupId>) -> bool {
         let sending = self.nodes.local(false).await.snapshots;
         let mut is_complete = !unreadable.is_empty();

@@ -1,7 +1,7 @@
 //! Keeps a node unready while the planner moves the replicas of its predecessor to it.
 //!
 //! A node whose disk was wiped joins under a new id, at its old address. It has no replicas, so it would be ready at
-//! once. A rollout would then stop the next node, while every group still lacks the first.
+//! once. A rolling restart would then stop the next node while the groups still lack the wiped node's replicas.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,7 +19,7 @@ const CATALOG_TIMEOUT: Duration = Duration::from_secs(5);
 /// The planner counts as unable to repair once no group has changed its replicas for this long, and three of its rounds.
 const MAX_IDLE: Duration = Duration::from_secs(15);
 
-/// Adds the check to the others of a node.
+/// Wraps a node's readiness checks, and adds the check for its predecessor's replicas.
 #[derive(Clone)]
 pub(super) struct Succession<R> {
     checks: R,
@@ -33,13 +33,15 @@ impl<R> Succession<R> {
         Self { checks, view, is_stuck: Arc::default() }
     }
 
-    /// Follows the repair. Runs until it is dropped.
+    /// Tracks whether the planner's repair is stuck. Runs until it is dropped.
     pub async fn follow(self) {
         let (mut topology, mut idle, mut before) = (self.view.topology.subscribe(), Duration::ZERO, Arc::default());
         while topology.wait_for(|known| inherited(known, &self.view).next().is_some()).await.is_ok() {
-            // Without the catalog, the cluster can spare no further node anyway.
+            // If the catalog is unavailable, leave `is_stuck` unchanged: the cluster cannot afford to lose another node
+            // anyway.
             if let Ok((policy, _)) = read_policy(&self.view.front, Instant::now() + CATALOG_TIMEOUT).await {
-                // Any group counts, because its change may hold the slot that this repair waits for.
+                // A change in any group counts as progress, because it may hold the concurrency slot that this repair
+                // waits for.
                 let known = self.view.topology.current();
                 let has_changed = known.groups != std::mem::replace(&mut before, Arc::clone(&known)).groups;
                 let is_busy = has_changed || known.groups.values().any(|group| group.in_change().is_some());

@@ -1,4 +1,4 @@
-//! Makes sure that a starting node uses the directory that is meant for it, although its volume may be late or away.
+//! Makes sure that a starting node uses its own data directory, even if the volume is mounted late or is missing.
 
 use std::time::{Duration, Instant};
 
@@ -13,15 +13,15 @@ use crate::node::{NodeError, Resume};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Prepares `config` for another working directory, and waits for the directory of a node that has restarted itself.
-/// Returns `false` if shutdown was requested meanwhile.
+/// Makes the TLS and audit paths in `config` absolute if the working directory will change. If the node has restarted
+/// itself, waits for its data directory to return. Returns `false` if shutdown was requested meanwhile.
 pub(super) async fn prepare(
     config: &mut Config,
     options: StartOptions,
     shutdown: &Shutdown,
 ) -> Result<bool, NodeError> {
     if options.enters_directory {
-        // That name stands for standard output.
+        // `-` means standard output, so it is not a path.
         let audit_file = config.log.audit_file.as_mut().filter(|path| path.as_os_str() != "-");
         let tls = [&mut config.tls.certs_dir, &mut config.tls.public_cert, &mut config.tls.public_cert_key];
         for path in tls.into_iter().flatten().chain(audit_file) {
@@ -34,7 +34,8 @@ pub(super) async fn prepare(
     loop {
         let has_arrived = match blocking::here(|| identity_at(root)) {
             Some(found) => resume == Resume::AnyIdentity || resume == Resume::Store(found.store),
-            // With a join list, an empty directory leads to a new node of the same cluster, never to a new cluster.
+            // Accept an empty directory only with a join list: the node then rejoins under a new id, and cannot found a
+            // new cluster.
             None => !config.cluster.join.0.is_empty() && began.elapsed() >= TOLERANCE,
         };
         if has_arrived {

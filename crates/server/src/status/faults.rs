@@ -1,4 +1,4 @@
-//! The evidence against this node's replicas, and when to open the stopped ones again.
+//! Tracks the storage failures of this node's replicas, and when to reopen the stopped ones.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -21,7 +21,7 @@ pub(crate) struct Fault {
     pub finding: Finding,
     /// The store's worst failure when the replica last stopped.
     pub severity: Option<Severity>,
-    /// Whether it has been opened again in spite of proof.
+    /// Whether [`Faults::reopen_once`] has already scheduled its one reopen, which happens even if damage is proven.
     has_reopened: bool,
     /// When to close the replica, if it is open, and open it again.
     pub reopen_at: Option<Instant>,
@@ -53,7 +53,7 @@ impl Faults {
         self.update(group, replica, |fault| fault.reopen_at = None);
     }
 
-    /// Opens the replica again whatever the evidence, but only the first time.
+    /// Schedules an immediate reopen regardless of the evidence. Only the first call for a replica has an effect.
     pub fn reopen_once(&self, group: GroupId, replica: ReplicaId) {
         self.update(group, replica, |fault| {
             if !std::mem::replace(&mut fault.has_reopened, true) {
@@ -79,7 +79,7 @@ impl Faults {
         self.all.subscribe()
     }
 
-    /// Tells the planner how far to trust the report that a replica has stopped, or `is_damaged`.
+    /// Tells the planner how certain a replica's reported stop or damage is. Proven damage maps to `Unspecified`.
     pub fn suspicion(&self, group: GroupId, is_damaged: bool) -> Suspicion {
         let finding = self.all.borrow().get(&group).map(|fault| fault.finding).unwrap_or_default();
         match finding.grade() {

@@ -1,4 +1,4 @@
-//! Warnings about a node's certificate files that come with the commands to end them.
+//! Warnings about a node's certificate files, each with the command that fixes the problem.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,8 @@ use drover_config::Address;
 use drover_config::node::Config;
 use drover_tls::{Revocation, Summary};
 
-/// Keeps a command readable. The next warning names the rest.
+/// The maximum number of serial numbers in a suggested command. Once the operator has run it, the next warning lists
+/// the rest.
 const MAX_SERIALS: usize = 20;
 /// The setting of the address that peers dial.
 const PEER_ADDRESS: &str = "node.grpc_advertise";

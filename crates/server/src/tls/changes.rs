@@ -57,7 +57,7 @@ impl NodeTls {
 fn save(certificates: &Certificates, root: &Path, saved: &Revoked) -> io::Result<Revoked> {
     let withdrawn = record::withdrawals(root)?;
     if !withdrawn.is_empty() {
-        // The list that the node has loaded may still have a revocation that has just left the file.
+        // Reload first. The loaded CRL may still list a revocation that was just removed from `ca.crl`.
         certificates.refresh(SystemTime::now());
         certificates.change_revocations(|all| all.retain(|one| !withdrawn.contains(&one.serial)));
     }
@@ -79,7 +79,7 @@ fn describe<'a>(revoked: impl Iterator<Item = &'a Revocation>) -> Option<String>
     }
 }
 
-/// Identifies the contents of the other files that are in use.
+/// Describes the certificates and the cluster key in use, one line per file, so that the caller can audit changes.
 fn describe_files(certificates: &Certificates, ingress: &Ingress) -> Vec<String> {
     let name = |one: &Certificate| format!("{} of {}", Serial(one.serial.clone()), one.issuer);
     let summary = certificates.summary();

@@ -26,7 +26,8 @@ const WITHDRAWAL: &str = "unrevoke.";
 /// Asks the node of the data directory `root` to withdraw its revocations of `serials`, and returns those revocations.
 ///
 /// # Errors
-/// If the record is unreadable or lacks one of them, one `is_listed` in `ca.crl`, or the directory cannot be written.
+/// If the record is unreadable or lacks one of `serials`, if `is_listed` finds one still in `ca.crl`, or if the
+/// directory cannot be written.
 pub fn withdraw_revocations(
     root: &Path,
     serials: &[Serial],

@@ -19,7 +19,8 @@ use crate::cli::{Global, format_error, notice};
 /// The first and the longest pause after a failure.
 const MIN_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
-/// After this many failures, rejected credentials end the follower. Only a new process gets new variables.
+/// The follower exits on rejected credentials after this many failures in a row. Only a restart can pick up new
+/// environment variables.
 const DENIALS: u32 = 5;
 
 #[derive(Debug, clap::Subcommand)]
@@ -162,12 +163,12 @@ async fn follow(
             Ok(Step::Replaced) => {
                 anyhow::bail!("another follower has taken over, so this one has stopped; run only one")
             }
-            // A large catalog takes long to read.
+            // Poll less often if the step was slow, because a large catalog is expensive to read.
             Ok(Step::Idle { warning, pause }) => {
                 (Vec::from_iter(warning), (began.elapsed() * 2).clamp(pause, MAX_BACKOFF))
             }
             Ok(Step::Applied(applied)) => {
-                // As text, because a broken pipe would count as success.
+                // Convert the error to text, because the CLI treats a broken-pipe error as success.
                 let printed = print_applied(global, &applied, output);
                 printed.map_err(|error| anyhow::anyhow!("the follower cannot write its output: {error}"))?;
                 (applied.warnings, Duration::ZERO)
@@ -176,7 +177,7 @@ async fn follow(
                 let error = reopened.err().unwrap_or_else(|| classify(error));
                 let backoff = (MIN_BACKOFF * (1 << failures.min(8))).min(MAX_BACKOFF);
                 failures += 1;
-                // One failure may be a backup that was pruned meanwhile.
+                // Report only repeated failures. A single one may just mean that the backup was pruned during the step.
                 if failures > 1 {
                     follower.report(&format_error(&error)).await;
                 }

@@ -1,4 +1,4 @@
-//! Reads a store's files from the disk, to settle a suspicion or before a snapshot leaves.
+//! Verifies a store's files on disk, to confirm or clear a suspected fault, or before a snapshot is sent.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -37,9 +37,9 @@ impl Failure {
     }
 }
 
-/// Verifies the tables in use that the message `why` names, and then all others if `reads_all`.
+/// Verifies the live SST files that the error message `why` mentions, and then all others if `reads_all`.
 pub(super) async fn verify_tables(fsm: &FsmHandle, why: &str, reads_all: bool) -> Result<(), Failure> {
-    // No thread keeps the store open for long, because that would delay the replica's removal.
+    // Hold the store only to list its files. Holding it while they are read would delay the replica's removal.
     let list = || {
         let fsm = fsm.clone();
         aside(move || {
@@ -77,7 +77,7 @@ pub(in crate::node) fn verify_control_files(fsm: &FsmHandle, scratch: &Path) -> 
     })
 }
 
-/// Verifies a snapshot before it leaves. Its receiver would otherwise fail on damage that this node has not found yet,
+/// Verifies a snapshot before it is sent. Otherwise the receiver would fail on damage that this node has not found yet,
 /// and be blamed for it.
 pub(super) async fn verify_snapshot(group: Option<Arc<Group>>, dir: PathBuf) -> Result<(), String> {
     if !guards::on(Guard::SnapshotVerifiedAtSource) {
@@ -94,7 +94,8 @@ pub(super) async fn verify_snapshot(group: Option<Arc<Group>>, dir: PathBuf) -> 
             verified.map_err(|error| Failure { path, error })
         })
     };
-    // Report only after the wait. A caller that gives up deletes the directory, which must not count as a failure.
+    // Report outside the blocking task. A cancelled caller deletes the directory, and the resulting read error must not
+    // count as a store failure.
     aside(verify).await.map_err(|failure| failure.report(&fsm))
 }
 

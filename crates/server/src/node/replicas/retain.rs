@@ -1,4 +1,4 @@
-//! Keeps the files of a replica that has left its group until the group has shown that it can do without them.
+//! Keeps the files of a replica that has left its group until the group no longer needs them.
 //!
 //! Even an outdated copy lets `drover recover` bring a range back. So a deletion checks, at that moment, that the group
 //! can commit, and that the directory is the one that the node opened.
@@ -26,7 +26,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Replicas {
-    /// Returns those of `groups` whose voters cannot commit now. A removed group needs nothing.
+    /// Returns those of `groups` whose voters cannot commit now. Groups that no longer exist are left out.
     pub(super) async fn unable_to_commit(&self, topology: &Topology, groups: &[GroupId]) -> BTreeSet<GroupId> {
         let voters = |id| Vec::from_iter(topology.groups.get(id).map(|group| group.active()).unwrap_or_default());
         let nodes: BTreeSet<NodeId> = groups.iter().flat_map(voters).collect();
@@ -54,7 +54,7 @@ impl Replicas {
             tokio::time::sleep(RETRY_DELAY).await;
             let this = Arc::clone(&self);
             let kept = aside(move || {
-                // The first failure was logged.
+                // Retry saving the marks. Ignore an error, because the first failure was already logged.
                 drop(this.save_marks());
                 this.parts.untrusted.kept()
             });
@@ -98,8 +98,9 @@ impl Replicas {
     }
 }
 
-/// Whether a catalog row shows that the replica `old` is not replaced yet. A new replica becomes active only after it has
-/// verified its snapshot. The catalog does not know whether an operator will add one, so a small group `may_wait`.
+/// Whether a catalog row shows that the replica `old` is not replaced yet. A new replica becomes active only after it
+/// has verified its snapshot. With `may_wait`, a group of fewer than three replicas also keeps the files, because an
+/// operator may still add a replacement.
 fn needs_files(row: &CatalogRow, group: GroupId, (node, old): (NodeId, ReplicaId), may_wait: bool) -> bool {
     match row {
         CatalogRow::Placement(id, placement) => *id == group && placement.replacement.is_some(),

@@ -19,7 +19,8 @@ use crate::services::command::{actor, request_id, require_version};
 use crate::services::lineage;
 
 impl KeyspacesService {
-    /// Returns the state after the step, which is empty after a report, and if the cluster is no standby.
+    /// Proposes a follower's step, and returns the standby's new state. The result is empty for a `Report`, and if the
+    /// cluster is not a standby.
     pub(super) async fn step(
         &self,
         request: v1::ChangeStandbyRequest,
@@ -42,7 +43,7 @@ impl KeyspacesService {
         })
     }
 
-    /// A stop succeeds only if it is in force.
+    /// Stops or resumes writes. A stop succeeds only once every group enforces it.
     pub(super) async fn stop_writes(
         &self,
         request: v1::SetWritesRequest,
@@ -62,7 +63,7 @@ impl KeyspacesService {
         self.all(false, deadline).await.map_err(after_change)
     }
 
-    /// Returns the current fence. If it is one that `awaits`, waits until it is in force.
+    /// Returns the current fence. If `awaits` returns true for it, first waits until every group enforces it.
     async fn fence(&self, awaits: impl Fn(Fence) -> bool, deadline: Instant) -> Result<Option<Fence>, Error> {
         let coordinator = self.0.coordinator();
         let mut routes = coordinator.confirmed_routes(deadline).await?;
@@ -113,7 +114,8 @@ pub(crate) fn command(request: v1::ChangeStandbyRequest) -> Result<StandbyComman
     Ok(StandbyCommand { epoch: request.epoch, version: request.version, step })
 }
 
-/// Leaves out the epoch, which lets its holder write, and the position, which names users.
+/// Converts a standby's state to its wire form. Omits the epoch, which lets its holder write, and the position, which
+/// contains user names.
 pub(super) fn describe(standby: &Standby, now: PhysicalMs) -> v1::Standby {
     let Progress { source, backup, consistent_at, period_ms, .. } = standby.progress.clone();
     let state = match standby.phase {
