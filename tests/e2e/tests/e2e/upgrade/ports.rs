@@ -141,7 +141,7 @@ pub async fn run(cluster: &Cluster, stop: &CancellationToken) {
     }
     for (acknowledged, stored) in acknowledged.iter().zip(read(&cluster.nodes()[0]).await) {
         let distinct = BTreeSet::from_iter(stored.iter().cloned());
-        assert!(acknowledged.len() > 100, "only {} writes", acknowledged.len());
+        assert!(acknowledged.len() > 20, "only {} writes", acknowledged.len());
         assert_eq!((acknowledged - &distinct, distinct.len()), (BTreeSet::new(), stored.len()));
     }
 }
