@@ -20,7 +20,6 @@
 //! - A run fails if a checker gave up or had nothing to check, or if a requested fault never happened.
 //! - A run cleans up when it ends. If it is killed, a janitor process or the next run cleans up.
 
-#![cfg_attr(clippy, allow(deprecated, reason = "uses the released types"))]
 #![allow(clippy::print_stdout, reason = "a command-line tool")]
 
 pub mod analysis;

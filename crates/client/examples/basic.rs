@@ -1,7 +1,5 @@
 //! Writes, reads and deletes one key. `cargo run -p drover-client --example basic -- 127.0.0.1:7400`
 
-#![cfg_attr(clippy, allow(deprecated, reason = "uses the released types"))]
-
 use std::time::Duration;
 
 use drover_client::Client;

@@ -1,6 +1,6 @@
 //! The slow log and the load of clients.
 
-use drover_kv::Error;
+use drover_types::Error;
 use drover_wire::proto::v1::{ListClientsRequest, ListClientsResponse, ListSlowRequest, ListSlowResponse};
 
 use crate::Client;

@@ -2,8 +2,7 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_keys::ClusterId;
-use drover_kv::{Error, Limits, Reason};
+use drover_types::{ClusterId, Error, Limits, Reason};
 
 use crate::credentials::Credentials;
 use crate::failover::Tag;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_kv::{ChangesPage, ChangesQuery, Error};
+use drover_types::{ChangesPage, ChangesQuery, Error};
 use drover_wire::proto::v1;
 use drover_wire::{decode_changes_page, encode_changes_query};
 use tokio::time::Instant;

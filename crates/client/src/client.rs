@@ -2,9 +2,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_hlc::Timestamp;
-use drover_keys::Interval;
-use drover_kv::{Error, Expectation, Idempotency, Limits, Reason, Update, Versioned, WriteKind};
+use drover_types::{
+    Error, Expectation, Idempotency, Interval, Limits, Reason, Timestamp, Update, Versioned, WriteKind,
+};
 use drover_wire::decode_version;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::session_answer::Answer;

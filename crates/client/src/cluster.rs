@@ -3,8 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_keys::{GroupId, NodeId};
-use drover_kv::{Error, Reason};
+use drover_types::{Error, GroupId, NodeId, Reason};
 use drover_wire::proto::v1::{
     CollectDiagnosticsRequest, CompareDigestsRequest, GetNodeStatusRequest, GetStatusRequest, GetStatusResponse,
     GroupTopology, NodeDiagnostics, NodeStatus, ReplicaDigest, TransferLeaderRequest, WatchTopologyRequest,
@@ -220,7 +219,7 @@ impl Client {
             };
             let is_lost = matches!(&response, Ok(Err(status)) if !is_from_node(status) && !was_not_sent(status));
             let detail = match &response {
-                Ok(Err(status)) => drover_wire::node::status_to_error(status).detail().cloned(),
+                Ok(Err(status)) => drover_wire::status_to_error(status).detail().cloned(),
                 Ok(Ok(_)) | Err(_) => None,
             };
             let error = match response {
@@ -230,7 +229,7 @@ impl Client {
                 Ok(Err(status)) => node_error(&node, &status),
                 Err(_) => timeout_error(&node, remaining),
             };
-            let detailed = drover_kv::node::Error::from(error.clone()).with_detail(detail);
+            let detailed = drover_types::Error::from(error.clone()).with_detail(detail);
             majority.observe(&detailed);
             let (retryable, renewed) = (is_retryable(&error), this.inner.caller.has_newer_token(&detailed, epoch));
             if retryable || is_unavailable(error.reason) {
@@ -316,7 +315,7 @@ pub(crate) fn timeout_error(node: &Node, limit: Duration) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use drover_kv::Certainty;
+    use drover_types::Certainty;
 
     use super::*;
 

@@ -4,8 +4,8 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use drover_kv::{Error, Reason};
 use drover_tls::{Certificates, Dialer, Files};
+use drover_types::{Error, Reason};
 
 use crate::ClientBuilder;
 use crate::token::Bearer;

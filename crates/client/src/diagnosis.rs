@@ -1,9 +1,8 @@
 //! Chooses the message that best explains a failure.
 
-use drover_kv::Reason;
-use drover_kv::node::{Detail, Error};
 use drover_tls::HandshakeError;
-use drover_wire::node::status_to_error;
+use drover_types::{Detail, Error, Reason};
+use drover_wire::status_to_error;
 use tonic::Status;
 
 use crate::cluster::was_not_sent;
@@ -11,7 +10,7 @@ use crate::session::describe;
 
 /// A lost majority that a node has reported during a call. It explains more than the attempts on nodes that are down.
 #[derive(Debug, Default)]
-pub(crate) struct LostMajority(Option<drover_kv::node::LostMajority>);
+pub(crate) struct LostMajority(Option<drover_types::LostMajority>);
 
 impl LostMajority {
     /// Records the error of an attempt.
@@ -81,7 +80,7 @@ mod tests {
     #[test]
     fn a_lost_majority_replaces_the_list_of_failed_endpoints() {
         let cause = Error::definite(Reason::Unavailable, "reworded").with_detail(Detail::RightsUnconfirmed);
-        let failures = [("a:1", Status::unavailable("refused")), ("b:1", drover_wire::node::error_to_status(&cause))];
+        let failures = [("a:1", Status::unavailable("refused")), ("b:1", drover_wire::error_to_status(&cause))];
         assert_eq!(connect_error(&failures), cause);
     }
 }

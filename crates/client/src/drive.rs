@@ -7,15 +7,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use drover_hlc::{PhysicalMs, Timestamp};
-use drover_keys::NodeId;
-use drover_kv::node::{Detail, Error};
-use drover_kv::{Certainty, Idempotency, Reason};
 use drover_txn::CommitAttempts;
-use drover_wire::node::status_bytes_to_error;
+use drover_types::{Certainty, Detail, Error, Idempotency, NodeId, PhysicalMs, Reason, Timestamp};
 use drover_wire::proto::v1::SessionAnswer;
 use drover_wire::proto::v1::session_answer::Answer;
 use drover_wire::proto::v1::session_call::Call;
+use drover_wire::status_bytes_to_error;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
 use parking_lot::Mutex;
@@ -125,11 +122,11 @@ impl Inner {
     }
 
     /// Picks the node for `key`, if possible another than `failed`.
-    pub(crate) fn pick(&self, key: &[u8], failed: Option<&Arc<Node>>) -> Result<Arc<Node>, drover_kv::Error> {
+    pub(crate) fn pick(&self, key: &[u8], failed: Option<&Arc<Node>>) -> Result<Arc<Node>, drover_types::Error> {
         let node = self.topology.load().pick(key, failed);
         self.check_current()?;
         node.ok_or_else(|| {
-            drover_kv::Error::definite(Reason::Unavailable, "no node is known; nothing was sent or changed")
+            drover_types::Error::definite(Reason::Unavailable, "no node is known; nothing was sent or changed")
         })
     }
 
@@ -493,11 +490,11 @@ fn effect(class: Class) -> &'static str {
     }
 }
 
-pub(crate) fn malformed(class: Class, what: &str) -> drover_kv::Error {
+pub(crate) fn malformed(class: Class, what: &str) -> drover_types::Error {
     let message = format!("the server sent {what}; {}", effect(class));
     match class {
-        Class::Read => drover_kv::Error::definite(Reason::Internal, message),
-        Class::NamedWrite | Class::BlindWrite => drover_kv::Error::unknown(Reason::Internal, message),
+        Class::Read => drover_types::Error::definite(Reason::Internal, message),
+        Class::NamedWrite | Class::BlindWrite => drover_types::Error::unknown(Reason::Internal, message),
     }
 }
 
@@ -532,7 +529,7 @@ mod tests {
     async fn admission_at_the_deadline_times_out() {
         let inner = Inner::new(ClientBuilder::default(), Topology::default(), Caller::default());
         let late = inner.admit(Instant::now()).await.unwrap_err();
-        assert_eq!((late.reason, late.certainty), (Reason::Timeout, drover_kv::Certainty::Definite));
+        assert_eq!((late.reason, late.certainty), (Reason::Timeout, drover_types::Certainty::Definite));
         let _permit = inner.admit(Instant::now() + Duration::from_secs(60)).await.unwrap();
     }
 

@@ -14,7 +14,7 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use drover_kv::{Error, Reason, node};
+use drover_types::{Error, Reason};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tonic::Status;
@@ -66,7 +66,7 @@ impl Client {
     }
 
     /// Whether a single request that failed on the cluster of `sent` may go to its successor instead.
-    pub(crate) fn may_follow(&self, sent: &Client, error: &node::Error) -> bool {
+    pub(crate) fn may_follow(&self, sent: &Client, error: &drover_types::Error) -> bool {
         !self.is_pinned
             && !error.is_unknown()
             && error.reason == Reason::WrongCluster

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use drover_hlc::Timestamp;
-use drover_kv::{Error, Reason};
+use drover_types::{Error, Reason, Timestamp};
 use drover_wire::proto::v1;
 use tokio::sync::watch;
 

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use drover_keys::ClusterId;
-use drover_kv::{Error, Reason};
 use drover_tls::HandshakeError;
+use drover_types::{ClusterId, Error, Reason};
 use drover_wire::proto::v1::{GetNodeStatusRequest, InitClusterRequest, InitClusterResponse};
 use tokio::time::Instant;
 use tonic::{Code, Status};

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_keys::{CatalogVersion, GroupId, Interval, JobId, RouteId};
-use drover_kv::{Error, Reason};
+use drover_types::{CatalogVersion, Error, GroupId, Interval, JobId, Reason, RouteId};
 use drover_wire::encode_key_range;
 use drover_wire::proto::v1::list_split_jobs_request::Which;
+use drover_wire::proto::v1::split_job::Phase;
 use drover_wire::proto::v1::start_split_migration_request::What;
 use drover_wire::proto::v1::{
     AdjustSplitJobRequest, ChangeSplitJobRequest, GetSplitJobRequest, ListSplitJobsRequest, MovePlan, SplitJob,
-    SplitJobStatus, StartSplitMigrationRequest, StartSplitMigrationResponse, WatchSplitJobRequest, split_job::Phase,
+    SplitJobStatus, StartSplitMigrationRequest, StartSplitMigrationResponse, WatchSplitJobRequest,
 };
 
 use crate::Client;

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use drover_hlc::Timestamp;
-use drover_kv::Error;
+use drover_types::{Error, Timestamp};
 use drover_wire::proto::v1;
 
 use crate::Client;

@@ -1,12 +1,12 @@
 //! Catalog requests for nodes, groups, the cluster version and the audit log.
 
 use bytes::Bytes;
-use drover_keys::{ClusterId, GroupId, NodeId};
-use drover_kv::{Error, Reason};
+use drover_types::{ClusterId, Error, GroupId, NodeId, Reason};
+use drover_wire::proto::v1::compat_response::Outcome;
 use drover_wire::proto::v1::{
     AddReplicaRequest, AuditEvent, CompatRequest, CompatResponse, DrainNodeRequest, GroupInfo, ListAuditEventsRequest,
     ListGroupsRequest, ListNodesRequest, RegisterNodeRequest, RegisteredNode, RemoveNodeRequest, RemoveReplicasRequest,
-    SoftwareVersion, compat_response::Outcome,
+    SoftwareVersion,
 };
 use rand::RngExt;
 

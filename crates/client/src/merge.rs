@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use drover_keys::{CatalogVersion, RouteId};
-use drover_kv::{Error, Reason};
+use drover_types::{CatalogVersion, Error, Reason, RouteId};
 use drover_wire::proto::v1::advance_merge_response::State;
 use drover_wire::proto::v1::{AdvanceMergeRequest, MergePlan, PlanMergeRequest, Route, SplitJob};
 

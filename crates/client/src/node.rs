@@ -5,9 +5,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use drover_keys::NodeId;
-use drover_kv::{Error, Reason};
 use drover_tls::Dialer;
+use drover_types::{Error, NodeId, Reason};
 use drover_wire::proto::v1::SessionAnswer;
 use drover_wire::proto::v1::activity_client::ActivityClient;
 use drover_wire::proto::v1::auth_client::AuthClient;
@@ -89,7 +88,7 @@ impl Caller {
     }
 
     /// Whether `error` refuses the token of `sent`, and the token file now holds another.
-    pub(crate) fn has_newer_token(&self, error: &drover_kv::node::Error, sent: Epoch) -> bool {
+    pub(crate) fn has_newer_token(&self, error: &drover_types::Error, sent: Epoch) -> bool {
         let Some(bearer) = self.bearer.as_ref().filter(|_| error.is_unauthenticated()) else { return false };
         if bearer.renewals() == sent.renewals {
             bearer.reload();

@@ -1,6 +1,6 @@
 //! The objects of a served keyspace. `proto/drover/v1/objects.proto` describes the calls, which name their keyspace.
 
-use drover_kv::Error;
+use drover_types::Error;
 use drover_wire::proto::v1;
 
 use crate::Client;

@@ -1,6 +1,5 @@
 use bytes::Bytes;
-use drover_keys::Interval;
-use drover_kv::{Error, WriteKind};
+use drover_types::{Error, Interval, WriteKind};
 
 use crate::drive::malformed;
 use crate::{Class, Client, WriteAnswer, WriteOptions};

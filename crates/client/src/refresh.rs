@@ -3,8 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use drover_keys::NodeId;
-use drover_kv::{Error, Reason};
+use drover_types::{Error, NodeId, Reason};
 use drover_wire::proto::v1::{
     GetNodeStatusRequest, GetNodeStatusResponse, Route, Topology as NodeMap, WatchTopologyRequest,
 };

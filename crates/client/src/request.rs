@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_hlc::Timestamp;
-use drover_kv::{Error, Expectation, Idempotency, Mutation, Reason, Update, WriteKind};
+use drover_types::{Error, Expectation, Idempotency, Mutation, Reason, Timestamp, Update, WriteKind};
 use drover_wire::encode_key_range;
 use drover_wire::proto::v1::session_call::Call;
-use drover_wire::proto::v1::{self, compare_and_set_request, expectation};
+use drover_wire::proto::v1::{
+    compare_and_set_request, expectation, {self},
+};
 
 /// The `Options` of a read.
 ///
@@ -178,7 +179,7 @@ pub(crate) fn payload_bytes(call: &Call) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use drover_keys::{End, Interval};
+    use drover_types::{End, Interval};
     use drover_wire::{IdempotencyKey, Request, WriteOptions};
 
     use super::*;

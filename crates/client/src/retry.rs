@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use drover_guards::{self as guards, Guard};
-use drover_kv::{Certainty, Error, Reason};
+use drover_guards::{
+    Guard, {self as guards},
+};
+use drover_types::{Certainty, Error, Reason};
 
 /// How a client retries.
 #[derive(Debug, Clone, PartialEq)]

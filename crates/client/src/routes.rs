@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_keys::{CatalogVersion, RouteId};
-use drover_kv::Error;
+use drover_types::{CatalogVersion, Error, RouteId};
+use drover_wire::proto::v1::route_event::Event;
 use drover_wire::proto::v1::{
     GetRouteOwnershipRequest, GetRouteOwnershipResponse, ListRoutesRequest, ListRoutesResponse, Route, RouteEvent,
-    SplitRangeRequest, SplitRangeResponse, WatchRoutesRequest, route_event::Event,
+    SplitRangeRequest, SplitRangeResponse, WatchRoutesRequest,
 };
 use tonic::Status;
 

@@ -1,7 +1,5 @@
 use bytes::Bytes;
-use drover_hlc::Timestamp;
-use drover_keys::Interval;
-use drover_kv::{Entry, Error, ScanLimits};
+use drover_types::{Entry, Error, Interval, ScanLimits, Timestamp};
 use drover_wire::proto::v1::session_answer::Answer;
 use drover_wire::proto::v1::session_call::Call;
 use drover_wire::proto::v1::{KeyValue, ScanRequest};

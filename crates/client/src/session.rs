@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 
-use drover_kv::{Error, Reason};
+use drover_types::{Error, Reason};
 use drover_wire::proto::v1::kv_client::KvClient;
 use drover_wire::proto::v1::session_call::Call;
 use drover_wire::proto::v1::{SessionAnswer, SessionCall, SessionRequest, SessionResponse};

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU64;
 
-use drover_kv::Error;
+use drover_types::Error;
 use drover_wire::proto::v1;
 
 use crate::{Client, ClientBuilder};

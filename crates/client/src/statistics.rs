@@ -3,8 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use drover_keys::NodeId;
-use drover_kv::Error;
+use drover_types::{Error, NodeId};
 use drover_wire::proto::v1::GetStatusRequest;
 
 use crate::{Client, ClusterStatus, NodeStatus, Role, Route, RouteStatistics};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use drover_keys::NodeId;
+use drover_types::NodeId;
 use drover_wire::proto::v1::Route;
 
 use crate::keyspace::Locations;

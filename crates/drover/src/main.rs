@@ -3,8 +3,6 @@
 //! `server_cmd` runs one node, `dev` supervises a local cluster of child processes, and `cli` has every other command.
 //! Scripts depend on the flags, JSON fields and exit codes, so a released one never changes.
 
-#![cfg_attr(clippy, allow(deprecated, reason = "uses the released types"))]
-
 mod cli;
 mod dev;
 mod http;

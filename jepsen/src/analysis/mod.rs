@@ -20,30 +20,30 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Result};
+pub use availability::too_few_successes;
+use availability::{by_clients, longest_unavailable, never_served, unavailable};
+pub(crate) use bad_disk::never_harmed;
+use coverage::{crashes_at_steps, crashes_in_phase, in_flight_at_cutover, not_covered};
 use drover_checkers::history::{Event, Process, operations};
+use fault_free::{disruptions, is_fault_free};
+use lines::is_expected;
+pub use lines::{PANIC, is_explained, warnings};
+use liveness::not_live;
+pub use liveness::{EPISODE, EPISODE_LIMIT_MS, Episode, Sample, Series};
+pub(crate) use power::{is_in_flight, never_interrupted};
+use required::{never_happened, planner_work};
+pub(crate) use required::{never_moved, never_woken, without_action};
 use serde::{Deserialize, Serialize};
 
-use crate::check::{self, Finding, Valid, Verdict};
+use crate::check::{
+    Finding, Valid, Verdict, {self},
+};
 use crate::cluster::Exit;
 use crate::nemesis::{BOTH, NOT_REPLACED, Outcome, SECOND, WRONG, Work, points};
 use crate::ownership::Ownership;
 use crate::run::{Comparisons, Facts, Interventions, Test};
 use crate::workload::Kind;
 use crate::{plot, timeline};
-
-pub use availability::too_few_successes;
-pub(crate) use bad_disk::never_harmed;
-pub use lines::{PANIC, is_explained, warnings};
-pub use liveness::{EPISODE, EPISODE_LIMIT_MS, Episode, Sample, Series};
-pub(crate) use power::{is_in_flight, never_interrupted};
-pub(crate) use required::{never_moved, never_woken, without_action};
-
-use availability::{by_clients, longest_unavailable, never_served, unavailable};
-use coverage::{crashes_at_steps, crashes_in_phase, in_flight_at_cutover, not_covered};
-use fault_free::{disruptions, is_fault_free};
-use lines::is_expected;
-use liveness::not_live;
-use required::{never_happened, planner_work};
 
 /// Problem prefix: a node did not detect corrupted data.
 pub const UNNOTICED: &str = "undetected corruption:";

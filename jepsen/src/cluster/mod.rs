@@ -22,13 +22,12 @@ use drover_client::{Client, ClientBuilder, GroupId, IdempotencyKeys, RetryPolicy
 use drover_guards::{CRASH_FILE, CrashPoint, HOLD};
 use drover_testkit::cluster::{Certs, copy_with_version, http_get, http_get_with, spawn};
 use drover_testkit::preload::{CONTROL_VAR, ControlPage, DIR_VAR, NORMAL_RATE};
+pub use exit::Exit;
 use rustix::process::{Pid, Signal, kill_process};
 use toml::Value;
 
 use crate::disk::Disks;
 use crate::net::Net;
-
-pub use exit::Exit;
 
 /// The initial split keys. Routes go to the data groups round-robin. One split divides the bank and two divide the set.
 pub const SPLITS: [&str; 5] = ["bank/4", "h", "o", "set/j", "set/r"];

@@ -11,6 +11,7 @@ use std::time::Instant;
 use anyhow::{Result, anyhow, ensure};
 use clap::ValueEnum;
 use futures::FutureExt;
+pub use part::Part;
 use tokio_util::sync::CancellationToken;
 
 use crate::analysis::Results;
@@ -19,8 +20,6 @@ use crate::disk::can_mount;
 use crate::nemesis::{Activity, Fault, phase, points};
 use crate::run::{Paths, Test, run};
 use crate::workload::Kind;
-
-pub use part::Part;
 
 /// A predefined set of runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

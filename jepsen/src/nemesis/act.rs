@@ -161,7 +161,7 @@ impl Nemesis {
         let route_id = drover_client::RouteId(route.route_id);
         let split = self.client.split_route(map.version, route_id, key.clone(), ACTOR).await;
         split.map_err(|error| anyhow!("{error}"))?;
-        Ok(Attempt::installed(json!({"route": route.route_id, "key": drover_keys::escape(key)}), Undo::Nothing))
+        Ok(Attempt::installed(json!({"route": route.route_id, "key": drover_types::escape(key)}), Undo::Nothing))
     }
 }
 

@@ -23,7 +23,7 @@ const DETECT_TIMEOUT: Duration = Duration::from_secs(20);
 const OPTIONAL_DETECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The sizes of a Raft log file's header and of each batch header (crates/raftlog/src/engine/torn.rs).
+/// The sizes of a Raft log file's header and of each batch header (crates/storage/raftlog/src/engine/torn.rs).
 const LOG_HEAD: usize = 69;
 const BATCH_HEAD: usize = 16;
 /// The directories whose files a node may never read again.

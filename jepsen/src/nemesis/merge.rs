@@ -29,7 +29,7 @@ impl Nemesis {
         while !stop.is_cancelled() {
             match self.client.advance_merge(&plan, options, ACTOR).await {
                 Ok(MergeProgress::Merged(..)) => {
-                    let what = json!({"key": drover_keys::escape(&right.start), "moved": last.is_some()});
+                    let what = json!({"key": drover_types::escape(&right.start), "moved": last.is_some()});
                     return Ok(Attempt::installed(what, Undo::Nothing));
                 }
                 Ok(MergeProgress::Moving(job)) => {

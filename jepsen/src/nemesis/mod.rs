@@ -33,22 +33,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+pub use adopt::{ADOPTED_PREFIX, KEYSPACE, prepare_adoption};
 use anyhow::{Result, ensure};
+pub(crate) use bad_disk::{Harm, NOT_HEALED};
 use bytes::Bytes;
+pub use crash::{phase, points};
 use drover_checkers::history::Recorder;
 use drover_client::{Client, GroupId};
 use drover_guards::CrashPoint;
 use drover_testkit::preload::Clock;
-use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
-use tokio::sync::RwLock;
-use tokio_util::sync::CancellationToken;
-
-pub use adopt::{ADOPTED_PREFIX, KEYSPACE, prepare_adoption};
-pub(crate) use bad_disk::{Harm, NOT_HEALED};
-pub use crash::{phase, points};
 pub use fault::Fault;
 pub use jobs::{BOTH, LONGER_PAUSE, SECOND, UNWATCHED, assist_job};
 pub use liveness::LOG_QUEUE_BYTES;
@@ -56,8 +49,14 @@ pub use marker::{FaultMarker, HealMarker};
 pub use planner::{AUDIT, Work, prepare_planner, start_repairs, stop_planner};
 pub use power::Activity;
 pub use probe::{Probe, WRONG};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 pub use replace::NOT_REPLACED;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 pub use target::Target;
+use tokio::sync::RwLock;
+use tokio_util::sync::CancellationToken;
 
 use crate::cluster::Cluster;
 

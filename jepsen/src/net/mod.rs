@@ -14,7 +14,6 @@ use std::sync::Mutex;
 
 use anyhow::{Context, Result, ensure};
 pub use drover_testkit::net::{Faults, Noise, NoiseKind, halves, ring};
-
 use loopback::Loopback;
 
 /// The addresses of a node.

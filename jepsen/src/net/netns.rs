@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::File;
-use std::io::{self, Write as _};
+use std::io::{
+    Write as _, {self},
+};
 use std::os::fd::AsRawFd;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -13,9 +15,8 @@ use std::sync::Mutex;
 
 use anyhow::{Context, Result, anyhow, ensure};
 
-use super::NoiseKind;
 use super::queue::{QUEUE, Queue};
-use super::{Addresses, Faults, sh};
+use super::{Addresses, Faults, NoiseKind, sh};
 
 /// Name prefixes, each followed by the process ID.
 const PREFIX: &str = "dj";

@@ -23,10 +23,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use drover_checkers::history::{Event, Type};
-use serde::{Deserialize, Serialize};
-
 pub use entries::check_entries;
 pub use read::{Logs, parse};
+use serde::{Deserialize, Serialize};
 pub use terms::{LED_TWICE, Lead};
 pub use writes::{BELOW_COMPARED, HIDDEN, LOG_ORDER, check_writes};
 

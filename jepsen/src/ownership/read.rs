@@ -47,7 +47,7 @@ pub(super) fn number<'de, D: Deserializer<'de>>(source: D) -> Result<u64, D::Err
 
 /// Deserializes an escaped key.
 pub(super) fn key<'de, D: Deserializer<'de>>(source: D) -> Result<String, D::Error> {
-    Ok(key_text(&drover_keys::unescape(&String::deserialize(source)?).map_err(de::Error::custom)?))
+    Ok(key_text(&drover_types::unescape(&String::deserialize(source)?).map_err(de::Error::custom)?))
 }
 
 /// Deserializes an escaped key into an optional field.
@@ -84,7 +84,7 @@ mod tests {
     fn binary_keys_sort_bytewise() {
         let mut logs = Logs::default();
         for (index, key) in [&b"\0"[..], b"A", b"\\", b"z", b"\x7f", b"\xc3", b"\xff"].into_iter().enumerate() {
-            let key = drover_keys::escape(key);
+            let key = drover_types::escape(key);
             let line = serde_json::json!({
                 "message": WRITE, "group": "2", "index": index, "step": "put", "key": key, "observed": 1, "ts": 1,
             });

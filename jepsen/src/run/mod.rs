@@ -17,14 +17,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
+pub(crate) use after::check_sound;
+pub use after::{Comparisons, DIFFER, Interventions, LEFT};
+use after::{compare_replicas, compare_while_busy, nothing_left, wait_for_owners, wait_quiescent, wait_verified};
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use drover_checkers::history::{self, Event, Recorder};
+use drover_checkers::history::{
+    Event, Recorder, {self},
+};
 use rand::RngExt;
+use rounds::run_nemeses;
 use serde::{Deserialize, Serialize};
+use setup::{RemoveDir, clean_work, environment, settings, stamp};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
+use worker::{Worker, hot_keys};
 
-use crate::analysis::{self, Results};
+use crate::analysis::{
+    Results, {self},
+};
 use crate::check::watch::Watched;
 use crate::cluster::{Cluster, Exit, Plan, READY_TIMEOUT};
 use crate::nemesis::{
@@ -32,20 +42,17 @@ use crate::nemesis::{
     prepare_planner, start_repairs, stop_planner,
 };
 use crate::net::Net;
-use crate::ownership::{self, Ownership};
-use crate::routes::{self, Maps, Row};
+use crate::ownership::{
+    Ownership, {self},
+};
+use crate::routes::{
+    Maps, Row, {self},
+};
 use crate::workload::{
     AwsClient, Clients, ETCD_KEYSPACE, EtcdClient, Generator, Kind, REDIS_KEYSPACE, RedisClient, S3Client, Watchers,
     age, bound_to, final_reads, set_splits, set_up, sparse,
 };
 use crate::{diagnostic, edn};
-
-pub(crate) use after::check_sound;
-pub use after::{Comparisons, DIFFER, Interventions, LEFT};
-use after::{compare_replicas, compare_while_busy, nothing_left, wait_for_owners, wait_quiescent, wait_verified};
-use rounds::run_nemeses;
-use setup::{RemoveDir, clean_work, environment, settings, stamp};
-use worker::{Worker, hot_keys};
 
 /// The client request deadline.
 const DEADLINE: Duration = Duration::from_secs(3);

@@ -24,12 +24,11 @@ mod settle;
 pub mod sparse;
 mod watch;
 
-use drover_client::Client;
-
 pub use aged::age;
 pub use aws::AwsClient;
 pub(crate) use clear::CLEARED;
 pub use clients::Clients;
+use drover_client::Client;
 pub use etcd::{ETCD_KEYSPACE, EtcdClient};
 pub use generate::{Generator, Request};
 pub use lifecycle::{final_reads, set_up};

@@ -9,7 +9,7 @@ source "$PROGRAMS/manual.sh"
 # shellcheck source=tests/e2e/programs/control-plane.sh
 source "$PROGRAMS/control-plane.sh"
 RELEASED="$2"
-IDENTITY="$DOCS/../crates/backup/src/format/golden/identity"
+IDENTITY="$DOCS/../crates/tools/backup/src/format/golden/identity"
 PAGE=operating/kubernetes.md
 RECOVERY=operating/kubernetes-recovery.md
 NODES=(--selector app.kubernetes.io/name=drover)

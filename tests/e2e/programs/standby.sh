@@ -138,7 +138,7 @@ start_the_source() {
     mkdir -p minio/backups
     MINIO_ROOT_USER=dummy-key MINIO_ROOT_PASSWORD=dummy-secret MINIO_UPDATE=off MINIO_BROWSER=off MINIO_CI_CD=on \
         start minio minio server --address 127.0.0.1:9000 minio
-    cp "$DOCS/../crates/backup/src/format/golden/identity" backup.key
+    cp "$DOCS/../crates/tools/backup/src/format/golden/identity" backup.key
     grep -o 'age1.*' backup.key >backup.pub
     eval "$(block operating/tls.md '## Create certificates' sh | sed 's/ db3 / db3 db.example /')"
     run '## Certificates'

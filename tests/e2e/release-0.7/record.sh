@@ -6,7 +6,7 @@ export DROVER_CERTS_DIR=certs
 # shellcheck source=tests/e2e/release-0.7/clients.sh
 source "$(dirname "${BASH_SOURCE[0]}")/clients.sh"
 
-IDENTITY="$(realpath "$(dirname "${BASH_SOURCE[0]}")/../../../crates/backup/src/format/golden/identity")"
+IDENTITY="$(realpath "$(dirname "${BASH_SOURCE[0]}")/../../../crates/tools/backup/src/format/golden/identity")"
 OUT="$PWD" WORK="$(mktemp -d)"
 cd "$WORK"
 trap 'jobs -p | xargs -r kill -9; rm -rf "$WORK"' EXIT

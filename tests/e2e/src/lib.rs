@@ -13,6 +13,4 @@
 //! - No input makes a decoder panic.
 //! - Every accepted value round-trips through its encoder.
 
-#![cfg_attr(clippy, allow(deprecated, reason = "uses the released types"))]
-
 pub mod decoders;

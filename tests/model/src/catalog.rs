@@ -10,8 +10,9 @@ use drover_catalog::{
     Bootstrap, BootstrapNode, Catalog, CatalogCommand, CatalogCommandKind, CatalogSettings, MOVES_RANGES, RegisterNode,
     RequestId, Route, RouteMap, RouteState, StartJob, Version,
 };
-use drover_hlc::PhysicalMs;
-use drover_keys::{CatalogVersion, End, GroupId, Interval, JobEpoch, JobId, NodeId, RouteId, ShardId, StoreId};
+use drover_types::{
+    CatalogVersion, End, GroupId, Interval, JobEpoch, JobId, NodeId, PhysicalMs, RouteId, ShardId, StoreId,
+};
 
 use crate::scenario::Build;
 

@@ -4,8 +4,7 @@
 //! steps: a lagging coordinator uses an older map, and a delayed entry carries an old timestamp. A leader admits only
 //! writes above the reads that it has served itself. The gates must reject every other unsafe write.
 
-use drover_hlc::Timestamp;
-use drover_keys::{CatalogVersion, GroupId};
+use drover_types::{CatalogVersion, GroupId, Timestamp};
 
 use crate::catalog::{GROUPS, beside, key};
 use crate::ghost::{Violation, stored};

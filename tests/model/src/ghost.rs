@@ -1,7 +1,7 @@
 //! Ghost state: the global history of acknowledged writes and served reads. The modelled cluster cannot see it.
 
-use drover_hlc::Timestamp;
 use drover_mvcc::Stored;
+use drover_types::Timestamp;
 
 /// A safety violation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

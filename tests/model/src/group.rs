@@ -3,7 +3,9 @@
 
 use bytes::Bytes;
 use drover_fsm::codec::txn::{Lock, TxnMarker};
-use drover_fsm::gate::fence::{self, Class};
+use drover_fsm::gate::fence::{
+    Class, {self},
+};
 use drover_fsm::gate::txn::{LockStatus, Requester};
 use drover_fsm::gate::{composed, conditions, floor, idempotency, owner, txn};
 use drover_fsm::moving::{MoveRefusal, MoveStep, Stop, apply_step, note_tracked, tracked_ranges};
@@ -11,11 +13,13 @@ use drover_fsm::{
     GroupState, MoveCommand, OwnedInterval, ReadError, admit, advance_safe_point, gc_rules, join_intervals,
     may_become_visible, recheck_snapshot,
 };
-use drover_guards::{self as guards, Guard};
-use drover_hlc::Timestamp;
-use drover_keys::{CatalogVersion, GroupId, Interval, JobId, ShardId};
-use drover_kv::{Attempt, Idempotency, Refusal, TxnId, TxnRef, Update};
+use drover_guards::{
+    Guard, {self as guards},
+};
 use drover_mvcc::Stored;
+use drover_types::{
+    Attempt, CatalogVersion, GroupId, Idempotency, Interval, JobId, Refusal, ShardId, Timestamp, TxnId, TxnRef, Update,
+};
 
 use crate::catalog::{ModelCatalog, key};
 use crate::rows::Rows;

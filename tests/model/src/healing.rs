@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use drover_healing::{Action, Finding, Grade, Subject, decide};
+use drover_types::healing::{Action, Finding, Grade, Subject, decide};
 use stateright::{Model, Property};
 
 /// A node whose faults all passed, or touched only entries that it no longer needed, keeps its log.

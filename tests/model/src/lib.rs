@@ -20,8 +20,6 @@
 //!
 //! `docs/internals/model.md` describes the coverage, the limits and how to run the model.
 
-#![cfg_attr(clippy, allow(deprecated, reason = "uses the released types"))]
-
 pub mod adoption;
 pub mod callers;
 pub mod catalog;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use drover_catalog::job::JobEvent;
-use drover_keys::Interval;
+use drover_types::Interval;
 
 use crate::catalog::{GROUPS, beside, key};
 use crate::scenario::Scenario;

@@ -5,9 +5,8 @@ use drover_catalog::RouteMap;
 use drover_catalog::job::{BaseChecksum, Handover, HandoverTerms, JobEvent, JobStep, Observed, SplitJob, next_step};
 use drover_fsm::MoveCommand;
 use drover_fsm::moving::{Activation, Chunk, ChunkRows, MoveStep, SourceJob};
-use drover_hlc::Timestamp;
-use drover_keys::GroupId;
 use drover_mvcc::{RowChecksum, RowKind};
+use drover_types::{GroupId, Timestamp};
 
 use crate::group::Group;
 use crate::network::Message;

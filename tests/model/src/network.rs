@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use drover_catalog::job::JobEvent;
 use drover_fsm::MoveCommand;
-use drover_keys::{GroupId, JobEpoch, JobId};
+use drover_types::{GroupId, JobEpoch, JobId};
 
 use crate::shared::hash_of;
 

@@ -4,9 +4,7 @@ use bytes::Bytes;
 use drover_catalog::RouteState;
 use drover_catalog::job::SplitJob;
 use drover_fsm::moving::{ImportPhase, MovedRows};
-use drover_hlc::Timestamp;
-use drover_keys::ShardId;
-use drover_kv::Update;
+use drover_types::{ShardId, Timestamp, Update};
 
 use crate::catalog::{GROUPS, beside, key};
 use crate::client::Stage;

@@ -1,7 +1,7 @@
 //! The keys that a request touches.
 
 use bytes::Bytes;
-use drover_keys::Interval;
+use drover_types::Interval;
 
 use crate::catalog::{beside, key};
 

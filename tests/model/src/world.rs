@@ -3,8 +3,7 @@
 use drover_catalog::job::{JobEvent, JobPhase, SplitJob};
 use drover_fsm::MoveCommand;
 use drover_fsm::moving::{ChunkRows, MoveRefusal, MoveStep};
-use drover_hlc::Timestamp;
-use drover_keys::{CatalogVersion, GroupId};
+use drover_types::{CatalogVersion, GroupId, Timestamp};
 
 use crate::catalog::{GROUPS, ModelCatalog, key};
 use crate::client::{Request, Txn};

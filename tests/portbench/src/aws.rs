@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::{Parser, ValueEnum, value_parser};
-use drover_awsclient::{Client, Service};
+use drover_aws::client::{Client, Service};
 use drover_port_bench::{TIMEOUT, join, report};
 use rand::distr::{Alphanumeric, SampleString};
 use serde_json::{Value, json};

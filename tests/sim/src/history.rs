@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_client::Timestamp;
-use drover_keys::{GroupId, NodeId};
+use drover_types::{GroupId, NodeId};
 use parking_lot::Mutex;
 
 use crate::trace::Trace;

@@ -36,10 +36,9 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 use clap::{Parser, ValueEnum};
-use tracing_subscriber::EnvFilter;
-
 use scenario::{Episode, LivenessFault, Scenario};
 use trace::Trace;
+use tracing_subscriber::EnvFilter;
 
 /// Run Drover in a deterministic simulation.
 #[derive(Parser)]

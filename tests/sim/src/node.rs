@@ -7,13 +7,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 use drover_coordinator::GroupDirectory;
-use drover_hlc::{PhysicalMs, WallClock};
-use drover_keys::{GroupId, NodeId};
 use drover_raftlog::{Delay, MemoryDisk, NodeLog};
 use drover_server::config::{Config, Sources};
 use drover_server::datadir::DataDir;
 use drover_server::lifecycle::{Shutdown, ShutdownTrigger};
 use drover_server::node::{Environment, Stopped, run_in};
+use drover_types::{GroupId, NodeId, PhysicalMs, WallClock};
 use parking_lot::Mutex;
 use rand::RngExt;
 

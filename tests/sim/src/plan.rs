@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use drover_keys::NodeId;
+use drover_types::NodeId;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 

@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use drover_adapter::node::{Job, Result, Store, Txn};
 use drover_front::{Authority, Front, Ingress, PerAttachment, WatchLimits};
+use drover_kit::adapter::{Job, Result, Store, Txn};
 use futures::future::{BoxFuture, join_all};
 use tokio::time::sleep;
 

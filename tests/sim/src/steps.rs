@@ -4,7 +4,7 @@ use std::fmt;
 
 use drover_fsm::GroupState;
 use drover_fsm::moving::Fence;
-use drover_keys::GroupId;
+use drover_types::GroupId;
 
 /// A step of a move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::Mutex;
 
 use bytes::Bytes;
-use drover_kv::Error;
+use drover_types::Error;
 
 /// The outcome of a write, as its client saw it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -133,7 +133,7 @@ impl fmt::Display for Audit {
             ("present but never written", &self.unexpected),
         ];
         for (name, keys) in faults.into_iter().filter(|(_, keys)| !keys.is_empty()) {
-            let first: Vec<String> = keys.iter().take(5).map(|key| drover_keys::escape(key)).collect();
+            let first: Vec<String> = keys.iter().take(5).map(|key| drover_types::escape(key)).collect();
             write!(f, "; {} {name}, starting with: {}", keys.len(), first.join(" "))?;
         }
         Ok(())

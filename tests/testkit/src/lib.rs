@@ -19,8 +19,6 @@
 //! - No child process outlives the test process, however it exits.
 //! - Nothing here retries to make a test pass.
 
-#![cfg_attr(clippy, allow(deprecated, reason = "uses the released types"))]
-
 pub mod cluster;
 pub mod etcd;
 pub mod ledger;

@@ -1,7 +1,7 @@
 //! Injects node faults one at a time, and lets the cluster recover after each.
 
 use drover_guards::{CrashPoint, Moment, Place, TxnEntry};
-use drover_keys::GroupId;
+use drover_types::GroupId;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 

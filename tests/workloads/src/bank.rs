@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use drover_checkers::bank::check_snapshot;
-use drover_kv::{Error, Reason};
+use drover_types::{Error, Reason};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use drover_checkers::register::{Action, Reply};
-use drover_kv::Error;
+use drover_types::Error;
 
 /// A connection that runs the register, list and bank workloads.
 ///

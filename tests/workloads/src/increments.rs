@@ -6,10 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use drover_client::{Client, TransactionStatus};
-use drover_hlc::Timestamp;
-use drover_keys::Interval;
-use drover_kv::{Error, Reason, TxnId};
 use drover_testkit::ledger::Outcome;
+use drover_types::{Error, Interval, Reason, Timestamp, TxnId};
 use drover_wire::proto::v1 as pb;
 use drover_wire::proto::v1::txn_client::TxnClient;
 use drover_wire::{encode_txn_id, status_to_error};

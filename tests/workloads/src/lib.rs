@@ -11,8 +11,6 @@
 //! - An operation counts as refused only after a definite error.
 //! - A value that no workload wrote fails the test.
 
-#![cfg_attr(clippy, allow(deprecated, reason = "uses the released types"))]
-
 mod bank;
 pub mod check;
 mod client;
@@ -34,10 +32,9 @@ pub use native::parse_list;
 pub use pairs::{PairCount, PairReport, Pairs};
 pub use registers::{Mix, Registers, choose_expectation};
 pub use sessions::Sessions;
+use tokio::task::JoinSet;
 pub use txns::Transactions;
 pub use wide::Wide;
-
-use tokio::task::JoinSet;
 
 /// Starts the message of an [`unexpected_value`] error, so that a check can find it in a history.
 pub const UNEXPECTED_VALUE: &str = "UNEXPECTED VALUE";
@@ -61,12 +58,12 @@ async fn join<T: 'static>(mut tasks: JoinSet<T>) -> Vec<T> {
 ///
 /// # Errors
 /// With [`unexpected_value`] if it is anything else.
-pub fn parse_number(value: &[u8]) -> Result<u64, drover_kv::Error> {
+pub fn parse_number(value: &[u8]) -> Result<u64, drover_types::Error> {
     std::str::from_utf8(value).ok().and_then(|text| text.parse().ok()).ok_or_else(|| unexpected_value(value))
 }
 
 /// The error for a value that no workload wrote.
-pub fn unexpected_value(value: &[u8]) -> drover_kv::Error {
+pub fn unexpected_value(value: &[u8]) -> drover_types::Error {
     let message = format!("{UNEXPECTED_VALUE} {:?}", bytes::Bytes::copy_from_slice(value));
-    drover_kv::Error::definite(drover_kv::Reason::Internal, message)
+    drover_types::Error::definite(drover_types::Reason::Internal, message)
 }

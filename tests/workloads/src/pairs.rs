@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use drover_client::{Client, End, Interval};
-use drover_kv::Error;
 use drover_testkit::ledger::{Outcome, outcome_of};
+use drover_types::Error;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 

@@ -3,7 +3,7 @@
 use drover_checkers::history::{ClientInfo, Completion, Recorder, Type};
 use drover_checkers::isolation::Datatype;
 use drover_checkers::register::{Action, Reply};
-use drover_kv::Error;
+use drover_types::Error;
 use serde_json::{Value, json};
 
 use crate::{Step, UNEXPECTED_VALUE, WorkloadClient};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use drover_checkers::history::{ClientInfo, Recorder};
 use drover_checkers::register::{Action, Expect, Reply, Seen};
-use drover_kv::Error;
+use drover_types::Error;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::json;

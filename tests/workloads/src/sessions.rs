@@ -5,10 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use drover_client::{Client, End, Interval};
-use drover_hlc::Timestamp;
-use drover_keys::NodeId;
-use drover_kv::Error;
 use drover_testkit::ledger::{Outcome, outcome_of};
+use drover_types::{Error, NodeId, Timestamp};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;

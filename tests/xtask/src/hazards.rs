@@ -77,7 +77,7 @@ fn every_hazard_has_a_row_and_a_witness_with_its_label() {
 
 #[test]
 fn every_guard_is_in_the_row_of_its_label() {
-    let (source, rows) = (read("crates/guards/src/guard.rs"), rows());
+    let (source, rows) = (read("crates/base/guards/src/guard.rs"), rows());
     for guard in Guard::ALL {
         let (above, _) = source.split_once(&format!("    {}:\n", guard.name())).unwrap();
         let comment = above.lines().rev().map_while(|line| line.trim_start().strip_prefix("///"));

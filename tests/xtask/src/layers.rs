@@ -47,7 +47,7 @@ fn cyclic(mut modules: Imports) -> Imports {
 
 #[test]
 fn the_servers_modules_import_each_other_in_one_direction() {
-    let paths = fs::read_dir(root().join("crates/server/src")).unwrap().map(|entry| entry.unwrap().path());
+    let paths = fs::read_dir(root().join("crates/node/server/src")).unwrap().map(|entry| entry.unwrap().path());
     let mut modules: Imports =
         paths.map(|path| (path.file_stem().unwrap().to_str().unwrap().to_owned(), imports_below(&path, 1))).collect();
     // Each module re-exports its own old names from here.

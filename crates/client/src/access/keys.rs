@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use drover_kv::Error;
+use drover_types::Error;
 use drover_wire::proto::v1;
 
 use crate::drive::malformed;

@@ -12,8 +12,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_kv::{Error, Reason};
-use drover_wire::proto::v1::{self, AccessEdit};
+use drover_types::{Error, Reason};
+use drover_wire::proto::v1::{
+    AccessEdit, {self},
+};
 pub use keys::NewAccessKey;
 use prost::Message;
 pub use types::{Grant, Identity, ImportedAccess, NewToken, RoleInfo};

@@ -3,8 +3,9 @@
 use std::fmt;
 
 use bytes::Bytes;
-use drover_kv::Error;
-use drover_wire::proto::v1::{self, grant::Kind};
+use drover_types::Error;
+use drover_wire::proto::v1::grant::Kind;
+use drover_wire::proto::v1::{self};
 
 use crate::Class;
 use crate::drive::malformed;

@@ -8,8 +8,7 @@ mod operation;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_kv::node::{self, Detail};
-use drover_kv::{Error, Idempotency, Reason, Versioned};
+use drover_types::{Detail, Error, Idempotency, Reason, Versioned};
 use operation::unexpected;
 pub use operation::{Atomic, AtomicAnswer};
 use tokio::time::Instant;
@@ -144,7 +143,7 @@ impl Client {
         op: &Atomic,
         idempotency: &Idempotency,
         foreign_key: bool,
-    ) -> Result<AtomicAnswer, node::Error> {
+    ) -> Result<AtomicAnswer, drover_types::Error> {
         let call = op.call(key.clone(), idempotency);
         let pending = PendingCall { call, key: key.clone(), class: Class::NamedWrite, foreign_key, sent: None };
         Ok(AtomicAnswer::decode(self.inner.drive(self.in_keyspace(pending), self.due()).await?)?)
@@ -152,12 +151,12 @@ impl Client {
 }
 
 /// A node of an earlier release takes the call for a malformed one. If an argument is invalid, the update says so too.
-fn may_be_unsupported(error: &node::Error) -> bool {
+fn may_be_unsupported(error: &drover_types::Error) -> bool {
     error.reason == Reason::InvalidArgument || error.is(Detail::AtomicsUnsupported)
 }
 
 /// A definite error would tell the caller that nothing was changed.
-fn result_lost(id: &WriteId, error: &node::Error) -> Error {
+fn result_lost(id: &WriteId, error: &drover_types::Error) -> Error {
     let message =
         format!("the write ({id}) was applied, but fetching its result failed with {}; read the key", error.name());
     Error::unknown(Reason::TimeoutIndefinite, message)

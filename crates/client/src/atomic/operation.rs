@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_hlc::Timestamp;
-use drover_kv::{Error, Idempotency, Limits, Versioned};
+use drover_types::{Error, Idempotency, Limits, Timestamp, Versioned};
 use drover_wire::decode_version;
-use drover_wire::proto::v1::{self, session_answer::Answer, session_call::Call};
+use drover_wire::proto::v1::session_answer::Answer;
+use drover_wire::proto::v1::session_call::Call;
+use drover_wire::proto::v1::{self};
 
 use crate::drive::malformed;
 use crate::request::{millis, write_options};

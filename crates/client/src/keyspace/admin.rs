@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_kv::{Error, Reason};
+use drover_types::{Error, Reason};
 use drover_wire::proto::v1;
 
 use crate::{Client, Keyspace, KeyspacesStatus};

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use drover_keys::{End, Interval, KeyMapping};
+use drover_types::{End, Interval, KeyMapping};
 
 use crate::{Keyspace, KeyspaceState, Route};
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 pub use admin::{AdoptOptions, KeyspaceOptions};
 use bytes::Bytes;
-use drover_kv::{Error, Reason};
+use drover_types::{Error, Reason};
 pub(crate) use locations::Locations;
 pub use served::{AttachOptions, ServedOptions};
 

@@ -1,6 +1,6 @@
 //! Limits the size of keyspaces.
 
-use drover_kv::Error;
+use drover_types::Error;
 use drover_wire::proto::v1;
 
 use crate::{Client, Keyspace};

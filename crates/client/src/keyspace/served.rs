@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use drover_kv::Error;
+use drover_types::Error;
 use drover_wire::proto::v1;
 
 use crate::request::millis;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_guards::{self as guards, Guard};
-use drover_hlc::Timestamp;
-use drover_keys::Interval;
-use drover_kv::{Error, Expectation, Reason, Update, Versioned, WriteKind};
+use drover_guards::{
+    Guard, {self as guards},
+};
+use drover_types::{Error, Expectation, Interval, Reason, Timestamp, Update, Versioned, WriteKind};
 use parking_lot::Mutex;
 
 use super::LockOptions;

@@ -1,8 +1,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_keys::escape;
-use drover_kv::{Error, Reason};
+use drover_types::{Error, Reason, escape};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};

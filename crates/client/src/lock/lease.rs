@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use drover_kv::Error;
+use drover_types::Error;
 
 /// All times are readings of [`uptime`].
 #[derive(Debug)]
@@ -70,7 +70,7 @@ pub(super) fn uptime() -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use drover_kv::Reason;
+    use drover_types::Reason;
 
     use super::*;
 

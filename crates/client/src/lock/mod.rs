@@ -18,8 +18,7 @@ mod waiter;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_hlc::Timestamp;
-use drover_kv::{Error, Versioned};
+use drover_types::{Error, Timestamp, Versioned};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 

@@ -1,8 +1,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use drover_keys::Interval;
-use drover_kv::{Error, Reason, Versioned};
+use drover_types::{Error, Interval, Reason, Versioned};
 
 use super::Holder;
 use crate::{Client, Watch, WatchQuery};

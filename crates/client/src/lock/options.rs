@@ -2,7 +2,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_kv::{Error, Reason};
+use drover_types::{Error, Reason};
 
 /// Options for [`Client::lock_with`](crate::Client::lock_with).
 #[derive(Debug, Clone, PartialEq, Eq)]

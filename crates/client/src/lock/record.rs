@@ -3,8 +3,7 @@
 //! OWNER is 32 lowercase hexadecimal digits, TOKEN is decimal without leading zeros, and VALUE is any bytes.
 
 use bytes::Bytes;
-use drover_keys::escape;
-use drover_kv::{Error, Reason, Versioned};
+use drover_types::{Error, Reason, Versioned, escape};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Record {

@@ -7,8 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_hlc::Timestamp;
-use drover_kv::{Error, Reason};
+use drover_types::{Error, Reason, Timestamp};
 
 use super::between;
 use super::record::Record;
@@ -38,7 +37,7 @@ fn is_due(acquired: Timestamp, now: Timestamp) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use drover_hlc::PhysicalMs;
+    use drover_types::PhysicalMs;
 
     use super::*;
 

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_hlc::Timestamp;
-use drover_keys::Interval;
-use drover_kv::{Error, Reason};
+use drover_types::{Error, Interval, Reason, Timestamp};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::claim::Claim;

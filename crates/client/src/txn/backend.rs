@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_hlc::Timestamp;
-use drover_kv::{Error, Limits, Reservation, TxnId, Versioned};
 use drover_txn::{Backend, Commit, Reply, ScanPage};
+use drover_types::{Error, Limits, Reservation, Timestamp, TxnId, Versioned};
 use drover_wire::proto::v1::session_answer::Answer;
 use drover_wire::proto::v1::session_call::Call;
 use drover_wire::proto::v1::{ReserveRequest, TxnCommitRequest};

@@ -8,9 +8,8 @@ mod status;
 
 use std::sync::Arc;
 
-use drover_hlc::Timestamp;
-use drover_kv::Error;
 pub use drover_txn::{Snapshot, Transaction, TransactionContents, TransactionOptions};
+use drover_types::{Error, Timestamp};
 pub use status::{PreparedPage, PreparedTransaction, TransactionStatus};
 
 use crate::Client;

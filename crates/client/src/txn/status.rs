@@ -3,12 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use drover_hlc::Timestamp;
-use drover_keys::GroupId;
-use drover_kv::{Error, Reason, TxnId};
+use drover_types::{Error, GroupId, Reason, Timestamp, TxnId};
 use drover_wire::proto::v1::txn_state::Kind;
 use drover_wire::proto::v1::{
-    self, ListPreparedRequest, TxnAbortRequest, TxnHeartbeatRequest, TxnResolveRequest, TxnState, TxnStatusRequest,
+    ListPreparedRequest, TxnAbortRequest, TxnHeartbeatRequest, TxnResolveRequest, TxnState, TxnStatusRequest, {self},
 };
 use drover_wire::{decode_txn_id, encode_txn_id};
 

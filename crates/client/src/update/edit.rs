@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_kv::{Error, Reason, Versioned};
+use drover_types::{Error, Reason, Versioned};
 
 /// The result of the callback of [`Client::update`](crate::Client::update).
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -9,8 +9,7 @@ mod write;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_hlc::Timestamp;
-use drover_kv::{Error, Reason, Versioned};
+use drover_types::{Error, Reason, Timestamp, Versioned};
 pub use edit::Edit;
 use tokio::time::Instant;
 use write::ConditionalWrite;

@@ -3,9 +3,8 @@
 use std::fmt;
 
 use bytes::Bytes;
-use drover_hlc::Timestamp;
-use drover_kv::{Error, Expectation, Idempotency, TxnId, Update, Versioned, WriteKind};
 use drover_txn::is_conflict;
+use drover_types::{Error, Expectation, Idempotency, Timestamp, TxnId, Update, Versioned, WriteKind};
 
 use super::Edit;
 use crate::drive::malformed;

@@ -1,6 +1,5 @@
 use bytes::Bytes;
-use drover_hlc::Timestamp;
-use drover_kv::{Entry, Versioned};
+use drover_types::{Entry, Timestamp, Versioned};
 use drover_wire::decode_version;
 use drover_wire::proto::v1;
 

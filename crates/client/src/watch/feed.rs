@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_kv::{Error, Reason};
+use drover_types::{Error, Reason};
 use drover_wire::encode_key_range;
 use drover_wire::proto::v1::WatchCreate;
 use drover_wire::proto::v1::watch_create::Keys;

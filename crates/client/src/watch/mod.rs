@@ -18,8 +18,7 @@ mod query;
 
 use std::time::Duration;
 
-use drover_hlc::Timestamp;
-use drover_kv::{Error, Reason};
+use drover_types::{Error, Reason, Timestamp};
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream};
 use tokio::time::{Instant, sleep, timeout_at};

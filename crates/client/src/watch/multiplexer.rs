@@ -10,8 +10,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_hlc::Timestamp;
-use drover_kv::Error;
+use drover_types::{Error, Timestamp};
 use drover_wire::proto::v1::watch_client::WatchClient;
 use drover_wire::proto::v1::watch_request::Op;
 use drover_wire::proto::v1::{Unit, WatchCreate, WatchEvent, WatchRequest, WatchResponse};

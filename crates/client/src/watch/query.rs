@@ -1,7 +1,6 @@
 use std::time::Duration;
 
-use drover_hlc::Timestamp;
-use drover_keys::Interval;
+use drover_types::{Interval, Timestamp};
 
 /// The shortest interval between notices that a node accepts.
 const MIN_PROGRESS: Duration = Duration::from_millis(100);

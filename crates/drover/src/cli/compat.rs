@@ -81,7 +81,7 @@ fn show(as_json: bool, output: &mut Output, state: &CompatResponse) -> std::io::
     output.line(&format!("nodes below {} are refused", format_version(state.high_water.as_ref())))?;
     if let Some(freeze) = &state.freeze {
         let (version, at) = (format_version(freeze.version.as_ref()), format_time(freeze.at_unix_ms));
-        output.line(&format!("frozen at {version} by {} at {at}", drover_keys::escape_controls(&freeze.by, &[])))?;
+        output.line(&format!("frozen at {version} by {} at {at}", drover_types::escape_controls(&freeze.by, &[])))?;
     }
     let rows = state.nodes.iter().map(|node| {
         vec![

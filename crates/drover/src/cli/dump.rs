@@ -1,6 +1,8 @@
 //! `drover dump`: exports a range from one snapshot, which it holds against garbage collection.
 
-use std::fs::{self, File};
+use std::fs::{
+    File, {self},
+};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

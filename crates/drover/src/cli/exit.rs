@@ -4,8 +4,7 @@ use std::io;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
-use drover_keys::escape_controls;
-use drover_kv::Error;
+use drover_types::{Error, escape_controls};
 
 /// Shown at the end of `drover --help`. A test checks that docs/reference/cli.md matches.
 pub const EXIT_CODES: &str = "\
@@ -139,7 +138,7 @@ pub fn exit_for(error: &anyhow::Error) -> Exit {
 #[cfg(test)]
 mod tests {
     use anyhow::Context;
-    use drover_kv::Reason;
+    use drover_types::Reason;
 
     use super::*;
 

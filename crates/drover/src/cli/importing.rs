@@ -66,8 +66,8 @@ pub fn port_address(global: &Global, flag: &str, given: Option<&str>, port: u16)
 pub fn show_key(key: &[u8]) -> String {
     const MAX_BYTES: usize = 200;
     match key.len() {
-        ..=MAX_BYTES => drover_keys::escape(key),
-        size => format!("{}... ({size} bytes)", drover_keys::escape(&key[..MAX_BYTES])),
+        ..=MAX_BYTES => drover_types::escape(key),
+        size => format!("{}... ({size} bytes)", drover_types::escape(&key[..MAX_BYTES])),
     }
 }
 

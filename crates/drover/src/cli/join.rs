@@ -144,8 +144,7 @@ fn configuration(
 
 #[cfg(test)]
 mod tests {
-    use drover_config::Sources;
-    use drover_config::node::Config;
+    use drover_config::{Config, Sources};
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! Prints the keys that a keyspace stores under the names that its users know.
 
 use drover_client::{Client, Error, Keyspace};
-use drover_protocols::Protocol;
+use drover_types::protocols::Protocol;
 use serde_json::{Map, Value};
 
 use super::notation::Notation;

@@ -81,7 +81,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use drover_client::{Client, ClientBuilder, ClusterId, DEFAULT_KEYSPACE, Error, Reason};
-use drover_kv::node::Detail;
+use drover_types::Detail;
 pub use exit::UsageError;
 use exit::{Exit, escape_arguments, exit_for, usage_error};
 pub use failure::format_error;
@@ -180,7 +180,7 @@ impl Global {
 fn endpoint_error(error: Error) -> anyhow::Error {
     match error.reason {
         Reason::InvalidArgument => UsageError(error.message).into(),
-        Reason::Unavailable if drover_kv::node::Error::from(error.clone()).is(Detail::NoEndpointResponded) => {
+        Reason::Unavailable if drover_types::Error::from(error.clone()).is(Detail::NoEndpointResponded) => {
             Error { message: error.message + ENDPOINTS_ADVICE, ..error }.into()
         }
         _ => error.into(),
@@ -392,7 +392,7 @@ fn failed(global: &Global, error: &anyhow::Error) -> Exit {
 /// Prints a message to standard error, and ignores a closed stream. Escapes control characters even without a terminal,
 /// because standard error is then usually a log.
 pub fn notice(message: &str) {
-    let line = drover_keys::escape_controls(message, &['\n']);
+    let line = drover_types::escape_controls(message, &['\n']);
     let line = if std::io::stderr().is_terminal() { terminal::readable(&line).into() } else { line };
     let _ = writeln!(std::io::stderr(), "{line}");
 }

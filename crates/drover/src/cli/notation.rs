@@ -1,10 +1,9 @@
 //! Keys and values as text, on the command line, in JSON and on the screen.
 
 use bytes::Bytes;
-use drover_hlc::{PhysicalMs, Timestamp};
-pub use drover_keys::format_hex;
-use drover_keys::{End, Interval, escape, unescape};
 pub use drover_records::parse_hex;
+pub use drover_types::format_hex;
+use drover_types::{End, Interval, PhysicalMs, Timestamp, escape, unescape};
 use serde_json::{Map, Value};
 
 use super::exit::UsageError;

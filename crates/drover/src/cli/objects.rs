@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use drover_client::{Client, Error, Timestamp};
-use drover_wire::proto::v1::{self, Object, ObjectAttribute};
+use drover_wire::proto::v1::{
+    Object, ObjectAttribute, {self},
+};
 use serde_json::{Map, Value};
 
 use super::compat::format_time;

@@ -1,10 +1,12 @@
 //! Buffered output to standard output or a file. A terminal gets no control characters except newline and tab.
 
-use std::io::{self, BufWriter, IsTerminal, Write};
+use std::io::{
+    BufWriter, IsTerminal, Write, {self},
+};
 
 use comfy_table::presets::NOTHING;
 use comfy_table::{ContentArrangement, Table};
-use drover_keys::{escape, escape_controls, escape_json_controls, is_control};
+use drover_types::{escape, escape_controls, escape_json_controls, is_control};
 use serde::Serialize;
 
 use super::terminal::{Escaping, readable};

@@ -522,7 +522,7 @@ mod tests {
         let routes = [route(1, "", Some("m")), route(2, "m", None)];
         let range = |id, from: Option<&'static str>, to: Option<&'static str>| {
             let interval =
-                within(&routes, RouteId(id), from.map(Into::into), to.map(Into::into), drover_keys::escape).ok()?;
+                within(&routes, RouteId(id), from.map(Into::into), to.map(Into::into), drover_types::escape).ok()?;
             Some((interval.start().clone(), interval.end().as_key().cloned()))
         };
         assert_eq!(range(1, None, None), Some(("".into(), Some("m".into()))));
@@ -533,7 +533,7 @@ mod tests {
         assert_eq!(range(2, Some("p"), Some("n")), None);
         assert_eq!(range(1, None, Some("m")), Some(("".into(), Some("m".into()))));
         let refused = |id, from: Option<&'static str>, to: Option<&'static str>| {
-            within(&routes, RouteId(id), from.map(Into::into), to.map(Into::into), drover_keys::escape).unwrap_err().0
+            within(&routes, RouteId(id), from.map(Into::into), to.map(Into::into), drover_types::escape).unwrap_err().0
         };
         // The error names the offending bound and the route that contains it.
         for (id, from, to, holder) in [

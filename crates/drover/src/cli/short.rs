@@ -111,7 +111,7 @@ impl Quoting {
     /// The argument as `drover kv` takes it.
     pub fn text(self, argument: OsString) -> String {
         match self {
-            Quoting::Literal => drover_keys::escape(argument.as_bytes()),
+            Quoting::Literal => drover_types::escape(argument.as_bytes()),
             Quoting::Notation => argument.to_string_lossy().into_owned(),
         }
     }

@@ -1,8 +1,10 @@
 //! What text looks like on a terminal: printable characters as themselves, and everything else as escapes.
 
-use std::io::{self, Write};
+use std::io::{
+    Write, {self},
+};
 
-use drover_keys::{escape, escape_controls, is_control};
+use drover_types::{escape, escape_controls, is_control};
 
 /// Escapes invalid UTF-8, and control characters other than newline and tab, whatever writes them.
 pub struct Escaping<W> {
@@ -94,7 +96,7 @@ mod tests {
             let raw = [text.as_bytes(), &bytes].concat();
             let shown = readable(&escape(&raw));
             prop_assert!(!shown.contains(is_control));
-            prop_assert_eq!(drover_keys::unescape(&shown).unwrap(), raw);
+            prop_assert_eq!(drover_types::unescape(&shown).unwrap(), raw);
             prop_assert!(readable(&text).len() <= text.len());
         }
 

@@ -1,6 +1,8 @@
 //! `drover watch` and `drover kv watch`: print changes as they commit.
 
-use std::io::{self, IsTerminal};
+use std::io::{
+    IsTerminal, {self},
+};
 use std::time::{Duration, Instant};
 
 use clap::ArgGroup;

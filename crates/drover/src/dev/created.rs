@@ -3,8 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use drover_datadir::DirLock;
-use drover_datadir::durable;
+use drover_datadir::{DirLock, durable};
 
 /// Newly created files and directories. Removes them on drop, unless [`keep`](Self::keep) was called.
 #[derive(Debug, Default)]

@@ -27,17 +27,17 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use drover_config::node::{Config, Memory};
-use drover_config::{ConfigError, PORTS, Sources};
-use drover_datadir::durable;
-
 use created::CreatedPaths;
+use drover_config::{Config, ConfigError, Memory, PORTS, Sources};
+use drover_datadir::durable;
 use plan::{Plan, PlanArgs};
 use ports::ProtocolPorts;
 use process::NodeSpec;
 use supervisor::{Announce, Options, supervise};
 
-use crate::cli::{self, UsageError};
+use crate::cli::{
+    UsageError, {self},
+};
 use crate::server_cmd;
 
 /// Arguments of `drover dev`.

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Context;
 use clap::Args;
-use drover_keys::{ClusterId, NodeId, escape, unescape};
+use drover_types::{ClusterId, NodeId, escape, unescape};
 use serde::{Deserialize, Serialize};
 
 use super::created::CreatedPaths;
@@ -259,7 +259,7 @@ fn checked_splits(keys: &[String], groups: u64) -> Result<Vec<String>, UsageErro
 }
 
 mod as_text {
-    use drover_keys::ClusterId;
+    use drover_types::ClusterId;
     use serde::{Deserialize, Deserializer, Serializer, de};
 
     pub fn serialize<S: Serializer>(id: &ClusterId, to: S) -> Result<S::Ok, S::Error> {
@@ -273,8 +273,7 @@ mod as_text {
 
 #[cfg(test)]
 mod tests {
-    use drover_config::Sources;
-    use drover_config::node::Config;
+    use drover_config::{Config, Sources};
     use proptest::prelude::*;
 
     use super::*;

@@ -2,7 +2,7 @@
 
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
 use drover_config::{PORTS, PortSpec};
-use drover_keys::NodeId;
+use drover_types::NodeId;
 
 use super::plan::Plan;
 use crate::cli::UsageError;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use drover_config::{Address, PortSpec};
-use drover_keys::NodeId;
+use drover_types::NodeId;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Bytes at the end of a log that are shown when a node fails.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use drover_config::Address;
-use drover_keys::NodeId;
+use drover_types::NodeId;
 
 use crate::http::get;
 

@@ -1,7 +1,7 @@
 //! A terminal shows text as text and control characters as escapes, while a pipe gets the bytes.
 
-use drover_keys::{escape, is_control};
 use drover_testkit::terminal::Terminal;
+use drover_types::{escape, is_control};
 use serde_json::Value;
 
 use crate::command_line::{code, drover, out, run};

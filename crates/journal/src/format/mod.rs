@@ -10,15 +10,15 @@ mod segment;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use json::Json;
+pub(crate) use name::{Progress, SegmentName, WriterId};
+pub(crate) use rollup::Rollup;
+pub(crate) use segment::Segment;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::{Error, Result};
-pub(crate) use json::Json;
-pub(crate) use name::{Progress, SegmentName, WriterId};
-pub(crate) use rollup::Rollup;
-pub(crate) use segment::Segment;
 
 const FORMAT: u64 = 1;
 

@@ -11,12 +11,12 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use collection::{Collection, Content};
+pub(crate) use collection::{Entries, Items, Members};
 use serde::{Deserialize, Serialize};
 
 use crate::format::Json;
 use crate::op::{Action, Arithmetic, Change};
-use collection::{Collection, Content};
-pub(crate) use collection::{Entries, Items, Members};
 
 /// Clones share each collection until one of them changes it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

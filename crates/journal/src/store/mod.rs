@@ -13,12 +13,12 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+pub(crate) use namespace::{Namespace, StoredRollup};
 use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 use object_store::memory::InMemory;
 
 use crate::{Error, Result};
-pub(crate) use namespace::{Namespace, StoredRollup};
 
 /// Where journals live. One store can hold many namespaces, and other objects beside them.
 #[derive(Clone)]

@@ -13,11 +13,11 @@ use anyhow::{Context, Result, ensure};
 use drover_client::{GroupId, NodeId, ReplicaState};
 use drover_wire::proto::v1::IdentifyRequest;
 use drover_wire::proto::v1::internal_client::InternalClient;
+pub use harm::Harm;
+use harm::{Change, FileKind};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use serde_json::json;
-
-pub use harm::Harm;
 
 use super::act::other_voters;
 use super::{Attempt, Fault, HealMarker, Nemesis, Outcome, Undo};
@@ -25,7 +25,6 @@ use crate::analysis::never_harmed;
 use crate::cluster::READY_TIMEOUT;
 use crate::net::sh;
 use crate::run::check_sound;
-use harm::{Change, FileKind};
 
 /// History field for the reason that the cluster did not heal.
 pub const NOT_HEALED: &str = "not_healed";

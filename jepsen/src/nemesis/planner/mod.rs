@@ -13,19 +13,18 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use drover_client::{Client, GroupId, GroupInfo, JobAction, JobFilter, JobId, JobPhase, NodeId};
+pub use policy::{prepare_planner, start_repairs, stop_planner};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
-
-pub use policy::{prepare_planner, start_repairs, stop_planner};
 pub use work::Work;
+use work::{Started, merging_job};
 
 use super::act::{ACTOR, other_voters};
 use super::{Fault, Nemesis, Outcome};
 use crate::cluster::Cluster;
-use work::{Started, merging_job};
 
 /// The history's name for an audit event. The field `work` holds the [`Work`] that the event completes, if any.
 pub const AUDIT: &str = "audit";

@@ -49,7 +49,7 @@ const REVERTED: &str = "but no longer has it";
 /// Log fragments for a lost voter and for a newly assigned replica.
 pub(super) const GONE: &str = "its data is gone";
 pub(super) const ADDING_REPLICA: &str = "adding a local replica";
-/// Header and record sizes of the `replicas` file (crates/datadir/src/replicas.rs).
+/// Header and record sizes of the `replicas` file (crates/node/datadir/src/replicas.rs).
 const HEAD: usize = 9;
 const RECORD: usize = 17;
 

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drover_awsclient::Service::DynamoDb;
+use drover_aws::client::Service::DynamoDb;
 use drover_checkers::history::Completion;
 use drover_client::Error;
 use serde_json::{Value, json};

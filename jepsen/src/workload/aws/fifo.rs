@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use drover_awsclient::Service::Sqs;
+use drover_aws::client::Service::Sqs;
 use drover_checkers::history::{ClientInfo, Completion, Recorder};
 use drover_client::Error;
 use drover_workloads::perform::failed;

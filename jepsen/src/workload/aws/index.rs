@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use drover_awsclient::Service::DynamoDb;
+use drover_aws::client::Service::DynamoDb;
+use drover_aws::dynamotypes::decode_item;
 use drover_checkers::history::Completion;
 use drover_client::{Error, Interval, Reason};
-use drover_dynamotypes::decode_item;
 use drover_workloads::unexpected_value;
 use serde_json::{Value, json};
 

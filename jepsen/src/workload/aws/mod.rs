@@ -10,7 +10,7 @@ pub(super) mod index;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_awsclient::{Error as AwsError, Service};
+use drover_aws::client::{Error as AwsError, Service};
 use drover_client::{Client, Error, Interval, Reason};
 use drover_testkit::moves::Churn;
 use drover_testkit::wait::wait_until;
@@ -86,7 +86,7 @@ impl AwsClient {
 
 /// Uses a new connection, so that a dead node is a definite failure.
 async fn send(address: &str, service: Service, operation: &str, input: &Value) -> Result<Value, Error> {
-    let client = drover_awsclient::Client::new(Default::default(), address).with_timeout(TIMEOUT);
+    let client = drover_aws::client::Client::new(Default::default(), address).with_timeout(TIMEOUT);
     client.call(service, operation, input.to_string().into()).await.map_err(|error| outcome(&error))
 }
 

@@ -11,13 +11,13 @@ pub(super) mod queue;
 pub(super) mod stream;
 
 use bytes::Bytes;
+use connection::Connection;
 use drover_client::{Client, Error};
 use drover_testkit::moves::Churn;
 use drover_testkit::wait::wait_until;
 
 use super::rotation::Rotation;
 use crate::cluster::{Cluster, READY_TIMEOUT};
-use connection::Connection;
 
 /// The served keyspace.
 pub const REDIS_KEYSPACE: &str = "redis";

@@ -13,13 +13,13 @@ use drover_client::{Client, Error};
 use drover_testkit::moves::Churn;
 use drover_testkit::wait::wait_until;
 use drover_workloads::unexpected_value;
+use http::{Response, send};
 use serde_json::{Value, json};
+use version::Version;
 
 use super::Kind;
 use super::rotation::Rotation;
 use crate::cluster::{Cluster, RANGES, READY_TIMEOUT};
-use http::{Response, send};
-use version::Version;
 
 /// Starts the keys of the objects' rows.
 pub const BUCKET: &str = "objects";

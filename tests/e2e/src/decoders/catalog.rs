@@ -7,8 +7,7 @@ use drover_catalog::{
     RouteMap, RouteState, Split,
 };
 use drover_fsm::codec;
-use drover_hlc::PhysicalMs;
-use drover_keys::{CatalogVersion, End, GroupId, Interval, JobId, NodeId, RouteId, ShardId};
+use drover_types::{CatalogVersion, End, GroupId, Interval, JobId, NodeId, PhysicalMs, RouteId, ShardId};
 use drover_wire::proto::v1;
 use prost::Message;
 

@@ -1,9 +1,9 @@
 //! Decoders for link frames, which carry all group traffic between nodes.
 
 use drover_transport::fuzzing as transport;
-use drover_wire::node::{decode_group_request, decode_group_response, encode_group_request, encode_group_response};
 use drover_wire::proto::storage::v1 as stored;
 use drover_wire::proto::v1;
+use drover_wire::{decode_group_request, decode_group_response, encode_group_request, encode_group_response};
 use prost::Message;
 
 use super::catalog::sample_delta;

@@ -10,28 +10,27 @@ mod tls;
 use std::fmt::Debug;
 
 use bytes::Bytes;
+use drover_aws::dynamotypes::fuzzing as dynamodb;
 use drover_backup::fuzzing as backup;
 use drover_coordinator::cursor::Cursor;
-use drover_dynamotypes::fuzzing as dynamodb;
 use drover_fsm::codec::record::OutcomeRecord;
 use drover_fsm::codec::txn::{TxnMarker, TxnRecord};
-use drover_fsm::node::{Command, Lock};
-use drover_fsm::{Applied, codec};
-use drover_hlc::{PhysicalMs, Timestamp};
-use drover_keys::{
-    ClusterId, DataKey, End, GroupId, Interval, KeyFamily, LogicalKey, NodeId, ShardId, StoreId, memcomparable,
-};
-use drover_lua::fuzzing as lua;
+use drover_fsm::{Applied, Command, Lock, codec};
 use drover_mvcc::{Stored, fuzzing as mvcc};
 use drover_raftlog::fuzzing as raftlog;
 use drover_rafttypes::{CommandBytes, decode_entry, decode_snapshot_meta, encode_entry, encode_snapshot_meta};
 use drover_recovery::fuzzing as recovery;
+use drover_redis::lua::fuzzing as lua;
 use drover_server::datadir::Identity;
 use drover_server::fuzzing as server;
 use drover_transport::fuzzing as transport;
-use drover_wire::node::{Request, decode_operation, encode_operation};
+use drover_types::{
+    ClusterId, DataKey, End, GroupId, Interval, KeyFamily, LogicalKey, NodeId, PhysicalMs, ShardId, StoreId, Timestamp,
+    memcomparable,
+};
 use drover_wire::proto::storage::v1 as stored;
 use drover_wire::proto::v1;
+use drover_wire::{Request, decode_operation, encode_operation};
 use prost::Message;
 
 /// A function that decodes untrusted bytes.
@@ -126,8 +125,8 @@ pub const ALL: &[Decoder] = &[
     Decoder { name: "redis_head", run: drover_redis::fuzzing::meta, seeds: drover_redis::fuzzing::metas },
     Decoder { name: "redis_hll", run: drover_redis::fuzzing::hyperloglog, seeds: drover_redis::fuzzing::hyperloglogs },
     Decoder { name: "redis_popped", run: drover_redis::fuzzing::popped, seeds: drover_redis::fuzzing::popped_rows },
-    Decoder { name: "sqs_row", run: drover_sqs::fuzzing::row, seeds: drover_sqs::fuzzing::rows },
-    Decoder { name: "sqs_script", run: drover_sqs::fuzzing::script, seeds: drover_sqs::fuzzing::scripts },
+    Decoder { name: "sqs_row", run: drover_aws::sqs::fuzzing::row, seeds: drover_aws::sqs::fuzzing::rows },
+    Decoder { name: "sqs_script", run: drover_aws::sqs::fuzzing::script, seeds: drover_aws::sqs::fuzzing::scripts },
     Decoder { name: "s3_head", run: drover_s3::fuzzing::head, seeds: drover_s3::fuzzing::heads },
     Decoder { name: "s3_chunks", run: drover_s3::fuzzing::chunks, seeds: drover_s3::fuzzing::chunked_bodies },
     Decoder { name: "s3_xml", run: drover_s3::fuzzing::xml, seeds: drover_s3::fuzzing::documents },
@@ -220,8 +219,8 @@ fn memcomparable_seeds() -> Vec<Vec<u8>> {
 }
 
 fn escaped_text(bytes: &[u8]) -> bool {
-    let Ok(raw) = drover_keys::unescape(&String::from_utf8_lossy(bytes)) else { return false };
-    assert_eq!(drover_keys::unescape(&drover_keys::escape(&raw)), Ok(raw));
+    let Ok(raw) = drover_types::unescape(&String::from_utf8_lossy(bytes)) else { return false };
+    assert_eq!(drover_types::unescape(&drover_types::escape(&raw)), Ok(raw));
     true
 }
 

@@ -5,8 +5,7 @@ use drover_catalog::job::{
     JobPause, JobPhase, SplitJob,
 };
 use drover_catalog::{CatalogCommandKind, StartJob};
-use drover_hlc::{PhysicalMs, Timestamp};
-use drover_keys::{CatalogVersion, GroupId, JobEpoch, JobId, RouteId, ShardId};
+use drover_types::{CatalogVersion, GroupId, JobEpoch, JobId, PhysicalMs, RouteId, ShardId, Timestamp};
 use drover_wire::proto::storage::v1 as stored;
 
 use super::catalog::sample_route;

@@ -1,6 +1,6 @@
 //! The parts of RocksDB's files that background verification decodes.
 
-use drover_scrub::{block, manifest};
+use drover_mvcc::scrub::{block, manifest};
 
 pub fn store_file(bytes: &[u8]) -> bool {
     let content = block::decompress(bytes).unwrap_or_default();

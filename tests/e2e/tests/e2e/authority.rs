@@ -1,9 +1,9 @@
 //! gRPC calls whose `:authority` is not one host, on both ports that serve gRPC.
 
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_tls::{Dialer, Protocol};
+use drover_types::NodeId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::etcd::Etcd;

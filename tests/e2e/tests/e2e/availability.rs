@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use drover_client::{Client, Interval, RetryPolicy};
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, http_get};
 use drover_testkit::wait::wait_until;
+use drover_types::NodeId;
 use futures::future::join_all;
 
 const FAULTY: NodeId = NodeId(1);

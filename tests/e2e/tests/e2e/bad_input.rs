@@ -6,12 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_client::{Client, RetryPolicy, WriteOptions};
-use drover_hlc::Timestamp;
-use drover_keys::{GroupId, NodeId};
-use drover_kv::{Certainty, Error, Idempotency, Reason, WriteKind};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
+use drover_types::{Certainty, Error, GroupId, Idempotency, NodeId, Reason, Timestamp, WriteKind};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::kv_client::KvClient;
 use drover_wire::status_to_error;
@@ -226,7 +224,7 @@ async fn a_forged_cursor_for_a_future_snapshot_is_refused() {
     use drover_coordinator::cursor::{Cursor, request_hash};
     let cluster = cluster().await;
     let mut raw = raw(&cluster).await;
-    let request = request_hash(&drover_keys::Interval::all(), &[false, false, false]);
+    let request = request_hash(&drover_types::Interval::all(), &[false, false, false]);
     let cursor = Cursor { request, read_ts: Timestamp::MAX, next: "k".into() }.encode();
     let range = Some(v1::KeyRange::default());
     let scan = v1::ScanRequest { range, cursor, ..v1::ScanRequest::default() };

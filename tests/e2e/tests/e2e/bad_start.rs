@@ -3,10 +3,10 @@
 use std::net::TcpListener;
 use std::path::Path;
 
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Node, TIMEOUT};
 use drover_testkit::wait::wait_until;
+use drover_types::NodeId;
 
 fn single() -> Cluster {
     Cluster::builder().nodes(1).data_groups(1).prepare().unwrap()

@@ -1,10 +1,10 @@
 //! A replica that missed purged log entries catches up by snapshot.
 
 use drover_client::Client;
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, http_get};
 use drover_testkit::wait::wait_until;
+use drover_types::NodeId;
 use futures::{StreamExt, TryStreamExt};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

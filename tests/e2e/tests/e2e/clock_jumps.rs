@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use drover_client::Client;
 use drover_guards::Place;
-use drover_keys::{GroupId, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::preload::{AHEAD, NORMAL_RATE};
 use drover_testkit::wait::wait_until;
+use drover_types::{GroupId, NodeId};
 
 use crate::admission::wait_metric;
 use crate::cli::Cli;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_client::{Client, CompareAndSet, Expectation, Interval, Update};
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Split, TIMEOUT};
 use drover_testkit::wait::wait_until;
+use drover_types::NodeId;
 use futures::future::join_all;
 
 #[derive(Debug, Clone, Copy)]

@@ -4,13 +4,12 @@ use std::time::{Duration, SystemTime};
 
 use drover_client::{End, GroupId, Interval, NodeId};
 use drover_fsm::FsmStateMachine;
-use drover_hlc::Timestamp;
-use drover_keys::{LogicalKey, ShardId};
 use drover_mvcc::{StoreEnv, StoreEnvOptions, Stored};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Node, TIMEOUT, build_with_version};
 use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::wait::wait_until;
+use drover_types::{LogicalKey, ShardId, Timestamp};
 
 use crate::admission::wait_metric;
 use crate::cli::Cli;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use drover_client::Client;
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
+use drover_types::NodeId;
 
 /// Shorter than the time that nodes and clients wait for an unresponsive node.
 const SHORT: Duration = Duration::from_millis(900);

@@ -2,11 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use drover_keys::{GroupId, NodeId};
-use drover_kv::Reason;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Node, NodeState, TIMEOUT};
 use drover_testkit::wait::wait_until;
+use drover_types::{GroupId, NodeId, Reason};
 use drover_wire::proto::v1::replica_status::Role;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

@@ -85,7 +85,7 @@ async fn all_writes_survive_killing_every_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn idempotent_retries_apply_once_while_leaders_are_killed() {
-    use drover_kv::{Expectation, Update};
+    use drover_types::{Expectation, Update};
 
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     let groups = cluster.data_groups();

@@ -8,13 +8,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_client::{Client, Interval, RetryPolicy};
-use drover_keys::{GroupId, NodeId};
-use drover_kv::Reason;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Node, TIMEOUT, http_get};
 use drover_testkit::ledger::Ledger;
 use drover_testkit::load::Load;
 use drover_testkit::wait::wait_until;
+use drover_types::{GroupId, NodeId, Reason};
 use tokio_util::sync::CancellationToken;
 
 /// A size-limited tmpfs mount.

@@ -98,7 +98,7 @@ async fn leadership_transfers_to_the_requested_node_under_load() {
     let stop = CancellationToken::new();
     let rows = (0u64..).map(|n| (format!("k{n:08}").into(), "value".into()));
     let load = Load { rows, on_row: Arc::new(|_, _| {}) };
-    let group = drover_keys::GroupId(2);
+    let group = drover_types::GroupId(2);
     let moving = async {
         let admin = Client::connect(cluster.endpoints()).await.unwrap();
         let mut term = 0;

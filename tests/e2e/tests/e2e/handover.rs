@@ -2,10 +2,9 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use drover_hlc::Timestamp;
-use drover_keys::{GroupId, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
+use drover_types::{GroupId, NodeId, Timestamp};
 
 use crate::upgrade::{OWN_VERSION, cluster_version};
 

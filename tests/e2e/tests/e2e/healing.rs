@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 
 use drover_client::{Client, GroupId, Interval, NodeId};
 use drover_fsm::FsmStateMachine;
-use drover_hlc::Timestamp;
 use drover_mvcc::{ExportBudget, RawRow, RowKind, StoreEnv, StoreEnvOptions};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, Node, TIMEOUT, http_get};
 use drover_testkit::preload::Call;
 use drover_testkit::wait::wait_until;
+use drover_types::Timestamp;
 
 use crate::cli::Cli;
 use crate::corruption::{files, largest};

@@ -14,7 +14,9 @@ use futures::TryStreamExt;
 
 use crate::cli::Cli;
 use crate::upgrade::{OWN_VERSION, cluster_version, replace};
-use crate::watch_service::{self, One};
+use crate::watch_service::{
+    One, {self},
+};
 
 const ACTOR: &str = "test";
 const HOUR: Duration = Duration::from_secs(3_600);

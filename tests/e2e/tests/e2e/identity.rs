@@ -4,10 +4,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Node, TIMEOUT};
 use drover_testkit::wait::wait_until;
+use drover_types::NodeId;
 use drover_wire::proto::v1::IdentifyRequest;
 use drover_wire::proto::v1::internal_client::InternalClient;
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use drover_keys::{GroupId, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, Split, TIMEOUT, http_get};
 use drover_testkit::wait::wait_until;
+use drover_types::{GroupId, NodeId};
 
 use crate::cli::Cli;
 

@@ -3,9 +3,9 @@
 
 use drover_client::NodeId;
 use drover_guards::{CrashPoint, JobMark, Moment};
-use drover_kv::{Certainty, Reason};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
+use drover_types::{Certainty, Reason};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::distribution_client::DistributionClient;
 use drover_wire::proto::v1::split_job::Phase;

@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 
 use drover_client::Client;
-use drover_kv::{Certainty, Error, Reason};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
+use drover_types::{Certainty, Error, Reason};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::distribution_client::DistributionClient;
 use drover_wire::proto::v1::split_job::Phase;

@@ -2,10 +2,10 @@
 //! dry run reports the same refusal.
 
 use drover_client::{CompatAction, GroupId, NodeId};
-use drover_kv::{Certainty, Reason};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, build_with_version, drover_binary};
 use drover_testkit::wait::wait_until;
+use drover_types::{Certainty, Reason};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::proto::v1::replica_status::Role;

@@ -3,10 +3,9 @@
 
 use bytes::Bytes;
 use drover_client::{Client, Interval, RetryPolicy, ScanQuery};
-use drover_keys::{GroupId, NodeId};
-use drover_kv::{Certainty, Limits, Reason};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
+use drover_types::{Certainty, GroupId, Limits, NodeId, Reason};
 use tokio_util::sync::CancellationToken;
 
 /// Connects a client that uses one connection to one node and never retries.
@@ -81,7 +80,7 @@ async fn pages(client: &Client, query: ScanQuery) -> (Vec<String>, usize) {
     let mut scan = client.scan(query);
     let (mut pages, mut largest) = (Vec::new(), 0);
     while let Some(page) = scan.next_page().await.unwrap() {
-        let size = |entry: &drover_kv::Entry| entry.key.len() + entry.version.value.len();
+        let size = |entry: &drover_types::Entry| entry.key.len() + entry.version.value.len();
         largest = largest.max(page.entries.iter().map(size).sum());
         pages.push(page.entries.iter().map(|entry| String::from_utf8_lossy(&entry.key)).collect());
     }

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use drover_checkers::history::{self, Event, Recorder, Type};
+use drover_checkers::history::{
+    Event, Recorder, Type, {self},
+};
 use drover_checkers::{register, timestamps};
 use drover_client::{Client, IdempotencyKeys, RetryPolicy, Timestamp};
-use drover_keys::GroupId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterError, TIMEOUT};
 use drover_testkit::nemesis::{Fault, inject_faults};
+use drover_types::GroupId;
 use drover_workloads::{Mix, Registers};
 use tokio_util::sync::CancellationToken;
 

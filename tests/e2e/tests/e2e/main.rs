@@ -1,6 +1,5 @@
 //! Tests on real processes, and the decoder tests. They share one binary to save link time.
 
-#![cfg_attr(clippy, allow(deprecated, reason = "uses the released types"))]
 #![allow(clippy::unwrap_used)]
 
 mod admission;

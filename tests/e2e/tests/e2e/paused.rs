@@ -4,11 +4,11 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use drover_keys::{GroupId, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, Node, TIMEOUT};
 use drover_testkit::wait::wait_until;
 use drover_tls::{Protocol, Stream};
+use drover_types::{GroupId, NodeId};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::kv_client::KvClient;
 use futures::future::join_all;
@@ -18,7 +18,9 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::Endpoint;
 
 use crate::admission::wait_metric;
-use crate::aws::{self, sqs};
+use crate::aws::{
+    sqs, {self},
+};
 use crate::etcd;
 use crate::port::{wait_all_serving, with_all_ports};
 use crate::redis::{Redis, dial, pipeline, show, text};

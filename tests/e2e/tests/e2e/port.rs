@@ -2,12 +2,12 @@
 
 use std::marker::PhantomData;
 
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, Node, NodeState, TIMEOUT};
 use drover_testkit::moves::Churn;
 use drover_testkit::wait::wait_until;
 use drover_tls::Dialer;
+use drover_types::NodeId;
 
 pub trait Protocol {
     const KEYSPACE: &str;

@@ -4,9 +4,9 @@ use std::io::Write;
 
 use bytes::Bytes;
 use drover_client::{Client, CompareAndSet, Interval, RetryPolicy, ScanQuery, Transaction};
-use drover_kv::{Certainty, Error, Expectation, Limits, Reason, Update};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, drover_binary};
+use drover_types::{Certainty, Error, Expectation, Limits, Reason, Update};
 
 /// These sizes exceed the default value and key limits.
 const VALUE_BYTES: usize = 9_000_000;

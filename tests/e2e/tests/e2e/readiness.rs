@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::http_get;
+use drover_types::NodeId;
 
 #[tokio::test]
 async fn a_single_node_stays_ready() {

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use drover_client::{Client, Interval, Reason};
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Node, TIMEOUT, http_get};
 use drover_testkit::wait::{WaitError, wait_until};
 use drover_transport::PeerIdentities;
+use drover_types::NodeId;
 
 use crate::registered::all_live;
 

@@ -2,9 +2,9 @@
 
 use std::process::Command;
 
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
+use drover_types::NodeId;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_restored_from_an_old_image_gives_up_its_replicas() {

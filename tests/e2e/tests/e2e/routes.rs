@@ -516,8 +516,9 @@ async fn a_watch_sends_a_snapshot_then_deltas_and_resumes_on_another_node() {
 /// A lone node has no catalog. It must not send empty route maps in the meantime.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_sends_nothing_until_the_node_has_a_catalog() {
+    use drover_wire::proto::v1::WatchRoutesRequest;
     use drover_wire::proto::v1::distribution_client::DistributionClient;
-    use drover_wire::proto::v1::{WatchRoutesRequest, route_event::Event};
+    use drover_wire::proto::v1::route_event::Event;
     let cluster = Cluster::builder().data_groups(1).prepare().unwrap();
     let alone = cluster.node(NodeId(3));
     alone.start().unwrap();

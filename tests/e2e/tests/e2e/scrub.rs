@@ -1,14 +1,16 @@
 //! A running node finds damage that no client has read.
 
-use std::fs::{self, File};
+use std::fs::{
+    File, {self},
+};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use drover_keys::{GroupId, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, Node, TIMEOUT};
 use drover_testkit::wait::wait_until;
+use drover_types::{GroupId, NodeId};
 
 use crate::admission::wait_metric;
 use crate::cli::Cli;

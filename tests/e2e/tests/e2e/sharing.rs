@@ -19,7 +19,7 @@ const SLOW_SYNC: Duration = Duration::from_millis(50);
 async fn a_put_through_a_follower_overtakes_the_backlog_of_another_keyspace() {
     let cluster = Cluster::builder().data_groups(1).with_preload().start().await.unwrap();
     let leader = cluster.leader(cluster.data_groups()[0], TIMEOUT).await.unwrap();
-    let follower = drover_keys::NodeId(leader.0 % 3 + 1);
+    let follower = drover_types::NodeId(leader.0 % 3 + 1);
     let busy = cluster.client_of(follower).await.unwrap().with_deadline(TIMEOUT);
     cluster_version(&busy, OWN_VERSION).await;
     busy.create_keyspace("quiet", KeyspaceOptions::default(), "test").await.unwrap();

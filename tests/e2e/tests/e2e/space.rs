@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
+use drover_types::NodeId;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 

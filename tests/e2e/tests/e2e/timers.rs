@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
+use drover_types::NodeId;
 
 /// The old leader's lease would last a minute, but the other voters promise only 600 ms.
 ///

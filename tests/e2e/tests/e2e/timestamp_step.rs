@@ -1,11 +1,11 @@
 //! Each commit to a keyspace with revisions has its own multiple of the timestamp step. Other operations need none.
 
 use drover_client::{AttachOptions, Client, CompatAction, ServedOptions, Timestamp};
-use drover_keys::{GroupId, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, build_with_version};
 use drover_testkit::moves::Churn;
 use drover_testkit::wait::wait_until;
+use drover_types::{GroupId, NodeId};
 use futures::future::try_join_all;
 
 use crate::upgrade::{cluster_version, replace};

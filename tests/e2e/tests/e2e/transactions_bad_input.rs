@@ -4,12 +4,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
 use drover_client::{Client, NodeId, PreparedPage};
-use drover_hlc::Timestamp;
-use drover_keys::GroupId;
-use drover_kv::{Certainty, Error, Reason, TxnId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
+use drover_types::{Certainty, Error, GroupId, Reason, Timestamp, TxnId};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::txn_client::TxnClient;
 use drover_wire::proto::v1::txn_state::Kind;

@@ -4,10 +4,10 @@ use std::fs;
 use std::process::Command;
 
 use drover_client::{Client, GroupInfo};
-use drover_keys::{GroupId, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Node, TIMEOUT};
 use drover_testkit::wait::wait_until;
+use drover_types::{GroupId, NodeId};
 use drover_wire::proto::v1::replica_status::Role;
 
 use crate::cli::Cli;

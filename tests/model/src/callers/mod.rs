@@ -12,9 +12,7 @@
 
 mod store;
 
-use drover_hlc::Timestamp;
-use drover_kv::node::{KeyRole, Outcome};
-use drover_kv::{Attempt, TxnId, TxnRef, TxnStatus};
+use drover_types::{Attempt, KeyRole, Outcome, Timestamp, TxnId, TxnRef, TxnStatus};
 use stateright::{Model, Property};
 
 use self::store::{Store, key_of};

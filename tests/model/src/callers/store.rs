@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drover_fsm::codec::txn::{TxnMarker, TxnRecord, TxnState};
-use drover_fsm::gate::txn::{self as gate, Requester};
-use drover_fsm::node::{Lock, Marker, TxnRows};
-use drover_hlc::Timestamp;
-use drover_kv::node::{KeyRole, Outcome, TxnUpdate};
-use drover_kv::{Attempt, TxnId, TxnRef};
+use drover_fsm::gate::txn::{
+    Requester, {self as gate},
+};
+use drover_fsm::{Lock, Marker, TxnRows};
+use drover_types::{Attempt, KeyRole, Outcome, Timestamp, TxnId, TxnRef, TxnUpdate};
 
 use super::{Commit, KEYS, Key};
 

@@ -5,10 +5,8 @@ use std::convert::Infallible;
 use bytes::Bytes;
 use drover_fsm::moving::{Chunk, ChunkRows, MoveStep, MovedRows, apply_step};
 use drover_fsm::{GroupState, MoveCommand, OwnedInterval, check_keyspace_step, join_intervals};
-use drover_hlc::Timestamp;
-use drover_keys::{CatalogVersion, Interval, JobEpoch, JobId, RouteId, ShardId};
-use drover_kv::KeyspaceStep;
 use drover_mvcc::{RawRow, RowChecksum, RowKind, Tracking};
+use drover_types::{CatalogVersion, Interval, JobEpoch, JobId, KeyspaceStep, RouteId, ShardId, Timestamp};
 
 pub const EPOCH: JobEpoch = JobEpoch(1);
 pub const FIRST_SHARD: ShardId = ShardId(1);

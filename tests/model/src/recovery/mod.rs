@@ -7,9 +7,8 @@
 mod group;
 
 use drover_fsm::moving::{Activation, MoveStep};
-use drover_hlc::Timestamp;
-use drover_keys::{CatalogVersion, End, GroupId, Interval, JobEpoch, JobId, RouteId, ShardId};
 use drover_recovery::{Condition, model};
+use drover_types::{CatalogVersion, End, GroupId, Interval, JobEpoch, JobId, RouteId, ShardId, Timestamp};
 use stateright::{Model, Property};
 
 use self::group::{EPOCH, FIRST_SHARD, Group};

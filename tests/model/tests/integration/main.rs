@@ -1,6 +1,5 @@
 //! Integration tests of `drover-model`.
 
-#![cfg_attr(clippy, allow(deprecated, reason = "uses the released types"))]
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "test helpers may panic and print")]
 
 mod adoption;

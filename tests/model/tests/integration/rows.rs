@@ -6,14 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drover_fsm::codec::txn::{Lock, TxnMarker};
 use drover_fsm::moving::MovedRows;
-use drover_hlc::Timestamp;
-use drover_keys::{End, Interval, JobId, LogicalKey, ShardId};
-use drover_kv::{Attempt, TxnId, TxnRef, Update};
 use drover_model::rows::Rows;
 use drover_mvcc::{
     Batch, CopyMarks, ExportBudget, GcRule, GcRules, GroupStore, RawRow, RecordKind, RowChecksum, RowKind, StoreEnv,
     StoreEnvOptions, Stored, Tracking,
 };
+use drover_types::{Attempt, End, Interval, JobId, LogicalKey, ShardId, Timestamp, TxnId, TxnRef, Update};
 use proptest::prelude::*;
 
 const SHARD: ShardId = ShardId(1);

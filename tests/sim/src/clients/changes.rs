@@ -4,7 +4,7 @@ use anyhow::Result;
 use drover_client::{
     GroupId, Interval, JobAction, JobId, MoveRequest, MoveWhat, NodeId, ReplicaState, RouteId, ServedOptions,
 };
-use drover_keys::End;
+use drover_types::End;
 use rand::RngExt;
 
 use super::Worker;

@@ -18,7 +18,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+pub use bank::{ACCOUNTS, INITIAL_BALANCE};
 use drover_client::{Client, Error};
+pub use lists::LISTS;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -27,9 +29,6 @@ use crate::machine::now;
 use crate::node::PORT;
 use crate::queue::Queue;
 use crate::scenario::{SLEEP_PAUSE, Scenario};
-
-pub use bank::{ACCOUNTS, INITIAL_BALANCE};
-pub use lists::LISTS;
 
 /// How long clients keep running after the last fault ends.
 pub const RUN_AFTER_FAULTS: Duration = Duration::from_secs(3);

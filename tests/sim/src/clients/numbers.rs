@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use drover_client::{BatchGot, Error, Interval, ScanQuery, Settled, Timestamp, WriteAnswer, WriteKind, WriteOptions};
-use drover_keys::End;
+use drover_types::End;
 use rand::RngExt;
 
 use super::Worker;

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use drover_fsm::GroupState;
-use drover_keys::{GroupId, NodeId};
+use drover_types::{GroupId, NodeId};
 
 use super::{Property, Tick};
 

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use drover_catalog::Catalog;
-use drover_keys::{CatalogVersion, GroupId};
+use drover_types::{CatalogVersion, GroupId};
 
 use super::{Newest, Property, Tick};
 
@@ -19,7 +19,7 @@ pub struct Composed {
 impl Composed {
     /// Returns whether `version` routes `interval` to `group`. Returns `None` if that version was not observed, or
     /// routes only part of the interval to the group.
-    fn routes_to(&self, version: CatalogVersion, interval: &drover_keys::Interval, group: GroupId) -> Option<bool> {
+    fn routes_to(&self, version: CatalogVersion, interval: &drover_types::Interval, group: GroupId) -> Option<bool> {
         let map = self.catalogs.get(&version)?.routes()?;
         let mut named = map.intersecting(interval).map(|route| route.group == group);
         let first = named.next()?;

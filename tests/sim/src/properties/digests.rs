@@ -1,6 +1,6 @@
 use std::collections::BTreeSet;
 
-use drover_keys::GroupId;
+use drover_types::GroupId;
 
 use super::{Property, Tick};
 use crate::history::EventKind;

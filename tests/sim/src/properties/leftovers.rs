@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use drover_catalog::job::JobPhase;
-use drover_keys::JobId;
+use drover_types::JobId;
 
 use super::{Newest, Property, Tick};
 

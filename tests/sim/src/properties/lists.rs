@@ -1,7 +1,9 @@
 use std::time::Duration;
 
 use drover_checkers::history::{Completion, Span, Type, from_spans};
-use drover_checkers::isolation::{self, Datatype};
+use drover_checkers::isolation::{
+    Datatype, {self},
+};
 use serde_json::{Value, json};
 
 use super::{Property, Tick};

@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use drover_keys::{GroupId, NodeId};
+use drover_types::{GroupId, NodeId};
 
 use super::{Property, Tick};
 use crate::history::EventKind;

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use drover_catalog::Catalog;
 use drover_fsm::GroupState;
-use drover_keys::{GroupId, NodeId};
+use drover_types::{GroupId, NodeId};
 
 use crate::history::Event;
 use crate::scenario::Scenario;

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 
 use drover_fsm::OwnedInterval;
 use drover_fsm::moving::Fence;
-use drover_keys::GroupId;
+use drover_types::GroupId;
 
 use super::{Newest, Property, Tick};
 

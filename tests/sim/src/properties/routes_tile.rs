@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use drover_catalog::Route;
-use drover_keys::{CatalogVersion, End};
+use drover_types::{CatalogVersion, End};
 
 use super::{Property, Tick};
 

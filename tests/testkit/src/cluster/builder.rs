@@ -3,7 +3,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use drover_keys::{ClusterId, GroupId, NodeId, escape};
+use drover_types::{ClusterId, GroupId, NodeId, escape};
 
 use super::{Certs, Cluster, ClusterError, Node, TIMEOUT};
 use crate::net::Proxies;

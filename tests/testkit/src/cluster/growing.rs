@@ -1,6 +1,6 @@
 //! Clusters without configured ids: one node founds, and the others start with `--join`.
 
-use drover_keys::NodeId;
+use drover_types::NodeId;
 
 use super::{Cluster, ClusterBuilder, ClusterError, Node, NodeState, TIMEOUT};
 

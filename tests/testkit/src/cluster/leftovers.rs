@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use drover_keys::NodeId;
+use drover_types::NodeId;
 
 use super::{Cluster, ClusterError, NodeState, http};
 use crate::wait::wait_until;

@@ -1,7 +1,7 @@
 use std::fmt;
 use std::path::Path;
 
-use drover_keys::NodeId;
+use drover_types::NodeId;
 
 /// How many lines of a log an error shows.
 const TAIL_LINES: usize = 40;

@@ -21,16 +21,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
-use drover_client::{Client, ClientBuilder, PreparedPage, ScanQuery};
-use drover_keys::{GroupId, Interval, NodeId};
-use drover_tls::Dialer;
-use drover_wire::proto::v1 as pb;
-use drover_wire::proto::v1::cluster_client::ClusterClient;
-
 pub use binary::{build_with_version, built_program, copy_with_version, drover_binary};
 pub use builder::{ClusterBuilder, Split};
+use bytes::Bytes;
 pub use certs::Certs;
+use drover_client::{Client, ClientBuilder, PreparedPage, ScanQuery};
+use drover_tls::Dialer;
+use drover_types::{GroupId, Interval, NodeId};
+use drover_wire::proto::v1 as pb;
+use drover_wire::proto::v1::cluster_client::ClusterClient;
 pub use http::{HttpResponse, get as http_get, get_with as http_get_with, request as http_request};
 pub use leftovers::{Leftover, leftover_lines};
 pub use logs::{LogLine, warning_lines};
@@ -90,7 +89,7 @@ pub enum ClusterError {
     Wait(#[from] WaitError),
     /// A client's call failed.
     #[error(transparent)]
-    Client(#[from] drover_kv::Error),
+    Client(#[from] drover_types::Error),
     /// A call to a node failed.
     #[error("node {node}: {status}")]
     Call {

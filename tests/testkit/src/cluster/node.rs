@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drover_guards::{CRASH_AT, CRASH_FILE, CRASH_MESSAGE, CrashPoint, HOLD, HOLD_MESSAGE};
-use drover_keys::NodeId;
+use drover_types::NodeId;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{ClusterError, Port, drover_binary, http, logs, spawn};

@@ -11,9 +11,8 @@ mod shuttle;
 use std::time::Duration;
 
 use anyhow::Context;
-use drover_client::{Client, Error, JobFilter, JobId, Route, Routes, SplitJob, has_ended};
-
 pub use churn::{Churn, Churning};
+use drover_client::{Client, Error, JobFilter, JobId, Route, Routes, SplitJob, has_ended};
 pub use random::{Mover, MoverReport, random_move};
 pub use shuttle::{Pace, Shuttle};
 

@@ -66,7 +66,7 @@ pub fn written(commit_ts: u64) -> Action {
     Action::Answer(Answer::Put(PutResponse { commit_ts }), 0)
 }
 
-pub fn failed(error: &drover_kv::Error) -> Action {
+pub fn failed(error: &drover_types::Error) -> Action {
     Action::Answer(Answer::Error(drover_wire::error_to_status_bytes(error)), 0)
 }
 
@@ -354,7 +354,8 @@ impl Cluster for MockCluster {
         request: Request<CompareDigestsRequest>,
     ) -> Result<Response<CompareDigestsResponse>, Status> {
         let group = request.into_inner().group_id;
-        let error = drover_kv::Error::definite(drover_kv::Reason::UnknownGroup, format!("there is no group {group}"));
+        let error =
+            drover_types::Error::definite(drover_types::Reason::UnknownGroup, format!("there is no group {group}"));
         Err(drover_wire::error_to_status(&error))
     }
 
@@ -428,7 +429,7 @@ impl Distribution for MockCluster {
         let ListRoutesRequest { start, version: wanted, with_sizes, .. } = request.into_inner();
         let version = self.version.fetch_add(1, Ordering::SeqCst) as u64;
         if wanted != 0 && wanted != version {
-            let error = drover_kv::Error::definite(drover_kv::Reason::VersionMismatch, "another version");
+            let error = drover_types::Error::definite(drover_types::Reason::VersionMismatch, "another version");
             return Err(drover_wire::error_to_status(&error));
         }
         let mut rest = self.routes.iter().filter(|route| route.start >= start);

@@ -512,7 +512,7 @@ async fn client_side_limits_reject_a_request_before_sending() {
 
 #[tokio::test]
 async fn a_raw_transaction_step_is_rejected_before_sending() {
-    use drover_kv::{Attempt, TxnFinish, TxnId, TxnRef, TxnWrite, WriteKind};
+    use drover_types::{Attempt, TxnFinish, TxnId, TxnRef, TxnWrite, WriteKind};
     let server = single_server(script(|_| panic!("nothing may be sent"))).await;
     let client = Client::connect([server.endpoint()]).await.unwrap();
     let txn = TxnRef { id: TxnId([1; 16]), attempt: Attempt { number: 1, coordinator: 1 } };

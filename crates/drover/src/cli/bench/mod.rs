@@ -12,16 +12,18 @@ mod watch;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use drover_bench::generator::{self, Distribution, Mix, Plan, Workload};
+use drover_bench::generator::{
+    Distribution, Mix, Plan, Workload, {self},
+};
 use indicatif::ProgressBar;
+use report::Measurement;
 use tokio::time::Instant;
+use usage::Usage;
 
 use super::exit::{Exit, UsageError};
 use super::notation::parse_duration;
 use super::output::Output;
 use super::{Global, notice};
-use report::Measurement;
-use usage::Usage;
 
 /// Which system is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

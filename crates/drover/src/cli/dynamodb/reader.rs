@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{
+    BufRead, BufReader, Read, {self},
+};
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use drover_dynamotypes::{Error, Item, item_from_text};
-use drover_keys::escape_controls;
+use drover_aws::dynamotypes::{Error, Item, item_from_text};
+use drover_types::escape_controls;
 use flate2::bufread::MultiGzDecoder;
 use indicatif::ProgressBar;
 use md5::{Digest, Md5};

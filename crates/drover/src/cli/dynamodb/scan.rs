@@ -4,12 +4,16 @@
 
 use std::cell::Cell;
 use std::fmt;
-use std::io::{self, BufRead, Read};
+use std::io::{
+    BufRead, Read, {self},
+};
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow};
-use drover_keys::escape_controls;
-use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use drover_types::escape_controls;
+use serde::de::{
+    DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor, {self},
+};
 use serde_json::value::RawValue;
 
 use super::reader::{DAMAGED, MAX_LINE_BYTES, place};

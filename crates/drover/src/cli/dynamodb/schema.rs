@@ -1,7 +1,7 @@
 //! What a table requires of its items.
 
 use anyhow::{Context, Result, ensure};
-use drover_dynamotypes::{Item, Value};
+use drover_aws::dynamotypes::{Item, Value};
 use serde_json::Value as Json;
 
 pub struct Schema {

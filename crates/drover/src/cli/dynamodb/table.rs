@@ -2,7 +2,7 @@
 
 use anyhow::Context;
 use bytes::Bytes;
-use drover_awsclient::{Client, Error as AwsError, Service};
+use drover_aws::client::{Client, Error as AwsError, Service};
 use drover_client::{Error, Reason};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};

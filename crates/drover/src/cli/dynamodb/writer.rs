@@ -9,7 +9,9 @@ use anyhow::{Context, Result};
 use drover_client::Reason;
 use futures::future::try_join_all;
 use indicatif::ProgressBar;
-use tokio::sync::mpsc::{self, Receiver, Sender};
+use tokio::sync::mpsc::{
+    Receiver, Sender, {self},
+};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::export::DataFile;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use drover_hlc::Step;
+use drover_types::Step;
 
 use crate::cli::notation::parse_duration;
 

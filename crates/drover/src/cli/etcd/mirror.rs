@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use drover_etcdtypes::pb::KeyValue;
-use drover_etcdtypes::row::{self, Envelope, Lease};
+use drover_etcdtypes::row::{
+    Envelope, Lease, {self},
+};
 use futures::{StreamExt, TryStreamExt, stream};
 use indicatif::ProgressBar;
 

@@ -34,7 +34,9 @@ use target::Target;
 
 use super::exit::{Exit, UsageError, exit_for};
 use super::failure::{Syntax, report_error};
-use super::importing::{self, retry, show_key};
+use super::importing::{
+    retry, show_key, {self},
+};
 use super::output::Output;
 use super::{Global, notice};
 

@@ -8,8 +8,10 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use drover_client::{AttachOptions, Client, Error, Interval, Reason, ScanQuery, ServedOptions, Transaction};
-use drover_etcdtypes::row::{self, Envelope, IMPORT_KEY};
-use drover_hlc::Step;
+use drover_etcdtypes::row::{
+    Envelope, IMPORT_KEY, {self},
+};
+use drover_types::Step;
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::member::PAGE_BYTES;
@@ -18,7 +20,7 @@ use crate::cli::load::chunks;
 
 /// The number of requests in flight.
 pub const PARALLEL: usize = 8;
-const PROTOCOL: &str = drover_protocols::ETCD.name;
+const PROTOCOL: &str = drover_types::protocols::ETCD.name;
 
 /// Stored keys and their values. `None` deletes the key.
 pub type Rows = BTreeMap<Bytes, Option<Bytes>>;
@@ -163,7 +165,7 @@ impl Target {
 async fn check_free(client: &Client, source: &str, is_importing: bool) -> Result<()> {
     // The import row, and what the nodes write by themselves, are no data.
     let rows = client.scan(ScanQuery::new(Interval::all()).keys_only()).into_stream();
-    if !rows.try_any(|row| std::future::ready(drover_protocols::ETCD.is_data(&row.key))).await? {
+    if !rows.try_any(|row| std::future::ready(drover_types::protocols::ETCD.is_data(&row.key))).await? {
         return Ok(());
     }
     let is_same_source = client.get(IMPORT_KEY).await?.is_some_and(|row| row.value.starts_with(source.as_bytes()));

@@ -342,7 +342,7 @@ impl Printer {
         output.line(&format!("maximum write pause {pause} ms, copied at {limit}"))?;
         let (began, changed) = (format_time(job.created_unix_ms), format_time(job.changed_unix_ms));
         let took = Duration::from_millis(job.changed_unix_ms.saturating_sub(job.created_unix_ms));
-        let actor = drover_keys::escape_controls(&job.actor, &[]);
+        let actor = drover_types::escape_controls(&job.actor, &[]);
         output.line(&match has_ended(job.phase()) {
             true => {
                 format!("began {began} by {actor}, ended {changed} after {}", humantime::format_duration(took))

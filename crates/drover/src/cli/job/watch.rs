@@ -142,7 +142,7 @@ fn draw(bar: &ProgressBar, status: &SplitJobStatus) {
     bar.set_position(known.bytes_copied);
     bar.set_prefix(status.job.as_ref().map(headline).unwrap_or_default());
     let message = progress.map(|progress| details(progress).join(", ")).unwrap_or_default();
-    bar.set_message(drover_keys::escape_controls(&message, &[]).into_owned());
+    bar.set_message(drover_types::escape_controls(&message, &[]).into_owned());
     bar.tick();
 }
 

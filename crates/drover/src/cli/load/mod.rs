@@ -23,8 +23,8 @@ use anyhow::Context;
 pub use args::Args;
 pub use batch::chunks;
 use drover_client::{Client, Error, Reason};
-use drover_kv::Limits;
 use drover_records::Row;
+use drover_types::Limits;
 use serde_json::json;
 use source::{Counts, Source};
 

@@ -40,7 +40,7 @@ impl Repeats {
             self.keys = self.keys.saturating_add(1 << self.halvings);
             let (shown, rest) = key.split_at(key.len().min(SHOWN_BYTES));
             let ellipsis = if rest.is_empty() { "" } else { "..." };
-            self.first.get_or_insert_with(|| (line, drover_keys::escape(shown) + ellipsis));
+            self.first.get_or_insert_with(|| (line, drover_types::escape(shown) + ellipsis));
         }
         while self.sample.len() > self.capacity {
             self.halvings += 1;

@@ -5,7 +5,9 @@ use std::io;
 use std::task::Poll;
 
 use rustix::process::Signal;
-use tokio::signal::unix::{self, SignalKind};
+use tokio::signal::unix::{
+    SignalKind, {self},
+};
 
 /// These would end the process without a release.
 const CAUGHT: [Signal; 6] = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM, Signal::USR1, Signal::USR2];

@@ -8,7 +8,9 @@ use indicatif::ProgressBar;
 
 use super::patch::{Patch, Stop};
 use super::reader::{Piece, Reader, TOO_LARGE, is_oversized};
-use super::reply::{self, Result, field, integer, words};
+use super::reply::{
+    Result, field, integer, words, {self},
+};
 use super::server::{Key, PAGE_KEYS, Server};
 use crate::cli::importing::{is_temporary, retry, show_key};
 use crate::cli::notice;

@@ -10,7 +10,9 @@ use drover_resp::{Client, Reply};
 
 use super::endpoint::Endpoint;
 use super::inventory::DATABASES;
-use super::reply::{self, Result, Words, bulk, integer, items, number, refusal, size, words};
+use super::reply::{
+    Result, Words, bulk, integer, items, number, refusal, size, words, {self},
+};
 
 /// How many keys are handled together.
 pub const PAGE_KEYS: usize = 100;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use drover_client::{Client, Error, Interval, Reason, ScanQuery, Timestamp, Watch, WatchEvent, WatchQuery};
-use drover_protocols::REDIS;
+use drover_types::protocols::REDIS;
 use futures::TryStreamExt;
 
 use super::inventory::DATABASES;

@@ -176,7 +176,7 @@ fn can_ask() -> bool {
 }
 
 fn quoted(name: &str, key: &Bytes) -> String {
-    format!(" --{name}='{}'", drover_keys::escape(key).replace('\'', r"\x27").replace('*', r"\x2a"))
+    format!(" --{name}='{}'", drover_types::escape(key).replace('\'', r"\x27").replace('*', r"\x2a"))
 }
 
 /// Returns an exit code if the user declines.

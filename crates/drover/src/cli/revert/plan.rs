@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use drover_client::{Client, Error, Interval, Reason, Timestamp};
-use drover_protocols::Protocol;
+use drover_types::protocols::Protocol;
 use drover_wire::proto::v1::{RevertObjectsRequest, RevertedObject};
 
 use super::{command, quoted};

@@ -3,12 +3,14 @@
 use std::time::{Duration, Instant};
 
 use drover_client::{Client, Error, Hold, HoldKeeper, Interval, Reason, Timestamp};
-use drover_protocols::Protocol;
+use drover_types::protocols::Protocol;
 use drover_wire::proto::v1::RevertOutcome::{Kept, Lost, Newer, Unchanged};
 use drover_wire::proto::v1::{RevertObjectsRequest, RevertObjectsResponse};
 use indicatif::{ProgressBar, ProgressFinish};
 
-use super::outcomes::{self, Outcomes};
+use super::outcomes::{
+    Outcomes, {self},
+};
 use super::plan::Plan;
 use super::{Args, NO_HOLD, PREVIEW_LEASE, ask, hold_name, release_hold, summary};
 use crate::cli::backup::moment;

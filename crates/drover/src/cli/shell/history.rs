@@ -1,7 +1,9 @@
 //! The location and permissions of the history file.
 
 use std::ffi::OsString;
-use std::fs::{self, DirBuilder, Permissions};
+use std::fs::{
+    DirBuilder, Permissions, {self},
+};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};

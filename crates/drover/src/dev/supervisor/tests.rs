@@ -8,11 +8,11 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::Arc;
 
 use drover_datadir::DirLock;
-use drover_keys::NodeId;
-use drover_metrics::Metrics;
+use drover_front::metrics::Metrics;
 use drover_server::admin::{AdminServer, Check, Readiness, ReadinessSlot};
 use drover_server::lifecycle::Shutdown;
 use drover_testkit::cluster::Port;
+use drover_types::NodeId;
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, Signal as UnixSignal, kill_process};
 

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use drover_kv::{Error, Expectation, Limits, Reason, ScanLimits, Update, WriteKind};
+use drover_types::{Error, Expectation, Limits, Reason, ScanLimits, Update, WriteKind};
 use drover_wire::proto::v1::kv_server::{Kv, KvServer};
 use drover_wire::proto::v1::session_answer::Answer;
 use drover_wire::proto::v1::*;

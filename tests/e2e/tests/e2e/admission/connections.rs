@@ -1,7 +1,7 @@
 use std::os::unix::fs::PermissionsExt;
 
-use drover_kv::Reason;
 use drover_testkit::cluster::drover_binary;
+use drover_types::Reason;
 use drover_wire::proto::v1::kv_client::KvClient;
 use drover_wire::status_to_error;
 use tokio::io::AsyncReadExt;

@@ -1,6 +1,5 @@
 use drover_client::{Settled, WriteAnswer, WriteOptions};
-use drover_hlc::Timestamp;
-use drover_kv::{Idempotency, Reason, WriteKind};
+use drover_types::{Idempotency, Reason, Timestamp, WriteKind};
 
 use super::*;
 

@@ -1,7 +1,6 @@
 use bytes::Bytes;
 use drover_client::{Client, CompareAndSet, Interval, RetryPolicy, ScanQuery};
-use drover_keys::GroupId;
-use drover_kv::{Expectation, Reason, Update};
+use drover_types::{Expectation, GroupId, Reason, Update};
 use drover_wire::proto::v1::kv_client::KvClient;
 use futures::future::join_all;
 

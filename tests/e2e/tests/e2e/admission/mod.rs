@@ -6,10 +6,10 @@ mod memory;
 mod stock_clients;
 mod streams;
 
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, Node, TIMEOUT, http_get};
 use drover_testkit::wait::wait_until;
+use drover_types::NodeId;
 use drover_wire::proto::v1;
 use tonic::transport::Endpoint;
 

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use drover_kv::Reason;
+use drover_types::Reason;
 use drover_wire::proto::v1::compat_client::CompatClient;
 use drover_wire::proto::v1::kv_client::KvClient;
 use drover_wire::status_to_error;

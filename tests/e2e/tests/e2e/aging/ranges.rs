@@ -18,7 +18,7 @@ use crate::upgrade::{OWN_VERSION, cluster_version};
 use crate::watch_service::metric;
 
 static TABLE: LazyLock<String> = LazyLock::new(|| std::fs::read_to_string("tests/e2e/aging/ranges.txt").unwrap());
-const ETCD_METHODS: &str = include_str!("../../../../../crates/etcd/src/port/methods.rs");
+const ETCD_METHODS: &str = include_str!("../../../../../crates/ports/etcd/src/port/methods.rs");
 const LIVE: usize = 50;
 /// Fewer than make the Redis port copy a collection.
 const DEAD: usize = 600;
@@ -97,8 +97,8 @@ async fn commands(cluster: &Cluster, client: &Client, api: &str) -> BTreeSet<Str
             owned(&mut ETCD_METHODS.split('"').skip(1).filter_map(|text| text.strip_prefix('/')?.split('.').nth(1)))
         }
         "redis" => owned(&mut run(cluster, client, "redis COMMAND LIST").await.trim_matches(['[', ']']).split(", ")),
-        "dynamodb" => owned(&mut drover_dynamodb::api().operations.into_iter()),
-        "sqs" => owned(&mut drover_sqs::api().operations.into_iter()),
+        "dynamodb" => owned(&mut drover_aws::dynamodb::api().operations.into_iter()),
+        "sqs" => owned(&mut drover_aws::sqs::api().operations.into_iter()),
         "s3" => owned(&mut drover_s3::operations()),
         _ => panic!("there is no API {api}"),
     }

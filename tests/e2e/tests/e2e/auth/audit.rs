@@ -1,10 +1,12 @@
 //! Audits deletions, settings, denials and failed logins, follows the audit file, and checks who can open the directories.
 
-use std::fs::{self, Permissions};
+use std::fs::{
+    Permissions, {self},
+};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use drover_awsclient::Client as AwsClient;
+use drover_aws::client::Client as AwsClient;
 use drover_etcdtypes::pb;
 use drover_testkit::cluster::{ClusterBuilder, build_with_version};
 use drover_tls::Dialer;

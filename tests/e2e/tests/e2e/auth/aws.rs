@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use drover_awsclient::{Client as AwsClient, Service};
+use drover_aws::client::{Client as AwsClient, Service};
 use drover_tls::Dialer;
 use futures::{StreamExt, stream};
 use serde_json::json;
@@ -199,8 +199,8 @@ async fn every_operation_needs_credentials_and_exactly_its_grants() {
     let walk = Walk::start().await;
     walk.create(Service::DynamoDb, "b-own").await;
     tokio::join!(
-        walk.run(Service::DynamoDb, TABLES, drover_dynamodb::api().operations),
-        walk.run(Service::Sqs, QUEUES, drover_sqs::api().operations),
+        walk.run(Service::DynamoDb, TABLES, drover_aws::dynamodb::api().operations),
+        walk.run(Service::Sqs, QUEUES, drover_aws::sqs::api().operations),
     );
 }
 

@@ -7,7 +7,9 @@ use drover_coordinator::cursor::{Cursor, request_hash};
 use drover_wire::proto::v1::distribution_client::DistributionClient;
 use drover_wire::proto::v1::kv_client::KvClient;
 use drover_wire::proto::v1::reservations_client::ReservationsClient;
-use drover_wire::proto::v1::{self, session_answer::Answer, session_call::Call};
+use drover_wire::proto::v1::session_answer::Answer;
+use drover_wire::proto::v1::session_call::Call;
+use drover_wire::proto::v1::{self};
 use drover_wire::{encode_key_range, status_bytes_to_error};
 
 use super::*;

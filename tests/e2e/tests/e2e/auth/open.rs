@@ -1,6 +1,6 @@
 //! A cluster without certificates admits callers without credentials, and checks those that present some.
 
-use drover_awsclient::Client as AwsClient;
+use drover_aws::client::Client as AwsClient;
 use drover_etcdtypes::pb;
 use drover_tls::Dialer;
 use serde_json::json;

@@ -7,7 +7,7 @@ use super::*;
 use crate::cli::Cli;
 use crate::redis::{Redis, dial, text};
 
-const IDENTITY: &str = include_str!("../../../../../crates/backup/src/format/golden/identity");
+const IDENTITY: &str = include_str!("../../../../../crates/tools/backup/src/format/golden/identity");
 
 async fn serve() -> (Redis, Cli, Client) {
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1).with_tls()).await;

@@ -1,8 +1,8 @@
 //! Requests that no SDK sends, and clients that stall.
 
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
+use drover_types::NodeId;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

@@ -32,7 +32,7 @@ fn switches(on: bool) -> [(&'static str, Value); 5] {
     ]
 }
 
-async fn call(client: &Client, (operation, input): (&str, Value)) -> Result<Value, drover_awsclient::Error> {
+async fn call(client: &Client, (operation, input): (&str, Value)) -> Result<Value, drover_aws::client::Error> {
     if operation.contains("Queue") {
         client.sqs(operation, input).await
     } else {

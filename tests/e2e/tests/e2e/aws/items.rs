@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use drover_client::{Interval, ScanQuery};
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
+use drover_types::NodeId;
 use futures::TryStreamExt;
 use futures::future::join_all;
 use serde_json::{Value, json};

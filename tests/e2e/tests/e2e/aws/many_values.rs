@@ -1,7 +1,7 @@
 //! Items whose JSON is many times their size.
 
-use drover_awsclient::Service;
-use drover_keys::NodeId;
+use drover_aws::client::Service;
+use drover_types::NodeId;
 use futures::future::join_all;
 use serde_json::{Value, json};
 

@@ -16,7 +16,7 @@ mod undo;
 
 use std::error::Error;
 
-pub use drover_awsclient::Client;
+pub use drover_aws::client::Client;
 use drover_testkit::cluster::{ClusterBuilder, Node, TIMEOUT};
 use drover_testkit::moves::Churn;
 use drover_testkit::wait::wait_until;

@@ -3,9 +3,9 @@
 use std::time::Instant;
 
 use drover_client::CompatAction;
-use drover_keys::{GroupId, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::build_with_version;
+use drover_types::{GroupId, NodeId};
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 

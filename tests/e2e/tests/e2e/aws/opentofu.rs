@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use drover_keys::GroupId;
 use drover_testkit::Cluster;
+use drover_types::GroupId;
 
 use super::programs::{REST, client};
 use super::*;

@@ -7,16 +7,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_client::{Grant, Interval, ScanQuery};
-use drover_keys::GroupId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::moves::Churn;
 use drover_testkit::wait::wait_until;
+use drover_types::GroupId;
 use futures::TryStreamExt;
 use serde_json::json;
 
 use super::{Aws, sqs};
-use crate::programs::jobs::{self, JOBS};
+use crate::programs::jobs::{
+    JOBS, {self},
+};
 use crate::programs::{Process, balancer, confined, program, python_path, script, wrapper};
 
 /// The pause after each move and merge.

@@ -5,8 +5,8 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use drover_client::ScanQuery;
-use drover_keys::{GroupId, Interval, NodeId};
 use drover_testkit::Cluster;
+use drover_types::{GroupId, Interval, NodeId};
 use futures::TryStreamExt;
 use futures::future::join_all;
 use tokio::time::sleep;

@@ -6,8 +6,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use drover_client::ScanQuery;
 use drover_guards::{CrashPoint, Moment, Place, TxnEntry};
-use drover_keys::{GroupId, Interval, NodeId};
 use drover_testkit::Cluster;
+use drover_types::{GroupId, Interval, NodeId};
 use futures::TryStreamExt;
 
 use super::*;

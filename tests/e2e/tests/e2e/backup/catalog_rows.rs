@@ -4,7 +4,9 @@
 
 use drover_catalog::RowKey::*;
 use drover_catalog::access::AccessKey;
-use drover_catalog::node::Key::{self, Base};
+use drover_catalog::node::Key::{
+    Base, {self},
+};
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
 use drover_wire::proto::v1;

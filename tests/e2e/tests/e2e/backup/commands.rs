@@ -128,7 +128,7 @@ async fn a_user_with_the_grant_takes_a_backup_that_restores_users_roles_and_poli
     source.expect("backup verify REPO", 0, "was not checked").await;
 }
 
-/// The stale runners of `crates/backup/src/tests` rely on this.
+/// The stale runners of `crates/tools/backup/src/tests` rely on this.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_late_batch_conflicts_with_a_key_that_was_written_and_deleted() {
     let site = Site::start(one_node()).await;

@@ -1,9 +1,9 @@
 //! Who sees the markers of a revert, and which release can continue whose revert.
 
 use drover_client::ChangesQuery;
-use drover_keys::NodeId;
-use drover_kv::revert_marker::{Form, RevertMarker};
 use drover_testkit::cluster::build_with_version;
+use drover_types::NodeId;
+use drover_types::revert_marker::{Form, RevertMarker};
 
 use super::*;
 use crate::compat::released_binary;

@@ -1,4 +1,4 @@
-//! `drover backup` and `drover restore` on real clusters. `crates/backup/src/tests` stops them at each step.
+//! `drover backup` and `drover restore` on real clusters. `crates/tools/backup/src/tests` stops them at each step.
 
 mod catalog_rows;
 mod commands;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use drover_client::{Grant, JobFilter};
-use drover_keys::memcomparable;
+use drover_types::memcomparable;
 
 use super::*;
 use crate::compat::released_binary;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use drover_keys::NodeId;
 use drover_testkit::cluster::Node;
+use drover_types::NodeId;
 use drover_workloads::{Bank, BankReport};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;

@@ -8,7 +8,7 @@ use drover_testkit::terminal::Terminal;
 
 use super::*;
 
-const IDENTITY: &str = include_str!("../../../../../crates/backup/src/format/golden/identity");
+const IDENTITY: &str = include_str!("../../../../../crates/tools/backup/src/format/golden/identity");
 const KEYS: usize = 1_500;
 
 /// The arguments of the last revert that `output` suggests.

@@ -19,9 +19,7 @@ use drover_client::{
     TransactionContents, TransactionOptions, TransactionStatus, TxnId, Update, Versioned, WriteAnswer, WriteKind,
     WriteOptions, decide, has_ended,
 };
-use drover_hlc::*;
-use drover_keys::*;
-use drover_kv::*;
+use drover_types::*;
 use futures::Stream;
 
 /// Calls each method through a function that has its released signature.

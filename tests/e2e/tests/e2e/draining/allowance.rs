@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use drover_keys::{Interval, NodeId};
 use drover_resp::Client;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
+use drover_types::{Interval, NodeId};
 
 use crate::redis::batches::{assert_waits, reply, send};
 use crate::redis::{Redis, dial, pipeline, text};

@@ -1,15 +1,17 @@
 //! What each port admits, at each level of the reserve and whichever nodes are full.
 
 use drover_etcdtypes::pb;
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, http_get};
 use drover_testkit::wait::wait_until;
+use drover_types::NodeId;
 use futures::{TryStreamExt, stream};
 use serde_json::{Value, json};
 
 use super::{FULL_MEGABYTES, Small};
-use crate::aws::{self, create_table, dynamodb, sqs, table};
+use crate::aws::{
+    create_table, dynamodb, sqs, table, {self},
+};
 use crate::etcd;
 use crate::redis::{call, pipeline, show, text};
 
@@ -60,7 +62,7 @@ async fn each_port_refuses_producers_and_admits_consumers_as_root() {
     assert!(cursor.parse::<u64>().is_ok_and(|cursor| cursor > 0), "{page:.200}");
     expect(&mut producer, &[(&format!("SCAN {cursor}"), "[0, [")]).await;
 
-    let is_refused = |result: Result<Value, drover_awsclient::Error>| {
+    let is_refused = |result: Result<Value, drover_aws::client::Error>| {
         assert!(result.as_ref().is_err_and(|error| error.to_string().starts_with("DiskFull")), "{result:?}");
     };
     is_refused(aws.sqs("SendMessage", message).await);

@@ -6,10 +6,10 @@ mod operator;
 mod space;
 mod workers;
 
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
 use drover_testkit::wait::wait_until;
+use drover_types::NodeId;
 
 use crate::disk_full::SmallDisk;
 use crate::port::{wait_all_serving, with_all_ports};

@@ -3,11 +3,11 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use drover_keys::NodeId;
 use drover_resp::{Client, Reply};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
+use drover_types::NodeId;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 

@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
 
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
+use drover_types::NodeId;
 
 use super::Small;
 use super::allowance::{exceed_quota, grow_until_pops_stop, use_up_allowance, use_up_heartbeats, use_up_retries};

@@ -1,7 +1,7 @@
 //! Malformed, huge and unsupported requests, and clients that stall.
 
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
+use drover_types::NodeId;
 use prost::Message;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

@@ -7,10 +7,10 @@ use drover_etcdtypes::pb::compare::{CompareTarget, TargetUnion};
 use drover_etcdtypes::pb::response_op::Response;
 use drover_etcdtypes::{Client, pb};
 use drover_guards::{CrashPoint, Moment, TxnEntry};
-use drover_keys::{GroupId, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
+use drover_types::{GroupId, NodeId};
 use futures::future::try_join_all;
 use tonic::Code;
 

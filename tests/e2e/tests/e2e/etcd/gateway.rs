@@ -1,7 +1,7 @@
 //! The JSON gateway and the probes.
 
-use drover_keys::NodeId;
 use drover_testkit::etcd::ReferenceEtcd;
+use drover_types::NodeId;
 use futures::channel::mpsc;
 use serde_json::{Value, json};
 

@@ -3,10 +3,10 @@
 use drover_etcdtypes::pb::range_request::{SortOrder, SortTarget};
 use drover_etcdtypes::pb::response_op::Response;
 use drover_etcdtypes::{Client, pb};
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_tls::Dialer;
+use drover_types::NodeId;
 use futures::future::join_all;
 use http_body_util::BodyExt;
 use prost::Message;

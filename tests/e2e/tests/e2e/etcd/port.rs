@@ -1,9 +1,9 @@
 //! Members, status and health while nodes start, stop and lose their quorum.
 
-use drover_keys::{GroupId, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Port, TIMEOUT, http_get};
 use drover_testkit::wait::wait_until;
+use drover_types::{GroupId, NodeId};
 use tonic::Code;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;

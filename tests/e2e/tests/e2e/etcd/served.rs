@@ -2,10 +2,10 @@
 
 use drover_client::{CompatAction, Reason};
 use drover_etcdtypes::pb;
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, build_with_version};
 use drover_testkit::wait::wait_until;
+use drover_types::NodeId;
 
 use super::{Etcd, put, range};
 use crate::cli::Cli;

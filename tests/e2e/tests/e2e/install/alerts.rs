@@ -4,10 +4,10 @@ use std::fs;
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use drover_keys::{GroupId, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Node, Port, TIMEOUT, http_get, spawn};
 use drover_testkit::wait::wait_until;
+use drover_types::{GroupId, NodeId};
 use serde_json::{Value, json};
 
 use super::monitoring::alerts;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use drover_etcdtypes::pb;
-use drover_keys::{GroupId, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
+use drover_types::{GroupId, NodeId};
 use serde_json::json;
 
 use super::alerts::Prometheus;

@@ -2,7 +2,9 @@
 
 use drover_config::PORTS;
 
-use super::image::{self, Image};
+use super::image::{
+    Image, {self},
+};
 use super::sandbox::{Host, Sandbox, wait_success};
 use super::{run, strings, text, try_run, yaml};
 

@@ -1,14 +1,15 @@
 //! The alert rules and the dashboard.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs::{
+    File, {self},
+};
 use std::process::Command;
 
-use drover_keys::{GroupId, NodeId};
-use drover_kv::Reason;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
+use drover_types::{GroupId, NodeId, Reason};
 use serde_json::{Value, json};
 
 use super::{in_checkout, items, output, read, run, text, yaml};

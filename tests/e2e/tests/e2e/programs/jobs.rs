@@ -6,10 +6,10 @@
 
 use std::process::Command;
 
-use drover_keys::{GroupId, NodeId};
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::moves::Churning;
 use drover_testkit::wait::wait_until;
+use drover_types::{GroupId, NodeId};
 
 use super::{Process, balancer};
 use crate::port::{Protocol, Serving};

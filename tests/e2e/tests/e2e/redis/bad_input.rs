@@ -1,9 +1,9 @@
 //! Clients that send garbage, too much or too slowly, or that never read.
 
-use drover_keys::NodeId;
 use drover_resp::{Client, Reply, encode_command};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
+use drover_types::NodeId;
 use futures::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use drover_guards::{CrashPoint, Moment, TxnEntry};
-use drover_keys::NodeId;
 use drover_resp::Client;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
+use drover_types::NodeId;
 
 use super::{Redis, pipeline, show, text};
 

@@ -1,7 +1,7 @@
 //! Bitmaps and other strings in pages, at real sizes.
 
-use drover_keys::Interval;
 use drover_testkit::Cluster;
+use drover_types::Interval;
 
 use super::collections::wait_rows;
 use super::{Redis, head_key, pipeline, text};

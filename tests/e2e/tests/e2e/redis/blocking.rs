@@ -4,11 +4,11 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 
 use drover_guards::Place;
-use drover_keys::{GroupId, NodeId};
 use drover_resp::Client;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
+use drover_types::{GroupId, NodeId};
 use futures::future::join_all;
 use serde_json::json;
 

@@ -1,12 +1,11 @@
 //! Subscribers and clients that are connected to different nodes.
 
 use drover_client::CompatAction;
-use drover_keys::{GroupId, NodeId};
 use drover_resp::Client;
 use drover_testkit::Cluster;
-use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::cluster::build_with_version;
+use drover_testkit::cluster::{TIMEOUT, build_with_version};
 use drover_testkit::wait::wait_until;
+use drover_types::{GroupId, NodeId};
 
 use super::blocking::{last, next, send, wait_blocked};
 use super::{Redis, pipeline, text};

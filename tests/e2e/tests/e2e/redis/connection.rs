@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use drover_client::Grant;
-use drover_keys::NodeId;
 use drover_resp::{Client, Reply};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Port, TIMEOUT};
 use drover_testkit::wait::wait_until;
 use drover_tls::Dialer;
+use drover_types::NodeId;
 
 use super::bad_input::exchange;
 use super::{Redis, Resp, call, dial, show, text};

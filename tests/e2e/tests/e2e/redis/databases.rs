@@ -1,9 +1,9 @@
 //! The numbered databases and their keyspaces.
 
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
+use drover_types::NodeId;
 
 use super::transactions::commits;
 use super::{Redis, pipeline, text};

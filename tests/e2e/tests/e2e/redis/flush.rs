@@ -3,11 +3,11 @@
 use std::cell::Cell;
 
 use drover_guards::{CrashPoint, Moment, Place, TxnEntry};
-use drover_keys::NodeId;
 use drover_resp::Client;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
+use drover_types::NodeId;
 
 use super::collections::fill;
 use super::{Redis, head_key, pipeline, show, text};

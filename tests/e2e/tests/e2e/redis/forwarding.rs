@@ -1,10 +1,10 @@
 //! Commands that run on the node that leads their keys.
 
 use drover_guards::{CrashPoint, Moment, TxnEntry};
-use drover_keys::{GroupId, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::http_get_with;
 use drover_testkit::wait::wait_until;
+use drover_types::{GroupId, NodeId};
 
 use super::batches::{UNSENT, assert_waits, reply, send};
 use super::*;

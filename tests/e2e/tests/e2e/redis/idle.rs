@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use drover_guards::Place;
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::wait::wait_until;
+use drover_types::NodeId;
 use futures::future::join_all;
 
 use super::blocking::{next, send};
-use super::forwarding::{self, forwarded, make_busy};
+use super::forwarding::{
+    forwarded, make_busy, {self},
+};
 use super::*;
 
 const POLL: &str = "BRPOP urgent jobs 0.5";

@@ -125,6 +125,6 @@ pub fn show(reply: &Reply) -> String {
 /// The stored key of a Redis key's metadata row. The keys of its elements start with it.
 pub fn head_key(name: impl AsRef<[u8]>) -> Bytes {
     let mut key = Vec::new();
-    drover_keys::memcomparable::encode_into(name.as_ref(), &mut key);
+    drover_types::memcomparable::encode_into(name.as_ref(), &mut key);
     key.into()
 }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use drover_keys::{End, GroupId, Interval, NodeId};
 use drover_resp::Client;
 use drover_testkit::Cluster;
 use drover_testkit::wait::wait_until;
+use drover_types::{End, GroupId, Interval, NodeId};
 use futures::future::join_all;
 
 use super::blocking::{block, last, next};

@@ -1,9 +1,9 @@
 //! What each kind of command gets from a node that cannot serve it.
 
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
+use drover_types::NodeId;
 use futures::future::join_all;
 
 use super::batches::{UNSENT, hold, release};

@@ -1,9 +1,9 @@
 //! `SET`s that read nothing, alone and in pipelines.
 
 use drover_guards::{CrashPoint, Moment, Place, TxnEntry};
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
+use drover_types::NodeId;
 
 use super::batches::{release, wait_expired};
 use super::{Redis, head_key, pipeline, text};

@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use drover_client::Grant;
 use drover_guards::{CrashPoint, Moment, TxnEntry};
-use drover_keys::{GroupId, Interval, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::wait::wait_until;
+use drover_types::{GroupId, Interval, NodeId};
 
 use super::batches::{assert_waits, reply, send};
-use super::forwarding::{self, forwarded, make_busy};
+use super::forwarding::{
+    forwarded, make_busy, {self},
+};
 use super::*;
 use crate::cli::Cli;
 use crate::recovery::{apply_and_start, attach, layout, plan};

@@ -2,9 +2,9 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use drover_keys::NodeId;
 use drover_resp::Client;
 use drover_testkit::Cluster;
+use drover_types::NodeId;
 use drover_wire::proto::v1::RevertObjectsRequest;
 
 use super::collections::{fill, items, member, wait_rows};

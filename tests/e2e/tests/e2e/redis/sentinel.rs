@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use drover_client::Grant;
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
+use drover_types::NodeId;
 
 use super::blocking::{last, next};
 use super::{Redis, dial, pipeline, text};

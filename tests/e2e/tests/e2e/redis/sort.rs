@@ -1,8 +1,8 @@
 //! The keys that `SORT` reaches through patterns.
 
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
+use drover_types::NodeId;
 
 use super::batches::{UNSENT, reply, send};
 use super::{Redis, forwarding, pipeline, text};

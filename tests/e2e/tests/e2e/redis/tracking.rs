@@ -2,18 +2,20 @@
 
 use std::time::Duration;
 
-use drover_keys::{GroupId, NodeId};
 use drover_resp::{Client, Reply};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, build_with_version};
 use drover_testkit::valkey::ReferenceValkey;
+use drover_types::{GroupId, NodeId};
 use tokio::time::timeout;
 
 use super::blocking::{last, next, send};
 use super::{Redis, head_key, pipeline, show, text};
 use crate::cli::Cli;
 use crate::port::with_all_ports;
-use crate::upgrade::mixed::{self, NEW, OLD};
+use crate::upgrade::mixed::{
+    NEW, OLD, {self},
+};
 
 const FLUSH: &str = "[invalidate, nil]";
 /// What rueidis 1.0.76 sends when it connects, and for a cached read. valkey-go is its fork.

@@ -4,10 +4,10 @@
 use std::process::Command;
 
 use drover_client::{Grant, Interval};
-use drover_keys::GroupId;
 use drover_minio::{ACCESS_KEY, Minio, SECRET_KEY};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
+use drover_types::GroupId;
 
 use super::S3;
 use crate::aws::Aws;

@@ -10,11 +10,11 @@ use std::fs;
 use std::time::Duration;
 
 use drover_ca::{Existing, Holder, valid_for};
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Certs, Node, TIMEOUT, http_get, http_get_with};
 use drover_testkit::wait::wait_until;
 use drover_tls::Validity;
+use drover_types::NodeId;
 use tonic::transport::Endpoint;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;

@@ -1,9 +1,9 @@
 //! Advertised names that the node's certificate lacks.
 
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Certs, TIMEOUT};
 use drover_tls::Protocol;
+use drover_types::NodeId;
 
 use super::{advised, health_omits, shows};
 use crate::cli::Cli;

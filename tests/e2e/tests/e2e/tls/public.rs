@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use drover_ca::{Existing, Holder};
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Certs, TIMEOUT};
 use drover_tls::Validity;
+use drover_types::NodeId;
 use tokio::process::Command;
 
 use super::{DAY, health_omits, metrics, shows};

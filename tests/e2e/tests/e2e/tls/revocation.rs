@@ -5,18 +5,20 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use drover_client::Client;
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
 use drover_tls::{Certificates, Dialer, Files, Protocol};
+use drover_types::NodeId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinHandle;
 
 use super::{advised, health_omits, shows};
 use crate::cli::Cli;
 use crate::port::{wait_all_serving, with_all_ports};
-use crate::upgrade::mixed::{self, NEW, OLD};
+use crate::upgrade::mixed::{
+    NEW, OLD, {self},
+};
 
 /// Copies the current certificates to a directory that gets no updates.
 fn copy_certificates(cluster: &Cluster, name: &str) -> PathBuf {

@@ -11,10 +11,10 @@ use drover_bench::{
     Anomalies, ClientStats, Clients, MoveOptions, Moved, Rows, Stage, Traffic, load, move_range, verify,
 };
 use drover_client::Client;
-use drover_keys::{GroupId, Interval, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
+use drover_types::{GroupId, Interval, NodeId};
 use indicatif::ProgressBar;
 
 use crate::scenario::{Records, spinner};
@@ -136,7 +136,7 @@ async fn kill_and_restart(cluster: &Cluster, node: NodeId, copied: &AtomicU64, b
 
 #[cfg(test)]
 mod tests {
-    use drover_keys::End;
+    use drover_types::End;
 
     use super::*;
 

@@ -2,8 +2,8 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drover_keys::Interval;
 use drover_testkit::ledger::Outcome;
+use drover_types::Interval;
 
 /// Measures the longest gap between acknowledged writes to some key ranges.
 #[derive(Debug)]

@@ -1,9 +1,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use drover_keys::{GroupId, NodeId};
 use drover_testkit::ledger::Audit;
 use drover_testkit::load::LoadReport;
+use drover_types::{GroupId, NodeId};
 
 use crate::growth::Growth;
 use crate::histogram;

@@ -9,16 +9,18 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use drover_client::{Client, ClientBuilder, Routes, ScanQuery};
-use drover_keys::{End, GroupId, Interval, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Split, TIMEOUT};
 use drover_testkit::ledger::{Ledger, Outcome};
 use drover_testkit::load::{Load, LoadReport};
 use drover_testkit::wait::wait_until;
+use drover_types::{End, GroupId, Interval, NodeId};
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio_util::sync::CancellationToken;
 
-use crate::moving::{self, Half};
+use crate::moving::{
+    Half, {self},
+};
 use crate::outage::OutageWatch;
 use crate::report::Report;
 use crate::{Args, growth};

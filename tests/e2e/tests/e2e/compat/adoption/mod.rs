@@ -10,6 +10,7 @@ mod released {
 use std::cell::Cell;
 use std::time::Duration;
 
+use application::Application;
 use drover_client::{AdoptOptions, Interval, KeyspaceOptions, KeyspaceState};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Split, TIMEOUT};
@@ -17,7 +18,6 @@ use drover_testkit::wait::wait_until;
 use tokio::sync::watch;
 
 use crate::upgrade::{OWN_VERSION, cluster_version};
-use application::Application;
 
 /// Each state, with the maximum pause and rate that keep the adoption in it.
 const STAGES: [(KeyspaceState, Option<(u64, u64)>); 4] = [

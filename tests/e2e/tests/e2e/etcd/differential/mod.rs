@@ -13,11 +13,11 @@ mod tolerated;
 mod watch;
 
 use drover_testkit::Cluster;
+use generate::{Generator, Step};
+use pair::Pair;
 
 use super::Etcd;
 use crate::port::seed;
-use generate::{Generator, Step};
-use pair::Pair;
 
 /// Stored keys that separate the lease index, the leases, and the generator's keys.
 const SPLITS: [&[u8]; 4] = [b"\0\0l", b"a/", b"b", b"\xff\xff"];

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use drover_etcdtypes::pb::compare::TargetUnion;
-use drover_etcdtypes::pb::{self, request_op, response_op};
+use drover_etcdtypes::pb::{
+    request_op, response_op, {self},
+};
 
 use super::message::{Request, Response};
 

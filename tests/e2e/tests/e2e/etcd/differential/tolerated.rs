@@ -6,7 +6,9 @@
 use std::ops::RangeInclusive;
 
 use drover_etcdtypes::pb::range_request::{SortOrder, SortTarget};
-use drover_etcdtypes::pb::{self, request_op};
+use drover_etcdtypes::pb::{
+    request_op, {self},
+};
 
 use super::message::{Request, Response};
 use super::pair::Pair;

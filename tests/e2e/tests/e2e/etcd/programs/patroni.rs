@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use drover_keys::GroupId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Port, TIMEOUT, http_get};
 use drover_testkit::wait::wait_until;
+use drover_types::GroupId;
 use serde_json::json;
 
 use crate::etcd::{Etcd, range};

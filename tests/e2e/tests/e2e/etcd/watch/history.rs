@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use drover_client::Reason;
 use drover_etcdtypes::row::renewal_key;
-use drover_keys::{GroupId, NodeId};
 use drover_testkit::cluster::ClusterBuilder;
 use drover_testkit::wait::wait_until;
+use drover_types::{GroupId, NodeId};
 
 use super::*;
-use crate::change_cost::{self, SPAN_LIMIT_BYTES, noise, reads_of};
+use crate::change_cost::{
+    SPAN_LIMIT_BYTES, noise, reads_of, {self},
+};
 use crate::cli::Cli;
 use crate::etcd::expiry::{confine_renewals, three_nodes};
 

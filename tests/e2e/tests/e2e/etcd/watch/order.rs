@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use drover_keys::NodeId;
+use drover_types::NodeId;
 
 use super::*;
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use drover_keys::GroupId;
 use drover_resp::{Client, Reply};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::valkey::ReferenceValkey;
+use drover_types::GroupId;
 use futures::future::join_all;
 
 use crate::redis::{Redis, show, text};

@@ -127,7 +127,7 @@ impl Generator {
             '"' => String::new(),
             _ => symbol.to_string(),
         });
-        drover_keys::unescape(&parts.collect::<String>()).unwrap().into()
+        drover_types::unescape(&parts.collect::<String>()).unwrap().into()
     }
 }
 

@@ -11,11 +11,11 @@ mod ranks;
 mod servers;
 
 use drover_testkit::Cluster;
+use generate::Generator;
+use servers::Servers;
 
 use super::{Redis, head_key};
 use crate::port::seed;
-use generate::Generator;
-use servers::Servers;
 
 /// Stored keys that separate these metadata rows from their elements.
 fn splits() -> [Vec<u8>; 5] {

@@ -205,7 +205,7 @@ fn strings(reply: Reply) -> impl Iterator<Item = Bytes> {
 }
 
 fn describe(pipeline: &[Command]) -> String {
-    let word = |word: &Bytes| if word.is_empty() { r#""""#.to_owned() } else { drover_keys::escape(word) };
+    let word = |word: &Bytes| if word.is_empty() { r#""""#.to_owned() } else { drover_types::escape(word) };
     let lines = pipeline.iter().map(|command| command.request().iter().map(word).collect::<Vec<_>>().join(" "));
     lines.collect::<Vec<_>>().join("; ").replace(&padding(), "~")
 }

@@ -8,12 +8,12 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use drover_etcdtypes::pb;
-use drover_keys::GroupId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, drover_binary};
 use drover_testkit::etcd::ReferenceEtcd;
 use drover_testkit::moves::Churning;
 use drover_testkit::wait::wait_until;
+use drover_types::GroupId;
 use futures::future::join_all;
 use serde_json::{Value, json};
 use tokio::time::timeout;

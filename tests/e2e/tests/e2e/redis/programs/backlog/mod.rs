@@ -5,9 +5,9 @@ mod run;
 use std::process::Command;
 use std::time::Instant;
 
-use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
+use drover_types::NodeId;
 
 use self::run::{Backlog, Library};
 use crate::programs::jobs::VICTIM;

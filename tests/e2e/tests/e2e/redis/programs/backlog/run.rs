@@ -14,7 +14,9 @@
 //! appends its text to `done` and one byte to `count`.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs::{
+    File, {self},
+};
 use std::path::PathBuf;
 use std::process::Command;
 

@@ -1,0 +1,90 @@
+//! Commands on a cluster's history.
+
+use std::sync::Arc;
+
+use drover_types::{Interval, KeyspaceId, Timestamp};
+
+use super::keyspaces::refuse;
+use super::{AuditNote, Decision, Evaluator};
+use crate::catalog::Contents;
+use crate::history::{Ancestor, HISTORY_ID_SINCE, HistoryCommand, MAX_ANCESTORS};
+use crate::keyspace::{DEFAULT, Registry};
+use crate::node::Change;
+use crate::{CatalogRefusal, CatalogRow, Version};
+
+impl Evaluator<'_> {
+    pub(super) fn history(&self, command: &HistoryCommand) -> Result<Decision, CatalogRefusal> {
+        let (mut registry, mut note) = (self.contents.keyspaces.registry(), None);
+        match command {
+            HistoryCommand::Identify(id) => registry.lineage.id = registry.lineage.id.or(Some(*id)),
+            HistoryCommand::DrawSecret(secret) => {
+                registry.lineage.backup_secret.get_or_insert(*secret);
+            }
+            HistoryCommand::Descend { ancestors, ranges, follower } => {
+                if *follower != self.contents.keyspaces.fence().map(|fence| fence.epoch) {
+                    return refuse(
+                        "only the current writer records a descent (see `drover standby status`)".to_owned(),
+                    );
+                }
+                self.descend(&mut registry, ancestors, ranges)?;
+                let details = match ancestors.first() {
+                    Some(parent) => format!("from cluster {} until {}", parent.cluster, parent.until),
+                    None => format!("restored ranges: {}", ranges.len()),
+                };
+                note = Some(AuditNote { action: "descend", subject: "cluster".to_owned(), details });
+            }
+            HistoryCommand::Enforced { version, at } => {
+                // The breaks stay in order even if the report of a deposed driver arrives late.
+                let breaks = &mut registry.lineage.breaks;
+                let at = breaks.iter().filter(|one| !one.is_pending()).fold(*at, |at, one| at.max(one.oldest));
+                for one in breaks.iter_mut().filter(|one| one.is_pending() && one.version <= *version) {
+                    (one.oldest, registry.version) = (at, self.next_version());
+                }
+            }
+        }
+        self.put_registry(registry, note).decided()
+    }
+
+    fn descend(
+        &self,
+        registry: &mut Registry,
+        ancestors: &[Ancestor],
+        ranges: &[(String, Interval)],
+    ) -> Result<(), CatalogRefusal> {
+        let lineage = &mut registry.lineage;
+        // A standby holds only its source's data, so drop any ancestors that an earlier promotion attempt recorded.
+        let is_standby = self.contents.keyspaces.standby().is_some();
+        // A cluster that takes the data of its own descendant must not become its own ancestor. After a restore it
+        // keeps its history id, which its running clients send, and cuts the ancestor list there. A standby gets a new
+        // id instead, or each of the two histories would claim to have replaced the other.
+        let own = ancestors.iter().position(|ancestor| ancestor.id.is_some() && ancestor.id == lineage.id);
+        let ancestors = &ancestors[..own.filter(|_| !is_standby).unwrap_or(ancestors.len())];
+        lineage.id.take_if(|_| is_standby && own.is_some());
+        let is_kept =
+            |old: &&Ancestor| !is_standby && ancestors.iter().all(|new| Ancestor { until: old.until, ..*new } != **old);
+        let all = ancestors.iter().chain(lineage.ancestors.iter().filter(is_kept));
+        lineage.ancestors = all.copied().take(MAX_ANCESTORS).collect();
+        if !ranges.is_empty() {
+            let mut by_id = Vec::new();
+            for (name, keys) in ranges {
+                let id = if name == DEFAULT { 0 } else { self.named_keyspace(name)?.keyspace.id };
+                by_id.push((KeyspaceId(id), keys.clone()));
+            }
+            let held = self.contents.holds.live(self.now).map(|hold| hold.at).collect();
+            lineage.add_break(self.next_version(), by_id, held);
+            registry.version = self.next_version();
+        }
+        Ok(())
+    }
+}
+
+impl Contents {
+    /// Records the time of the upgrade if the cluster version has just risen from `before` to one with history ids. The
+    /// cluster can then recognize backups without a history id as its own.
+    pub(super) fn record_upgrade(&mut self, before: Option<Version>) -> Option<Change> {
+        before.filter(|before| *before < HISTORY_ID_SINCE && self.at_least(HISTORY_ID_SINCE))?;
+        let mut registry = self.keyspaces.registry();
+        registry.lineage.upgraded_at = Some(Timestamp::new(self.meta.clock, 0));
+        self.put_row(CatalogRow::Registry(Arc::new(registry)))
+    }
+}

@@ -1,0 +1,141 @@
+use drover_types::Timestamp;
+
+use super::keyspaces::plain;
+use super::*;
+use crate::HoldCommand;
+use crate::keyspace::{KeyspaceCommand, ServedCommand};
+use crate::node::{Command, Operation};
+use crate::standby::StandbyStep::{
+    Cancel, Claim, Enforced, Finish, Record, Report, Resume, {self},
+};
+use crate::standby::{Fence, Progress, StandbyCommand};
+
+const FOLLOW: StandbyStep = Claim { promotes: false };
+const PROMOTE: StandbyStep = Claim { promotes: true };
+
+impl World {
+    pub(super) fn operate(&mut self, kind: Operation) -> bool {
+        let command = Command { kind, ..self.command(Kind::Freeze).into() };
+        let is_done = self.catalog.run(&command).is_ok();
+        assert_eq!(Catalog::load(self.catalog.all_rows()).as_ref(), Ok(&self.catalog));
+        is_done
+    }
+
+    pub(super) fn step(&mut self, epoch: u64, version: u64, step: StandbyStep) -> bool {
+        self.operate(Operation::Standby(StandbyCommand { epoch, version, step }))
+    }
+
+    pub(super) fn claim(&mut self, epoch: u64, version: u64, step: StandbyStep) -> bool {
+        self.step(epoch, version, step) && self.step(epoch, version + 1, Enforced)
+    }
+
+    fn fence(&self) -> Option<Fence> {
+        self.catalog.routes().unwrap().keyspaces().standby()
+    }
+}
+
+fn record(consistent_at: Option<Timestamp>) -> StandbyStep {
+    Record(Progress { source: "source".into(), consistent_at, ..Progress::default() })
+}
+
+#[test]
+fn each_step_needs_the_current_version_and_a_promotion_is_final() {
+    let mut world = World::stable();
+    assert!(!world.step(7, 0, PROMOTE) && world.step(7, 0, FOLLOW));
+    assert_eq!(world.fence(), Some(Fence { epoch: 7, is_pending: true, ..Fence::default() }));
+    assert!(!world.step(7, 1, record(None)), "earlier writers may still commit");
+    assert!(world.step(7, 1, Enforced) && world.step(7, 1, Cancel) && world.fence().is_none());
+
+    assert!(world.claim(7, 0, FOLLOW) && world.step(7, 1, record(None)) && world.step(7, 1, record(None)));
+    assert!(!world.step(7, 2, Cancel) && !world.step(7, 2, Finish) && !world.step(8, 2, record(None)));
+    assert!(world.claim(8, 2, FOLLOW) && !world.step(7, 0, FOLLOW) && !world.step(7, 3, record(None)));
+    assert!(world.claim(9, 3, PROMOTE) && !world.step(10, 4, FOLLOW));
+    assert!(world.step(9, 4, Resume) && world.claim(10, 5, FOLLOW) && world.claim(11, 6, PROMOTE));
+    assert!(world.step(11, 7, Finish) && world.step(11, 7, Finish) && world.fence().is_none());
+    assert!(!world.step(12, 8, FOLLOW) && !world.step(12, 0, FOLLOW) && !world.step(11, 8, Resume));
+}
+
+#[test]
+fn a_standby_waits_for_its_cluster_version() {
+    assert!(!World::new().step(7, 0, FOLLOW));
+    assert!(!World::new().operate(Operation::StopWrites(true)));
+}
+
+#[test]
+fn a_stop_of_writes_refuses_what_a_backup_carries_and_ignores_the_report_of_an_earlier_stop() {
+    use crate::access::{AccessCommand, TokenId};
+    let mut world = World::stable();
+    assert!(world.claim(7, 0, FOLLOW) && !world.operate(Operation::StopWrites(true)));
+    assert!(world.claim(8, 1, PROMOTE) && world.step(8, 2, Finish) && world.operate(Operation::StopWrites(true)));
+    let first = world.fence().unwrap();
+    assert!(first.is_stop && first.is_pending && world.operate(Operation::StopWrites(true)));
+    assert_eq!(world.fence(), Some(first));
+
+    let create = || Kind::Keyspace(KeyspaceCommand::Create { name: "a".into(), prefix: None, adopt: None });
+    for kind in [
+        Operation::Base(create()),
+        Operation::Base(Kind::Access(AccessCommand::RevokeToken(TokenId(1)))),
+        Operation::LeaderZones(Vec::new()),
+    ] {
+        let command = Command { kind, ..world.command(Kind::Freeze).into() };
+        let refusal = world.catalog.run(&command).unwrap_err();
+        assert!(refusal.to_string().contains("resume-writes"), "{refusal}");
+    }
+    let hold = HoldCommand::Set { name: "backup".into(), at: Timestamp::ZERO, or_later: true, lease_ms: 60_000 };
+    assert!(world.operate(Operation::Base(Kind::Hold(hold))));
+
+    assert!(world.operate(Operation::StopWrites(false)) && world.fence().is_none());
+    assert!(world.operate(Operation::Base(create())) && world.operate(Operation::StopWrites(true)));
+    let second = world.fence().unwrap();
+    assert!(!world.step(first.epoch, 0, Enforced) && world.step(second.epoch, 0, Enforced));
+    assert_eq!(world.fence(), Some(Fence { is_pending: false, ..second }));
+}
+
+#[test]
+fn a_report_needs_no_claim_and_a_stated_period_outranks_the_gap_between_backups() {
+    let mut world = World::stable();
+    let at = |hour: u64, period_ms| {
+        let backup = Some(("b".into(), Timestamp::new(PhysicalMs::new(hour * 3_600_000).unwrap(), 0)));
+        Record(Progress { source: "source".into(), backup, period_ms, ..Progress::default() })
+    };
+    assert!(!world.step(9, 0, Report("why".into())) && world.claim(7, 0, FOLLOW));
+    assert!(world.step(9, 0, Report("why".into())) && !world.step(9, 0, Report("x".repeat(2_000))));
+    assert!(world.step(7, 1, at(1, 1_000)) && world.step(7, 2, at(49, 1_000)));
+    let standby = world.catalog.standby().unwrap();
+    assert_eq!((&*standby.failure, standby.lag_limit_ms()), ("why", 63_000));
+    assert!(world.claim(8, 3, PROMOTE) && world.step(8, 4, Finish) && !world.step(9, 0, Report("late".into())));
+}
+
+/// Hazard H61.
+#[test]
+fn only_the_current_follower_changes_keyspaces() {
+    let mut world = World::stable();
+    let create = |epoch: Option<u64>| {
+        let kind = Kind::Keyspace(plain("a"));
+        epoch.map_or(Operation::Base(kind.clone()), |epoch| Operation::OfFollower { epoch, kind })
+    };
+    let admitted = |world: &mut World| [None, Some(7), Some(8)].map(|epoch| world.operate(create(epoch)));
+    assert!(world.claim(7, 0, FOLLOW));
+    assert_eq!(admitted(&mut world), [false, true, false]);
+    let (name, protocol) = ("redis".to_owned(), "redis".to_owned());
+    let of_port = ServedCommand::Create { name, protocol, clock: None, importing: false, history_ms: 0 };
+    assert!(!world.operate(Kind::Keyspace(KeyspaceCommand::Served(of_port)).into()));
+    assert!(world.claim(8, 1, PROMOTE));
+    assert_eq!(admitted(&mut world), [false, false, true]);
+    assert!(world.step(8, 2, Finish));
+    assert_eq!(admitted(&mut world), [true, false, false]);
+}
+
+#[test]
+fn the_consistent_snapshot_is_held_until_the_promotion() {
+    let mut world = World::stable();
+    let [held, later] = [0, 5_000].map(|ms| Timestamp::new(PhysicalMs::new(world.now + ms).unwrap(), 0));
+    let floor = |world: &mut World| {
+        let command = Command::from(world.command(Kind::Hold(HoldCommand::AdvanceFloor { to: later })));
+        world.catalog.run(&command).unwrap().0
+    };
+    assert!(world.claim(7, 0, FOLLOW) && world.step(7, 1, record(Some(held))));
+    assert_eq!(floor(&mut world), CatalogReply::GcFloor(held));
+    assert!(world.claim(8, 2, PROMOTE) && world.step(8, 3, Finish));
+    assert_eq!(floor(&mut world), CatalogReply::GcFloor(later));
+}

@@ -1,0 +1,394 @@
+//! Catalog commands.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use bytes::Bytes;
+use drover_types::{
+    CatalogVersion, GroupId, Interval, JobEpoch, JobId, NodeId, PhysicalMs, ReplicaId, RouteId, StoreId,
+};
+
+use crate::access::AccessCommand;
+use crate::job::{JobEvent, JobOptions, MAX_FAILURE_REASON_BYTES};
+use crate::keyspace::{KEYSPACES_SINCE, KeyspaceCommand, QUOTAS_SINCE, SERVED_SINCE, STEP_SINCE, ServedCommand};
+use crate::node_entry::{check_addresses, check_capabilities};
+use crate::{
+    CatalogRefusal, CatalogSettings, HISTORY_SINCE, HoldCommand, LAST_BACKUPS_SINCE, MAX_PLAN_REASON_BYTES,
+    PLACEMENT_SINCE, PlacementCommand, Planned, Route, Version,
+};
+
+/// Maximum length of an actor name.
+pub const MAX_ACTOR_BYTES: usize = 128;
+
+/// The capability required to add or remove replicas: the node can open, hand off and destroy them.
+pub const CHANGES_REPLICAS: &str = "replicas";
+
+/// The capability required to move ranges: the node understands all move entries and can take part in a move.
+pub const MOVES_RANGES: &str = "moves";
+/// The version that added job entries to the default group's log and move steps to every group's log.
+pub const MOVES_SINCE: Version = Version::new(0, 2);
+
+/// A random request id chosen by the caller. A retry after an unknown outcome reuses it.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct RequestId(pub [u8; 16]);
+
+impl fmt::Display for RequestId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x}", u128::from_be_bytes(self.0))
+    }
+}
+
+impl fmt::Debug for RequestId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "RequestId({self})")
+    }
+}
+
+/// A [`crate::node::Command`] with an operation that release 0.5 has.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CatalogCommand {
+    /// The request id, for deduplication.
+    pub request_id: RequestId,
+    /// The caller's name, for the audit log.
+    pub actor: String,
+    /// The oracle time at which the leader proposed the command, never a system clock reading. Apply uses no other
+    /// time.
+    pub now: PhysicalMs,
+    /// The operation.
+    pub kind: CatalogCommandKind,
+}
+
+/// The operation of a catalog command. New ones go into [`crate::node::Operation`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CatalogCommandKind {
+    /// Creates the cluster. Repeating an identical bootstrap is a no-op.
+    Bootstrap(Box<Bootstrap>),
+    /// Splits a route at `key`, which becomes the first key of the right half. Both halves keep the group and shard.
+    SplitRange {
+        /// The route map version that the caller last read.
+        expected_version: CatalogVersion,
+        /// The route that holds the key.
+        route: RouteId,
+        /// The split key.
+        key: Bytes,
+    },
+    /// Registers a node at startup.
+    RegisterNode(RegisterNode),
+    /// Renews a node's liveness.
+    Heartbeat(Heartbeat),
+    /// Starts or stops draining a node. A draining node gets no new replicas.
+    DrainNode {
+        /// The node id.
+        node: NodeId,
+        /// True to start draining, false to stop.
+        on: bool,
+    },
+    /// Removes a node that holds no replicas. Its id is never reused.
+    RemoveNode {
+        /// The node id.
+        node: NodeId,
+    },
+    /// Adds a replica of a group on a node.
+    AddReplica {
+        /// The replica's group.
+        group: GroupId,
+        /// The replica's node.
+        node: NodeId,
+    },
+    /// Removes a group's replicas from the given nodes. Naming a joining node cancels the join.
+    RemoveReplicas {
+        /// The replica's group.
+        group: GroupId,
+        /// The nodes to remove replicas from.
+        nodes: BTreeSet<NodeId>,
+    },
+    /// Records that Raft promoted a joining replica to voter.
+    PromoteReplica {
+        /// The replica's group.
+        group: GroupId,
+        /// The replica's node.
+        node: NodeId,
+        /// The replica id.
+        replica: ReplicaId,
+    },
+    /// Records that Raft removed a leaving replica.
+    DropReplica {
+        /// The replica's group.
+        group: GroupId,
+        /// The replica's node.
+        node: NodeId,
+        /// The replica id.
+        replica: ReplicaId,
+    },
+    /// Pins the cluster version.
+    Freeze,
+    /// Unpins the cluster version.
+    Unfreeze,
+    /// Returns the compatibility state and records an audit event.
+    ReadCompat,
+    /// Starts a job that moves a range to another group.
+    StartJob(StartJob),
+    /// Starts a job that moves a whole route into the shard of an adjacent route in another group.
+    StartMerge {
+        /// The route map version that the caller last read.
+        expected_version: CatalogVersion,
+        /// The route that moves.
+        route: RouteId,
+        /// The route that stays. The job holds it too.
+        neighbour: RouteId,
+        /// The pause and rate limits.
+        options: JobOptions,
+    },
+    /// Merges adjacent routes of one shard. Their group must have joined them, or the merged route cannot move.
+    MergeRoutes {
+        /// The route map version that the caller read *before* the join.
+        expected_version: CatalogVersion,
+        /// The route that grows.
+        left: RouteId,
+        /// The route that disappears.
+        right: RouteId,
+    },
+    /// Applies an event to a job.
+    JobEvent {
+        /// The job id.
+        job: JobId,
+        /// The driver's epoch, or `None` for an operator request.
+        epoch: Option<JobEpoch>,
+        /// The event to apply.
+        event: JobEvent,
+    },
+    /// Creates a cluster that manages itself: like `Bootstrap`, with balance mode `full`.
+    Found {
+        /// The initial configuration.
+        bootstrap: Box<Bootstrap>,
+        /// The first cluster version, which is that of the founder's build.
+        version: Version,
+    },
+    /// Changes the policy, or the lifecycle of a group or node.
+    Placement(PlacementCommand),
+    /// Changes a user, a role or a token.
+    Access(AccessCommand),
+    /// Changes a hold or the garbage collection floor.
+    Hold(HoldCommand),
+    /// Changes a keyspace or their registry.
+    Keyspace(KeyspaceCommand),
+    /// Applies a command of the planner, unless it is stale.
+    Planned(Box<Planned>),
+}
+
+/// Starts a job that moves a range to another group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StartJob {
+    /// The route map version that the caller last read.
+    pub expected_version: CatalogVersion,
+    /// The route that holds the range.
+    pub route: RouteId,
+    /// The interval to move: part or all of the route.
+    pub interval: Interval,
+    /// The target group.
+    pub target: GroupId,
+    /// The pause and rate limits.
+    pub options: JobOptions,
+}
+
+/// The initial configuration of a cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Bootstrap {
+    /// Settings that cannot change after bootstrap.
+    pub settings: CatalogSettings,
+    /// The routes, in any order. They must tile the key space and be active.
+    pub routes: Vec<Route>,
+    /// The voters of each group. Must include the default group.
+    pub groups: BTreeMap<GroupId, BTreeSet<NodeId>>,
+    /// The nodes. Their data directories become known when they register.
+    pub nodes: BTreeMap<NodeId, BootstrapNode>,
+}
+
+/// A node of a new cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BootstrapNode {
+    /// The address for clients and other nodes.
+    pub address: String,
+    /// The address for health checks and metrics. May be empty.
+    pub admin_address: String,
+}
+
+/// Registers a node at startup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RegisterNode {
+    /// The node id, or `None` to allocate one.
+    pub node: Option<NodeId>,
+    /// The id of the node's data directory.
+    pub store: StoreId,
+    /// The address for clients and other nodes.
+    pub address: String,
+    /// The address for health checks and metrics. May be empty.
+    pub admin_address: String,
+    /// The version of the node's build.
+    pub version: Version,
+    /// The capabilities of the node's build.
+    pub capabilities: BTreeSet<String>,
+}
+
+/// Renews a node's liveness.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Heartbeat {
+    /// The node id.
+    pub node: NodeId,
+    /// The id of the node's data directory.
+    pub store: StoreId,
+    /// The version of the node's build.
+    pub version: Version,
+    /// The capabilities of the node's build.
+    pub capabilities: BTreeSet<String>,
+    /// Whether the node is serving requests.
+    pub serving: bool,
+}
+
+impl CatalogCommand {
+    /// Runs the checks that do not depend on catalog state. The leader calls this before proposing, to keep oversized
+    /// commands out of the log, and apply calls it again.
+    ///
+    /// # Errors
+    /// If a field has an invalid size or contains invalid characters.
+    pub fn check(&self) -> Result<(), CatalogRefusal> {
+        check_actor(&self.actor)?;
+        self.kind.check()
+    }
+}
+
+pub(crate) fn check_actor(actor: &str) -> Result<(), CatalogRefusal> {
+    match actor.len() {
+        1..=MAX_ACTOR_BYTES => Ok(()),
+        bytes => Err(CatalogRefusal::Actor { bytes }),
+    }
+}
+
+impl CatalogCommandKind {
+    pub(crate) fn check(&self) -> Result<(), CatalogRefusal> {
+        match self {
+            CatalogCommandKind::Found { version, .. } if *version < PLACEMENT_SINCE => {
+                Err(CatalogRefusal::ClusterVersionTooLow { required: PLACEMENT_SINCE, have: Some(*version) })
+            }
+            CatalogCommandKind::Bootstrap(bootstrap) | CatalogCommandKind::Found { bootstrap, .. } => bootstrap.check(),
+            CatalogCommandKind::Planned(planned) if planned.reason.len() > MAX_PLAN_REASON_BYTES => {
+                Err(CatalogRefusal::LongReason { bytes: planned.reason.len() })
+            }
+            CatalogCommandKind::Planned(planned) => match planned.kind {
+                CatalogCommandKind::Planned(_) => {
+                    Err(CatalogRefusal::BadCommand { why: "a planned command contains another".to_owned() })
+                }
+                _ => planned.kind.check(),
+            },
+            CatalogCommandKind::RegisterNode(node) => {
+                check_addresses(&node.address, &node.admin_address)?;
+                check_capabilities(&node.capabilities, false)
+            }
+            CatalogCommandKind::Heartbeat(heartbeat) => check_capabilities(&heartbeat.capabilities, true),
+            CatalogCommandKind::Access(command) => command.check().map_err(|why| CatalogRefusal::BadCommand { why }),
+            CatalogCommandKind::Hold(command) => command.check(),
+            CatalogCommandKind::Keyspace(command) => command.check().map_err(|why| CatalogRefusal::BadCommand { why }),
+            CatalogCommandKind::SplitRange { .. }
+            | CatalogCommandKind::DrainNode { .. }
+            | CatalogCommandKind::RemoveNode { .. }
+            | CatalogCommandKind::AddReplica { .. }
+            | CatalogCommandKind::RemoveReplicas { .. }
+            | CatalogCommandKind::PromoteReplica { .. }
+            | CatalogCommandKind::DropReplica { .. }
+            | CatalogCommandKind::Freeze
+            | CatalogCommandKind::Unfreeze
+            | CatalogCommandKind::ReadCompat
+            | CatalogCommandKind::Placement(_)
+            | CatalogCommandKind::StartMerge { .. }
+            | CatalogCommandKind::MergeRoutes { .. }
+            | CatalogCommandKind::StartJob(_) => Ok(()),
+            CatalogCommandKind::JobEvent { event: JobEvent::Fail { why }, .. }
+                if why.len() > MAX_FAILURE_REASON_BYTES =>
+            {
+                Err(CatalogRefusal::LongReason { bytes: why.len() })
+            }
+            CatalogCommandKind::JobEvent { .. } => Ok(()),
+        }
+    }
+
+    /// Whether this is a heartbeat. Heartbeats record neither an audit event nor a reply for retries.
+    pub fn is_heartbeat(&self) -> bool {
+        matches!(self, CatalogCommandKind::Heartbeat(_))
+    }
+
+    /// Whether the reply is recorded for retries. Periodic commands are safe to repeat, and would displace the others.
+    pub(crate) fn is_recorded(&self) -> bool {
+        !matches!(self, Self::Heartbeat(_) | Self::Hold(HoldCommand::Renew { .. } | HoldCommand::AdvanceFloor { .. }))
+            && !matches!(self, Self::Hold(HoldCommand::RecordBackup(_)))
+            && !matches!(self, Self::Keyspace(command) if command.is_internal())
+    }
+
+    /// The capability that this command requires of every node that is live or holds a replica. This suffices for
+    /// behaviour outside the log. New log entries also need [`CatalogCommandKind::required_version`], because
+    /// capabilities ignore a freeze.
+    pub fn required_capability(&self) -> Option<&'static str> {
+        match self {
+            CatalogCommandKind::AddReplica { .. } | CatalogCommandKind::RemoveReplicas { .. } => Some(CHANGES_REPLICAS),
+            CatalogCommandKind::StartJob(_) | CatalogCommandKind::StartMerge { .. } => Some(MOVES_RANGES),
+            CatalogCommandKind::Access(_) | CatalogCommandKind::Hold(_) | CatalogCommandKind::Keyspace(_) => None,
+            CatalogCommandKind::Found { .. } | CatalogCommandKind::Placement(_) | CatalogCommandKind::Planned(_) => {
+                None
+            }
+            // A change that has started must finish, even if an older node has since returned.
+            CatalogCommandKind::PromoteReplica { .. }
+            | CatalogCommandKind::DropReplica { .. }
+            | CatalogCommandKind::JobEvent { .. } => None,
+            CatalogCommandKind::Bootstrap(_)
+            | CatalogCommandKind::SplitRange { .. }
+            | CatalogCommandKind::RegisterNode(_)
+            | CatalogCommandKind::Heartbeat(_)
+            | CatalogCommandKind::DrainNode { .. }
+            | CatalogCommandKind::RemoveNode { .. }
+            | CatalogCommandKind::Freeze
+            | CatalogCommandKind::Unfreeze
+            | CatalogCommandKind::MergeRoutes { .. }
+            | CatalogCommandKind::ReadCompat => None,
+        }
+    }
+
+    /// The minimum cluster version for logging this command, which is the version that introduced it. While the version
+    /// is frozen, nodes may roll back to builds that lack later commands. `None` for commands that have always existed.
+    pub fn required_version(&self) -> Option<Version> {
+        match self {
+            CatalogCommandKind::Bootstrap(_)
+            | CatalogCommandKind::SplitRange { .. }
+            | CatalogCommandKind::RegisterNode(_)
+            | CatalogCommandKind::Heartbeat(_)
+            | CatalogCommandKind::DrainNode { .. }
+            | CatalogCommandKind::RemoveNode { .. }
+            | CatalogCommandKind::AddReplica { .. }
+            | CatalogCommandKind::RemoveReplicas { .. }
+            | CatalogCommandKind::PromoteReplica { .. }
+            | CatalogCommandKind::DropReplica { .. }
+            | CatalogCommandKind::Freeze
+            | CatalogCommandKind::Unfreeze
+            | CatalogCommandKind::ReadCompat => None,
+            CatalogCommandKind::StartJob(_) => Some(MOVES_SINCE),
+            CatalogCommandKind::Keyspace(KeyspaceCommand::SetTimestampStep(_)) => Some(STEP_SINCE),
+            CatalogCommandKind::Access(command) => Some(command.required_version()),
+            CatalogCommandKind::Hold(HoldCommand::RecordBackup(last)) if last.scope.is_some() => {
+                Some(crate::BACKUP_SCOPES_SINCE)
+            }
+            CatalogCommandKind::Hold(HoldCommand::RecordBackup(_) | HoldCommand::RetireRepository(_)) => {
+                Some(LAST_BACKUPS_SINCE)
+            }
+            CatalogCommandKind::Hold(_) => Some(HISTORY_SINCE),
+            CatalogCommandKind::Keyspace(KeyspaceCommand::Served(
+                ServedCommand::SetQuota { .. } | ServedCommand::Measured { .. },
+            )) => Some(QUOTAS_SINCE),
+            CatalogCommandKind::Keyspace(KeyspaceCommand::Served(_)) => Some(SERVED_SINCE),
+            CatalogCommandKind::Keyspace(_) => Some(KEYSPACES_SINCE),
+            CatalogCommandKind::StartMerge { .. } | CatalogCommandKind::MergeRoutes { .. } => Some(PLACEMENT_SINCE),
+            CatalogCommandKind::Found { .. } | CatalogCommandKind::Placement(_) | CatalogCommandKind::Planned(_) => {
+                Some(PLACEMENT_SINCE)
+            }
+            // Starting the job already required the version, and the cluster version never decreases.
+            CatalogCommandKind::JobEvent { .. } => None,
+        }
+    }
+}

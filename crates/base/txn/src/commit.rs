@@ -1,0 +1,108 @@
+//! Commits a transaction by sending its writes and read set in one request.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drover_types::{Error, Mutation, ReadSet, Reason, Timestamp};
+
+use crate::{BackendError, Commit, Transaction};
+
+/// The outcome of one run of a transaction.
+pub(crate) enum RunOutcome {
+    Committed(Timestamp),
+    /// A rerun with a newer snapshot may succeed.
+    Conflict(Error),
+    Failed(Error),
+}
+
+impl<E: BackendError> Transaction<E> {
+    /// Commits and returns the commit timestamp. A transaction without writes returns its snapshot timestamp, or zero
+    /// if it read nothing either.
+    ///
+    /// # Errors
+    /// `TXN_CONFLICT` if data that the transaction read has changed, or any write error. If the outcome is unknown, the
+    /// message gives the transaction id and primary key for `Client::transaction_status`. Committing a clone again
+    /// also returns the outcome.
+    pub async fn commit(self) -> Result<Timestamp, E> {
+        match self.commit_run().await {
+            RunOutcome::Committed(commit_ts) => Ok(commit_ts),
+            RunOutcome::Conflict(error) | RunOutcome::Failed(error) => Err(error.into()),
+        }
+    }
+
+    pub(crate) async fn commit_run(&self) -> RunOutcome {
+        let first = self.inner.lock().order.first().cloned();
+        let Some(primary) = first else { return self.read_only_outcome() };
+        // Wait for concurrent commits by clones, and for the read that takes the snapshot.
+        let locks = async { (self.committing.lock().await, self.read_at().await) };
+        let Ok((_commit_lock, (begun, _first_read))) = tokio::time::timeout(self.timeout(), locks).await else {
+            let message = "the deadline passed while a clone of the transaction was committing it or reading; \
+                           it may have been committed, or may still be: commit it again to get the outcome";
+            return self.unknown_outcome(&primary, Error::unknown(Reason::TimeoutIndefinite, message));
+        };
+        // Collect the read set only now, so that it includes that read.
+        let (mutations, expiries, reads) = self.to_commit();
+        let Some(primary) = mutations.first().map(|first| first.key.clone()) else { return self.read_only_outcome() };
+        // Once an attempt may have committed, a later local failure says nothing about the outcome.
+        if !self.sent.may_be_committed() {
+            if let Some(stale) = self.inner.lock().stale.take() {
+                return RunOutcome::Conflict(stale);
+            }
+            if let Some(Err(error)) = self.backend.limits().map(|limits| limits.check_txn(&mutations, &reads)) {
+                return RunOutcome::Failed(error.into());
+            }
+        }
+        let start_ts = match begun {
+            Some(start_ts) => start_ts,
+            None => match self.backend.fresh_timestamp(self.timeout()).await {
+                // Store the timestamp so that a repeated commit sends the same transaction.
+                Ok(begun) => *self.inner.lock().start_ts.get_or_insert(begun),
+                Err(error) => return RunOutcome::Failed(error.into()),
+            },
+        };
+        if start_ts == Timestamp::ZERO {
+            let message = "the transaction reads at timestamp zero, where there is no snapshot; nothing was sent; \
+                           run it again with a newer snapshot";
+            return RunOutcome::Conflict(Error::definite(Reason::TxnTooOld, message));
+        }
+        let commit = Commit { id: self.id, start_ts, mutations, expiries, reads, attempts: Arc::clone(&self.sent) };
+        let response: Result<_, Error> = self.backend.commit(commit, self.timeout()).await.map_err(E::into);
+        if response.as_ref().is_err_and(|error| !error.is_unknown()) {
+            self.sent.mark_failed();
+        }
+        match response {
+            Ok(commit_ts) => RunOutcome::Committed(*self.inner.lock().commit_ts.insert(commit_ts)),
+            Err(error) if error.is_unknown() => self.unknown_outcome(&primary, error),
+            Err(error) if is_conflict(error.reason) => RunOutcome::Conflict(error),
+            Err(error) => RunOutcome::Failed(error),
+        }
+    }
+
+    /// Returns the mutations, in order of first write, their absolute expiries, and the read set.
+    fn to_commit(&self) -> (Vec<Mutation>, BTreeMap<Bytes, Timestamp>, ReadSet) {
+        let inner = self.inner.lock();
+        let mutation = |key: &Bytes| Mutation { key: key.clone(), update: inner.writes[key].clone() };
+        let mutations = inner.order.iter().map(mutation).collect();
+        let (keys, intervals) = (inner.read_keys.iter().cloned().collect(), inner.read_intervals.clone());
+        (mutations, inner.expiries.clone(), ReadSet { keys, intervals })
+    }
+
+    /// The outcome of a transaction without writes.
+    fn read_only_outcome(&self) -> RunOutcome {
+        let mut inner = self.inner.lock();
+        let start_ts = inner.start_ts.unwrap_or_default();
+        inner.stale.take().map_or(RunOutcome::Committed(start_ts), RunOutcome::Conflict)
+    }
+
+    /// Reports an unknown outcome, adding the id and primary key that the caller needs to query the status.
+    fn unknown_outcome(&self, primary: &Bytes, error: Error) -> RunOutcome {
+        let (id, primary) = (self.id, drover_types::escape(primary));
+        RunOutcome::Failed(error.reworded(|message| format!("{message}; transaction {id}, primary {primary}")))
+    }
+}
+
+/// Whether a rerun with a newer snapshot may succeed.
+pub fn is_conflict(reason: Reason) -> bool {
+    matches!(reason, Reason::TxnConflict | Reason::TxnAborted | Reason::TxnTooOld)
+}

@@ -1,0 +1,107 @@
+//! A commit as a backend receives it, and the record of its attempts.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+
+use bytes::Bytes;
+use drover_types::{Error, Mutation, ReadSet, Reason, Timestamp, TxnId, Update};
+use drover_wire::{CommitRequest, checked_put};
+use futures::TryFutureExt;
+
+/// A transaction to commit.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Commit {
+    /// The transaction.
+    pub id: TxnId,
+    /// The snapshot timestamp. Never zero.
+    pub start_ts: Timestamp,
+    /// The writes, of which there is at least one. The first key is the primary.
+    pub mutations: Vec<Mutation>,
+    /// The absolute expiry of the puts that have one.
+    pub expiries: BTreeMap<Bytes, Timestamp>,
+    /// The read set.
+    pub reads: ReadSet,
+    /// The attempts so far.
+    pub attempts: Arc<CommitAttempts>,
+}
+
+impl Commit {
+    /// Makes one attempt with `send`, for a backend inside a node.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` for an expiry that is out of range, or an error from `send`. After an attempt with an unknown
+    /// outcome, only an error that decides the whole transaction is definite.
+    pub async fn send_once<F>(self, send: impl FnOnce(CommitRequest) -> F) -> Result<Timestamp, drover_types::Error>
+    where
+        F: Future<Output = Result<Timestamp, drover_types::Error>>,
+    {
+        Ok(self.attempt(|request| send(request).err_into()).await?)
+    }
+
+    /// Like [`Commit::send_once`], with the node's error type.
+    #[doc(hidden)]
+    pub async fn attempt<F>(self, send: impl FnOnce(CommitRequest) -> F) -> Result<Timestamp, Error>
+    where
+        F: Future<Output = Result<Timestamp, Error>>,
+    {
+        let was_unknown = self.attempts.may_be_committed();
+        let result = async { send(self.next_attempt()?).await }.await;
+        result.map_err(|error| if was_unknown { after_unknown(error) } else { error })
+    }
+
+    fn next_attempt(self) -> Result<CommitRequest, Error> {
+        let Self { id, start_ts, mut mutations, expiries, reads, attempts } = self;
+        for Mutation { key, update } in &mut mutations {
+            if let Update::Put { value, ttl_ms } = update {
+                let ttl_ms = ttl_ms.map(|ttl_ms| ttl_ms.max(1));
+                *update = checked_put(std::mem::take(value), ttl_ms, expiries.get(key).copied())?;
+            }
+        }
+        let number = attempts.count() + 1;
+        attempts.record(number);
+        Ok(CommitRequest { id, number, start_ts, mutations, reads, timeout_ms: None })
+    }
+}
+
+/// The error to report when an earlier attempt may have committed.
+fn after_unknown(error: Error) -> Error {
+    if error.is_unknown() || matches!(error.reason, Reason::TxnConflict | Reason::TxnAborted) {
+        return error;
+    }
+    let message = format!("an earlier attempt may have committed; the last attempt failed with {error}");
+    Error::unknown(Reason::TimeoutIndefinite, message).caused_by(&error)
+}
+
+/// A transaction's commit attempts across all its commit calls. The calls run one at a time.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct CommitAttempts {
+    attempts: AtomicU32,
+    /// Whether any attempt may have committed.
+    unknown: AtomicBool,
+}
+
+impl CommitAttempts {
+    /// The number of the last attempt, or zero.
+    pub fn count(&self) -> u32 {
+        self.attempts.load(Ordering::Relaxed)
+    }
+
+    /// Records that the attempt with this number is about to be sent.
+    pub fn record(&self, attempt: u32) {
+        self.attempts.store(attempt, Ordering::Relaxed);
+        self.unknown.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether any attempt may have committed. If so, only the cluster knows the transaction's outcome.
+    pub fn may_be_committed(&self) -> bool {
+        self.unknown.load(Ordering::Relaxed)
+    }
+
+    /// Records that no attempt so far has applied or ever will.
+    pub(crate) fn mark_failed(&self) {
+        self.unknown.store(false, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,113 @@
+//! The loop that runs a transaction again after a conflict.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_types::{Error, Reason, Reservation};
+use rand::RngExt;
+use tokio::time::Instant;
+
+use crate::commit::RunOutcome;
+use crate::conflicts::Conflicts;
+use crate::{Backend, BackendError, Transaction, TransactionOptions};
+
+/// Timeout for releasing a reservation, which otherwise ends with its lease.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Why a run did not commit.
+enum RunError<E> {
+    /// A run with a newer snapshot may succeed.
+    Conflict(Error),
+    /// The deadline passed, and nothing was committed.
+    TimedOut(E),
+    Failed(E),
+}
+
+/// Runs `work` in a transaction and commits it. On a conflict, runs `work` again with a newer snapshot, within `options`
+/// and the backend's timeout. `work` must have no side effects outside the transaction.
+///
+/// # Errors
+/// An error from `work`, in which case nothing is committed; the last conflict if the runs or the time are exhausted; or
+/// any error of [`Transaction::commit`].
+pub async fn run<T, E, W, F>(backend: Arc<dyn Backend>, options: TransactionOptions, work: W) -> Result<T, E>
+where
+    W: Fn(Transaction) -> F,
+    F: Future<Output = Result<T, E>>,
+    E: From<drover_types::Error>,
+{
+    run_on(backend, options, work).await
+}
+
+/// Like [`run()`], for a backend with either error type.
+pub async fn run_on<B, T, E, F>(
+    backend: Arc<dyn Backend<B>>,
+    options: TransactionOptions,
+    work: impl Fn(Transaction<B>) -> F,
+) -> Result<T, E>
+where
+    B: BackendError,
+    F: Future<Output = Result<T, E>>,
+    E: From<B>,
+{
+    let began = Instant::now();
+    let due = began + backend.timeout();
+    let remaining = || due.saturating_duration_since(Instant::now());
+    let (mut conflicts, mut last_conflict, mut wanted) = (Conflicts::default(), None, None);
+    let conflict = loop {
+        let transaction = Transaction::new(Arc::clone(&backend), None, Some(due));
+        let reservation = wanted.take().map(|(keys, lease)| Reservation::new(transaction.id, keys, lease));
+        let reserved = reservation.is_some();
+        if let Some(reservation) = &reservation {
+            // Reservations are advisory, and nodes of release 0.2 lack the call, so a failure does not end the run.
+            let _ = backend.reserve(reservation.clone(), remaining()).await;
+        }
+        let started = Instant::now();
+        let result = transaction.finish_run(work(transaction.clone())).await;
+        let took = started.elapsed();
+        if let Some(reservation) = reservation {
+            let _ = backend.reserve(reservation.release(), remaining().min(RELEASE_TIMEOUT)).await;
+        }
+        let conflict = match (result, last_conflict) {
+            (Ok(done), _) => return Ok(done),
+            (Err(RunError::Conflict(conflict)), _) => conflict,
+            // Conflicts used up most of the time, so they are the cause of the timeout.
+            (Err(RunError::TimedOut(_)), Some(conflict)) if took <= started - began => break conflict,
+            (Err(RunError::TimedOut(error) | RunError::Failed(error)), _) => return Err(error),
+        };
+        conflicts.record(took, reserved);
+        let pause = options.backoff(conflicts.runs, rand::rng().random());
+        if conflicts.runs >= options.max_runs || !conflicts.has_time(remaining().saturating_sub(pause)) {
+            break conflict;
+        }
+        if conflict.reason == Reason::TxnConflict {
+            wanted = conflicts.lease(remaining()).map(|lease| (transaction.inner.lock().footprint(), lease));
+        }
+        last_conflict = Some(conflict);
+        tokio::time::sleep(pause).await;
+    };
+    let unit = if conflicts.runs == 1 { "run" } else { "runs" };
+    let conflict = conflict.reworded(|message| format!("{message} (after {} {unit})", conflicts.runs));
+    Err(E::from(B::from(conflict)))
+}
+
+impl<B: BackendError> Transaction<B> {
+    /// Awaits the caller's `work` on this transaction, then commits.
+    async fn finish_run<T, E: From<B>>(&self, work: impl Future<Output = Result<T, E>>) -> Result<T, RunError<E>> {
+        let done = work.await.map_err(|error| {
+            let mut inner = self.inner.lock();
+            match inner.stale.take() {
+                Some(stale) => RunError::Conflict(stale),
+                None if inner.timed_out => RunError::TimedOut(error),
+                None => RunError::Failed(error),
+            }
+        })?;
+        match self.commit_run().await {
+            RunOutcome::Committed(_) => Ok(done),
+            RunOutcome::Conflict(error) => Err(RunError::Conflict(error)),
+            RunOutcome::Failed(error) if error.reason == Reason::Timeout && !error.is_unknown() => {
+                Err(RunError::TimedOut(E::from(B::from(error))))
+            }
+            RunOutcome::Failed(error) => Err(RunError::Failed(E::from(B::from(error)))),
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Tests of the runner against an in-memory backend.
+
+mod memory;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drover_types::{Error, Interval, Reason, Timestamp, Update};
+use memory::Memory;
+
+use crate::{Transaction, TransactionOptions, begin, run, snapshot};
+
+fn store(keys: &[&'static str]) -> Arc<Memory> {
+    let store = Arc::new(Memory::default());
+    keys.iter().for_each(|key| store.put(key, "old"));
+    store
+}
+
+async fn latest(store: &Arc<Memory>, key: &'static str) -> Option<Bytes> {
+    snapshot(store.clone(), None).get(key).await.unwrap()
+}
+
+/// Appends one byte to the key `log`.
+async fn append(txn: Transaction) -> Result<(), Error> {
+    let log = txn.get("log").await?.unwrap_or_default();
+    txn.put("log", [&log[..], b"x"].concat());
+    Ok(())
+}
+
+fn lost() -> Error {
+    Error::unknown(Reason::TimeoutIndefinite, "the response was lost")
+}
+
+#[tokio::test]
+async fn spawned_transactions_lose_no_update() {
+    let store = store(&[]);
+    let tasks = (0..8).map(|_| tokio::spawn(run(store.clone(), TransactionOptions::default(), append)));
+    for result in futures::future::join_all(tasks).await {
+        result.unwrap().unwrap();
+    }
+    assert_eq!(latest(&store, "log").await.unwrap().len(), 8);
+    assert!(store.0.lock().commits.len() > 8, "some runs conflicted");
+}
+
+#[tokio::test]
+async fn concurrent_first_reads_share_one_snapshot() {
+    let store = store(&["a", "b"]);
+    let txn = begin(store.clone(), None);
+    let first = async { txn.get("a").await.inspect(|_| store.put("b", "new")) };
+    let reads = futures::future::try_join(first, txn.get("b")).await;
+    assert_eq!(reads, Ok((Some("old".into()), Some("old".into()))));
+}
+
+#[tokio::test]
+async fn a_scan_overlays_buffered_writes_on_every_page() {
+    let store = store(&["a", "b", "c", "d", "e"]);
+    let txn = begin(store.clone(), None);
+    txn.delete("b");
+    txn.put("d", "own");
+    txn.put("f", "own");
+    let rows = [("a", "old"), ("c", "old"), ("d", "own"), ("e", "old"), ("f", "own")];
+    let mut rows = rows.map(|(key, value)| (Bytes::from(key), Bytes::from(value)));
+    assert_eq!(txn.scan(Interval::all(), false, 0).await.unwrap(), rows);
+    rows.reverse();
+    assert_eq!(txn.scan(Interval::all(), true, 4).await.unwrap(), rows[..4]);
+    assert_eq!(latest(&store, "f").await, None);
+    txn.commit().await.unwrap();
+    assert_eq!(snapshot(store, None).scan(Interval::all(), true, 0).await.unwrap(), rows);
+}
+
+#[tokio::test]
+async fn an_insert_conflicts_only_with_the_part_of_a_range_that_was_scanned() {
+    for (inserted, expect) in [("b", Some(Reason::TxnConflict)), ("d", None)] {
+        let store = store(&["a", "c", "e"]);
+        let txn = begin(store.clone(), None);
+        txn.scan(Interval::all(), false, 2).await.unwrap();
+        txn.put("z", "own");
+        store.put(inserted, "new");
+        assert_eq!(txn.commit().await.err().map(|error| error.reason), expect, "{inserted}");
+    }
+}
+
+#[tokio::test]
+async fn the_fourth_run_reserves_its_keys_and_releases_them() {
+    let store = store(&[]);
+    let options = TransactionOptions { max_runs: 4, ..TransactionOptions::default() };
+    let work = |txn| async { append(txn).await.map(|()| store.put("log", "new")) };
+    let error = run(store.clone(), options, work).await.unwrap_err();
+    assert_eq!(error, Error::definite(Reason::TxnConflict, "a key has changed (after 4 runs)"));
+    let state = store.0.lock();
+    let [taken, released] = &state.reservations[..] else { panic!("{:?}", state.reservations) };
+    assert_eq!((taken.id(), taken.intervals()), (state.commits[3].id, &[Interval::point(Bytes::from("log"))][..]));
+    assert!(!taken.lease().is_zero());
+    assert_eq!(*released, taken.clone().release());
+}
+
+#[tokio::test]
+async fn a_failed_read_causes_a_rerun_only_if_its_snapshot_was_too_old() {
+    for (reason, reruns) in [(Reason::SnapshotTooOld, true), (Reason::Timeout, false), (Reason::KeyEmpty, false)] {
+        let store = store(&[]);
+        store.0.lock().faults.push_back(Error::definite(reason, "injected"));
+        let result = run(store.clone(), TransactionOptions::default(), append).await;
+        assert_eq!((result.is_ok(), latest(&store, "log").await.is_some()), (reruns, reruns), "{reason}");
+    }
+}
+
+#[tokio::test]
+async fn work_never_runs_again_after_an_unknown_outcome() {
+    let store = store(&[]);
+    let work = |txn| async { append(txn).await.map(|()| store.0.lock().faults.push_back(lost())) };
+    let error = run(store.clone(), TransactionOptions::default(), work).await.unwrap_err();
+    assert!(error.is_unknown() && error.message.ends_with("primary log"), "{error}");
+    assert_eq!(latest(&store, "log").await.unwrap(), "x");
+}
+
+#[tokio::test]
+async fn an_outcome_stays_unknown_until_a_repeated_commit_reaches_the_store() {
+    let store = store(&[]);
+    let txn = begin(store.clone(), None);
+    append(txn.clone()).await.unwrap();
+    for fault in [lost(), Error::definite(Reason::Overloaded, "injected")] {
+        store.0.lock().faults.push_back(fault);
+        assert!(txn.clone().commit().await.unwrap_err().is_unknown());
+    }
+    txn.commit().await.unwrap();
+    assert_eq!(store.0.lock().commits.iter().map(|commit| commit.number).collect::<Vec<_>>(), [1, 3]);
+}
+
+#[tokio::test]
+async fn expiries_reach_a_node_in_its_own_form_or_are_refused() {
+    let (store, at) = (store(&[]), Timestamp::from_raw(99));
+    let put = |ttl_ms| Update::Put { value: "v".into(), ttl_ms: Some(ttl_ms) };
+    let until = Update::until("v".into(), at).unwrap();
+    let [valid, zero, huge_ttl] = [(); 3].map(|()| begin(store.clone(), None));
+    zero.put_until("a", "v", Timestamp::ZERO);
+    huge_ttl.write("a", until.clone());
+    for txn in [zero, huge_ttl] {
+        assert_eq!(txn.commit().await.unwrap_err().reason, Reason::InvalidArgument);
+    }
+    valid.put_until("a", "v", at);
+    valid.write("b", put(0));
+    valid.commit().await.unwrap();
+    let sent = store.0.lock().commits.remove(0).mutations;
+    assert_eq!([&sent[0].update, &sent[1].update], [&until, &put(1)]);
+}

@@ -1,0 +1,157 @@
+//! Converts a cluster's history to and from its messages, which the catalog stores too.
+
+use std::str::FromStr;
+
+use drover_catalog::history::{Ancestor, Break, ClusterHistory, Descent, HistoryCommand, Lineage};
+use drover_types::{CatalogVersion, Interval, KeyspaceId, Timestamp};
+
+use crate::proto::storage::v1 as pb;
+use crate::proto::storage::v1::history_command::{Command, Descend, Enforced};
+use crate::proto::v1;
+use crate::{WireError, decode_key_range, encode_key_range, try_map};
+
+/// Encodes a history.
+pub fn encode_history(history: &ClusterHistory) -> v1::ClusterHistory {
+    v1::ClusterHistory {
+        cluster_id: history.cluster.to_string(),
+        id: history.id.map(|id| id.to_string()),
+        ancestors: encode_ancestors(&history.ancestors),
+    }
+}
+
+/// Decodes a history.
+///
+/// # Errors
+/// If an id is malformed, or this build does not know a kind of descent.
+pub fn decode_history(message: v1::ClusterHistory) -> Result<ClusterHistory, WireError> {
+    let (cluster, id) = (decode_id(message.cluster_id)?, message.id.map(decode_id).transpose()?);
+    Ok(ClusterHistory { cluster, id, ancestors: try_map(message.ancestors, decode_ancestor)? })
+}
+
+/// Encodes ancestors, in the same order.
+pub fn encode_ancestors(ancestors: &[Ancestor]) -> Vec<v1::Ancestor> {
+    let encode = |Ancestor { cluster, id, descent, until }: &Ancestor| {
+        let descent = match descent {
+            Descent::Restore => v1::ancestor::Descent::Restore,
+            Descent::Promotion => v1::ancestor::Descent::Promotion,
+            Descent::Recovery => v1::ancestor::Descent::Recovery,
+            Descent::Upgrade => v1::ancestor::Descent::Upgrade,
+        };
+        let (cluster_id, id) = (cluster.to_string(), id.map(|id| id.to_string()));
+        v1::Ancestor { cluster_id, id, descent: descent.into(), until: until.raw() }
+    };
+    ancestors.iter().map(encode).collect()
+}
+
+fn decode_ancestor(message: v1::Ancestor) -> Result<Ancestor, WireError> {
+    let descent = match message.descent() {
+        v1::ancestor::Descent::Restore => Descent::Restore,
+        v1::ancestor::Descent::Promotion => Descent::Promotion,
+        v1::ancestor::Descent::Recovery => Descent::Recovery,
+        v1::ancestor::Descent::Upgrade => Descent::Upgrade,
+        v1::ancestor::Descent::Unspecified => return Err(WireError::Malformed("descent")),
+    };
+    let (cluster, id) = (decode_id(message.cluster_id)?, message.id.map(decode_id).transpose()?);
+    Ok(Ancestor { cluster, id, descent, until: Timestamp::from_raw(message.until) })
+}
+
+fn decode_secret(bytes: &[u8]) -> Result<[u8; 32], WireError> {
+    bytes.try_into().map_err(|_| WireError::Malformed("secret"))
+}
+
+fn decode_id<T: FromStr>(text: String) -> Result<T, WireError> {
+    text.parse().map_err(|_| WireError::Malformed("id"))
+}
+
+/// Encodes what the catalog stores. An empty lineage is left out, so that the rows of older versions keep their bytes.
+pub fn encode_lineage(lineage: &Lineage) -> Option<pb::Lineage> {
+    (*lineage != Lineage::default()).then(|| pb::Lineage {
+        id: lineage.id.map(|id| id.to_string()),
+        backup_secret: lineage.backup_secret.map(|secret| secret.to_vec().into()),
+        upgraded_at: lineage.upgraded_at.map(Timestamp::raw),
+        ancestors: encode_ancestors(&lineage.ancestors),
+        breaks: lineage.breaks.iter().map(encode_break).collect(),
+    })
+}
+
+/// Decodes what the catalog stores.
+///
+/// # Errors
+/// As [`decode_history`], or if a range is invalid.
+pub fn decode_lineage(message: Option<pb::Lineage>) -> Result<Lineage, WireError> {
+    let pb::Lineage { id, upgraded_at, ancestors, breaks, backup_secret } = message.unwrap_or_default();
+    Ok(Lineage {
+        id: id.map(decode_id).transpose()?,
+        backup_secret: backup_secret.as_deref().map(decode_secret).transpose()?,
+        upgraded_at: upgraded_at.map(Timestamp::from_raw),
+        ancestors: try_map(ancestors, decode_ancestor)?,
+        breaks: try_map(breaks, decode_break)?,
+    })
+}
+
+pub(crate) fn encode_break(Break { version, oldest, ranges, held }: &Break) -> pb::HistoryBreak {
+    let keys = |(id, keys): &(KeyspaceId, Interval)| pb::history_break::Keys {
+        keyspace_id: id.0,
+        range: Some(encode_key_range(keys)),
+    };
+    let (ranges, held) = (ranges.iter().map(keys).collect(), held.iter().map(|at| at.raw()).collect());
+    pb::HistoryBreak { version: version.0, oldest: oldest.raw(), ranges, held }
+}
+
+pub(crate) fn decode_break(message: pb::HistoryBreak) -> Result<Break, WireError> {
+    Ok(Break {
+        version: CatalogVersion(message.version),
+        oldest: Timestamp::from_raw(message.oldest),
+        ranges: try_map(message.ranges, |it| {
+            decode_key_range(it.range).map(|keys| (KeyspaceId(it.keyspace_id), keys))
+        })?,
+        held: message.held.into_iter().map(Timestamp::from_raw).collect(),
+    })
+}
+
+/// Encodes a command for the log.
+pub fn encode_history_command(command: &HistoryCommand) -> pb::HistoryCommand {
+    let range = |(name, keys): &(String, Interval)| v1::RestoredRange {
+        keyspace: name.clone(),
+        range: Some(encode_key_range(keys)),
+    };
+    let command = match command {
+        HistoryCommand::Identify(id) => Command::Identify(id.to_string()),
+        HistoryCommand::DrawSecret(secret) => Command::DrawSecret(secret.to_vec().into()),
+        HistoryCommand::Descend { ancestors, ranges, follower } => Command::Descend(Descend {
+            ancestors: encode_ancestors(ancestors),
+            ranges: ranges.iter().map(range).collect(),
+            follower: *follower,
+        }),
+        HistoryCommand::Enforced { version, at } => Command::Enforced(Enforced { version: version.0, at: at.raw() }),
+    };
+    pb::HistoryCommand { command: Some(command) }
+}
+
+/// Decodes a command of the log.
+///
+/// # Errors
+/// As [`decode_lineage`], or if the command is missing.
+pub fn decode_history_command(message: pb::HistoryCommand) -> Result<HistoryCommand, WireError> {
+    match message.command.ok_or(WireError::Missing("command"))? {
+        Command::Identify(id) => decode_id(id).map(HistoryCommand::Identify),
+        Command::DrawSecret(secret) => decode_secret(&secret).map(HistoryCommand::DrawSecret),
+        Command::Descend(Descend { ancestors, ranges, follower }) => decode_descent(ancestors, ranges, follower),
+        Command::Enforced(Enforced { version, at }) => {
+            Ok(HistoryCommand::Enforced { version: CatalogVersion(version), at: Timestamp::from_raw(at) })
+        }
+    }
+}
+
+/// Decodes the fields of a `RecordDescentRequest`.
+///
+/// # Errors
+/// As [`decode_lineage`].
+pub fn decode_descent(
+    ancestors: Vec<v1::Ancestor>,
+    ranges: Vec<v1::RestoredRange>,
+    follower: Option<u64>,
+) -> Result<HistoryCommand, WireError> {
+    let ranges = try_map(ranges, |it| decode_key_range(it.range).map(|keys| (it.keyspace, keys)))?;
+    Ok(HistoryCommand::Descend { ancestors: try_map(ancestors, decode_ancestor)?, ranges, follower })
+}

@@ -1,0 +1,73 @@
+//! What nodes exchange for keyspaces.
+
+use drover_catalog::keyspace::{Keyspace, KeyspaceState, Keyspaces, Revisions, Served};
+use drover_types::{
+    CatalogVersion, Change, ChangesCursor, ChangesQuery, Idempotency, Interval, KeyspaceStep, ReadOp, ReadReply,
+    ScanLimits, ScanRequest, Summary, Timestamp,
+};
+use drover_wire::proto::v1::RouteSnapshotPart;
+use drover_wire::{CatalogPart, GroupOp, GroupReply, Released, decode_keyspaces, encode_keyspaces};
+
+use super::group::{answer, call};
+use super::{Case, case};
+
+pub fn cases() -> Vec<Case> {
+    let (ts, range) = (Timestamp::from_raw, || Interval::point("k"));
+    let step = |step| GroupOp::Keyspace { step, observed_version: CatalogVersion(7) };
+    let read = |op| GroupOp::Read { op, observed_version: Some(CatalogVersion(7)) };
+    let query = || ChangesQuery::new(range(), ts(1), ts(5));
+    let summarize = |summary| read(ReadOp::Summarize { query: Box::new(query()), summary });
+    let changes =
+        vec![Change::new("k".into(), ts(5), Some("".into()), Some(ts(9))), Change::new("k".into(), ts(4), None, None)];
+    let scan = ScanRequest {
+        interval: range(),
+        read_ts: ts(5),
+        reverse: true,
+        keys_only: true,
+        count_only: false,
+        limits: ScanLimits::default(),
+    };
+    let prefixes = drover_types::ScanRequest { keys_only: false, prefixes_only: true, ..scan.clone().into_node() };
+    let mut scan_prefixes = read(ReadOp::Scan(scan.clone())).into_node();
+    if let drover_wire::GroupOp::Read { op, .. } = &mut scan_prefixes {
+        *op = drover_types::ReadOp::Scan(prefixes);
+    }
+    let idempotency = Idempotency { key: "i".into(), not_after: ts(9) };
+    let summary = ReadReply::Summary { value: 3, cursor: Some(ChangesCursor::new("k", ts(4))) };
+
+    let mut keyspace = Keyspace::new(1, "a".to_owned(), Some("p".into()), KeyspaceState::Complete);
+    (keyspace.refuse, keyspace.version, keyspace.switch_ts) = (true, CatalogVersion(6), Some(ts(3)));
+    [keyspace.history_start, keyspace.records_until, keyspace.legacy_since] = [2, 4, 5].map(ts);
+    let map = Keyspaces::new(CatalogVersion(7), Some(vec![255; 17].into()), true, [keyspace]);
+    let keyspaces = encode_keyspaces(&map);
+    assert_eq!(decode_keyspaces(&keyspaces).unwrap(), map);
+    assert!(encode_keyspaces(&Keyspaces::default()).is_empty(), "release 0.2 gets the snapshots that it knows");
+    vec![
+        case("RouteSnapshotPart/keyspaces", RouteSnapshotPart { keyspaces, ..Default::default() }),
+        case("RouteSnapshotPart/served", served()),
+        call("GroupRequest/catalog_keyspaces", GroupOp::ReadCatalog { part: CatalogPart::Keyspaces, limit: 2 }),
+        call("GroupRequest/require_version", step(KeyspaceStep::RequireVersion(range()))),
+        call("GroupRequest/backfill", step(KeyspaceStep::Backfill(changes))),
+        call("GroupRequest/purge", step(KeyspaceStep::Purge(range()))),
+        call("GroupRequest/primary_get", read(ReadOp::PrimaryGet { keys: vec!["k".into()], read_ts: ts(5) })),
+        call("GroupRequest/primary_scan", read(ReadOp::PrimaryScan(scan))),
+        super::key_roles::call("GroupRequest/scan_heads", scan_prefixes),
+        call("GroupRequest/has_outcome", read(ReadOp::HasOutcome { key: "k".into(), idempotency })),
+        call("GroupRequest/export", read(ReadOp::Export(query()))),
+        call("GroupRequest/checksum", summarize(Summary::Checksum { prefix_bytes: 0 })),
+        call("GroupRequest/record_bound", summarize(Summary::RecordBound)),
+        answer("GroupResponse/has_outcome", Ok(GroupReply::Read(ReadReply::HasOutcome(false)))),
+        answer("GroupResponse/summary", Ok(GroupReply::Read(summary))),
+    ]
+}
+
+fn served() -> RouteSnapshotPart {
+    let mut served = Served::new("p".to_owned(), true, Some(Revisions::new(1, Timestamp::from_raw(2), 3, 4)));
+    (served.epoch, served.importing, served.history_ms) = (5, true, 6);
+    let mut keyspace = Keyspace::new(1, "a".to_owned(), None, KeyspaceState::Complete);
+    keyspace.served = Some(served);
+    let map = Keyspaces::new(CatalogVersion(7), None, false, [keyspace]);
+    let keyspaces = encode_keyspaces(&map);
+    assert_eq!(decode_keyspaces(&keyspaces).unwrap(), map);
+    RouteSnapshotPart { keyspaces, ..Default::default() }
+}

@@ -1,0 +1,158 @@
+//! Attempts that involve both the primary and the fallback of an adopted prefix.
+//!
+//! The fallback is immutable, and each key is copied newest version first. Any version that the primary has at or below
+//! a snapshot is therefore the one that the snapshot sees.
+
+use bytes::Bytes;
+use drover_guards::{
+    Guard, {self as guards},
+};
+use drover_types::{
+    Change, End, Entry, Idempotency, Interval, KeyMapping, KeyspaceStep, ReadOp, ReadReply, ScanLimits, ScanPage,
+    ScanRequest, Timestamp, Versioned, WriteKind,
+};
+use drover_wire::GroupOp;
+
+use super::{Location, Target, merge, within_one_route};
+use crate::dispatch::CallError;
+use crate::reads::PointRead;
+use crate::routing::{Reader, unexpected};
+
+/// How much one batch of a range delete copies ahead of the background copy.
+const BACKFILL: ScanLimits = ScanLimits { rows: 1_000, bytes: 1 << 20 };
+
+impl Reader<'_> {
+    /// Reads one key, given its route keys on both sides.
+    pub(crate) async fn dual_point(
+        &mut self,
+        primary: &Bytes,
+        fallback: &Bytes,
+        read: PointRead,
+    ) -> Result<ReadReply, CallError> {
+        let PointRead::Get(mut read_ts) = read else {
+            return match self.point(primary, read).await? {
+                ReadReply::LatestCommitTs(None) => self.point(fallback, read).await,
+                reply => Ok(reply),
+            };
+        };
+        loop {
+            match (self.primary_version(primary, read_ts).await?, read_ts) {
+                (Some(version), None) if version.expire_at.is_some() => return self.point(primary, read).await,
+                (Some(version), _) => {
+                    let is_live = read_ts.is_none_or(|at| merge::is_live(&version, at));
+                    return Ok(ReadReply::Get { version: is_live.then_some(version), read_ts });
+                }
+                (None, _) => match self.point(fallback, PointRead::Get(read_ts)).await? {
+                    // The fallback chose a snapshot because its value has expired. The primary may have been written
+                    // between its read and the expiry, so read both at that snapshot.
+                    ReadReply::Get { read_ts: chosen, .. } if chosen != read_ts => read_ts = chosen,
+                    reply => return Ok(reply),
+                },
+            }
+        }
+    }
+
+    /// The primary's version at a snapshot, or its latest, even if it is a tombstone or has expired.
+    async fn primary_version(
+        &mut self,
+        key: &Bytes,
+        read_ts: Option<Timestamp>,
+    ) -> Result<Option<Versioned>, CallError> {
+        let op = ReadOp::PrimaryGet { keys: vec![key.clone()], read_ts: read_ts.unwrap_or(Timestamp::MAX) };
+        match self.read(key, op).await? {
+            ReadReply::BatchGet { mut versions } if versions.len() == 1 => Ok(versions.remove(0)),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Scans user keys that lie in one route on each side. The page may hold twice the limits.
+    pub(crate) async fn dual_scan(
+        &mut self,
+        primary: &KeyMapping,
+        fallback: &KeyMapping,
+        request: &ScanRequest,
+    ) -> Result<ScanPage, CallError> {
+        let newer = self.scan(primary, request, ReadOp::PrimaryScan).await?;
+        let older = self.scan(fallback, request, ReadOp::Scan).await?;
+        Ok(merge::scans(newer, older, request.read_ts, request.reverse))
+    }
+
+    /// Prepares a write to a key that has switched. Redirects a retry to its record in the fallback or in a dropped
+    /// keyspace. Otherwise copies the values on which the write depends, and shortens a range delete to them.
+    pub(crate) async fn prepare_write(
+        &mut self,
+        location: &Location<'_>,
+        target: &mut Target,
+        kind: &WriteKind,
+        idempotency: Option<&Idempotency>,
+    ) -> Result<(), CallError> {
+        if let Some(idempotency) = idempotency {
+            for earlier in &target.earlier {
+                if self.has_outcome(&earlier.route_key(&target.key), idempotency).await? {
+                    target.mapping = earlier.clone();
+                    return Ok(());
+                }
+            }
+        }
+        let Some((fallback, switch_ts)) = location.fallback().zip(location.switch_ts()) else { return Ok(()) };
+        match kind {
+            WriteKind::CompareAndSet { key, .. } | WriteKind::Atomic { key, .. }
+                if guards::on(Guard::WriteReadsBothSides)
+                    && !self.has_version(&target.mapping.route_key(key)).await? =>
+            {
+                self.backfill(&target.mapping, &fallback, &Interval::point(key.clone()), switch_ts).await?;
+            }
+            WriteKind::DeleteRange { .. } => {
+                target.end = self.backfill(&target.mapping, &fallback, &target.keys(), switch_ts).await?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Copies the first values of `keys` that were live at the switch. Returns the end of the keys that it covered.
+    async fn backfill(
+        &mut self,
+        primary: &KeyMapping,
+        fallback: &KeyMapping,
+        keys: &Interval,
+        switch_ts: Timestamp,
+    ) -> Result<End, CallError> {
+        let interval = within_one_route(self.routes, primary, keys, false);
+        let interval = within_one_route(self.routes, fallback, &interval, false);
+        let (reverse, keys_only, count_only) = (false, false, false);
+        let request = ScanRequest {
+            prefixes_only: false,
+            interval,
+            read_ts: switch_ts,
+            reverse,
+            keys_only,
+            count_only,
+            limits: BACKFILL,
+        };
+        let page = self.scan(fallback, &request, ReadOp::Scan).await?;
+        if !page.entries.is_empty() {
+            let copy = |Entry { key, version }| {
+                Change::new(primary.route_key(&key), version.commit_ts, Some(version.value), version.expire_at)
+            };
+            let step = KeyspaceStep::Backfill(page.entries.into_iter().map(copy).collect());
+            let op = GroupOp::Keyspace { step, observed_version: self.routes.version() };
+            self.call(&primary.route_key(keys.start()), op).await?;
+        }
+        Ok(page.cursor.map_or_else(|| request.interval.end().clone(), |next| End::Key(next.0)))
+    }
+
+    async fn has_version(&mut self, key: &Bytes) -> Result<bool, CallError> {
+        match self.point(key, PointRead::LatestCommitTs).await? {
+            ReadReply::LatestCommitTs(commit_ts) => Ok(commit_ts.is_some()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub(super) async fn has_outcome(&mut self, key: &Bytes, idempotency: &Idempotency) -> Result<bool, CallError> {
+        match self.read(key, ReadOp::HasOutcome { key: key.clone(), idempotency: idempotency.clone() }).await? {
+            ReadReply::HasOutcome(found) => Ok(found),
+            other => Err(unexpected(&other)),
+        }
+    }
+}

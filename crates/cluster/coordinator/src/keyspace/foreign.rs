@@ -1,0 +1,123 @@
+//! Keeps `Settle` from reporting a write as unapplied if it may have gone to a cluster that this one has replaced.
+//!
+//! A backup has a write's rows but not its idempotency record, and a recovery may lose either. A `Settle` does not say
+//! when the write was sent; it has only `not_after`, which is later by an unknown amount. So a missing record proves
+//! nothing until both `not_after` and the current time are [`DOUBT_MS`] past the takeover.
+
+use std::time::Instant;
+
+use drover_catalog::CatalogRow;
+use drover_catalog::history::{Descent, Lineage};
+use drover_catalog::keyspace::Keyspaces;
+use drover_catalog::standby::Standby;
+use drover_types::{Error, GroupId, Idempotency, KeyspaceId, Reason, Timestamp, WriteKind};
+use drover_wire::CatalogPart;
+
+use super::{Layout, Target, breaks};
+use crate::coordinator::Coordinator;
+use crate::dispatch::{Attempts, CallError};
+use crate::routing::{Backoff, Reader};
+
+/// Assumed upper bound on the time from a write to its `not_after`. Drover's clients set it to two minutes after the
+/// deadline.
+const DOUBT_MS: u64 = 3_600_000;
+
+impl Coordinator {
+    /// Fails with an unknown outcome if this cluster has no record of the write but a predecessor may have had one.
+    /// Writes no record itself, because that would give a later caller a definite answer that may be wrong.
+    pub(crate) async fn check_foreign_settle(
+        &self,
+        keyspace: KeyspaceId,
+        settle: &WriteKind,
+        idempotency: &Idempotency,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        // A coordinator over fixed routes has no catalog.
+        if self.routes().is_known() && self.dispatcher().directory().members(GroupId::DEFAULT).is_empty() {
+            return Ok(());
+        }
+        // Read the catalog, because the route map does not list recoveries and may be stale.
+        let rows = self.catalog_rows(CatalogPart::Keyspaces, 1, deadline).await?;
+        let Some(CatalogRow::Registry(registry)) = rows.first() else { return Ok(()) };
+        if !registry.standby.as_ref().is_some_and(Standby::is_active) {
+            let by = self.next_timestamp(deadline).await?.min(idempotency.not_after);
+            let routes = self.routes().current();
+            if !is_recent_takeover(&registry.lineage, routes.keyspaces(), keyspace, settle.record_key(), by) {
+                return Ok(());
+            }
+        }
+        let (mut attempts, mut backoff) = (Attempts::default(), Backoff::default());
+        loop {
+            let routes = self.routes().current();
+            match self.reader(&routes, &mut attempts, deadline).has_record(keyspace, settle, idempotency).await {
+                Ok(true) => return Ok(()),
+                Ok(false) => break,
+                Err(error) => self.before_retry(error, routes.version(), &mut backoff, &mut attempts, deadline).await?,
+            }
+        }
+        let message = format!(
+            "this cluster has no record of the write, which may have applied before the promotion, restore or recovery \
+             that brought its key here, or on this standby's source; nothing was changed; read its keys after {}",
+            idempotency.not_after
+        );
+        Err(Error::unknown(Reason::IdempotencyExpired, message))
+    }
+}
+
+impl Reader<'_> {
+    /// Whether the write may have a record, under its present route key or a former one.
+    async fn has_record(
+        &mut self,
+        keyspace: KeyspaceId,
+        settle: &WriteKind,
+        idempotency: &Idempotency,
+    ) -> Result<bool, CallError> {
+        let (target, _) = Target::new(&Layout::new(self.routes, keyspace)?, settle, Some(idempotency))?;
+        let Target { mapping, key, mut earlier, .. } = target;
+        earlier.push(mapping);
+        for mapping in earlier {
+            if self.has_outcome(&mapping.route_key(&key), idempotency).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// Whether `key` was taken over from another history after `by` minus [`DOUBT_MS`].
+fn is_recent_takeover(lineage: &Lineage, all: &Keyspaces, keyspace: KeyspaceId, key: &[u8], by: Timestamp) -> bool {
+    // Use the maximum logical counter so that `at` matches no hold. A break exempts the exact timestamps of holds.
+    let at = Timestamp::new(by.physical().saturating_sub_ms(DOUBT_MS), u16::MAX);
+    lineage.ancestors.iter().any(|ancestor| ancestor.descent == Descent::Recovery && at < ancestor.until)
+        || breaks::check(&lineage.breaks, Some(all), all.get(keyspace.0), at, |keys| keys.contains(key)).is_err()
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_catalog::history::{Break, ClusterHistory};
+    use drover_types::{CatalogVersion, ClusterId, Interval};
+
+    use super::*;
+
+    #[test]
+    fn a_missing_record_proves_nothing_for_an_hour_after_its_key_was_taken_over() {
+        let minute = |n: u64| Timestamp::from_raw((n * 60_000) << 16);
+        let doubts = |lineage: Lineage| {
+            let settles = [("a1", 99), ("a1", 159), ("a1", 161), ("b", 101)];
+            let (all, keyspace) = (Keyspaces::default(), KeyspaceId::DEFAULT);
+            settles.map(|(key, by)| is_recent_takeover(&lineage, &all, keyspace, key.as_bytes(), minute(by)))
+        };
+        let broken = |oldest, ranges| Lineage {
+            breaks: vec![Break { version: CatalogVersion(1), oldest, ranges, held: vec![minute(99)] }],
+            ..Lineage::default()
+        };
+        let ancestors = ClusterHistory::unknown(ClusterId([1; 16])).bequeath(Descent::Recovery, minute(100));
+
+        assert_eq!(doubts(Lineage::default()), [false; 4]);
+        assert_eq!(doubts(Lineage { ancestors, ..Lineage::default() }), [true, true, false, true]);
+        assert_eq!(doubts(broken(minute(100), Vec::new())), [true, true, false, true]);
+        assert_eq!(doubts(broken(Timestamp::MAX, Vec::new())), [true; 4]);
+        let restored = vec![(KeyspaceId::DEFAULT, Interval::prefix("a"))];
+        assert_eq!(doubts(broken(minute(100), restored)), [true, true, false, false]);
+    }
+}

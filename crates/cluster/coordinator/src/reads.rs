@@ -1,0 +1,197 @@
+//! Reads of single keys and of batches of keys.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use bytes::Bytes;
+use drover_catalog::RouteMap;
+use drover_types::{Error, GroupId, KeyspaceId, Limits, ReadOp, ReadReply, Timestamp, Versioned};
+use drover_wire::{GroupOp, GroupReply};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+
+use crate::answer::Hold;
+use crate::coordinator::{Coordinator, unexpected_response};
+use crate::dispatch::{Attempts, CallError};
+use crate::keyspace::{Layout, StoredSize, merge};
+use crate::retry::Repeat;
+use crate::routing::{Backoff, Reader, request_routed};
+
+/// A read of one key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PointRead {
+    /// The value at a snapshot, or the latest one.
+    Get(Option<Timestamp>),
+    LatestCommitTs,
+}
+
+impl Reader<'_> {
+    pub(crate) fn point(
+        &mut self,
+        route_key: &Bytes,
+        read: PointRead,
+    ) -> impl Future<Output = Result<ReadReply, CallError>> {
+        let op = match read {
+            PointRead::Get(read_ts) => ReadOp::Get { key: route_key.clone(), read_ts },
+            PointRead::LatestCommitTs => ReadOp::LatestCommitTs { key: route_key.clone() },
+        };
+        self.read(route_key, op)
+    }
+}
+
+/// A key of a batch that has no result yet.
+#[derive(Clone, Copy)]
+struct Open {
+    index: usize,
+    /// The key is being copied, and the primary has no version of it.
+    missed_primary: bool,
+}
+
+/// Open keys and their route keys, by group and by whether they are read from the primary of a copy.
+type Parts = BTreeMap<(GroupId, bool), (Vec<Open>, Vec<Bytes>)>;
+
+impl Coordinator {
+    pub(crate) async fn read(
+        &self,
+        keyspace: KeyspaceId,
+        key: &Bytes,
+        mut read: PointRead,
+        deadline: Instant,
+    ) -> Result<ReadReply, Error> {
+        let (mut attempts, mut backoff) = (Attempts::default(), Backoff::default());
+        loop {
+            let routes = self.routes().current();
+            let is_latest = read == PointRead::Get(None);
+            if !is_latest {
+                request_routed().await;
+            }
+            let mut reader = self.reader(&routes, &mut attempts, deadline);
+            let reply = match Layout::new(&routes, keyspace).and_then(|layout| Ok(route_keys(&layout, key, read)?)) {
+                Ok((key, None)) => reader.point(&key, read).await,
+                Ok((key, Some(fallback))) => Box::pin(reader.dual_point(&key, &fallback, read)).await,
+                Err(error) => Err(error.into()),
+            };
+            let error = match reply {
+                Ok(reply) => return Ok(reply),
+                Err(error) => error,
+            };
+            let is_blocked = matches!(error, CallError::Blocked(_));
+            self.before_retry(error, routes.version(), &mut backoff, &mut attempts, deadline).await?;
+            // A latest read that hits a lock retries at a fresh snapshot, so that later locks cannot block it.
+            if is_blocked && is_latest {
+                read = PointRead::Get(Some(self.next_timestamp(deadline).await?));
+            }
+        }
+    }
+
+    /// Reads keys at one snapshot, with one concurrent request per group.
+    pub(crate) async fn batch_get(
+        &self,
+        keyspace: KeyspaceId,
+        keys: Vec<Bytes>,
+        read_ts: Timestamp,
+        deadline: Instant,
+        hold: Hold<'_>,
+    ) -> Result<Vec<Option<Versioned>>, Error> {
+        self.limits().check_read_keys(&keys)?;
+        let (mut versions, mut bytes) = (vec![None; keys.len()], 0);
+        let mut backoff = Backoff::default();
+        let mut attempts: BTreeMap<GroupId, Attempts> = BTreeMap::new();
+        let mut open: Vec<Open> = (0..keys.len()).map(|index| Open { index, missed_primary: false }).collect();
+        while !open.is_empty() {
+            let routes = self.routes().current();
+            let routed_by = routes.version();
+            let parts = match partition(&routes, keyspace, &keys, &open, read_ts, self.limits()) {
+                Ok(parts) => parts,
+                Err(error) => {
+                    self.before_retry(error.into(), routed_by, &mut backoff, &mut Attempts::default(), deadline)
+                        .await?;
+                    continue;
+                }
+            };
+            open.clear();
+            let calls = parts.into_iter().map(|((group, is_primary), (indexes, keys))| {
+                let op =
+                    if is_primary { ReadOp::PrimaryGet { keys, read_ts } } else { ReadOp::BatchGet { keys, read_ts } };
+                let mut tried = attempts.remove(&group).unwrap_or_default();
+                async move {
+                    let op = GroupOp::Read { op, observed_version: Some(routed_by) };
+                    let answer = self.dispatcher().send_routed(group, op, Repeat::Read, &mut tried, deadline).await;
+                    (group, is_primary, indexes, tried, answer)
+                }
+            });
+            let (mut misrouted, mut blocked) = (None, None);
+            let mut calls: FuturesUnordered<_> = calls.collect();
+            while let Some((group, is_primary, indexes, tried, answer)) = calls.next().await {
+                match answer {
+                    Ok(GroupReply::Read(ReadReply::BatchGet { versions: found })) if found.len() == indexes.len() => {
+                        bytes += found.iter().flatten().map(|version| version.value.len()).sum::<usize>();
+                        self.limits().check_response(bytes)?;
+                        hold(bytes + size_of_val(&versions[..]))?;
+                        for (Open { index, .. }, version) in indexes.into_iter().zip(found) {
+                            match version {
+                                None if is_primary => open.push(Open { index, missed_primary: true }),
+                                version => versions[index] = version.filter(|found| merge::is_live(found, read_ts)),
+                            }
+                        }
+                    }
+                    Ok(other) => return Err(unexpected_response(&other)),
+                    Err(CallError::Failed(error)) => return Err(error),
+                    Err(CallError::Misrouted(_) | CallError::Fenced(_)) => {
+                        open.extend(indexes);
+                        attempts.insert(group, tried);
+                        misrouted = Some(group);
+                    }
+                    Err(CallError::Blocked(error)) => {
+                        open.extend(indexes);
+                        attempts.insert(group, tried);
+                        blocked = Some((group, error));
+                    }
+                }
+            }
+            // Wait only once every group has responded. The next round then sends just the keys that are still open, at
+            // the same snapshot, so the results of all rounds fit together.
+            if let Some((group, error)) = blocked {
+                self.unblock(&error, &mut backoff, &attempts[&group], deadline).await?;
+            } else if let Some(group) = misrouted {
+                self.newer_routes(routed_by, &mut backoff, &attempts[&group], deadline).await?;
+            }
+        }
+        Ok(versions)
+    }
+}
+
+/// The route key of `key`, and its route key in the fallback during a copy.
+fn route_keys(layout: &Layout<'_>, key: &Bytes, read: PointRead) -> Result<(Bytes, Option<Bytes>), Error> {
+    let location = layout.locate(key);
+    match read {
+        PointRead::Get(Some(read_ts)) => {
+            location.check_snapshot(read_ts)?;
+            layout.check_freed(read_ts, |freed| freed.contains(key))?;
+        }
+        PointRead::Get(None) | PointRead::LatestCommitTs => location.check()?,
+    }
+    Ok((location.mapping.route_key(key), location.fallback().map(|fallback| fallback.route_key(key))))
+}
+
+fn partition(
+    routes: &RouteMap,
+    keyspace: KeyspaceId,
+    keys: &[Bytes],
+    open: &[Open],
+    read_ts: Timestamp,
+    limits: &Limits,
+) -> Result<Parts, Error> {
+    let (layout, mut size, mut parts) = (Layout::new(routes, keyspace)?, StoredSize::new(limits), Parts::new());
+    for open in open {
+        let (route_key, is_primary) = match route_keys(&layout, &keys[open.index], PointRead::Get(Some(read_ts)))? {
+            (_, Some(fallback)) if open.missed_primary => (fallback, false),
+            (route_key, fallback) => (route_key, fallback.is_some()),
+        };
+        size.add(route_key.len())?;
+        let (indexes, route_keys) = parts.entry((routes.route_of(&route_key).group, is_primary)).or_default();
+        indexes.push(*open);
+        route_keys.push(route_key);
+    }
+    Ok(parts)
+}

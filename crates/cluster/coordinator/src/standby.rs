@@ -1,0 +1,137 @@
+//! Chooses the snapshot that a standby's clients read. They must not read the newest rows, which may come from a partly
+//! applied backup.
+
+use std::time::Instant;
+
+use drover_catalog::CatalogRow;
+use drover_catalog::keyspace::Keyspaces;
+use drover_types::{Error, Reason, Timestamp};
+use drover_wire::{CatalogPart, Request};
+
+use crate::coordinator::Coordinator;
+
+impl Coordinator {
+    /// Whether the cached route map is that of a standby.
+    pub(crate) fn is_standby(&self) -> bool {
+        is_standby(self.routes().peek().keyspaces())
+    }
+
+    /// The snapshot of the last backup that was applied whole, or `None` if the newest rows may be read. A standby asks
+    /// the catalog each time, so that no client goes back to an earlier backup.
+    ///
+    /// # Errors
+    /// If a standby has no such snapshot, or the catalog cannot be read; definite.
+    pub async fn standby_snapshot(&self, deadline: Instant) -> Result<Option<Timestamp>, Error> {
+        // A node that has just started cannot tell whether it belongs to a standby.
+        if !self.routes().is_known() {
+            Box::pin(self.confirmed_routes(deadline)).await?;
+        }
+        if !self.is_standby() {
+            return Ok(None);
+        }
+        let rows = Box::pin(self.catalog_rows(CatalogPart::Keyspaces, 1, deadline)).await?;
+        let Some(CatalogRow::Registry(registry)) = rows.first() else { return Ok(None) };
+        let Some(standby) = registry.standby.as_ref().filter(|standby| standby.is_active()) else {
+            // The standby was promoted, so refresh the route map first. Only the new map ends the watches, which would
+            // otherwise deliver writes that the promotion has rolled back.
+            return Box::pin(self.confirmed_routes(deadline)).await.map(|_| None);
+        };
+        let (reason, why) = match (standby.progress.consistent_at, &standby.progress.backup) {
+            (Some(at), _) => return Ok(Some(at)),
+            (None, Some(_)) => (Reason::Unavailable, "is between two backups"),
+            (None, None) => (Reason::FailedPrecondition, "has not yet applied a whole backup"),
+        };
+        let message =
+            format!("this standby {why}; nothing was read; wait until `drover standby status` shows `consistent at`");
+        Err(Error::definite(reason, message))
+    }
+
+    /// The timestamp for a read of the latest data: a new timestamp, or on a standby [`Coordinator::standby_snapshot`].
+    ///
+    /// # Errors
+    /// All errors are definite.
+    pub async fn present(&self, deadline: Instant) -> Result<Timestamp, Error> {
+        match self.standby_snapshot(deadline).await? {
+            Some(at) => Ok(at),
+            None => self.next_timestamp(deadline).await,
+        }
+    }
+}
+
+fn is_standby(keyspaces: &Keyspaces) -> bool {
+    keyspaces.standby().is_some_and(|fence| !fence.is_stop)
+}
+
+/// Returns the `read_ts` field of a read if the client left it unset for the node to choose.
+pub(crate) fn unset_read_ts(request: &mut Request) -> Option<&mut Option<Timestamp>> {
+    let read_ts = match request {
+        Request::Get { options, .. } | Request::BatchGet { options, .. } => &mut options.read_ts,
+        Request::Scan(scan) if scan.cursor.is_none() => &mut scan.options.read_ts,
+        _ => return None,
+    };
+    read_ts.is_none().then_some(read_ts)
+}
+
+/// Refuses to return a key's newest commit timestamp if it is above `whole`, the standby's snapshot. The group reports
+/// only the newest commit, so the one visible at the snapshot is unknown.
+pub(crate) fn check_latest(latest: Option<Timestamp>, whole: Option<Timestamp>) -> Result<Option<Timestamp>, Error> {
+    if whole.is_none() || latest <= whole {
+        return Ok(latest);
+    }
+    let message = "this standby is applying a backup that changes the key; nothing was read; retry";
+    Err(Error::definite(Reason::Unavailable, message))
+}
+
+/// Makes the client retry a read of the latest data if the current map, `now`, shows that the node chose an invalid
+/// snapshot. The node may have learned only during the read that it belongs to a standby, or a pending break may have
+/// taken effect while the read waited.
+pub(crate) fn check_present<T>(was_standby: bool, now: &Keyspaces, answer: Result<T, Error>) -> Result<T, Error> {
+    let is_overtaken = match &answer {
+        Ok(_) => !was_standby && is_standby(now),
+        Err(error) => error.reason == Reason::SnapshotTooOld && !now.breaks().is_empty(),
+    };
+    if !is_overtaken {
+        return answer;
+    }
+    let message = "a restore, a promotion or a standby's follower has overtaken the read; nothing was changed; retry";
+    Err(Error::definite(Reason::RouteFenced, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_catalog::history::Break;
+    use drover_catalog::standby::Fence;
+    use drover_types::CatalogVersion;
+
+    use super::*;
+
+    #[test]
+    fn a_standby_tells_no_commit_timestamp_of_a_backup_that_is_not_whole() {
+        let at = |raw| Some(Timestamp::from_raw(raw));
+        for (latest, whole) in [(at(6), None), (None, at(5)), (at(4), at(5)), (at(5), at(5))] {
+            assert_eq!(check_latest(latest, whole).unwrap(), latest);
+        }
+        assert_eq!(check_latest(at(6), at(5)).unwrap_err().reason, Reason::Unavailable);
+    }
+
+    #[test]
+    fn a_read_of_the_present_is_repeated_if_a_standby_or_a_break_has_overtaken_it() {
+        let fenced = |is_stop| Keyspaces::default().with_standby(Some(Fence { is_stop, ..Fence::default() }));
+        let one = Break { version: CatalogVersion(1), oldest: Timestamp::from_raw(9), ranges: vec![], held: vec![] };
+        let promoted = Keyspaces::default().with_breaks(vec![one]);
+        let (old, repeat) = (Some(Reason::SnapshotTooOld), Some(Reason::RouteFenced));
+        for (was_standby, now, failure, expected) in [
+            (false, fenced(false), None, repeat),
+            (true, fenced(false), None, None),
+            (false, fenced(true), None, None),
+            (true, promoted.clone(), None, None),
+            (true, promoted.clone(), old, repeat),
+            (false, promoted, old, repeat),
+            (false, Keyspaces::default(), old, old),
+        ] {
+            let answer = failure.map_or(Ok(()), |reason| Err(Error::definite(reason, "refused")));
+            let found = check_present(was_standby, &now, answer).err().map(|error| error.reason);
+            assert_eq!(found, expected, "{was_standby} {now:?}");
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Queries and settles a transaction by its primary, given as a user key.
+//!
+//! A client may name another of the transaction's keys. Its group then replies with the primary, and the request
+//! continues there. That needs no further grant, because each user has its own transaction ids.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use drover_types::{
+    Attempt, Error, KeyRole, KeyspaceId, Outcome, ReadOp, ReadReply, Reason, RollbackCause, Timestamp, TxnHeartbeat,
+    TxnId, TxnRef, TxnRollback, TxnStatus, TxnWrite,
+};
+
+use crate::coordinator::{Coordinator, unexpected_response};
+use crate::dispatch::{Attempts, CallError};
+use crate::keyspace::{Layout, Scope};
+use crate::routing::{Backoff, Reader, unexpected};
+
+impl Coordinator {
+    /// Reads a transaction's status from its primary's group.
+    ///
+    /// # Errors
+    /// All errors are definite.
+    pub async fn read_txn_status(
+        &self,
+        keyspace: KeyspaceId,
+        id: TxnId,
+        primary: &Bytes,
+        deadline: Instant,
+    ) -> Result<TxnStatus, Error> {
+        self.routes_for(keyspace, deadline).await?;
+        Ok(self.find_txn(Scope::Keyspace(keyspace), id, primary, deadline).await?.0)
+    }
+
+    /// Reads the status under a route key.
+    pub(super) async fn stored_status(
+        &self,
+        id: TxnId,
+        primary: &Bytes,
+        deadline: Instant,
+    ) -> Result<TxnStatus, Error> {
+        // Only a lock depends on the key's role. A commit can thus be resolved without the default group.
+        if self.known_key_roles().is_none() {
+            let (status, _) =
+                Box::pin(self.find_txn_as(Scope::RouteKeys, id, primary, KeyRole::Unchecked, deadline)).await?;
+            if !matches!(status, TxnStatus::Prepared { .. }) {
+                return Ok(status);
+            }
+        }
+        Ok(self.find_txn(Scope::RouteKeys, id, primary, deadline).await?.0)
+    }
+
+    /// Rolls back all attempts of a transaction unless it has committed, and returns its status.
+    ///
+    /// # Errors
+    /// The same errors as a write. The call is safe to retry.
+    pub async fn abort_txn(
+        &self,
+        keyspace: KeyspaceId,
+        id: TxnId,
+        primary: Bytes,
+        start_ts: Timestamp,
+        deadline: Instant,
+    ) -> Result<TxnStatus, Error> {
+        self.limits().check_key(&primary)?;
+        self.routes_for(keyspace, deadline).await?;
+        self.admit(Some(start_ts), deadline).await?;
+        let txn = TxnRef { id, attempt: Attempt::MAX };
+        let rollback = |primary, role| TxnRollback { txn, start_ts, primary, cause: RollbackCause::Asked, role };
+        let outcome = match Box::pin(self.primary_before_abort(keyspace, id, &primary, deadline)).await? {
+            Some(primary) => Outcome::TxnOtherPrimary { primary },
+            None => self.roll_back(keyspace, rollback(primary.clone(), KeyRole::Claimed), deadline).await?,
+        };
+        match outcome {
+            Outcome::TxnOtherPrimary { primary } => {
+                self.txn_step(TxnWrite::Rollback(rollback(primary.clone(), KeyRole::Primary)), deadline).await?;
+                self.stored_status(id, &primary, deadline).await
+            }
+            Outcome::TxnRolledBack => Ok(TxnStatus::RolledBack { through: Attempt::MAX }),
+            Outcome::TxnCommitted { .. } => self.read_txn_status(keyspace, id, &primary, deadline).await,
+            other => Err(unexpected_response(&other)),
+        }
+    }
+
+    /// Extends the lock TTL of a transaction if its commit is in flight, and returns its status.
+    ///
+    /// # Errors
+    /// The same errors as a write. The call is safe to retry.
+    pub async fn extend_txn(
+        &self,
+        keyspace: KeyspaceId,
+        id: TxnId,
+        primary: Bytes,
+        deadline: Instant,
+    ) -> Result<TxnStatus, Error> {
+        self.limits().check_key(&primary)?;
+        self.routes_for(keyspace, deadline).await?;
+        let (status, primary) = self.find_txn(Scope::Keyspace(keyspace), id, &primary, deadline).await?;
+        let TxnStatus::Prepared { attempt, start_ts, .. } = status else { return Ok(status) };
+        let txn = TxnRef { id, attempt };
+        let heartbeat = TxnHeartbeat { txn, primary: primary.clone(), ttl_ms: self.lock_ttl_ms() };
+        match self.txn_step(TxnWrite::Heartbeat(heartbeat), deadline).await {
+            Ok(Outcome::TxnLocked { expire_at, .. }) => Ok(TxnStatus::Prepared { attempt, start_ts, expire_at }),
+            Ok(Outcome::TxnCommitted { .. }) => self.stored_status(id, &primary, deadline).await,
+            Ok(other) => Err(unexpected_response(&other)),
+            Err(error) if error.reason == Reason::TxnAborted => self.stored_status(id, &primary, deadline).await,
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the route key of the transaction's primary, if it has locked `key` and that is not its primary.
+    /// This protects only locks that already exist. From cluster version 0.6 it is left to apply, which protects all.
+    async fn primary_before_abort(
+        &self,
+        keyspace: KeyspaceId,
+        id: TxnId,
+        key: &Bytes,
+        deadline: Instant,
+    ) -> Result<Option<Bytes>, Error> {
+        // This read also checks the map's version, which apply skips when it answers from a record.
+        let (status, key) = self.find_txn(Scope::Keyspace(keyspace), id, key, deadline).await?;
+        if self.has_key_roles(deadline).await? || !matches!(status, TxnStatus::Prepared { .. }) {
+            return Ok(None);
+        }
+        let (locks, _) = self.locks(key.clone(), 1, deadline).await?;
+        Ok(locks
+            .into_iter()
+            .find(|lock| lock.txn.id == id && lock.key == key && lock.primary != key)
+            .map(|lock| lock.primary))
+    }
+
+    /// Returns a transaction's status, and the route key that has it. A user key comes from a client, and a route key
+    /// from a lock or a commit.
+    async fn find_txn(
+        &self,
+        scope: Scope,
+        id: TxnId,
+        primary: &Bytes,
+        deadline: Instant,
+    ) -> Result<(TxnStatus, Bytes), Error> {
+        let role = match scope {
+            _ if !self.has_key_roles(deadline).await? => KeyRole::Unchecked,
+            Scope::Keyspace(_) => KeyRole::Claimed,
+            Scope::RouteKeys => KeyRole::Primary,
+        };
+        self.find_txn_as(scope, id, primary, role, deadline).await
+    }
+
+    async fn find_txn_as(
+        &self,
+        scope: Scope,
+        id: TxnId,
+        primary: &Bytes,
+        role: KeyRole,
+        deadline: Instant,
+    ) -> Result<(TxnStatus, Bytes), Error> {
+        let (mut attempts, mut backoff) = (Attempts::default(), Backoff::default());
+        loop {
+            let routes = self.routes().current();
+            match self.reader(&routes, &mut attempts, deadline).find_txn(scope, id, primary, role).await {
+                Ok(found) => return Ok(found),
+                Err(error) => self.before_retry(error, routes.version(), &mut backoff, &mut attempts, deadline).await?,
+            }
+        }
+    }
+}
+
+impl Reader<'_> {
+    /// Adoptions and drops leave records in place, so the outcome of an earlier transaction is under a former route key.
+    async fn find_txn(
+        &mut self,
+        scope: Scope,
+        id: TxnId,
+        primary: &Bytes,
+        role: KeyRole,
+    ) -> Result<(TxnStatus, Bytes), CallError> {
+        let layout = Layout::of(self.routes, scope)?;
+        let location = layout.locate(primary);
+        location.check_settle()?;
+        let mut found = self.txn_status(id, location.mapping.route_key(primary), role).await?;
+        for earlier in layout.dropped(primary, Timestamp::ZERO).into_iter().chain(location.former()) {
+            if found.0 != TxnStatus::Nothing {
+                break;
+            }
+            found = self.txn_status(id, earlier.route_key(primary), role).await?;
+        }
+        Ok(found)
+    }
+
+    /// Reads the status under a route key, or under the primary that it leads to. Only a claimed key leads to another.
+    async fn txn_status(
+        &mut self,
+        id: TxnId,
+        mut key: Bytes,
+        mut role: KeyRole,
+    ) -> Result<(TxnStatus, Bytes), CallError> {
+        loop {
+            match self.read(&key, ReadOp::TxnStatus { id, primary: key.clone(), role }).await? {
+                ReadReply::TxnStatus(status) => return Ok((status, key)),
+                ReadReply::TxnOtherPrimary { primary } if role == KeyRole::Claimed => {
+                    (key, role) = (primary, KeyRole::Primary)
+                }
+                other => return Err(unexpected(&other)),
+            }
+        }
+    }
+}

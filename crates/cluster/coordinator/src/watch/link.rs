@@ -1,0 +1,148 @@
+//! A node's calls to one group's leader: batches of reads, and one poll for hints.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use drover_catalog::Version;
+use drover_raftgroup::{WATCH_LEASE, WATCH_POLL_WAIT};
+use drover_types::watch::{SpanPage, SpanRead, WatchOp};
+use drover_types::{Error, GroupId, NodeId, ReadOp, ReadReply};
+use drover_wire::{GroupOp, GroupReply};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::hub::Hub;
+use crate::coordinator::unexpected_response;
+use crate::retry::Repeat;
+use crate::routing::Backoff;
+
+const READ_AHEAD_SINCE: Version = Version::new(0, 6);
+/// How long one attempt of a round may take.
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(8);
+/// Batches in flight. Further reads queue, so batches grow with the load.
+const MAX_BATCHES: usize = 4;
+/// Limits the keys of a batch's request plus the events of its response, unless it has only one span.
+const BATCH_BYTES: usize = 2 << 20;
+/// What a span costs in a batch besides those. It covers an error.
+const SPAN_BYTES: usize = 1 << 10;
+
+// A round that waits for one part keeps the others subscribed.
+const _: () = assert!(READ_TIMEOUT.as_secs() * 2 < WATCH_LEASE.as_secs());
+
+type Queued = (SpanRead, oneshot::Sender<Result<SpanPage, Error>>);
+
+/// Runs until it is dropped.
+pub(super) struct Link {
+    queue: mpsc::UnboundedSender<Queued>,
+    _tasks: [AbortOnDropHandle<()>; 2],
+}
+
+impl Link {
+    pub(super) fn open(hub: &Arc<Hub>, group: GroupId) -> Self {
+        let node = hub.coordinator.dispatcher().peers().options().node_id;
+        let (calls, (queue, queued)) = (Calls { hub: Arc::clone(hub), node, group }, mpsc::unbounded_channel());
+        let tasks = [tokio::spawn(calls.clone().poll_hints()), tokio::spawn(calls.send_batches(queued))];
+        Self { queue, _tasks: tasks.map(AbortOnDropHandle::new) }
+    }
+
+    pub(super) fn read(&self, span: SpanRead) -> oneshot::Receiver<Result<SpanPage, Error>> {
+        let (reply, page) = oneshot::channel();
+        // If the runtime is stopping, the receiver reports it.
+        let _ = self.queue.send((span, reply));
+        page
+    }
+}
+
+fn batch_bytes(span: &SpanRead) -> usize {
+    let bounds = span.interval.start().len() + span.interval.end().as_key().map_or(0, Bytes::len);
+    SPAN_BYTES + bounds + span.from.key.len() + span.max_bytes
+}
+
+#[derive(Clone)]
+struct Calls {
+    hub: Arc<Hub>,
+    node: NodeId,
+    group: GroupId,
+}
+
+impl Calls {
+    async fn send_batches(self, mut queue: mpsc::UnboundedReceiver<Queued>) {
+        let (mut in_flight, mut next) = (FuturesUnordered::new(), None::<Queued>);
+        loop {
+            while next.is_some() && in_flight.len() < MAX_BATCHES {
+                let (mut batch, mut bytes) = (Vec::new(), 0);
+                while let Some(read) = next.take_if(|(span, _)| bytes == 0 || bytes + batch_bytes(span) <= BATCH_BYTES)
+                {
+                    if !read.1.is_closed() {
+                        bytes += batch_bytes(&read.0);
+                        batch.push(read);
+                    }
+                    next = queue.try_recv().ok();
+                }
+                in_flight.extend((!batch.is_empty()).then(|| self.read(batch)));
+            }
+            tokio::select! {
+                biased;
+                Some(()) = in_flight.next() => {}
+                Some(read) = queue.recv(), if next.is_none() => next = Some(read),
+                else => return,
+            }
+        }
+    }
+
+    async fn read(&self, batch: Vec<Queued>) {
+        let (spans, replies): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
+        // The short attempts of `Repeat::Read` might never suffice for a large event. The round retries anyway.
+        let repeat = if spans.iter().any(|span| span.max_bytes > BATCH_BYTES) { Repeat::Never } else { Repeat::Read };
+        let op = ReadOp::Watch(WatchOp::Read { node: self.node, spans });
+        let pages = match self.call(op, repeat, READ_TIMEOUT).await {
+            Ok(GroupReply::Read(ReadReply::WatchPages(pages))) if pages.len() == replies.len() => pages,
+            Ok(other) => vec![Err(unexpected_response(&other)); replies.len()],
+            Err(error) => vec![Err(error.for_read()); replies.len()],
+        };
+        for (reply, page) in replies.into_iter().zip(pages) {
+            // The round may have given up.
+            let _ = reply.send(page);
+        }
+    }
+
+    async fn poll_hints(self) {
+        let (mut last_term, mut backoff) = (0, Backoff::default());
+        loop {
+            // With `Repeat::Read`, a lost response would go unnoticed, and the wait would count as latency.
+            let (term, hints, pages) = match self.call(self.poll(last_term), Repeat::Never, WATCH_POLL_WAIT * 2).await {
+                Ok(GroupReply::Read(ReadReply::WatchHints { term, hints, pages })) => (term, hints, pages),
+                failed => {
+                    tracing::debug!(group = %self.group, ?failed, "a poll for hints failed");
+                    last_term = 0;
+                    tokio::time::sleep(backoff.next()).await;
+                    continue;
+                }
+            };
+            self.hub.hint(hints, pages);
+            if std::mem::replace(&mut last_term, term) != term {
+                self.hub.refresh_all();
+            }
+            backoff = Backoff::default();
+            // A local leader that always has hints would otherwise keep the worker.
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+
+    /// A local leader does not read ahead, since that would save no round trip.
+    fn poll(&self, term: u64) -> ReadOp {
+        let (coordinator, node) = (&self.hub.coordinator, self.node);
+        let is_remote = coordinator.dispatcher().believed_leader(self.group) != Some(node);
+        let reads_ahead = is_remote && *coordinator.cluster_version.lock() >= Some(READ_AHEAD_SINCE);
+        if reads_ahead { ReadOp::WatchAhead { node, term } } else { ReadOp::Watch(WatchOp::Poll { node, term }) }
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets the deadline of a call")]
+    async fn call(&self, op: ReadOp, repeat: Repeat, timeout: Duration) -> Result<GroupReply, Error> {
+        let op = GroupOp::Read { op, observed_version: None };
+        self.hub.coordinator.dispatcher().send(self.group, op, repeat, Instant::now() + timeout).await
+    }
+}

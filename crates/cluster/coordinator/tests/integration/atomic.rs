@@ -1,0 +1,31 @@
+//! Atomic operations that the coordinator must hold back.
+
+use drover_catalog::Version;
+use drover_coordinator::Answer;
+use drover_types::{Error, Reason};
+use drover_wire::Request;
+use drover_wire::proto::v1;
+
+use crate::support::{Fixture, soon};
+
+fn swap(bytes: usize) -> Request {
+    v1::SwapRequest { key: "k".into(), value: vec![0; bytes].into(), ..Default::default() }.try_into().unwrap()
+}
+
+/// Hazard H23.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_below_version_0_4_refuses_atomic_operations() {
+    let fixture = Fixture::new().await.with_catalog_at(Version::new(0, 3)).await;
+    let error = fixture.coordinator.handle(swap(1), soon()).await.unwrap_err();
+    assert_eq!((error.reason, error.is_unknown()), (Reason::FailedPrecondition, false));
+    assert!(error.message.starts_with("atomic operations need"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_swap_without_memory_for_its_response_writes_nothing() {
+    let fixture = Fixture::new().await.with_catalog().await;
+    let (node, full) = (&fixture.coordinator, |_| Err(Error::definite(Reason::Overloaded, "full")));
+    node.handle_within(swap(100_000), soon(), &full).await.unwrap();
+    assert_eq!(node.handle_within(swap(1), soon(), &full).await.unwrap_err().reason, Reason::Overloaded);
+    assert_eq!(node.handle(swap(1), soon()).await.as_ref().map(Answer::memory_bytes), Ok(100_000));
+}

@@ -1,0 +1,20 @@
+//! Integration tests of `drover-coordinator`.
+
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "test helpers may panic and print")]
+#![allow(clippy::disallowed_methods, reason = "tests may read the clock")]
+
+mod atomic;
+mod chunks;
+mod keyspaces;
+mod leaders;
+mod load;
+mod locks;
+mod newer_routes;
+mod not_after;
+mod oracle;
+mod parking;
+mod settle;
+mod support;
+mod txn;
+mod watch;
+mod wrong_primary;

@@ -1,0 +1,394 @@
+//! The migrator's client for the groups and the catalog: move steps, exports and imports.
+//!
+//! Observations and steps go through the coordinator to a group's leader. An export may come from any replica of the
+//! source, and is hedged to the next replica if its first chunk is slow. An import goes to the target's leader.
+//!
+//! Steps are idempotent and may be resent. An import with an unknown outcome is not: the caller observes how far the
+//! copy has come, and continues from there.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use drover_catalog::job::{BaseChecksum, JobEvent};
+use drover_catalog::{CatalogCommandKind, RequestId};
+use drover_coordinator::{Coordinator, GroupDirectory, Repeat};
+use drover_fsm::moving::{ExportRequest, Exported, ImportJob, MoveFacts};
+use drover_fsm::{
+    MoveCommand, MoveCrash, decode_exported, decode_import_response, decode_move_facts, encode_export,
+    encode_import_request, encode_move_command,
+};
+use drover_guards::Moment;
+use drover_raftgroup::reached;
+use drover_transport::{NodeService, PeerPool};
+use drover_types::{Error, GroupId, Interval, JobEpoch, JobId, NodeId, Reason, Timestamp};
+use drover_wire::proto::v1::{ImportRangeVersionsRequest, ImportRangeVersionsResponse};
+use drover_wire::{GroupOp, GroupReply};
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::{
+    BoxStream, FuturesUnordered, {self},
+};
+
+use crate::throttle::WriteLimit;
+
+/// Timeout for a replica's first chunk.
+const FIRST_CHUNK_TIMEOUT: Duration = Duration::from_secs(5);
+/// Delay before a hedged request to the next replica (Dean and Barroso, *The Tail at Scale*, 2013).
+const HEDGE: Duration = Duration::from_millis(500);
+/// Interval for checking that the importing node is still the leader.
+const LEADER_POLL: Duration = Duration::from_millis(50);
+/// Backoff before trying the next node as leader.
+const PAUSE: Duration = Duration::from_millis(5);
+
+/// The dependencies of a [`Cluster`].
+pub struct ClusterParts {
+    /// This node.
+    pub node: NodeId,
+    /// Reaches the leaders of groups, and resolves the locks of transactions.
+    pub coordinator: Arc<Coordinator>,
+    /// Connections to the other nodes.
+    pub peers: Arc<PeerPool>,
+    /// This node's peer service, called directly for local replicas.
+    pub here: Arc<dyn NodeService>,
+}
+
+/// Which replicas to try first for an export.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Prefer {
+    /// Followers, which carry less load.
+    Followers,
+    /// The leader, which has the newest data.
+    Leader,
+}
+
+/// The nodes whose replicas lagged behind the leader, with the time each lag was detected.
+pub(crate) type Lag = BTreeMap<NodeId, Instant>;
+
+/// A job driver's access to the groups and the catalog.
+pub struct Cluster {
+    pub(crate) parts: ClusterParts,
+}
+
+impl Cluster {
+    /// Creates the client.
+    pub fn with(parts: ClusterParts) -> Arc<Self> {
+        Arc::new(Self { parts })
+    }
+
+    /// The directory of local replicas and group members.
+    pub(crate) fn directory(&self) -> &Arc<GroupDirectory> {
+        self.parts.coordinator.dispatcher().directory()
+    }
+
+    /// Reads a group's current replicated state for `job`.
+    pub(crate) async fn observe(&self, group: GroupId, job: JobId, deadline: Instant) -> Result<MoveFacts, Error> {
+        match self.call(group, GroupOp::ObserveMove { job }, Repeat::Read, deadline).await? {
+            GroupReply::MoveFacts(facts) => Ok(decode_move_facts(facts)?),
+            other => Err(unexpected_response(&other)),
+        }
+    }
+
+    /// Proposes a move step that carries no rows. The step is idempotent.
+    pub(crate) async fn step(&self, group: GroupId, command: &MoveCommand, deadline: Instant) -> Result<bool, Error> {
+        let crash = MoveCrash::of(&command.step);
+        reached(crash.point(Moment::Unsent)).await;
+        let op = GroupOp::MoveStep { command: encode_move_command(command) };
+        let answer = self.call(group, op, Repeat::Recognised, deadline).await?;
+        reached(crash.point(Moment::Answered)).await;
+        match answer {
+            GroupReply::Moved(changed) => Ok(changed),
+            other => Err(unexpected_response(&other)),
+        }
+    }
+
+    /// Makes a group drop its markers for jobs with ids less than `below`.
+    pub(crate) async fn forget(&self, group: GroupId, below: JobId, deadline: Instant) -> Result<(), Error> {
+        self.call(group, GroupOp::ForgetJobs { below }, Repeat::Recognised, deadline).await.map(drop)
+    }
+
+    /// Sets the write limit for a job's range on the source leader, for the duration of `lease`.
+    pub(crate) async fn slow_writers(
+        &self,
+        job: JobId,
+        write_limit: WriteLimit,
+        lease: Duration,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let WriteLimit { source, epoch, bytes_per_second } = write_limit;
+        let duration_ms = u32::try_from(lease.as_millis()).unwrap_or(u32::MAX);
+        let op = GroupOp::SlowWriters { job, epoch, bytes_per_second, duration_ms };
+        self.call(source, op, Repeat::Read, deadline).await.map(drop)
+    }
+
+    /// Estimates the size of a range's rows in a group's store, in bytes.
+    pub(crate) async fn size(&self, group: GroupId, interval: &Interval, deadline: Instant) -> Result<u64, Error> {
+        match self.call(group, GroupOp::Describe { intervals: vec![interval.clone()] }, Repeat::Read, deadline).await? {
+            GroupReply::Described(facts) => {
+                Ok(facts.iter().map(|facts| facts.row_bytes.max(facts.approximate_bytes)).sum())
+            }
+            other => Err(unexpected_response(&other)),
+        }
+    }
+
+    /// Records a job event in the catalog.
+    pub(crate) async fn event(
+        &self,
+        job: JobId,
+        epoch: JobEpoch,
+        event: JobEvent,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let crash = MoveCrash::of_event(&event);
+        reached(crash.point(Moment::Unsent)).await;
+        let kind = CatalogCommandKind::JobEvent { job, epoch: Some(epoch), event };
+        let request = RequestId(rand::random());
+        let actor = format!("node {}", self.parts.node);
+        let recorded: BoxFuture<'_, _> =
+            Box::pin(self.parts.coordinator.change_catalog(request, actor, kind, deadline));
+        recorded.await?;
+        reached(crash.point(Moment::Answered)).await;
+        Ok(())
+    }
+
+    /// Fetches a timestamp above all previously issued ones.
+    pub(crate) async fn fresh_timestamp(&self, deadline: Instant) -> Result<Timestamp, Error> {
+        self.parts.coordinator.next_timestamp(deadline).await
+    }
+
+    /// Resolves the locks in a range whose transactions have ended or expired, and returns the number left.
+    pub(crate) async fn resolve_locks(&self, interval: &Interval, deadline: Instant) -> Result<usize, Error> {
+        let resolved: BoxFuture<'_, _> = Box::pin(self.parts.coordinator.resolve_locks_in(interval, deadline));
+        resolved.await
+    }
+
+    /// Fetches the moving range's checksum from the first source replica that can compute it.
+    pub(crate) async fn checksum(
+        &self,
+        group: GroupId,
+        job: JobId,
+        armed_at: u64,
+        deadline: Instant,
+    ) -> Result<BaseChecksum, Error> {
+        let mut last = no_replica(group);
+        for node in self.reachable_first(group, Prefer::Followers, &Lag::new()) {
+            let op = GroupOp::SumRange { job, armed_at };
+            let tried: BoxFuture<'_, _> =
+                Box::pin(self.parts.coordinator.dispatcher().send_to(node, group, op, deadline));
+            match tried.await {
+                Ok(GroupReply::RangeSum(checksum)) => return Ok(checksum),
+                Ok(other) => return Err(unexpected_response(&other)),
+                Err(failure) => last = failure.into_error(),
+            }
+        }
+        Err(last)
+    }
+
+    /// Streams the moving range in chunks, and returns the exporting node with the stream. If a replica is slow, hedges
+    /// to the next one and uses the first to deliver. Replicas in `lag` are tried last.
+    pub(crate) async fn export(
+        &self,
+        request: &ExportRequest,
+        prefer: Prefer,
+        lag: &Lag,
+    ) -> Result<(NodeId, BoxStream<'static, Result<Exported, Error>>), Error> {
+        let mut others = self.reachable_first(request.group, prefer, lag).into_iter();
+        let mut tried = FuturesUnordered::new();
+        let mut last = no_replica(request.group);
+        loop {
+            if let Some(node) = others.next() {
+                let opened: BoxFuture<'_, _> = Box::pin(async move {
+                    let chunks = self.open_with_timeout(node, request).await?;
+                    Ok((node, chunks))
+                });
+                tried.push(opened);
+            }
+            tokio::select! {
+                biased;
+                opened = tried.next() => match opened {
+                    Some(Ok(read)) => return Ok(read),
+                    Some(Err(error)) => last = error,
+                    None => return Err(last),
+                },
+                () = tokio::time::sleep(HEDGE), if others.len() > 0 => {}
+            }
+        }
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
+    async fn open_with_timeout(
+        &self,
+        node: NodeId,
+        request: &ExportRequest,
+    ) -> Result<BoxStream<'static, Result<Exported, Error>>, Error> {
+        let deadline = Instant::now() + FIRST_CHUNK_TIMEOUT;
+        tokio::time::timeout_at(deadline.into(), self.open_export(node, request, deadline)).await.unwrap_or_else(|_| {
+            Err(Error::definite(Reason::Timeout, format!("export of group {} timed out on node {node}", request.group)))
+        })
+    }
+
+    /// Opens an export on one replica and waits for its first chunk.
+    async fn open_export(
+        &self,
+        node: NodeId,
+        request: &ExportRequest,
+        deadline: Instant,
+    ) -> Result<BoxStream<'static, Result<Exported, Error>>, Error> {
+        let message = encode_export(request);
+        let mut chunks = match node == self.parts.node {
+            true => self.parts.here.export(message),
+            false => self.parts.peers.export_chunks(node, message, deadline.into()).await?,
+        };
+        let first = chunks.next().await.ok_or_else(|| {
+            Error::definite(Reason::Internal, format!("node {node} exported no chunk of group {}", request.group))
+        })??;
+        let chunks = stream::iter([Ok(first)]).chain(chunks);
+        Ok(chunks.map(|exported| Ok(decode_exported(exported?)?)).boxed())
+    }
+
+    /// Imports a chunk on the group's leader. The target accepts each chunk only once, so an unknown outcome is not
+    /// retried: the caller must observe the copy's progress instead.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: checks the deadline between attempts")]
+    pub(crate) async fn import(
+        &self,
+        group: GroupId,
+        command: &MoveCommand,
+        deadline: Instant,
+    ) -> Result<ImportJob, Error> {
+        let crash = MoveCrash::of(&command.step);
+        reached(crash.point(Moment::Unsent)).await;
+        let request = encode_import_request(group, command);
+        let replicas = self.replicas(group, Prefer::Leader);
+        let mut tried = 0;
+        let mut hint = None;
+        loop {
+            let Some(node) = hint.take().or_else(|| replicas.get(tried % replicas.len().max(1)).copied()) else {
+                return Err(no_replica(group));
+            };
+            let hop = self.next_hop(node, &replicas, tried);
+            tried += 1;
+            let request = ImportRangeVersionsRequest { pass_on: hop != node, ..request.clone() };
+            let answer = tokio::select! {
+                answer = self.import_on(hop, request, deadline) => answer,
+                () = self.replaced(group, node) => {
+                    let message = format!("the leader of group {group} changed before node {node} responded");
+                    return Err(Error::unknown(Reason::TimeoutIndefinite, message));
+                }
+            };
+            match answer {
+                Ok(import) => {
+                    if hop == node {
+                        self.parts.coordinator.dispatcher().answered_as_leader(group, node);
+                    }
+                    reached(crash.point(Moment::Answered)).await;
+                    return Ok(decode_import_response(import)?);
+                }
+                Err(error) if error.is_transient() && !error.is_unknown() && Instant::now() < deadline => {
+                    hint = error.leader_hint.filter(|leader| *leader != node && tried < 2 * replicas.len());
+                    tokio::time::sleep(PAUSE).await;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
+    async fn import_on(
+        &self,
+        node: NodeId,
+        request: ImportRangeVersionsRequest,
+        deadline: Instant,
+    ) -> Result<ImportRangeVersionsResponse, Error> {
+        if node != self.parts.node {
+            return self.parts.peers.import_chunk(node, request, deadline.into()).await;
+        }
+        let timeout_ms = deadline.saturating_duration_since(Instant::now()).as_millis();
+        let timeout_ms = u32::try_from(timeout_ms).unwrap_or(u32::MAX);
+        self.parts.here.import(ImportRangeVersionsRequest { timeout_ms, ..request }).await
+    }
+
+    /// The node to send to in order to reach `node`. Without a direct connection, rotates through the connected
+    /// replicas, which forward the request.
+    fn next_hop(&self, node: NodeId, replicas: &[NodeId], turn: usize) -> NodeId {
+        let (me, peers) = (self.parts.node, &self.parts.peers);
+        if node == me || peers.is_connected(node) {
+            return node;
+        }
+        let others = replicas.iter().filter(|other| **other != me && peers.is_connected(**other));
+        others.clone().nth(turn % others.count().max(1)).copied().unwrap_or(node)
+    }
+
+    /// Returns when a node other than `node` becomes the group's leader. An unreachable former leader never responds,
+    /// and fenced writers may be waiting for the import.
+    async fn replaced(&self, group: GroupId, node: NodeId) {
+        let believed = || self.parts.coordinator.dispatcher().believed_leader(group);
+        // Ignore the initially believed leader: it may be stale if a hint led to `node`.
+        let before = believed();
+        loop {
+            tokio::time::sleep(LEADER_POLL).await;
+            if believed().is_some_and(|leader| leader != node && Some(leader) != before) {
+                return;
+            }
+        }
+    }
+
+    pub(crate) async fn call(
+        &self,
+        group: GroupId,
+        op: GroupOp,
+        repeat: Repeat,
+        deadline: Instant,
+    ) -> Result<GroupReply, Error> {
+        // Boxed, like all calls in this file: the nested borrows are too deep for a spawned task's type.
+        let called: BoxFuture<'_, _> = Box::pin(self.parts.coordinator.dispatcher().send(group, op, repeat, deadline));
+        called.await
+    }
+
+    /// The group's member nodes, in the order to try them.
+    fn replicas(&self, group: GroupId, prefer: Prefer) -> Vec<NodeId> {
+        let dispatcher = self.parts.coordinator.dispatcher();
+        let members = dispatcher.directory().members(group).to_vec();
+        in_order(members, prefer, self.parts.node, dispatcher.believed_leader(group), |_| true, &Lag::new())
+    }
+
+    /// Like [`Cluster::replicas`], but puts disconnected and departing nodes later, and the nodes in `lag` last.
+    fn reachable_first(&self, group: GroupId, prefer: Prefer, lag: &Lag) -> Vec<NodeId> {
+        let dispatcher = self.parts.coordinator.dispatcher();
+        let members = dispatcher.directory().members(group).to_vec();
+        let (me, peers) = (self.parts.node, &self.parts.peers);
+        let reachable = |node| node == me || peers.is_connected(node) && !peers.is_leaving(node);
+        in_order(members, prefer, me, dispatcher.believed_leader(group), reachable, lag)
+    }
+}
+
+/// Sorts nodes into the order to try them. Lagging nodes come last, the earliest detected first. The others are ordered
+/// by reachability, then by `prefer`, then with the local node first because it needs no network hop.
+fn in_order(
+    mut nodes: Vec<NodeId>,
+    prefer: Prefer,
+    me: NodeId,
+    leader: Option<NodeId>,
+    reachable: impl Fn(NodeId) -> bool,
+    lag: &Lag,
+) -> Vec<NodeId> {
+    nodes.sort_by_key(|node| {
+        let leads = Some(*node) == leader;
+        let last = match prefer {
+            Prefer::Followers => leads,
+            Prefer::Leader => !leads,
+        };
+        (lag.get(node), !reachable(*node), last, *node != me)
+    });
+    nodes
+}
+
+fn no_replica(group: GroupId) -> Error {
+    Error::definite(Reason::UnknownGroup, format!("no node is known to hold group {group}; nothing happened"))
+}
+
+fn unexpected_response(answer: &GroupReply) -> Error {
+    Error::unknown(Reason::Internal, format!("unexpected response to a move step: {answer:?}"))
+}
+
+#[cfg(test)]
+mod tests;

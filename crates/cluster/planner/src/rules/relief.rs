@@ -1,0 +1,170 @@
+//! Moves load from a node that stays short of CPU to one that has some to spare, or that leads a smaller share.
+//!
+//! More groups need more log entries for the same writes. So a range goes to a group that the other node already leads,
+//! and a group is created only for a node that leads no suitable one. Leader swaps are cheaper still, and have had
+//! their turn by the time that a shortage counts.
+
+use std::cmp::Reverse;
+
+use drover_catalog::{GroupState, PolicySetting};
+
+use super::piece::{
+    Piece, {self},
+};
+use super::share::{Level, Share};
+use super::{replica_balance, split};
+use crate::cluster::{Cluster, Group, Node};
+use crate::figures::{Figures, GAIN_PERCENT, TARGET_PERCENT, is_below};
+use crate::observations::shortage_wait;
+use crate::round::{Proposal, Round};
+use crate::{Rule, Step, Subject};
+
+/// The number of nodes for which a round searches relief, and of receivers that it tries for each.
+const SEARCHES: usize = 16;
+
+/// A node whose CPU and load are known. After it gains a range or a leadership, its load is not.
+#[derive(Clone, Copy)]
+struct Measured<'a> {
+    node: &'a Node<'a>,
+    share: Share,
+}
+
+pub(super) fn run(round: &mut Round) {
+    let cluster = round.cluster;
+    let fit = cluster.nodes.iter().filter(|node| node.unfit.is_none() && !node.is_warming);
+    // A group that is founded outside the leaders' zone would hand its leadership straight back.
+    let best = fit.clone().map(|node| node.rank).min();
+    let fit = fit.filter(|node| Some(node.rank) == best);
+    let share = |node: &Node| Some(Share { cpu: node.cpu?, peak_percent: node.peak_percent, load: node.load? });
+    let mut nodes: Vec<Measured> = fit.filter_map(|node| Some(Measured { node, share: share(node)? })).collect();
+    let Some(level) = nodes.iter().map(|one| one.share.level()).reduce(Level::plus) else { return };
+    nodes.sort_by_key(|one| (one.share.level().at(1_000), one.node.leads.len(), round.usage(one.node).replicas));
+    for &donor in nodes.iter().rev().filter(|one| one.share.cpu.is_short()).take(SEARCHES) {
+        let spare = nodes.iter().copied().filter(|one| donor.share.is_busier_than(one.share));
+        let offers = spare.clone().filter_map(|one| Some((one.node, donor.share.surplus(one.share, level)?)));
+        let offers: Vec<_> = offers.take(SEARCHES).collect();
+        let Share { cpu, load, .. } = donor.share;
+        let (rule, proposal) = if !offers.is_empty() && load > 0 {
+            (Rule::Split, check_lasting(round, donor.node).and_then(|()| move_range(round, donor, &offers)))
+        } else if let Some(step) = move_follower(round, donor, spare.map(|one| one.node)) {
+            (Rule::ReplicaBalance, check_lasting(round, donor.node).map(|()| step))
+        } else {
+            // A node that has shed load may be slower than the others. If it took load back, the moves might never end.
+            let takers = nodes.iter().filter(|one| !one.node.has_shed);
+            let offers = takers.filter_map(|one| Some((one.node, donor.share.imbalance(one.share, level)?)));
+            let offers: Vec<_> = offers.take(SEARCHES).collect();
+            if offers.is_empty() {
+                continue;
+            }
+            (Rule::Split, check_lasting(round, donor.node).and_then(|()| move_range(round, donor, &offers)))
+        };
+        let (id, percent, share) = (donor.node.id, cpu.percent(), level.at(cpu.limit));
+        let need =
+            format!("the CPU of node {id} is {percent}% busy at a load of {load}/s (an even share is {share}/s)");
+        round.propose(rule, Subject::Node(id), need, proposal);
+    }
+}
+
+/// Refuses while the shortage may pass by itself.
+fn check_lasting(round: &Round, node: &Node) -> Result<(), String> {
+    if node.shortage < shortage_wait(round.cluster.policy) {
+        // A range that is leaving keeps restarting the timer.
+        let led = node.leads.iter().map(|id| &round.cluster.groups[id]);
+        led.filter(|group| group.is_moving()).try_for_each(|group| round.check_free(group))?;
+        return Err("waiting until that has lasted for leader_cooldown".to_owned());
+    }
+    for group in round.cluster.groups_on(node) {
+        if group.placement.state == GroupState::Active && (group.is_changing() || round.has_acted(group)) {
+            return Err(format!("waiting for a change of group {}", group.id));
+        }
+    }
+    Ok(())
+}
+
+/// The load of all groups that have a replica on the node.
+fn replicated_load(cluster: &Cluster, node: &Node) -> Option<u64> {
+    cluster.groups_on(node).try_fold(0_u64, |sum, group| Some(sum.saturating_add(group.figures.load?)))
+}
+
+/// Even replica counts can still leave a node with more busy replicas than another. The two then trade their counts.
+fn move_follower<'a>(round: &Round, donor: Measured, spare: impl Iterator<Item = &'a Node<'a>>) -> Option<Step> {
+    let (cluster, from, rule) = (round.cluster, donor.node, Rule::ReplicaBalance);
+    // A new group is about to change the counts.
+    let is_new = |group: &Group| group.placement.state == GroupState::Creating;
+    if !round.plan.actions.is_empty() || cluster.groups.values().any(is_new) {
+        return None;
+    }
+    let before = replicated_load(cluster, from).filter(|load| donor.share.cpu.is_due_to(*load))?;
+    for to in spare.filter(|to| round.usage(to).replicas < round.usage(from).replicas) {
+        let Some(held) = replicated_load(cluster, to) else { continue };
+        for group in cluster.groups_on(from).filter(|group| group.leader != Some(from.id)) {
+            let (load, zones) = (group.figures.load?, cluster.zones(&group.members, Some(from.id)));
+            if is_below((before - load).max(held.saturating_add(load)), 100 - GAIN_PERCENT, before)
+                && zones.allow_move(from, to)
+                && round.budget.check_join(to.id, rule).is_ok()
+                && replica_balance::accepts(round, to, group)
+                && replica_balance::check_ready(round, group).is_ok()
+            {
+                return Some(Step::AddReplica { group: group.id, node: to.id, replaces: Some(from.id) });
+            }
+        }
+    }
+    None
+}
+
+/// Moves a range out of the donor's busiest group that can be divided. `offers` has receivers, with a load for each.
+fn move_range(round: &mut Round, donor: Measured, offers: &[(&Node, u64)]) -> Proposal {
+    let (cluster, Share { cpu, load, .. }) = (round.cluster, donor.share);
+    if !cpu.is_due_to(load) {
+        return Err("that load is too low to be the cause".to_owned());
+    }
+    let cut = |group: &Group, wanted| piece::with_load(group, wanted, load / 20);
+    let (receiver, wanted) = offers[0];
+    let led = donor.node.leads.iter().map(|id| &cluster.groups[id]);
+    let divisible = led.filter(|group| cluster.manages(group) && !group.routes.is_empty());
+    let cuts = divisible.map(|group| (group, cut(group, wanted)));
+    let best = cuts.min_by_key(|(group, piece)| (piece.is_err(), Reverse(group.figures.load)));
+    let (source, first) = best.ok_or("the groups that it leads are pinned or retiring")?;
+    let first = first?;
+    cluster.check_cooldown(source.record.range_moved, PolicySetting::GroupCooldown)?;
+    round.splitting.insert(source.id);
+    round.check_move_from(source)?;
+    let mut outcome = place(round, source, first, receiver);
+    for &(receiver, wanted) in &offers[1..] {
+        outcome = outcome.or_else(|why| {
+            cut(source, wanted).and_then(|piece| place(round, source, piece, receiver)).map_err(|_| why)
+        });
+    }
+    outcome.unwrap_or_else(|obstacle| {
+        round.splitting.remove(&source.id);
+        Err(obstacle)
+    })
+}
+
+/// Finds or creates a group for the piece, led by `receiver`. The outer error is one that waiting does not remove.
+fn place(round: &Round, source: &Group, piece: Piece, receiver: &Node) -> Result<Proposal, String> {
+    let cluster = round.cluster;
+    let bytes = piece.figures.bytes.map_or_else(|| source.replica_bytes(), Ok)?;
+    let is_suitable = |target: &&Group| {
+        let sum = target.figures.plus(piece.figures);
+        let limited = Figures { load: sum.load.filter(|_| cluster.load_limit(target).is_some()), ..sum };
+        cluster.manages(target)
+            && (target.is_empty() || limited.are_below(TARGET_PERCENT, cluster.policy) != Some(false))
+            && round.check_target(source, target, bytes, Rule::Split).is_ok()
+    };
+    // An empty group serves wherever it is led: no other is created while it exists, and leader swaps can move it.
+    let candidates =
+        round.other_groups(source.id).filter(|target| target.is_empty() || target.leader == Some(receiver.id));
+    let best =
+        candidates.filter(is_suitable).min_by_key(|target| (target.leader != Some(receiver.id), target.figures.load));
+    let Some(target) = best else { return split::create(round, source, bytes, Some(receiver)) };
+    Ok(check_ready(round, target).map(|()| piece.move_between(source, target)))
+}
+
+fn check_ready(round: &Round, target: &Group) -> Result<(), String> {
+    round.check_move_to(target)?;
+    if target.is_empty() {
+        return Ok(());
+    }
+    round.cluster.check_cooldown(target.record.range_moved, PolicySetting::GroupCooldown)
+}

@@ -1,0 +1,108 @@
+//! Evens out replica counts. Each move lowers the sum of their squares, so the moves end.
+//!
+//! The default group stays: a node with two replicas more than another has a second group that the other lacks.
+
+use std::collections::{BTreeMap, BinaryHeap};
+
+use drover_catalog::{GroupState, PolicySetting};
+use drover_types::GroupId;
+
+use super::spread::can_relocate;
+use crate::cluster::{Group, Node, Zone};
+use crate::observations::Attempt;
+use crate::round::{Proposal, Round};
+use crate::{Rule, Step, Subject};
+
+const RULE: Rule = Rule::ReplicaBalance;
+
+pub(super) fn run(round: &mut Round) {
+    let cluster = round.cluster;
+    // Counts are about to change while a group is on its way to its first nodes.
+    let mut expected = vec![0; cluster.nodes.len()];
+    for group in cluster.groups.values().filter(|group| group.placement.state == GroupState::Creating) {
+        let added = round.plan.actions.iter().find_map(|action| match action.step {
+            Step::AddReplica { group: id, node, .. } if id == group.id => Some(node),
+            _ => None,
+        });
+        let missing =
+            group.placement.first_nodes.iter().filter(|node| !group.members.contains(node) && Some(**node) != added);
+        missing.filter_map(|node| cluster.find_node(*node)).for_each(|node| expected[node.index] += 1);
+    }
+    let count = |round: &Round, node: &Node| round.usage(node).replicas + expected[node.index];
+
+    let fit = cluster.nodes.iter().filter(|node| node.unfit.is_none());
+    let mut donors: BinaryHeap<(usize, usize)> = fit.clone().map(|node| (count(round, node), node.index)).collect();
+    let mut receivers: Vec<&Node> = fit.filter(|node| round.check_disk(node, 0, RULE).is_ok()).collect();
+    while let Some((_, index)) = donors.pop() {
+        let donor = &cluster.nodes[index];
+        let held = count(round, donor);
+        receivers.sort_by_key(|node| count(round, node));
+        let emptier = &receivers[..receivers.partition_point(|node| count(round, node) + 2 <= held)];
+        let Some(emptiest) = emptier.first() else { continue };
+        let need =
+            format!("node {} has {held} replicas and node {} has {}", donor.id, emptiest.id, count(round, emptiest));
+        let free: Vec<&Node> =
+            emptier.iter().copied().filter(|node| round.budget.check_join(node.id, RULE).is_ok()).collect();
+        if free.is_empty()
+            && let Err(obstacle) = round.budget.check_join(emptiest.id, RULE)
+        {
+            return round.block(RULE, Subject::Cluster, format!("{need}; {obstacle}"));
+        }
+        if let Some(proposal) = relocation(round, donor, &free)
+            && round.propose(RULE, Subject::Node(donor.id), need, proposal)
+        {
+            donors.push((held - 1, index));
+        }
+    }
+}
+
+/// A move from `donor` to the first of `receivers` that can take one. `None` if pins, zones or disks rule out all.
+fn relocation(round: &Round, donor: &Node, receivers: &[&Node]) -> Option<Proposal> {
+    let cluster = round.cluster;
+    let is_candidate =
+        |group: &&Group| group.id != GroupId::DEFAULT && cluster.manages(group) && group.members.contains(&donor.id);
+    let mut groups: Vec<_> = (cluster.groups_on(donor).filter(is_candidate))
+        .map(|group| (group, cluster.zones(&group.members, Some(donor.id)), check_ready(round, group)))
+        .collect();
+    groups.sort_by_key(|(group, _, ready)| {
+        (ready.is_err(), group.routes.is_empty(), group.leader == Some(donor.id), group.record.state_bytes)
+    });
+    let mut by_zone: BTreeMap<Zone, Vec<_>> = BTreeMap::new();
+    let mut obstacle = None;
+    for node in receivers {
+        let allowed = by_zone
+            .entry(node.zone)
+            .or_insert_with(|| groups.iter().filter(|(_, zones, _)| zones.allow_move(donor, node)).collect());
+        let found = allowed.iter().find(|(group, ..)| accepts(round, node, group));
+        match found {
+            Some((group, _, Ok(()))) if !node.is_warming => {
+                return Some(Ok(Step::AddReplica { group: group.id, node: node.id, replaces: Some(donor.id) }));
+            }
+            Some((_, _, ready)) if obstacle.is_none() => {
+                obstacle = Some(ready.clone().err().unwrap_or_else(|| format!("node {} has just restarted", node.id)));
+            }
+            _ => {}
+        }
+    }
+    obstacle.map(Err)
+}
+
+/// Whether the node can take a replica of the group, zones aside.
+pub(super) fn accepts(round: &Round, node: &Node, group: &Group) -> bool {
+    // Equal nodes share an excess, but a small node must not get as many replicas as large ones.
+    let limit = round.replica_limit(node);
+    let is_small = || group.members.iter().any(|member| round.replica_limit(round.cluster.node(*member)) > limit);
+    group.record.state_bytes.is_some_and(|bytes| round.check_disk(node, bytes, RULE).is_ok())
+        && !group.descriptor.replicas.contains_key(&node.id)
+        && round.cluster.failed_join(group, node.id).is_none()
+        && (round.usage(node).replicas < limit || !is_small())
+}
+
+pub(super) fn check_ready(round: &Round, group: &Group) -> Result<(), String> {
+    if !can_relocate(round, group) || group.is_moving() {
+        return Err(format!("group {} is changing or not fully live", group.id));
+    }
+    round.budget.check_change(group, RULE)?;
+    round.cluster.check_backoff(Attempt::Add(group.id))?;
+    round.cluster.check_cooldown(group.record.replica_moved, PolicySetting::GroupCooldown)
+}

@@ -1,0 +1,146 @@
+//! Moves part of a group that is too large or too busy to another group, and creates that group if necessary.
+
+use std::cmp::Reverse;
+
+use bytesize::ByteSize;
+use drover_catalog::{GroupState, Policy, PolicySetting};
+
+use super::piece::{
+    Piece, {self},
+};
+use crate::cluster::{Cluster, Group, Node};
+use crate::cpu::SHORT_PERCENT;
+use crate::figures::{Figures, TARGET_PERCENT, is_below};
+use crate::observations::{APPLY_SATURATED_PERCENT, APPLY_SPARE_PERCENT};
+use crate::round::{Proposal, Round};
+use crate::{Rule, Step, Subject};
+
+/// The number of groups for which a round searches a target. Each search reads all groups.
+const SEARCHES: usize = 64;
+
+pub(super) fn run(round: &mut Round) {
+    let (cluster, policy) = (round.cluster, round.cluster.policy);
+    let managed = cluster.groups.values().filter(|group| cluster.manages(group));
+    let mut needs: Vec<_> = managed.filter_map(|group| Some((group, need(cluster, group)?))).collect();
+    needs.sort_by_cached_key(|(group, _)| Reverse(fullness(group, policy)));
+    let mut searches = 0..SEARCHES;
+    for (group, (need, piece)) in needs {
+        let proposal = piece.and_then(|piece| {
+            cluster.check_cooldown(group.record.range_moved, PolicySetting::GroupCooldown)?;
+            round.splitting.insert(group.id);
+            round.check_move_from(group)?;
+            searches.next().ok_or("waiting for fuller groups to split")?;
+            place(round, group, piece).unwrap_or_else(|obstacle| {
+                round.splitting.remove(&group.id);
+                Err(obstacle)
+            })
+        });
+        round.propose(Rule::Split, Subject::Group(group.id), need, proposal);
+    }
+}
+
+/// The higher of the group's size and load, in thousandths of the limit.
+fn fullness(group: &Group, policy: &Policy) -> Option<u64> {
+    let share = |value: Option<u64>, limit| value?.saturating_mul(1_000).checked_div(policy.get(limit));
+    share(group.figures.bytes, PolicySetting::GroupBytes).max(share(group.figures.load, PolicySetting::GroupLoad))
+}
+
+/// Why the group must split, and the piece to move or the reason that none helps.
+fn need(cluster: &Cluster, group: &Group) -> Option<(String, Result<Piece, String>)> {
+    let (id, max_bytes) = (group.id, cluster.policy.get(PolicySetting::GroupBytes));
+    let max_load = cluster.load_limit(group).unwrap_or(u64::MAX);
+    let size = |bytes| format!("group {id} holds {} (group_bytes is {})", ByteSize(bytes), ByteSize(max_bytes));
+    let by_tail = group.figures.bytes.filter(|bytes| !is_below(*bytes, TARGET_PERCENT, max_bytes)).and_then(|bytes| {
+        let piece = piece::tail(group, max_bytes)?;
+        Some((format!("{} and grows by sequential inserts", size(bytes)), Ok(piece)))
+    });
+    let by_load = group.figures.load.filter(|load| *load > max_load).map(|load| {
+        (format!("group {id} has a load of {load}/s (group_load is {max_load}/s)"), piece::half_of_load(group, load))
+    });
+    let by_size = group
+        .figures
+        .bytes
+        .filter(|bytes| *bytes > max_bytes)
+        .map(|bytes| (size(bytes), piece::half_of_size(group, bytes)));
+    [by_tail, by_load, by_apply(cluster, group), by_size].into_iter().flatten().min_by_key(|(_, piece)| piece.is_err())
+}
+
+/// The need of a group that applies entries nearly as fast as it can, on a node with cores to spare.
+fn by_apply(cluster: &Cluster, group: &Group) -> Option<(String, Result<Piece, String>)> {
+    let percent = group.record.apply.percent.filter(|percent| *percent >= APPLY_SATURATED_PERCENT)?;
+    let (node, load) = (cluster.node(group.leader?), group.figures.load?);
+    // Waiting for a CPU looks the same, and `relief` handles that.
+    let cpu = node.cpu.filter(|_| node.peak_percent < SHORT_PERCENT)?;
+    // So does waiting for an overloaded disk, which no split helps. One busy group per core bounds those splits.
+    let node_percent: u64 = node.leads.iter().filter_map(|id| cluster.groups[id].record.apply.percent).sum();
+    let piece = match 10 * (node_percent + percent) <= cpu.limit {
+        true => piece::half_of_load(group, load),
+        false => Err(format!("node {} has no core for another busy group", node.id)),
+    };
+    Some((format!("group {} applies entries {percent}% of the time, at a load of {load}/s", group.id), piece))
+}
+
+/// Finds or creates a group for the piece. The outer error is an obstacle that waiting does not remove.
+fn place(round: &Round, source: &Group, piece: Piece) -> Result<Proposal, String> {
+    let cluster = round.cluster;
+    let bytes = piece.figures.bytes.map_or_else(|| source.replica_bytes(), Ok)?;
+    let check_ready = |target: &Group| {
+        round.check_move_to(target)?;
+        if target.is_empty() {
+            return Ok(());
+        }
+        round
+            .fits(target, piece.figures)
+            .ok_or_else(|| format!("waiting for statistics to tell whether group {} has capacity", target.id))?;
+        cluster.check_cooldown(target.record.range_moved, PolicySetting::GroupCooldown)
+    };
+    // A split waits to learn a target's load, but not its size: among thousands of groups, some size is always unknown.
+    let may_fit = |target: &Group| {
+        target.figures.bytes.is_some()
+            && target.record.apply.percent.is_none_or(|percent| percent < APPLY_SPARE_PERCENT)
+            && [piece.figures, Figures::ZERO].iter().all(|added| round.fits(target, *added) != Some(false))
+    };
+    // An empty group takes a piece of any size: the piece can split again from there.
+    let is_small = piece.figures.are_below(TARGET_PERCENT, cluster.policy) != Some(false);
+    let mut targets: Vec<&Group> = (round.other_groups(source.id))
+        .filter(|target| {
+            cluster.manages(target) && target.jobs.is_empty() && (target.is_empty() || (is_small && may_fit(target)))
+        })
+        .collect();
+    targets.sort_by_cached_key(|target| (!target.is_empty(), fullness(target, cluster.policy)));
+    let mut wait = None;
+    for target in targets.into_iter().filter(|target| round.check_target(source, target, bytes, Rule::Split).is_ok()) {
+        match check_ready(target) {
+            Ok(()) => return Ok(Ok(piece.move_between(source, target))),
+            Err(why) => wait = wait.or(Some(why)),
+        }
+    }
+    wait.map_or_else(|| create(round, source, bytes, None), |why| Ok(Err(why)))
+}
+
+/// Proposes a new group, unless an empty one exists or is on its way. The errors are those of [`place`].
+pub(super) fn create(round: &Round, source: &Group, bytes: u64, founder: Option<&Node>) -> Result<Proposal, String> {
+    let cluster = round.cluster;
+    if round.plan.actions.iter().any(|action| matches!(action.step, Step::CreateGroup { .. })) {
+        return Ok(Err("waiting for a new group".to_owned()));
+    }
+    let is_unused = |group: &&Group| {
+        group.is_empty() && !group.placement.pinned && group.placement.state != GroupState::Retiring && !group.is_lost()
+    };
+    if let Some(unused) = cluster.groups.values().find(is_unused) {
+        if unused.placement.state == GroupState::Active && !unused.is_changing() && !round.has_acted(unused) {
+            round.check_target(source, unused, bytes, Rule::Split)?;
+        }
+        return Ok(Err(format!("waiting for new group {}", unused.id)));
+    }
+    if let Some(node) = founder {
+        round.check_first_node(node, bytes, Rule::Split).map_err(|why| format!("node {} {why}", node.id))?;
+    }
+    let founder = founder.map(|node| node.id);
+    let nodes = round.choose_first_nodes(founder, source.members.len(), bytes, Rule::Split)?;
+    if cluster.zones(&nodes, None).distinct() < cluster.zones(&source.members, None).distinct() {
+        return Err("the nodes that can take a new group span too few zones".to_owned());
+    }
+    let nodes = nodes.into_iter().collect();
+    Ok(Ok(Step::CreateGroup { founder: founder.map_or_else(|| round.choose_founder(&nodes), Ok)?, nodes }))
+}

@@ -1,0 +1,206 @@
+//! Clusters whose nodes report their CPU.
+
+use drover_catalog::PolicySetting::{GroupCooldown, GroupLoad, LeaderCooldown, MaxReplicasPerNode, MergeAfter};
+use drover_types::{GroupId, NodeId};
+use drover_wire::proto::v1;
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
+use crate::world::{Costs, Key, World, spread};
+
+const ABC: &[u64] = &[1, 2, 3];
+const READS: Costs = Costs { leader: 100, follower: 0, oracle: 0, unbatched: 1 };
+const WRITES: Costs = Costs { leader: 100, follower: 50, oracle: 3, unbatched: 1 };
+/// A seventh of the load that a node can serve keeps it over 90% busy.
+const BATCHED_READS: Costs = Costs { unbatched: 7, ..READS };
+
+/// Three nodes and one data group, whose leader can serve a load of 10,000/s.
+fn cluster(costs: Costs, load: u64) -> World {
+    let mut world = World::new(3, &[&[2, 1, 3], &[2, 1, 3]]);
+    world.costs = Some(costs);
+    offer(&mut world, load);
+    world
+}
+
+fn offer(world: &mut World, load: u64) {
+    world.keys = vec![Key { bytes: 1 << 20, load: load / 200 }; 200];
+}
+
+/// Runs until the planner has been idle for five minutes.
+#[track_caller]
+fn settle(world: &mut World) {
+    let has_settled = (0..12).any(|_| {
+        let before = world.log.len();
+        world.run(5);
+        world.log.len() == before
+    });
+    assert!(has_settled, "{:#?}", &world.log[world.log.len() - 12..]);
+}
+
+/// Cooldowns must not be what ends an oscillation.
+fn hurry(world: &mut World) {
+    world.set(GroupCooldown, 0);
+    world.set(LeaderCooldown, 0);
+    world.set(MergeAfter, 120_000);
+}
+
+fn nothing_to_spare(status: &mut v1::NodeStatus) {
+    status.resources.as_mut().unwrap().cpu_spare_millicores = Some(0);
+}
+
+fn compacting(status: &mut v1::NodeStatus) {
+    let resources = status.resources.as_mut().unwrap();
+    (resources.cpu_limit_millicores, resources.cpu_used_millicores) = (8_000, Some(8_000));
+    nothing_to_spare(status);
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_group_splits_only_if_its_leader_lacks_cpu_that_another_node_has() {
+    // Columns: the load, the circumstances, the number of moves, and the obstacle.
+    type Case = (&'static str, u64, fn(&mut World), usize, &'static str);
+    let table: [Case; 10] = [
+        ("above the default group_load", 8_000, |_| {}, 0, ""),
+        ("above the operator's", 8_000, |w| w.set(GroupLoad, 5_000), 1, ""),
+        ("an older leader", 8_000, |w| w.machine(2).edit = Some(|status| status.resources = None), 1, ""),
+        ("short", 9_000, |_| {}, 1, ""),
+        ("one machine", 9_000, |w| (1..=3).for_each(|n| w.machine(n).edit = Some(nothing_to_spare)), 0, ""),
+        ("another process", 1_000, |w| w.machine(2).edit = Some(nothing_to_spare), 0, ""),
+        ("compactions", 200, |w| w.machine(2).edit = Some(compacting), 0, "too low to be the cause"),
+        ("hot key", 0, |w| w.keys[7].load = 9_000, 0, "one key cannot be split"),
+        ("pinned", 9_000, |w| w.pin(2), 0, "pinned"),
+        ("replica limit", 9_000, |w| w.set(MaxReplicasPerNode, 2), 0, "max_replicas_per_node"),
+    ];
+    for (name, load, event, moves, blocked) in table {
+        let mut world = cluster(READS, load);
+        event(&mut world);
+        world.run(5);
+        assert_eq!((world.count("move"), world.count("create-group")), (moves, moves), "{name}: {:#?}", world.log);
+        world.assert_blocked(name, blocked);
+    }
+}
+
+#[test]
+fn brief_shortages_move_nothing() {
+    let mut world = cluster(READS, 0);
+    for load in [9_000, 6_000].repeat(8) {
+        offer(&mut world, load);
+        (0..8).for_each(|_| world.round());
+    }
+    assert_eq!(world.log, []);
+}
+
+#[test]
+fn a_node_that_idles_briefly_takes_no_load() {
+    let mut world = cluster(READS, 9_000);
+    for _ in 0..3 {
+        (1..=3).for_each(|node| world.machine(node).edit = Some(nothing_to_spare));
+        world.run(3);
+        world.machine(3).edit = None;
+        world.round();
+    }
+    assert_eq!(world.log, []);
+}
+
+#[test]
+fn a_saturated_cluster_grows_with_its_nodes() {
+    (0..3).for_each(grow);
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn many_saturated_clusters_grow_with_their_nodes() {
+    (3..60).for_each(grow);
+}
+
+fn grow(seed: u64) {
+    let costs = [READS, WRITES, BATCHED_READS][seed as usize % 3];
+    let mut world = cluster(costs, 200_000);
+    (world.noise_percent, world.speed, world.rng) = (4, 0.7, StdRng::seed_from_u64(seed));
+    hurry(&mut world);
+    for nodes in [3, 6, 9] {
+        (world.machines.len() as u64 + 1..=nodes).for_each(|node| world.join(node));
+        if seed % 6 >= 3 {
+            world.zones(&"abcabcabc"[..nodes as usize]);
+        }
+        settle(&mut world);
+        let cores = world.served() * 0.2 * (costs.leader + 2 * costs.follower + costs.oracle) as f64;
+        let context =
+            format!("seed {seed}: {cores:.2} of {nodes} cores, {}, {} moves", world.layout(), world.count("move"));
+        assert!(cores >= if costs.unbatched > 1 { 0.8 } else { 0.75 } * nodes as f64, "{context}: {:#?}", world.plan());
+        assert!(world.catalog.groups().count() as u64 <= nodes + 3, "{context}");
+        assert!(world.count("move") as u64 <= 3 * nodes, "{context}");
+        assert!(spread(&world.replica_counts()) <= 1 && spread(&world.leader_counts()) <= 1, "{context}");
+    }
+}
+
+#[test]
+fn busy_nodes_even_out_their_shares_unless_they_share_a_machine() {
+    let shared: fn(&mut v1::NodeStatus) = |status| status.resources.as_mut().unwrap().cpu_used_millicores = Some(330);
+    for (loads, edit, moves) in [([15, 10, 5], None, 1), ([11, 10, 10], None, 0), ([15, 10, 5], Some(shared), 0)] {
+        let mut world = World::new(3, &[ABC, ABC, &[2, 1, 3], &[3, 1, 2]]);
+        (world.costs, world.noise_percent) = (Some(BATCHED_READS), 4);
+        for (node, load) in (1..).zip(loads) {
+            world.load(node + 1, load * 1_000);
+            world.machine(node as u64).edit = edit;
+        }
+        hurry(&mut world);
+        settle(&mut world);
+        assert_eq!(world.log.len(), moves, "{loads:?}: {:#?}", world.log);
+    }
+}
+
+#[test]
+fn load_does_not_move_back_and_forth_between_a_slow_node_and_fast_ones() {
+    for slower_percent in [50, 150, 300] {
+        let mut world = cluster(READS, 100_000);
+        (world.machine(3).slower_percent, world.noise_percent) = (slower_percent, 4);
+        hurry(&mut world);
+        settle(&mut world);
+        assert!(world.log.len() <= 20, "{slower_percent}: {:#?}", world.log);
+    }
+}
+
+#[test]
+fn a_larger_node_takes_more_of_the_load() {
+    let mut world = cluster(READS, 100_000);
+    world.machine(3).millicores = 3_000;
+    hurry(&mut world);
+    settle(&mut world);
+    assert!(world.served() >= 0.4, "{}: {:#?}", world.served(), world.log);
+}
+
+#[test]
+fn routes_on_small_nodes_merge_only_once_one_node_can_serve_them() {
+    let mut world = cluster(Costs { leader: 1_000, ..READS }, 1_000);
+    hurry(&mut world);
+    settle(&mut world);
+    assert_eq!((world.count("move"), world.count("merge-routes")), (1, 0));
+    offer(&mut world, 400);
+    settle(&mut world);
+    assert_eq!((world.count("move"), world.count("merge-routes")), (1, 1));
+}
+
+#[test]
+fn the_busiest_group_is_led_beside_the_oracle_if_that_node_can_afford_it() {
+    // Columns: the loads of group 2, which starts beside the oracle, and of group 3; and the leader of group 3.
+    for (second, third, leader) in [(1_000, 3_000, 1), (2_800, 3_000, 2), (100, 300, 2), (5_000, 8_000, 2)] {
+        let mut world = World::new(3, &[ABC, ABC, &[2, 1, 3], &[3, 1, 2]]);
+        (world.costs, world.noise_percent) = (Some(READS), 4);
+        world.load(2, second);
+        world.load(3, third);
+        world.run(10);
+        assert_eq!((world.leaders[&GroupId(3)].0, world.leader_counts()), (NodeId(leader), vec![2, 1, 1]), "{third}");
+        assert_eq!(world.log.len(), if leader == 1 { 2 } else { 0 });
+    }
+}
+
+#[test]
+fn the_only_data_group_returns_to_the_oracle_and_stays_there() {
+    let mut world = cluster(WRITES, 3_000);
+    world.elect(GroupId(2), NodeId(3));
+    world.run(5);
+    offer(&mut world, 0);
+    world.run(5);
+    assert_eq!((world.leader_counts(), world.log.len()), (vec![0, 2, 0], 1));
+}

@@ -1,0 +1,74 @@
+//! A leader resolves a timestamp only when no write can still appear below it.
+
+use std::time::{Duration, Instant};
+
+use drover_raftgroup::{Group, GroupOptions};
+use drover_types::watch::{Position, SpanRead, Topic, WatchOp, WatchReply};
+use drover_types::{Error, Interval, NodeId, ReadOp, ReadReply, Timestamp};
+use futures::FutureExt;
+
+use crate::support::cluster::{Cluster, long_timeouts};
+use crate::support::{Fixture, observed, soon, waits};
+
+/// The commit timestamps of "a" above `after`.
+async fn events(group: &Group, after: Timestamp, deadline: Instant) -> Result<Vec<Timestamp>, Error> {
+    let (interval, from, through) = (Interval::point("a"), Position::after(after), after.checked_add(1_000).unwrap());
+    let observed = observed().unwrap();
+    let spans = vec![SpanRead { interval, observed, topic: Topic(0), from, through, previous: false, max_bytes: 999 }];
+    let reply = group.read(ReadOp::Watch(WatchOp::Read { node: NodeId(1), spans }), None, deadline).await?;
+    let ReadReply::Watch(WatchReply::Pages(mut pages)) = reply else { panic!("{reply:?}") };
+    Ok(pages.remove(0)?.events.iter().map(|event| event.position.ts).collect())
+}
+
+/// Hazard H67.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_waits_for_a_pending_write() {
+    let dir = tempfile::tempdir().unwrap();
+    let fixture = Fixture::open(dir.path()).await;
+    let after = fixture.put("a", "old").await.unwrap();
+    fixture.script.hold();
+    let requests = fixture.script.requests();
+    let mut write = Box::pin(fixture.put("a", "new"));
+    assert!(write.as_mut().now_or_never().is_none());
+    fixture.script.wait_for_request(requests).await;
+    let mut read = Box::pin(events(&fixture.group, after, soon()));
+    assert!(waits(&fixture, &mut read, "b").await);
+    fixture.script.release();
+    let (written, seen) = tokio::join!(write, read);
+    assert_eq!(seen.unwrap(), [written.unwrap()]);
+    fixture.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_is_cut_off_stops_answering_polls() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::found(dir.path(), 3, GroupOptions::default()).await;
+    let [old, a, b] = cluster.roles();
+    cluster.cut(old, a);
+    cluster.cut(old, b);
+    let (mut term, deadline) = (0, soon());
+    let error = loop {
+        assert!(Instant::now() < deadline, "the polls keep reporting that nothing has changed");
+        match cluster.group(old).read(ReadOp::Watch(WatchOp::Poll { node: NodeId(9), term }), None, soon()).await {
+            Ok(ReadReply::Watch(WatchReply::Hints { term: current, .. })) => term = current,
+            other => break other.unwrap_err(),
+        }
+    };
+    assert_eq!(error.reason, drover_types::Reason::NotLeader);
+    cluster.close().await;
+}
+
+/// Hazard H67.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_leader_that_is_cut_off_resolves_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::found(dir.path(), 3, GroupOptions { read_index: true, ..long_timeouts() }).await;
+    let [old, a, b] = cluster.roles();
+    let after = cluster.put(old, "a", "old").await.unwrap();
+    assert_eq!(events(cluster.group(old), after, soon()).await, Ok(vec![]));
+    cluster.cut(old, a);
+    cluster.cut(old, b);
+    events(cluster.group(old), after, Instant::now() + Duration::from_millis(200)).await.unwrap_err();
+    cluster.close().await;
+}

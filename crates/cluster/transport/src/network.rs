@@ -1,0 +1,275 @@
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_catalog::Version;
+use drover_rafttypes::{Acknowledgements, Node, SnapshotDir, TypeConfig, Vote, VoteCount};
+use drover_types::{GroupId, NodeId, ReplicaId};
+use drover_wire::proto::v1;
+use futures::Stream;
+use openraft::base::{BoxFuture, BoxStream};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
+use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
+use openraft::raft::{
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
+};
+use tokio::time::Instant;
+
+use crate::codec::{
+    AppendSpan, MessageError, {self},
+};
+use crate::pending::LinkBody;
+use crate::pool::PeerPool;
+use crate::service::Snapshot;
+use crate::version::VersionFloor;
+use crate::{CallError, append_stream, snapshot};
+
+/// Verifies the snapshot in a directory.
+pub(crate) type SnapshotCheck = Arc<dyn Fn(PathBuf) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+
+/// Creates the clients through which a group's Raft reaches the other replicas.
+#[derive(Clone)]
+pub struct GroupNetworkFactory {
+    pool: Arc<PeerPool>,
+    group: GroupId,
+    floor: VersionFloor,
+    check: Option<SnapshotCheck>,
+    acknowledgements: Arc<Acknowledgements>,
+}
+
+/// The client for one replica of one group.
+pub struct GroupNetwork {
+    pool: Arc<PeerPool>,
+    node: NodeId,
+    group: GroupId,
+    /// The target replica on that node.
+    replica: ReplicaId,
+    what: Purpose,
+    floor: VersionFloor,
+    check: Option<SnapshotCheck>,
+    acknowledgements: Arc<Acknowledgements>,
+}
+
+/// The kind of traffic that a client carries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Entries,
+    /// Sends appends one at a time over the control link, bypassing the bulk link's queue.
+    Heartbeats,
+    /// Backs off longer while the node is down, because each attempt costs the group a flush and a checkpoint.
+    Snapshots,
+}
+
+impl GroupNetworkFactory {
+    pub(crate) fn new(pool: Arc<PeerPool>, group: GroupId) -> Self {
+        Self { pool, group, floor: VersionFloor::default(), check: None, acknowledgements: Arc::default() }
+    }
+
+    /// Sends no entry or snapshot to a peer whose handshake states a release below `floor()`.
+    #[must_use]
+    pub fn with_version_floor(self, floor: impl Fn() -> Version + Send + Sync + 'static) -> Self {
+        Self { floor: VersionFloor(Arc::new(floor)), ..self }
+    }
+
+    /// Sends a snapshot only if `check` accepts its directory.
+    #[must_use]
+    pub fn with_snapshot_check(
+        self,
+        check: impl Fn(PathBuf) -> BoxFuture<'static, Result<(), String>> + Send + Sync + 'static,
+    ) -> Self {
+        Self { check: Some(Arc::new(check)), ..self }
+    }
+
+    /// The heartbeats that this network's peers have accepted.
+    pub fn acknowledgements(&self) -> Arc<Acknowledgements> {
+        Arc::clone(&self.acknowledgements)
+    }
+
+    fn client(&self, target: u64, node: &Node, what: Purpose) -> GroupNetwork {
+        let target = NodeId(target);
+        self.pool.peer_or_start(target, &node.addr);
+        GroupNetwork {
+            pool: Arc::clone(&self.pool),
+            node: target,
+            group: self.group,
+            replica: node.replica,
+            what,
+            floor: self.floor.clone(),
+            check: self.check.clone(),
+            acknowledgements: self.acknowledgements(),
+        }
+    }
+}
+
+impl RaftNetworkFactory<TypeConfig> for GroupNetworkFactory {
+    type Network = GroupNetwork;
+
+    async fn new_client(&mut self, target: u64, node: &Node) -> GroupNetwork {
+        self.client(target, node, Purpose::Entries)
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &Node) -> GroupNetwork {
+        self.client(target, node, Purpose::Heartbeats)
+    }
+
+    async fn new_snapshot_client(&mut self, target: u64, node: &Node) -> GroupNetwork {
+        self.client(target, node, Purpose::Snapshots)
+    }
+}
+
+impl GroupNetwork {
+    async fn call(
+        &self,
+        body: v1::raft_request::Body,
+        what: RPCTypes,
+        option: &RPCOption,
+    ) -> Result<(v1::raft_response::Body, Option<VoteCount>), RPCError<TypeConfig>> {
+        let limit = option.hard_ttl();
+        let deadline = Instant::now() + limit;
+        let request = LinkBody::RaftRequest(v1::RaftRequest {
+            group_id: self.group.0,
+            replica_id: self.replica.0,
+            body: Some(body),
+        });
+        let result =
+            async { self.pool.peer(self.node)?.connection(deadline).await?.control.call(request, deadline).await }
+                .await;
+        match result {
+            Ok(LinkBody::RaftResponse(v1::RaftResponse { body: Some(body), count })) => match body {
+                v1::raft_response::Body::Error(error) => Err(unreachable(&MessageError::Remote(error))),
+                body => Ok((body, count)),
+            },
+            Ok(_) => Err(wrong_body()),
+            Err(error) => Err(self.failed(error, what, limit)),
+        }
+    }
+
+    fn failed(&self, error: CallError, action: RPCTypes, timeout: Duration) -> RPCError<TypeConfig> {
+        match error.reason {
+            drover_types::Reason::Timeout | drover_types::Reason::TimeoutIndefinite => {
+                RPCError::Timeout(Timeout { action, id: self.pool.options().node_id.0, target: self.node.0, timeout })
+            }
+            _ => unreachable(&error),
+        }
+    }
+
+    async fn request_vote(
+        &self,
+        body: v1::raft_request::Body,
+        option: &RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        match self.call(body, RPCTypes::Vote, option).await?.0 {
+            v1::raft_response::Body::Vote(response) => {
+                codec::decode_vote_response(&response).map_err(|e| unreachable(&e))
+            }
+            _ => Err(wrong_body()),
+        }
+    }
+}
+
+fn unreachable<E: std::error::Error + 'static>(error: &E) -> RPCError<TypeConfig> {
+    RPCError::Unreachable(Unreachable::new(error))
+}
+
+fn wrong_body() -> RPCError<TypeConfig> {
+    unreachable(&MessageError::Inconsistent("the peer's response does not match the request"))
+}
+
+impl RaftNetworkV2<TypeConfig> for GroupNetwork {
+    type SnapshotData = SnapshotDir;
+
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let span = AppendSpan::of(&request);
+        let body = v1::raft_request::Body::Append(codec::encode_append(&request));
+        match self.call(body, RPCTypes::AppendEntries, &option).await? {
+            (v1::raft_response::Body::Append(response), count) => {
+                let result = codec::decode_append_response(&response, span).map_err(|e| unreachable(&e))?;
+                if let (Ok(_), Some(count)) = (&result, count) {
+                    self.acknowledgements.record(self.node, request.vote.leader_id.term, count);
+                }
+                Ok(result.map_err(Into::into))
+            }
+            _ => Err(wrong_body()),
+        }
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<
+        's,
+        Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
+    >
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
+    {
+        if self.what == Purpose::Heartbeats {
+            return stream_append_sequential(self, input, option);
+        }
+        let tuning = self.pool.options().tuning.clone();
+        let (peer, to) = (self.pool.peer(self.node), (self.group, self.replica));
+        let responses = append_stream::stream_append(peer, to, self.floor.clone(), tuning, input);
+        Box::pin(async move {
+            let responses: BoxStream<'s, _> = responses;
+            Ok(responses)
+        })
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.request_vote(v1::raft_request::Body::Vote(codec::encode_vote_request(&request)), &option).await
+    }
+
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.request_vote(v1::raft_request::Body::PreVote(codec::encode_vote_request(&request)), &option).await
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let body = v1::raft_request::Body::Transfer(codec::encode_transfer(&request));
+        match self.call(body, RPCTypes::TransferLeader, &option).await?.0 {
+            v1::raft_response::Body::Transfer(response) => {
+                codec::decode_transfer_response(&response, &request).map_err(|e| unreachable(&e))
+            }
+            _ => Err(wrong_body()),
+        }
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
+        _option: RPCOption,
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let (to, check) = ((self.group, self.replica), self.check.as_ref());
+        tokio::select! {
+            biased;
+            closed = cancel => Err(StreamingError::Closed(closed)),
+            sent = snapshot::send(&self.pool, self.node, to, &self.floor, check, vote, snapshot) => {
+                sent.map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))
+            }
+        }
+    }
+
+    fn backoff(&self) -> Option<Backoff> {
+        let longest = if self.what == Purpose::Snapshots { 9 } else { 4 };
+        Some(Backoff::new((0..).map(move |n: u32| Duration::from_millis(25 << n.min(longest)))))
+    }
+}

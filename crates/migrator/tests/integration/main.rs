@@ -1,9 +1,0 @@
-//! Integration tests of `drover-migrator`.
-
-#![cfg_attr(clippy, allow(deprecated, reason = "uses the released types"))]
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "test helpers may panic and print")]
-#![allow(clippy::disallowed_methods, reason = "tests may read the clock")]
-
-mod keyspaces;
-mod moves;
-mod support;

@@ -1,0 +1,129 @@
+//! A connection's access to the memory budget.
+
+use std::sync::Arc;
+
+use drover_types::Error;
+
+use crate::Ingress;
+use crate::activity::Client;
+use crate::budget::{Charge, Pool};
+
+/// Charges the messages of one connection. Clones share its part of the budget.
+#[derive(Clone)]
+pub struct Memory(Arc<Shared>);
+
+struct Shared {
+    ingress: Arc<Ingress>,
+    responses: Arc<Pool>,
+    /// `None` for the node's own work.
+    client: Option<Client>,
+}
+
+/// The charge of an incoming message. All requests in the message share it.
+#[derive(Clone)]
+pub struct Received(pub(crate) Arc<Charge>);
+
+impl Memory {
+    pub(crate) fn new(ingress: Arc<Ingress>, client: Option<Client>) -> Self {
+        Self(Arc::new(Shared { responses: Arc::new(ingress.budget().connection_responses()), ingress, client }))
+    }
+
+    /// Charges an incoming message. Call it as soon as the length is known, before reading the message.
+    ///
+    /// # Errors
+    /// `OVERLOADED` if the message does not fit now.
+    pub fn receive(&self, bytes: usize) -> Result<Received, Error> {
+        self.received(self.requests().try_charge(bytes))
+    }
+
+    /// Like [`Memory::receive`], but waits for memory. The `buffered` bytes that the transport may take in meanwhile are
+    /// charged during the wait.
+    ///
+    /// # Errors
+    /// `OVERLOADED` if too many messages wait already.
+    pub async fn receive_or_wait(&self, bytes: usize, buffered: usize) -> Result<Received, Error> {
+        if let Some(charge) = self.requests().try_charge(bytes) {
+            return self.received(Some(charge));
+        }
+        let _buffered = self.backlog().try_charge(buffered).ok_or_else(|| self.requests().refuse())?;
+        self.received(Box::pin(self.requests().charge(bytes)).await)
+    }
+
+    fn received(&self, charge: Option<Charge>) -> Result<Received, Error> {
+        charge.map(|charge| Received(Arc::new(charge))).ok_or_else(|| self.requests().refuse())
+    }
+
+    /// Charges a response that must not be refused or delayed, such as an acknowledgement or an error.
+    pub fn charge_response(&self, bytes: usize) -> Charge {
+        self.responses().force(bytes)
+    }
+
+    /// Like [`Memory::charge_response`], for a response that a protocol may have computed without reading anything. A
+    /// full response pool holds back only reads, so any excess is charged as a request, which refuses further work.
+    pub fn charge_computed_response(&self, bytes: usize) -> Charge {
+        if self.are_responses_overdrawn() { self.requests().force(bytes) } else { self.charge_response(bytes) }
+    }
+
+    /// Refuses work that takes no charge while it runs, once unread responses have filled both pools.
+    pub(crate) fn admit_uncharged(&self) -> Result<(), Error> {
+        let is_full = self.are_responses_overdrawn() && self.are_requests_exhausted();
+        if is_full { Err(self.requests().refuse()) } else { Ok(()) }
+    }
+
+    /// Checks that a charged request may wait in a queue. A third of the pool is kept for requests that can run.
+    ///
+    /// # Errors
+    /// `OVERLOADED` otherwise.
+    pub fn admit_queued(&self) -> Result<(), Error> {
+        let pool = self.requests();
+        if pool.used_bytes() > pool.capacity() / 3 * 2 { Err(pool.refuse()) } else { Ok(()) }
+    }
+
+    fn are_responses_overdrawn(&self) -> bool {
+        self.responses().used_bytes() > self.responses().capacity()
+    }
+
+    /// Waits for the memory of a response that the protocol has assembled. It must be charged as a request meanwhile.
+    ///
+    /// # Errors
+    /// `OVERLOADED` if too many responses wait already.
+    pub async fn wait_for_response(&self, bytes: usize) -> Result<Charge, Error> {
+        self.responses().charge(bytes).await.ok_or_else(|| self.responses().refuse())
+    }
+
+    /// The most that one request should hold. [`Memory::receive`] admits a message of any size while memory is free.
+    pub fn request_capacity(&self) -> usize {
+        self.requests().large_capacity()
+    }
+
+    /// Whether a client that sends slowly keeps memory that others need.
+    pub fn are_requests_exhausted(&self) -> bool {
+        self.requests().is_exhausted()
+    }
+
+    /// Whether a client that reads slowly keeps memory that others need.
+    pub fn are_responses_exhausted(&self) -> bool {
+        self.responses().is_exhausted()
+    }
+
+    /// The pool for input that a protocol buffers before it makes requests of it.
+    pub fn backlog(&self) -> &Pool {
+        &self.ingress().budget().backlog
+    }
+
+    pub(crate) fn ingress(&self) -> &Ingress {
+        &self.0.ingress
+    }
+
+    pub(crate) fn client(&self) -> Option<&Client> {
+        self.0.client.as_ref()
+    }
+
+    pub(crate) fn requests(&self) -> &Pool {
+        &self.ingress().budget().requests
+    }
+
+    pub(crate) fn responses(&self) -> &Arc<Pool> {
+        &self.0.responses
+    }
+}

@@ -1,0 +1,220 @@
+//! Runs a request: authorizes it, charges its memory, admits it, and times it.
+
+use std::time::{Duration, Instant};
+
+use drover_datadir::disk::DiskUse;
+use drover_types::{Error, KeyspaceId, Outcome, Timestamp};
+use drover_wire::CommitRequest;
+use futures::future::{BoxFuture, Either};
+
+use super::Session;
+use super::senders::{FOUND, Question};
+use crate::auth::{Footprint, Owner};
+use crate::budget::{Charge, Reservation, SMALL_BYTES};
+use crate::describe::{Description, Keys, describe};
+use crate::trace::{
+    Phase, {self},
+};
+use crate::{Answer, Received, Request};
+
+/// The memory that a response takes besides its rows.
+const RESPONSE_BYTES: usize = 256;
+/// The memory that each key of a request takes once it is decoded and routed, besides its bytes.
+const KEY_BYTES: usize = 256;
+
+/// The result of a request.
+#[non_exhaustive]
+pub struct Reply {
+    /// The response.
+    pub answer: Answer,
+    /// The memory of a response that can be large. Keep it until the response is written to the socket.
+    pub charge: Option<Charge>,
+}
+
+impl Session {
+    /// Runs a request within its own timeout and `timeout`, whichever is shorter. A commit runs to completion even if
+    /// the future is dropped.
+    ///
+    /// # Errors
+    /// Every error states whether its outcome is definite or unknown.
+    pub async fn run(&self, request: Request, timeout: Option<Duration>) -> Result<Reply, Error> {
+        self.run_received(request, timeout, None).await
+    }
+
+    /// Like [`Session::run`]. The request's bytes are not charged again if they are part of a `received` message.
+    ///
+    /// # Errors
+    /// As [`Session::run`].
+    pub fn run_received(
+        &self,
+        request: Request,
+        timeout: Option<Duration>,
+        received: Option<Received>,
+    ) -> impl Future<Output = Result<Reply, Error>> {
+        match matches!(request.inner(), Request::Settle { .. }) {
+            true => Either::Left(self.settle(request, timeout, received)),
+            false => Either::Right(self.run_by(request, self.caller.owner(), None, timeout, received)),
+        }
+    }
+
+    fn settle(
+        &self,
+        request: Request,
+        timeout: Option<Duration>,
+        received: Option<Received>,
+    ) -> BoxFuture<'_, Result<Reply, Error>> {
+        Box::pin(async move {
+            let weigh = |reply: &Reply| match &reply.answer {
+                Answer::Settled(Outcome::Settled) => (0, "never applies".to_owned()),
+                Answer::Settled(
+                    Outcome::Written { commit_ts }
+                    | Outcome::RangeDeleted { commit_ts, .. }
+                    | Outcome::Atomic { commit_ts: Some(commit_ts), .. },
+                ) => (FOUND, format!("applied at {commit_ts}")),
+                _ => (FOUND, "ran and wrote nothing".to_owned()),
+            };
+            let deadline = self.front()?.deadline_of(&request, timeout);
+            let ask = |owner: Option<String>, left| {
+                let (request, received) = (request.clone(), received.clone());
+                async move { self.run_by(request, Owner(owner.as_deref()), None, Some(left), received).await }
+            };
+            self.ask_senders(Question { writes: true, weigh }, deadline, ask).await
+        })
+    }
+
+    /// Executes a commit that takes no timestamp above `not_after`, if given. A resent commit needs the same value.
+    ///
+    /// # Errors
+    /// As [`Session::run`], and `TXN_CONFLICT` if it is too late. A `not_after` needs cluster version 0.4.
+    pub async fn commit(
+        &self,
+        keyspace: KeyspaceId,
+        commit: CommitRequest,
+        not_after: Option<Timestamp>,
+        timeout: Option<Duration>,
+    ) -> Result<Reply, Error> {
+        self.run_by(Request::Commit(commit).in_keyspace(keyspace), self.caller.owner(), not_after, timeout, None).await
+    }
+
+    async fn run_by(
+        &self,
+        mut request: Request,
+        owner: Owner<'_>,
+        commit_by: Option<Timestamp>,
+        timeout: Option<Duration>,
+        received: Option<Received>,
+    ) -> Result<Reply, Error> {
+        let front = self.front()?;
+        let deadline = front.deadline_of(&request, timeout);
+        let renewal = super::quota::renewal(&request);
+        // Audit only the first batch of a native client's range delete. A protocol deletes a range only to free the
+        // rows of an object that is already gone.
+        let starts_range_delete =
+            matches!(request.inner(), Request::DeleteRange { cursor: None, .. }) && self.caller.binding().is_none();
+        let Description { name, keyspace, keys, value_bytes, disk, response, id } = describe(&mut request)?;
+        trace::request(name, keyspace, keys.first());
+        let received = received.map_or_else(|| self.memory.receive(KEY_BYTES + keys.bytes() + value_bytes), Ok)?;
+        // Authorize first. The quota check may read the key, and its result would reveal the size of the value.
+        self.caller.authorize(Footprint::Keys(keyspace, keys), deadline).await?;
+        // Scope the transaction id or idempotency key to the user before a group sees it. Otherwise one user could
+        // replay or abort another's request by reusing its id.
+        let renamed = id.and_then(|id| owner.claim(id, front.coordinator().limits().idempotency_key_bytes));
+        let is_renewal = match renewal.filter(|_| self.check_native_quota(keyspace, keys).is_err()) {
+            Some(renewal) => Box::pin(self.keeps_size(keyspace, renewal, deadline))
+                .await
+                .map_err(|error| self.caller.redact(error))?,
+            None => false,
+        };
+
+        let _span = trace::span(if disk == DiskUse::Negligible { Phase::Reads } else { Phase::Commit });
+        let timer = front.metrics().requests.start(name);
+        // Audit a range delete after admission and before it runs. A crash then cannot leave a deletion without its
+        // event.
+        let admitted = match (self.admit_to_groups(keyspace, keys, disk, is_renewal), keys) {
+            (Ok(disk), Keys::ReadWriteRange(range)) if starts_range_delete => {
+                let timeout = deadline.saturating_duration_since(Instant::now());
+                self.audit_range("delete-range", keyspace, range, Some(timeout)).await.map(|()| disk)
+            }
+            (admitted, _) => admitted,
+        };
+        let result = match (admitted.and_then(|disk| Ok((disk, self.charge_keys(keys.count(), &received)?))), response)
+        {
+            (Err(error), _) => Err(error),
+            (Ok((disk, _keys)), Some(signature)) => self.run_reserved(request, disk, deadline, signature).await,
+            (Ok((disk, keys)), None) => {
+                let (request, charges) = ((request, commit_by), (received, keys));
+                let answer = front.attempt(self.sender(), request, disk, deadline, &|_| Ok(()), charges).await;
+                answer.map(|answer| Reply { answer, charge: None })
+            }
+        };
+        match &result {
+            Ok(Reply { answer: Answer::Written(Outcome::CompareFailed { .. }), .. }) => trace::conflict(),
+            Err(error) if drover_txn::is_conflict(error.reason) => trace::conflict(),
+            _ => {}
+        }
+        timer.finish(result.as_ref().map(|_| ()).map_err(|error| error.reason));
+        result.map_err(|error| match renamed {
+            Some(renamed) => self.caller.redact(renamed.restore(error)),
+            None => self.caller.redact(error),
+        })
+    }
+
+    /// Runs a request whose response can be large. If that does not fit, drops it, waits for memory and runs again.
+    async fn run_reserved(
+        &self,
+        request: Request,
+        disk: DiskUse,
+        deadline: Instant,
+        signature: u64,
+    ) -> Result<Reply, Error> {
+        let reservation = Reservation::new(self.memory.responses(), signature);
+        loop {
+            reservation.ready(deadline).await?;
+            let hold = |bytes| if bytes > SMALL_BYTES { reservation.hold(RESPONSE_BYTES + bytes) } else { Ok(()) };
+            let answer = self.front()?.attempt(self.sender(), (request.clone(), None), disk, deadline, &hold, ()).await;
+            let answer = match answer {
+                Err(_) if reservation.must_repeat() => continue,
+                result => result?,
+            };
+            let bytes = RESPONSE_BYTES + answer.memory_bytes();
+            // A response that reports a write is kept even if it exceeds the budget, because running the request again
+            // would repeat the write.
+            let charge =
+                if changed_nothing(&answer) { reservation.finish(bytes) } else { Some(reservation.force(bytes)) };
+            if charge.is_some() {
+                return Ok(Reply { answer, charge });
+            }
+        }
+    }
+
+    /// Charges a request of many short keys, which takes far more memory than its message.
+    fn charge_keys(&self, keys: usize, message: &Received) -> Result<Option<Charge>, Error> {
+        let (bytes, pool) = (keys * KEY_BYTES, self.memory.requests());
+        Ok((bytes > SMALL_BYTES)
+            .then(|| pool.try_charge_more(&message.0, bytes).ok_or_else(|| pool.refuse()))
+            .transpose()?)
+    }
+}
+
+/// Whether it is safe to drop a response, and then to repeat or refuse its request.
+fn changed_nothing(answer: &Answer) -> bool {
+    matches!(
+        answer,
+        Answer::Get { .. }
+            | Answer::BatchGet { .. }
+            | Answer::Scan { .. }
+            | Answer::Changes(_)
+            | Answer::Written(Outcome::CompareFailed { .. })
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_comparison_is_repeated_only_if_it_failed() {
+        assert!(changed_nothing(&Answer::Written(Outcome::CompareFailed { current: None })));
+        assert!(!changed_nothing(&Answer::Written(Outcome::Written { commit_ts: Timestamp::MAX })));
+    }
+}

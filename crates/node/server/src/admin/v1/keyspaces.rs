@@ -1,0 +1,322 @@
+//! Keyspaces and their adoptions.
+
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use drover_report::json::{Bootstrap, Legacy, Quota, Served, Tries, present, variant};
+use drover_types::{Reason, Timestamp};
+use drover_wire::proto::v1;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use super::fields::{InBody, InPath, Key};
+use super::moves::{Rate, Whole};
+use crate::admin::call::Call;
+use crate::admin::error::{ApiError, Reply};
+use crate::services::keyspaces::change::Change;
+
+#[derive(Serialize, ToSchema)]
+pub struct Keyspaces {
+    /// Whether a new keyspace adopts its prefix by default.
+    adopt: bool,
+    /// In order of creation, starting with `default`.
+    keyspaces: Vec<Keyspace>,
+    bootstrap: Bootstrap,
+}
+
+#[derive(Serialize, ToSchema)]
+pub struct Keyspace {
+    keyspace_id: u32,
+    name: String,
+    /// `alias`, `switching`, `copying`, `complete` or `dropping`.
+    state: String,
+    /// The prefix of `default` that it was created from.
+    prefix: Option<Key>,
+    legacy: Option<Legacy>,
+    served: Option<Served>,
+    quota: Option<Quota>,
+    /// The start of its route keys, once it has switched.
+    route_prefix: Option<Key>,
+    /// The estimated size of what has been flushed to disk. Only GET reports it.
+    approximate_bytes: Option<u64>,
+    /// The estimated uncompressed size, including unflushed writes.
+    row_bytes: Option<u64>,
+    /// The timestamp from which writes go to the keyspace.
+    switch_ts: Option<String>,
+    /// The key that the copy has reached.
+    cursor: Option<Key>,
+    /// The versions copied so far.
+    rows: u64,
+    /// Whether its adoption holds back garbage collection.
+    holds_gc: bool,
+    /// Whether its adoption or drop has stopped making progress.
+    stalled: bool,
+    tries: Tries,
+}
+
+impl From<v1::KeyspacesStatus> for Keyspaces {
+    fn from(status: v1::KeyspacesStatus) -> Self {
+        let bootstrap = status.bootstrap.unwrap_or_default().into();
+        Self { adopt: status.adopt, keyspaces: status.keyspaces.into_iter().map(Keyspace::from).collect(), bootstrap }
+    }
+}
+
+impl From<v1::Keyspace> for Keyspace {
+    fn from(keyspace: v1::Keyspace) -> Self {
+        Self {
+            keyspace_id: keyspace.id,
+            state: variant(keyspace.state().as_str_name()),
+            legacy: Legacy::of(&keyspace),
+            served: keyspace.served.as_ref().map(Served::from),
+            quota: keyspace.quota.map(Quota::from),
+            name: keyspace.name,
+            prefix: present(Key(keyspace.prefix)),
+            route_prefix: present(Key(keyspace.route_prefix)),
+            approximate_bytes: keyspace.approximate_bytes,
+            row_bytes: keyspace.row_bytes,
+            switch_ts: present(keyspace.switch_ts).map(|raw| Timestamp::from_raw(raw).to_string()),
+            cursor: present(Key(keyspace.cursor)),
+            rows: keyspace.rows,
+            holds_gc: keyspace.holds_gc,
+            stalled: keyspace.stalled,
+            tries: keyspace.tries.unwrap_or_default().into(),
+        }
+    }
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Path)]
+pub struct KeyspacePath {
+    #[param(example = "orders")]
+    name: String,
+}
+
+/// List the keyspaces with their sizes and adoptions
+#[utoipa::path(get, path = "/v1/keyspaces", responses((status = OK, body = Keyspaces)))]
+pub async fn list_keyspaces(Extension(call): Extension<Call>) -> Reply<Keyspaces> {
+    Ok(Json(call.services.keyspaces.list(call.session.caller(), true, call.deadline(0)).await?.into()))
+}
+
+/// Get a keyspace
+#[utoipa::path(get, path = "/v1/keyspaces/{name}", params(KeyspacePath), responses((status = OK, body = Keyspace)))]
+pub async fn get_keyspace(call: Extension<Call>, path: InPath<KeyspacePath>) -> Reply<Keyspace> {
+    let name = path?.0.name;
+    let found = list_keyspaces(call).await?.0.keyspaces.into_iter().find(|keyspace| keyspace.name == name);
+    found.map(Json).ok_or_else(|| unknown(&name))
+}
+
+pub(super) fn unknown(name: &str) -> ApiError {
+    ApiError::refused(StatusCode::NOT_FOUND, "NOT_FOUND", &format!("there is no keyspace {name:?}"))
+}
+
+/// Changes the keyspace `name`. The service reports an unknown name like any other failed precondition.
+async fn change(call: &Call, name: String, change: Change) -> Reply<Keyspace> {
+    let mask = call.mask()?;
+    let result = call.services.keyspaces.change(change, call.deadline(0)).await.map(|changed| mask.apply(changed));
+    if result.as_ref().is_err_and(|error| error.reason == Reason::FailedPrecondition && !error.is_denial()) {
+        let all = call.services.keyspaces.list(call.session.caller(), false, call.deadline(0)).await?;
+        if all.keyspaces.iter().all(|keyspace| keyspace.name != name) {
+            return Err(unknown(&name));
+        }
+    }
+    Ok(Json(result?.into()))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(examples(json!({ "name": "orders", "prefix": "orders/" })))]
+pub struct CreateKeyspace {
+    name: String,
+    /// The prefix of `default` that holds the keys now.
+    prefix: Option<Key>,
+    /// Overrides the policy. Requires `prefix`.
+    adopt: Option<bool>,
+}
+
+/// Create a keyspace
+#[utoipa::path(post, path = "/v1/keyspaces", request_body = CreateKeyspace, responses((status = OK, body = Keyspace)))]
+pub async fn create_keyspace(Extension(call): Extension<Call>, body: InBody<CreateKeyspace>) -> Reply<Keyspace> {
+    let CreateKeyspace { name, prefix, adopt } = body?.0;
+    if prefix == Some(Key::default()) {
+        return Err(ApiError::invalid("the prefix is empty: leave it out to create an empty keyspace"));
+    }
+    let (prefix, request_id, actor) = (prefix.unwrap_or_default().0, call.request_id.clone(), call.actor.clone());
+    let request = v1::CreateKeyspaceRequest { name, prefix, adopt, request_id, actor, timeout_ms: 0 };
+    let create = call.services.keyspaces.create_for(call.session.caller(), request, call.deadline(0));
+    Ok(Json(call.mask()?.apply(create.await?).into()))
+}
+
+/// An absent limit stays as it is.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AdoptKeyspace {
+    /// The longest that one attempt to switch may pause requests.
+    #[schema(value_type = Option<u32>)]
+    max_pause_ms: Option<Whole>,
+    max_bytes_per_second: Option<Rate>,
+}
+
+/// Start an adoption, or change the limits of a running one
+#[utoipa::path(
+    post,
+    path = "/v1/keyspaces/{name}/adopt",
+    params(KeyspacePath),
+    request_body = Option<AdoptKeyspace>,
+    responses((status = OK, body = Keyspace)),
+)]
+pub async fn adopt_keyspace(
+    Extension(call): Extension<Call>,
+    path: InPath<KeyspacePath>,
+    body: InBody<AdoptKeyspace>,
+) -> Reply<Keyspace> {
+    let AdoptKeyspace { max_pause_ms, max_bytes_per_second } = body?.0;
+    let pause = max_pause_ms.map(|ms| ms.0.try_into().map_err(|_| ApiError::invalid("max_pause_ms is too large")));
+    let rate = max_bytes_per_second
+        .map(|rate| rate.0.parse().map_err(|_| ApiError::invalid("max_bytes_per_second is too large")));
+    let request = v1::AdoptKeyspaceRequest {
+        name: path?.0.name,
+        max_pause_ms: pause.transpose()?,
+        max_bytes_per_second: rate.transpose()?,
+        request_id: call.request_id.clone(),
+        actor: call.actor.clone(),
+        timeout_ms: 0,
+    };
+    change(&call, request.name.clone(), request.into()).await
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetLegacy {
+    legacy: Legacy,
+}
+
+/// Forward or refuse requests for an adopted prefix; needs the role `admin`
+#[utoipa::path(
+    post,
+    path = "/v1/keyspaces/{name}/legacy",
+    params(KeyspacePath),
+    request_body = SetLegacy,
+    responses((status = OK, body = Keyspace)),
+)]
+pub async fn set_keyspace_legacy(
+    Extension(call): Extension<Call>,
+    path: InPath<KeyspacePath>,
+    body: InBody<SetLegacy>,
+) -> Reply<Keyspace> {
+    let (name, refuse) = (path?.0.name, body?.0.legacy == Legacy::Refuse);
+    let (request_id, actor) = (call.request_id.clone(), call.actor.clone());
+    let request = v1::SetKeyspaceLegacyRequest { name, refuse, request_id, actor, timeout_ms: 0 };
+    change(&call, request.name.clone(), request.into()).await
+}
+
+/// Close a served keyspace to its protocol's clients; needs the role `admin`
+#[utoipa::path(
+    post,
+    path = "/v1/keyspaces/{name}/detach",
+    params(KeyspacePath),
+    responses((status = OK, body = Keyspace)),
+)]
+pub async fn detach_keyspace(Extension(call): Extension<Call>, path: InPath<KeyspacePath>) -> Reply<Keyspace> {
+    let (name, request_id, actor) = (path?.0.name, call.request_id.clone(), call.actor.clone());
+    let request = v1::DetachKeyspaceRequest { name, request_id, actor, timeout_ms: 0 };
+    change(&call, request.name.clone(), request.into()).await
+}
+
+/// Open a served keyspace to its protocol's clients; needs the role `admin`
+#[utoipa::path(
+    post,
+    path = "/v1/keyspaces/{name}/attach",
+    params(KeyspacePath),
+    responses((status = OK, body = Keyspace)),
+)]
+pub async fn attach_keyspace(Extension(call): Extension<Call>, path: InPath<KeyspacePath>) -> Reply<Keyspace> {
+    let (name, request_id, actor) = (path?.0.name, call.request_id.clone(), call.actor.clone());
+    let request = v1::AttachKeyspaceRequest { name, request_id, actor, ..Default::default() };
+    change(&call, request.name.clone(), request.into()).await
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetHistory {
+    /// The longest that versions are kept. Zero turns the option off.
+    #[schema(value_type = u64)]
+    history_ms: Whole,
+}
+
+/// Keep a served keyspace's old versions until its clients compact them; needs the role `admin`
+#[utoipa::path(
+    post,
+    path = "/v1/keyspaces/{name}/history",
+    params(KeyspacePath),
+    request_body = SetHistory,
+    responses((status = OK, body = Keyspace)),
+)]
+pub async fn set_keyspace_history(
+    Extension(call): Extension<Call>,
+    path: InPath<KeyspacePath>,
+    body: InBody<SetHistory>,
+) -> Reply<Keyspace> {
+    let (name, request_id, actor) = (path?.0.name, call.request_id.clone(), call.actor.clone());
+    let request =
+        v1::SetKeyspaceHistoryRequest { name, request_id, actor, history_ms: body?.0.history_ms.0, timeout_ms: 0 };
+    change(&call, request.name.clone(), request.into()).await
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetQuota {
+    /// The limit on the live keys and values. `null` removes it.
+    #[schema(value_type = Option<u64>, required, minimum = 1)]
+    #[serde(deserialize_with = "Option::deserialize")]
+    bytes: Option<Whole>,
+}
+
+/// Set or remove a keyspace's quota
+#[utoipa::path(
+    post,
+    path = "/v1/keyspaces/{name}/quota",
+    params(KeyspacePath),
+    request_body = SetQuota,
+    responses((status = OK, body = Keyspace)),
+)]
+pub async fn set_keyspace_quota(
+    Extension(call): Extension<Call>,
+    path: InPath<KeyspacePath>,
+    body: InBody<SetQuota>,
+) -> Reply<Keyspace> {
+    let (name, request_id, actor) = (path?.0.name, call.request_id.clone(), call.actor.clone());
+    let bytes = body?.0.bytes.map(|bytes| bytes.0);
+    let request = v1::SetKeyspaceQuotaRequest { name, bytes, request_id, actor, timeout_ms: 0 };
+    change(&call, request.name.clone(), request.into()).await
+}
+
+/// Delete a keyspace with its keys, or the name of an alias; needs the role `admin`
+#[utoipa::path(
+    post,
+    path = "/v1/keyspaces/{name}/drop",
+    params(KeyspacePath),
+    responses((status = OK, body = Keyspace)),
+)]
+pub async fn drop_keyspace(Extension(call): Extension<Call>, path: InPath<KeyspacePath>) -> Reply<Keyspace> {
+    let (name, request_id, actor) = (path?.0.name, call.request_id.clone(), call.actor.clone());
+    let request = v1::DropKeyspaceRequest { name, request_id, actor, timeout_ms: 0 };
+    change(&call, request.name.clone(), request.into()).await
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct KeyspacePolicy {
+    adopt: bool,
+}
+
+/// Choose whether a new keyspace adopts its prefix by default
+#[utoipa::path(
+    post,
+    path = "/v1/keyspace-policy",
+    request_body = KeyspacePolicy,
+    responses((status = OK, body = Keyspaces)),
+)]
+pub async fn set_keyspace_policy(Extension(call): Extension<Call>, body: InBody<KeyspacePolicy>) -> Reply<Keyspaces> {
+    let (adopt, request_id, actor) = (body?.0.adopt, call.request_id.clone(), call.actor.clone());
+    let request = v1::SetKeyspacePolicyRequest { adopt, request_id, actor, timeout_ms: 0 };
+    Ok(Json(call.mask()?.apply(call.services.keyspaces.change_policy(request.into(), call.deadline(0)).await?).into()))
+}

@@ -1,0 +1,138 @@
+//! The errors that keep a node from starting, or end it.
+
+use std::time::Duration;
+
+use drover_datadir::{DataDir, DataDirError};
+use drover_raftlog::{LogError, NodeLog};
+use drover_transport::{IdentityError, PeerPool};
+use drover_types::StoreId;
+
+use super::reversion::Reversion;
+use crate::listen::ListenError;
+
+/// Why a node failed to start or had to exit.
+#[derive(Debug, thiserror::Error)]
+pub enum NodeError {
+    /// A port cannot be opened.
+    #[error(transparent)]
+    Listen(#[from] ListenError),
+    /// The configuration does not yield a valid initial catalog.
+    #[error("bootstrap: {0}")]
+    Bootstrap(#[from] drover_types::Error),
+    /// The data directory cannot be used.
+    #[error(transparent)]
+    Data(#[from] DataDirError),
+    /// The Raft log cannot be opened.
+    #[error("the Raft log cannot be opened, so no replica on this node can start: {0}")]
+    Log(#[from] LogError),
+    /// The stores of the replicas cannot be set up.
+    #[error("the stores of this node cannot be set up: {0}")]
+    Store(#[from] drover_mvcc::StoreError),
+    /// The `peers` file cannot be read.
+    #[error("cannot use the peers file: {0}")]
+    Peers(#[from] IdentityError),
+    /// An address is invalid, or the gRPC server failed.
+    #[error("the gRPC server failed: {0}")]
+    Grpc(#[from] tonic::transport::Error),
+    /// A system call failed.
+    #[error("{what}: {source}")]
+    Io {
+        /// The failed operation.
+        what: &'static str,
+        /// The operating system's error.
+        source: std::io::Error,
+    },
+    /// The cluster rejected this node.
+    #[error("the cluster refuses this node: {0}")]
+    Refused(drover_types::Error),
+    /// An essential component failed or exited.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// Stands in for a variant, which the released enum cannot get.
+#[derive(Debug, thiserror::Error)]
+#[error("{why}")]
+struct Restart {
+    why: String,
+    resume: Option<Resume>,
+}
+
+/// Which directory a node that has restarted itself waits for. It founds no cluster, as it might on an empty one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Resume {
+    /// The one that it had.
+    Store(StoreId),
+    /// That of any node, because its own is gone.
+    AnyIdentity,
+}
+
+impl NodeError {
+    pub(crate) fn refused(error: drover_types::Error) -> Self {
+        Self::Refused(error.into())
+    }
+
+    pub(crate) fn restart(why: String, resume: Option<Resume>) -> Self {
+        Self::Io { what: "this node must restart", source: std::io::Error::other(Restart { why, resume }) }
+    }
+
+    fn as_restart(&self) -> Option<&Restart> {
+        let Self::Io { source, .. } = self else { return None };
+        source.get_ref()?.downcast_ref()
+    }
+
+    /// Whether the node stopped in order to heal, which it does at its next start.
+    pub fn wants_restart(&self) -> bool {
+        self.as_restart().is_some()
+    }
+
+    /// What to pass to that start. `None` if the node had no identity yet.
+    pub fn resume(&self) -> Option<Resume> {
+        self.as_restart()?.resume
+    }
+}
+
+/// Completes on a fatal error: the server exited, the log failed or lost entries, or the cluster rejected this node.
+pub(super) async fn fail(
+    server: tokio::task::JoinHandle<()>,
+    log: &NodeLog,
+    announced: tokio::task::JoinHandle<Option<drover_types::Error>>,
+    mut replaced: tokio::sync::watch::Receiver<Option<drover_types::Error>>,
+    reversion: Reversion,
+    data: &DataDir,
+    peers: &PeerPool,
+) -> NodeError {
+    let refused = async {
+        match announced.await {
+            Ok(Some(error)) => NodeError::refused(error),
+            // The node is being stopped.
+            Ok(None) => std::future::pending().await,
+            Err(error) => NodeError::Failed(format!("the node's heartbeat task failed: {error}")),
+        }
+    };
+    let replaced = async {
+        match replaced.wait_for(Option::is_some).await.map(|known| known.clone()) {
+            Ok(Some(error)) => NodeError::Refused(error),
+            Ok(None) | Err(_) => std::future::pending().await,
+        }
+    };
+    let log_failed = async {
+        loop {
+            if let Some(error) = log.failure().filter(|_| log.has_stopped()) {
+                return NodeError::Failed(format!("the Raft log of this node failed: {error}"));
+            }
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    };
+    tokio::select! {
+        ended = server => match ended {
+            Ok(()) => NodeError::Failed("the gRPC server exited unexpectedly".to_owned()),
+            Err(error) => NodeError::Failed(format!("the gRPC server task failed: {error}")),
+        },
+        error = log_failed => error,
+        error = refused => error,
+        error = replaced => error,
+        error = reversion.failure(data, peers) => error,
+    }
+}

@@ -1,0 +1,226 @@
+//! Lets messages from a leader or a candidate reach a replica only if both logs belong to the same history.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use drover_guards::{
+    Guard, {self as guards},
+};
+use drover_raftgroup::Group;
+use drover_raftlog::NodeLog;
+use drover_rafttypes::{LogId, TypeConfig, Vote};
+use drover_transport::{EndpointError, PeerPool};
+use drover_types::NodeId;
+use openraft::async_runtime::WatchReceiver;
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
+use parking_lot::Mutex;
+use prost::Message;
+use tokio::sync::watch;
+
+use super::answer::{
+    Answer, PORT, Question, {self},
+};
+use super::excerpt::{Finding, Fingerprint};
+use crate::status::Nodes;
+
+const ASK_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a refusal holds before the node is asked again.
+const REFUSAL_TTL: Duration = Duration::from_secs(1);
+/// A peer needs no check if it had been connected for this long at the replica's last contact with a leader or quorum.
+/// The group's leader has then already checked it.
+const SETTLED: Duration = Duration::from_secs(5);
+/// If a peer has been connected for this long and still cannot be queried, the replica checks only its log ids. The
+/// link may work in one direction only, and the group may have no other leader.
+const MAX_UNASKED: Duration = Duration::from_secs(10);
+
+/// Checks the messages to one replica.
+pub struct ForkCheck {
+    group: Arc<Group>,
+    log: Arc<NodeLog>,
+    peers: Arc<PeerPool>,
+    nodes: Arc<Nodes>,
+    verdicts: Mutex<BTreeMap<NodeId, Verdict>>,
+    /// Makes a leader's concurrent messages share one exchange.
+    asking: tokio::sync::Mutex<()>,
+    /// The evidence, once a majority has proven to have another history.
+    forked: watch::Sender<Option<String>>,
+}
+
+/// The sender of a message.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Sender {
+    node: NodeId,
+    term: u64,
+    leads: bool,
+}
+
+#[derive(Clone)]
+struct Verdict {
+    about: Sender,
+    at: Instant,
+    result: Result<(), String>,
+}
+
+impl ForkCheck {
+    pub fn new(group: Arc<Group>, log: Arc<NodeLog>, peers: Arc<PeerPool>, nodes: Arc<Nodes>) -> Self {
+        let (verdicts, asking, forked) = Default::default();
+        Self { group, log, peers, nodes, verdicts, asking, forked }
+    }
+
+    /// Completes with the evidence once the replica must stop. It refuses every leader and candidate from then on.
+    pub async fn forked(&self) -> String {
+        let found = self.forked.subscribe().wait_for(Option::is_some).await.ok().and_then(|found| found.clone());
+        found.expect("`self` keeps the channel open")
+    }
+
+    pub async fn admit_append(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), EndpointError> {
+        let ids = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
+        let evidence = self.evidence_in(request.vote, ids);
+        self.admit(sender(request.vote, true), evidence).await
+    }
+
+    pub async fn admit_snapshot(&self, vote: Vote, last: Option<LogId>) -> Result<(), EndpointError> {
+        self.admit(sender(vote, true), self.evidence_in(vote, last.into_iter())).await
+    }
+
+    pub async fn admit_candidate(&self, request: &VoteRequest<TypeConfig>) -> Result<(), EndpointError> {
+        // Raft refuses a candidate that is behind, and its response tells the candidate so.
+        if request.last_log_id < self.group.raft().metrics().borrow_watched().local_committed {
+            return Ok(());
+        }
+        self.admit(sender(request.vote, false), None).await
+    }
+
+    /// Returns evidence of a fork that the leader's message contains by itself, without a log comparison.
+    fn evidence_in(&self, vote: Vote, mut ids: impl Iterator<Item = LogId>) -> Option<String> {
+        let (committed, mine) = (answer::committed(&self.group), self.vote());
+        let (leader, term) = (vote.leader_id.voted_for, vote.leader_id.term);
+        if mine.committed && mine.leader_id.term == term && mine.leader_id.voted_for != leader {
+            return Some(format!("nodes {} and {leader} have both led term {term}", mine.leader_id.voted_for));
+        }
+        let committed = committed.filter(|_| self.must_have_committed(sender(vote, true)))?;
+        ids.any(|id| committed.excludes(Fingerprint::of_id(id))).then(|| lacks(NodeId(leader), committed.index))
+    }
+
+    /// Whether Raft promises that `sender` has every entry that this replica has committed.
+    fn must_have_committed(&self, sender: Sender) -> bool {
+        let committed_in = answer::committed(&self.group).map_or(0, |entry| entry.term);
+        sender.leads && sender.term >= committed_in.max(self.vote().leader_id.term)
+    }
+
+    fn vote(&self) -> Vote {
+        self.group.raft().server_metrics().borrow_watched().vote
+    }
+
+    async fn admit(&self, sender: Sender, evidence: Option<String>) -> Result<(), EndpointError> {
+        if !guards::on(Guard::ForkRefused) {
+            return Ok(());
+        }
+        let result = match self.recall(sender, evidence.is_some()) {
+            Some(result) => result,
+            None => Box::pin(self.examine_once(sender, evidence)).await,
+        };
+        result.map_err(|why| EndpointError(format!("{why}; nothing was changed")))
+    }
+
+    /// Returns the verdict if it is known without querying the sender. Histories can fork only while the nodes are
+    /// disconnected, so an admission stays valid for as long as the connection lasts.
+    fn recall(&self, sender: Sender, has_evidence: bool) -> Option<Result<(), String>> {
+        if let Some(evidence) = &*self.forked.borrow() {
+            return Some(Err(evidence.clone()));
+        }
+        let connected = self.peers.inbound_age(sender.node).unwrap_or_default();
+        let known = self.verdicts.lock().get(&sender.node).cloned();
+        let is_admitted = match known {
+            Some(Verdict { about, at, result: Err(why) }) => {
+                return (about == sender && at.elapsed() < REFUSAL_TTL).then_some(Err(why));
+            }
+            Some(Verdict { about, at, .. }) if about == sender && at.elapsed() <= connected => true,
+            Some(_) | None => self.group.last_contact().is_some_and(|silence| silence + SETTLED < connected),
+        };
+        (is_admitted && !has_evidence).then_some(Ok(()))
+    }
+
+    async fn examine_once(&self, sender: Sender, evidence: Option<String>) -> Result<(), String> {
+        // A candidate that does not answer must not hold up the leader.
+        let _alone = if sender.leads { Some(self.asking.lock().await) } else { None };
+        if let Some(result) = self.recall(sender, evidence.is_some()) {
+            return result;
+        }
+        let result = match self.examine(sender, evidence.clone()).await {
+            Ok(result) => result,
+            Err(error) if evidence.is_none() && self.peers.inbound_age(sender.node) > Some(MAX_UNASKED) => {
+                let (group, node) = (self.group.id(), sender.node);
+                tracing::info!(%group, %node, error, "cannot compare the logs; checking only the ids of entries");
+                Ok(())
+            }
+            Err(error) => return Err(format!("the logs cannot be compared yet: {error}")),
+        };
+        self.verdicts.lock().insert(sender.node, Verdict { about: sender, at: Instant::now(), result: result.clone() });
+        result
+    }
+
+    /// Compares the logs. The inner result is the verdict. The outer error means that there is none yet: the sender did
+    /// not answer, or a fork is suspected but unproven.
+    async fn examine(&self, sender: Sender, evidence: Option<String>) -> Result<Result<(), String>, String> {
+        let (node, group, committed) = (sender.node, self.group.id(), answer::committed(&self.group));
+        let (must_have_committed, index) = (self.must_have_committed(sender), committed.map_or(0, |last| last.index));
+        if self.group.raft().metrics().borrow_watched().last_log_index.is_none() && evidence.is_none() {
+            // Raft's metrics are also empty until its task has first run, and a leader may be faster.
+            return if committed.is_none() { Ok(Ok(())) } else { Err("this replica is starting".to_owned()) };
+        }
+        let finding = match self.ask(node, index, false).await? {
+            Some(Answer { log: theirs, .. }) => {
+                answer::read(&self.log, &self.group, committed, theirs.commit_index(), index).await.compare(&theirs)
+            }
+            None => Finding::Agrees,
+        };
+        let proof = evidence.or(match finding {
+            Finding::Contradicts(at) => Some(format!("its log and that of node {node} differ at or before entry {at}")),
+            Finding::Lacks(at) if must_have_committed => Some(lacks(node, at)),
+            // Such a candidate cannot win in a correct history, so a refusal delays no election.
+            Finding::Lacks(at) if !sender.leads => return Ok(Err(lacks(node, at))),
+            Finding::Agrees | Finding::Unproven | Finding::Lacks(_) => None,
+        });
+        let is_in_doubt = proof.is_none() && finding == Finding::Unproven && must_have_committed;
+        let doubt = if is_in_doubt { self.doubt(node, index).await } else { None };
+        let Some(why) = proof.clone().or(doubt) else { return Ok(Ok(())) };
+        if sender.leads && self.ask(node, index, true).await?.is_some_and(|it| it.proven_term == Some(sender.term)) {
+            self.forked.send_replace(Some(why.clone()));
+        } else if proof.is_some() {
+            self.nodes.repairs.forks.dispute(group, &why);
+        } else {
+            // Do not cache a verdict: the leadership proof may just have been slow. If the leader needs this replica
+            // for its majority, `MAX_UNASKED` ends the wait.
+            return Err(format!("{why}, and has not proven a majority"));
+        }
+        Ok(Err(why))
+    }
+
+    /// Returns a reason to suspect a fork if a connected voter was restored from an old disk image. Its vote may have
+    /// elected a leader that lacks acknowledged entries.
+    async fn doubt(&self, leader: NodeId, committed: u64) -> Option<String> {
+        let voters = Vec::from_iter(self.group.raft().voter_ids().map(NodeId));
+        let asked = voters.into_iter().filter(|node| self.peers.is_connected(*node)).map(|node| async move {
+            self.ask(node, committed, false).await.ok()?.filter(|answer| answer.is_outdated).map(|_| node)
+        });
+        let restored = futures::future::join_all(asked).await.into_iter().flatten().next()?;
+        Some(format!("node {restored} has voted from an older copy of its disk, and node {leader} may lack entries"))
+    }
+
+    /// Returns `None` if the node runs a release before 0.8.
+    async fn ask(&self, node: NodeId, committed: u64, wants_proof: bool) -> Result<Option<Answer>, String> {
+        let question = Question { group: self.group.id().0, committed, wants_proof }.encode_to_vec().into();
+        let answer = self.peers.ask_port(node, PORT, question, tokio::time::Instant::now() + ASK_TIMEOUT).await;
+        answer.map_err(|error| error.to_string())?.map(Answer::decode).transpose().map_err(|error| error.to_string())
+    }
+}
+
+fn sender(vote: Vote, leads: bool) -> Sender {
+    Sender { node: NodeId(vote.leader_id.voted_for), term: vote.leader_id.term, leads }
+}
+
+fn lacks(node: NodeId, index: u64) -> String {
+    format!("node {node} lacks entry {index}, which this replica has committed")
+}

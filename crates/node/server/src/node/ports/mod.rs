@@ -1,0 +1,134 @@
+//! The node's ports, which stay open from before it has an id until it exits.
+
+mod directory;
+mod etcd;
+mod redis;
+pub(super) mod report;
+
+use std::sync::Arc;
+
+use drover_catalog::AdvertisedPort;
+use drover_config::{Config, PORTS};
+use drover_front::metrics::Metrics;
+use drover_front::{Authority, Ingress};
+use drover_kit::socket::{Bound, Listener};
+use drover_seams::is_simulated;
+use drover_transport::PeerPool;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+use crate::admin::{AdminServer, Api, ReadinessSlot};
+use crate::connections::ConnectionLimits;
+use crate::listen::{Incoming, ListenError, listen, listen_for_nodes};
+use crate::status::Nodes;
+use crate::tls::NodeTls;
+
+/// How each of [`PORTS`] starts.
+const STARTS: [(&str, Start); PORTS.len()] = [
+    ("etcd", etcd::start),
+    ("redis", redis::start),
+    ("aws", start_aws),
+    ("s3", |config, bound| drover_s3::start(config, bound).into()),
+];
+
+type Start = fn(&Config, Bound) -> Started;
+/// Runs once the node has joined its cluster, with a configuration that has the ids.
+type OnJoin = Box<dyn FnOnce(&Config, &Arc<Nodes>, &Arc<PeerPool>) + Send + Sync>;
+
+/// An optional port that accepts connections.
+pub(crate) struct Started {
+    listener: Listener,
+    on_join: OnJoin,
+}
+
+impl Started {
+    /// Connects the port to the running node.
+    pub fn join(self, config: &Config, nodes: &Arc<Nodes>, peers: &Arc<PeerPool>) -> Listener {
+        (self.on_join)(config, nodes, peers);
+        self.listener
+    }
+}
+
+/// For a port that needs nothing of the cluster but its keyspaces.
+impl From<Listener> for Started {
+    fn from(listener: Listener) -> Self {
+        Self { listener, on_join: Box::new(|_, _, _| {}) }
+    }
+}
+
+/// The bound gRPC port, and the running servers of the others.
+pub(crate) struct Ports {
+    pub grpc: Incoming,
+    /// A simulated node has no admin server.
+    pub admin: Option<JoinHandle<std::io::Result<()>>>,
+    pub optional: Vec<Started>,
+    pub api: Arc<Api>,
+    pub ingress: Arc<Ingress>,
+    pub metrics: Arc<Metrics>,
+    pub readiness: Arc<ReadinessSlot>,
+    pub tls: Arc<NodeTls>,
+    /// Stops the running servers.
+    pub stop: CancellationToken,
+}
+
+impl Ports {
+    pub async fn open(config: &Config, tls: Arc<NodeTls>) -> Result<Self, ListenError> {
+        let stop = CancellationToken::new();
+        let (metrics, authority) = (Arc::new(Metrics::new()), Authority::new(config.enforces_authentication()));
+        if let Some(certificates) = &tls.certificates {
+            authority.follow_cluster_key(Arc::clone(certificates));
+        }
+        let inflight_bytes = usize::try_from(config.limits.inflight_bytes.0).unwrap_or(usize::MAX);
+        let ingress = Ingress::new(Arc::clone(&metrics), authority, inflight_bytes);
+        tls.acceptor.audit_in(Arc::clone(ingress.events()));
+        let served = config.ports().flat_map(|(port, _)| port.serves).map(|one| (one.protocol.name, one.name(config)));
+        ingress.record(&served.collect::<Vec<_>>(), config.slow.threshold, config.slow.entries as usize);
+        let api = Api::new(config, Arc::clone(&tls), Arc::clone(&ingress));
+        let admin = match is_simulated() {
+            true => None,
+            false => Some(AdminServer::bind(config.node.admin_listen).await?.with_api(Arc::clone(&api))),
+        };
+        let grpc = listen_for_nodes("node.grpc_listen", config.node.grpc_listen).await?;
+        let mut optional = Vec::new();
+        for (spec, address) in config.ports() {
+            let (socket, limits) = (listen(spec.setting, address).await?, ConnectionLimits::per_port(config));
+            let port = ingress.port(spec.name, limits.clients, limits.reserved);
+            let keyspaces = spec.serves.iter().map(|served| {
+                let step = served.protocol.has_revisions().then(|| config.etcd_timestamp_step());
+                ingress.serve(served.name(config), served.protocol.name, step)
+            });
+            let (acceptor, metrics) = (Arc::clone(&tls.acceptor), Arc::clone(&metrics));
+            let (_, start) = STARTS.iter().find(|(name, _)| *name == spec.name).expect("every port has a row");
+            optional
+                .push(start(config, Bound::new(socket, port, keyspaces.collect(), acceptor, metrics, stop.clone())));
+        }
+        tls.report(&metrics, stop.clone());
+        let readiness = Arc::new(ReadinessSlot::new());
+        let admin = admin.map(|admin| {
+            let (readiness, metrics) = (Arc::clone(&readiness), Arc::clone(&metrics));
+            tokio::spawn(admin.serve(readiness, metrics, stop.clone().cancelled_owned()))
+        });
+        Ok(Self { grpc, admin, optional, api, ingress, metrics, readiness, tls, stop })
+    }
+}
+
+/// Describes the node's ports for the catalog.
+pub(super) fn capabilities(config: &Config, has_tls: bool) -> Vec<String> {
+    let ports = config.ports().flat_map(|(port, listen)| {
+        let (scheme, address) =
+            (port.schemes[usize::from(has_tls)], config.advertised(listen, (port.advertise)(config)));
+        port.serves.iter().map(move |served| {
+            AdvertisedPort::capability(served.protocol.name, served.name(config), scheme, address.as_str())
+        })
+    });
+    ports.collect()
+}
+
+fn start_aws(config: &Config, Bound { socket, port, keyspaces, acceptor, metrics, stop, .. }: Bound) -> Started {
+    let (limit, per_queue) = (config.sqs.max_sampled_queues as usize, config.sqs.metrics_per_queue);
+    let backlogs = drover_aws::sqs::report_backlogs(keyspaces[1].clone(), limit, per_queue);
+    let apis = [drover_aws::dynamodb::api(), drover_aws::sqs::api()].into_iter().zip(keyspaces).collect();
+    let server = drover_aws::Server::listen(config, socket, port, apis, acceptor, metrics, &stop);
+    server.listener().spawn(backlogs);
+    server.listener().clone().into()
+}

@@ -1,0 +1,110 @@
+//! Verifies a store's files on disk, to confirm or clear a suspected fault, or before a snapshot is sent.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_fsm::FsmHandle;
+use drover_guards::{
+    Guard, {self as guards},
+};
+use drover_mvcc::scrub::table::Table;
+use drover_mvcc::scrub::{disk, manifest};
+use drover_raftgroup::Group;
+use drover_types::healing::Grade;
+
+use crate::node::aside;
+
+/// Leaves part of the disk's bandwidth to the Raft log.
+const BYTES_PER_SECOND: f64 = 512e6;
+
+/// A failed check of a file or directory.
+pub(in crate::node) struct Failure {
+    pub path: PathBuf,
+    pub error: io::Error,
+}
+
+impl Failure {
+    pub fn grade(&self) -> Grade {
+        Grade::of(&self.error)
+    }
+
+    /// Reports it as a failure of the store.
+    pub fn report(&self, fsm: &FsmHandle) -> String {
+        let state = if self.grade() == Grade::Proof { "store is corrupt" } else { "store cannot be read" };
+        let why = format!("{state}: {}: {}", self.path.display(), self.error);
+        fsm.report_evidence(self.grade(), &why);
+        why
+    }
+}
+
+/// Verifies the live SST files that the error message `why` mentions, and then all others if `reads_all`.
+pub(super) async fn verify_tables(fsm: &FsmHandle, why: &str, reads_all: bool) -> Result<(), Failure> {
+    // Hold the store only to list its files. Holding it while they are read would delay the replica's removal.
+    let list = || {
+        let fsm = fsm.clone();
+        aside(move || {
+            fsm.with_store(|store| {
+                let failed = |error| Failure { path: store.dir().to_owned(), error: io::Error::other(error) };
+                store.table_files().map_err(failed)
+            })
+        })
+    };
+    let mut tables = Vec::from_iter(list().await?);
+    let is_named = |path: &Path| path.file_name().is_some_and(|name| why.contains(&*name.to_string_lossy()));
+    tables.retain(|(path, _)| reads_all || is_named(path));
+    tables.sort_by_key(|(path, _)| !is_named(path));
+    for (path, bytes) in tables {
+        let file = path.clone();
+        if let Err(error) = aside(move || verify_table(&file, bytes)).await
+            && list().await?.contains_key(&path)
+        {
+            return Err(Failure { path, error });
+        }
+    }
+    Ok(())
+}
+
+/// Verifies the live store's small files through a checkpoint in `scratch`, and returns its directory. Blocks.
+pub(in crate::node) fn verify_control_files(fsm: &FsmHandle, scratch: &Path) -> Result<PathBuf, Failure> {
+    fsm.with_store(|store| {
+        let path = store.dir().to_owned();
+        // The replica's directory holds `ACTIVE`.
+        path.ancestors().take(2).for_each(disk::evict_control_files);
+        match fsm.check_active().and_then(|()| manifest::verify(store, scratch)) {
+            Ok(()) => Ok(path),
+            Err(error) => Err(Failure { path, error }),
+        }
+    })
+}
+
+/// Verifies a snapshot before it is sent. Otherwise the receiver would fail on damage that this node has not found yet,
+/// and be blamed for it.
+pub(super) async fn verify_snapshot(group: Option<Arc<Group>>, dir: PathBuf) -> Result<(), String> {
+    if !guards::on(Guard::SnapshotVerifiedAtSource) {
+        return Ok(());
+    }
+    let fsm = group.ok_or("the replica is not running")?.fsm().clone();
+    let known = fsm.failure().borrow().clone();
+    known.map_or(Ok(()), Err)?;
+    let verify = move || {
+        let entries = dir.read_dir().and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        let paths = entries.map_err(|error| Failure { path: dir, error })?.into_iter().map(|entry| entry.path());
+        paths.filter(|path| path.extension().is_some_and(|extension| extension == "sst")).try_for_each(|path| {
+            let verified = path.metadata().and_then(|found| verify_table(&path, found.len() as usize));
+            verified.map_err(|error| Failure { path, error })
+        })
+    };
+    // Report outside the blocking task. A cancelled caller deletes the directory, and the resulting read error must not
+    // count as a store failure.
+    aside(verify).await.map_err(|failure| failure.report(&fsm))
+}
+
+fn verify_table(path: &Path, bytes: usize) -> io::Result<()> {
+    let mut table = Table::open(path, bytes)?;
+    while let bytes @ 1.. = table.verify_next()? {
+        std::thread::sleep(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND));
+    }
+    Ok(())
+}

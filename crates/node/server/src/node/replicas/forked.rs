@@ -1,0 +1,73 @@
+//! Stops a replica whose history has forked from the majority's, and sets its files aside for the operator.
+//!
+//! The node applies the whole log to the store first, because the log is deleted when the replica is replaced. The
+//! store lacks unflushed writes, and the replica may not know that its last entries were committed.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use drover_coordinator::Replica;
+use drover_datadir::untrusted::Cause;
+use drover_fsm::{FsmStateMachine, Severity};
+use drover_raftgroup::Group;
+use drover_seams::blocking;
+use drover_types::{GroupId, ReplicaId};
+use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
+
+use super::Replicas;
+use crate::node::{aside, reversion};
+
+/// The pause between two attempts to set the files aside.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+impl Replicas {
+    pub(super) async fn stop_forked(&self, group: &Group, replica: ReplicaId, evidence: &str) {
+        let (id, why) = (group.id(), format!("its history has forked from the majority's: {evidence}"));
+        self.mark(id, replica, Cause::Forked, &why);
+        tracing::error!(group = %id, %why, "the replica has stopped; `drover health` says how to export its writes");
+        self.parts.service.withdraw(id);
+        self.parts.directory.set(id, Replica::Stopped(why.clone()));
+        group.shutdown().await;
+        // Schedule an immediate attempt to reopen the replica. That attempt sets the files aside.
+        self.faults().stopped(id, replica, Some(Severity::Fatal), Some(Instant::now()));
+        // Restart the node if the catalog group has forked. Catalog caches accept only newer versions, and those from
+        // the losing history may be ahead of the cluster's.
+        if id == GroupId::DEFAULT && !self.parts.untrusted.has_unsaved() {
+            let why = format!("its copy of the catalog is wrong, because {why}");
+            self.parts.reversion.restart(why, reversion::Cause::CatalogForked);
+        }
+    }
+
+    /// Sets the closed store of `replica` aside with its whole log applied, if it has forked. Safe to repeat.
+    pub(super) async fn preserve_fork(&self, group: GroupId, replica: ReplicaId) -> Result<(), String> {
+        if self.parts.untrusted.get(group, replica).is_none_or(|mark| mark.cause != Cause::Forked) {
+            return Ok(());
+        }
+        self.set_fork_aside(group, replica).await.map_err(|error| {
+            self.faults().stopped(group, replica, Some(Severity::Fatal), Some(Instant::now() + RETRY_DELAY));
+            format!("its history has forked, and its files cannot be set aside yet: {error}")
+        })
+    }
+
+    async fn set_fork_aside(&self, group: GroupId, replica: ReplicaId) -> io::Result<()> {
+        let (env, dir) = (self.env.clone(), self.parts.data.group(group));
+        if !blocking::here(|| self.check_own_files().and_then(|()| dir.try_exists()))? {
+            return Ok(());
+        }
+        let (mut machine, fsm) = aside(move || FsmStateMachine::open(env, &dir, group)).await?;
+        let mut log = self.parts.log.group(group).get_log_reader().await;
+        loop {
+            let next = machine.applied_state().await?.0.map_or(0, |applied| applied.index + 1);
+            let entries = log.limited_get_log_entries(next, u64::MAX).await?;
+            if entries.is_empty() {
+                break;
+            }
+            let entries = Vec::from_iter(entries.into_iter().map(|entry| Ok((entry, None))));
+            machine.apply(futures::stream::iter(entries)).await?;
+        }
+        fsm.flush().await?;
+        drop((machine, fsm));
+        self.wait_closed(group).await.map_err(io::Error::other)?;
+        blocking::here(|| self.parts.untrusted.set_aside(group, replica))
+    }
+}

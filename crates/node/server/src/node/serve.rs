@@ -1,0 +1,224 @@
+//! Starts the node's gRPC server and registers its metric samplers.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use drover_catalog::GroupState;
+use drover_config::Config;
+use drover_coordinator::{GroupDirectory, Replica};
+use drover_datadir::disk::DiskState;
+use drover_front::Ingress;
+use drover_front::metrics::{Metrics, follow_total, gauge_value};
+use drover_raftlog::NodeLog;
+use drover_transport::{InternalServer, PeerPool};
+use drover_types::{GroupId, NodeId};
+use drover_wire::proto;
+use drover_wire::proto::v1::activity_server::ActivityServer;
+use drover_wire::proto::v1::auth_server::AuthServer;
+use drover_wire::proto::v1::balance_server::BalanceServer;
+use drover_wire::proto::v1::cluster_server::ClusterServer;
+use drover_wire::proto::v1::compat_server::CompatServer;
+use drover_wire::proto::v1::distribution_server::DistributionServer;
+use drover_wire::proto::v1::history_server::HistoryServer;
+use drover_wire::proto::v1::init_server::InitServer;
+use drover_wire::proto::v1::keyspaces_server::KeyspacesServer;
+use drover_wire::proto::v1::kv_server::KvServer;
+use drover_wire::proto::v1::merge_server::MergeServer;
+use drover_wire::proto::v1::objects_server::ObjectsServer;
+use drover_wire::proto::v1::reservations_server::ReservationsServer;
+use drover_wire::proto::v1::txn_server::TxnServer;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
+use tonic_health::server::HealthReporter;
+
+use super::member::Member;
+use super::peers::PeerService;
+use super::strays::Strays;
+use super::{NodeClock, NodeError};
+use crate::grpc::GrpcServer;
+use crate::lifecycle::dropped_log_lines;
+use crate::listen::Incoming;
+use crate::planner::PlannerDriver;
+use crate::services::activity::ActivityService;
+use crate::services::auth::AuthService;
+use crate::services::balance::BalanceService;
+use crate::services::diagnostics::DiagnosticsService;
+use crate::services::history::HistoryService;
+use crate::services::keyspaces::KeyspacesService;
+use crate::services::merge::MergeService;
+use crate::services::objects::ObjectsService;
+use crate::services::reservations::ReservationService;
+use crate::services::{ClusterService, CompatService, DistributionService, KvService, Sessions, TxnService};
+use crate::status::{leads_majority, sample};
+
+/// Spawns the gRPC server, which runs until `stop`.
+///
+/// # Errors
+/// If the reflection service cannot be built.
+pub fn start(
+    config: &Config,
+    incoming: Incoming,
+    planner: Arc<PlannerDriver>,
+    peer_service: Arc<PeerService>,
+    member: Arc<Member>,
+    ingress: &Arc<Ingress>,
+    stop: CancellationToken,
+) -> Result<(JoinHandle<()>, HealthReporter), NodeError> {
+    let peers = peer_service.pool();
+    let nodes = Arc::clone(&planner.nodes);
+    let diagnostics = DiagnosticsService::server(config, &nodes);
+    let balance = BalanceServer::new(BalanceService { nodes: Arc::clone(&nodes), planner });
+    let front = Arc::clone(&nodes.view().front);
+    let tls = Arc::clone(&nodes.view().tls);
+    let message_bytes = config.message_bytes();
+    let kv = KvServer::new(KvService::with(Sessions::FromPort, Arc::clone(&front)))
+        .max_decoding_message_size(message_bytes)
+        .max_encoding_message_size(usize::MAX);
+    let cluster = ClusterService::with(
+        Sessions::FromPort,
+        config.cluster.id,
+        Arc::clone(&nodes),
+        Arc::clone(&front),
+        Arc::clone(&peers),
+    );
+    let cluster = ClusterServer::new(cluster).max_decoding_message_size(message_bytes);
+    let merge = MergeServer::new(MergeService::new(Arc::clone(&front), Arc::clone(&nodes), config.job_options()));
+    let distribution = DistributionService::with(
+        Sessions::FromPort,
+        config.cluster.id,
+        Arc::clone(&front),
+        nodes,
+        config.job_options(),
+    );
+    let distribution = DistributionServer::new(distribution).max_decoding_message_size(message_bytes);
+    let compat = CompatServer::new(CompatService::new(Arc::clone(&front))).max_decoding_message_size(message_bytes);
+    let reservations = ReservationsServer::new(ReservationService);
+    let txn = TxnServer::new(TxnService::with(Sessions::FromPort, Arc::clone(&front)))
+        .max_decoding_message_size(message_bytes);
+    let internal = InternalServer::serving(Arc::clone(&peers), peer_service);
+    let (health, health_service) = tonic_health::server::health_reporter();
+    let described = || {
+        tonic_reflection::server::Builder::configure()
+            .register_encoded_file_descriptor_set(proto::DESCRIPTORS)
+            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+            .register_encoded_file_descriptor_set(tonic_types::pb::FILE_DESCRIPTOR_SET)
+    };
+    let build_error = |error| NodeError::Failed(format!("the reflection service cannot be built: {error}"));
+    // Older clients support only v1alpha reflection.
+    let (reflection, reflection_alpha) =
+        (described().build_v1().map_err(build_error)?, described().build_v1alpha().map_err(build_error)?);
+    let routes = Routes::new(kv)
+        .add_service(AuthServer::new(AuthService(Arc::clone(&front), Arc::clone(ingress.authority()))))
+        .add_service(ActivityServer::new(ActivityService))
+        .add_service(balance)
+        .add_service(cluster)
+        .add_service(diagnostics)
+        .add_service(distribution)
+        .add_service(KeyspacesServer::new(KeyspacesService(Arc::clone(&front))))
+        .add_service(merge)
+        .add_service(compat)
+        .add_service(txn)
+        .add_service(reservations)
+        .add_service(HistoryServer::new(HistoryService(Arc::clone(&front), config.cluster.id)))
+        .add_service(ObjectsServer::new(ObjectsService::new(Arc::clone(&front), Arc::clone(ingress))))
+        .add_service(internal)
+        .add_service(InitServer::from_arc(member))
+        .add_service(health_service)
+        .add_service(reflection)
+        .add_service(reflection_alpha);
+    let server = GrpcServer::new(config, &peers.options().tuning, routes, front, ingress, tls);
+    Ok((tokio::spawn(server.serve(incoming, stop)), health))
+}
+
+/// Registers samplers that copy each component's statistics into the metrics before a scrape.
+pub fn export(
+    metrics: &Metrics,
+    log: &Arc<NodeLog>,
+    peers: &Arc<PeerPool>,
+    directory: &Arc<GroupDirectory>,
+    disk: watch::Receiver<DiskState>,
+    clock: Arc<NodeClock>,
+) {
+    metrics.on_scrape(move |metrics| {
+        follow_total(&metrics.clock.refused, clock.refused());
+        let lead_ms = clock.highest().physical().unix_ms().saturating_sub(clock.wall().unix_ms());
+        metrics.time_lead_seconds.set(gauge_value(lead_ms / 1_000));
+        if let Some((last, ahead_ms)) = clock.reading() {
+            metrics.clock.last_physical_ms.set(i64::try_from(last.physical().unix_ms()).unwrap_or(i64::MAX));
+            metrics.clock.ahead_ms.set(ahead_ms);
+        }
+    });
+    metrics.on_scrape(move |metrics| metrics.disk.set(*disk.borrow()));
+    metrics.on_scrape(|metrics| follow_total(&metrics.dropped_log_lines, dropped_log_lines()));
+    let (directory, strays) = (Arc::clone(directory), Strays::default());
+    metrics.on_scrape(move |metrics| {
+        follow_total(&metrics.failed_drivers, directory.jobs().failed_drivers());
+        // A group whose replicas are all down has no other series to alert on.
+        let list_group = |group: GroupId| metrics.groups.with_label_values(&[group.to_string()]).set(1);
+        metrics.groups.reset();
+        list_group(GroupId::DEFAULT);
+        match directory.running(GroupId::DEFAULT).filter(|group| leads_majority(group)) {
+            Some(group) => {
+                let catalog = Arc::clone(&group.fsm().catalog().borrow());
+                let is_created = |id: &GroupId| catalog.placement(*id).state != GroupState::Creating;
+                catalog.groups().map(|one| one.id).filter(is_created).for_each(list_group);
+                metrics.jobs.observe(catalog.jobs().map(|job| &**job));
+                metrics.holds.observe(&catalog);
+                metrics.served.observe(&catalog);
+            }
+            None => {
+                metrics.jobs.forget();
+                metrics.holds.forget();
+                metrics.served.forget();
+            }
+        }
+        let mut running = BTreeSet::new();
+        for (id, replica) in directory.replicas() {
+            if let Replica::Running(group) = replica {
+                running.insert(id);
+                metrics.replicas.observe(id, &sample(&group));
+                metrics.replicas.observe_scans(id, group.fsm().store().scanned_keys());
+                let comparison = group.fsm().comparison();
+                metrics.replicas.observe_comparison(id, comparison.compared_ms, comparison.differed_ms);
+                metrics.replicas.observe_damage(id, group.fsm().failure().borrow().is_some());
+                metrics.replicas.observe_verification(id, group.fsm().verification());
+                if group.options().load_window.is_some() {
+                    metrics.replicas.observe_load(id, group.stats().load());
+                }
+                metrics.replicas.observe_sleep(id, group.is_asleep());
+                metrics.replicas.observe_strays(id, strays.of(id, group.fsm()));
+            }
+        }
+        metrics.replicas.keep_only(&running);
+    });
+    let log = Arc::clone(log);
+    metrics.on_scrape(move |metrics| {
+        let stats = log.stats();
+        follow_total(&metrics.raftlog.fsyncs, stats.fsyncs);
+        follow_total(&metrics.raftlog.appends, stats.entries);
+        follow_total(&metrics.raftlog.bytes, stats.written_bytes);
+        follow_total(&metrics.raftlog.write_micros, stats.write_micros);
+    });
+    let (peers, exported) = (Arc::clone(peers), Mutex::new(BTreeSet::new()));
+    metrics.on_scrape(move |metrics| {
+        let known = peers.stats();
+        let now: BTreeSet<NodeId> = known.iter().map(|(node, _)| *node).collect();
+        // Drop the series of removed nodes, so that they appear neither connected nor disconnected.
+        let before = std::mem::replace(&mut *exported.lock(), now.clone());
+        before.difference(&now).for_each(|gone| metrics.links.forget(*gone));
+        for (node, stats) in known {
+            let peer = node.to_string();
+            metrics.links.connected.with_label_values(&[&peer]).set(i64::from(peers.is_connected(node)));
+            follow_total(&metrics.links.connects.with_label_values(&[&peer]), stats.connects);
+            for (direction, messages, bytes) in
+                [("out", stats.messages_sent, stats.bytes_sent), ("in", stats.messages_received, stats.bytes_received)]
+            {
+                follow_total(&metrics.links.messages.with_label_values(&[peer.as_str(), direction]), messages);
+                follow_total(&metrics.links.bytes.with_label_values(&[peer.as_str(), direction]), bytes);
+            }
+        }
+    });
+}

@@ -1,0 +1,47 @@
+//! The fields that management requests have in common, and the reply to their catalog commands.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use drover_catalog::{CatalogRefusal, CatalogReply, RequestId, Version};
+use drover_front::{Front, source};
+use drover_types::{Error, Reason};
+use drover_wire::catalog_refusal_to_error;
+
+/// Timeout for calls that specify none.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) fn deadline(timeout_ms: u32) -> Instant {
+    let timeout = if timeout_ms == 0 { DEFAULT_TIMEOUT } else { Duration::from_millis(u64::from(timeout_ms)) };
+    Instant::now() + timeout
+}
+
+pub(crate) fn invalid(why: impl std::fmt::Display) -> Error {
+    Error::definite(Reason::InvalidArgument, format!("{why}; nothing was changed"))
+}
+
+pub(super) fn request_id(bytes: &Bytes) -> Result<RequestId, Error> {
+    let id: [u8; 16] = bytes.as_ref().try_into().map_err(|_| {
+        let message = format!("request_id has {} bytes; send 16, the same in every attempt", bytes.len());
+        Error::definite(Reason::InvalidArgument, message)
+    })?;
+    Ok(RequestId(id))
+}
+
+/// The caller's name for the audit log.
+pub(super) fn actor(named: String) -> String {
+    if named.is_empty() { "unnamed".to_owned() } else { named }
+}
+
+/// Checks the cluster version first, because a leader that runs an older release must not be sent what it cannot decode.
+pub(super) async fn require_version(front: &Front, required: Version, deadline: Instant) -> Result<(), Error> {
+    match source::read_version(front.coordinator(), deadline).await? {
+        have if have >= Some(required) => Ok(()),
+        have => Err(catalog_refusal_to_error(&CatalogRefusal::ClusterVersionTooLow { required, have }).into()),
+    }
+}
+
+pub(super) fn unexpected_reply(reply: &CatalogReply) -> Error {
+    tracing::error!(?reply, "unexpected reply from the catalog");
+    Error::unknown(Reason::Internal, "unexpected reply from the catalog; the request may have been applied")
+}

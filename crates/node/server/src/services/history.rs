@@ -1,0 +1,166 @@
+//! `drover.v1.History`: garbage collection holds, and reads of changes.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use drover_catalog::node::{KeyspaceHold, Operation};
+use drover_catalog::{CatalogCommandKind as Kind, CatalogReply, Hold, HoldCommand, RequestId};
+use drover_coordinator::Answer;
+use drover_front::Front;
+use drover_types::{ClusterId, Error, Reason, Timestamp};
+use drover_wire::proto::v1::history_server::History;
+use drover_wire::proto::v1::{self};
+use drover_wire::{encode_changes_page, encode_history};
+use tonic::Request;
+
+use super::call::{Reply, Sessions, grpc_timeout, respond};
+use super::command::{actor, request_id, unexpected_reply};
+use super::{last_backups, lineage};
+
+pub(crate) struct HistoryService(pub(crate) Arc<Front>, pub(crate) ClusterId);
+
+impl HistoryService {
+    async fn set(&self, request: v1::SetHoldRequest, deadline: Instant) -> Result<v1::Hold, Error> {
+        let id = request_id(&request.request_id)?;
+        let mut hold = set_command(&request, self.0.coordinator().next_timestamp(deadline).await?)?;
+        if hold.or_later {
+            hold.at = self.0.coordinator().standby_snapshot(deadline).await?.unwrap_or(hold.at);
+        }
+        let command = match !hold.keyspaces.is_empty() && self.0.has_version(KeyspaceHold::SINCE).await? {
+            true => Operation::Hold(hold),
+            false => Kind::Hold(hold.of_all()).into(),
+        };
+        match self.propose(id, request.actor, command, deadline).await? {
+            CatalogReply::Hold(hold) => Ok(encode(&hold)),
+            other => Err(unexpected_reply(&other)),
+        }
+    }
+
+    async fn renew(&self, request: v1::RenewHoldRequest, deadline: Instant) -> Result<v1::RenewHoldResponse, Error> {
+        let command = renew_command(request, self.0.coordinator().next_timestamp(deadline).await?)?;
+        match self.propose(RequestId::default(), String::new(), Kind::Hold(command).into(), deadline).await? {
+            CatalogReply::Hold(hold) => Ok(v1::RenewHoldResponse { hold: Some(encode(&hold)) }),
+            CatalogReply::Done { changed: false } => Ok(v1::RenewHoldResponse { hold: None }),
+            other => Err(unexpected_reply(&other)),
+        }
+    }
+
+    async fn release(
+        &self,
+        request: v1::ReleaseHoldRequest,
+        deadline: Instant,
+    ) -> Result<v1::ReleaseHoldResponse, Error> {
+        let (id, command) = (request_id(&request.request_id)?, HoldCommand::Release { name: request.name });
+        match self.propose(id, request.actor, Kind::Hold(command).into(), deadline).await? {
+            CatalogReply::Done { changed } => Ok(v1::ReleaseHoldResponse { released: changed }),
+            other => Err(unexpected_reply(&other)),
+        }
+    }
+
+    pub(crate) async fn list(&self, deadline: Instant) -> Result<v1::ListHoldsResponse, Error> {
+        let now = self.0.coordinator().next_timestamp(deadline).await?;
+        let (floor, mut holds) = self.0.coordinator().read_holds(u32::MAX, deadline).await?;
+        holds.sort_by(|a, b| a.name.cmp(&b.name));
+        // The catalog's clock advances only with its commands.
+        let holds = holds.iter().filter(|hold| hold.is_live(now.physical())).map(|hold| encode(hold)).collect();
+        Ok(v1::ListHoldsResponse { holds, gc_floor: floor.raw(), now: now.raw() })
+    }
+
+    async fn propose(
+        &self,
+        id: RequestId,
+        named: String,
+        command: Operation,
+        deadline: Instant,
+    ) -> Result<CatalogReply, Error> {
+        self.0.coordinator().require_history(deadline).await?;
+        self.0.run_catalog(id, actor(named), command, deadline).await
+    }
+}
+
+pub(super) fn set_command(request: &v1::SetHoldRequest, now: Timestamp) -> Result<KeyspaceHold, Error> {
+    let or_later = request.at == 0;
+    let at = if or_later { now } else { issued(request.at, now)? };
+    let (name, keyspaces) = (request.name.clone(), request.keyspaces.clone());
+    Ok(KeyspaceHold { name, at, or_later, lease_ms: request.lease_ms, keyspaces })
+}
+
+pub(super) fn renew_command(request: v1::RenewHoldRequest, now: Timestamp) -> Result<HoldCommand, Error> {
+    let raise_to = request.raise_to.map(|raw| issued(raw, now)).transpose()?;
+    Ok(HoldCommand::Renew { name: request.name, raise_to, lease_ms: request.lease_ms })
+}
+
+fn issued(raw: u64, now: Timestamp) -> Result<Timestamp, Error> {
+    let at = Timestamp::from_raw(raw);
+    if at > now {
+        let message = format!("{at} is after the cluster's time, {now}; nothing was changed; hold an older snapshot");
+        return Err(Error::definite(Reason::TimestampInFuture, message));
+    }
+    Ok(at)
+}
+
+fn encode(hold: &Hold) -> v1::Hold {
+    let Hold { name, at, expires_at, actor, keyspaces, .. } = hold.clone();
+    v1::Hold { name, at: at.raw(), expires_at: Timestamp::new(expires_at, 0).raw(), actor, keyspaces }
+}
+
+#[tonic::async_trait]
+impl History for HistoryService {
+    async fn set_hold(&self, request: Request<v1::SetHoldRequest>) -> Reply<v1::Hold> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.set(request.into_inner(), deadline).await)
+    }
+
+    async fn renew_hold(&self, request: Request<v1::RenewHoldRequest>) -> Reply<v1::RenewHoldResponse> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.renew(request.into_inner(), deadline).await)
+    }
+
+    async fn release_hold(&self, request: Request<v1::ReleaseHoldRequest>) -> Reply<v1::ReleaseHoldResponse> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.release(request.into_inner(), deadline).await)
+    }
+
+    async fn list_holds(&self, request: Request<v1::ListHoldsRequest>) -> Reply<v1::ListHoldsResponse> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.list(deadline).await)
+    }
+
+    async fn record_backup(&self, request: Request<v1::RecordBackupRequest>) -> Reply<v1::BackupsChanged> {
+        respond(last_backups::record(&self.0, request.into_inner()).await)
+    }
+
+    async fn retire_repository(&self, request: Request<v1::RetireRepositoryRequest>) -> Reply<v1::BackupsChanged> {
+        respond(last_backups::retire(&self.0, request.into_inner()).await)
+    }
+
+    async fn list_last_backups(
+        &self,
+        request: Request<v1::ListLastBackupsRequest>,
+    ) -> Reply<v1::ListLastBackupsResponse> {
+        respond(last_backups::list(&self.0, request.get_ref().timeout_ms).await)
+    }
+
+    async fn get_history(&self, request: Request<v1::GetHistoryRequest>) -> Reply<v1::ClusterHistory> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(lineage::read(&self.0, self.1, deadline).await.map(|history| encode_history(&history)))
+    }
+
+    async fn get_backup_secret(&self, request: Request<v1::GetHistoryRequest>) -> Reply<v1::BackupSecret> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(lineage::backup_secret(&self.0, deadline).await)
+    }
+
+    async fn record_descent(&self, request: Request<v1::RecordDescentRequest>) -> Reply<v1::RecordDescentResponse> {
+        let session = Sessions::FromPort.of(&request)?;
+        respond(lineage::record(&self.0, &session, request.into_inner()).await.map(|()| v1::RecordDescentResponse {}))
+    }
+
+    async fn changes(&self, request: Request<v1::ChangesRequest>) -> Reply<v1::ChangesResponse> {
+        let encode = |answer| match answer {
+            Answer::Changes(page) => Ok(encode_changes_page(page)),
+            other => Err(super::kv::unexpected_reply(&other)),
+        };
+        Sessions::FromPort.execute(request, encode).await
+    }
+}

@@ -1,0 +1,173 @@
+//! `drover.v1.Kv`: reads and writes.
+
+use std::sync::Arc;
+
+use drover_coordinator::Answer;
+use drover_front::Front;
+use drover_types::{Error, Outcome, Reason};
+use drover_wire::proto::v1::kv_server::Kv;
+use drover_wire::proto::v1::{self};
+use futures::{StreamExt, TryStreamExt};
+use tonic::{Request, Response, Streaming};
+
+use super::call::{Reply, ReplyStream, Sessions};
+use super::multiplex;
+
+/// `drover.v1.Kv`.
+pub struct KvService {
+    sessions: Sessions,
+    front: Arc<Front>,
+}
+
+impl KvService {
+    pub(crate) fn with(sessions: Sessions, front: Arc<Front>) -> Self {
+        Self { sessions, front }
+    }
+}
+
+/// The error for a response of the wrong type, which is always a bug.
+pub(super) fn unexpected_reply(answer: &Answer) -> Error {
+    Error::unknown(Reason::Internal, format!("unexpected response: {answer:?}; the request may have been applied"))
+}
+
+pub(crate) fn get(answer: Answer) -> Result<v1::GetResponse, Error> {
+    match answer {
+        Answer::Get { version, read_ts } => Ok(drover_wire::get_response(version, read_ts)),
+        other => Err(unexpected_reply(&other)),
+    }
+}
+
+pub(super) fn batch_get(answer: Answer) -> Result<v1::BatchGetResponse, Error> {
+    match answer {
+        Answer::BatchGet { versions, read_ts } => Ok(drover_wire::batch_get_response(versions, read_ts)),
+        other => Err(unexpected_reply(&other)),
+    }
+}
+
+pub(crate) fn put(answer: Answer) -> Result<v1::PutResponse, Error> {
+    match answer {
+        Answer::Written(outcome) => drover_wire::put_response(&outcome),
+        other => Err(unexpected_reply(&other)),
+    }
+}
+
+pub(super) fn delete(answer: Answer) -> Result<v1::DeleteResponse, Error> {
+    match answer {
+        Answer::Written(outcome) => drover_wire::delete_response(&outcome),
+        other => Err(unexpected_reply(&other)),
+    }
+}
+
+pub(super) fn compare_and_set(answer: Answer) -> Result<v1::CompareAndSetResponse, Error> {
+    match answer {
+        Answer::Written(outcome) => drover_wire::compare_and_set_response(outcome),
+        other => Err(unexpected_reply(&other)),
+    }
+}
+
+pub(super) fn atomic<T: TryFrom<Outcome, Error = Error>>(answer: Answer) -> Result<T, Error> {
+    match answer {
+        Answer::Written(outcome) => outcome.try_into(),
+        other => Err(unexpected_reply(&other)),
+    }
+}
+
+pub(super) fn scan(answer: Answer) -> Result<v1::ScanResponse, Error> {
+    match answer {
+        Answer::Scan { entries, count, cursor, read_ts } => {
+            Ok(drover_wire::scan_response(entries, count, cursor, read_ts))
+        }
+        other => Err(unexpected_reply(&other)),
+    }
+}
+
+pub(super) fn delete_range(answer: Answer) -> Result<v1::DeleteRangeResponse, Error> {
+    match answer {
+        Answer::RangeDeleted { deleted, cursor, commit_ts } => {
+            Ok(drover_wire::delete_range_response(deleted, cursor, commit_ts))
+        }
+        other => Err(unexpected_reply(&other)),
+    }
+}
+
+pub(super) fn latest_commit_ts(answer: Answer) -> Result<v1::LatestCommitTsResponse, Error> {
+    match answer {
+        Answer::LatestCommitTs(commit_ts) => Ok(drover_wire::latest_commit_ts_response(commit_ts)),
+        other => Err(unexpected_reply(&other)),
+    }
+}
+
+pub(super) fn settle(answer: Answer) -> Result<v1::SettleResponse, Error> {
+    match answer {
+        Answer::Settled(outcome) => drover_wire::settle_response(&outcome),
+        other => Err(unexpected_reply(&other)),
+    }
+}
+
+pub(super) fn commit(answer: Answer) -> Result<v1::TxnCommitResponse, Error> {
+    match answer {
+        Answer::Committed(commit_ts) => Ok(v1::TxnCommitResponse { commit_ts: commit_ts.raw() }),
+        other => Err(unexpected_reply(&other)),
+    }
+}
+
+#[tonic::async_trait]
+impl Kv for KvService {
+    async fn get(&self, request: Request<v1::GetRequest>) -> Reply<v1::GetResponse> {
+        self.sessions.execute(request, get).await
+    }
+
+    async fn batch_get(&self, request: Request<v1::BatchGetRequest>) -> Reply<v1::BatchGetResponse> {
+        self.sessions.execute(request, batch_get).await
+    }
+
+    async fn put(&self, request: Request<v1::PutRequest>) -> Reply<v1::PutResponse> {
+        self.sessions.execute(request, put).await
+    }
+
+    async fn delete(&self, request: Request<v1::DeleteRequest>) -> Reply<v1::DeleteResponse> {
+        self.sessions.execute(request, delete).await
+    }
+
+    async fn compare_and_set(&self, request: Request<v1::CompareAndSetRequest>) -> Reply<v1::CompareAndSetResponse> {
+        self.sessions.execute(request, compare_and_set).await
+    }
+
+    async fn increment(&self, request: Request<v1::IncrementRequest>) -> Reply<v1::IncrementResponse> {
+        self.sessions.execute(request, atomic).await
+    }
+
+    async fn append(&self, request: Request<v1::AppendValueRequest>) -> Reply<v1::AppendValueResponse> {
+        self.sessions.execute(request, atomic).await
+    }
+
+    async fn swap(&self, request: Request<v1::SwapRequest>) -> Reply<v1::SwapResponse> {
+        self.sessions.execute(request, atomic).await
+    }
+
+    async fn scan(&self, request: Request<v1::ScanRequest>) -> Reply<v1::ScanResponse> {
+        self.sessions.execute(request, scan).await
+    }
+
+    async fn delete_range(&self, request: Request<v1::DeleteRangeRequest>) -> Reply<v1::DeleteRangeResponse> {
+        self.sessions.execute(request, delete_range).await
+    }
+
+    async fn latest_commit_ts(&self, request: Request<v1::LatestCommitTsRequest>) -> Reply<v1::LatestCommitTsResponse> {
+        self.sessions.execute(request, latest_commit_ts).await
+    }
+
+    async fn settle(&self, request: Request<v1::SettleRequest>) -> Reply<v1::SettleResponse> {
+        self.sessions.execute(request, settle).await
+    }
+
+    type SessionStream = ReplyStream<v1::SessionResponse>;
+
+    async fn session(&self, request: Request<Streaming<v1::SessionRequest>>) -> Reply<Self::SessionStream> {
+        let session = self.sessions.of(&request)?;
+        let requests = request.into_inner().map_ok(|request| (request, None)).boxed();
+        Ok(Response::new(
+            multiplex::serve(Arc::clone(&self.front), session, requests).map_ok(|(response, _)| response).boxed(),
+        ))
+    }
+}

@@ -1,0 +1,244 @@
+//! A protocol that knows nothing of gRPC, on a real node. Like any protocol, it has only a `Port`.
+
+mod jobs;
+mod served;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use drover_catalog::access::{AccessCommand, Edit, Grant};
+use drover_catalog::{CatalogCommandKind, RequestId};
+use drover_config::{Config, Sources};
+use drover_datadir::DataDir;
+use drover_front::{
+    Authority, Credentials, Front, Ingress, Operation, Privilege, Request, Session, WatchLimits, WatchRequest, token,
+};
+use drover_server::lifecycle::{Shutdown, ShutdownTrigger};
+use drover_server::node::{
+    Environment, NodeError, Stopped, {self},
+};
+use drover_tls::Subject;
+use drover_txn::{Transaction, TransactionOptions};
+use drover_types::{Error, Interval, KeyspaceId, Reservation, Timestamp, TxnId, TxnStatus, WriteKind};
+use drover_wire::proto::v1::kv_server::Kv;
+use drover_wire::proto::v1::{self};
+use futures::{StreamExt, TryStreamExt};
+use tokio::task::JoinHandle;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const DEFAULT: KeyspaceId = KeyspaceId::DEFAULT;
+
+struct Node {
+    front: Arc<Front>,
+    /// Enforces authentication.
+    ingress: Arc<Ingress>,
+    stop: ShutdownTrigger,
+    running: JoinHandle<Result<Stopped, NodeError>>,
+    _dir: tempfile::TempDir,
+}
+
+impl Node {
+    /// User `ada` reads and writes `ada/`.
+    async fn start() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let text = r#"
+            cluster.id = "0123456789abcdef0123456789abcdef"
+            node = { id = 1, data_dir = "unused" }
+            disk.reserve_bytes = 0
+            limits.default_deadline_ms = 60000
+            [bootstrap]
+            nodes = [{ id = 1, grpc = "127.0.0.1:7400", admin = "127.0.0.1:7401" }]
+            groups = [{ id = 1, replicas = [1] }]
+            routes = [{ start = "", group = 1 }]"#;
+        let file = dir.path().join("drover.toml");
+        std::fs::write(&file, text).unwrap();
+        let mut config = Config::load(&Sources { file: Some(file), ..Sources::default() }).unwrap();
+        // A node without peers dials no address, so it may listen elsewhere than it advertises.
+        config.node.grpc_advertise = Some(config.advertised_grpc());
+        config.node.admin_advertise = Some(config.advertised_admin());
+        config.node.grpc_listen.set_port(0);
+        config.node.admin_listen.set_port(0);
+        let data = DataDir::open(&dir.path().join("data"), config.cluster.id, config.node.id, true).unwrap();
+
+        let ((sender, front), shutdown) = (tokio::sync::oneshot::channel(), Shutdown::new(TIMEOUT));
+        let (stop, mut environment) = (shutdown.trigger(), Environment::machine());
+        environment.observe = Box::new(|view| drop(sender.send(Arc::clone(&view.front))));
+        let running = tokio::spawn(node::run_in(config, data, shutdown, environment));
+        let node = Self { front: front.await.unwrap(), ingress: ingress(), stop, running, _dir: dir };
+        node.ingress.open(Arc::clone(&node.front), WatchLimits::new(10, 64 << 20, TIMEOUT), node.front.drained());
+
+        let deadline = Instant::now() + TIMEOUT;
+        while let Err(error) = node.front.coordinator().check_history(deadline).await {
+            assert!(Instant::now() < deadline, "the cluster has no version: {error}");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        let grants = [Grant::Read("ada/".into()), Grant::Write("ada/".into())];
+        node.change(AccessCommand::Role("app".into(), Edit::Create(grants.into()))).await;
+        node.change(AccessCommand::User("ada".into(), Edit::Create(["app".into()].into()))).await;
+        node
+    }
+
+    async fn change(&self, command: AccessCommand) {
+        let (id, kind) = (RequestId(rand::random()), CatalogCommandKind::Access(command));
+        self.front.change_catalog(id, "test".into(), kind, Instant::now() + TIMEOUT).await.unwrap();
+    }
+
+    async fn stop(self) {
+        self.stop.request();
+        self.running.await.unwrap().unwrap();
+    }
+}
+
+fn ingress() -> Arc<Ingress> {
+    Ingress::new(Arc::default(), Authority::new(true), 8 << 20)
+}
+
+async fn session(ingress: &Arc<Ingress>, user: &str) -> Session {
+    let connection = ingress.port("new", 1, 0).connect().await.unwrap();
+    connection.authenticate(Credentials::tls(None, Some(&Subject::User(user.into())))).await.unwrap()
+}
+
+fn outcome<T>(result: Result<T, Error>) -> &'static str {
+    result.map_or_else(|error| error.name(), |_| "OK")
+}
+
+fn put(key: &'static str, value: impl Into<Bytes>) -> Request {
+    let kind = WriteKind::Put { key: key.into(), value: value.into(), ttl_ms: None };
+    Request::Write { kind, options: Default::default() }
+}
+
+async fn append(session: &Session, key: &'static str) -> Result<TxnId, Error> {
+    let work = async |txn: Transaction| {
+        txn.put(key, [&txn.get(key).await?.unwrap_or_default()[..], b"x"].concat());
+        Ok(txn.id())
+    };
+    drover_txn::run(session.transactions(DEFAULT, None)?, TransactionOptions::default(), work).await
+}
+
+/// The outcome of every way in which a session reaches a key.
+async fn try_all(session: &Session, key: &'static str) -> [&'static str; 8] {
+    let (id, now) = (TxnId(rand::random()), session.timestamp(None).await.unwrap_or(Timestamp::ZERO));
+    let reservation = Reservation::new(id, vec![Interval::point(key)], Duration::from_millis(1));
+    [
+        outcome(session.execute(Request::Get { key: key.into(), options: Default::default() }, None).await),
+        outcome(session.execute(put(key, "v"), None).await),
+        outcome(append(session, key).await),
+        outcome(session.watch(WatchRequest::key(key.into()), None).await),
+        outcome(session.reserve(DEFAULT, reservation, None).await),
+        outcome(session.heartbeat(DEFAULT, id, key.into(), None).await),
+        outcome(session.abort(DEFAULT, id, key.into(), now, None).await),
+        outcome(session.txn_status(DEFAULT, id, key.into(), None).await),
+    ]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_step_stays_and_readers_share_the_newest_timestamp() {
+    let node = Node::start().await;
+    let (coordinator, deadline) = (node.front.coordinator(), Instant::now() + TIMEOUT);
+    assert_eq!(outcome(coordinator.enforce_step(500, deadline).await), "INVALID_ARGUMENT");
+    for wanted in [4_096, 16] {
+        let (step, origin) = coordinator.enforce_step(wanted, deadline).await.unwrap();
+        assert_eq!((step, origin.raw() % 4_096), (4_096, 0));
+    }
+
+    let mut last = coordinator.fresh_timestamp(deadline).await.unwrap();
+    // The node's own tasks take timestamps too.
+    let ada = session(&node.ingress, "ada").await;
+    loop {
+        let newest = ada.newest_timestamp(None).await.unwrap();
+        assert!(newest >= last && Instant::now() < deadline, "{newest} after {last}");
+        if std::mem::replace(&mut last, newest) == newest {
+            break;
+        }
+    }
+    assert!(ada.timestamp(None).await.unwrap() > last);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_port_reaches_data_only_through_a_session_and_only_within_its_grants() {
+    let node = Node::start().await;
+    let connection = node.ingress.port("new", 1, 0).connect().await.unwrap();
+    let (stranger, (_, unissued)) = (Subject::User("bob".into()), token::generate("ada"));
+    for credentials in [
+        Credentials::plaintext(None),
+        Credentials::tls(None, None),
+        Credentials::tls(None, Some(&stranger)),
+        Credentials::tls(None, None).with_token(b"secret"),
+        Credentials::tls(None, None).with_token(unissued.as_bytes()),
+    ] {
+        assert_eq!(outcome(connection.authenticate(credentials).await), "UNAUTHENTICATED");
+    }
+
+    // On a full port, a denial comes before the refusal that a client would retry.
+    let (full, user) = (node.ingress.port("new", 0, 1).connect().await.unwrap(), Subject::User("ada".into()));
+    let (valid, freeze) = (Credentials::tls(None, Some(&user)), Operation::new("Freeze", &[Privilege::Operate]));
+    assert_eq!(outcome(full.authenticate_for(valid, Some(freeze)).await), "PERMISSION_DENIED");
+    assert_eq!(outcome(full.authenticate(valid).await), "OVERLOADED");
+
+    let ada = session(&node.ingress, "ada").await;
+    assert_eq!(try_all(&ada, "ada/k").await, ["OK"; 8]);
+    assert_eq!(try_all(&ada, "bob/k").await, ["PERMISSION_DENIED"; 8]);
+    let internal = Request::Write { kind: WriteKind::Settle { key: "ada/k".into() }, options: Default::default() };
+    assert_eq!(outcome(ada.execute(internal, None).await), "INVALID_ARGUMENT");
+
+    let updates = ada.watch(WatchRequest::key("ada/k".into()), None).await.unwrap();
+    node.change(AccessCommand::User("ada".into(), Edit::Delete)).await;
+    assert_eq!(outcome(updates.try_collect::<Vec<_>>().await), "UNAUTHENTICATED");
+    assert_eq!(try_all(&ada, "ada/k").await, ["UNAUTHENTICATED"; 8]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_reruns_conflicting_transactions_and_watches_each_commit() {
+    let node = Node::start().await;
+    let ada = session(&node.ingress, "ada").await;
+    let mut updates = ada.watch(WatchRequest::range(Interval::prefix("ada/")), None).await.unwrap();
+    for id in futures::future::try_join_all((0..4).map(|_| append(&ada, "ada/list"))).await.unwrap() {
+        let status = ada.txn_status(DEFAULT, id, "ada/list".into(), None).await.unwrap();
+        assert!(matches!(status, TxnStatus::Committed { .. }), "{status:?}");
+    }
+    let mut values = Vec::new();
+    while values.len() < 4 {
+        values
+            .extend(updates.next().await.unwrap().unwrap().0.events.into_iter().map(|one| one.version.unwrap().value));
+    }
+    assert_eq!(values, ["x", "xx", "xxx", "xxxx"]);
+
+    let txn = drover_txn::begin(ada.transactions(DEFAULT, None).unwrap(), None);
+    txn.put("ada/new", "buffered");
+    let rows = txn.scan(Interval::prefix("ada/"), false, 10).await.unwrap();
+    assert_eq!(Vec::from_iter(rows.into_iter().map(|row| row.1)), ["xxxx", "buffered"]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_port_is_charged_counted_and_drained() {
+    let node = Node::start().await;
+    let (root, large) = (session(&node.ingress, "root").await, || put("k", vec![0; 600 << 10]));
+    let upload = root.memory().receive(8 << 20).unwrap();
+    assert_eq!(outcome(root.execute(large(), None).await), "OVERLOADED");
+    drop(upload);
+    assert_eq!(outcome(root.execute(large(), None).await), "OK");
+    assert!(node.front.metrics().render().unwrap().contains("drover_request_seconds_count{method=\"Put\"} 1\n"));
+    node.stop().await;
+    root.drained().await;
+    assert_eq!(outcome(root.execute(large(), None).await), "SHUTTING_DOWN");
+}
+
+#[tokio::test]
+async fn a_session_reaches_nothing_before_its_node_runs() {
+    assert_eq!(try_all(&session(&ingress(), "root").await, "k").await, ["UNAVAILABLE"; 8]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::disallowed_methods, reason = "a program written for release 0.3")]
+async fn a_program_that_embeds_a_node_still_calls_its_front_and_services() {
+    let node = Node::start().await;
+    node.front.run(Ok(put("k", "v")), None).await.unwrap();
+    let service = drover_server::services::KvService::new(Arc::clone(&node.front));
+    let got = service.get(tonic::Request::new(v1::GetRequest { key: "k".into(), options: None })).await.unwrap();
+    assert_eq!(got.into_inner().version.unwrap().value, "v");
+    node.stop().await;
+}

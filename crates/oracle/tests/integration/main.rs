@@ -1,9 +1,0 @@
-//! Integration tests of `drover-oracle`.
-
-#![cfg_attr(clippy, allow(deprecated, reason = "uses the released types"))]
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "test helpers may panic and print")]
-
-mod leadership;
-#[allow(dead_code, unused_imports, reason = "these tests use only part of the shared fixture")]
-#[path = "../../../raftgroup/tests/integration/support/mod.rs"]
-mod support;

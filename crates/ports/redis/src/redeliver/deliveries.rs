@@ -1,0 +1,187 @@
+//! Follows the records of one connection until its client confirms them.
+//!
+//! ```text
+//! running ──settle──▶ unsent ──mark_sent──▶ sent ──confirm──▶ spare ──▶ overwritten by the next pop, or cleared
+//! ```
+//!
+//! When the connection ends, the records of the first three states stay stored, and `reclaim` finds them. That includes
+//! those of a pop with an unknown outcome, which is never settled.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use drover_kit::adapter::Store;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::celery::Task;
+use super::{AUTO_SINCE, Claim, Recording, Redelivery, SINCE};
+use crate::table::{
+    Flag, {self},
+};
+use crate::{Client, Node, Reply, Result};
+
+/// Keeps a connection in [`Redelivery::connections`] until it is dropped.
+struct Registration {
+    node: Arc<Redelivery>,
+    connection: u64,
+    has_orphans: AtomicBool,
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        self.node.connections.lock().remove(&self.connection);
+        if *self.has_orphans.get_mut() {
+            self.node.orphaned.send_replace(());
+        }
+    }
+}
+
+/// A stored record. No record of its connection returns while this value exists.
+pub(super) struct Record {
+    pub store: Arc<Store>,
+    pub key: Bytes,
+    _registration: Arc<Registration>,
+}
+
+struct Running {
+    claim: Arc<Claim>,
+    store: Arc<Store>,
+    spare: Option<Record>,
+}
+
+/// The records of the replies in one flush.
+struct Sent {
+    records: Vec<Record>,
+    /// The offset in the connection's input from which on the client can have seen the replies.
+    offset: u64,
+    at: Instant,
+}
+
+struct State {
+    registration: Arc<Registration>,
+    pops: u64,
+    running: Vec<Running>,
+    unsent: Vec<Record>,
+    sent: Vec<Sent>,
+    spares: VecDeque<Record>,
+    /// Set while the latest pop is Celery's, and unconfirmed.
+    task: Option<Task>,
+}
+
+impl State {
+    fn new(node: &Arc<Redelivery>, connection: u64) -> Self {
+        node.connections.lock().insert(connection);
+        let registration = Arc::new(Registration { node: Arc::clone(node), connection, has_orphans: false.into() });
+        let (pops, running, unsent, sent, spares) = Default::default();
+        Self { registration, pops, running, unsent, sent, spares, task: None }
+    }
+
+    fn clear_spares(&mut self) {
+        if !self.spares.is_empty() {
+            self.registration.node.confirmed.lock().extend(self.spares.drain(..));
+        }
+    }
+}
+
+impl Drop for State {
+    fn drop(&mut self) {
+        let has_orphans = !(self.running.is_empty() && self.unsent.is_empty() && self.sent.is_empty());
+        self.registration.has_orphans.store(has_orphans, Ordering::Relaxed);
+        self.clear_spares();
+    }
+}
+
+/// The records of one connection. It has no state until its first recorded pop.
+#[derive(Default)]
+pub(crate) struct Deliveries(Mutex<Option<State>>);
+
+/// Returns the claim for the context of `command`, if that is a pop that must record its elements.
+pub(crate) async fn claim(client: &Client, store: &Arc<Store>, command: &[Bytes]) -> Result<Option<Arc<Claim>>> {
+    let node = &client.node.redelivery;
+    if !node.is_on() {
+        return Ok(None);
+    }
+    let Some(spec) = table::find(&command[0]).filter(|spec| spec.has(Flag::Redelivers)) else { return Ok(None) };
+    let (lists, mut if_job) = node.coverage.select(spec.name, spec.keys(command).map(|(name, _)| name));
+    if !if_job.is_empty() && !store.attachment().has_version(AUTO_SINCE).await? {
+        if_job.clear();
+    }
+    if (lists.is_empty() && if_job.is_empty()) || !store.attachment().has_version(SINCE).await? {
+        return Ok(None);
+    }
+    node.activate(store);
+    let (mut state, connection) = (client.deliveries.0.lock(), client.entry.id.cast_unsigned());
+    let state = state.get_or_insert_with(|| State::new(node, connection));
+    state.pops += 1;
+    let spare = state.spares.pop_front();
+    let key = spare.as_ref().map(|record| record.key.clone()).unwrap_or_default();
+    let claim = Arc::new(Claim::new(Recording {
+        owner: node.owner(store),
+        connection,
+        pop: state.pops,
+        lists,
+        spare: key,
+        if_job,
+    }));
+    state.running.push(Running { claim: Arc::clone(&claim), store: Arc::clone(store), spare });
+    Ok(Some(claim))
+}
+
+impl Deliveries {
+    /// Ends the running pops, whose outcomes must be known, and clears the spares that they have not overwritten.
+    pub fn settle(&self) {
+        let Some(state) = &mut *self.0.lock() else { return };
+        for Running { claim, store, spare } in state.running.drain(..) {
+            let written = std::mem::take(&mut *claim.written.lock());
+            state.spares.extend(spare.filter(|spare| !written.contains(&spare.key)));
+            let record =
+                |key| Record { store: Arc::clone(&store), key, _registration: Arc::clone(&state.registration) };
+            state.unsent.extend(written.into_iter().map(record));
+        }
+        state.clear_spares();
+    }
+
+    pub fn has_unsent(&self) -> bool {
+        self.0.lock().as_ref().is_some_and(|state| !state.unsent.is_empty())
+    }
+
+    /// Notes that the socket has all replies. The client sent its input before `offset` without having seen them.
+    pub fn mark_sent(&self, offset: u64) {
+        let Some(state) = &mut *self.0.lock() else { return };
+        state.sent.push(Sent { records: std::mem::take(&mut state.unsent), offset, at: Instant::now() });
+    }
+
+    /// Confirms the replies that preceded a command that starts at `offset` in the input.
+    pub fn confirm(&self, offset: u64) {
+        let Some(state) = &mut *self.0.lock() else { return };
+        if let Some(last) = state.sent.iter().rposition(|sent| sent.offset <= offset) {
+            state.spares.extend(state.sent.drain(..=last).flat_map(|sent| sent.records));
+            state.task = None;
+        }
+    }
+
+    /// Takes note of the reply of a `BRPOP` that may be Celery's.
+    pub fn note_task(&self, reply: &Reply) {
+        let Some(state) = &mut *self.0.lock() else { return };
+        state.task = Task::of(reply);
+    }
+
+    /// Confirms all replies after a clean close, unless Celery has dropped its task.
+    pub async fn confirm_by_close(&self, node: &Node) {
+        let task = self.0.lock().as_ref().and_then(|state| state.task);
+        match task {
+            Some(task) if !task.is_stored(node).await => {}
+            _ => self.confirm(u64::MAX),
+        }
+    }
+
+    /// Whether a clean close may confirm anything. In an outage it does not: a worker that fails to record its job
+    /// through another connection may drop the job and close all its connections.
+    pub fn is_confirmed_by_close(&self) -> bool {
+        let Some(state) = &*self.0.lock() else { return false };
+        state.sent.first().is_some_and(|sent| !state.registration.node.has_outage_after(sent.at))
+    }
+}

@@ -1,6 +1,0 @@
-//! Integration tests of `drover-scrub`.
-
-#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
-
-mod schedule;
-mod store;

@@ -1,9 +1,0 @@
-//! Fuzz entry points and seed inputs for the private decoders of a node. Not part of the API.
-
-pub use drover_config::fuzzing::*;
-pub use drover_datadir::fuzzing::*;
-pub use drover_front::fuzzing::*;
-pub use drover_socket::fuzzing::*;
-
-pub use crate::admin::fuzzing::{http_input, http_inputs};
-pub use crate::services::fuzzing::{timeout_header, timeout_headers, unary_request, unary_requests};

@@ -1,0 +1,152 @@
+//! The commands and rows of `hold.proto`.
+
+use std::sync::Arc;
+
+use drover_catalog::{Hold, HoldCommand, LastBackup};
+use drover_types::Timestamp;
+use drover_wire::proto::storage::v1 as pb;
+use pb::hold_command::Command;
+
+use super::parts::{missing, time};
+
+pub(super) fn encode_command(command: &HoldCommand) -> pb::HoldCommand {
+    let command = match command.clone() {
+        HoldCommand::Set { name, at, or_later, lease_ms } => {
+            Command::Set(pb::SetHold { name, at: at.raw(), or_later, lease_ms })
+        }
+        HoldCommand::Renew { name, raise_to, lease_ms } => {
+            Command::Renew(pb::RenewHold { name, raise_to: raise_to.map(Timestamp::raw), lease_ms })
+        }
+        HoldCommand::Release { name } => Command::Release(name),
+        HoldCommand::AdvanceFloor { to } => Command::AdvanceFloor(to.raw()),
+        HoldCommand::RecordBackup(last) => Command::RecordBackup(encode_backup(&last)),
+        HoldCommand::RetireRepository(label) => Command::RetireRepository(label),
+    };
+    pb::HoldCommand { command: Some(command) }
+}
+
+pub(super) fn decode_command(command: pb::HoldCommand) -> Result<HoldCommand, String> {
+    Ok(match command.command.ok_or_else(missing("the hold command"))? {
+        Command::Set(pb::SetHold { name, at, or_later, lease_ms }) => {
+            HoldCommand::Set { name, at: Timestamp::from_raw(at), or_later, lease_ms }
+        }
+        Command::Renew(pb::RenewHold { name, raise_to, lease_ms }) => {
+            HoldCommand::Renew { name, raise_to: raise_to.map(Timestamp::from_raw), lease_ms }
+        }
+        Command::Release(name) => HoldCommand::Release { name },
+        Command::AdvanceFloor(to) => HoldCommand::AdvanceFloor { to: Timestamp::from_raw(to) },
+        Command::RecordBackup(last) => HoldCommand::RecordBackup(decode_backup(last)),
+        Command::RetireRepository(label) => HoldCommand::RetireRepository(label),
+    })
+}
+
+pub(super) fn encode(hold: &Hold) -> pb::CatalogHold {
+    let Hold { name, at, expires_at, actor, keyspaces, .. } = hold.clone();
+    pb::CatalogHold { name, at: at.raw(), expires_at_ms: expires_at.unix_ms(), actor, keyspaces }
+}
+
+pub(super) fn decode(hold: pb::CatalogHold) -> Result<Arc<Hold>, String> {
+    let mut decoded = Hold::new(hold.name, Timestamp::from_raw(hold.at), time(hold.expires_at_ms)?, hold.actor);
+    decoded.keyspaces = hold.keyspaces;
+    Ok(Arc::new(decoded))
+}
+
+pub(super) fn encode_backup(last: &LastBackup) -> pb::LastBackup {
+    let LastBackup { repository, id, at, period_ms, scope, .. } = last.clone();
+    pb::LastBackup { repository, id, at: at.raw(), period_ms, scope }
+}
+
+pub(super) fn decode_backup(last: pb::LastBackup) -> LastBackup {
+    LastBackup::new(last.repository, last.id, Timestamp::from_raw(last.at), last.period_ms, last.scope)
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_catalog::node::{
+        KeyspaceHold, Operation, {self},
+    };
+    use drover_catalog::{CatalogReply, CatalogRow};
+    use prost::Message;
+
+    use super::super::node::{from_message, to_message};
+    use super::super::{decode_catalog_reply, encode_catalog_reply, row};
+    use super::*;
+    use crate::state::tests::ts;
+
+    fn last_backup() -> LastBackup {
+        LastBackup::new("r".into(), "i".into(), ts(5), 7, None)
+    }
+
+    #[test]
+    fn golden_bytes_of_a_last_backup() {
+        let (stored, key) = (CatalogRow::LastBackup(last_backup()), [52, b'r']);
+        let bytes: &[u8] = &[162, 3, 10, 10, 1, b'r', 18, 1, b'i', 24, 5, 32, 7];
+        assert_eq!(row::encode_key(&stored.key()), key);
+        assert_eq!(row::encode(&stored), bytes);
+        assert_eq!(row::decode(&key, bytes.into()).unwrap(), stored);
+
+        let whole = CatalogRow::LastBackup(LastBackup::new("r".into(), "i".into(), ts(5), 7, Some(0)));
+        let bytes: &[u8] = &[162, 3, 12, 10, 1, b'r', 18, 1, b'i', 24, 5, 32, 7, 40, 0];
+        assert_eq!(row::encode(&whole), bytes);
+        assert_eq!(row::decode(&key, bytes.into()).unwrap(), whole);
+    }
+
+    #[test]
+    fn golden_bytes_of_commands() {
+        let name = || "h".to_owned();
+        let table: [(_, &[u8]); 6] = [
+            (
+                HoldCommand::Set { name: name(), at: ts(5), or_later: true, lease_ms: 7 },
+                &[10, 9, 10, 1, b'h', 16, 5, 24, 1, 32, 7],
+            ),
+            (
+                HoldCommand::Renew { name: name(), raise_to: Some(ts(5)), lease_ms: 7 },
+                &[18, 7, 10, 1, b'h', 16, 5, 24, 7],
+            ),
+            (HoldCommand::Release { name: name() }, &[26, 1, b'h']),
+            (HoldCommand::AdvanceFloor { to: ts(5) }, &[32, 5]),
+            (HoldCommand::RecordBackup(last_backup()), &[42, 10, 10, 1, b'r', 18, 1, b'i', 24, 5, 32, 7]),
+            (HoldCommand::RetireRepository(name()), &[50, 1, b'h']),
+        ];
+        for (command, bytes) in table {
+            assert_eq!(encode_command(&command).encode_to_vec(), bytes);
+            assert_eq!(decode_command(pb::HoldCommand::decode(bytes).unwrap()), Ok(command));
+        }
+    }
+
+    #[test]
+    fn golden_bytes_of_a_hold_of_keyspaces() {
+        let keyspaces = vec!["k".to_owned()];
+        let mut hold = Hold::new("h".to_owned(), ts(5), time(7).unwrap(), String::new());
+        hold.keyspaces.clone_from(&keyspaces);
+        assert_eq!(encode(&hold).encode_to_vec(), [10, 1, b'h', 16, 5, 24, 7, 42, 1, b'k']);
+        assert_eq!(*decode(encode(&hold)).unwrap(), hold);
+
+        let kind = Operation::Hold(KeyspaceHold { name: hold.name, at: ts(5), or_later: true, lease_ms: 7, keyspaces });
+        let command =
+            node::Command { request_id: Default::default(), actor: String::new(), now: hold.expires_at, kind };
+        let bytes = to_message(&command).encode_to_vec();
+        assert!(bytes.ends_with(&[218, 5, 14, 10, 9, 10, 1, b'h', 16, 5, 24, 1, 32, 7, 18, 1, b'k']), "{bytes:?}");
+        assert_eq!(from_message(to_message(&command)), Ok(command));
+    }
+
+    #[test]
+    fn golden_bytes_of_rows_and_replies() {
+        let hold = Arc::new(Hold::new("h".to_owned(), ts(5), time(7).unwrap(), "a".to_owned()));
+        let table: [(_, _, &[u8], &[u8]); 2] = [
+            (
+                CatalogRow::Hold(hold.clone()),
+                CatalogReply::Hold(hold),
+                &[50, b'h'],
+                &[146, 3, 10, 10, 1, b'h', 16, 5, 24, 7, 34, 1, b'a'],
+            ),
+            (CatalogRow::GcFloor(ts(5)), CatalogReply::GcFloor(ts(5)), &[51], &[152, 3, 5]),
+        ];
+        for (stored, reply, key, bytes) in table {
+            assert_eq!(row::encode_key(&stored.key()), key);
+            assert_eq!([row::encode(&stored), encode_catalog_reply(&reply)], [bytes; 2]);
+            assert_eq!(row::decode(key, bytes.into()).unwrap(), stored);
+            assert_eq!(decode_catalog_reply(bytes.into()), Ok(reply));
+        }
+    }
+}

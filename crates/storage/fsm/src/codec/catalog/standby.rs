@@ -1,0 +1,174 @@
+//! Encodes the state of a standby, and the commands that change it.
+
+use drover_catalog::standby::{Phase, Progress, Standby, StandbyCommand, StandbyStep};
+use drover_types::Timestamp;
+use drover_wire::proto::storage::v1 as pb;
+use drover_wire::{decode_fence, encode_fence};
+use pb::catalog_standby::Phase as StoredPhase;
+use pb::standby_command::Step;
+
+use super::parts::{missing, time};
+
+pub(super) fn encode(standby: &Standby) -> pb::CatalogStandby {
+    let Standby { version, fence, is_untouched, since, period_ms, .. } = *standby;
+    let phase = match standby.phase {
+        Phase::Following => StoredPhase::Following,
+        Phase::Promoting => StoredPhase::Promoting,
+        Phase::Promoted => StoredPhase::Promoted,
+    };
+    let (fence, progress) = (Some(encode_fence(fence)), Some(encode_progress(&standby.progress)));
+    let (since_ms, failure) = (since.unix_ms(), standby.failure.clone());
+    pb::CatalogStandby { phase: phase.into(), version, fence, is_untouched, progress, since_ms, period_ms, failure }
+}
+
+pub(super) fn decode(message: pb::CatalogStandby) -> Result<Standby, String> {
+    let pb::CatalogStandby { phase, version, fence, is_untouched, progress, since_ms, period_ms, failure } = message;
+    let phase = match StoredPhase::try_from(phase).map_err(|error| error.to_string())? {
+        StoredPhase::Following => Phase::Following,
+        StoredPhase::Promoting => Phase::Promoting,
+        StoredPhase::Promoted => Phase::Promoted,
+    };
+    let (fence, progress) = (decode_fence(fence.ok_or_else(missing("the fence"))?), decode_progress(progress)?);
+    Ok(Standby { phase, version, fence, is_untouched, progress, since: time(since_ms)?, period_ms, failure })
+}
+
+pub(super) fn encode_command(&StandbyCommand { epoch, version, ref step }: &StandbyCommand) -> pb::StandbyCommand {
+    let (step, progress) = match step {
+        StandbyStep::Claim { promotes: false } => (Step::Follow, None),
+        StandbyStep::Claim { promotes: true } => (Step::Promote, None),
+        StandbyStep::Enforced => (Step::Enforced, None),
+        StandbyStep::Record(progress) => (Step::Record, Some(encode_progress(progress))),
+        StandbyStep::Resume => (Step::Resume, None),
+        StandbyStep::Cancel => (Step::Cancel, None),
+        StandbyStep::Finish => (Step::Finish, None),
+        StandbyStep::Report(failure) => {
+            return pb::StandbyCommand {
+                epoch,
+                version,
+                step: Step::Report.into(),
+                progress: None,
+                failure: failure.clone(),
+            };
+        }
+    };
+    pb::StandbyCommand { epoch, version, step: step.into(), progress, failure: String::new() }
+}
+
+pub(super) fn decode_command(message: pb::StandbyCommand) -> Result<StandbyCommand, String> {
+    let step = match message.step() {
+        Step::Unspecified => return Err("the step of a standby is unknown".to_owned()),
+        Step::Follow => StandbyStep::Claim { promotes: false },
+        Step::Promote => StandbyStep::Claim { promotes: true },
+        Step::Enforced => StandbyStep::Enforced,
+        Step::Record => StandbyStep::Record(decode_progress(message.progress)?),
+        Step::Resume => StandbyStep::Resume,
+        Step::Cancel => StandbyStep::Cancel,
+        Step::Finish => StandbyStep::Finish,
+        Step::Report => StandbyStep::Report(message.failure),
+    };
+    Ok(StandbyCommand { epoch: message.epoch, version: message.version, step })
+}
+
+fn encode_progress(progress: &Progress) -> pb::StandbyProgress {
+    let Progress { source, backup, consistent_at, position, period_ms } = progress.clone();
+    let (backup, backup_at) = backup.map_or((None, 0), |(id, at)| (Some(id), at.raw()));
+    pb::StandbyProgress {
+        source,
+        backup,
+        backup_at,
+        consistent_at: consistent_at.map(Timestamp::raw),
+        position,
+        period_ms,
+    }
+}
+
+fn decode_progress(message: Option<pb::StandbyProgress>) -> Result<Progress, String> {
+    let pb::StandbyProgress { source, backup, backup_at, consistent_at, position, period_ms } =
+        message.ok_or_else(missing("the progress"))?;
+    let backup = backup.map(|id| (id, Timestamp::from_raw(backup_at)));
+    // Copy the position. A slice of the log entry would keep the whole entry in memory.
+    Ok(Progress {
+        source,
+        backup,
+        consistent_at: consistent_at.map(Timestamp::from_raw),
+        position: position.to_vec().into(),
+        period_ms,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_catalog::node::{Command, Operation};
+    use drover_catalog::standby::Fence;
+    use drover_catalog::{CatalogCommandKind, RequestId};
+    use prost::Message;
+
+    use super::super::node;
+    use super::*;
+
+    fn progress() -> Progress {
+        let (backup, consistent_at) = (Some(("b".into(), Timestamp::from_raw(5))), Some(Timestamp::from_raw(6)));
+        Progress { source: "s".into(), backup, consistent_at, position: "p".into(), period_ms: 0 }
+    }
+
+    #[test]
+    fn a_standby_keeps_its_bytes() {
+        let (fence, since) = (Fence { epoch: 3, is_pending: true, ..Fence::default() }, time(7).unwrap());
+        let (phase, progress) = (Phase::Promoting, progress());
+        let mut standby = Standby {
+            phase,
+            version: 2,
+            fence,
+            is_untouched: true,
+            progress,
+            since,
+            period_ms: 8,
+            failure: String::new(),
+        };
+        let golden = b"\x08\x01\x10\x02\x1a\x04\x08\x03\x10\x01\x20\x01\
+                       \x2a\x0d\x0a\x01s\x12\x01b\x18\x05\x20\x06\x2a\x01p\x30\x07\x38\x08";
+        assert_eq!(encode(&standby).encode_to_vec(), golden);
+        assert_eq!(decode(Message::decode(&golden[..]).unwrap()), Ok(standby.clone()));
+        (standby.failure, standby.progress.period_ms) = ("f".into(), 9);
+        assert!(encode(&standby).encode_to_vec().ends_with(b"p\x30\x09\x30\x07\x38\x08\x42\x01f"));
+        assert_eq!(decode(encode(&standby)), Ok(standby));
+    }
+
+    #[test]
+    fn a_stop_of_writes_keeps_its_bytes() {
+        let mut registry = drover_catalog::keyspace::Registry::default();
+        registry.write_stop = Some(Fence { epoch: 3, is_stop: true, ..Fence::default() });
+        let stored = super::super::keyspace::encode_registry(&registry);
+        assert!(stored.encode_to_vec().windows(7).any(|field| field == b"\x9a\x01\x04\x08\x03\x48\x01"));
+        assert_eq!(super::super::keyspace::decode_registry(stored), Ok(registry.into()));
+        let (request_id, kind) = (RequestId::default(), Operation::StopWrites(true));
+        let command = node::to_message(&Command { request_id, actor: "a".into(), now: time(7).unwrap(), kind });
+        assert!(command.encode_to_vec().windows(3).any(|field| field == b"\x98\x06\x01"));
+    }
+
+    #[test]
+    fn the_commands_of_a_follower_keep_their_numbers() {
+        use StandbyStep::*;
+        let steps = [
+            Claim { promotes: false },
+            Claim { promotes: true },
+            Enforced,
+            Record(progress()),
+            Resume,
+            Cancel,
+            Finish,
+            Report("f".into()),
+        ];
+        let mut kinds = vec![Operation::OfFollower { epoch: 3, kind: CatalogCommandKind::Freeze }];
+        kinds.extend([true, false].map(Operation::StopWrites));
+        for (number, step) in (1..).zip(steps) {
+            let command = StandbyCommand { epoch: 3, version: 2, step };
+            assert_eq!(encode_command(&command).encode_to_vec()[..6], [8, 3, 16, 2, 24, number]);
+            kinds.push(Operation::Standby(command));
+        }
+        for kind in kinds {
+            let command = Command { request_id: RequestId::default(), actor: "a".into(), now: time(7).unwrap(), kind };
+            assert_eq!(node::from_message(node::to_message(&command)), Ok(command));
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Digests of the state at chosen entries, for comparing replicas.
+
+use std::collections::BTreeMap;
+
+use drover_guards::{
+    Guard, {self as guards},
+};
+use drover_mvcc::{Digest, DigestScope, MetaKey};
+use drover_types::{Error, Reason};
+use tokio::sync::watch;
+
+use crate::cell::View;
+use crate::error::Severity;
+use crate::handle::Shared;
+
+/// The number of digests to retain.
+const MAX_DIGESTS: usize = 16;
+
+/// The result of a digest, or `None` while it is being computed.
+type Slot = Option<Result<Digest, Error>>;
+
+/// The most recent digests, by log index.
+#[derive(Default)]
+pub struct DigestCache(watch::Sender<BTreeMap<u64, Slot>>);
+
+impl DigestCache {
+    /// Marks the digest at `index` as pending.
+    pub fn begin(&self, index: u64) {
+        self.0.send_modify(|slots| {
+            slots.insert(index, None);
+            while slots.len() > MAX_DIGESTS {
+                slots.pop_first();
+            }
+        });
+    }
+
+    /// Stores the result of a pending digest, unless its slot has been evicted.
+    pub fn complete(&self, index: u64, result: Result<Digest, Error>) {
+        self.0.send_modify(|slots| {
+            if let Some(slot) = slots.get_mut(&index) {
+                *slot = Some(result);
+            }
+        });
+    }
+
+    /// Waits for the digest at `index`. The entry must already be applied.
+    ///
+    /// # Errors
+    /// [`Reason::FailedPrecondition`] if no digest was taken at `index` or it was evicted, or the digest's own error.
+    pub async fn wait(&self, index: u64) -> Result<Digest, Error> {
+        let mut slots = self.0.subscribe();
+        let ready = slots.wait_for(|slots| !matches!(slots.get(&index), Some(None))).await;
+        let ready = ready.map_err(|_| Error::definite(Reason::ShuttingDown, "the replica is closing"))?;
+        match ready.get(&index).cloned().flatten() {
+            Some(result) => result,
+            None => Err(Error::definite(
+                Reason::FailedPrecondition,
+                format!(
+                    "no digest of log index {index} is among the last {MAX_DIGESTS} retained; request a new digest"
+                ),
+            )),
+        }
+    }
+}
+
+impl Shared {
+    /// Hashes a span of a view's data, records, locks and control state, excluding anything GC may drop. Also returns
+    /// the next cursor. Blocks.
+    pub(crate) fn hash(&self, view: &View, span: (&[u8], usize)) -> Result<(Digest, Vec<u8>), Error> {
+        // Compactions ignore snapshots, so a later safe point may have removed versions that this digest counts.
+        let mut is_intact = true;
+        let mut check = || {
+            let now = self.cell.view();
+            is_intact = now.state.owned == view.state.owned && now.snapshot.kept() == view.snapshot.kept();
+        };
+        match view.snapshot.digest_span(&scopes(view), &[MetaKey::GroupState], span, &mut check) {
+            Ok(hashed) if is_intact || !guards::on(Guard::LateDigestAbstains) => Ok(hashed),
+            Ok(_) => {
+                Err(Error::definite(Reason::SnapshotTooOld, "a safe point or a move overtook the digest; try again"))
+            }
+            Err(error) => {
+                self.report_failure(Severity::of(&error), &error.to_string());
+                Err(Error::definite(Reason::ReplicaStopped, format!("the digest failed: {error}")))
+            }
+        }
+    }
+}
+
+/// The intervals in which GC may have dropped versions.
+fn scopes(view: &View) -> Vec<DigestScope> {
+    let owned = view.state.owned.iter();
+    owned.map(|o| DigestScope { shard: o.shard, interval: o.interval.clone(), safe_point: o.safe_point }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oldest_digest_is_evicted() {
+        futures::executor::block_on(async {
+            let cache = DigestCache::default();
+            for index in 1..=MAX_DIGESTS as u64 + 1 {
+                cache.begin(index);
+                cache.complete(index, Ok(Digest { hash: u128::from(index), rows: 0 }));
+            }
+            assert_eq!(cache.wait(1).await.unwrap_err().reason, Reason::FailedPrecondition);
+            assert_eq!(cache.wait(2).await.unwrap().hash, 2);
+            cache.complete(1, Ok(Digest::default()));
+            assert!(cache.wait(1).await.is_err(), "a late result does not restore an evicted slot");
+        });
+    }
+
+    #[test]
+    fn wait_blocks_until_a_pending_digest_completes() {
+        futures::executor::block_on(async {
+            let cache = DigestCache::default();
+            cache.begin(7);
+            let (digest, ()) = futures::join!(cache.wait(7), async { cache.complete(7, Ok(Digest::default())) });
+            assert_eq!(digest, Ok(Digest::default()));
+        });
+    }
+}

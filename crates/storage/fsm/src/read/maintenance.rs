@@ -1,0 +1,315 @@
+//! Lookups that a leader makes before proposing: range delete bounds, fences, locks and expired records.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use drover_guards::{
+    Guard, {self as guards},
+};
+use drover_mvcc::{RecordKind, RecordPosition, RecordRow};
+use drover_types::{CatalogVersion, End, Interval, LogicalKey, Mutation, Timestamp, TxnCommit, TxnRef, WriteKind};
+
+use super::page::value_bytes;
+use super::{Admitted, MAX_LISTED_KEY_BYTES};
+use crate::ApplyError;
+use crate::codec::entry::{RecordName, TxnRecordName};
+use crate::codec::lock::Lock;
+use crate::codec::outcome::OutcomeRecord;
+use crate::codec::txn::{TxnMarker, TxnRecord, TxnState};
+use crate::due::txn_id;
+use crate::error::ReadError;
+use crate::gate::conditions::{
+    live, {self},
+};
+use crate::gate::fence::{
+    Class, {self},
+};
+use crate::gate::owner;
+use crate::handle::FsmHandle;
+
+/// Limits on the work of one range delete entry. A batch always includes at least one key, regardless of its size.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DeleteBounds {
+    /// The maximum number of keys to delete.
+    pub keys: u64,
+    /// The maximum number of keys to scan.
+    pub scanned_keys: u64,
+    /// The maximum bytes of keys and values to scan. Apply reads them again, which delays all later entries.
+    pub scanned_bytes: u64,
+}
+
+/// A part of a range delete that is small enough for one entry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Bounded {
+    /// The interval to delete.
+    pub interval: Interval,
+    /// The start of the remainder, or `None` if nothing remains.
+    pub resume: Option<Bytes>,
+}
+
+/// A page of idempotency records that may be removed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ExpiredRecords {
+    /// The record names, in key order.
+    pub names: Vec<RecordName>,
+    /// The position to resume from, or `None` if the scan is complete.
+    pub resume: Option<RecordPosition>,
+}
+
+/// A committed transaction that may have unresolved locks in other groups.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnfinishedTxn {
+    /// The attempt that committed.
+    pub txn: TxnRef,
+    /// The transaction's snapshot timestamp.
+    pub start_ts: Timestamp,
+    /// The transaction's commit timestamp.
+    pub commit_ts: Timestamp,
+    /// The key that holds the transaction record.
+    pub primary: Bytes,
+    /// Keys whose locks may still be unresolved.
+    pub remote: Vec<Bytes>,
+}
+
+/// A page of expired transaction records.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ExpiredTxnRecords {
+    /// The records and markers that may be removed, in key order.
+    pub names: Vec<TxnRecordName>,
+    /// Transactions whose locks must be resolved before their records can be removed.
+    pub unsettled: Vec<UnfinishedTxn>,
+    /// The position to resume from, or `None` if the scan is complete.
+    pub resume: Option<RecordPosition>,
+}
+
+impl FsmHandle {
+    /// Truncates a range delete before the first key that exceeds `bounds`. Reads the newest versions, and evaluates
+    /// expiry at `at`.
+    ///
+    /// # Errors
+    /// See [`FsmHandle::get`].
+    pub fn bound_delete_range(
+        &self,
+        interval: &Interval,
+        at: Timestamp,
+        bounds: DeleteBounds,
+        observed: Option<CatalogVersion>,
+    ) -> Result<Bounded, ReadError> {
+        let view = self.view();
+        let admitted = Admitted::check(&view, interval, observed, None)?;
+        let (mut keys, mut scanned, mut bytes, mut resume) = (0, 0, 0, None);
+        for (owned, part) in admitted.parts() {
+            view.snapshot.scan_live(owned.shard, &part, (at, Timestamp::MAX), false, &mut |key, version| {
+                let Some((commit_ts, version)) = version else { return ControlFlow::Continue(()) };
+                let size = key.len() as u64 + value_bytes(&version);
+                let is_live = live(Some((commit_ts, version)), at).is_some();
+                let is_full = scanned >= bounds.scanned_keys || bytes >= bounds.scanned_bytes;
+                if scanned > 0 && (is_full || (is_live && keys >= bounds.keys.max(1))) {
+                    resume = Some(key);
+                    return ControlFlow::Break(());
+                }
+                scanned += 1;
+                bytes += size;
+                keys += u64::from(is_live);
+                ControlFlow::Continue(())
+            })?;
+            if resume.is_some() {
+                break;
+            }
+        }
+        let interval = match &resume {
+            // The key is above the start, because the scan visited at least one row before it.
+            Some(key) => Interval::new(interval.start().clone(), End::Key(key.clone()))
+                .expect("the bound lies above a key of the interval"),
+            None => interval.clone(),
+        };
+        Ok(Bounded { interval, resume })
+    }
+
+    /// Refuses a new write to a write-fenced range. This is only an early check; apply makes the final decision.
+    ///
+    /// # Errors
+    /// A refusal from the owner gate or the fence gate.
+    pub fn check_unfenced(&self, kind: &WriteKind) -> Result<(), ReadError> {
+        let state = self.state();
+        if state.moves.sources.is_empty() {
+            return Ok(());
+        }
+        let check = |footprint: &Interval| {
+            owner::check(&state, footprint)?;
+            fence::check(&state, footprint, Class::New)
+        };
+        match kind {
+            WriteKind::Txn(step) if step.ends_a_transaction() => Ok(()),
+            WriteKind::Txn(step) => step.keys().try_for_each(|key| check(&Interval::point(key.clone()))),
+            kind => check(&kind.footprint()),
+        }
+        .map_err(ReadError::from)
+    }
+
+    /// Refuses a write to a locked key. This is only an early check; apply makes the final decision.
+    ///
+    /// # Errors
+    /// See [`FsmHandle::get`].
+    pub fn key_unlocked(&self, key: &Bytes, observed: Option<CatalogVersion>) -> Result<(), ReadError> {
+        if self.state().locks == 0 {
+            return Ok(());
+        }
+        let view = self.view();
+        let interval = Interval::point(key.clone());
+        let admitted = Admitted::check(&view, &interval, observed, None)?;
+        admitted.key_unlocked(&LogicalKey::plain(key.clone()), None)
+    }
+
+    /// Like [`FsmHandle::key_unlocked`], for a write to every key in `interval`.
+    ///
+    /// # Errors
+    /// See [`FsmHandle::get`].
+    pub fn interval_unlocked(&self, interval: &Interval, observed: Option<CatalogVersion>) -> Result<(), ReadError> {
+        if self.state().locks == 0 {
+            return Ok(());
+        }
+        let view = self.view();
+        let admitted = Admitted::check(&view, interval, observed, None)?;
+        admitted.each_lock(&mut |key, lock| Ok(conditions::unlocked(Some(lock.info(key)))?))
+    }
+
+    /// Like [`FsmHandle::key_unlocked`], for the keys of a one-phase commit. Ignores the transaction's own locks. A
+    /// transaction with a recorded outcome passes regardless of locks, so that it receives that outcome.
+    ///
+    /// # Errors
+    /// See [`FsmHandle::get`].
+    pub fn check_commit_unlocked(&self, commit: &TxnCommit, observed: Option<CatalogVersion>) -> Result<(), ReadError> {
+        if self.state().locks == 0 {
+            return Ok(());
+        }
+        let view = self.view();
+        for (at, Mutation { key, .. }) in commit.mutations.iter().enumerate() {
+            let shard = Admitted::check(&view, &Interval::point(key.clone()), observed, None)?.owned[0].shard;
+            if at == 0 && view.snapshot.record(shard, key, RecordKind::TxnOutcome, &commit.txn.id.0)?.is_some() {
+                return Ok(());
+            }
+            let lock = view.snapshot.lock(shard, &LogicalKey::plain(key.clone()))?.map(Lock::decode).transpose()?;
+            let foreign = lock.filter(|lock| lock.txn.id != commit.txn.id);
+            conditions::unlocked(foreign.map(|lock| lock.info(key.clone())))?;
+        }
+        Ok(())
+    }
+
+    /// Scans up to `max_scanned` records (at least 1), starting at `from` or at the first record. Returns the
+    /// idempotency records whose `not_after` is at or below `horizon`.
+    ///
+    /// # Errors
+    /// If the store fails or a record cannot be read.
+    pub fn expired_records(
+        &self,
+        from: Option<&RecordPosition>,
+        horizon: Timestamp,
+        max_scanned: u64,
+    ) -> Result<ExpiredRecords, ReadError> {
+        // Apply removes only the records named here, so disabling the guard must disable this filter too.
+        let horizon = if guards::on(Guard::RecordsKept) { horizon } else { Timestamp::MAX };
+        let mut names = Vec::new();
+        let resume = self.each_record(from, max_scanned, &mut |row, pinned| {
+            if row.kind == RecordKind::Idempotency && !pinned && OutcomeRecord::decode(row.value)?.not_after <= horizon
+            {
+                names.push(RecordName { route_key: row.route_key, idempotency_key: row.name });
+            }
+            Ok(())
+        })?;
+        Ok(ExpiredRecords { names, resume })
+    }
+
+    /// Like [`FsmHandle::expired_records`], for the records and markers of transactions that started at or below
+    /// `horizon`.
+    ///
+    /// # Errors
+    /// If the store fails or a record cannot be read.
+    pub fn expired_txn_records(
+        &self,
+        from: Option<&RecordPosition>,
+        horizon: Timestamp,
+        max_scanned: u64,
+    ) -> Result<ExpiredTxnRecords, ReadError> {
+        // This filter is part of the guard, as in `expired_records`.
+        let are_kept = guards::on(Guard::TxnRecordsKept);
+        let horizon = if are_kept { horizon } else { Timestamp::MAX };
+        let mut found = ExpiredTxnRecords::default();
+        let resume = self.each_record(from, max_scanned, &mut |row, pinned| {
+            let id = || txn_id(&row.name);
+            let marker = row.kind == RecordKind::TxnMarker;
+            match row.kind {
+                RecordKind::Idempotency => {}
+                RecordKind::TxnMarker => {
+                    if !pinned && TxnMarker::decode(row.value.clone())?.start_ts <= horizon {
+                        found.names.push(TxnRecordName { id: id()?, route_key: row.route_key, marker });
+                    }
+                }
+                RecordKind::TxnOutcome => match TxnRecord::decode_kept(row.value.clone())? {
+                    (record, _) if record.start_ts > horizon => {}
+                    (TxnRecord { start_ts, state: TxnState::Committed { attempt, commit_ts, remote, .. } }, _)
+                        if !remote.is_empty() && are_kept =>
+                    {
+                        let txn = TxnRef { id: id()?, attempt };
+                        found.unsettled.push(UnfinishedTxn {
+                            txn,
+                            start_ts,
+                            commit_ts,
+                            primary: row.route_key,
+                            remote,
+                        });
+                    }
+                    (_, kept_until) if pinned || kept_until > horizon => {}
+                    _ => found.names.push(TxnRecordName { id: id()?, route_key: row.route_key, marker }),
+                },
+            }
+            Ok(())
+        })?;
+        Ok(ExpiredTxnRecords { resume, ..found })
+    }
+
+    /// Visits records starting at `from` or at the first record, and returns the position to resume from if more
+    /// remain. Stops after `max_scanned` records (at least 1) or once their names reach [`MAX_LISTED_KEY_BYTES`], even
+    /// within one route key. `visit` also receives whether a move has pinned the record, in which case it must not be
+    /// removed.
+    pub(crate) fn each_record(
+        &self,
+        from: Option<&RecordPosition>,
+        max_scanned: u64,
+        visit: &mut dyn FnMut(RecordRow, bool) -> Result<(), ApplyError>,
+    ) -> Result<Option<RecordPosition>, ReadError> {
+        let view = self.view();
+        let rest = match from {
+            Some(from) => {
+                Interval::new(from.route_key.clone(), End::Unbounded).expect("an unbounded end is above every key")
+            }
+            None => Interval::all(),
+        };
+        let (mut resume, mut result, mut scanned, mut key_bytes) = (None, Ok(()), 0, 0);
+        for owned in &view.state.owned {
+            let Some(part) = owned.interval.intersection(&rest) else { continue };
+            let pinned = view.state.moves.is_pinned(&owned.interval);
+            let from = from.filter(|from| part.contains(&from.route_key));
+            view.snapshot.scan_records(owned.shard, &part, from, &mut |row| {
+                if scanned >= max_scanned.max(1) || key_bytes >= MAX_LISTED_KEY_BYTES {
+                    resume = Some(row.position());
+                    return ControlFlow::Break(());
+                }
+                scanned += 1;
+                key_bytes += row.route_key.len() + row.name.len();
+                if row.kind == RecordKind::TxnOutcome {
+                    // An outcome may list all the keys of its transaction.
+                    key_bytes += row.value.len();
+                }
+                result = visit(row, pinned);
+                if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            })?;
+            result.map_err(ReadError::from)?;
+            result = Ok(());
+            if resume.is_some() {
+                break;
+            }
+        }
+        Ok(resume)
+    }
+}

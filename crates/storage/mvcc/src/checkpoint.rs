@@ -1,0 +1,129 @@
+//! Creates checkpoints of a store and validates them before use.
+
+use std::ops::ControlFlow;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use drover_types::DataKey;
+use rocksdb::checkpoint::Checkpoint;
+
+use crate::bounds::PhysicalRange;
+use crate::engine::{
+    Db, Family, handle, {self},
+};
+use crate::env::{EnvResources, StoreEnvOptions};
+use crate::error::StoreError;
+use crate::format::{
+    Contents, {self},
+};
+use crate::meta::{APPLIED_KEY, FORMAT_KEY};
+use crate::record::{decode_kept_key, decode_record_key};
+use crate::scan::decode_value;
+use crate::view::{Caching, View};
+
+/// A summary of a checkpoint's contents.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CheckpointInfo {
+    /// The encoded `AppliedState`; `None` if nothing was applied.
+    pub applied_state: Option<Bytes>,
+    /// Number of rows in all column families.
+    pub rows: u64,
+    /// Number of table files.
+    pub files: u64,
+    /// Total size of the table files.
+    pub bytes: u64,
+}
+
+/// Rate limit for reading a checkpoint, in key and value bytes per second.
+const INSPECT_RATE: u64 = 256 << 20;
+/// Bytes to read between two pauses.
+const INSPECT_STRIDE: u64 = 4 << 20;
+
+/// Validates the store or checkpoint in `dir` without modifying it: verifies the checksum of each block and the format
+/// of each key and value. Reads are throttled to leave disk and CPU capacity for other work. The store must not be
+/// written to during the call.
+///
+/// # Errors
+/// [`StoreError::Corruption`] for the first fault, [`StoreError::NotAStore`], [`StoreError::NewerFormat`], or a disk
+/// error.
+pub fn inspect_checkpoint(dir: &Path) -> Result<CheckpointInfo, StoreError> {
+    let (db, applied_state) = open_closed(dir, &private_resources()?, true)?;
+    let mut rows = 0;
+    let (started, mut read, mut pause_at) = (Instant::now(), 0, INSPECT_STRIDE);
+    let view = View::latest(&db);
+    for family in Family::ALL {
+        view.each(family, &PhysicalRange::ALL, Caching::Bypass, |key, value| {
+            rows += 1;
+            check_row(family, key, value)?;
+            read += (key.len() + value.len()) as u64;
+            if read >= pause_at {
+                pause_at = read + INSPECT_STRIDE;
+                let due = Duration::from_secs_f64(read as f64 / INSPECT_RATE as f64);
+                std::thread::sleep(due.saturating_sub(started.elapsed()));
+            }
+            Ok(ControlFlow::<()>::Continue(()))
+        })?;
+    }
+    let files = db.live_files()?;
+    let bytes = files.iter().map(|file| file.size as u64).sum();
+    Ok(CheckpointInfo { applied_state, rows, files: files.len() as u64, bytes })
+}
+
+fn check_row(family: Family, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+    match family {
+        Family::Data => {
+            DataKey::decode(key).map_err(|e| StoreError::bad_row(family.name(), key, e))?;
+            decode_value(key, value).map(|_| ())
+        }
+        Family::Records if decode_kept_key(key).is_some() => Ok(()),
+        Family::Records => decode_record_key(key).map(|_| ()).map_err(|e| StoreError::bad_row(family.name(), key, e)),
+        Family::Locks | Family::Meta | Family::Tracker => Ok(()),
+    }
+}
+
+/// Creates a checkpoint in `dir` and returns its applied state.
+pub(crate) fn create(db: &Db, dir: &Path, resources: &EnvResources) -> Result<Option<Bytes>, StoreError> {
+    link(db, dir)?;
+    // Read the applied state from the checkpoint, because the store may have committed more since.
+    open_closed(dir, resources, false).map(|(_, applied)| applied)
+}
+
+pub(crate) fn link(db: &Db, dir: &Path) -> Result<(), StoreError> {
+    // No flush is needed: the Raft log still has the unflushed writes.
+    Checkpoint::new(db)?.create_checkpoint_with_log_size(dir, u64::MAX)?;
+    format::write(dir)
+}
+
+/// Opens a store that has no writer and checks its format. With `check_files`, also checks each of its files.
+fn open_closed(dir: &Path, resources: &EnvResources, check_files: bool) -> Result<(Db, Option<Bytes>), StoreError> {
+    if format::check(dir)? == Contents::Nothing {
+        return Err(StoreError::NotAStore {
+            path: dir.to_owned(),
+            message: "the directory contains no database".to_owned(),
+        });
+    }
+    let db = engine::open_read_only(dir, resources, check_files)?;
+    let row = |key: &[u8]| -> Result<Option<Bytes>, StoreError> {
+        Ok(db.get_pinned_cf(handle(&db, Family::Meta), key)?.map(|value| Bytes::copy_from_slice(&value)))
+    };
+    let stored_format = row(FORMAT_KEY)?.ok_or_else(|| StoreError::Corruption {
+        message: format!("the format version is missing from the meta column family of {}", dir.display()),
+    })?;
+    check_format(dir, &stored_format)?;
+    let applied = row(APPLIED_KEY)?;
+    Ok((db, applied))
+}
+
+/// Validates the format version stored inside a database.
+pub(crate) fn check_format(dir: &Path, bytes: &[u8]) -> Result<(), StoreError> {
+    let number = bytes.try_into().map_err(|_| StoreError::Corruption {
+        message: format!("the format version stored in {} has {} bytes, expected 4", dir.display(), bytes.len()),
+    })?;
+    format::check_version(dir, u32::from_be_bytes(number))
+}
+
+/// Creates separate resources, so that an inspection does not share the cache of the node's stores.
+fn private_resources() -> Result<EnvResources, StoreError> {
+    EnvResources::new(StoreEnvOptions { block_cache_bytes: 8 << 20, ..StoreEnvOptions::default() })
+}

@@ -1,0 +1,93 @@
+//! Builds a table file in memory.
+
+use std::fs::File;
+use std::io::{
+    Read, {self},
+};
+use std::os::fd::AsRawFd;
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use drover_types::{Interval, ShardId, Timestamp};
+use rocksdb::{Options, SstFileWriter};
+use rustix::fs::{MemfdFlags, memfd_create};
+
+use super::TableId;
+use crate::engine::{Family, family_options};
+use crate::row::{RawRow, RowChecksum, with_shard};
+
+static OPTIONS: LazyLock<Options> = LazyLock::new(|| family_options(Family::Data, None));
+
+/// What apply must know about a table's rows without reading them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct TableSummary {
+    /// The shard that prefixes every key.
+    pub shard: ShardId,
+    /// The checksum of the rows.
+    pub checksum: RowChecksum,
+    /// The uncompressed size of the rows.
+    pub row_bytes: u64,
+    /// The highest commit timestamp.
+    pub highest: Timestamp,
+}
+
+/// Builds one table file from versions in key order. Its methods compress, so they block.
+pub struct TableBuilder {
+    writer: SstFileWriter<'static>,
+    /// RocksDB writes only to a path. A file on disk would compete with the log's syncs.
+    memory: File,
+    interval: Interval,
+    summary: TableSummary,
+}
+
+impl TableBuilder {
+    /// Starts a table for an interval of a shard.
+    ///
+    /// # Errors
+    /// If the system provides no file in memory.
+    pub fn new(shard: ShardId, interval: Interval) -> io::Result<Self> {
+        let memory = File::from(memfd_create("drover-table", MemfdFlags::CLOEXEC)?);
+        let writer = SstFileWriter::create(&OPTIONS);
+        writer.open(format!("/proc/self/fd/{}", memory.as_raw_fd())).map_err(io::Error::other)?;
+        Ok(Self { writer, memory, interval, summary: TableSummary { shard, ..TableSummary::default() } })
+    }
+
+    /// Appends rows.
+    ///
+    /// # Errors
+    /// If a row is malformed, is not a version in the interval, or is out of order.
+    pub fn append(mut self, rows: &[RawRow]) -> io::Result<Self> {
+        for row in rows {
+            let commit_ts = row.check(&self.interval).map_err(io::Error::other)?;
+            let (Some(commit_ts), Some(value)) = (commit_ts, &row.value) else {
+                return Err(io::Error::other("a table holds only versions"));
+            };
+            let summary = &mut self.summary;
+            self.writer.put(with_shard(summary.shard, &row.key), value).map_err(io::Error::other)?;
+            summary.checksum = summary.checksum.plus(RowChecksum::of(row.kind, &row.key, value));
+            summary.row_bytes += row.bytes() as u64;
+            summary.highest = summary.highest.max(commit_ts);
+        }
+        Ok(self)
+    }
+
+    /// The compressed size so far.
+    pub fn file_bytes(&self) -> u64 {
+        self.writer.file_size()
+    }
+
+    /// Returns the file and its content, or `None` if it has no rows.
+    ///
+    /// # Errors
+    /// If memory runs out.
+    pub fn finish(mut self) -> io::Result<Option<(TableId, TableSummary, Bytes)>> {
+        if self.summary.checksum.rows == 0 {
+            return Ok(None);
+        }
+        self.writer.finish().map_err(io::Error::other)?;
+        let mut content = Vec::new();
+        self.memory.read_to_end(&mut content)?;
+        Ok(Some((TableId::of(&content), self.summary, content.into())))
+    }
+}

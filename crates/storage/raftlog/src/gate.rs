@@ -1,0 +1,106 @@
+//! Lets a test block a log's disk writes. Not part of the API.
+
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use drover_rafttypes::Entry;
+use drover_types::GroupId;
+use parking_lot::{Condvar, Mutex};
+use tokio::sync::watch;
+
+use crate::engine::{
+    Change, LogEngine, Recovered, {self},
+};
+use crate::error::LogError;
+use crate::node_log::NodeLog;
+use crate::options::LogOptions;
+
+/// A gate between the writer thread and the engine. Every batch passes it before its write and fsync.
+pub struct FsyncGate {
+    closed: Mutex<bool>,
+    opened: Condvar,
+    /// Number of batches that have reached the gate, and number that have passed it.
+    batches: watch::Sender<(usize, usize)>,
+}
+
+impl FsyncGate {
+    /// Blocks all batches until the returned value is dropped.
+    pub fn close(self: &Arc<Self>) -> Closed {
+        *self.closed.lock() = true;
+        Closed(Arc::clone(self))
+    }
+
+    /// Waits until a batch is blocked at the gate, and returns the number of batches that passed before it.
+    pub async fn wait_for_batch(&self) -> usize {
+        let mut batches = self.batches.subscribe();
+        let blocked = batches.wait_for(|(arrived, passed)| arrived > passed).await;
+        blocked.map_or(0, |batches| batches.1)
+    }
+
+    /// Returns the number of batches that have passed.
+    pub fn passed(&self) -> usize {
+        self.batches.borrow().1
+    }
+
+    fn pass(&self) {
+        self.batches.send_modify(|(arrived, _)| *arrived += 1);
+        let mut closed = self.closed.lock();
+        while *closed {
+            self.opened.wait(&mut closed);
+        }
+        drop(closed);
+        self.batches.send_modify(|(_, passed)| *passed += 1);
+    }
+}
+
+/// Keeps the gate closed until dropped.
+#[must_use = "the gate reopens when this is dropped"]
+pub struct Closed(Arc<FsyncGate>);
+
+impl Drop for Closed {
+    fn drop(&mut self) {
+        *self.0.closed.lock() = false;
+        self.0.opened.notify_all();
+    }
+}
+
+/// Like [`NodeLog::open`], but adds a gate, which is initially open.
+///
+/// # Errors
+/// As [`NodeLog::open`].
+pub fn open(dir: &Path, options: LogOptions) -> Result<(NodeLog, Arc<FsyncGate>), LogError> {
+    let gate =
+        Arc::new(FsyncGate { closed: Mutex::new(false), opened: Condvar::new(), batches: watch::Sender::new((0, 0)) });
+    let engine = engine::open(dir, &options)?;
+    let log = NodeLog::with_engine(Box::new(Gated { engine, gate: Arc::clone(&gate) }), options)?;
+    Ok((log, gate))
+}
+
+struct Gated {
+    engine: Box<dyn LogEngine>,
+    gate: Arc<FsyncGate>,
+}
+
+impl LogEngine for Gated {
+    fn write(&self, changes: &[(GroupId, Change)]) -> Result<u64, LogError> {
+        self.gate.pass();
+        self.engine.write(changes)
+    }
+
+    fn read(&self, group: GroupId, range: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, LogError> {
+        self.engine.read(group, range, max_bytes)
+    }
+
+    fn groups(&self) -> Result<Vec<GroupId>, LogError> {
+        self.engine.groups()
+    }
+
+    fn recover(&self, group: GroupId) -> Result<Recovered, LogError> {
+        self.engine.recover(group)
+    }
+
+    fn reclaim(&self) -> Result<Vec<GroupId>, LogError> {
+        self.engine.reclaim()
+    }
+}

@@ -1,0 +1,111 @@
+//! Records which cluster history a backup belongs to. This distinguishes clusters that were founded with the same
+//! cluster id.
+
+use drover_client::{Ancestor, ClusterHistory, Descent, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use super::text::{
+    Text, {self},
+};
+use crate::{BackupJob, Error, Result};
+
+/// Recorded from cluster version 0.8.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct History {
+    #[serde(with = "text")]
+    pub of: ClusterHistory,
+    /// When the repository's first backup with these ancestors began. Later backups copy the value, so it survives when
+    /// that backup is pruned.
+    #[serde(with = "text")]
+    pub since: Timestamp,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct HistoryJson {
+    cluster: String,
+    id: Option<String>,
+    ancestors: Vec<AncestorJson>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct AncestorJson {
+    cluster: String,
+    id: Option<String>,
+    descent: String,
+    until: String,
+}
+
+fn parse<T: std::str::FromStr>(text: &str) -> Result<T, String> {
+    text.parse().map_err(|_| format!("{text:?} is malformed"))
+}
+
+impl Text for ClusterHistory {
+    type Json = HistoryJson;
+
+    fn to_json(&self) -> HistoryJson {
+        let ancestor = |one: &Ancestor| AncestorJson {
+            cluster: one.cluster.to_string(),
+            id: one.id.map(|id| id.to_string()),
+            descent: one.descent.name().to_owned(),
+            until: one.until.to_string(),
+        };
+        let ancestors = self.ancestors.iter().map(ancestor).collect();
+        HistoryJson { cluster: self.cluster.to_string(), id: self.id.map(|id| id.to_string()), ancestors }
+    }
+
+    fn from_json(HistoryJson { cluster, id, ancestors }: HistoryJson) -> Result<Self, String> {
+        let ancestor = |AncestorJson { cluster, id, descent, until }| -> Result<Ancestor, String> {
+            let id = id.as_deref().map(parse).transpose()?;
+            Ok(Ancestor { cluster: parse(&cluster)?, id, descent: parse(&descent)?, until: parse(&until)? })
+        };
+        let ancestors = ancestors.into_iter().map(ancestor).collect::<Result<_, _>>()?;
+        Ok(Self { cluster: parse(&cluster)?, id: id.as_deref().map(parse).transpose()?, ancestors })
+    }
+}
+
+impl History {
+    /// Whether the cluster was founded below version 0.8, so that it may have backups without a history.
+    fn was_upgraded(&self) -> bool {
+        self.of.ancestors.iter().any(|one| one.descent == Descent::Upgrade && one.cluster == self.of.cluster)
+    }
+}
+
+impl BackupJob {
+    /// The history of its cluster, which has no id below cluster version 0.8.
+    pub fn history(&self) -> Result<ClusterHistory> {
+        match &self.history {
+            Some(history) => Ok(history.of.clone()),
+            None => parse(&self.cluster).map(ClusterHistory::unknown).map_err(Error::Refused),
+        }
+    }
+
+    /// Names its history for `--source`: the history's id, or else the cluster's.
+    pub fn source(&self) -> String {
+        let id = self.history.as_ref().and_then(|history| history.of.id);
+        id.map_or_else(|| self.cluster.clone(), |id| id.to_string())
+    }
+
+    /// Whether both backups come from the same founding of the same cluster. A backup without a history matches an
+    /// upgraded cluster if it is no later than that cluster's first backup with a history.
+    pub fn same_history(&self, other: &Self) -> bool {
+        let adopts = |history: &History, old: &Self| history.was_upgraded() && old.at <= history.since;
+        self.cluster == other.cluster
+            && match (&self.history, &other.history) {
+                (Some(own), Some(others)) => own.of.id == others.of.id,
+                (Some(own), None) => adopts(own, other),
+                (None, Some(others)) => adopts(others, self),
+                (None, None) => true,
+            }
+    }
+
+    /// Returns how this backup's cluster descends from the cluster of `old`. Returns `None` unless it took over all the
+    /// data in `old`, and `old` is no later than this history's first backup.
+    pub fn succeeds(&self, old: &Self) -> Option<Descent> {
+        let own = self.history.as_ref().filter(|own| old.at <= own.since && !self.same_history(old))?;
+        let ancestor = own.of.descent_from(&old.history().ok()?)?;
+        (ancestor.descent != Descent::Upgrade && old.at <= ancestor.until).then_some(ancestor.descent)
+    }
+}

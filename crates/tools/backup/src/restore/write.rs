@@ -1,0 +1,269 @@
+//! Writes the batches of a lane concurrently, and counts the result.
+//!
+//! A batch commits at a snapshot that was taken before the catalog last showed the job as unfinished. If another runner
+//! completes the job meanwhile, it writes the same keys after that snapshot, so the late commit conflicts.
+//! In a range that is in use, a [`Patcher`] writes the batches instead, and no count is possible.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_client::{Interval, Reason, Timestamp};
+use drover_types::escape;
+use futures::{StreamExt, TryStreamExt, stream};
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::budget::Budget;
+use super::mirror;
+use crate::cluster::{BACKOFF_MS, is_temporary};
+use crate::error::refuse;
+use crate::patch::Patcher;
+use crate::plan::batch::Batch;
+use crate::plan::pieces::Mode;
+use crate::{Cluster, Error, Id, Outcome, Read, Result, Row, Runner, Tally, WriteWindow};
+
+/// The most batches that one lane has in flight, and what all lanes start with together.
+const DEFAULT_PARALLEL: usize = 16;
+/// Maximum size of the batches that all lanes have in flight, but each may have one.
+const IN_FLIGHT_BYTES: usize = 24 << 20;
+/// How long batches share a snapshot, and so one read of the catalog.
+const SNAPSHOT_AGE: Duration = Duration::from_millis(500);
+/// The final count reads this many batches from one snapshot, which keeps it well within history retention.
+const BATCHES_PER_COUNT: usize = 128;
+
+/// The snapshot that the batches of all lanes use, and when the catalog was read for it.
+pub type SharedSnapshot = Arc<Mutex<Option<(Timestamp, Instant)>>>;
+
+pub struct Writer {
+    budget: Budget,
+    /// The limit on the batches of all lanes.
+    parallel: usize,
+    /// Each returns the bytes of its batch, what became of its rows, and its latency.
+    tasks: JoinSet<Result<(usize, Tally, Duration)>>,
+    window: WriteWindow,
+    bytes: usize,
+    tally: Tally,
+    expected: Vec<Expected>,
+}
+
+/// The result of a lane, before its rows are counted.
+pub struct Written {
+    tally: Tally,
+    expected: Vec<Expected>,
+}
+
+/// How many rows an interval has after the restore.
+struct Expected {
+    target: Arc<Target>,
+    interval: Interval,
+    batches: usize,
+    rows: u64,
+    /// Those of the rows that expire, and the earliest expiry.
+    expiring: u64,
+    first_expiry: Timestamp,
+}
+
+/// The keyspace that a piece is written to.
+pub struct Target {
+    pub runner: Runner,
+    pub id: Id,
+    pub patcher: Option<Patcher>,
+    pub snapshot: SharedSnapshot,
+    pub mode: Mode,
+}
+
+impl Writer {
+    pub fn new(budget: Budget, parallel: Option<usize>) -> Self {
+        let most = parallel.unwrap_or(DEFAULT_PARALLEL);
+        let (window, parallel) = (WriteWindow::starting_at(budget.share(most), most), parallel.unwrap_or(usize::MAX));
+        Self {
+            budget,
+            parallel,
+            tasks: JoinSet::new(),
+            window,
+            bytes: 0,
+            tally: Tally::default(),
+            expected: Vec::new(),
+        }
+    }
+
+    /// Starts the next batch when the limits allow it. Returns the error of an earlier batch.
+    pub async fn start(&mut self, target: &Arc<Target>, batch: Batch) -> Result<()> {
+        target.runner.pace(batch.bytes).await;
+        loop {
+            let is_full = self.tasks.len() >= self.window.batches().min(self.budget.share(self.parallel))
+                || self.bytes + batch.bytes > self.budget.share(IN_FLIGHT_BYTES);
+            let done = if is_full { self.tasks.join_next().await } else { self.tasks.try_join_next() };
+            let Some(done) = done else { break };
+            let (bytes, tally, took) = done??;
+            self.window.observe(took);
+            self.bytes -= bytes;
+            self.tally.merge(tally);
+        }
+        if target.patcher.is_none() && !target.runner.is_dry_run && target.mode != Mode::Changes {
+            self.note(target, &batch);
+        }
+        self.bytes += batch.bytes;
+        let (target, began) = (Arc::clone(target), Instant::now());
+        self.tasks.spawn(async move { Ok((batch.bytes, target.restore(batch).await?, began.elapsed())) });
+        Ok(())
+    }
+
+    fn note(&mut self, target: &Arc<Target>, batch: &Batch) {
+        let continues = |last: &mut Expected| {
+            Arc::ptr_eq(&last.target, target)
+                && last.interval.end().as_key() == Some(batch.interval.start())
+                && last.batches < BATCHES_PER_COUNT
+        };
+        let mut expected = self.expected.pop_if(continues).unwrap_or_else(|| Expected {
+            target: Arc::clone(target),
+            interval: batch.interval.clone(),
+            batches: 0,
+            rows: 0,
+            expiring: 0,
+            first_expiry: Timestamp::MAX,
+        });
+        expected.interval = expected.interval.hull(&batch.interval);
+        expected.batches += 1;
+        expected.rows += batch.rows.len() as u64;
+        for expiry in batch.rows.iter().filter_map(|row| row.expire_at) {
+            expected.expiring += 1;
+            expected.first_expiry = expected.first_expiry.min(expiry);
+        }
+        self.expected.push(expected);
+    }
+
+    /// Waits for all batches.
+    pub async fn finish(mut self) -> Result<Written> {
+        while let Some(done) = self.tasks.join_next().await {
+            self.tally.merge(done??.1);
+        }
+        Ok(Written { tally: self.tally, expected: self.expected })
+    }
+}
+
+impl Written {
+    /// Checks that the rows of all lanes are still there.
+    pub async fn check(lanes: Vec<Self>, parallel: Option<usize>) -> Result<Tally> {
+        let (mut tally, mut counts) = (Tally::default(), Vec::new());
+        for lane in lanes {
+            tally.merge(lane.tally);
+            counts.extend(lane.expected.into_iter().enumerate());
+        }
+        // The groups take turns, so that they count at the same time.
+        counts.sort_by_key(|(turn, _)| *turn);
+        let counts = stream::iter(counts).map(|(_, expected)| expected.check());
+        counts.buffer_unordered(parallel.unwrap_or(DEFAULT_PARALLEL)).try_collect::<()>().await?;
+        Ok(tally)
+    }
+}
+
+impl Target {
+    async fn snapshot(&self, fresh: bool) -> Result<Timestamp> {
+        let mut cached = self.snapshot.lock().await;
+        if let Some((snapshot, _)) = cached.filter(|(_, checked)| !fresh && checked.elapsed() < SNAPSHOT_AGE) {
+            return Ok(snapshot);
+        }
+        let snapshot = self.runner.cluster.now().await?;
+        self.runner.check_open(&self.id).await?;
+        *cached = Some((snapshot, Instant::now()));
+        Ok(snapshot)
+    }
+
+    async fn restore(&self, batch: Batch) -> Result<Tally> {
+        let at = match &self.patcher {
+            // Taking a snapshot also checks that the job is unfinished.
+            Some(patcher) => self.snapshot(false).await.map(|_| patcher.rules.began)?,
+            None if self.runner.is_dry_run => self.snapshot(false).await?,
+            None if self.mode == Mode::Compare => mirror::compare(&*self.runner.cluster, &batch).await?,
+            None if self.mode == Mode::Changes => mirror::overwrite(&*self.runner.cluster, &batch.rows).await?,
+            None => self.write(&batch).await?,
+        };
+        let (live, expired): (Vec<_>, Vec<_>) = batch.rows.into_iter().partition(|row| row.is_live_at(at));
+        let mut tally = Tally::default();
+        expired.iter().for_each(|row| tally.add(Outcome::Expired, &row.key));
+        match &self.patcher {
+            Some(patcher) => tally.merge(patcher.apply(&live).await?),
+            None => live.iter().for_each(|row| tally.add(Outcome::Created, &row.key)),
+        }
+        self.runner.progress.update(|status| status.rows += tally.written());
+        Ok(tally)
+    }
+
+    /// Returns the snapshot of the write. An attempt with an unknown outcome is safe to repeat, because two attempts
+    /// to write a key conflict.
+    async fn write(&self, batch: &Batch) -> Result<Timestamp> {
+        let (mut pauses, mut is_retry) = (BACKOFF_MS.into_iter(), false);
+        loop {
+            let snapshot = self.snapshot(is_retry).await?;
+            let written =
+                async { Ok(insert(&*self.runner.cluster, snapshot, &self.missing(snapshot, batch).await?).await?) };
+            match (written.await, pauses.next()) {
+                (Ok(()), _) => return Ok(snapshot),
+                (Err(Error::Cluster(error)), Some(ms)) if is_temporary(&error) || is_stale(error.reason) => {
+                    tokio::time::sleep(Duration::from_millis(ms)).await;
+                }
+                (Err(Error::Cluster(mut error)), _) if error.reason == Reason::KeyTooLarge => {
+                    error.message += "; raise limits.key_bytes, or restore a forwarded key through its own --keyspace";
+                    return Err(error.into());
+                }
+                (Err(error), _) => return Err(error),
+            }
+            is_retry = true;
+        }
+    }
+
+    /// The live rows that the target lacks. Fails if it has any row that does not belong there.
+    async fn missing(&self, at: Timestamp, batch: &Batch) -> Result<Vec<Row>> {
+        let mut is_missing: Vec<_> = batch.rows.iter().map(|row| row.is_live_at(at)).collect();
+        let mut pages = self.runner.cluster.read(Read::new(batch.interval.clone(), at, None));
+        while let Some(page) = pages.try_next().await? {
+            for found in page {
+                let Some(index) = batch.position(&found) else {
+                    refuse!(
+                        "the key {} in the target differs from the backup; stop the application that wrote it, and \
+                         delete the key",
+                        escape(&found.key)
+                    );
+                };
+                is_missing[index] = false;
+            }
+        }
+        let missing = batch.rows.iter().zip(is_missing).filter(|(_, is_missing)| *is_missing);
+        Ok(missing.map(|(row, _)| row.clone()).collect())
+    }
+}
+
+/// Halves a transaction that exceeds the target's limits, which include the tombstones between its keys.
+pub async fn insert(cluster: &dyn Cluster, snapshot: Timestamp, mut rows: &[Row]) -> Result<(), drover_client::Error> {
+    let mut limit = rows.len();
+    while !rows.is_empty() {
+        let (now, later) = rows.split_at(limit.min(rows.len()));
+        match cluster.insert(snapshot, now).await {
+            Ok(()) => rows = later,
+            Err(error) if error.reason == Reason::BatchTooLarge && now.len() > 1 => limit = now.len() / 2,
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+impl Expected {
+    async fn check(self) -> Result<()> {
+        let Self { target, interval, rows, expiring, first_expiry, .. } = self;
+        let found = target.runner.cluster.count(&interval).await?;
+        if found == rows
+            || ((rows - expiring..rows).contains(&found) && first_expiry <= target.runner.cluster.now().await?)
+        {
+            return Ok(());
+        }
+        target.runner.check_open(&target.id).await?;
+        refuse!("the target has {found} keys in {interval} instead of {rows}; stop the application that changed them")
+    }
+}
+
+/// Whether a newer snapshot may help.
+pub(super) fn is_stale(reason: Reason) -> bool {
+    matches!(reason, Reason::TxnConflict | Reason::TxnAborted | Reason::TxnTooOld | Reason::SnapshotTooOld)
+}

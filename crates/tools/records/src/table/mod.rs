@@ -1,0 +1,262 @@
+//! Rows of TSV and CSV.
+//!
+//! `delimiter` and `header` detect the layout from a bounded number of first rows. `split` then yields one record at a
+//! time, and two of its cells become the key and the value.
+//!
+//! Blank records are skipped. A record with a defect is reported as malformed, and reading continues. Reading stops if
+//! a record suggests that the whole file has another format than the one given (`doubt`).
+
+mod delimiter;
+mod doubt;
+mod header;
+mod split;
+mod undeclared;
+
+use bytes::Bytes;
+use drover_types::unescape;
+use split::{Record, Splitter};
+use undeclared::UndeclaredHeader;
+
+use crate::input::{Input, LOOKAHEAD_BYTES};
+use crate::item::{Items, refused};
+use crate::{Column, Error, Format, Layout, parse_hex, spreadsheet};
+
+/// How many rows the detection of the delimiter and the header may read.
+const LOOKAHEAD_ROWS: usize = 32;
+
+pub struct Table {
+    splitter: Splitter,
+    layout: Layout,
+    /// Whether the file starts with a byte-order mark.
+    is_marked: bool,
+    /// Records that the search for the header read.
+    ahead: std::vec::IntoIter<Record>,
+    /// The indexes of the key and the value.
+    columns: [usize; 2],
+    /// The header, or else the first row. Other rows should have as many columns.
+    model: Option<Record>,
+    undeclared: UndeclaredHeader,
+}
+
+impl Table {
+    pub fn new(mut input: Input, layout: &Layout, items: &mut Items) -> Result<Self, Error> {
+        let delimiter = delimiter::choose(&mut input, layout, items)?;
+        let is_marked = input.is_marked();
+        let mut splitter = Splitter::new(input, delimiter, layout);
+        let ahead = if layout.header { header_candidates(&mut splitter, layout)? } else { Vec::new() };
+        let at = header::locate(&ahead, layout, items)?;
+        let mut ahead = ahead.into_iter();
+        let model = ahead.nth(at);
+        if let Some(Record { line, defect: Some(why), .. }) = model {
+            return Err(refused(line, why));
+        }
+        if let Some(header) = model.as_ref().filter(|_| layout.format == Format::Tsv && !layout.raw)
+            && header.cells.iter().all(|cell| matches!(cell[..], [b'"', .., b'"']))
+        {
+            let why = "the header is quoted, but quotes are data in TSV; pass --format csv, or --raw to keep them";
+            return Err(refused(header.line, why));
+        }
+        let columns = header::columns(model.as_ref(), layout)?;
+        if let Some(header) = &model {
+            header::warn_of_columns(header, columns, layout, items);
+        }
+        let undeclared = UndeclaredHeader::new(layout);
+        Ok(Self { splitter, layout: layout.clone(), is_marked, ahead, columns, model, undeclared })
+    }
+
+    /// Reads one record. Returns false at the end of the file.
+    pub fn advance(&mut self, items: &mut Items) -> Result<bool, Error> {
+        let record = self.ahead.next().map_or_else(|| self.splitter.read(), |record| Ok(Some(record)))?;
+        let Some(record) = record else {
+            self.undeclared.decide(items);
+            return Ok(false);
+        };
+        if record.is_blank() {
+            return Ok(true);
+        }
+        if let Some(why) = doubt::refusal(&record, self.columns, &self.layout, self.is_marked) {
+            return Err(refused(record.line, why));
+        }
+        if let Some(why) = self.defect(&record) {
+            items.row(record.line, Err(why));
+            return Ok(true);
+        }
+        self.check_first_row(&record)?;
+        self.undeclared.observe(&record, self.columns, items);
+        self.warn(&record, items);
+        let [key, value] = self.columns.map(|at| self.decode(&record.cells[at]));
+        if self.layout.format == Format::Tsv
+            && !self.layout.raw
+            && key.is_ok()
+            && value.is_ok()
+            && self.columns.iter().any(|&at| doubt::has_escape(&record.cells[at], b"nrt0"))
+        {
+            items.warn(record.line, r"\n, \r, \t and \0 are decoded as escapes; pass --raw if backslashes are literal");
+        }
+        items.row(record.line, key.and_then(|key| Ok((key, value?))));
+        self.model.get_or_insert(record);
+        Ok(true)
+    }
+
+    /// The record whose columns the others must match. A value column given by number allows any.
+    fn binding_model(&self) -> Option<&Record> {
+        self.model.as_ref().filter(|_| !matches!(self.layout.value, Some(Column::At(_))))
+    }
+
+    /// The number of columns up to the key and the value.
+    fn needed(&self) -> usize {
+        self.columns[0].max(self.columns[1]) + 1
+    }
+
+    fn defect(&self, record: &Record) -> Option<String> {
+        if record.defect.is_some() {
+            return record.defect.clone();
+        }
+        let count = record.cells.len();
+        if let Some((at, what)) = self.columns.into_iter().zip(["key", "value"]).find(|(at, _)| *at >= count) {
+            let is_other = |byte: &&u8| b",;\t|".contains(byte) && **byte != self.splitter.delimiter;
+            let hint = record.cells[0].iter().find(is_other).map_or_else(String::new, |&other| {
+                format!("; if {0:?} separates the columns, pass --format csv --delimiter {0:?}", char::from(other))
+            });
+            return Some(format!("has {count} column(s), the {what} is in column {}{hint}", at + 1));
+        }
+        if self.layout.format == Format::Tsv
+            && count > self.model.as_ref().map_or(self.needed(), |model| model.cells.len())
+            && record.cells[..count - 1].iter().skip(1).any(|cell| cell.contains(&b'\r'))
+        {
+            return Some(
+                "a CR separates rows here, but other lines end with LF; use one kind of line break".to_owned(),
+            );
+        }
+        let model = self.binding_model().filter(|model| record.width() > model.cells.len().max(self.needed()))?;
+        (self.layout.header || self.has_stray_delimiter(record)).then(|| self.too_wide(record, model))
+    }
+
+    /// Tells a stray delimiter from an optional column, in a record that is wider than another.
+    fn has_stray_delimiter(&self, wide: &Record) -> bool {
+        self.splitter.delimiter == b',' && doubt::has_split_cell(&wide.cells[..=self.needed()])
+    }
+
+    /// Without a header, only a later and narrower row reveals a stray delimiter in the first.
+    fn check_first_row(&self, record: &Record) -> Result<(), Error> {
+        match self.binding_model() {
+            Some(first)
+                if !self.layout.header && first.width() > record.cells.len() && self.has_stray_delimiter(first) =>
+            {
+                Err(refused(first.line, self.too_wide(first, record)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn too_wide(&self, wide: &Record, narrow: &Record) -> String {
+        format!(
+            "has {} columns, but line {} has {}; {} a cell that contains {:?}, or pass --value-column {} to ignore the \
+             extra columns",
+            wide.cells.len(),
+            narrow.line,
+            narrow.cells.len(),
+            if self.layout.format == Format::Csv { "quote" } else { "escape" },
+            char::from(self.splitter.delimiter),
+            self.columns[1] + 1,
+        )
+    }
+
+    fn warn(&self, record: &Record, items: &mut Items) {
+        let mut warn = |why| items.warn(record.line, why);
+        match &self.model {
+            _ if !self.layout.header
+                && (self.model.is_none() || record.line <= LOOKAHEAD_ROWS as u64)
+                && header::has_names(record, &self.layout) =>
+            {
+                warn(undeclared::WARNING);
+            }
+            Some(header) if self.layout.header && header.cells == record.cells => {
+                warn("this repeats the header but is read as a row; load concatenated files one at a time");
+            }
+            _ => {}
+        }
+        if !self.layout.header
+            && self
+                .binding_model()
+                .is_some_and(|first| first.width() > record.cells.len() || record.width() > first.cells.len())
+        {
+            warn("rows differ in width, so a stray delimiter may cut a value short; --value-column NUMBER allows this");
+        } else if self.layout.value.is_none() && record.width() > self.needed() {
+            warn("columns other than the key and the value are ignored; --value-column chooses the value");
+        }
+        if self.layout.raw || record.like_dump {
+            return;
+        }
+        if self.layout.encoding.is_none() && doubt::is_like_utf16(record) {
+            warn("this row looks like UTF-16, and its NULs are kept; use one encoding, or pass --raw if it is binary");
+        }
+        if self.layout.format == Format::Csv {
+            if record.cells.iter().any(|cell| doubt::holds_rows(cell, self.splitter.delimiter)) {
+                warn(
+                    "a quoted cell has lines that look like rows; if quotes are data, pass --format tsv --raw with a \
+                     --delimiter",
+                );
+            }
+            if self.model.is_none() && self.layout.delimiter.is_none() && record.cells[0].contains(&b'|') {
+                warn("'|' is read as data; pass --delimiter '|' if it separates the columns");
+            }
+        }
+        for cell in self.columns.map(|at| &record.cells[at]) {
+            match self.layout.format {
+                Format::Tsv if cell.starts_with(b"\"") => {
+                    warn("quotes are data in TSV; if they enclose cells, pass --format csv --delimiter tab");
+                }
+                Format::Csv if std::str::from_utf8(cell).is_err() => warn(
+                    "bytes that are not UTF-8 are kept as they are; pass --encoding (such as windows-1252) if they are \
+                     text, or --raw if they are binary",
+                ),
+                _ if cell.starts_with(b" ") || cell.ends_with(b" ") => {
+                    warn("spaces around a cell are part of it; remove them unless they are intended");
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn decode(&self, cell: &[u8]) -> Result<Bytes, String> {
+        let bytes = match &self.layout {
+            Layout { hex: true, .. } => parse_hex(&String::from_utf8_lossy(cell))?,
+            Layout { format: Format::Tsv, raw: false, .. } => unescape_cell(cell)?,
+            _ => Bytes::copy_from_slice(cell),
+        };
+        Ok(if self.layout.spreadsheet { spreadsheet::restore(bytes) } else { bytes })
+    }
+}
+
+/// Reads from the first record that is not blank until one is certainly the header, or the lookahead ends.
+fn header_candidates(splitter: &mut Splitter, layout: &Layout) -> Result<Vec<Record>, Error> {
+    let (mut records, mut bytes) = (Vec::new(), 0);
+    while let Some(record) = splitter.read()? {
+        if records.is_empty() && record.is_blank() {
+            continue;
+        }
+        let found = layout.skip_lines.is_some() || header::has_names(&record, layout);
+        bytes += record.cells.iter().map(|cell| cell.len() + 1).sum::<usize>();
+        records.push(record);
+        if found || records.len() == LOOKAHEAD_ROWS || bytes > LOOKAHEAD_BYTES {
+            break;
+        }
+    }
+    Ok(records)
+}
+
+fn unescape_cell(cell: &[u8]) -> Result<Bytes, String> {
+    let text = std::str::from_utf8(cell)
+        .map_err(|_| "is not UTF-8; pass --encoding (such as windows-1252) for text, or --raw to keep the bytes")?;
+    let unescaped = match cell {
+        _ if !cell.contains(&b'\\') => Ok(cell.to_vec()),
+        br"\N" => Err(r"\N is a database's NULL: export as CSV instead".to_owned()),
+        // A dump writes these four bytes as `\xNN`.
+        [b'A'..=b'Z' | b'c'..=b'e', b':', b'\\', b'n' | b'r' | b't' | b'0', ..] => {
+            Err("a cell is either a Windows path or has an escape: write an escape as \\xNN".to_owned())
+        }
+        _ => unescape(text),
+    };
+    unescaped.map(Bytes::from).map_err(|why| format!("{why}, or pass --raw if backslashes are literal"))
+}
