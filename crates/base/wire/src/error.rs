@@ -107,19 +107,10 @@ pub fn status_to_error(status: &Status) -> Error {
         _ => Certainty::Unknown,
     };
     let number = |name: &str| info.metadata.get(name).and_then(|text| text.parse::<u64>().ok());
-    #[allow(deprecated, reason = "a node before 0.6 sends no detail, and this conversion finds it in the message")]
-    let error = Error::from(drover_types::Error {
-        reason: Reason::parse(&info.reason).unwrap_or_else(|| reason_of(status.code())),
-        message: status.message().to_owned(),
-        certainty,
-        retry_after_ms: number(RETRY_AFTER_MS),
-        leader_hint: number(LEADER_HINT).map(NodeId),
-        lock: None,
-    });
-    match crate::error_detail::decode(&info) {
-        Some(detail) => error.with_detail(detail),
-        None => error,
-    }
+    let reason = Reason::parse(&info.reason).unwrap_or_else(|| reason_of(status.code()));
+    let mut error = Error::definite(reason, status.message()).with_certainty(certainty);
+    error.retry_after_ms = number(RETRY_AFTER_MS);
+    error.leader_hint(number(LEADER_HINT).map(NodeId)).with_detail(crate::error_detail::decode(&info))
 }
 
 /// Encodes an error as a `google.rpc.Status`, for use inside a stream.

@@ -33,12 +33,6 @@ impl From<WireError> for Error {
     }
 }
 
-impl From<WireError> for drover_types::Error {
-    fn from(error: WireError) -> Self {
-        Error::from(error).into()
-    }
-}
-
 /// Builds an interval from its bounds.
 ///
 /// # Errors

@@ -43,14 +43,10 @@ pub fn error() -> impl Strategy<Value = Error> {
     let reason = prop::sample::select(Reason::ALL);
     (reason, ".{0,200}", any::<bool>(), option::of(0u64..1 << 50), option::of(any::<u64>())).prop_map(
         |(reason, message, definite, retry_after_ms, leader)| {
-            Error::from(drover_types::Error {
-                reason,
-                message,
-                certainty: if definite { Certainty::Definite } else { Certainty::Unknown },
-                retry_after_ms,
-                leader_hint: leader.map(NodeId),
-                lock: None,
-            })
+            let certainty = if definite { Certainty::Definite } else { Certainty::Unknown };
+            let mut error = Error::definite(reason, message).with_certainty(certainty);
+            error.retry_after_ms = retry_after_ms;
+            error.leader_hint(leader.map(NodeId))
         },
     )
 }
