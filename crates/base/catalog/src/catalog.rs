@@ -9,15 +9,14 @@ use crate::access::Access;
 use crate::hold::Holds;
 use crate::job::SplitJob;
 use crate::keyspace::KeyspaceRows;
-use crate::node::{Change, Key, Row};
 use crate::placement::Placement;
 use crate::row::{AuditEvent, CatalogRow, Meta, RequestRecord};
 use crate::{
-    CatalogSettings, CompatNode, CompatState, GroupDescriptor, NodeEntry, RemovedNode, RequestId, RouteDelta, RouteMap,
-    RowKey, Version,
+    CatalogChange, CatalogSettings, CompatNode, CompatState, GroupDescriptor, NodeEntry, RemovedNode, RequestId,
+    RouteDelta, RouteMap, RowKey, Version,
 };
 
-/// The catalog of a cluster. It is empty until bootstrap and changes only through [`Catalog::run`].
+/// The catalog of a cluster. It is empty until bootstrap and changes only through [`Catalog::apply`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Catalog {
     pub(crate) contents: Option<Contents>,
@@ -171,7 +170,7 @@ impl Catalog {
     }
 
     /// All rows, in the order of their keys.
-    pub fn all_rows(&self) -> impl Iterator<Item = Row> {
+    pub fn rows(&self) -> impl Iterator<Item = CatalogRow> {
         self.contents.iter().flat_map(Contents::rows)
     }
 }
@@ -213,7 +212,7 @@ impl Contents {
         self.requests.get(at).map(Arc::as_ref)
     }
 
-    fn rows(&self) -> impl Iterator<Item = Row> {
+    fn rows(&self) -> impl Iterator<Item = CatalogRow> {
         std::iter::once(CatalogRow::Meta(Box::new(self.meta.clone())))
             .chain(self.routes.routes().cloned().map(CatalogRow::Route))
             .chain(self.deltas.iter().cloned().map(CatalogRow::Delta))
@@ -227,13 +226,12 @@ impl Contents {
             .chain(self.access.rows().map(CatalogRow::Access))
             .chain(self.holds.rows())
             .chain(self.keyspaces.rows())
-            .map(Row::Base)
     }
 
     /// Applies a row change in memory. Skips routes, because the route map is replaced as a whole.
-    pub(crate) fn apply_change(&mut self, change: &Change) {
+    pub(crate) fn apply_change(&mut self, change: &CatalogChange) {
         match change {
-            Change::Put(Row::Base(row)) => match row {
+            CatalogChange::Put(row) => match row {
                 CatalogRow::Route(_) => {}
                 CatalogRow::Meta(meta) => self.meta = Meta::clone(meta),
                 CatalogRow::Delta(delta) => self.deltas.push_back(delta.clone()),
@@ -258,7 +256,7 @@ impl Contents {
                 CatalogRow::Decommission(node) => drop(self.placement.decommissioning.insert(*node)),
                 CatalogRow::Boundary(key) => drop(self.placement.boundaries.insert(key.clone())),
             },
-            Change::Delete(Key::Base(key)) => match key {
+            CatalogChange::Delete(key) => match key {
                 RowKey::Route(_) => {}
                 RowKey::Node(node) => drop(self.nodes.remove(node)),
                 RowKey::Delta(_) => drop(self.deltas.pop_front()),

@@ -9,12 +9,14 @@ use drover_types::{
 };
 
 use crate::access::AccessCommand;
+use crate::history::{HISTORY_ID_SINCE, HistoryCommand};
 use crate::job::{JobEvent, JobOptions, MAX_FAILURE_REASON_BYTES};
 use crate::keyspace::{KEYSPACES_SINCE, KeyspaceCommand, QUOTAS_SINCE, SERVED_SINCE, STEP_SINCE, ServedCommand};
 use crate::node_entry::{check_addresses, check_capabilities};
+use crate::standby::{STANDBY_SINCE, STOP_SINCE, StandbyCommand};
 use crate::{
-    CatalogRefusal, CatalogSettings, HISTORY_SINCE, HoldCommand, LAST_BACKUPS_SINCE, MAX_PLAN_REASON_BYTES,
-    PLACEMENT_SINCE, PlacementCommand, Planned, Route, Version,
+    Audit, CatalogRefusal, CatalogSettings, HISTORY_SINCE, HoldCommand, KEYSPACE_HOLDS_SINCE, LAST_BACKUPS_SINCE,
+    LEADER_ZONES_SINCE, MAX_PLAN_REASON_BYTES, PLACEMENT_SINCE, PlacementCommand, Planned, Route, Version,
 };
 
 /// Maximum length of an actor name.
@@ -44,7 +46,7 @@ impl fmt::Debug for RequestId {
     }
 }
 
-/// A [`crate::node::Command`] with an operation that release 0.5 has.
+/// A command in the log of the default group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CatalogCommand {
     /// The request id, for deduplication.
@@ -54,11 +56,14 @@ pub struct CatalogCommand {
     /// The oracle time at which the leader proposed the command, never a system clock reading. Apply uses no other
     /// time.
     pub now: PhysicalMs,
+    /// The epoch of the standby's follower that sent the command. The catalog refuses it once another follower has taken
+    /// over. Set only if [`CatalogCommandKind::carries_follower`].
+    pub follower: Option<u64>,
     /// The operation.
     pub kind: CatalogCommandKind,
 }
 
-/// The operation of a catalog command. New ones go into [`crate::node::Operation`].
+/// The operation of a catalog command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CatalogCommandKind {
     /// Creates the cluster. Repeating an identical bootstrap is a no-op.
@@ -174,6 +179,16 @@ pub enum CatalogCommandKind {
     Keyspace(KeyspaceCommand),
     /// Applies a command of the planner, unless it is stale.
     Planned(Box<Planned>),
+    /// Adds an event to the audit log, and changes nothing else.
+    Audit(Audit),
+    /// Changes the state of a standby.
+    Standby(StandbyCommand),
+    /// Changes the cluster's history.
+    History(HistoryCommand),
+    /// Replaces [`crate::Policy::leader_zones`].
+    LeaderZones(Vec<String>),
+    /// Stops all writes, or resumes them.
+    StopWrites(bool),
 }
 
 /// Starts a job that moves a range to another group.
@@ -246,81 +261,100 @@ pub struct Heartbeat {
 }
 
 impl CatalogCommand {
+    /// Creates a command whose time the leader fills in.
+    pub fn new(request_id: RequestId, actor: String, kind: CatalogCommandKind) -> Self {
+        Self { request_id, actor, now: PhysicalMs::default(), follower: None, kind }
+    }
+
     /// Runs the checks that do not depend on catalog state. The leader calls this before proposing, to keep oversized
     /// commands out of the log, and apply calls it again.
     ///
     /// # Errors
     /// If a field has an invalid size or contains invalid characters.
     pub fn check(&self) -> Result<(), CatalogRefusal> {
-        check_actor(&self.actor)?;
-        self.kind.check()
+        match self.actor.len() {
+            1..=MAX_ACTOR_BYTES => self.kind.check(),
+            bytes => Err(CatalogRefusal::Actor { bytes }),
+        }
     }
-}
 
-pub(crate) fn check_actor(actor: &str) -> Result<(), CatalogRefusal> {
-    match actor.len() {
-        1..=MAX_ACTOR_BYTES => Ok(()),
-        bytes => Err(CatalogRefusal::Actor { bytes }),
+    /// The minimum cluster version for logging this command.
+    pub(crate) fn required_version(&self) -> Option<Version> {
+        self.kind.required_version().max(self.follower.map(|_| STANDBY_SINCE))
     }
 }
 
 impl CatalogCommandKind {
     pub(crate) fn check(&self) -> Result<(), CatalogRefusal> {
         match self {
-            CatalogCommandKind::Found { version, .. } if *version < PLACEMENT_SINCE => {
+            Self::Found { version, .. } if *version < PLACEMENT_SINCE => {
                 Err(CatalogRefusal::ClusterVersionTooLow { required: PLACEMENT_SINCE, have: Some(*version) })
             }
-            CatalogCommandKind::Bootstrap(bootstrap) | CatalogCommandKind::Found { bootstrap, .. } => bootstrap.check(),
-            CatalogCommandKind::Planned(planned) if planned.reason.len() > MAX_PLAN_REASON_BYTES => {
+            Self::Bootstrap(bootstrap) | Self::Found { bootstrap, .. } => bootstrap.check(),
+            Self::Planned(planned) if planned.reason.len() > MAX_PLAN_REASON_BYTES => {
                 Err(CatalogRefusal::LongReason { bytes: planned.reason.len() })
             }
-            CatalogCommandKind::Planned(planned) => match planned.kind {
-                CatalogCommandKind::Planned(_) => {
+            Self::Planned(planned) => match planned.kind {
+                Self::Planned(_) => {
                     Err(CatalogRefusal::BadCommand { why: "a planned command contains another".to_owned() })
                 }
                 _ => planned.kind.check(),
             },
-            CatalogCommandKind::RegisterNode(node) => {
+            Self::RegisterNode(node) => {
                 check_addresses(&node.address, &node.admin_address)?;
                 check_capabilities(&node.capabilities, false)
             }
-            CatalogCommandKind::Heartbeat(heartbeat) => check_capabilities(&heartbeat.capabilities, true),
-            CatalogCommandKind::Access(command) => command.check().map_err(|why| CatalogRefusal::BadCommand { why }),
-            CatalogCommandKind::Hold(command) => command.check(),
-            CatalogCommandKind::Keyspace(command) => command.check().map_err(|why| CatalogRefusal::BadCommand { why }),
-            CatalogCommandKind::SplitRange { .. }
-            | CatalogCommandKind::DrainNode { .. }
-            | CatalogCommandKind::RemoveNode { .. }
-            | CatalogCommandKind::AddReplica { .. }
-            | CatalogCommandKind::RemoveReplicas { .. }
-            | CatalogCommandKind::PromoteReplica { .. }
-            | CatalogCommandKind::DropReplica { .. }
-            | CatalogCommandKind::Freeze
-            | CatalogCommandKind::Unfreeze
-            | CatalogCommandKind::ReadCompat
-            | CatalogCommandKind::Placement(_)
-            | CatalogCommandKind::StartMerge { .. }
-            | CatalogCommandKind::MergeRoutes { .. }
-            | CatalogCommandKind::StartJob(_) => Ok(()),
-            CatalogCommandKind::JobEvent { event: JobEvent::Fail { why }, .. }
-                if why.len() > MAX_FAILURE_REASON_BYTES =>
-            {
+            Self::Heartbeat(heartbeat) => check_capabilities(&heartbeat.capabilities, true),
+            Self::Access(command) => command.check().map_err(|why| CatalogRefusal::BadCommand { why }),
+            Self::Hold(command) => command.check(),
+            Self::Standby(command) => command.check(),
+            Self::History(command) => command.check(),
+            Self::LeaderZones(zones) => crate::policy::check_leader_zones(zones),
+            Self::Keyspace(command) => command.check().map_err(|why| CatalogRefusal::BadCommand { why }),
+            Self::SplitRange { .. }
+            | Self::DrainNode { .. }
+            | Self::RemoveNode { .. }
+            | Self::AddReplica { .. }
+            | Self::RemoveReplicas { .. }
+            | Self::PromoteReplica { .. }
+            | Self::DropReplica { .. }
+            | Self::Freeze
+            | Self::Unfreeze
+            | Self::ReadCompat
+            | Self::Placement(_)
+            | Self::StartMerge { .. }
+            | Self::MergeRoutes { .. }
+            | Self::Audit(_)
+            | Self::StopWrites(_)
+            | Self::StartJob(_) => Ok(()),
+            Self::JobEvent { event: JobEvent::Fail { why }, .. } if why.len() > MAX_FAILURE_REASON_BYTES => {
                 Err(CatalogRefusal::LongReason { bytes: why.len() })
             }
-            CatalogCommandKind::JobEvent { .. } => Ok(()),
+            Self::JobEvent { .. } => Ok(()),
         }
     }
 
-    /// Whether this is a heartbeat. Heartbeats record neither an audit event nor a reply for retries.
-    pub fn is_heartbeat(&self) -> bool {
-        matches!(self, CatalogCommandKind::Heartbeat(_))
+    /// Whether a standby's follower sends its epoch with this command. Release 0.7 ignores the epoch on the other kinds, so
+    /// its replicas would apply a command that later ones refuse.
+    pub fn carries_follower(&self) -> bool {
+        match self {
+            Self::Audit(_) | Self::Standby(_) | Self::History(_) | Self::LeaderZones(_) | Self::StopWrites(_) => false,
+            Self::Hold(command) => command.keyspaces().is_empty(),
+            _ => true,
+        }
     }
 
     /// Whether the reply is recorded for retries. Periodic commands are safe to repeat, and would displace the others.
     pub(crate) fn is_recorded(&self) -> bool {
-        !matches!(self, Self::Heartbeat(_) | Self::Hold(HoldCommand::Renew { .. } | HoldCommand::AdvanceFloor { .. }))
-            && !matches!(self, Self::Hold(HoldCommand::RecordBackup(_)))
-            && !matches!(self, Self::Keyspace(command) if command.is_internal())
+        match self {
+            Self::Heartbeat(_) | Self::Audit(_) | Self::Standby(_) => false,
+            Self::Hold(HoldCommand::Renew { .. } | HoldCommand::AdvanceFloor { .. } | HoldCommand::RecordBackup(_)) => {
+                false
+            }
+            Self::Keyspace(command) => !command.is_internal(),
+            Self::History(command) => matches!(command, HistoryCommand::Descend { .. }),
+            _ => true,
+        }
     }
 
     /// The capability that this command requires of every node that is live or holds a replica. This suffices for
@@ -328,26 +362,10 @@ impl CatalogCommandKind {
     /// capabilities ignore a freeze.
     pub fn required_capability(&self) -> Option<&'static str> {
         match self {
-            CatalogCommandKind::AddReplica { .. } | CatalogCommandKind::RemoveReplicas { .. } => Some(CHANGES_REPLICAS),
-            CatalogCommandKind::StartJob(_) | CatalogCommandKind::StartMerge { .. } => Some(MOVES_RANGES),
-            CatalogCommandKind::Access(_) | CatalogCommandKind::Hold(_) | CatalogCommandKind::Keyspace(_) => None,
-            CatalogCommandKind::Found { .. } | CatalogCommandKind::Placement(_) | CatalogCommandKind::Planned(_) => {
-                None
-            }
-            // A change that has started must finish, even if an older node has since returned.
-            CatalogCommandKind::PromoteReplica { .. }
-            | CatalogCommandKind::DropReplica { .. }
-            | CatalogCommandKind::JobEvent { .. } => None,
-            CatalogCommandKind::Bootstrap(_)
-            | CatalogCommandKind::SplitRange { .. }
-            | CatalogCommandKind::RegisterNode(_)
-            | CatalogCommandKind::Heartbeat(_)
-            | CatalogCommandKind::DrainNode { .. }
-            | CatalogCommandKind::RemoveNode { .. }
-            | CatalogCommandKind::Freeze
-            | CatalogCommandKind::Unfreeze
-            | CatalogCommandKind::MergeRoutes { .. }
-            | CatalogCommandKind::ReadCompat => None,
+            Self::AddReplica { .. } | Self::RemoveReplicas { .. } => Some(CHANGES_REPLICAS),
+            Self::StartJob(_) | Self::StartMerge { .. } => Some(MOVES_RANGES),
+            // The later steps of a change need none: it must finish, even if an older node has since returned.
+            _ => None,
         }
     }
 
@@ -355,40 +373,40 @@ impl CatalogCommandKind {
     /// is frozen, nodes may roll back to builds that lack later commands. `None` for commands that have always existed.
     pub fn required_version(&self) -> Option<Version> {
         match self {
-            CatalogCommandKind::Bootstrap(_)
-            | CatalogCommandKind::SplitRange { .. }
-            | CatalogCommandKind::RegisterNode(_)
-            | CatalogCommandKind::Heartbeat(_)
-            | CatalogCommandKind::DrainNode { .. }
-            | CatalogCommandKind::RemoveNode { .. }
-            | CatalogCommandKind::AddReplica { .. }
-            | CatalogCommandKind::RemoveReplicas { .. }
-            | CatalogCommandKind::PromoteReplica { .. }
-            | CatalogCommandKind::DropReplica { .. }
-            | CatalogCommandKind::Freeze
-            | CatalogCommandKind::Unfreeze
-            | CatalogCommandKind::ReadCompat => None,
-            CatalogCommandKind::StartJob(_) => Some(MOVES_SINCE),
-            CatalogCommandKind::Keyspace(KeyspaceCommand::SetTimestampStep(_)) => Some(STEP_SINCE),
-            CatalogCommandKind::Access(command) => Some(command.required_version()),
-            CatalogCommandKind::Hold(HoldCommand::RecordBackup(last)) if last.scope.is_some() => {
-                Some(crate::BACKUP_SCOPES_SINCE)
-            }
-            CatalogCommandKind::Hold(HoldCommand::RecordBackup(_) | HoldCommand::RetireRepository(_)) => {
-                Some(LAST_BACKUPS_SINCE)
-            }
-            CatalogCommandKind::Hold(_) => Some(HISTORY_SINCE),
-            CatalogCommandKind::Keyspace(KeyspaceCommand::Served(
+            Self::Bootstrap(_)
+            | Self::SplitRange { .. }
+            | Self::RegisterNode(_)
+            | Self::Heartbeat(_)
+            | Self::DrainNode { .. }
+            | Self::RemoveNode { .. }
+            | Self::AddReplica { .. }
+            | Self::RemoveReplicas { .. }
+            | Self::PromoteReplica { .. }
+            | Self::DropReplica { .. }
+            | Self::Freeze
+            | Self::Unfreeze
+            | Self::ReadCompat => None,
+            Self::StartJob(_) => Some(MOVES_SINCE),
+            Self::Keyspace(KeyspaceCommand::SetTimestampStep(_)) => Some(STEP_SINCE),
+            Self::Access(command) => Some(command.required_version()),
+            Self::Hold(HoldCommand::RecordBackup(last)) if last.scope.is_some() => Some(crate::BACKUP_SCOPES_SINCE),
+            Self::Hold(HoldCommand::RecordBackup(_) | HoldCommand::RetireRepository(_)) => Some(LAST_BACKUPS_SINCE),
+            Self::Hold(command) if !command.keyspaces().is_empty() => Some(KEYSPACE_HOLDS_SINCE),
+            Self::Hold(_) => Some(HISTORY_SINCE),
+            Self::Audit(_) => Some(Audit::SINCE),
+            Self::History(_) => Some(HISTORY_ID_SINCE),
+            Self::Standby(command) => Some(command.since()),
+            Self::LeaderZones(_) => Some(LEADER_ZONES_SINCE),
+            Self::StopWrites(_) => Some(STOP_SINCE),
+            Self::Keyspace(KeyspaceCommand::Served(
                 ServedCommand::SetQuota { .. } | ServedCommand::Measured { .. },
             )) => Some(QUOTAS_SINCE),
-            CatalogCommandKind::Keyspace(KeyspaceCommand::Served(_)) => Some(SERVED_SINCE),
-            CatalogCommandKind::Keyspace(_) => Some(KEYSPACES_SINCE),
-            CatalogCommandKind::StartMerge { .. } | CatalogCommandKind::MergeRoutes { .. } => Some(PLACEMENT_SINCE),
-            CatalogCommandKind::Found { .. } | CatalogCommandKind::Placement(_) | CatalogCommandKind::Planned(_) => {
-                Some(PLACEMENT_SINCE)
-            }
+            Self::Keyspace(KeyspaceCommand::Served(_)) => Some(SERVED_SINCE),
+            Self::Keyspace(_) => Some(KEYSPACES_SINCE),
+            Self::StartMerge { .. } | Self::MergeRoutes { .. } => Some(PLACEMENT_SINCE),
+            Self::Found { .. } | Self::Placement(_) | Self::Planned(_) => Some(PLACEMENT_SINCE),
             // Starting the job already required the version, and the cluster version never decreases.
-            CatalogCommandKind::JobEvent { .. } => None,
+            Self::JobEvent { .. } => None,
         }
     }
 }

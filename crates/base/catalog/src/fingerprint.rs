@@ -16,40 +16,15 @@ use crate::access::{AccessCommand, Edit};
 use crate::history::HistoryCommand;
 use crate::job::{HandoverTerms, JobEvent};
 use crate::keyspace::{KeyspaceCommand, ServedCommand};
-use crate::node::{Command, Operation};
-use crate::{Bootstrap, CatalogCommandKind as Kind, HoldCommand, PlacementCommand, Route, RouteState, Version};
+use crate::{
+    Bootstrap, CatalogCommand, CatalogCommandKind as Kind, HoldCommand, PlacementCommand, Route, RouteState, Version,
+};
 
 /// Hashes a command's operation and actor.
-pub(crate) fn of_command(command: &Command) -> u128 {
+pub(crate) fn of_command(command: &CatalogCommand) -> u128 {
     let mut out = Canonical(Vec::new());
     out.field(command.actor.as_bytes());
-    match &command.kind {
-        Operation::Base(kind) | Operation::OfFollower { kind, .. } => out.kind(kind),
-        // These have no request record, so nothing compares their fingerprints.
-        Operation::Audit(_) | Operation::Standby(_) => out.tag(90),
-        Operation::History(
-            HistoryCommand::Identify(_) | HistoryCommand::DrawSecret(_) | HistoryCommand::Enforced { .. },
-        ) => out.tag(90),
-        Operation::History(HistoryCommand::Descend { ancestors, ranges, .. }) => {
-            out.tagged(110, [ancestors.len() as u64]);
-            ancestors.iter().for_each(|one| out.named([one.until.raw()], &one.cluster.to_string()));
-            for (name, keys) in ranges {
-                out.field(name.as_bytes());
-                out.interval(keys);
-            }
-        }
-        Operation::LeaderZones(zones) => {
-            out.tag(95);
-            zones.iter().for_each(|zone| out.field(zone.as_bytes()));
-        }
-        Operation::StopWrites(true) => out.tag(99),
-        Operation::StopWrites(false) => out.tag(98),
-        Operation::Hold(hold) => {
-            out.tag(91);
-            out.hold(&hold.of_all());
-            hold.keyspaces.iter().for_each(|name| out.field(name.as_bytes()));
-        }
-    }
+    out.kind(&command.kind);
     xxh3_128(&out.0)
 }
 
@@ -125,8 +100,9 @@ impl Canonical {
                 self.keyspace(command);
             }
             Kind::Hold(command) => {
-                self.tag(50);
+                self.tag(if command.keyspaces().is_empty() { 50 } else { 91 });
                 self.hold(command);
+                command.keyspaces().iter().for_each(|name| self.field(name.as_bytes()));
             }
             Kind::Access(AccessCommand::User(name, edit)) => self.edit(40, name, edit),
             Kind::Access(AccessCommand::Role(name, edit)) => self.edit(41, name, edit),
@@ -150,6 +126,26 @@ impl Canonical {
                 self.tagged(18, [planned.term, planned.policy_revision]);
                 self.kind(&planned.kind);
             }
+            Kind::History(HistoryCommand::Descend { ancestors, ranges, .. }) => {
+                self.tagged(110, [ancestors.len() as u64]);
+                ancestors.iter().for_each(|one| self.named([one.until.raw()], &one.cluster.to_string()));
+                for (name, keys) in ranges {
+                    self.field(name.as_bytes());
+                    self.interval(keys);
+                }
+            }
+            Kind::LeaderZones(zones) => {
+                self.tag(95);
+                zones.iter().for_each(|zone| self.field(zone.as_bytes()));
+            }
+            Kind::StopWrites(true) => self.tag(99),
+            Kind::StopWrites(false) => self.tag(98),
+            // Their replies are not recorded.
+            Kind::Audit(_)
+            | Kind::Standby(_)
+            | Kind::History(
+                HistoryCommand::Identify(_) | HistoryCommand::DrawSecret(_) | HistoryCommand::Enforced { .. },
+            ) => self.tag(90),
         }
     }
 
@@ -182,7 +178,7 @@ impl Canonical {
         match command {
             // The gateway node chose the timestamp, and chooses another for a retry.
             HoldCommand::Set { name, or_later: true, lease_ms, .. } => self.named([1, *lease_ms], name),
-            HoldCommand::Set { name, at, or_later: false, lease_ms } => self.named([2, at.raw(), *lease_ms], name),
+            HoldCommand::Set { name, at, or_later: false, lease_ms, .. } => self.named([2, at.raw(), *lease_ms], name),
             HoldCommand::Release { name } => self.named([3], name),
             HoldCommand::RetireRepository(label) => self.named([4], label),
             // Their replies are not recorded.
@@ -370,9 +366,8 @@ mod tests {
     const GOLDEN_SPLIT: u128 = 291983828524259218121951429557858014185;
     const GOLDEN_BOOTSTRAP: u128 = 32216265561760014576271282920181547553;
 
-    fn command(kind: Kind) -> Command {
-        let kind = Operation::Base(kind);
-        Command { request_id: RequestId([7; 16]), actor: "admin".to_owned(), now: PhysicalMs::default(), kind }
+    fn command(kind: Kind) -> CatalogCommand {
+        CatalogCommand::new(RequestId([7; 16]), "admin".to_owned(), kind)
     }
 
     /// One command of each kind, plus variants that differ in one field.
@@ -463,13 +458,26 @@ mod tests {
     }
 
     #[test]
+    fn a_holds_tag_tells_whether_it_names_keyspaces() {
+        let field = |byte: u8| [0, 0, 0, 0, 0, 0, 0, 1, byte];
+        let hold = [&1_u64.to_be_bytes()[..], &7_u64.to_be_bytes(), &field(b'h')].concat();
+        for (keyspaces, tag, end) in [(Vec::new(), 50, &[][..]), (vec!["k".to_owned()], 91, &field(b'k')[..])] {
+            let set =
+                HoldCommand::Set { name: "h".into(), at: Default::default(), or_later: true, lease_ms: 7, keyspaces };
+            let mut out = Canonical(Vec::new());
+            out.kind(&Kind::Hold(set));
+            assert_eq!(out.0, [&[tag][..], &hold, end].concat());
+        }
+    }
+
+    #[test]
     fn fingerprints_distinguish_requests_and_ignore_time() {
         let kinds = kinds();
         let distinct: BTreeSet<u128> = kinds.iter().cloned().map(|kind| of_command(&command(kind))).collect();
         assert_eq!(distinct.len(), kinds.len());
         let freeze = command(Kind::Freeze);
-        let later = Command { now: PhysicalMs::MAX, ..freeze.clone() };
-        let other = Command { actor: "eve".to_owned(), ..freeze.clone() };
+        let later = CatalogCommand { now: PhysicalMs::MAX, ..freeze.clone() };
+        let other = CatalogCommand { actor: "eve".to_owned(), ..freeze.clone() };
         assert_eq!(of_command(&later), of_command(&freeze));
         assert_ne!(of_command(&other), of_command(&freeze));
     }

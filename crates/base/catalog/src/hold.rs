@@ -14,14 +14,17 @@ use crate::{Catalog, CatalogRefusal, CatalogRow, LastBackup, Version, keyspace};
 
 /// The version that added holds, reads of changes, and absolute expiry.
 pub const HISTORY_SINCE: Version = Version::new(0, 3);
+/// The version that added holds that name keyspaces.
+pub const KEYSPACE_HOLDS_SINCE: Version = Version::new(0, 7);
 /// Maximum number of unexpired holds.
 pub const MAX_HOLDS: usize = 1_024;
+/// Enough for all databases of two Redis ports.
+const MAX_KEYSPACES: usize = 32;
 const MAX_NAME_BYTES: usize = 128;
 const LEASES_MS: std::ops::RangeInclusive<u64> = 1_000..=366 * 24 * 3_600_000;
 
 /// Keeps all snapshots from a timestamp on readable.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Hold {
     /// The unique name.
     pub name: String,
@@ -57,8 +60,9 @@ impl Hold {
 /// requires, and every timestamp must have been issued.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HoldCommand {
-    /// Creates or replaces a hold. With `or_later`, it starts at the floor if that has passed `at`.
-    Set { name: String, at: Timestamp, or_later: bool, lease_ms: u64 },
+    /// Creates or replaces a hold of `keyspaces`, or of all if it names none. With `or_later`, it starts at the floor if
+    /// that has passed `at`.
+    Set { name: String, at: Timestamp, or_later: bool, lease_ms: u64, keyspaces: Vec<String> },
     /// Extends the lease of a live hold. With `raise_to`, raises its timestamp and replaces the lease.
     Renew { name: String, raise_to: Option<Timestamp>, lease_ms: u64 },
     /// Ends a hold.
@@ -72,8 +76,21 @@ pub enum HoldCommand {
 }
 
 impl HoldCommand {
+    /// The keyspaces that the command names.
+    pub fn keyspaces(&self) -> &[String] {
+        match self {
+            Self::Set { keyspaces, .. } => keyspaces,
+            _ => &[],
+        }
+    }
+
     pub(crate) fn check(&self) -> Result<(), CatalogRefusal> {
         let bad = |why| CatalogRefusal::BadCommand { why };
+        if self.keyspaces().len() > MAX_KEYSPACES {
+            return Err(bad(format!("a hold can name at most {MAX_KEYSPACES} keyspaces")));
+        }
+        let mut named = self.keyspaces().iter().filter(|name| *name != keyspace::DEFAULT);
+        named.try_for_each(|name| keyspace::check_name(name)).map_err(bad)?;
         let (name, lease_ms) = match self {
             Self::Set { name, lease_ms, .. } | Self::Renew { name, lease_ms, .. } => (name, Some(lease_ms)),
             Self::Release { name } => (name, None),
@@ -93,38 +110,6 @@ impl HoldCommand {
             return Ok(());
         };
         Err(bad(why))
-    }
-}
-
-/// A [`HoldCommand::Set`] that names keyspaces.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeyspaceHold {
-    pub name: String,
-    pub at: Timestamp,
-    pub or_later: bool,
-    pub lease_ms: u64,
-    pub keyspaces: Vec<String>,
-}
-
-impl KeyspaceHold {
-    /// The cluster version that introduced the command.
-    pub const SINCE: Version = Version::new(0, 7);
-    /// Enough for all databases of two Redis ports.
-    const MAX_KEYSPACES: usize = 32;
-
-    /// The same hold, of all keyspaces.
-    pub fn of_all(&self) -> HoldCommand {
-        HoldCommand::Set { name: self.name.clone(), at: self.at, or_later: self.or_later, lease_ms: self.lease_ms }
-    }
-
-    pub(crate) fn check(&self) -> Result<(), CatalogRefusal> {
-        if self.keyspaces.len() > Self::MAX_KEYSPACES {
-            let why = format!("a hold can name at most {} keyspaces", Self::MAX_KEYSPACES);
-            return Err(CatalogRefusal::BadCommand { why });
-        }
-        let mut named = self.keyspaces.iter().filter(|name| *name != keyspace::DEFAULT);
-        named.try_for_each(|name| keyspace::check_name(name)).map_err(|why| CatalogRefusal::BadCommand { why })?;
-        self.of_all().check()
     }
 }
 

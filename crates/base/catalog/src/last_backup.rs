@@ -11,7 +11,6 @@ pub const BACKUP_SCOPES_SINCE: Version = Version::new(0, 8);
 
 /// The newest complete backup in a repository. The record outlasts the backup's hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LastBackup {
     /// The repository's label, which cannot be a path or a URL.
     pub repository: String,

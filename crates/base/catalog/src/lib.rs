@@ -6,9 +6,9 @@
 //! the route-key space. Coordinators look up keys in the map and attach its version to their requests. A [`RouteDelta`]
 //! transforms one version into the next.
 //!
-//! A [`Catalog`] is the replicated state of the default group. [`Catalog::run`] evaluates a [`node::Command`] and
-//! returns either a [`CatalogReply`] with the rows to write ([`node::Change`]) or a [`node::Refusal`].
-//! [`Catalog::load`] rebuilds the catalog from its rows.
+//! A [`Catalog`] is the replicated state of the default group. [`Catalog::apply`] evaluates a [`CatalogCommand`] and
+//! returns either a [`CatalogReply`] with the rows to write ([`CatalogChange`]) or a [`CatalogRefusal`].
+//! [`Catalog::from_rows`] rebuilds the catalog from its rows.
 //!
 //! [`next_membership_step`] reconciles a group's Raft membership with the catalog. [`hosting_steps`] does the same for
 //! the replicas on a node.
@@ -28,12 +28,13 @@
 //! - A node never recreates a voting replica from empty state, and never destroys a replica that the catalog lists.
 //! - Applying all returned row changes in order yields exactly the catalog's rows.
 //!
-//! Commands are the only source of time ([`node::Command::now`]), and catalog time never goes backwards.
+//! Commands are the only source of time ([`CatalogCommand::now`]), and catalog time never goes backwards.
 //!
 //! This crate knows nothing about clocks, storage, the wire protocol, Raft, or which node leads a group.
 
 pub mod access;
 mod apply;
+mod audit;
 mod catalog;
 mod command;
 mod fingerprint;
@@ -45,13 +46,11 @@ pub mod keyspace;
 mod last_backup;
 mod load;
 mod membership;
-pub mod node;
 mod node_entry;
 mod placement;
 mod policy;
 mod ports;
 mod refusal;
-mod released;
 mod reply;
 mod routes;
 mod row;
@@ -60,13 +59,14 @@ pub mod standby;
 mod topology;
 mod version;
 
+pub use audit::Audit;
 pub use catalog::Catalog;
 pub use command::{
     Bootstrap, BootstrapNode, CHANGES_REPLICAS, CatalogCommand, CatalogCommandKind, Heartbeat, MAX_ACTOR_BYTES,
     MOVES_RANGES, MOVES_SINCE, RegisterNode, RequestId, StartJob,
 };
 pub use group::{GroupDescriptor, Replica, ReplicaRole, ReplicaState};
-pub use hold::{HISTORY_SINCE, Hold, HoldCommand, MAX_HOLDS};
+pub use hold::{HISTORY_SINCE, Hold, HoldCommand, KEYSPACE_HOLDS_SINCE, MAX_HOLDS};
 pub use last_backup::{BACKUP_SCOPES_SINCE, LAST_BACKUPS_SINCE, LastBackup};
 pub use load::InvalidCatalog;
 pub use membership::{MembershipStep, RaftMembership, next_membership_step};
@@ -77,11 +77,9 @@ pub use placement::{
 pub use policy::{BalanceMode, LEADER_ZONES, LEADER_ZONES_SINCE, Policy, PolicySetting, PolicyUnit};
 pub use ports::{AdvertisedPort, PORTS_SINCE};
 pub use refusal::CatalogRefusal;
-#[doc(hidden)]
-pub use released::CatalogChange;
 pub use reply::{CatalogReply, CompatNode, CompatOutcome, CompatState, Freeze, Split};
 pub use routes::{DeltaError, Route, RouteDelta, RouteMap, RouteMapError, RouteState};
-pub use row::{AuditEvent, CatalogRow, Meta, RequestRecord, RowKey};
+pub use row::{AuditEvent, CatalogChange, CatalogRow, Meta, RequestRecord, RowKey};
 pub use settings::CatalogSettings;
 pub use topology::{Holding, HostingStep, NodeAddresses, Topology, hosting_steps};
 pub use version::Version;

@@ -8,11 +8,10 @@ use crate::access::Access;
 use crate::catalog::{Catalog, Contents};
 use crate::hold::Holds;
 use crate::keyspace::KeyspaceRows;
-use crate::node::{Audit, Row};
 use crate::node_entry::{check_addresses, check_capabilities};
 use crate::placement::Placement;
 use crate::row::CatalogRow;
-use crate::{RouteMap, RouteMapError, RouteState, Version};
+use crate::{Audit, RouteMap, RouteMapError, RouteState, Version};
 
 /// A violated catalog invariant, caused by corrupt rows or a bug.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -57,7 +56,7 @@ impl Catalog {
     ///
     /// # Errors
     /// If the rows do not form a valid catalog.
-    pub fn load(rows: impl IntoIterator<Item = Row>) -> Result<Self, InvalidCatalog> {
+    pub fn from_rows(rows: impl IntoIterator<Item = CatalogRow>) -> Result<Self, InvalidCatalog> {
         let (mut meta, mut routes, mut any) = (None, Vec::new(), false);
         let (mut deltas, mut audit, mut requests) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         let (mut nodes, mut removed, mut groups) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
@@ -66,26 +65,26 @@ impl Catalog {
         for row in rows {
             any = true;
             match row {
-                Row::Base(CatalogRow::Meta(row)) => meta = Some(*row),
-                Row::Base(CatalogRow::Route(route)) => routes.push(route),
-                Row::Base(CatalogRow::Delta(delta)) => drop(deltas.insert(delta.version, delta)),
-                Row::Base(CatalogRow::Node(node)) => drop(nodes.insert(node.id, node)),
-                Row::Base(CatalogRow::RemovedNode(node)) => drop(removed.insert(node.id, node)),
-                Row::Base(CatalogRow::Group(group)) => drop(groups.insert(group.id, group)),
-                Row::Base(CatalogRow::Audit(event)) => drop(audit.insert(event.seq, event)),
-                Row::Base(CatalogRow::Request(record)) => drop(requests.insert(record.seq, record)),
-                Row::Base(CatalogRow::Job(job)) => drop(jobs.insert(job.id, job)),
-                Row::Base(CatalogRow::Access(row)) => access.put(row),
-                Row::Base(CatalogRow::Hold(hold)) => drop(holds.by_name.insert(hold.name.clone(), hold)),
-                Row::Base(CatalogRow::GcFloor(floor)) => holds.floor = Some(floor),
-                Row::Base(CatalogRow::LastBackup(last)) => drop(holds.backups.insert(last.repository.clone(), last)),
-                Row::Base(CatalogRow::Registry(registry)) => keyspaces.registry = Some(registry),
-                Row::Base(CatalogRow::Keyspace(record)) => drop(keyspaces.records.insert(record.keyspace.id, record)),
-                Row::Base(CatalogRow::Policy(policy)) => placement.policy = Some(policy),
-                Row::Base(CatalogRow::Placement(id, group)) => drop(placement.groups.insert(id, group)),
-                Row::Base(CatalogRow::RemovedGroup(id)) => drop(placement.removed_groups.insert(id)),
-                Row::Base(CatalogRow::Decommission(node)) => drop(placement.decommissioning.insert(node)),
-                Row::Base(CatalogRow::Boundary(key)) => drop(placement.boundaries.insert(key)),
+                CatalogRow::Meta(row) => meta = Some(*row),
+                CatalogRow::Route(route) => routes.push(route),
+                CatalogRow::Delta(delta) => drop(deltas.insert(delta.version, delta)),
+                CatalogRow::Node(node) => drop(nodes.insert(node.id, node)),
+                CatalogRow::RemovedNode(node) => drop(removed.insert(node.id, node)),
+                CatalogRow::Group(group) => drop(groups.insert(group.id, group)),
+                CatalogRow::Audit(event) => drop(audit.insert(event.seq, event)),
+                CatalogRow::Request(record) => drop(requests.insert(record.seq, record)),
+                CatalogRow::Job(job) => drop(jobs.insert(job.id, job)),
+                CatalogRow::Access(row) => access.put(row),
+                CatalogRow::Hold(hold) => drop(holds.by_name.insert(hold.name.clone(), hold)),
+                CatalogRow::GcFloor(floor) => holds.floor = Some(floor),
+                CatalogRow::LastBackup(last) => drop(holds.backups.insert(last.repository.clone(), last)),
+                CatalogRow::Registry(registry) => keyspaces.registry = Some(registry),
+                CatalogRow::Keyspace(record) => drop(keyspaces.records.insert(record.keyspace.id, record)),
+                CatalogRow::Policy(policy) => placement.policy = Some(policy),
+                CatalogRow::Placement(id, group) => drop(placement.groups.insert(id, group)),
+                CatalogRow::RemovedGroup(id) => drop(placement.removed_groups.insert(id)),
+                CatalogRow::Decommission(node) => drop(placement.decommissioning.insert(node)),
+                CatalogRow::Boundary(key) => drop(placement.boundaries.insert(key)),
             }
         }
         let Some(meta) = meta else { return if any { Err(InvalidCatalog::NoMeta) } else { Ok(Self::default()) } };

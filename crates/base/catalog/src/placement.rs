@@ -39,7 +39,6 @@ pub enum PlacementCommand {
 
 /// A command of the planner, with the state that it assumed. It is refused if that state has changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Planned {
     /// The term of the default group in which the planner ran. The state machine checks it against the entry's.
     pub term: u64,
@@ -64,7 +63,6 @@ impl Planned {
 
 /// The lifecycle state of a group.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum GroupState {
     /// The group is growing to its first replicas and accepts no moves.
     Creating,
@@ -88,7 +86,6 @@ impl GroupState {
 
 /// The intent for one group. A group without a row has the default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct GroupPlacement {
     /// The lifecycle state.
     pub state: GroupState,

@@ -35,7 +35,6 @@ pub(crate) fn check_leader_zones(zones: &[String]) -> Result<(), CatalogRefusal>
 
 /// How much the planner does without being asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum BalanceMode {
     /// Only finishes what an operator started: creating or removing a group, and decommissioning a node.
     Off = 0,
@@ -67,7 +66,6 @@ impl fmt::Display for BalanceMode {
 
 /// The meaning of a setting's number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PolicyUnit {
     /// A [`BalanceMode`].
     Mode,
@@ -87,7 +85,6 @@ macro_rules! settings {
     ($($variant:ident $name:literal $unit:ident $default:expr, $range:expr, $about:literal;)+) => {
         /// A setting of the [`Policy`].
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-        #[non_exhaustive]
         pub enum PolicySetting {
             $(#[doc = $about] $variant,)+
         }
@@ -154,7 +151,6 @@ impl PolicySetting {
 
 /// The balance policy of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Policy {
     /// Increases whenever an operator changes a setting, a pin, or the wish to remove a node or group. A planned
     /// command applies only at the revision that the planner saw.

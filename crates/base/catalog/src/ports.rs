@@ -11,7 +11,6 @@ pub(crate) const MAX_PORT_BYTES: usize = 512;
 
 /// Where a node serves one protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AdvertisedPort<'a> {
     /// The protocol's name, such as `redis`.
     pub protocol: &'a str,

@@ -9,7 +9,7 @@ use crate::command::MAX_ACTOR_BYTES;
 use crate::job::{JobRefusal, MAX_FAILURE_REASON_BYTES};
 use crate::{GroupState, MAX_HOLDS, ReplicaState, RequestId, Version};
 
-/// Why the catalog refused a command. Nothing was changed. New refusals go into [`crate::node::Refusal`].
+/// Why the catalog refused a command. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CatalogRefusal {
     /// There is no cluster yet.

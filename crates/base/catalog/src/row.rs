@@ -13,7 +13,7 @@ use crate::{
     RemovedNode, RequestId, Route, RouteDelta, Version,
 };
 
-/// A catalog row. New kinds go into [`crate::node::Row`].
+/// A catalog row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CatalogRow {
     /// The catalog's singleton state: settings, counters and versions.
@@ -58,7 +58,16 @@ pub enum CatalogRow {
     Keyspace(Arc<KeyspaceRecord>),
 }
 
-/// The key of a catalog row.
+/// One row to write or to delete.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CatalogChange {
+    /// Inserts or replaces a row.
+    Put(CatalogRow),
+    /// Deletes an existing row.
+    Delete(RowKey),
+}
+
+/// The key of a catalog row. Keys sort as their encodings do.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RowKey {
     /// The single meta row.

@@ -90,7 +90,7 @@ pub fn encode_keyspace_location(keyspace: &Keyspace) -> pb::KeyspaceLocation {
         switch_ts: keyspace.switch_ts.map(Timestamp::raw),
         records_until: keyspace.records_until.raw(),
         served: keyspace.served.as_ref().map(encode_served),
-        quota: keyspace.quota.map(|Quota { bytes, exceeded_with, is_overrun, .. }| pb::KeyspaceQuota {
+        quota: keyspace.quota.map(|Quota { bytes, exceeded_with, is_overrun }| pb::KeyspaceQuota {
             bytes,
             exceeded_with,
             is_overrun,
@@ -112,25 +112,29 @@ pub fn decode_keyspace_location(message: pb::KeyspaceLocation) -> Result<Keyspac
         State::Dropping => KeyspaceState::Dropping,
         State::Unspecified => return Err(WireError::Malformed("keyspace state")),
     };
-    let mut keyspace = Keyspace::new(message.id, message.name, message.prefix, state);
-    keyspace.refuse = message.refuse;
-    keyspace.legacy_since = Timestamp::from_raw(message.legacy_since);
-    keyspace.version = CatalogVersion(message.version);
-    keyspace.history_start = Timestamp::from_raw(message.history_start);
-    keyspace.switch_ts = message.switch_ts.map(Timestamp::from_raw);
-    keyspace.records_until = Timestamp::from_raw(message.records_until);
-    keyspace.served = message.served.map(decode_served);
-    keyspace.quota = message.quota.map(|stored| {
-        let mut quota = Quota::new(stored.bytes);
-        (quota.exceeded_with, quota.is_overrun) = (stored.exceeded_with, stored.is_overrun);
-        quota
-    });
-    Ok(keyspace)
+    Ok(Keyspace {
+        id: message.id,
+        name: message.name,
+        prefix: message.prefix,
+        state,
+        refuse: message.refuse,
+        legacy_since: Timestamp::from_raw(message.legacy_since),
+        version: CatalogVersion(message.version),
+        history_start: Timestamp::from_raw(message.history_start),
+        switch_ts: message.switch_ts.map(Timestamp::from_raw),
+        records_until: Timestamp::from_raw(message.records_until),
+        served: message.served.map(decode_served),
+        quota: message.quota.map(|pb::KeyspaceQuota { bytes, exceeded_with, is_overrun }| Quota {
+            bytes,
+            exceeded_with,
+            is_overrun,
+        }),
+    })
 }
 
 fn encode_served(served: &Served) -> pb::ServedKeyspace {
-    let Served { protocol, attached, epoch, importing, revisions, history_ms, has_own_history, .. } = served.clone();
-    let revisions = revisions.map(|Revisions { base, origin, step, floor, .. }| pb::served_keyspace::Revisions {
+    let Served { protocol, attached, epoch, importing, revisions, history_ms, has_own_history } = served.clone();
+    let revisions = revisions.map(|Revisions { base, origin, step, floor }| pb::served_keyspace::Revisions {
         base,
         origin: origin.raw(),
         step,
@@ -140,12 +144,9 @@ fn encode_served(served: &Served) -> pb::ServedKeyspace {
 }
 
 fn decode_served(message: pb::ServedKeyspace) -> Served {
-    let revisions =
-        message.revisions.map(|it| Revisions::new(it.base, Timestamp::from_raw(it.origin), it.step, it.floor));
-    let mut served = Served::new(message.protocol, message.attached, revisions);
-    (served.epoch, served.importing, served.history_ms) = (message.epoch, message.importing, message.history_ms);
-    served.has_own_history = message.has_own_history;
-    served
+    let pb::ServedKeyspace { protocol, attached, epoch, importing, revisions, history_ms, has_own_history } = message;
+    let revisions = revisions.map(|it| Revisions::new(it.base, Timestamp::from_raw(it.origin), it.step, it.floor));
+    Served { protocol, attached, epoch, importing, revisions, history_ms, has_own_history }
 }
 
 /// Decodes the revisions in a listing of keyspaces.

@@ -6,19 +6,15 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use drover_catalog::job::JobProgress;
-use drover_catalog::node::{Command, Operation, Row};
 use drover_catalog::{
     CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow, Meta, RequestId, Version,
 };
-use drover_fsm::codec::catalog::node::{decode_row, encode_command};
-use drover_fsm::{decode_catalog_reply, encode_catalog_command};
+use drover_fsm::{decode_catalog_reply, decode_catalog_row, encode_catalog_command};
 use drover_guards::{
     Guard, {self as guards},
 };
 use drover_raftgroup::SharedTimestamps;
-use drover_types::{
-    Error, GroupId, Idempotency, JobId, KeyspaceId, Limits, PhysicalMs, ReadReply, Reason, Timestamp, WriteKind,
-};
+use drover_types::{Error, GroupId, Idempotency, JobId, KeyspaceId, Limits, ReadReply, Reason, Timestamp, WriteKind};
 use drover_wire::{CatalogPart, GroupOp, GroupReply, IdempotencyKey, Request};
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
@@ -116,12 +112,22 @@ impl Coordinator {
         &self,
         request_id: RequestId,
         actor: String,
-        kind: impl Into<Operation>,
+        kind: CatalogCommandKind,
         deadline: Instant,
     ) -> Result<CatalogReply, Error> {
-        // The leader fills in `now`.
-        let command = Command { request_id, actor, now: PhysicalMs::default(), kind: kind.into() };
-        let op = GroupOp::Catalog { command: encode_command(&command)? };
+        self.send_catalog_command(&CatalogCommand::new(request_id, actor, kind), deadline).await
+    }
+
+    /// Like [`Coordinator::change_catalog`], for a command that may name a standby's follower.
+    ///
+    /// # Errors
+    /// The catalog's rejection, or the same errors as a write.
+    pub async fn send_catalog_command(
+        &self,
+        command: &CatalogCommand,
+        deadline: Instant,
+    ) -> Result<CatalogReply, Error> {
+        let op = GroupOp::Catalog { command: encode_catalog_command(command)? };
         match self.dispatcher.send(GroupId::DEFAULT, op, Repeat::Recognised, deadline).await? {
             GroupReply::Catalog(reply) => Ok(decode_catalog_reply(reply)?),
             other => Err(unexpected_response(&other)),
@@ -140,7 +146,7 @@ impl Coordinator {
         kind: CatalogCommandKind,
         deadline: Instant,
     ) -> Result<(CatalogReply, bool), Error> {
-        let command = CatalogCommand { request_id, actor, now: PhysicalMs::default(), kind };
+        let command = CatalogCommand::new(request_id, actor, kind);
         let op = GroupOp::DryRunCatalog { command: encode_catalog_command(&command)? };
         match self.dispatcher.send(GroupId::DEFAULT, op, Repeat::Read, deadline).await? {
             GroupReply::DryRun { reply, changes } => Ok((decode_catalog_reply(reply)?, changes)),
@@ -160,7 +166,7 @@ impl Coordinator {
         }
     }
 
-    /// Reads up to `limit` current catalog rows, and keeps the kinds that release 0.5 has.
+    /// Reads up to `limit` current catalog rows.
     ///
     /// # Errors
     /// All errors are definite; the call changes nothing.
@@ -170,19 +176,10 @@ impl Coordinator {
         limit: u32,
         deadline: Instant,
     ) -> Result<Vec<CatalogRow>, Error> {
-        Ok(self.all_catalog_rows(part, limit, deadline).await?.into_iter().filter_map(Row::into_base).collect())
-    }
-
-    /// Reads up to `limit` current catalog rows of any kind.
-    ///
-    /// # Errors
-    /// All errors are definite; the call changes nothing.
-    pub async fn all_catalog_rows(&self, part: CatalogPart, limit: u32, deadline: Instant) -> Result<Vec<Row>, Error> {
         let op = GroupOp::ReadCatalog { part, limit };
         match self.dispatcher.send(GroupId::DEFAULT, op, Repeat::Read, deadline).await? {
             GroupReply::CatalogRows(rows) => {
-                let rows: Result<_, _> = rows.into_iter().map(|(key, value)| decode_row(&key, value)).collect();
-                rows.map_err(|error| Error::definite(Reason::Internal, error.to_string()))
+                rows.into_iter().map(|(key, value)| decode_catalog_row(&key, value)).collect()
             }
             other => Err(unexpected_response(&other)),
         }
@@ -190,7 +187,7 @@ impl Coordinator {
 
     /// Reads the catalog's current settings and versions. There are none before the bootstrap.
     pub(crate) async fn read_meta(&self, deadline: Instant) -> Result<Option<Box<Meta>>, Error> {
-        match self.all_catalog_rows(CatalogPart::Meta, 1, deadline).await?.into_iter().find_map(Row::into_base) {
+        match self.catalog_rows(CatalogPart::Meta, 1, deadline).await?.into_iter().next() {
             Some(CatalogRow::Meta(meta)) => Ok(Some(meta)),
             _ => Ok(None),
         }

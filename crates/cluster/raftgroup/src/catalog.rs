@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use drover_fsm::codec::catalog::node::{decode_command, refusal_to_error};
-use drover_fsm::{Command, MoveCrash, ReadError, Reply, catalog_rows, encode_catalog_reply};
+use drover_fsm::{Command, MoveCrash, ReadError, Reply, catalog_rows, decode_catalog_command, encode_catalog_reply};
 use drover_guards::Moment;
 use drover_rafttypes::ControlReply;
 use drover_types::{Error, Interval, Reason};
@@ -25,12 +24,12 @@ impl Group {
     /// A definite error if the catalog refuses the command; otherwise as for writes.
     pub async fn change_catalog(&self, command: Bytes, deadline: Instant) -> Result<Bytes, Error> {
         let leadership = self.require_leader()?;
-        let mut command = decode_command(command)?;
+        let mut command = decode_catalog_command(command)?;
         command.now = self.timestamps.timestamps(1, deadline).await?.physical();
         // Apply would refuse the command too, but by then it is in a log that older builds cannot read.
-        let allowed = self.fsm.catalog().borrow().check_version(&command.kind);
+        let allowed = self.fsm.catalog().borrow().check_loggable(&command);
         allowed.map_err(|refusal| catalog_refusal_to_error(&refusal))?;
-        let crash = MoveCrash::of_operation(&command.kind);
+        let crash = MoveCrash::in_catalog(&command.kind);
         let command = Command::Catalog(Box::new(command)).encode(leadership.term)?;
         reached(crash.point(Moment::Unproposed)).await;
         let (_, reply) = propose_command(self, &leadership, command, deadline, || ()).await?;
@@ -45,13 +44,13 @@ impl Group {
     /// A definite error if the catalog would refuse the command; otherwise as for [`Group::confirm_leadership`].
     pub async fn dry_run(&self, command: Bytes, deadline: Instant) -> Result<(Bytes, bool), Error> {
         let leadership = self.require_leader()?;
-        let mut command = decode_command(command)?;
+        let mut command = decode_catalog_command(command)?;
         command.now = self.timestamps.timestamps(1, deadline).await?.physical();
         self.confirm_leadership(&leadership, deadline).await?;
         let catalog = Arc::clone(&self.fsm.catalog().borrow());
-        match catalog.preview(&command) {
+        match catalog.dry_run(&command) {
             Ok((reply, changes)) => Ok((encode_catalog_reply(&reply), changes)),
-            Err(refusal) => Err(refusal_to_error(&refusal).into()),
+            Err(refusal) => Err(catalog_refusal_to_error(&refusal)),
         }
     }
 
@@ -108,7 +107,7 @@ fn to_response(reply: Reply) -> Result<Bytes, Error> {
     match reply {
         Reply::Catalog(result) => match *result {
             Ok(reply) => Ok(encode_catalog_reply(&reply)),
-            Err(refusal) => Err(refusal_to_error(&refusal).into()),
+            Err(refusal) => Err(catalog_refusal_to_error(&refusal)),
         },
         // The entry was admitted in one term and appended in another, so a retry may succeed. This must not look like a
         // catalog refusal: a registering node would treat that as permanent and stop.
@@ -126,7 +125,7 @@ mod tests {
 
     #[test]
     fn only_a_catalog_refusal_is_final() {
-        let refusal = Reply::Catalog(Box::new(Err(CatalogRefusal::UnknownNode { node: NodeId(7) }.into())));
+        let refusal = Reply::Catalog(Box::new(Err(CatalogRefusal::UnknownNode { node: NodeId(7) })));
         let table = [
             (refusal, Reason::UnknownNode, false, false),
             (Reply::Control(ControlReply::Refused("the term is over".to_owned())), Reason::NotLeader, false, true),

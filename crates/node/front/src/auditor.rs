@@ -4,8 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_catalog::RequestId;
-use drover_catalog::node::{Audit, Operation};
+use drover_catalog::{Audit, CatalogCommandKind, RequestId};
 use drover_types::Error;
 use parking_lot::Mutex;
 
@@ -52,7 +51,7 @@ impl Ingress {
         }
         let LocalEvent { action, actor, subject, details, .. } = event;
         debug_assert!(Audit::is_reported(action), "{action} is an action of the catalog");
-        let audit = Operation::Audit(Audit { action: action.to_owned(), subject, details });
+        let audit = CatalogCommandKind::Audit(Audit { action: action.to_owned(), subject, details });
         front.run_catalog(RequestId::default(), actor, audit, deadline).await.map(drop)
     }
 

@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_catalog::history::ClusterHistory;
-use drover_catalog::node::Operation;
-use drover_catalog::{CatalogReply, RequestId, Version};
+use drover_catalog::{CatalogCommand, CatalogCommandKind, CatalogReply, RequestId, Version};
 use drover_coordinator::keyspace::Sender;
 use drover_coordinator::{Answer, Coordinator, Hold};
 use drover_datadir::disk::{DiskState, DiskUse};
@@ -249,15 +248,13 @@ impl Front {
         &self,
         id: RequestId,
         actor: String,
-        kind: impl Into<Operation>,
+        kind: CatalogCommandKind,
         deadline: Instant,
     ) -> Result<CatalogReply, Error> {
-        let kind = match (kind.into(), FOLLOWER.try_get()) {
-            (Operation::Base(kind), Ok(epoch)) => Operation::OfFollower { epoch, kind },
-            (kind, _) => kind,
-        };
         self.check_serving()?;
-        self.parts.coordinator.change_catalog(id, actor, kind, deadline).await
+        let follower = FOLLOWER.try_get().ok().filter(|_| kind.carries_follower());
+        let command = CatalogCommand { follower, ..CatalogCommand::new(id, actor, kind) };
+        self.parts.coordinator.send_catalog_command(&command, deadline).await
     }
 
     /// Admits a request that finishes earlier work, unless the node is stopping. Ignores a full disk, because the

@@ -13,7 +13,7 @@ use drover_fsm::encode_catalog_command;
 use drover_planner::{Action, Observations, Step, forecast, is_idle, plan};
 use drover_raftgroup::Group;
 use drover_report::health::{Observation, Survival};
-use drover_types::{Error, GroupId, NodeId, PhysicalMs, Reason};
+use drover_types::{Error, GroupId, NodeId, Reason};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use rand::RngExt;
@@ -171,12 +171,11 @@ impl PlannerDriver {
                 return Err(Error::definite(Reason::FailedPrecondition, why));
             }
         }
-        let command = CatalogCommand {
-            request_id: RequestId(rand::rng().random()),
-            actor: PLANNER_ACTOR.to_owned(),
-            now: PhysicalMs::default(),
-            kind: action.command(catalog, term, self.job_options).expect("the action was planned from this catalog"),
-        };
+        let command = CatalogCommand::new(
+            RequestId(rand::rng().random()),
+            PLANNER_ACTOR.to_owned(),
+            action.command(catalog, term, self.job_options).expect("the action was planned from this catalog"),
+        );
         group.change_catalog(encode_catalog_command(&command)?, deadline).await?;
         match action.step {
             Step::TransferLeader { group, from, to } => self.transfer_leader(group, from, to, deadline).await,

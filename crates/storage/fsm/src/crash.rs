@@ -71,12 +71,6 @@ impl MoveCrash {
         Self(crashes_are_possible().then(|| MoveCrashSite::Entry(move_entry_of(step))))
     }
 
-    /// Like [`MoveCrash::in_catalog`], for any operation.
-    #[inline]
-    pub fn of_operation(operation: &drover_catalog::node::Operation) -> Self {
-        operation.base().map_or(Self(None), Self::in_catalog)
-    }
-
     /// Returns the crash points of a job event in the catalog.
     #[inline]
     pub fn of_event(event: &JobEvent) -> Self {

@@ -22,7 +22,7 @@ use crate::ApplyError;
 use crate::apply::{Body, DecodedEntry, apply_keeping};
 use crate::cell::{Current, StateCell};
 use crate::codec::applied::Applied;
-use crate::codec::catalog::node::decode_row;
+use crate::codec::catalog::row;
 use crate::codec::entry::{Command, TimedWrite};
 use crate::codec::{entry, kept, state, table};
 use crate::comparison::Compared;
@@ -237,7 +237,7 @@ impl Pending {
                     writes.iter().for_each(|write| TxnCrash::trigger(&write.op.kind, Moment::Committed));
                 }
                 Command::Move(step) => MoveCrash::of(&step.step).at(Moment::Committed),
-                Command::Catalog(command) => MoveCrash::of_operation(&command.kind).at(Moment::Committed),
+                Command::Catalog(command) => MoveCrash::in_catalog(&command.kind).at(Moment::Committed),
                 _ => {}
             }
         }
@@ -297,8 +297,8 @@ fn load(group: GroupId, home: Arc<StoreHome>) -> Result<Current, ApplyError> {
     let state = state::decode(store.meta(MetaKey::GroupState)?.as_deref())?;
     store.set_gc(gc_rules(&state));
     store.set_opened_at(state.max_commit_ts);
-    let rows = store.catalog_rows()?.into_iter().map(|(name, value)| decode_row(&name, value));
-    let catalog = Catalog::load(rows.collect::<Result<Vec<_>, _>>()?)
+    let rows = store.catalog_rows()?.into_iter().map(|(name, value)| row::decode(&name, value));
+    let catalog = Catalog::from_rows(rows.collect::<Result<Vec<_>, _>>()?)
         .map_err(|error| ApplyError::Corrupt { what: "catalog", why: error.to_string() })?;
     Ok(Current { state: Arc::new(state), catalog: Arc::new(catalog), applied, home })
 }

@@ -7,8 +7,7 @@
 
 use std::sync::Arc;
 
-use drover_catalog::CatalogReply;
-use drover_catalog::node::Refusal;
+use drover_catalog::{CatalogRefusal, CatalogReply};
 use drover_rafttypes::{ApplyReply, ControlReply};
 use drover_types::OpResult;
 use parking_lot::Mutex;
@@ -23,7 +22,7 @@ pub enum Reply {
     /// The reply to a write batch: one result per operation, in order.
     Writes(Vec<OpResult>),
     /// The catalog's reply or refusal. A refusal changes nothing.
-    Catalog(Box<Result<CatalogReply, Refusal>>),
+    Catalog(Box<Result<CatalogReply, CatalogRefusal>>),
     /// The reply to any other command.
     Control(ControlReply),
 }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use drover_catalog::access::AccessRow;
 use drover_catalog::keyspace::{KEYSPACES_SINCE, SERVED_SINCE};
-use drover_catalog::node::Row;
 use drover_catalog::standby::{STANDBY_SINCE, STOP_SINCE};
 use drover_catalog::{
     AuditEvent, Catalog, CatalogRow, CatalogSettings, GroupDescriptor, GroupState, InvalidCatalog, Meta, NodeEntry,
@@ -17,10 +16,7 @@ use crate::plan::{Condition, Plan, ranges_from};
 
 pub fn rebuild(old: &Catalog, plan: &Plan) -> Result<Catalog, InvalidCatalog> {
     let meta = meta(old.meta(), plan);
-    let keep = |row| match row {
-        Row::Base(row) => carry_over(row, old, plan, &meta).map(Row::Base),
-    };
-    let kept: Vec<_> = old.all_rows().filter_map(keep).collect();
+    let kept: Vec<_> = old.rows().filter_map(|row| carry_over(row, old, plan, &meta)).collect();
     let mut rows = keyspace_rows::rebuild(old, plan);
     for range in &plan.ranges {
         let (group, shard, state) = (range.group, range.shard, RouteState::Active);
@@ -48,7 +44,7 @@ pub fn rebuild(old: &Catalog, plan: &Plan) -> Result<Catalog, InvalidCatalog> {
     rows.extend(versions.map(|version| CatalogRow::Delta(Arc::new(empty(version)))));
     rows.push(CatalogRow::Audit(Arc::new(audit_event(plan, &meta))));
     rows.push(CatalogRow::Meta(Box::new(meta)));
-    Catalog::load(kept.into_iter().chain(rows.into_iter().map(Row::Base)))
+    Catalog::from_rows(kept.into_iter().chain(rows))
 }
 
 /// Decides the fate of each kind of row. There is no wildcard, so that a new kind needs a decision.

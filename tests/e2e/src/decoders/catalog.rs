@@ -7,7 +7,7 @@ use drover_catalog::{
     RouteMap, RouteState, Split,
 };
 use drover_fsm::codec;
-use drover_types::{CatalogVersion, End, GroupId, Interval, JobId, NodeId, PhysicalMs, RouteId, ShardId};
+use drover_types::{CatalogVersion, End, GroupId, Interval, JobId, NodeId, RouteId, ShardId};
 use drover_wire::proto::v1;
 use prost::Message;
 
@@ -40,7 +40,7 @@ pub(super) fn catalog_command_seeds() -> Vec<Vec<u8>> {
     ];
     let encode = |kind| {
         let (request_id, actor) = (RequestId([7; 16]), "operator".to_owned());
-        let command = CatalogCommand { request_id, actor, now: PhysicalMs::default(), kind };
+        let command = CatalogCommand::new(request_id, actor, kind);
         drover_fsm::encode_catalog_command(&command).expect("the seed is valid").to_vec()
     };
     kinds.into_iter().chain(moving::catalog_kinds()).map(encode).collect()

@@ -13,7 +13,7 @@ use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, Node, TIMEOUT};
 use drover_testkit::moves::{Pace, Shuttle};
 use drover_transport::{LeaseTerms, PeerIdentities, PeerOptions, PeerPool, Tuning};
-use drover_types::{ClusterId, JobEpoch, PhysicalMs, StoreId};
+use drover_types::{ClusterId, JobEpoch, StoreId};
 use drover_wire::{GroupCall, GroupOp, decode_group_response, encode_group_request};
 use drover_workloads::Mixed;
 use tokio_util::sync::CancellationToken;
@@ -207,7 +207,7 @@ impl Fixture {
             event: JobEvent::Scanned(checksum),
         };
         let (request_id, actor) = (RequestId(rand::random()), "test".to_owned());
-        let command = CatalogCommand { request_id, actor, now: PhysicalMs::default(), kind };
+        let command = CatalogCommand::new(request_id, actor, kind);
         let op = GroupOp::Catalog { command: encode_catalog_command(&command).unwrap() };
         let leader = self.cluster.leader(GroupId::DEFAULT, TIMEOUT).await.unwrap();
         let request = encode_group_request(&GroupCall { group: GroupId::DEFAULT, timeout_ms: 0, pass_on: false, op });

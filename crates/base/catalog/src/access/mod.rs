@@ -135,7 +135,6 @@ impl AccessRow {
 
 /// All users, roles and tokens.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Access {
     /// The number of changes so far, including those to the keyspaces that grants can name.
     pub revision: u64,

@@ -8,11 +8,10 @@ use crate::access::{
     Access, AccessCommand, AccessKey, AccessRow, Edit, Grant, MAX_GRANTS_PER_ROLE, MAX_ROLES, MAX_ROLES_PER_USER,
     MAX_USERS,
 };
-use crate::node::Change;
-use crate::{CatalogRefusal, CatalogReply, CatalogRow, RowKey};
+use crate::{CatalogChange, CatalogRefusal, CatalogReply, CatalogRow, RowKey};
 
 /// The rows to write and their audit event, or why the command is refused.
-pub(super) type Outcome = Result<(Vec<Change>, AuditNote), String>;
+pub(super) type Outcome = Result<(Vec<CatalogChange>, AuditNote), String>;
 
 /// What differs between editing a user and editing a role.
 struct Table {
@@ -132,9 +131,9 @@ pub(super) fn unknown(noun: &str, name: impl Display) -> String {
 }
 
 pub(super) fn put(row: AccessRow) -> Change {
-    Change::put(CatalogRow::Access(row))
+    CatalogChange::Put(CatalogRow::Access(row))
 }
 
 pub(super) fn delete(key: AccessKey) -> Change {
-    Change::delete(RowKey::Access(key))
+    CatalogChange::Delete(RowKey::Access(key))
 }

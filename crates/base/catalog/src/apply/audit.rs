@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use super::{Decision, Evaluator, PendingReply};
-use crate::node::{Audit, Change};
-use crate::{AuditEvent, CatalogRefusal, CatalogReply, CatalogRow, RowKey};
+use crate::{Audit, AuditEvent, CatalogChange, CatalogRefusal, CatalogReply, CatalogRow, RowKey};
 
 /// A retry is recognized among this many of the newest events. The command has no request record, because clients could
 /// then displace those of operators.
@@ -22,7 +21,7 @@ impl Evaluator<'_> {
         // These events take at most half of the log, so that clients cannot push out those of operators.
         let mut reported = self.contents.audit.iter().rev().filter(|old| Audit::is_reported(&old.action));
         let displaced = reported.nth(plan.meta.settings.audit_log.div_ceil(2) as usize - 1);
-        plan.rows.extend(displaced.map(|old| Change::delete(RowKey::Audit(old.seq))));
+        plan.rows.extend(displaced.map(|old| CatalogChange::Delete(RowKey::Audit(old.seq))));
         let (seq, actor) = (plan.meta.next_audit, self.actor.to_owned());
         (plan.meta.next_audit, plan.visible) = (seq + 1, false);
         plan.put(CatalogRow::Audit(AuditEvent { seq, at: self.now, actor, action, subject, details }.into())).decided()

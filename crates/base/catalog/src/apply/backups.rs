@@ -1,8 +1,7 @@
 //! Records the last backup in each repository.
 
 use super::{AuditNote, Evaluator, PendingReply, Plan};
-use crate::node::Change;
-use crate::{CatalogRefusal, CatalogReply, CatalogRow, LastBackup, RowKey};
+use crate::{CatalogChange, CatalogRefusal, CatalogReply, CatalogRow, LastBackup, RowKey};
 
 pub(super) const MAX_REPOSITORIES: usize = 128;
 
@@ -31,11 +30,11 @@ impl Evaluator<'_> {
                     );
                     return Err(CatalogRefusal::BadCommand { why });
                 };
-                rows.push(Change::delete(RowKey::LastBackup(oldest.repository.clone())));
+                rows.push(CatalogChange::Delete(RowKey::LastBackup(oldest.repository.clone())));
             }
             Some(_) | None => {}
         }
-        rows.push(Change::put(CatalogRow::LastBackup(new)));
+        rows.push(CatalogChange::Put(CatalogRow::LastBackup(new)));
         Ok(self.backups_plan(rows, None))
     }
 
@@ -43,10 +42,10 @@ impl Evaluator<'_> {
         let Some(last) = self.contents.holds.backups.get(label) else { return self.backups_plan(Vec::new(), None) };
         let (subject, details) = (format!("repository {label}"), format!("its last backup was {}", last.id));
         let note = AuditNote { action: "retire-repository", subject, details };
-        self.backups_plan(vec![Change::delete(RowKey::LastBackup(label.to_owned()))], Some(note))
+        self.backups_plan(vec![CatalogChange::Delete(RowKey::LastBackup(label.to_owned()))], Some(note))
     }
 
-    fn backups_plan(&self, rows: Vec<Change>, note: Option<AuditNote>) -> Plan {
+    fn backups_plan(&self, rows: Vec<CatalogChange>, note: Option<AuditNote>) -> Plan {
         let reply = PendingReply::Ready(CatalogReply::Done { changed: !rows.is_empty() });
         Plan { rows, visible: false, ..self.plan(reply, note) }
     }

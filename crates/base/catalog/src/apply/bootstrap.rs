@@ -7,13 +7,12 @@ use drover_types::{CatalogVersion, GroupId, JobId, NodeId, PhysicalMs, RouteId, 
 use super::{AuditNote, Decision, Evaluator, MAX_ID, PendingReply, Plan};
 use crate::catalog::Contents;
 use crate::hold::Holds;
-use crate::node::Change;
 use crate::node_entry::check_addresses;
 use crate::placement::Placement;
 use crate::row::{CatalogRow, Meta};
 use crate::{
-    BalanceMode, Bootstrap, CatalogRefusal, CatalogReply, GroupDescriptor, NodeEntry, Policy, PolicySetting, RouteMap,
-    RouteState, Version, fingerprint,
+    BalanceMode, Bootstrap, CatalogChange, CatalogRefusal, CatalogReply, GroupDescriptor, NodeEntry, Policy,
+    PolicySetting, RouteMap, RouteState, Version, fingerprint,
 };
 
 impl Bootstrap {
@@ -137,7 +136,7 @@ pub(super) fn create(bootstrap: &Bootstrap, now: PhysicalMs) -> Plan {
         created: Some(created),
         routes: None,
         meta,
-        rows: rows.into_iter().map(Change::put).collect(),
+        rows: rows.into_iter().map(CatalogChange::Put).collect(),
         note: Some(AuditNote { action: "bootstrap", subject: "cluster".to_owned(), details }),
         visible: true,
         pending_reply: PendingReply::Ready(CatalogReply::Bootstrapped { version }),

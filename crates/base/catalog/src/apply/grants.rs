@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 
 use super::Evaluator;
 use super::access::{put, unknown};
+use crate::CatalogChange;
 use crate::access::{AccessRow, Edit, Grant};
 use crate::keyspace::{KeyspaceCommand, KeyspaceState, Keyspaces, ServedCommand};
-use crate::node::Change;
 
 impl Evaluator<'_> {
     /// Gives the grants of an edit the form in which they are stored, or will be.
@@ -36,7 +36,7 @@ impl Evaluator<'_> {
     }
 
     /// The access rows that change with an accepted keyspace command.
-    pub(super) fn grant_changes(&self, command: &KeyspaceCommand) -> Vec<Change> {
+    pub(super) fn grant_changes(&self, command: &KeyspaceCommand) -> Vec<CatalogChange> {
         let keyspaces = self.contents.routes.keyspaces();
         match command {
             KeyspaceCommand::CompleteBootstrap => self.rewrite_grants(|grant| Some(copied(grant, keyspaces))),
@@ -52,7 +52,7 @@ impl Evaluator<'_> {
         }
     }
 
-    fn rewrite_grants(&self, rewrite: impl Fn(&Grant) -> Option<Grant>) -> Vec<Change> {
+    fn rewrite_grants(&self, rewrite: impl Fn(&Grant) -> Option<Grant>) -> Vec<CatalogChange> {
         let access = &self.contents.access;
         let roles = access.roles.iter().filter_map(|(name, before)| {
             let after: BTreeSet<_> = before.iter().filter_map(&rewrite).collect();

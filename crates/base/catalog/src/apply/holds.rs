@@ -11,8 +11,7 @@ use super::{AuditNote, Decision, Evaluator, PendingReply, Plan};
 use crate::keyspace::{
     KeyspaceState, {self},
 };
-use crate::node::{Change, KeyspaceHold};
-use crate::{CatalogRefusal, CatalogReply, CatalogRow, Hold, HoldCommand, MAX_HOLDS, RowKey};
+use crate::{CatalogChange, CatalogRefusal, CatalogReply, CatalogRow, Hold, HoldCommand, MAX_HOLDS, RowKey};
 
 /// The lowest `storage.gc_retention_ms` that a node accepts.
 const MIN_RETENTION_MS: u64 = 1_000;
@@ -20,7 +19,9 @@ const MIN_RETENTION_MS: u64 = 1_000;
 impl Evaluator<'_> {
     pub(super) fn hold(&self, command: &HoldCommand) -> Result<Decision, CatalogRefusal> {
         match command {
-            HoldCommand::Set { name, at, or_later, lease_ms } => self.set_hold(name, *at, *or_later, *lease_ms, &[])?,
+            HoldCommand::Set { name, at, or_later, lease_ms, keyspaces } => {
+                self.set_hold(name, *at, *or_later, *lease_ms, self.covered_keyspaces(name, keyspaces)?)?
+            }
             HoldCommand::Renew { name, raise_to, lease_ms } => self.renew_hold(name, *raise_to, *lease_ms),
             HoldCommand::Release { name } => self.release_hold(name),
             HoldCommand::AdvanceFloor { to } => self.advance_floor(*to),
@@ -30,20 +31,19 @@ impl Evaluator<'_> {
         .decided()
     }
 
-    /// An adoption copies no history from below the floor. So the hold covers all keyspaces if it names one whose keys
-    /// an adoption may still move.
-    pub(super) fn hold_keyspaces(&self, hold: &KeyspaceHold) -> Result<Decision, CatalogRefusal> {
-        let KeyspaceHold { name, at, or_later, lease_ms, keyspaces } = hold;
+    /// The keyspaces that a hold covers if it names `keyspaces`. An adoption copies no history from below the floor, so
+    /// the result is empty, which means all, if an adoption may still move the keys of one of them.
+    fn covered_keyspaces(&self, name: &str, keyspaces: &[String]) -> Result<Vec<String>, CatalogRefusal> {
         // A hold must stay renewable after one of its keyspaces is dropped.
         let held = self.live_hold(name).map_or(&[][..], |hold| &hold.keyspaces);
         let exists = |name| self.named_keyspace(name).is_ok_and(|of| of.keyspace.state != KeyspaceState::Dropping);
         let remaining = Vec::from_iter(keyspaces.iter().filter(|name| exists(name) || !held.contains(name)).cloned());
-        let (keyspaces, mut are_settled) = (if remaining.is_empty() { keyspaces } else { &remaining }, true);
-        for name in keyspaces {
+        let (keyspaces, mut are_settled) = (if remaining.is_empty() { keyspaces.to_vec() } else { remaining }, true);
+        for name in &keyspaces {
             are_settled &=
                 name != keyspace::DEFAULT && self.named_keyspace(name)?.keyspace.state == KeyspaceState::Complete;
         }
-        self.set_hold(name, *at, *or_later, *lease_ms, if are_settled { keyspaces } else { &[] })?.decided()
+        Ok(if are_settled { keyspaces } else { Vec::new() })
     }
 
     fn set_hold(
@@ -52,7 +52,7 @@ impl Evaluator<'_> {
         at: Timestamp,
         or_later: bool,
         lease_ms: u64,
-        keyspaces: &[String],
+        keyspaces: Vec<String>,
     ) -> Result<Plan, CatalogRefusal> {
         let oldest = |keyspace: &String| Hold::oldest(self.gc_floor(), self.contents.holds.live(self.now), keyspace);
         let floor = keyspaces.iter().map(oldest).max().unwrap_or(self.gc_floor());
@@ -63,10 +63,10 @@ impl Evaluator<'_> {
         if self.live_hold(name).is_none() && self.contents.holds.live(self.now).count() >= MAX_HOLDS {
             return Err(CatalogRefusal::TooManyHolds);
         }
-        let hold = Hold::new(name.to_owned(), at, self.now.saturating_add_ms(lease_ms), self.actor.to_owned());
-        let hold = Hold { keyspaces: keyspaces.to_vec(), ..hold };
         let scope = if keyspaces.is_empty() { String::new() } else { format!(" in {}", keyspaces.join(", ")) };
         let details = format!("at {at} for {lease_ms} ms{scope}");
+        let expires_at = self.now.saturating_add_ms(lease_ms);
+        let hold = Hold { name: name.to_owned(), at, expires_at, actor: self.actor.to_owned(), keyspaces };
         Ok(self.put_hold(hold, Some(AuditNote { action: "set-hold", subject: format!("hold {name}"), details })))
     }
 
@@ -86,7 +86,7 @@ impl Evaluator<'_> {
         let details = format!("was at {}", hold.at);
         let note = AuditNote { action: "release-hold", subject: format!("hold {name}"), details };
         let mut plan = self.hold_plan(self.gc_floor(), CatalogReply::Done { changed: true }, Some(note));
-        plan.rows.push(Change::delete(RowKey::Hold(name.to_owned())));
+        plan.rows.push(CatalogChange::Delete(RowKey::Hold(name.to_owned())));
         plan
     }
 
@@ -126,7 +126,7 @@ impl Evaluator<'_> {
     /// Starts a plan that drops the expired holds and stores `floor`.
     fn hold_plan(&self, floor: Timestamp, reply: CatalogReply, note: Option<AuditNote>) -> Plan {
         let expired = self.contents.holds.by_name.values().filter(|hold| !hold.is_live(self.now));
-        let rows = expired.map(|hold| Change::delete(RowKey::Hold(hold.name.clone()))).collect();
+        let rows = expired.map(|hold| CatalogChange::Delete(RowKey::Hold(hold.name.clone()))).collect();
         Plan { rows, visible: false, ..self.plan(PendingReply::Ready(reply), note) }.put(CatalogRow::GcFloor(floor))
     }
 }

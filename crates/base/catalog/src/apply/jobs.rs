@@ -13,9 +13,8 @@ use crate::job::{
     JOB_HISTORY, JOB_HISTORY_MS, JobContext, JobEvent, JobOptions, JobPhase, JobRefusal, MAX_LIVE_JOBS, NewJob,
     SplitJob,
 };
-use crate::node::Change;
 use crate::row::CatalogRow;
-use crate::{CatalogRefusal, CatalogReply, Route, RouteDelta, RouteState, RowKey, StartJob};
+use crate::{CatalogChange, CatalogRefusal, CatalogReply, Route, RouteDelta, RouteState, RowKey, StartJob};
 
 impl Evaluator<'_> {
     /// Starts a move into the shard of `neighbour`, or else into a new shard.
@@ -74,7 +73,7 @@ impl Evaluator<'_> {
         plan.meta.next_shard = meta.next_shard.max(ShardId(job.shard.0 + 1));
         self.note_boundaries(&mut plan, interval);
         let pruned = if guards::on(Guard::JobHistoryBounded) { self.jobs_to_prune() } else { Vec::new() };
-        plan.rows.extend(pruned.into_iter().map(|id| Change::delete(RowKey::Job(id))));
+        plan.rows.extend(pruned.into_iter().map(|id| CatalogChange::Delete(RowKey::Job(id))));
         plan.put(CatalogRow::Job(Arc::new(job))).decided()
     }
 
@@ -159,8 +158,8 @@ impl Evaluator<'_> {
         let delta = RouteDelta { version, removed, upserted: upserted.clone() };
         plan.routes = Some(self.contents.routes.apply(&delta).expect("the new routes cover the old ones"));
         plan.meta.version = version;
-        plan.rows.extend(upserted.into_iter().map(|route| Change::put(CatalogRow::Route(route))));
-        plan.rows.push(Change::put(CatalogRow::Delta(Arc::new(delta))));
+        plan.rows.extend(upserted.into_iter().map(|route| CatalogChange::Put(CatalogRow::Route(route))));
+        plan.rows.push(CatalogChange::Put(CatalogRow::Delta(Arc::new(delta))));
     }
 
     /// Refuses unless a majority of a group's voters are on live nodes.

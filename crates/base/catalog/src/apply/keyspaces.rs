@@ -15,8 +15,7 @@ use crate::keyspace::{
     FreedPrefix, Keyspace, KeyspaceCommand, KeyspaceEvent, KeyspaceRecord, KeyspaceState, MAX_KEYSPACES, Registry,
     Tries,
 };
-use crate::node::Change;
-use crate::{CatalogRefusal, CatalogReply, CatalogRow, RowKey};
+use crate::{CatalogChange, CatalogRefusal, CatalogReply, CatalogRow, RowKey};
 
 pub(super) type Evaluated = Result<Plan, CatalogRefusal>;
 
@@ -267,7 +266,7 @@ impl Evaluator<'_> {
         (record.keyspace.version, registry.version) = (self.next_version(), self.next_version());
         let key = RowKey::Keyspace(record.keyspace.id);
         let mut plan = self.keyspace_plan(registry, CatalogReply::Keyspace(Arc::new(record)), note);
-        plan.rows.push(Change::delete(key));
+        plan.rows.push(CatalogChange::Delete(key));
         plan
     }
 

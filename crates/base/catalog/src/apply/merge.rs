@@ -7,8 +7,7 @@ use drover_types::{CatalogVersion, RouteId};
 
 use super::{AuditNote, Decision, Evaluator, PendingReply, audited_key};
 use crate::job::JobOptions;
-use crate::node::Change;
-use crate::{CatalogRefusal, CatalogReply, Route, RouteMap, RowKey, StartJob};
+use crate::{CatalogChange, CatalogRefusal, CatalogReply, Route, RouteMap, RowKey, StartJob};
 
 impl Evaluator<'_> {
     pub(super) fn start_merge(
@@ -46,7 +45,7 @@ impl Evaluator<'_> {
         let note = AuditNote { action: "merge-routes", subject: format!("route {}", left.id), details };
         let reply = CatalogReply::Merged { version, route: Box::new(merged.clone()) };
         let mut plan = self.plan(PendingReply::Ready(reply), Some(note));
-        plan.rows.push(Change::delete(RowKey::Route(key.clone())));
+        plan.rows.push(CatalogChange::Delete(RowKey::Route(key.clone())));
         self.change_routes(&mut plan, vec![right.id], vec![merged]);
         self.forget_boundary(&mut plan, key);
         plan.decided()

@@ -35,11 +35,10 @@ use drover_guards::{
 use drover_types::{NodeId, PhysicalMs};
 
 use crate::catalog::{Catalog, Contents};
-use crate::node::{Change, Command, Operation, Refusal};
 use crate::row::{AuditEvent, CatalogRow, Meta, RequestRecord};
 use crate::{
-    CatalogCommandKind as Kind, CatalogRefusal, CatalogReply, CompatOutcome, NodeEntry, Planned, RouteMap, RowKey,
-    Version, fingerprint,
+    CatalogChange, CatalogCommand, CatalogCommandKind as Kind, CatalogRefusal, CatalogReply, CompatOutcome, NodeEntry,
+    Planned, RouteMap, RowKey, Version, fingerprint,
 };
 
 /// Exclusive upper bound on ids chosen by a command, so that counters never overflow.
@@ -62,7 +61,7 @@ struct Plan {
     /// Counters and clock after the command.
     meta: Meta,
     /// Rows that change.
-    rows: Vec<Change>,
+    rows: Vec<CatalogChange>,
     /// The audit event to record, if any.
     note: Option<AuditNote>,
     /// Whether the change is observable, and so increments the revision.
@@ -101,7 +100,7 @@ impl Catalog {
     ///
     /// # Errors
     /// The reason for refusing the command. The catalog is unchanged.
-    pub fn run(&mut self, command: &Command) -> Result<(CatalogReply, Vec<Change>), Refusal> {
+    pub fn apply(&mut self, command: &CatalogCommand) -> Result<(CatalogReply, Vec<CatalogChange>), CatalogRefusal> {
         let done = match self.decide(command)? {
             Decision::Nothing(reply) => (reply, Vec::new()),
             Decision::Execute(plan) => self.execute(command, *plan),
@@ -110,13 +109,13 @@ impl Catalog {
         Ok(done)
     }
 
-    /// Returns the reply that [`Catalog::run`] would give now, and whether it would change anything. The flag is
+    /// Returns the reply that [`Catalog::apply`] would give now, and whether it would change anything. The flag is
     /// false if the command already applied or is a no-op.
     ///
     /// # Errors
-    /// The refusal that `run` would return.
-    pub fn preview(&self, command: &Command) -> Result<(CatalogReply, bool), Refusal> {
-        let (reply, changes) = self.clone().run(command)?;
+    /// The refusal that `apply` would return.
+    pub fn dry_run(&self, command: &CatalogCommand) -> Result<(CatalogReply, bool), CatalogRefusal> {
+        let (reply, changes) = self.clone().apply(command)?;
         Ok((reply, !changes.is_empty()))
     }
 
@@ -124,23 +123,21 @@ impl Catalog {
     ///
     /// # Errors
     /// If the cluster version is too low, or not known yet.
-    pub fn check_version(&self, kind: &Operation) -> Result<(), CatalogRefusal> {
+    pub fn check_loggable(&self, command: &CatalogCommand) -> Result<(), CatalogRefusal> {
         match &self.contents {
-            Some(contents) => contents.check_cluster_version(kind.required_version()),
-            None if kind.required_version().is_none() || matches!(kind.base(), Some(Kind::Found { .. })) => Ok(()),
+            Some(contents) => contents.check_cluster_version(command.required_version()),
+            None if command.required_version().is_none() || matches!(command.kind, Kind::Found { .. }) => Ok(()),
             None => Err(CatalogRefusal::NotBootstrapped),
         }
     }
 
-    fn decide(&self, command: &Command) -> Result<Decision, Refusal> {
+    fn decide(&self, command: &CatalogCommand) -> Result<Decision, CatalogRefusal> {
         command.check()?;
         let Some(contents) = &self.contents else {
-            return match command.kind.base() {
-                Some(Kind::Bootstrap(bootstrap)) => Ok(bootstrap::create(bootstrap, command.now).decided()?),
-                Some(Kind::Found { bootstrap, version }) => {
-                    Ok(bootstrap::found(bootstrap, *version, command.now).decided()?)
-                }
-                _ => Err(CatalogRefusal::NotBootstrapped.into()),
+            return match &command.kind {
+                Kind::Bootstrap(bootstrap) => bootstrap::create(bootstrap, command.now).decided(),
+                Kind::Found { bootstrap, version } => bootstrap::found(bootstrap, *version, command.now).decided(),
+                _ => Err(CatalogRefusal::NotBootstrapped),
             };
         };
         if command.kind.is_recorded()
@@ -148,33 +145,21 @@ impl Catalog {
         {
             return match record.fingerprint == fingerprint::of_command(command) {
                 true => Ok(Decision::Nothing(record.reply.clone())),
-                false => Err(CatalogRefusal::RequestReused { request: command.request_id }.into()),
+                false => Err(CatalogRefusal::RequestReused { request: command.request_id }),
             };
         }
         let now = contents.meta.clock.max(command.now);
-        contents.check_cluster_version(command.kind.required_version())?;
+        contents.check_cluster_version(command.required_version())?;
         let evaluator = Evaluator { contents, actor: &command.actor, now, planned: None };
-        if let Some(decision) = evaluator.while_stopped(&command.kind)? {
-            return Ok(decision);
-        }
-        match &command.kind {
-            Operation::StopWrites(stopped) => Ok(evaluator.stop_writes(*stopped)?),
-            Operation::Base(kind) => {
-                Ok(evaluator.check_follower(None, kind).and_then(|()| evaluator.evaluate(kind))?)
-            }
-            Operation::OfFollower { epoch, kind } => {
-                Ok(evaluator.check_follower(Some(*epoch), kind).and_then(|()| evaluator.evaluate(kind))?)
-            }
-            Operation::Standby(command) => Ok(evaluator.standby(command)?),
-            Operation::History(command) => Ok(evaluator.history(command)?),
-            Operation::Audit(audit) => Ok(evaluator.audit(audit)?),
-            Operation::LeaderZones(zones) => Ok(evaluator.set_leader_zones(zones)?),
-            Operation::Hold(hold) => Ok(evaluator.hold_keyspaces(hold)?),
+        evaluator.check_follower(command.follower, &command.kind)?;
+        match evaluator.while_stopped(&command.kind)? {
+            Some(decision) => Ok(decision),
+            None => evaluator.evaluate(&command.kind),
         }
     }
 
     /// Executes a plan. Cannot fail, because the evaluator has run all checks.
-    fn execute(&mut self, command: &Command, plan: Plan) -> (CatalogReply, Vec<Change>) {
+    fn execute(&mut self, command: &CatalogCommand, plan: Plan) -> (CatalogReply, Vec<CatalogChange>) {
         let Plan { created, routes, meta, rows, note, visible, pending_reply } = plan;
         if created.is_some() {
             self.contents = created;
@@ -201,7 +186,7 @@ impl Catalog {
             changes.extend(contents.record_reply(command, reply.clone()));
         }
         changes.extend(contents.trim());
-        changes.push(Change::put(CatalogRow::Meta(Box::new(contents.meta.clone()))));
+        changes.push(CatalogChange::Put(CatalogRow::Meta(Box::new(contents.meta.clone()))));
         (reply, changes)
     }
 }
@@ -240,30 +225,30 @@ impl Contents {
         }
     }
 
-    fn record_audit(&mut self, actor: &str, note: AuditNote) -> Option<Change> {
+    fn record_audit(&mut self, actor: &str, note: AuditNote) -> Option<CatalogChange> {
         let AuditNote { action, subject, details } = note;
-        debug_assert!(!crate::node::Audit::is_reported(action), "{action} is not among the catalog's actions");
+        debug_assert!(!crate::Audit::is_reported(action), "{action} is not among the catalog's actions");
         let (seq, at) = (self.meta.next_audit, self.meta.clock);
         self.meta.next_audit += 1;
         let event = AuditEvent { seq, at, actor: actor.to_owned(), action: action.to_owned(), subject, details };
         self.put_row(CatalogRow::Audit(Arc::new(event)))
     }
 
-    fn record_reply(&mut self, command: &Command, reply: CatalogReply) -> Option<Change> {
+    fn record_reply(&mut self, command: &CatalogCommand, reply: CatalogReply) -> Option<CatalogChange> {
         let (seq, id) = (self.meta.next_request, command.request_id);
         self.meta.next_request += 1;
         let record = RequestRecord { seq, id, fingerprint: fingerprint::of_command(command), reply };
         self.put_row(CatalogRow::Request(Arc::new(record)))
     }
 
-    fn put_row(&mut self, row: CatalogRow) -> Option<Change> {
-        let change = Change::put(row);
+    fn put_row(&mut self, row: CatalogRow) -> Option<CatalogChange> {
+        let change = CatalogChange::Put(row);
         self.apply_change(&change);
         Some(change)
     }
 
     /// Trims the logs to their size limits. A command adds at most one entry to each.
-    fn trim(&mut self) -> Vec<Change> {
+    fn trim(&mut self) -> Vec<CatalogChange> {
         let settings = self.meta.settings;
         let over = |have: usize, bound: u32| have > bound as usize;
         let deltas = self.deltas.front().filter(|_| over(self.deltas.len(), settings.delta_log));
@@ -274,7 +259,7 @@ impl Contents {
             audit.map(|event| RowKey::Audit(event.seq)),
             requests.map(|record| RowKey::Request(record.seq)),
         ];
-        let changes: Vec<_> = keys.into_iter().flatten().map(Change::delete).collect();
+        let changes: Vec<_> = keys.into_iter().flatten().map(CatalogChange::Delete).collect();
         changes.iter().for_each(|change| self.apply_change(change));
         changes
     }
@@ -311,6 +296,11 @@ impl Evaluator<'_> {
             Kind::JobEvent { job, epoch, event } => self.job_event(*job, *epoch, event),
             Kind::Placement(command) => self.placement(command),
             Kind::Planned(planned) => self.planned(planned),
+            Kind::Audit(audit) => self.audit(audit),
+            Kind::Standby(command) => self.standby(command),
+            Kind::History(command) => self.history(command),
+            Kind::LeaderZones(zones) => self.set_leader_zones(zones),
+            Kind::StopWrites(stopped) => self.stop_writes(*stopped),
         }
     }
 
@@ -360,7 +350,7 @@ impl Evaluator<'_> {
 
 impl Plan {
     fn put(mut self, row: CatalogRow) -> Self {
-        self.rows.push(Change::put(row));
+        self.rows.push(CatalogChange::Put(row));
         self
     }
 

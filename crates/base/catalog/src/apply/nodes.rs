@@ -6,9 +6,11 @@ use drover_guards::{
 use drover_types::NodeId;
 
 use super::{AuditNote, Decision, Evaluator, MAX_ID, PendingReply};
-use crate::node::Change;
 use crate::row::CatalogRow;
-use crate::{CatalogRefusal, CatalogReply, Heartbeat, NodeEntry, Presence, RegisterNode, RemovedNode, RowKey, Version};
+use crate::{
+    CatalogChange, CatalogRefusal, CatalogReply, Heartbeat, NodeEntry, Presence, RegisterNode, RemovedNode, RowKey,
+    Version,
+};
 
 impl Evaluator<'_> {
     pub(super) fn register(&self, request: &RegisterNode) -> Result<Decision, CatalogRefusal> {
@@ -113,9 +115,9 @@ impl Evaluator<'_> {
         let details = store.map_or("never registered".to_owned(), |store| format!("data directory {store}"));
         let note = AuditNote { action: "remove-node", subject: format!("node {node}"), details };
         let mut plan = self.plan(PendingReply::Ready(CatalogReply::Removed { node }), Some(note));
-        plan.rows.push(Change::delete(RowKey::Node(node)));
+        plan.rows.push(CatalogChange::Delete(RowKey::Node(node)));
         if self.contents.placement.decommissioning.contains(&node) {
-            plan.rows.push(Change::delete(RowKey::Decommission(node)));
+            plan.rows.push(CatalogChange::Delete(RowKey::Decommission(node)));
         }
         plan.put(CatalogRow::RemovedNode(RemovedNode { id: node, store, at: self.now })).decided()
     }

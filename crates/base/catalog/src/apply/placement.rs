@@ -9,10 +9,9 @@ use drover_types::{GroupId, NodeId};
 
 use super::{AuditNote, Decision, Evaluator, PendingReply, Plan};
 use crate::job::{JobPhase, SplitJob};
-use crate::node::Change;
 use crate::{
-    CatalogRefusal, CatalogReply, CatalogRow, GroupDescriptor, GroupPlacement, GroupState, PlacementCommand, Policy,
-    PolicySetting, PolicyUnit, RowKey,
+    CatalogChange, CatalogRefusal, CatalogReply, CatalogRow, GroupDescriptor, GroupPlacement, GroupState,
+    PlacementCommand, Policy, PolicySetting, PolicyUnit, RowKey,
 };
 
 impl Evaluator<'_> {
@@ -118,7 +117,7 @@ impl Evaluator<'_> {
             return Err(CatalogRefusal::GroupInUse { group, by });
         }
         let mut plan = self.audited("remove-group", format!("group {group}"), "removed", true);
-        plan.rows.extend([RowKey::Group(group), RowKey::Placement(group)].map(Change::delete));
+        plan.rows.extend([RowKey::Group(group), RowKey::Placement(group)].map(CatalogChange::Delete));
         let abandoning =
             self.contents.jobs.values().filter(|job| job.target == group && job.phase == JobPhase::Abandoning);
         for job in abandoning {
@@ -141,8 +140,8 @@ impl Evaluator<'_> {
         let details = if on { "started" } else { "cancelled" };
         let mut plan = self.audited("decommission-node", format!("node {node}"), details, changed);
         plan.rows.extend(changed.then_some(match on {
-            true => Change::put(CatalogRow::Decommission(node)),
-            false => Change::delete(RowKey::Decommission(node)),
+            true => CatalogChange::Put(CatalogRow::Decommission(node)),
+            false => CatalogChange::Delete(RowKey::Decommission(node)),
         }));
         Ok(plan.put(CatalogRow::Policy(self.next_policy())))
     }

@@ -7,8 +7,7 @@ use drover_guards::{
 use drover_types::{GroupId, Interval};
 
 use super::{Decision, Evaluator, Plan};
-use crate::node::Change;
-use crate::{BalanceMode, CatalogRefusal, CatalogRow, GroupDescriptor, Planned, ReplicaState, RowKey};
+use crate::{BalanceMode, CatalogChange, CatalogRefusal, CatalogRow, GroupDescriptor, Planned, ReplicaState, RowKey};
 
 impl Evaluator<'_> {
     pub(super) fn planned(&self, planned: &Planned) -> Result<Decision, CatalogRefusal> {
@@ -71,14 +70,14 @@ impl Evaluator<'_> {
         if self.planned.is_some() {
             let bounds = bounds(moved);
             let made = bounds.iter().flatten().filter(is_new).cloned();
-            plan.rows.extend(made.map(|key| Change::put(CatalogRow::Boundary(key))));
+            plan.rows.extend(made.map(|key| CatalogChange::Put(CatalogRow::Boundary(key))));
         }
     }
 
     /// Drops the record, if there is one, that the planner made a boundary at `key`.
     pub(super) fn forget_boundary(&self, plan: &mut Plan, key: &Bytes) {
         if self.contents.placement.boundaries.contains(key) {
-            plan.rows.push(Change::delete(RowKey::Boundary(key.clone())));
+            plan.rows.push(CatalogChange::Delete(RowKey::Boundary(key.clone())));
         }
     }
 }

@@ -9,7 +9,6 @@ use super::keyspaces::refuse;
 use super::standby::changes_keyspaces;
 use super::{AuditNote, Decision, Evaluator};
 use crate::keyspace::{KeyspaceCommand, KeyspaceRecord, Registry, ServedCommand};
-use crate::node::Operation;
 use crate::standby::{Fence, StandbyCommand, StandbyStep};
 use crate::{CatalogCommandKind as Kind, CatalogRefusal, CatalogRow, PlacementCommand};
 
@@ -40,19 +39,20 @@ impl Evaluator<'_> {
 
     /// Handles commands while writes are stopped: applies the driver's report that the stop is enforced, and refuses
     /// changes to anything that a backup contains. Returns `None` for all other commands.
-    pub(super) fn while_stopped(&self, operation: &Operation) -> Result<Option<Decision>, CatalogRefusal> {
+    pub(super) fn while_stopped(&self, kind: &Kind) -> Result<Option<Decision>, CatalogRefusal> {
         let Some(stop) = self.contents.keyspaces.fence().filter(|fence| fence.is_stop) else { return Ok(None) };
-        let is_refused = match operation {
-            Operation::Standby(StandbyCommand { epoch, step: StandbyStep::Enforced, .. }) if *epoch == stop.epoch => {
+        let is_refused = match kind {
+            Kind::Standby(StandbyCommand { epoch, step: StandbyStep::Enforced, .. }) if *epoch == stop.epoch => {
                 let (write_stop, version) = (Some(Fence { is_pending: false, ..stop }), self.next_version());
                 let registry = Registry { write_stop, version, ..self.contents.keyspaces.registry() };
                 return self.put_registry(registry, None).decided().map(Some);
             }
-            Operation::Base(Kind::Keyspace(KeyspaceCommand::Served(ServedCommand::Compacted { .. })))
-            | Operation::Base(Kind::Access(_) | Kind::Placement(PlacementCommand::SetPolicy { .. }))
-            | Operation::LeaderZones(_)
-            | Operation::Standby(_) => true,
-            Operation::Base(Kind::Keyspace(command)) => changes_keyspaces(command),
+            Kind::Keyspace(KeyspaceCommand::Served(ServedCommand::Compacted { .. }))
+            | Kind::Access(_)
+            | Kind::Placement(PlacementCommand::SetPolicy { .. })
+            | Kind::LeaderZones(_)
+            | Kind::Standby(_) => true,
+            Kind::Keyspace(command) => changes_keyspaces(command),
             _ => false,
         };
         match is_refused {

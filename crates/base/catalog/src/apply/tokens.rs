@@ -6,8 +6,8 @@ use drover_types::PhysicalMs;
 
 use super::access::{Outcome, delete, put, unknown};
 use super::{AuditNote, Evaluator};
+use crate::CatalogChange;
 use crate::access::{AccessKey, AccessRow, LASTING_TOKENS_SINCE, MAX_TOKENS, NEVER_UNIX_MS, Token, TokenId, expiry};
-use crate::node::Change;
 
 /// How long an expired token is kept if there is space, so that nodes can report the clients that still present it.
 const KEEP_EXPIRED_MS: u64 = 24 * 3_600_000;
@@ -54,7 +54,7 @@ impl Evaluator<'_> {
     }
 
     /// The rows that drop expired tokens and add `new`.
-    fn add_tokens(&self, new: &[&Token], now: PhysicalMs) -> Result<Vec<Change>, String> {
+    fn add_tokens(&self, new: &[&Token], now: PhysicalMs) -> Result<Vec<CatalogChange>, String> {
         let old = &self.contents.access.tokens;
         let total = old.len() + new.len();
         let keeps_expired = total <= MAX_TOKENS && self.contents.at_least(LASTING_TOKENS_SINCE);

@@ -5,7 +5,6 @@ use drover_types::{KeyspaceId, Timestamp};
 
 /// A prefix that a drop has returned to `default`. Ordered by age.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct FreedPrefix {
     /// The oldest snapshot that can be read under the prefix.
     pub oldest: Timestamp,

@@ -48,7 +48,6 @@ impl KeyspaceState {
 
 /// What a coordinator knows of a keyspace.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Keyspace {
     /// The id, from 1.
     pub id: u32,

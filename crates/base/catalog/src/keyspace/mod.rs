@@ -54,7 +54,6 @@ pub const STEP_SINCE: Version = Version::new(0, 4);
 
 /// The state that all keyspaces share.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Registry {
     /// The map version in which the marker or a keyspace last changed.
     pub version: CatalogVersion,

@@ -9,7 +9,6 @@ const MIN_MARGIN_BYTES: u64 = 4 << 20;
 
 /// A keyspace's limit, and how its last count compared with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Quota {
     /// The limit.
     pub bytes: u64,

@@ -15,7 +15,6 @@ pub type CopyCursor = (Bytes, Timestamp);
 
 /// The driver's attempts at a task. No decision depends on them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Tries {
     /// The number of attempts. One starts with each new leader and after each error.
     pub attempts: u64,
@@ -36,7 +35,6 @@ impl Tries {
 
 /// A keyspace and the progress of its adoption.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KeyspaceRecord {
     /// The part that is in the route map.
     pub keyspace: Keyspace,

@@ -5,7 +5,6 @@ use drover_types::Timestamp;
 /// A revision is `base + (timestamp - origin) / step`. The keyspace's commit timestamps are multiples of `step`, so
 /// no two commits share a revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Revisions {
     /// The revision of `origin`.
     pub base: i64,

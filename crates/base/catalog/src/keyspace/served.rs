@@ -14,7 +14,6 @@ const MAX_IMPORTED_REVISION: i64 = 1 << 62;
 
 /// The protocol that defines a keyspace's rows, and its parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Served {
     /// The protocol's name, such as `etcd`.
     pub protocol: String,
@@ -48,10 +47,8 @@ impl Served {
 
 /// Changes a served keyspace. The sender must have seen the cluster version reach [`SERVED_SINCE`].
 ///
-/// The commands on quotas apply to any named keyspace. They are here because the released [`super::KeyspaceCommand`]
-/// is exhaustive.
+/// The commands on quotas apply to any named keyspace. They are here because the log encodes them with the others.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ServedCommand {
     /// Creates a keyspace. `clock` is the oracle's step and a timestamp issued under it, if the protocol has revisions.
     ///

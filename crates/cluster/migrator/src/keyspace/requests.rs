@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_catalog::keyspace::{KeyspaceCommand, Keyspaces};
-use drover_catalog::node::Operation;
 use drover_catalog::standby::Fence;
 use drover_catalog::{CatalogCommandKind, RequestId};
 use drover_coordinator::{Repeat, is_misrouted};
@@ -51,10 +50,10 @@ pub(super) struct Requests<'a> {
 #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
 impl Driver<'_> {
     pub(super) async fn command(&self, command: KeyspaceCommand) -> Result<(), Error> {
-        self.propose(CatalogCommandKind::Keyspace(command).into()).await
+        self.propose(CatalogCommandKind::Keyspace(command)).await
     }
 
-    pub(super) async fn propose(&self, kind: Operation) -> Result<(), Error> {
+    pub(super) async fn propose(&self, kind: CatalogCommandKind) -> Result<(), Error> {
         let parts = &self.cluster.parts;
         let actor = format!("node {}", parts.node);
         parts

@@ -4,11 +4,10 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drover_catalog::Catalog;
 use drover_catalog::history::HistoryCommand;
 use drover_catalog::keyspace::{DriverStep, Keyspace, KeyspaceCommand, KeyspaceEvent, KeyspaceRecord};
-use drover_catalog::node::Operation;
 use drover_catalog::standby::{StandbyCommand, StandbyStep};
+use drover_catalog::{Catalog, CatalogCommandKind};
 use drover_guards::{
     Guard, Place, {self as guards},
 };
@@ -43,8 +42,12 @@ impl Driver<'_> {
         requests.log(&Interval::all(), KeyspaceStep::RequireVersion).await?;
         // An earlier transaction may still commit the keys that it has locked.
         requests.drain(&Interval::all(), Timestamp::MAX).await?;
-        self.propose(Operation::Standby(StandbyCommand { epoch: fence.epoch, version, step: StandbyStep::Enforced }))
-            .await
+        self.propose(CatalogCommandKind::Standby(StandbyCommand {
+            epoch: fence.epoch,
+            version,
+            step: StandbyStep::Enforced,
+        }))
+        .await
     }
 
     /// Ends the reads and watches at the timestamps that a restore or a promotion has made meaningless. No stale node can
@@ -52,7 +55,11 @@ impl Driver<'_> {
     pub(super) async fn enforce_breaks(&self, catalog: &Catalog) -> Result<(), Error> {
         let Some(version) = catalog.routes().map(|map| map.version()) else { return Ok(()) };
         Requests { driver: self, subject: Subject::Breaks }.log(&Interval::all(), KeyspaceStep::RequireVersion).await?;
-        self.propose(Operation::History(HistoryCommand::Enforced { version, at: self.fresh_timestamp().await? })).await
+        self.propose(CatalogCommandKind::History(HistoryCommand::Enforced {
+            version,
+            at: self.fresh_timestamp().await?,
+        }))
+        .await
     }
 
     pub(super) async fn bootstrap(&self) -> Result<(), Error> {

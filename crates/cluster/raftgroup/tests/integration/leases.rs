@@ -6,7 +6,7 @@ use std::time::Duration;
 use drover_catalog::{CatalogCommand, CatalogCommandKind, RequestId};
 use drover_fsm::encode_catalog_command;
 use drover_raftgroup::{Group, GroupOptions};
-use drover_types::{Error, PhysicalMs, Reason};
+use drover_types::{Error, Reason};
 use futures::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 
@@ -331,12 +331,7 @@ async fn a_catalog_command_of_an_earlier_leadership_is_refused_definitely_and_ma
     cluster.script.hold();
     let requests = cluster.script.requests();
     let group = Arc::clone(cluster.group(old));
-    let command = CatalogCommand {
-        request_id: RequestId([1; 16]),
-        actor: "test".to_owned(),
-        now: PhysicalMs::default(),
-        kind: CatalogCommandKind::Freeze,
-    };
+    let command = CatalogCommand::new(RequestId([1; 16]), "test".to_owned(), CatalogCommandKind::Freeze);
     let command = encode_catalog_command(&command).unwrap();
     let response = tokio::spawn(async move { group.catalog(command, soon()).await });
     cluster.script.wait_for_request(requests).await;

@@ -7,8 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use drover_catalog::node::Audit;
-use drover_catalog::{CatalogCommandKind, RequestId};
+use drover_catalog::{Audit, CatalogCommandKind, RequestId};
 use drover_types::Error;
 use drover_wire::proto::v1::{AuditEvent, ListAuditEventsRequest};
 use parking_lot::Mutex;

@@ -5,9 +5,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drover_catalog::job::{JobEvent, JobOptions};
 use drover_catalog::{CatalogCommand, CatalogCommandKind, HoldCommand, PlacementCommand, RequestId};
-use drover_types::{
-    CatalogVersion, ClusterId, End, Error, GroupId, Interval, JobId, NodeId, PhysicalMs, RouteId, Timestamp,
-};
+use drover_types::{CatalogVersion, ClusterId, End, Error, GroupId, Interval, JobId, NodeId, RouteId, Timestamp};
 use drover_wire::proto::v1;
 use drover_wire::{Request, WireError, decode_key_range, decode_reservation};
 use prost::Message;
@@ -60,7 +58,7 @@ where
 fn is_change(id: &Bytes, named: String, kind: Result<CatalogCommandKind, Error>) -> bool {
     let (Ok(request_id), Ok(kind)) = (request_id(id), kind) else { return false };
     assert_eq!(RequestId(request_id.0).0[..], id[..]);
-    let command = CatalogCommand { request_id, actor: actor(named), now: PhysicalMs::default(), kind };
+    let command = CatalogCommand::new(request_id, actor(named), kind);
     // The encoder rejects commands that no catalog would accept.
     let Ok(sent) = drover_fsm::encode_catalog_command(&command) else { return false };
     assert_eq!(drover_fsm::decode_catalog_command(sent).ok(), Some(command));
@@ -195,8 +193,7 @@ pub fn unary_request(bytes: &[u8]) -> bool {
         }),
         36 => is_request::<v1::ChangesRequest>(bytes),
         37 => read(bytes, |request: v1::SetHoldRequest| {
-            let kind =
-                history::set_command(&request, Timestamp::MAX).map(|hold| CatalogCommandKind::Hold(hold.of_all()));
+            let kind = history::set_command(&request, Timestamp::MAX).map(CatalogCommandKind::Hold);
             is_change(&request.request_id, request.actor, kind)
         }),
         38 => read(bytes, |request: v1::RenewHoldRequest| {

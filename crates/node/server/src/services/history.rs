@@ -3,8 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use drover_catalog::node::{KeyspaceHold, Operation};
-use drover_catalog::{CatalogCommandKind as Kind, CatalogReply, Hold, HoldCommand, RequestId};
+use drover_catalog::{CatalogCommandKind as Kind, CatalogReply, Hold, HoldCommand, KEYSPACE_HOLDS_SINCE, RequestId};
 use drover_coordinator::Answer;
 use drover_front::Front;
 use drover_types::{ClusterId, Error, Reason, Timestamp};
@@ -22,14 +21,15 @@ pub(crate) struct HistoryService(pub(crate) Arc<Front>, pub(crate) ClusterId);
 impl HistoryService {
     async fn set(&self, request: v1::SetHoldRequest, deadline: Instant) -> Result<v1::Hold, Error> {
         let id = request_id(&request.request_id)?;
-        let mut hold = set_command(&request, self.0.coordinator().next_timestamp(deadline).await?)?;
-        if hold.or_later {
-            hold.at = self.0.coordinator().standby_snapshot(deadline).await?.unwrap_or(hold.at);
+        let mut command = set_command(&request, self.0.coordinator().next_timestamp(deadline).await?)?;
+        if let HoldCommand::Set { at, or_later, keyspaces, .. } = &mut command {
+            if *or_later {
+                *at = self.0.coordinator().standby_snapshot(deadline).await?.unwrap_or(*at);
+            }
+            if !keyspaces.is_empty() && !self.0.has_version(KEYSPACE_HOLDS_SINCE).await? {
+                keyspaces.clear();
+            }
         }
-        let command = match !hold.keyspaces.is_empty() && self.0.has_version(KeyspaceHold::SINCE).await? {
-            true => Operation::Hold(hold),
-            false => Kind::Hold(hold.of_all()).into(),
-        };
         match self.propose(id, request.actor, command, deadline).await? {
             CatalogReply::Hold(hold) => Ok(encode(&hold)),
             other => Err(unexpected_reply(&other)),
@@ -38,7 +38,7 @@ impl HistoryService {
 
     async fn renew(&self, request: v1::RenewHoldRequest, deadline: Instant) -> Result<v1::RenewHoldResponse, Error> {
         let command = renew_command(request, self.0.coordinator().next_timestamp(deadline).await?)?;
-        match self.propose(RequestId::default(), String::new(), Kind::Hold(command).into(), deadline).await? {
+        match self.propose(RequestId::default(), String::new(), command, deadline).await? {
             CatalogReply::Hold(hold) => Ok(v1::RenewHoldResponse { hold: Some(encode(&hold)) }),
             CatalogReply::Done { changed: false } => Ok(v1::RenewHoldResponse { hold: None }),
             other => Err(unexpected_reply(&other)),
@@ -51,7 +51,7 @@ impl HistoryService {
         deadline: Instant,
     ) -> Result<v1::ReleaseHoldResponse, Error> {
         let (id, command) = (request_id(&request.request_id)?, HoldCommand::Release { name: request.name });
-        match self.propose(id, request.actor, Kind::Hold(command).into(), deadline).await? {
+        match self.propose(id, request.actor, command, deadline).await? {
             CatalogReply::Done { changed } => Ok(v1::ReleaseHoldResponse { released: changed }),
             other => Err(unexpected_reply(&other)),
         }
@@ -70,19 +70,19 @@ impl HistoryService {
         &self,
         id: RequestId,
         named: String,
-        command: Operation,
+        command: HoldCommand,
         deadline: Instant,
     ) -> Result<CatalogReply, Error> {
         self.0.coordinator().require_history(deadline).await?;
-        self.0.run_catalog(id, actor(named), command, deadline).await
+        self.0.run_catalog(id, actor(named), Kind::Hold(command), deadline).await
     }
 }
 
-pub(super) fn set_command(request: &v1::SetHoldRequest, now: Timestamp) -> Result<KeyspaceHold, Error> {
+pub(super) fn set_command(request: &v1::SetHoldRequest, now: Timestamp) -> Result<HoldCommand, Error> {
     let or_later = request.at == 0;
     let at = if or_later { now } else { issued(request.at, now)? };
     let (name, keyspaces) = (request.name.clone(), request.keyspaces.clone());
-    Ok(KeyspaceHold { name, at, or_later, lease_ms: request.lease_ms, keyspaces })
+    Ok(HoldCommand::Set { name, at, or_later, lease_ms: request.lease_ms, keyspaces })
 }
 
 pub(super) fn renew_command(request: v1::RenewHoldRequest, now: Timestamp) -> Result<HoldCommand, Error> {

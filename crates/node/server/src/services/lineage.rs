@@ -2,10 +2,9 @@
 
 use std::time::Instant;
 
-use drover_catalog::RequestId;
 use drover_catalog::history::{Break, ClusterHistory, HISTORY_ID_SINCE, HistoryCommand, HistoryId};
-use drover_catalog::node::Operation;
 use drover_catalog::standby::Standby;
+use drover_catalog::{CatalogCommandKind, RequestId};
 use drover_front::{FOLLOWER, Front, Session, source};
 use drover_types::{ClusterId, Error, Interval, KeyspaceId, Reason};
 use drover_wire::decode_descent;
@@ -29,7 +28,7 @@ pub(crate) async fn read(front: &Front, cluster: ClusterId, deadline: Instant) -
             }
             return Ok(registry.lineage.history(cluster));
         }
-        let identify = Operation::History(HistoryCommand::Identify(HistoryId(rand::random())));
+        let identify = CatalogCommandKind::History(HistoryCommand::Identify(HistoryId(rand::random())));
         let drawn = front.run_catalog(RequestId::default(), "drover".to_owned(), identify, deadline).await;
         drawn.map_err(Error::for_read)?;
     }
@@ -42,7 +41,7 @@ pub(super) async fn backup_secret(front: &Front, deadline: Instant) -> Result<v1
         if let Some(secret) = front.coordinator().read_keyspaces(deadline).await?.0.lineage.backup_secret {
             return Ok(v1::BackupSecret { secret: secret.to_vec().into() });
         }
-        let draw = Operation::History(HistoryCommand::DrawSecret(rand::random()));
+        let draw = CatalogCommandKind::History(HistoryCommand::DrawSecret(rand::random()));
         front.run_catalog(RequestId::default(), "drover".to_owned(), draw, deadline).await.map_err(Error::for_read)?;
     }
 }
@@ -52,7 +51,7 @@ pub(super) async fn record(front: &Front, session: &Session, request: v1::Record
     let command = decode_descent(request.ancestors, request.ranges, FOLLOWER.try_get().ok())?;
     require_version(front, HISTORY_ID_SINCE, deadline).await?;
     authorize(front, session, &command, deadline).await?;
-    front.run_catalog(id, actor(request.actor), Operation::History(command), deadline).await?;
+    front.run_catalog(id, actor(request.actor), CatalogCommandKind::History(command), deadline).await?;
     await_breaks(front, deadline).await.map_err(|error| {
         let message = format!("the descent was recorded, but may not be in force yet ({error}); repeat the call");
         Error::unknown(error.reason, message)

@@ -92,7 +92,7 @@ pub enum Command {
     /// Makes every replica compute a digest of its state at this entry.
     TakeDigest { request_id: u64 },
     /// Default group only: a catalog command.
-    Catalog(Box<drover_catalog::node::Command>),
+    Catalog(Box<drover_catalog::CatalogCommand>),
     /// Raises the transaction horizon of every owned interval. Transactions at or below it are refused.
     AdvanceTxnHorizon(Timestamp),
     /// Removes the named records and markers of fully resolved transactions at or below the horizon.
@@ -163,7 +163,7 @@ impl Command {
             Command::Keyspace(step, observed) => Body::Keyspace(encode_keyspace_step(step, *observed)),
             Command::Catalog(command) => {
                 command.check().map_err(|refusal| Error::definite(Reason::InvalidArgument, refusal.to_string()))?;
-                Body::Catalog(catalog::node::to_message(command))
+                Body::Catalog(catalog::command::encode(command))
             }
         };
         let command = pb::Command { format: FORMAT, admitted_term, body: Some(body), kept_history: None };
@@ -229,7 +229,7 @@ impl Command {
                 Command::Keyspace(step, observed)
             }
             Body::Catalog(command) if command.kind.is_none() => return Err(ApplyError::UnknownEntry { index }),
-            Body::Catalog(command) => Command::Catalog(Box::new(catalog::node::from_message(command).map_err(bad)?)),
+            Body::Catalog(command) => Command::Catalog(Box::new(catalog::command::decode(command).map_err(bad)?)),
         };
         Ok((message.admitted_term, command))
     }
@@ -364,12 +364,7 @@ mod tests {
             assert_eq!(Command::Write(vec![bad]).encode(1).unwrap_err().reason, Reason::InvalidArgument);
         }
         Command::Write(vec![write(settle, Some("i"))]).encode(1).unwrap();
-        let no_actor = CatalogCommand {
-            request_id: RequestId([7; 16]),
-            actor: String::new(),
-            now: PhysicalMs::default(),
-            kind: CatalogCommandKind::Freeze,
-        };
+        let no_actor = CatalogCommand::new(RequestId([7; 16]), String::new(), CatalogCommandKind::Freeze);
         assert_eq!(Command::Catalog(Box::new(no_actor.into())).encode(1).unwrap_err().reason, Reason::InvalidArgument);
     }
 

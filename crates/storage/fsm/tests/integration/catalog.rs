@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use drover_catalog::job::JobOptions;
 use drover_catalog::{
-    Bootstrap, BootstrapNode, CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow,
+    Audit, Bootstrap, BootstrapNode, CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow,
     CatalogSettings, MOVES_RANGES, MOVES_SINCE, PLACEMENT_SINCE, Planned, RegisterNode, RequestId, Route, RouteState,
     StartJob,
 };
-use drover_fsm::{Command, catalog_rows, decode_catalog_row};
+use drover_fsm::{Command, catalog_rows, decode_catalog_command, decode_catalog_row, encode_catalog_command};
 use drover_rafttypes::{ApplyReply, ControlReply, Entry};
 use drover_types::{CatalogVersion, End, GroupId, Interval, JobId, NodeId, PhysicalMs, RouteId, ShardId, StoreId};
 use drover_wire::CatalogPart;
@@ -72,50 +72,44 @@ fn the_catalog_recovers_from_its_flushed_rows() {
 
 #[test]
 fn an_audit_command_keeps_its_bytes_needs_version_0_6_and_applies_once() {
-    use drover_catalog::node::{
-        Audit, Operation, {self},
-    };
-    use drover_fsm::codec::catalog::node::{decode_command, encode_command};
-
     let (request_id, now) = (RequestId(*b"0123456789abcdef"), PhysicalMs::new(1).unwrap());
-    let command = |kind| node::Command { request_id, actor: "u".into(), now, kind };
-    let audit = command(Operation::Audit(Audit { action: "a".into(), subject: "s".into(), details: "d".into() }));
+    let command = |kind| CatalogCommand { request_id, actor: "u".into(), now, follower: None, kind };
+    let audit =
+        command(CatalogCommandKind::Audit(Audit { action: "a".into(), subject: "s".into(), details: "d".into() }));
     let golden =
         Bytes::from_static(b"\x0a\x100123456789abcdef\x12\x01u\x18\x01\xd2\x05\x09\x0a\x01a\x12\x01s\x1a\x01d");
-    assert_eq!(encode_command(&audit).unwrap(), golden);
-    assert_eq!(decode_command(golden).unwrap(), audit);
+    assert_eq!(encode_catalog_command(&audit).unwrap(), golden);
+    assert_eq!(decode_catalog_command(golden).unwrap(), audit);
     for (minor, events) in [(5, 0), (6, 1)] {
         let CatalogCommandKind::Bootstrap(bootstrap) = create() else { unreachable!() };
         let (mut catalog, version) = (drover_catalog::Catalog::default(), drover_catalog::Version::new(0, minor));
-        catalog.run(&command(CatalogCommandKind::Found { bootstrap, version }.into())).unwrap();
-        assert_eq!([(); 2].map(|()| catalog.run(&audit).is_ok()), [events == 1; 2]);
+        catalog.apply(&command(CatalogCommandKind::Found { bootstrap, version })).unwrap();
+        assert_eq!([(); 2].map(|()| catalog.apply(&audit).is_ok()), [events == 1; 2]);
         assert_eq!(catalog.audit().filter(|event| event.action == "a").count(), events);
     }
 }
 
 #[test]
 fn the_events_of_clients_displace_only_each_other_and_leave_the_revision() {
-    use drover_catalog::node::{
-        Audit, Operation, {self},
-    };
     use drover_catalog::{Catalog, Version};
 
     let CatalogCommandKind::Bootstrap(mut bootstrap) = create() else { unreachable!() };
     bootstrap.settings.audit_log = 4;
     let mut catalog = Catalog::default();
-    let mut run = |n: u8, kind: Operation| {
+    let mut run = |n: u8, kind: CatalogCommandKind| {
         let (request_id, now) = (RequestId([n; 16]), PhysicalMs::new(1).unwrap());
-        catalog.run(&node::Command { request_id, actor: "u".into(), now, kind }).unwrap();
-        assert_eq!(Catalog::load(catalog.all_rows()).unwrap(), catalog);
+        catalog.apply(&CatalogCommand { request_id, actor: "u".into(), now, follower: None, kind }).unwrap();
+        assert_eq!(Catalog::from_rows(catalog.rows()).unwrap(), catalog);
         (catalog.revision(), Vec::from_iter(catalog.audit().map(|event| event.seq)))
     };
-    let (revision, _) = run(1, CatalogCommandKind::Found { bootstrap, version: Version::new(0, 6) }.into());
-    let audit = |n: u8| Operation::Audit(Audit { action: "a".into(), subject: "s".into(), details: n.to_string() });
+    let (revision, _) = run(1, CatalogCommandKind::Found { bootstrap, version: Version::new(0, 6) });
+    let audit =
+        |n: u8| CatalogCommandKind::Audit(Audit { action: "a".into(), subject: "s".into(), details: n.to_string() });
     (2..9).for_each(|n| drop(run(n, audit(n))));
     assert_eq!(run(9, audit(9)), (revision, vec![1, 8, 9]));
-    assert_eq!(run(10, CatalogCommandKind::ReadCompat.into()).1, [1, 8, 9, 10]);
+    assert_eq!(run(10, CatalogCommandKind::ReadCompat).1, [1, 8, 9, 10]);
     assert_eq!(run(11, audit(11)).1, [1, 9, 10, 11]);
-    assert_eq!(run(12, CatalogCommandKind::ReadCompat.into()).1, [9, 10, 11, 12]);
+    assert_eq!(run(12, CatalogCommandKind::ReadCompat).1, [9, 10, 11, 12]);
 }
 
 #[test]

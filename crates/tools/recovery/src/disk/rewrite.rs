@@ -5,7 +5,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use drover_fsm::codec::catalog::node::{encode_key, encode_row};
+use drover_fsm::codec::catalog::row;
 use drover_fsm::moving::Moves;
 use drover_fsm::{Body, Command, DecodedEntry, GroupState, OracleCeiling, OwnedInterval, TimedWrite, codec};
 use drover_mvcc::{Batch, GroupStore, MetaKey, StoreError};
@@ -58,11 +58,11 @@ pub fn store(mut replica: Replayed, plan: &Plan, group: &Group, address: &str) -
     drop_other_copies(&mut batch, &replica.state, plan, group.id);
     if group.id == GroupId::DEFAULT {
         state.oracle_ceiling = OracleCeiling { physical: plan.ceiling.physical(), term: *log_id.leader_id };
-        for old in replica.catalog.all_rows() {
-            batch.put_catalog_row(&encode_key(&old.key()), None);
+        for old in replica.catalog.rows() {
+            batch.put_catalog_row(&row::encode_key(&old.key()), None);
         }
-        for new in crate::catalog::rebuild(&replica.catalog, plan).map_err(io::Error::other)?.all_rows() {
-            batch.put_catalog_row(&encode_key(&new.key()), Some(encode_row(&new)));
+        for new in crate::catalog::rebuild(&replica.catalog, plan).map_err(io::Error::other)?.rows() {
+            batch.put_catalog_row(&row::encode_key(&new.key()), Some(row::encode(&new)));
         }
     }
     batch.put_meta(MetaKey::GroupState, codec::state::encode(&state).into());

@@ -2,11 +2,8 @@
 //!
 //! This file stops compiling when the catalog gets a new kind of row, or a keyspace gets a new property.
 
-use drover_catalog::RowKey::*;
+use drover_catalog::RowKey::{self, *};
 use drover_catalog::access::AccessKey;
-use drover_catalog::node::Key::{
-    Base, {self},
-};
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
 use drover_wire::proto::v1;
@@ -33,45 +30,45 @@ type Probe = [&'static str; 3];
 macro_rules! kinds {
     ($($key:pat => $restore:expr, $recovery:expr, $probes:expr;)*) => {
         const KINDS: &[(&str, [Fate; 2], &[Probe])] = &[$((stringify!($key), [$restore, $recovery], &$probes)),*];
-        const _: fn(Key) = |key| match key { $($key => {})* };
+        const _: fn(RowKey) = |key| match key { $($key => {})* };
     };
 }
 
 // The fate in a restore, then in a recovery. A kind has no probe if no command shows it, or only for a moment.
 kinds! {
-    Base(Meta) => Err("the target has its own version and counters"), KEPT,
+    Meta => Err("the target has its own version and counters"), KEPT,
         [["compat freeze", "compat show --json", r#""by":"#]];
-    Base(Route(_)) => OWN_LAYOUT, KEPT, [["route split 1 border", "route list", "border"]];
-    Base(Delta(_)) => OWN_PAST, OWN_PAST, [];
-    Base(Boundary(_)) => OWN_LAYOUT, KEPT, [];
-    Base(Group(_)) => OWN_LAYOUT, KEPT, [["group create --nodes 1", "group list", "\n 3 "]];
-    Base(Placement(_)) => OWN_LAYOUT, KEPT, [["group pin 2", "group list", "[pinned]\n 3 "]];
-    Base(Node(_)) => OWN_LAYOUT, KEPT, [["node drain 1", "node list --json", r#""draining":true"#]];
-    Base(RemovedNode(_) | RemovedGroup(_)) => OWN_LAYOUT, KEPT, [];
-    Base(Job(_) | Request(_) | Decommission(_)) => IN_FLIGHT, IN_FLIGHT, [];
-    Base(Policy) => KEPT, KEPT, [
+    Route(_) => OWN_LAYOUT, KEPT, [["route split 1 border", "route list", "border"]];
+    Delta(_) => OWN_PAST, OWN_PAST, [];
+    Boundary(_) => OWN_LAYOUT, KEPT, [];
+    Group(_) => OWN_LAYOUT, KEPT, [["group create --nodes 1", "group list", "\n 3 "]];
+    Placement(_) => OWN_LAYOUT, KEPT, [["group pin 2", "group list", "[pinned]\n 3 "]];
+    Node(_) => OWN_LAYOUT, KEPT, [["node drain 1", "node list --json", r#""draining":true"#]];
+    RemovedNode(_) | RemovedGroup(_) => OWN_LAYOUT, KEPT, [];
+    Job(_) | Request(_) | Decommission(_) => IN_FLIGHT, IN_FLIGHT, [];
+    Policy => KEPT, KEPT, [
         ["balance set dead_after 17m", "balance show", "17m"],
         ["balance set leader_zones east,west", "balance show", "east,west"],
         ["balance pause", "balance show --json", r#""paused":true"#],
     ];
-    Base(Access(AccessKey::Revision)) => OWN_PAST, KEPT, [];
-    Base(Access(AccessKey::Role(_))) => KEPT, KEPT, [["role create clerk --read orders/", "role list", "orders/"]];
-    Base(Access(AccessKey::User(_))) => KEPT, MAY_BE_REVOKED,
+    Access(AccessKey::Revision) => OWN_PAST, KEPT, [];
+    Access(AccessKey::Role(_)) => KEPT, KEPT, [["role create clerk --read orders/", "role list", "orders/"]];
+    Access(AccessKey::User(_)) => KEPT, MAY_BE_REVOKED,
         [["user create grace --role clerk", "user list", "grace"]];
-    Base(Access(AccessKey::Token(_))) => KEPT, MAY_BE_REVOKED,
+    Access(AccessKey::Token(_)) => KEPT, MAY_BE_REVOKED,
         [["token create grace --ttl 90d", "token list", "grace"]];
-    Base(Hold(_) | GcFloor) => NO_HISTORY, NO_HISTORY, [["hold set migration --lease 1h", "hold list", "migration"]];
-    Base(Audit(_)) => OWN_PAST, KEPT, [["hold set audited --lease 1h", "audit --limit 1000", "audited"]];
-    Base(LastBackup(_)) => Err("no backup of the target exists yet"), KEPT,
+    Hold(_) | GcFloor => NO_HISTORY, NO_HISTORY, [["hold set migration --lease 1h", "hold list", "migration"]];
+    Audit(_) => OWN_PAST, KEPT, [["hold set audited --lease 1h", "audit --limit 1000", "audited"]];
+    LastBackup(_) => Err("no backup of the target exists yet"), KEPT,
         [["backup create REPO-2 --label nightly", "backup status", "nightly"]];
-    Base(Keyspace(_)) => KEPT, KEPT, [
+    Keyspace(_) => KEPT, KEPT, [
         ["keyspace create shop --from-prefix shop/", "keyspace list", "shop/"],
         ["keyspace quota shop --bytes 123456", "keyspace status shop --json", r#""bytes":123456"#],
         ["keyspace quota redis --bytes 654321", "keyspace status redis --json", r#""bytes":654321"#],
         ["keyspace history sqs 7h", "keyspace status sqs --json", "25200000"],
         ["keyspace history etcd off", "keyspace status etcd --json", r#""has_own_history":false"#],
     ];
-    Base(Registry) => KEPT, KEPT, [["keyspace policy --adopt yes", "keyspace status --json", r#""adopt":true"#]];
+    Registry => KEPT, KEPT, [["keyspace policy --adopt yes", "keyspace status --json", r#""adopt":true"#]];
 }
 
 // A recovery keeps a keyspace whole, but a backup copies each property.

@@ -161,7 +161,10 @@ fn changes_wait_for_the_cluster_version() {
     (1..=3).for_each(|node| drop(world.run(register(node, Version::new(0, 2))).unwrap()));
     world.stabilize();
     let kind = user("ada", Edit::Create, &[]);
-    assert!(matches!(world.catalog.check_loggable(&kind), Err(CatalogRefusal::ClusterVersionTooLow { .. })));
+    assert!(matches!(
+        world.catalog.check_loggable(&unsent(kind.clone())),
+        Err(CatalogRefusal::ClusterVersionTooLow { .. })
+    ));
     assert!(matches!(world.run(kind), Err(CatalogRefusal::ClusterVersionTooLow { .. })));
 }
 
@@ -201,6 +204,9 @@ fn at_version_0_4_tokens_behave_as_in_that_release() {
     }
     assert_eq!(expiries(&world), [2_000]);
     for kind in [token(3, "ada", 0, NEVER_UNIX_MS), extend(2, None), import(&[])] {
-        assert!(matches!(world.catalog.check_loggable(&kind), Err(CatalogRefusal::ClusterVersionTooLow { .. })));
+        assert!(matches!(
+            world.catalog.check_loggable(&unsent(kind.clone())),
+            Err(CatalogRefusal::ClusterVersionTooLow { .. })
+        ));
     }
 }

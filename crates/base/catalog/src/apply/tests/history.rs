@@ -6,7 +6,6 @@ use crate::history::Descent::{
     Promotion, Recovery, Restore, Upgrade, {self},
 };
 use crate::history::{ClusterHistory, HISTORY_ID_SINCE, HistoryCommand, HistoryId, Lineage, MAX_ANCESTORS};
-use crate::node::{Command, Operation};
 use crate::standby::StandbyStep;
 
 fn ts(raw: u64) -> Timestamp {
@@ -21,10 +20,10 @@ fn child(parent: &ClusterHistory, descent: Descent, cluster: u8, id: u8) -> Clus
     ClusterHistory { ancestors: parent.bequeath(descent, ts(5)), ..founded(cluster, id) }
 }
 
-fn descend(parent: &ClusterHistory, follower: Option<u64>, ranges: &[&str]) -> Operation {
+fn descend(parent: &ClusterHistory, follower: Option<u64>, ranges: &[&str]) -> Kind {
     let ancestors = parent.bequeath(if follower.is_some() { Promotion } else { Restore }, ts(5));
     let ranges = ranges.iter().map(|name| ((*name).to_owned(), Interval::all())).collect();
-    Operation::History(HistoryCommand::Descend { ancestors, ranges, follower })
+    Kind::History(HistoryCommand::Descend { ancestors, ranges, follower })
 }
 
 impl World {
@@ -33,7 +32,7 @@ impl World {
     }
 
     fn identify(&mut self, id: u8) -> bool {
-        self.operate(Operation::History(HistoryCommand::Identify(HistoryId([id; 16]))))
+        self.operate(Kind::History(HistoryCommand::Identify(HistoryId([id; 16]))))
     }
 
     fn oldest(&self) -> Vec<u64> {
@@ -101,21 +100,22 @@ fn only_an_upgraded_cluster_owns_the_backups_without_a_history() {
 #[test]
 fn a_restore_is_recorded_once_and_its_break_waits_for_the_groups() {
     let mut world = World::stable();
-    let hold = HoldCommand::Set { name: "backup".into(), at: ts(7), or_later: true, lease_ms: 60_000 };
+    let hold =
+        HoldCommand::Set { name: "backup".into(), at: ts(7), or_later: true, lease_ms: 60_000, keyspaces: Vec::new() };
     world.run(Kind::Hold(hold)).unwrap();
     let held = Vec::from_iter(world.catalog.holds().map(|hold| hold.at));
     assert!(!world.operate(descend(&founded(1, 1), None, &["missing"])));
     assert!(!world.operate(descend(&founded(1, 1), Some(7), &[])), "it is no standby");
 
-    let command = Command { kind: descend(&founded(1, 1), None, &["default"]), ..world.command(Kind::Freeze).into() };
-    world.catalog.run(&command).unwrap();
+    let command = world.command(descend(&founded(1, 1), None, &["default"]));
+    world.apply(&command).unwrap();
     let (first, version) = (world.lineage(), world.version());
     assert_eq!((&first.breaks[0].ranges, &first.breaks[0].held), (&vec![(KeyspaceId(0), Interval::all())], &held));
-    assert!(world.catalog.run(&command).unwrap().1.is_empty());
+    assert!(world.catalog.apply(&command).unwrap().1.is_empty());
     assert!(world.operate(descend(&founded(1, 1), None, &["default"])));
     assert_eq!(world.lineage().ancestors, first.ancestors);
 
-    let enforced = |version, at| Operation::History(HistoryCommand::Enforced { version, at: ts(at) });
+    let enforced = |version, at| Kind::History(HistoryCommand::Enforced { version, at: ts(at) });
     let second = world.version();
     assert!(world.operate(enforced(version, 20)) && world.operate(enforced(version, 30)));
     assert_eq!(world.oldest(), [20, u64::MAX]);

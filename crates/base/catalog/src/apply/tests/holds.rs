@@ -12,7 +12,13 @@ fn second(n: u64) -> Timestamp {
 }
 
 fn set(name: &str, at: u64, lease_s: u64) -> HoldCommand {
-    HoldCommand::Set { name: name.to_owned(), at: second(at), or_later: false, lease_ms: lease_s * 1_000 }
+    HoldCommand::Set {
+        name: name.to_owned(),
+        at: second(at),
+        or_later: false,
+        lease_ms: lease_s * 1_000,
+        keyspaces: Vec::new(),
+    }
 }
 
 fn renew(name: &str, raise_to: Option<u64>, lease_s: u64) -> HoldCommand {
@@ -90,8 +96,15 @@ fn no_hold_is_granted_on_what_may_be_collected() {
 fn a_delayed_hold_on_the_present_starts_at_the_floor_and_applies_once() {
     let mut world = World::stable();
     world.hold(100, advance(99)).unwrap();
-    let kind =
-        |at| Kind::Hold(HoldCommand::Set { name: "a".to_owned(), at: second(at), or_later: true, lease_ms: 5_000 });
+    let kind = |at| {
+        Kind::Hold(HoldCommand::Set {
+            name: "a".to_owned(),
+            at: second(at),
+            or_later: true,
+            lease_ms: 5_000,
+            keyspaces: Vec::new(),
+        })
+    };
     let command = world.command(kind(90));
     let reply = world.apply(&command);
     assert_eq!(world.held(), [[99, 105]]);
@@ -156,7 +169,7 @@ fn a_cluster_frozen_at_0_2_logs_no_hold_command() {
     world.stabilize();
     let refusal = CatalogRefusal::ClusterVersionTooLow { required: HISTORY_SINCE, have: Some(MOVES_SINCE) };
     for command in [set("a", 20, 5), renew("a", None, 5), release("a"), advance(5)] {
-        assert_eq!(world.catalog.check_loggable(&Kind::Hold(command.clone())), Err(refusal.clone()));
+        assert_eq!(world.catalog.check_loggable(&unsent(Kind::Hold(command.clone()))), Err(refusal.clone()));
         assert_eq!(world.hold(20, command), Err(refusal.clone()));
     }
 }

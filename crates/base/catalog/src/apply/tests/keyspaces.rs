@@ -220,7 +220,7 @@ fn nothing_is_logged_below_the_cluster_version() {
     (1..=3).for_each(|n| drop(world.run(register(n, V1)).unwrap()));
     world.stabilize();
     for command in [plain("a"), Command::SetPolicy { adopt: true }, Command::DrawMarker { marker: marker(1) }] {
-        let refusal = world.catalog.check_loggable(&Kind::Keyspace(command.clone())).unwrap_err();
+        let refusal = world.catalog.check_loggable(&unsent(Kind::Keyspace(command.clone()))).unwrap_err();
         assert!(matches!(refusal, CatalogRefusal::ClusterVersionTooLow { .. }));
         assert_eq!(world.keyspace(command), Err(refusal));
     }
@@ -229,7 +229,7 @@ fn nothing_is_logged_below_the_cluster_version() {
 #[test]
 fn the_timestamp_step_needs_its_cluster_version_and_never_changes() {
     let world = World::at_version(Version::new(0, 3));
-    let refusal = world.catalog.check_loggable(&Kind::Keyspace(Command::SetTimestampStep(Step::MAX)));
+    let refusal = world.catalog.check_loggable(&unsent(Kind::Keyspace(Command::SetTimestampStep(Step::MAX))));
     assert!(matches!(refusal, Err(CatalogRefusal::ClusterVersionTooLow { .. })));
 
     let mut world = World::stable();

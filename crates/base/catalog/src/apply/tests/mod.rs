@@ -89,7 +89,7 @@ impl World {
         self.requests += 1;
         let now = PhysicalMs::new(self.now).unwrap();
         let request_id = RequestId(self.requests.to_be_bytes());
-        CatalogCommand { request_id, actor: "admin".to_owned(), now, kind }
+        CatalogCommand { request_id, actor: "admin".to_owned(), now, follower: None, kind }
     }
 
     pub(crate) fn run(&mut self, kind: Kind) -> Result<CatalogReply, CatalogRefusal> {
@@ -104,7 +104,7 @@ impl World {
             Ok((reply, changes)) => {
                 changes.into_iter().for_each(|change| self.write(change));
                 assert!(self.catalog.rows().eq(self.rows.values().cloned()), "after {command:?}");
-                assert_eq!(Catalog::load(self.catalog.all_rows()).as_ref(), Ok(&self.catalog));
+                assert_eq!(Catalog::from_rows(self.catalog.rows()).as_ref(), Ok(&self.catalog));
                 assert!(self.catalog.revision() >= before.revision() && self.catalog.clock() >= before.clock());
                 Ok(reply)
             }
@@ -182,4 +182,9 @@ pub(crate) fn heartbeat(n: u64, version: Version) -> Kind {
 pub(crate) fn split(version: u64, route: u64, key: &str) -> Kind {
     let key = key.to_owned().into();
     Kind::SplitRange { expected_version: drover_types::CatalogVersion(version), route: RouteId(route), key }
+}
+
+/// A command for checks that depend only on its kind.
+fn unsent(kind: Kind) -> CatalogCommand {
+    CatalogCommand::new(RequestId::default(), "admin".to_owned(), kind)
 }

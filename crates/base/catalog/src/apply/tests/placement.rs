@@ -62,8 +62,11 @@ fn nothing_new_is_logged_or_stored_at_version_0_2() {
     let mut world = World::new();
     (1..=4).for_each(|n| drop(world.run(register(n, MOVES_SINCE)).unwrap()));
     for kind in [Kind::Placement(FULL), Kind::Placement(create()), Kind::Planned(Box::new(world.planned(ADD)))] {
-        assert_eq!(Catalog::default().check_loggable(&kind), Err(CatalogRefusal::NotBootstrapped));
-        assert!(matches!(world.catalog.check_loggable(&kind), Err(CatalogRefusal::ClusterVersionTooLow { .. })));
+        assert_eq!(Catalog::default().check_loggable(&unsent(kind.clone())), Err(CatalogRefusal::NotBootstrapped));
+        assert!(matches!(
+            world.catalog.check_loggable(&unsent(kind.clone())),
+            Err(CatalogRefusal::ClusterVersionTooLow { .. })
+        ));
         assert!(matches!(world.run(kind), Err(CatalogRefusal::ClusterVersionTooLow { .. })));
     }
     world.run(ADD).unwrap();
@@ -181,24 +184,20 @@ fn a_boundary_belongs_to_the_planner_only_if_its_job_made_it() {
 
 #[test]
 fn leader_zones_need_their_cluster_version_and_valid_names() {
-    use crate::node::{Command, Operation, Refusal};
-
     let set = |world: &mut World, zones: &[&str]| {
-        let kind = Operation::LeaderZones(zones.iter().map(ToString::to_string).collect());
-        let command = Command { kind, ..world.command(ADD).into() };
-        let first = world.catalog.run(&command).map(|(reply, _)| reply);
-        assert_eq!(world.catalog.run(&command).map(|(reply, _)| reply), first, "a retry");
-        first.map_err(|refusal| Refusal::base(&refusal).cloned())
+        let command = world.command(Kind::LeaderZones(zones.iter().map(ToString::to_string).collect()));
+        let first = world.apply(&command);
+        assert_eq!(world.apply(&command), first, "a retry");
+        first
     };
-    assert!(matches!(set(&mut World::new(), &["a"]), Err(Some(CatalogRefusal::ClusterVersionTooLow { .. }))));
+    assert!(matches!(set(&mut World::new(), &["a"]), Err(CatalogRefusal::ClusterVersionTooLow { .. })));
     let mut world = World::stable();
     for bad in [&["a", "a"][..], &["a", ""], &["a b"], &[&"z".repeat(64)]] {
-        assert!(matches!(set(&mut world, bad), Err(Some(CatalogRefusal::BadCommand { .. }))), "{bad:?}");
+        assert!(matches!(set(&mut world, bad), Err(CatalogRefusal::BadCommand { .. })), "{bad:?}");
     }
     for changed in [true, false] {
         assert_eq!(set(&mut world, &["b", "a"]), Ok(CatalogReply::Done { changed }));
     }
     assert_eq!(world.audited(), "admin set-policy leader_zones: b,a");
     assert_eq!(world.catalog.policy().leader_zones, ["b", "a"]);
-    assert_eq!(Catalog::load(world.catalog.all_rows()), Ok(world.catalog));
 }

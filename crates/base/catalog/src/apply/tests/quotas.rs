@@ -45,7 +45,7 @@ fn the_map_follows_the_counts_without_changing_any_translation() {
 fn a_cluster_at_version_0_4_logs_no_quota() {
     let world = World::at_version(Version::new(0, 4));
     for command in [set("a", Some(1)), measured(1)] {
-        let refusal = world.catalog.check_loggable(&Kind::Keyspace(command)).unwrap_err();
+        let refusal = world.catalog.check_loggable(&unsent(Kind::Keyspace(command))).unwrap_err();
         assert!(matches!(refusal, CatalogRefusal::ClusterVersionTooLow { .. }));
     }
 }

@@ -151,6 +151,6 @@ fn a_new_keyspace_keeps_a_day_of_its_own_history_and_holds_the_floor_only_on_req
 fn nothing_is_logged_below_the_cluster_version() {
     let mut world = World::at_version(Version::new(0, 3));
     world.keyspace(plain("b")).unwrap();
-    let refusal = world.catalog.check_loggable(&Kind::Keyspace(create("a", "etcd", 1, false))).unwrap_err();
+    let refusal = world.catalog.check_loggable(&unsent(Kind::Keyspace(create("a", "etcd", 1, false)))).unwrap_err();
     assert!(matches!(refusal, CatalogRefusal::ClusterVersionTooLow { .. }));
 }

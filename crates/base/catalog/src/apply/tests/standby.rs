@@ -4,7 +4,6 @@ use super::keyspaces::plain;
 use super::*;
 use crate::HoldCommand;
 use crate::keyspace::{KeyspaceCommand, ServedCommand};
-use crate::node::{Command, Operation};
 use crate::standby::StandbyStep::{
     Cancel, Claim, Enforced, Finish, Record, Report, Resume, {self},
 };
@@ -14,15 +13,12 @@ const FOLLOW: StandbyStep = Claim { promotes: false };
 const PROMOTE: StandbyStep = Claim { promotes: true };
 
 impl World {
-    pub(super) fn operate(&mut self, kind: Operation) -> bool {
-        let command = Command { kind, ..self.command(Kind::Freeze).into() };
-        let is_done = self.catalog.run(&command).is_ok();
-        assert_eq!(Catalog::load(self.catalog.all_rows()).as_ref(), Ok(&self.catalog));
-        is_done
+    pub(super) fn operate(&mut self, kind: Kind) -> bool {
+        self.run(kind).is_ok()
     }
 
     pub(super) fn step(&mut self, epoch: u64, version: u64, step: StandbyStep) -> bool {
-        self.operate(Operation::Standby(StandbyCommand { epoch, version, step }))
+        self.operate(Kind::Standby(StandbyCommand { epoch, version, step }))
     }
 
     pub(super) fn claim(&mut self, epoch: u64, version: u64, step: StandbyStep) -> bool {
@@ -58,34 +54,35 @@ fn each_step_needs_the_current_version_and_a_promotion_is_final() {
 #[test]
 fn a_standby_waits_for_its_cluster_version() {
     assert!(!World::new().step(7, 0, FOLLOW));
-    assert!(!World::new().operate(Operation::StopWrites(true)));
+    assert!(!World::new().operate(Kind::StopWrites(true)));
 }
 
 #[test]
 fn a_stop_of_writes_refuses_what_a_backup_carries_and_ignores_the_report_of_an_earlier_stop() {
     use crate::access::{AccessCommand, TokenId};
     let mut world = World::stable();
-    assert!(world.claim(7, 0, FOLLOW) && !world.operate(Operation::StopWrites(true)));
-    assert!(world.claim(8, 1, PROMOTE) && world.step(8, 2, Finish) && world.operate(Operation::StopWrites(true)));
+    assert!(world.claim(7, 0, FOLLOW) && !world.operate(Kind::StopWrites(true)));
+    assert!(world.claim(8, 1, PROMOTE) && world.step(8, 2, Finish) && world.operate(Kind::StopWrites(true)));
     let first = world.fence().unwrap();
-    assert!(first.is_stop && first.is_pending && world.operate(Operation::StopWrites(true)));
+    assert!(first.is_stop && first.is_pending && world.operate(Kind::StopWrites(true)));
     assert_eq!(world.fence(), Some(first));
 
     let create = || Kind::Keyspace(KeyspaceCommand::Create { name: "a".into(), prefix: None, adopt: None });
-    for kind in [
-        Operation::Base(create()),
-        Operation::Base(Kind::Access(AccessCommand::RevokeToken(TokenId(1)))),
-        Operation::LeaderZones(Vec::new()),
-    ] {
-        let command = Command { kind, ..world.command(Kind::Freeze).into() };
-        let refusal = world.catalog.run(&command).unwrap_err();
+    for kind in [create(), Kind::Access(AccessCommand::RevokeToken(TokenId(1))), Kind::LeaderZones(Vec::new())] {
+        let refusal = world.run(kind).unwrap_err();
         assert!(refusal.to_string().contains("resume-writes"), "{refusal}");
     }
-    let hold = HoldCommand::Set { name: "backup".into(), at: Timestamp::ZERO, or_later: true, lease_ms: 60_000 };
-    assert!(world.operate(Operation::Base(Kind::Hold(hold))));
+    let hold = HoldCommand::Set {
+        name: "backup".into(),
+        at: Timestamp::ZERO,
+        or_later: true,
+        lease_ms: 60_000,
+        keyspaces: Vec::new(),
+    };
+    assert!(world.operate(Kind::Hold(hold)));
 
-    assert!(world.operate(Operation::StopWrites(false)) && world.fence().is_none());
-    assert!(world.operate(Operation::Base(create())) && world.operate(Operation::StopWrites(true)));
+    assert!(world.operate(Kind::StopWrites(false)) && world.fence().is_none());
+    assert!(world.operate(create()) && world.operate(Kind::StopWrites(true)));
     let second = world.fence().unwrap();
     assert!(!world.step(first.epoch, 0, Enforced) && world.step(second.epoch, 0, Enforced));
     assert_eq!(world.fence(), Some(Fence { is_pending: false, ..second }));
@@ -110,16 +107,17 @@ fn a_report_needs_no_claim_and_a_stated_period_outranks_the_gap_between_backups(
 #[test]
 fn only_the_current_follower_changes_keyspaces() {
     let mut world = World::stable();
-    let create = |epoch: Option<u64>| {
-        let kind = Kind::Keyspace(plain("a"));
-        epoch.map_or(Operation::Base(kind.clone()), |epoch| Operation::OfFollower { epoch, kind })
+    let admitted = |world: &mut World| {
+        [None, Some(7), Some(8)].map(|follower| {
+            let command = CatalogCommand { follower, ..world.command(Kind::Keyspace(plain("a"))) };
+            world.apply(&command).is_ok()
+        })
     };
-    let admitted = |world: &mut World| [None, Some(7), Some(8)].map(|epoch| world.operate(create(epoch)));
     assert!(world.claim(7, 0, FOLLOW));
     assert_eq!(admitted(&mut world), [false, true, false]);
     let (name, protocol) = ("redis".to_owned(), "redis".to_owned());
     let of_port = ServedCommand::Create { name, protocol, clock: None, importing: false, history_ms: 0 };
-    assert!(!world.operate(Kind::Keyspace(KeyspaceCommand::Served(of_port)).into()));
+    assert!(!world.operate(Kind::Keyspace(KeyspaceCommand::Served(of_port))));
     assert!(world.claim(8, 1, PROMOTE));
     assert_eq!(admitted(&mut world), [false, false, true]);
     assert!(world.step(8, 2, Finish));
@@ -130,10 +128,7 @@ fn only_the_current_follower_changes_keyspaces() {
 fn the_consistent_snapshot_is_held_until_the_promotion() {
     let mut world = World::stable();
     let [held, later] = [0, 5_000].map(|ms| Timestamp::new(PhysicalMs::new(world.now + ms).unwrap(), 0));
-    let floor = |world: &mut World| {
-        let command = Command::from(world.command(Kind::Hold(HoldCommand::AdvanceFloor { to: later })));
-        world.catalog.run(&command).unwrap().0
-    };
+    let floor = |world: &mut World| world.run(Kind::Hold(HoldCommand::AdvanceFloor { to: later })).unwrap();
     assert!(world.claim(7, 0, FOLLOW) && world.step(7, 1, record(Some(held))));
     assert_eq!(floor(&mut world), CatalogReply::GcFloor(held));
     assert!(world.claim(8, 2, PROMOTE) && world.step(8, 3, Finish));

@@ -151,7 +151,7 @@ impl World {
         self.requests += 1;
         let (request_id, now) =
             (RequestId(self.requests.to_be_bytes()), self.catalog.clock().saturating_add_ms(after_ms));
-        let command = CatalogCommand { request_id, actor: actor.to_owned(), now, kind };
+        let command = CatalogCommand { request_id, actor: actor.to_owned(), now, follower: None, kind };
         self.catalog.apply(&command).unwrap_or_else(|refusal| panic!("{command:?}: {refusal}"));
     }
 

@@ -83,7 +83,6 @@ mod tests {
         Bootstrap, BootstrapNode, CatalogCommand, CatalogCommandKind, CatalogSettings, GroupDescriptor, NodeAddresses,
         RequestId, Route, RouteState,
     };
-    use drover_types::PhysicalMs;
 
     use super::*;
 
@@ -129,12 +128,7 @@ mod tests {
         };
         let mut catalog = Catalog::default();
         let run = |catalog: &mut Catalog, n: u8, kind| {
-            let command = CatalogCommand {
-                request_id: RequestId([n; 16]),
-                actor: "test".to_owned(),
-                now: PhysicalMs::default(),
-                kind,
-            };
+            let command = CatalogCommand::new(RequestId([n; 16]), "test".to_owned(), kind);
             catalog.apply(&command).unwrap();
         };
         let bootstrap = Bootstrap {

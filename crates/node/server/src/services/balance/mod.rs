@@ -18,7 +18,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-use drover_catalog::node::Operation;
 use drover_catalog::{
     Catalog, CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow, LEADER_ZONES,
     LEADER_ZONES_SINCE, PLACEMENT_SINCE, PlacementCommand, Policy, PolicySetting, RequestId, Version,
@@ -79,7 +78,7 @@ impl BalanceService {
         let zones = request.value.split_terminator(',').map(|zone| zone.trim().to_owned()).collect();
         let front = &self.nodes.view().front;
         require_version(front, LEADER_ZONES_SINCE, deadline).await?;
-        changed(front.run_catalog(id, actor(request.actor), Operation::LeaderZones(zones), deadline).await?)
+        changed(front.run_catalog(id, actor(request.actor), CatalogCommandKind::LeaderZones(zones), deadline).await?)
     }
 
     async fn pin(&self, request: v1::ChangeGroupRequest) -> Result<v1::BalanceChange, Error> {
@@ -211,7 +210,8 @@ fn check(catalog: &Catalog, request_id: RequestId, command: &PlacementCommand) -
         return Ok(false);
     }
     let kind = CatalogCommandKind::Placement(command.clone());
-    let command = CatalogCommand { request_id, actor: actor(String::new()), now: catalog.clock(), kind };
+    let command =
+        CatalogCommand { request_id, actor: actor(String::new()), now: catalog.clock(), follower: None, kind };
     let (reply, _) = catalog.dry_run(&command).map_err(|refusal| catalog_refusal_to_error(&refusal))?;
     Ok(reply != CatalogReply::Done { changed: false })
 }

@@ -2,9 +2,8 @@
 
 use std::time::Instant;
 
-use drover_catalog::RequestId;
-use drover_catalog::node::Operation;
 use drover_catalog::standby::{Fence, Phase, Progress, STOP_SINCE, Standby, StandbyCommand, StandbyStep};
+use drover_catalog::{CatalogCommandKind, RequestId};
 use drover_front::FOLLOWER;
 use drover_types::{Error, PhysicalMs, Reason, Timestamp};
 use drover_wire::WireError;
@@ -28,7 +27,7 @@ impl KeyspacesService {
         let (epoch, is_report) = (command.epoch, matches!(command.step, StandbyStep::Report(_)));
         let is_last = command.step == StandbyStep::Finish;
         require_version(&self.0, command.since(), deadline).await?;
-        self.0.run_catalog(RequestId::default(), actor(named), Operation::Standby(command), deadline).await?;
+        self.0.run_catalog(RequestId::default(), actor(named), CatalogCommandKind::Standby(command), deadline).await?;
         if is_report {
             return Ok(v1::Standby::default());
         }
@@ -49,7 +48,7 @@ impl KeyspacesService {
     ) -> Result<v1::KeyspacesStatus, Error> {
         let (id, stopped) = (request_id(&request.request_id)?, request.stopped);
         require_version(&self.0, STOP_SINCE, deadline).await?;
-        self.0.run_catalog(id, actor(request.actor), Operation::StopWrites(stopped), deadline).await?;
+        self.0.run_catalog(id, actor(request.actor), CatalogCommandKind::StopWrites(stopped), deadline).await?;
         let fence = self.fence(|fence| stopped && fence.is_stop, deadline).await.map_err(|error| {
             let message = format!("{}; the change is recorded, but may not be in force; repeat it", error.message);
             Error::unknown(Reason::TimeoutIndefinite, message)

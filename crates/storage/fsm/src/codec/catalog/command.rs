@@ -2,38 +2,51 @@
 
 use std::collections::BTreeSet;
 
-use drover_catalog::node::Command;
-use drover_catalog::{Bootstrap, BootstrapNode, CatalogCommand, CatalogCommandKind, Heartbeat, Planned, RegisterNode};
+use drover_catalog::{
+    Audit, Bootstrap, BootstrapNode, CatalogCommand, CatalogCommandKind, Heartbeat, Planned, RegisterNode, RequestId,
+};
 use drover_types::{CatalogVersion, GroupId, NodeId, ReplicaId, RouteId, StoreId};
 use drover_wire::proto::storage::v1 as pb;
+use drover_wire::{decode_history_command, encode_history_command};
 use pb::catalog_command::Kind;
 use prost::Message;
 
 use super::parts::{
     bytes16, decode_group, decode_routes, decode_settings, decode_version, encode_group, encode_route, encode_settings,
-    encode_version, map, missing, set,
+    encode_version, map, missing, set, time,
 };
 use super::placement::{
     encode_nodes, {self},
 };
+use super::standby;
 use super::{access, hold, job, keyspace};
 
 /// Encodes a catalog command.
 pub fn encode(command: &CatalogCommand) -> pb::CatalogCommand {
-    super::node::to_message(&command.clone().into())
+    pb::CatalogCommand {
+        request_id: command.request_id.0.to_vec().into(),
+        actor: command.actor.clone(),
+        now_ms: command.now.unix_ms(),
+        follower_epoch: command.follower,
+        kind: Some(encode_kind(&command.kind)),
+    }
 }
 
-/// Decodes a catalog command of a kind that release 0.5 has.
+/// Decodes a catalog command.
 ///
 /// # Errors
 /// If the encoder could not have produced the message.
 pub fn decode(message: pb::CatalogCommand) -> Result<CatalogCommand, String> {
-    let Command { request_id, actor, now, kind } = super::node::from_message(message)?;
-    let kind = kind.base().ok_or("its kind is newer than release 0.5")?.clone();
-    Ok(CatalogCommand { request_id, actor, now, kind })
+    Ok(CatalogCommand {
+        request_id: RequestId(bytes16("the request id", &message.request_id)?),
+        actor: message.actor,
+        now: time(message.now_ms)?,
+        follower: message.follower_epoch,
+        kind: decode_kind(message.kind.ok_or_else(missing("the kind of a catalog command"))?)?,
+    })
 }
 
-pub(super) fn encode_kind(kind: &CatalogCommandKind) -> Kind {
+fn encode_kind(kind: &CatalogCommandKind) -> Kind {
     match kind {
         CatalogCommandKind::Bootstrap(bootstrap) => Kind::Bootstrap(encode_bootstrap(bootstrap)),
         CatalogCommandKind::SplitRange { expected_version, route, key } => Kind::SplitRange(pb::SplitRange {
@@ -93,14 +106,22 @@ pub(super) fn encode_kind(kind: &CatalogCommandKind) -> Kind {
             version: Some(encode_version(*version)),
         }),
         CatalogCommandKind::Access(command) => Kind::Access(access::encode_command(command)),
-        CatalogCommandKind::Hold(command) => Kind::Hold(hold::encode_command(command)),
+        CatalogCommandKind::Hold(command) => hold::encode_command(command),
         CatalogCommandKind::Keyspace(command) => Kind::Keyspace(keyspace::encode_command(command)),
         CatalogCommandKind::Placement(command) => Kind::Placement(placement::encode_command(command)),
         CatalogCommandKind::Planned(planned) => Kind::Planned(Box::new(encode_planned(planned))),
+        CatalogCommandKind::Audit(audit) => {
+            let Audit { action, subject, details } = audit.clone();
+            Kind::Audit(pb::AuditCommand { action, subject, details })
+        }
+        CatalogCommandKind::Standby(command) => Kind::Standby(standby::encode_command(command)),
+        CatalogCommandKind::History(command) => Kind::History(encode_history_command(command)),
+        CatalogCommandKind::LeaderZones(zones) => Kind::LeaderZones(pb::LeaderZones { zones: zones.clone() }),
+        CatalogCommandKind::StopWrites(stopped) => Kind::StopWrites(*stopped),
     }
 }
 
-pub(super) fn decode_kind(kind: Kind) -> Result<CatalogCommandKind, String> {
+fn decode_kind(kind: Kind) -> Result<CatalogCommandKind, String> {
     Ok(match kind {
         Kind::Bootstrap(bootstrap) => CatalogCommandKind::Bootstrap(Box::new(decode_bootstrap(bootstrap)?)),
         Kind::SplitRange(split) => CatalogCommandKind::SplitRange {
@@ -145,14 +166,6 @@ pub(super) fn decode_kind(kind: Kind) -> Result<CatalogCommandKind, String> {
         Kind::Freeze(pb::FreezeVersion {}) => CatalogCommandKind::Freeze,
         Kind::Unfreeze(pb::UnfreezeVersion {}) => CatalogCommandKind::Unfreeze,
         Kind::ReadCompat(pb::ReadCompat {}) => CatalogCommandKind::ReadCompat,
-        Kind::Audit(_)
-        | Kind::History(_)
-        | Kind::KeyspaceHold(_)
-        | Kind::Standby(_)
-        | Kind::StopWrites(_)
-        | Kind::LeaderZones(_) => {
-            return Err("its kind is newer than release 0.5".to_owned());
-        }
         Kind::StartJob(start) => CatalogCommandKind::StartJob(job::decode_start(start)?),
         Kind::StartMerge(start) => CatalogCommandKind::StartMerge {
             expected_version: CatalogVersion(start.expected_version),
@@ -172,9 +185,19 @@ pub(super) fn decode_kind(kind: Kind) -> Result<CatalogCommandKind, String> {
         },
         Kind::Access(command) => CatalogCommandKind::Access(access::decode_command(command)?),
         Kind::Hold(command) => CatalogCommandKind::Hold(hold::decode_command(command)?),
+        Kind::KeyspaceHold(command) => CatalogCommandKind::Hold(hold::decode_keyspace_hold(command)?),
         Kind::Keyspace(command) => CatalogCommandKind::Keyspace(keyspace::decode_command(command)?),
         Kind::Placement(command) => CatalogCommandKind::Placement(placement::decode_command(command)?),
         Kind::Planned(planned) => CatalogCommandKind::Planned(Box::new(decode_planned(*planned)?)),
+        Kind::Audit(pb::AuditCommand { action, subject, details }) => {
+            CatalogCommandKind::Audit(Audit { action, subject, details })
+        }
+        Kind::Standby(command) => CatalogCommandKind::Standby(standby::decode_command(command)?),
+        Kind::History(command) => {
+            CatalogCommandKind::History(decode_history_command(command).map_err(|error| error.to_string())?)
+        }
+        Kind::LeaderZones(pb::LeaderZones { zones }) => CatalogCommandKind::LeaderZones(zones),
+        Kind::StopWrites(stopped) => CatalogCommandKind::StopWrites(stopped),
     })
 }
 
@@ -195,11 +218,15 @@ fn encode_planned(planned: &Planned) -> pb::PlannedCommand {
 
 fn decode_planned(message: pb::PlannedCommand) -> Result<Planned, String> {
     let kind = message.command.and_then(|command| command.kind).ok_or_else(missing("the planned command"))?;
-    let mut planned = Planned::new(message.term, message.policy_revision, message.reason, decode_kind(kind)?);
     let group = |bytes| decode_group(pb::CatalogGroup::decode(bytes).map_err(|error| error.to_string())?);
-    planned.groups = message.groups.into_iter().map(group).collect::<Result<_, _>>()?;
-    planned.replaces = message.replaces.map(NodeId);
-    Ok(planned)
+    Ok(Planned {
+        term: message.term,
+        policy_revision: message.policy_revision,
+        groups: message.groups.into_iter().map(group).collect::<Result<_, _>>()?,
+        replaces: message.replaces.map(NodeId),
+        reason: message.reason,
+        kind: decode_kind(kind)?,
+    })
 }
 
 fn encode_bootstrap(bootstrap: &Bootstrap) -> pb::BootstrapCatalog {
@@ -238,7 +265,7 @@ fn decode_bootstrap(bootstrap: pb::BootstrapCatalog) -> Result<Bootstrap, String
 
 #[cfg(test)]
 mod tests {
-    use drover_catalog::{CatalogSettings, RequestId, Route, RouteState, Version};
+    use drover_catalog::{CatalogSettings, Route, RouteState, Version};
     use drover_types::{PhysicalMs, ShardId};
     use proptest::prelude::*;
 
@@ -331,7 +358,7 @@ mod tests {
         for (kind, field, content) in table {
             let request_id = RequestId([7; 16]);
             let now = PhysicalMs::new(5).unwrap();
-            let command = CatalogCommand { request_id, actor: "a".to_owned(), now, kind };
+            let command = CatalogCommand { request_id, actor: "a".to_owned(), now, follower: None, kind };
             let tag = match field {
                 16.. => vec![field << 3 | 0x82, 1],
                 _ => vec![field << 3 | 2],
@@ -344,13 +371,59 @@ mod tests {
     }
 
     #[test]
+    fn a_history_and_its_commands_keep_their_bytes() {
+        use drover_catalog::history::{Ancestor, Break, Descent, HistoryCommand, HistoryId, Lineage};
+        use drover_catalog::keyspace::Keyspaces;
+        use drover_types::{ClusterId, Interval, KeyspaceId};
+
+        let (ts, id, version) = (crate::state::tests::ts, HistoryId([0; 16]), CatalogVersion(3));
+        let ancestors =
+            vec![Ancestor { cluster: ClusterId([0; 16]), id: None, descent: Descent::Restore, until: ts(5) }];
+        let breaks =
+            vec![Break { version, oldest: ts(6), ranges: vec![(KeyspaceId(1), Interval::all())], held: vec![ts(4)] }];
+        // `#` stands for an id.
+        let bytes = |golden: &str| golden.replace('#', &"0".repeat(32)).into_bytes();
+        let (ancestor, one_break) =
+            ("\x26\x0a\x20#\x18\x01\x20\x05", "\x0d\x08\x03\x10\x06\x1a\x04\x08\x01\x12\x00\x22\x01\x04");
+
+        let map = Keyspaces::default().with_breaks(breaks.clone());
+        assert_eq!(drover_wire::encode_keyspaces(&map), bytes(&format!("\x7a{one_break}")));
+        assert_eq!(drover_wire::decode_keyspaces(&drover_wire::encode_keyspaces(&map)).unwrap(), map);
+        let lineage = Lineage {
+            id: Some(id),
+            upgraded_at: Some(ts(2)),
+            ancestors: ancestors.clone(),
+            breaks,
+            ..Lineage::default()
+        };
+        let stored = drover_wire::encode_lineage(&lineage);
+        assert_eq!(
+            stored.as_ref().unwrap().encode_to_vec(),
+            bytes(&format!("\x0a\x20#\x10\x02\x1a{ancestor}\x22{one_break}"))
+        );
+        assert_eq!(drover_wire::decode_lineage(stored).unwrap(), lineage);
+        assert_eq!(drover_wire::encode_lineage(&Lineage::default()), None);
+
+        let descend =
+            HistoryCommand::Descend { ancestors, ranges: vec![("k".into(), Interval::all())], follower: Some(7) };
+        for (command, golden) in [
+            (HistoryCommand::Identify(id), "\x0a\x20#".to_owned()),
+            (descend, format!("\x12\x31\x0a{ancestor}\x12\x05\x0a\x01k\x12\x00\x18\x07")),
+            (HistoryCommand::Enforced { version, at: ts(6) }, "\x1a\x04\x08\x03\x10\x06".to_owned()),
+        ] {
+            let command =
+                CatalogCommand::new(RequestId::default(), String::new(), CatalogCommandKind::History(command));
+            let golden = bytes(&golden);
+            assert!(
+                encode(&command).encode_to_vec().ends_with(&[&[0xf2, 0x06, golden.len() as u8][..], &golden].concat())
+            );
+            assert_eq!(decode(encode(&command)), Ok(command));
+        }
+    }
+
+    #[test]
     fn malformed_catalog_commands_are_rejected() {
-        let good = encode(&CatalogCommand {
-            request_id: RequestId([7; 16]),
-            actor: "a".to_owned(),
-            now: PhysicalMs::default(),
-            kind: CatalogCommandKind::Freeze,
-        });
+        let good = encode(&CatalogCommand::new(RequestId([7; 16]), "a".to_owned(), CatalogCommandKind::Freeze));
         let remove = |node_ids| Some(Kind::RemoveReplicas(pb::RemoveReplicas { group_id: 1, node_ids }));
         let version = pb::SoftwareVersion { major: 1 << 16, minor: 0 };
         let node_info = |store_id: &'static [u8], version| {

@@ -5,14 +5,19 @@ use std::sync::Arc;
 use drover_catalog::{Hold, HoldCommand, LastBackup};
 use drover_types::Timestamp;
 use drover_wire::proto::storage::v1 as pb;
+use pb::catalog_command::Kind;
 use pb::hold_command::Command;
 
 use super::parts::{missing, time};
 
-pub(super) fn encode_command(command: &HoldCommand) -> pb::HoldCommand {
+pub(super) fn encode_command(command: &HoldCommand) -> Kind {
     let command = match command.clone() {
-        HoldCommand::Set { name, at, or_later, lease_ms } => {
-            Command::Set(pb::SetHold { name, at: at.raw(), or_later, lease_ms })
+        HoldCommand::Set { name, at, or_later, lease_ms, keyspaces } => {
+            let hold = pb::SetHold { name, at: at.raw(), or_later, lease_ms };
+            if !keyspaces.is_empty() {
+                return Kind::KeyspaceHold(pb::KeyspaceHold { hold: Some(hold), keyspaces });
+            }
+            Command::Set(hold)
         }
         HoldCommand::Renew { name, raise_to, lease_ms } => {
             Command::Renew(pb::RenewHold { name, raise_to: raise_to.map(Timestamp::raw), lease_ms })
@@ -22,14 +27,12 @@ pub(super) fn encode_command(command: &HoldCommand) -> pb::HoldCommand {
         HoldCommand::RecordBackup(last) => Command::RecordBackup(encode_backup(&last)),
         HoldCommand::RetireRepository(label) => Command::RetireRepository(label),
     };
-    pb::HoldCommand { command: Some(command) }
+    Kind::Hold(pb::HoldCommand { command: Some(command) })
 }
 
 pub(super) fn decode_command(command: pb::HoldCommand) -> Result<HoldCommand, String> {
     Ok(match command.command.ok_or_else(missing("the hold command"))? {
-        Command::Set(pb::SetHold { name, at, or_later, lease_ms }) => {
-            HoldCommand::Set { name, at: Timestamp::from_raw(at), or_later, lease_ms }
-        }
+        Command::Set(hold) => decode_set(hold, Vec::new()),
         Command::Renew(pb::RenewHold { name, raise_to, lease_ms }) => {
             HoldCommand::Renew { name, raise_to: raise_to.map(Timestamp::from_raw), lease_ms }
         }
@@ -40,36 +43,40 @@ pub(super) fn decode_command(command: pb::HoldCommand) -> Result<HoldCommand, St
     })
 }
 
+pub(super) fn decode_keyspace_hold(command: pb::KeyspaceHold) -> Result<HoldCommand, String> {
+    Ok(decode_set(command.hold.ok_or_else(missing("the hold"))?, command.keyspaces))
+}
+
+fn decode_set(pb::SetHold { name, at, or_later, lease_ms }: pb::SetHold, keyspaces: Vec<String>) -> HoldCommand {
+    HoldCommand::Set { name, at: Timestamp::from_raw(at), or_later, lease_ms, keyspaces }
+}
+
 pub(super) fn encode(hold: &Hold) -> pb::CatalogHold {
-    let Hold { name, at, expires_at, actor, keyspaces, .. } = hold.clone();
+    let Hold { name, at, expires_at, actor, keyspaces } = hold.clone();
     pb::CatalogHold { name, at: at.raw(), expires_at_ms: expires_at.unix_ms(), actor, keyspaces }
 }
 
 pub(super) fn decode(hold: pb::CatalogHold) -> Result<Arc<Hold>, String> {
-    let mut decoded = Hold::new(hold.name, Timestamp::from_raw(hold.at), time(hold.expires_at_ms)?, hold.actor);
-    decoded.keyspaces = hold.keyspaces;
-    Ok(Arc::new(decoded))
+    let pb::CatalogHold { name, at, expires_at_ms, actor, keyspaces } = hold;
+    Ok(Arc::new(Hold { name, at: Timestamp::from_raw(at), expires_at: time(expires_at_ms)?, actor, keyspaces }))
 }
 
 pub(super) fn encode_backup(last: &LastBackup) -> pb::LastBackup {
-    let LastBackup { repository, id, at, period_ms, scope, .. } = last.clone();
+    let LastBackup { repository, id, at, period_ms, scope } = last.clone();
     pb::LastBackup { repository, id, at: at.raw(), period_ms, scope }
 }
 
 pub(super) fn decode_backup(last: pb::LastBackup) -> LastBackup {
-    LastBackup::new(last.repository, last.id, Timestamp::from_raw(last.at), last.period_ms, last.scope)
+    let pb::LastBackup { repository, id, at, period_ms, scope } = last;
+    LastBackup { repository, id, at: Timestamp::from_raw(at), period_ms, scope }
 }
 
 #[cfg(test)]
 mod tests {
-    use drover_catalog::node::{
-        KeyspaceHold, Operation, {self},
-    };
-    use drover_catalog::{CatalogReply, CatalogRow};
+    use drover_catalog::{CatalogCommand, CatalogCommandKind, CatalogReply, CatalogRow};
     use prost::Message;
 
-    use super::super::node::{from_message, to_message};
-    use super::super::{decode_catalog_reply, encode_catalog_reply, row};
+    use super::super::{command, decode_catalog_reply, encode_catalog_reply, row};
     use super::*;
     use crate::state::tests::ts;
 
@@ -96,7 +103,7 @@ mod tests {
         let name = || "h".to_owned();
         let table: [(_, &[u8]); 6] = [
             (
-                HoldCommand::Set { name: name(), at: ts(5), or_later: true, lease_ms: 7 },
+                HoldCommand::Set { name: name(), at: ts(5), or_later: true, lease_ms: 7, keyspaces: Vec::new() },
                 &[10, 9, 10, 1, b'h', 16, 5, 24, 1, 32, 7],
             ),
             (
@@ -109,7 +116,8 @@ mod tests {
             (HoldCommand::RetireRepository(name()), &[50, 1, b'h']),
         ];
         for (command, bytes) in table {
-            assert_eq!(encode_command(&command).encode_to_vec(), bytes);
+            let Kind::Hold(message) = encode_command(&command) else { panic!("{command:?}") };
+            assert_eq!(message.encode_to_vec(), bytes);
             assert_eq!(decode_command(pb::HoldCommand::decode(bytes).unwrap()), Ok(command));
         }
     }
@@ -122,12 +130,11 @@ mod tests {
         assert_eq!(encode(&hold).encode_to_vec(), [10, 1, b'h', 16, 5, 24, 7, 42, 1, b'k']);
         assert_eq!(*decode(encode(&hold)).unwrap(), hold);
 
-        let kind = Operation::Hold(KeyspaceHold { name: hold.name, at: ts(5), or_later: true, lease_ms: 7, keyspaces });
-        let command =
-            node::Command { request_id: Default::default(), actor: String::new(), now: hold.expires_at, kind };
-        let bytes = to_message(&command).encode_to_vec();
+        let set = HoldCommand::Set { name: hold.name, at: ts(5), or_later: true, lease_ms: 7, keyspaces };
+        let command = CatalogCommand::new(Default::default(), String::new(), CatalogCommandKind::Hold(set));
+        let bytes = command::encode(&command).encode_to_vec();
         assert!(bytes.ends_with(&[218, 5, 14, 10, 9, 10, 1, b'h', 16, 5, 24, 1, 32, 7, 18, 1, b'k']), "{bytes:?}");
-        assert_eq!(from_message(to_message(&command)), Ok(command));
+        assert_eq!(command::decode(command::encode(&command)), Ok(command));
     }
 
     #[test]

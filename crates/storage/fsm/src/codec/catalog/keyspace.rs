@@ -106,16 +106,13 @@ fn decode_cursor(cursor: pb::KeyspaceCursor) -> CopyCursor {
 }
 
 fn encode_tries(tries: &Tries) -> pb::KeyspaceTries {
-    let Tries { attempts, last_attempt_at, last_error, .. } = tries.clone();
+    let Tries { attempts, last_attempt_at, last_error } = tries.clone();
     pb::KeyspaceTries { attempts, last_attempt_at_ms: last_attempt_at.unix_ms(), last_error }
 }
 
 fn decode_tries(message: Option<pb::KeyspaceTries>) -> Result<Tries, String> {
-    let message = message.ok_or_else(missing("the attempts"))?;
-    let mut tries = Tries::default();
-    (tries.attempts, tries.last_error) = (message.attempts, message.last_error);
-    tries.last_attempt_at = time(message.last_attempt_at_ms)?;
-    Ok(tries)
+    let pb::KeyspaceTries { attempts, last_attempt_at_ms, last_error } = message.ok_or_else(missing("the attempts"))?;
+    Ok(Tries { attempts, last_attempt_at: time(last_attempt_at_ms)?, last_error })
 }
 
 pub(super) fn encode_registry(registry: &Registry) -> pb::KeyspaceRegistry {
@@ -138,22 +135,22 @@ pub(super) fn encode_registry(registry: &Registry) -> pb::KeyspaceRegistry {
 }
 
 pub(super) fn decode_registry(message: pb::KeyspaceRegistry) -> Result<Arc<Registry>, String> {
-    let mut registry = Registry::default();
-    registry.version = CatalogVersion(message.version);
-    registry.marker = message.marker;
-    registry.is_reserved = message.is_reserved;
-    registry.last_id = message.last_id;
-    registry.last_revision = message.last_revision;
-    registry.adopt = message.adopt;
-    registry.freed = message.freed.into_iter().map(decode_freed_prefix).collect();
-    registry.timestamp_step = message.timestamp_step.map(decode_step).transpose()?;
-    registry.legacy_changes = message.legacy_changes;
-    registry.bootstrap_pending = message.bootstrap_pending;
-    registry.bootstrap_tries = decode_tries(message.bootstrap_tries)?;
-    registry.lineage = drover_wire::decode_lineage(message.lineage).map_err(|error| error.to_string())?;
-    registry.standby = message.standby.map(super::standby::decode).transpose()?;
-    registry.write_stop = message.write_stop.map(drover_wire::decode_fence);
-    Ok(Arc::new(registry))
+    Ok(Arc::new(Registry {
+        version: CatalogVersion(message.version),
+        marker: message.marker,
+        is_reserved: message.is_reserved,
+        last_id: message.last_id,
+        last_revision: message.last_revision,
+        adopt: message.adopt,
+        freed: message.freed.into_iter().map(decode_freed_prefix).collect(),
+        timestamp_step: message.timestamp_step.map(decode_step).transpose()?,
+        legacy_changes: message.legacy_changes,
+        bootstrap_pending: message.bootstrap_pending,
+        bootstrap_tries: decode_tries(message.bootstrap_tries)?,
+        lineage: drover_wire::decode_lineage(message.lineage).map_err(|error| error.to_string())?,
+        standby: message.standby.map(super::standby::decode).transpose()?,
+        write_stop: message.write_stop.map(drover_wire::decode_fence),
+    }))
 }
 
 pub(super) fn encode(record: &KeyspaceRecord) -> pb::CatalogKeyspace {
@@ -175,15 +172,16 @@ pub(super) fn encode(record: &KeyspaceRecord) -> pb::CatalogKeyspace {
 pub(super) fn decode(message: pb::CatalogKeyspace) -> Result<Arc<KeyspaceRecord>, String> {
     let pb::CatalogKeyspace { max_pause_ms, max_bytes_per_second, .. } = message;
     let keyspace = decode_keyspace_location(message.location.ok_or_else(missing("the keyspace"))?);
-    let mut record = KeyspaceRecord::new(keyspace.map_err(|error| error.to_string())?);
-    record.options = JobOptions { max_pause_ms, max_bytes_per_second };
-    record.holds_gc = message.holds_gc;
-    record.scans_records = message.scans_records;
-    record.cursor = message.cursor.map(decode_cursor);
-    record.is_copied = message.is_copied;
-    record.rows = message.rows;
-    record.compacted_before = Timestamp::from_raw(message.compacted_before);
-    record.progressed_at = time(message.progressed_at_ms)?;
-    record.tries = decode_tries(message.tries)?;
-    Ok(Arc::new(record))
+    Ok(Arc::new(KeyspaceRecord {
+        keyspace: keyspace.map_err(|error| error.to_string())?,
+        options: JobOptions { max_pause_ms, max_bytes_per_second },
+        holds_gc: message.holds_gc,
+        scans_records: message.scans_records,
+        cursor: message.cursor.map(decode_cursor),
+        is_copied: message.is_copied,
+        rows: message.rows,
+        compacted_before: Timestamp::from_raw(message.compacted_before),
+        progressed_at: time(message.progressed_at_ms)?,
+        tries: decode_tries(message.tries)?,
+    }))
 }

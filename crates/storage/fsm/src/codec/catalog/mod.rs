@@ -9,7 +9,6 @@ pub mod command;
 mod hold;
 mod job;
 mod keyspace;
-pub mod node;
 mod parts;
 mod placement;
 mod reply;
@@ -24,8 +23,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drover_catalog::{Catalog, CatalogCommand, CatalogReply, CatalogRow, GroupPlacement, Policy};
 use drover_types::{Error, Reason};
-use drover_wire::CatalogPart;
 use drover_wire::proto::storage::v1 as pb;
+use drover_wire::{CatalogPart, catalog_refusal_to_error};
 use prost::Message;
 
 /// Encodes a command as a `drover.storage.v1.CatalogCommand` to send to another node.
@@ -33,7 +32,8 @@ use prost::Message;
 /// # Errors
 /// [`Reason::InvalidArgument`], definite, for a command that no catalog would accept.
 pub fn encode_catalog_command(sent: &CatalogCommand) -> Result<Bytes, Error> {
-    node::encode_command(&sent.clone().into())
+    sent.check().map_err(|refusal| catalog_refusal_to_error(&refusal))?;
+    Ok(command::encode(sent).encode_to_vec().into())
 }
 
 /// Decodes a command from another node.
@@ -42,7 +42,12 @@ pub fn encode_catalog_command(sent: &CatalogCommand) -> Result<Bytes, Error> {
 /// [`Reason::InvalidArgument`], definite, if the bytes are not a command that this build knows.
 pub fn decode_catalog_command(bytes: Bytes) -> Result<CatalogCommand, Error> {
     let message = pb::CatalogCommand::decode(bytes).map_err(|error| error.to_string());
-    message.and_then(command::decode).map_err(node::undecodable)
+    message.and_then(command::decode).map_err(|why| {
+        Error::definite(
+            Reason::InvalidArgument,
+            format!("cannot decode the catalog command: {why}; nothing was changed"),
+        )
+    })
 }
 
 /// Returns up to `limit` rows from `part` of `catalog`, as stored key-value pairs. Placement rows follow the

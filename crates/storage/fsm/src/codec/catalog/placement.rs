@@ -54,11 +54,8 @@ pub(super) fn encode_policy(policy: &Policy) -> pb::CatalogPolicy {
 }
 
 pub(super) fn decode_policy(message: &pb::CatalogPolicy) -> Result<CatalogRow, String> {
-    let mut policy = Policy::default();
-    policy.revision = message.revision;
-    policy.leader_zones.clone_from(&message.leader_zones);
-    policy.values = map("the policy's settings", message.values.iter().map(decode_value))?;
-    Ok(CatalogRow::Policy(policy))
+    let values = map("the policy's settings", message.values.iter().map(decode_value))?;
+    Ok(CatalogRow::Policy(Policy { revision: message.revision, values, leader_zones: message.leader_zones.clone() }))
 }
 
 pub(super) fn encode_placement(group: GroupId, placement: &GroupPlacement) -> pb::GroupPlacement {
@@ -76,12 +73,13 @@ pub(super) fn encode_placement(group: GroupId, placement: &GroupPlacement) -> pb
 
 pub(super) fn decode_placement(message: pb::GroupPlacement) -> Result<CatalogRow, String> {
     let mut states = [GroupState::Creating, GroupState::Active, GroupState::Retiring].into_iter();
-    let mut placement = GroupPlacement::default();
-    placement.state = states.find(|state| state.name() == message.state).ok_or_else(missing("the group's state"))?;
-    placement.first_nodes = decode_nodes(message.first_nodes)?;
-    placement.pinned = message.pinned;
-    placement.automatic = message.automatic;
-    placement.replacement = message.replacement.map(|pair| (NodeId(pair.new_node), NodeId(pair.old_node)));
+    let placement = GroupPlacement {
+        state: states.find(|state| state.name() == message.state).ok_or_else(missing("the group's state"))?,
+        first_nodes: decode_nodes(message.first_nodes)?,
+        pinned: message.pinned,
+        automatic: message.automatic,
+        replacement: message.replacement.map(|pair| (NodeId(pair.new_node), NodeId(pair.old_node))),
+    };
     Ok(CatalogRow::Placement(GroupId(message.group_id), placement))
 }
 
@@ -105,7 +103,6 @@ fn decode_nodes(ids: Vec<u64>) -> Result<BTreeSet<NodeId>, String> {
 #[cfg(test)]
 mod tests {
     use drover_catalog::{CatalogCommand, CatalogCommandKind as Kind, GroupDescriptor, Planned, RequestId, Version};
-    use drover_types::PhysicalMs;
     use prost::Message;
 
     use super::super::{command, row};
@@ -146,12 +143,7 @@ mod tests {
             ),
         ];
         for (kind, field, content) in table {
-            let sent = CatalogCommand {
-                request_id: RequestId([7; 16]),
-                actor: String::new(),
-                now: PhysicalMs::default(),
-                kind,
-            };
+            let sent = CatalogCommand::new(RequestId([7; 16]), String::new(), kind);
             let header = [field << 3 | 2, 1, u8::try_from(content.len()).unwrap()];
             let golden = [&[10, 16][..], &[7; 16], &header, &content].concat();
             assert_eq!(command::encode(&sent).encode_to_vec(), golden, "{sent:?}");
@@ -161,26 +153,26 @@ mod tests {
 
     #[test]
     fn leader_zones_have_golden_bytes() {
-        use super::super::node::{from_message, to_message};
-
-        let mut policy = Policy::default();
-        policy.leader_zones = vec!["b".to_owned(), "a".to_owned()];
+        let policy = Policy { leader_zones: vec!["b".to_owned(), "a".to_owned()], ..Policy::default() };
         assert_eq!(encode_policy(&policy).encode_to_vec(), b"\x1a\x01b\x1a\x01a");
-        let kind = drover_catalog::node::Operation::LeaderZones(policy.leader_zones.clone());
+        let kind = Kind::LeaderZones(policy.leader_zones.clone());
         assert_eq!(decode_policy(&encode_policy(&policy)), Ok(CatalogRow::Policy(policy)));
-        let (request_id, actor, now) = Default::default();
-        let command = drover_catalog::node::Command { request_id, actor, now, kind };
-        assert!(to_message(&command).encode_to_vec().ends_with(b"\xfa\x05\x06\x0a\x01b\x0a\x01a"));
-        assert_eq!(from_message(to_message(&command)), Ok(command));
+        let command = CatalogCommand::new(RequestId::default(), String::new(), kind);
+        assert!(command::encode(&command).encode_to_vec().ends_with(b"\xfa\x05\x06\x0a\x01b\x0a\x01a"));
+        assert_eq!(command::decode(command::encode(&command)), Ok(command));
     }
 
     #[test]
     fn rows_have_golden_bytes() {
         let mut policy = Policy::default().with(PolicySetting::Mode, 2);
         policy.revision = 1;
-        let mut placement = GroupPlacement::default();
-        (placement.state, placement.first_nodes) = (GroupState::Retiring, [NODE].into());
-        (placement.pinned, placement.automatic, placement.replacement) = (true, true, Some((NODE, NodeId(5))));
+        let placement = GroupPlacement {
+            state: GroupState::Retiring,
+            first_nodes: [NODE].into(),
+            pinned: true,
+            automatic: true,
+            replacement: Some((NODE, NodeId(5))),
+        };
         let placed = [&[90, 25, 8, 3, 18, 8][..], b"retiring", &[26, 1, 4, 32, 1, 40, 1, 50, 4, 8, 4, 16, 5]].concat();
         let table: [(_, &[u8], &[u8]); _] = [
             (CatalogRow::Policy(policy), &[10], b"\x52\x0c\x08\x01\x12\x08\x0a\x04mode\x10\x02"),

@@ -23,7 +23,6 @@ pub(super) fn encode_command(command: ServedCommand) -> pb::ServedCommand {
         ServedCommand::Compacted { id, before } => Command::Compacted(Compacted { id, before: before.raw() }),
         ServedCommand::SetQuota { name, bytes } => Command::SetQuota(SetQuota { name, bytes }),
         ServedCommand::Measured { id, used_bytes } => Command::Measured(Measured { id, used_bytes }),
-        other => unreachable!("{other:?} has no encoding"),
     };
     pb::ServedCommand { command: Some(command) }
 }

@@ -98,12 +98,11 @@ fn decode_progress(message: Option<pb::StandbyProgress>) -> Result<Progress, Str
 
 #[cfg(test)]
 mod tests {
-    use drover_catalog::node::{Command, Operation};
     use drover_catalog::standby::Fence;
-    use drover_catalog::{CatalogCommandKind, RequestId};
+    use drover_catalog::{CatalogCommand, CatalogCommandKind, RequestId};
     use prost::Message;
 
-    use super::super::node;
+    use super::super::command;
     use super::*;
 
     fn progress() -> Progress {
@@ -136,13 +135,13 @@ mod tests {
 
     #[test]
     fn a_stop_of_writes_keeps_its_bytes() {
-        let mut registry = drover_catalog::keyspace::Registry::default();
-        registry.write_stop = Some(Fence { epoch: 3, is_stop: true, ..Fence::default() });
+        let write_stop = Some(Fence { epoch: 3, is_stop: true, ..Fence::default() });
+        let registry = drover_catalog::keyspace::Registry { write_stop, ..Default::default() };
         let stored = super::super::keyspace::encode_registry(&registry);
         assert!(stored.encode_to_vec().windows(7).any(|field| field == b"\x9a\x01\x04\x08\x03\x48\x01"));
         assert_eq!(super::super::keyspace::decode_registry(stored), Ok(registry.into()));
-        let (request_id, kind) = (RequestId::default(), Operation::StopWrites(true));
-        let command = node::to_message(&Command { request_id, actor: "a".into(), now: time(7).unwrap(), kind });
+        let (request_id, kind) = (RequestId::default(), CatalogCommandKind::StopWrites(true));
+        let command = command::encode(&CatalogCommand::new(request_id, "a".into(), kind));
         assert!(command.encode_to_vec().windows(3).any(|field| field == b"\x98\x06\x01"));
     }
 
@@ -159,16 +158,17 @@ mod tests {
             Finish,
             Report("f".into()),
         ];
-        let mut kinds = vec![Operation::OfFollower { epoch: 3, kind: CatalogCommandKind::Freeze }];
-        kinds.extend([true, false].map(Operation::StopWrites));
+        let mut kinds = Vec::from([true, false].map(CatalogCommandKind::StopWrites));
         for (number, step) in (1..).zip(steps) {
             let command = StandbyCommand { epoch: 3, version: 2, step };
             assert_eq!(encode_command(&command).encode_to_vec()[..6], [8, 3, 16, 2, 24, number]);
-            kinds.push(Operation::Standby(command));
+            kinds.push(CatalogCommandKind::Standby(command));
         }
-        for kind in kinds {
-            let command = Command { request_id: RequestId::default(), actor: "a".into(), now: time(7).unwrap(), kind };
-            assert_eq!(node::from_message(node::to_message(&command)), Ok(command));
+        let new = |kind| CatalogCommand::new(RequestId::default(), "a".into(), kind);
+        let of_follower = CatalogCommand { follower: Some(3), ..new(CatalogCommandKind::Freeze) };
+        assert_eq!(command::encode(&of_follower).follower_epoch, Some(3));
+        for command in kinds.into_iter().map(new).chain([of_follower]) {
+            assert_eq!(command::decode(command::encode(&command)), Ok(command));
         }
     }
 }

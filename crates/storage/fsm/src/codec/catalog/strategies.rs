@@ -325,6 +325,7 @@ pub(super) fn any_command() -> impl Strategy<Value = CatalogCommand> {
         request_id: RequestId(id),
         actor,
         now,
+        follower: None,
         kind,
     })
 }

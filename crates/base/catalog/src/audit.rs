@@ -1,0 +1,38 @@
+//! Audit events that a node reports, for what a client does outside the catalog.
+
+use crate::Version;
+
+/// The text of an audit event that a node reports. `details` must be unique, because equal text counts as a retry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Audit {
+    pub action: String,
+    pub subject: String,
+    pub details: String,
+}
+
+impl Audit {
+    /// The cluster version that introduced the command.
+    pub const SINCE: Version = Version::new(0, 6);
+
+    /// The actions that the catalog's own commands and a recovery record. Apply decides by this list, so a new one must
+    /// differ from every action that a node has ever reported.
+    #[rustfmt::skip]
+    const CATALOG_ACTIONS: &[&str] = &[
+        "bootstrap", "recover", "descend", "freeze", "unfreeze", "read-compat", "set-policy", "timestamp-step",
+        "register-node", "drain-node", "decommission-node", "remove-node",
+        "create-group", "activate-group", "retire-group", "remove-group", "pin-group", "transfer-leader",
+        "add-replica", "promote-replica", "remove-replicas", "drop-replica",
+        "split-range", "merge-routes", "start-job", "job", "set-hold", "release-hold", "retire-repository",
+        "create-keyspace", "adopt-keyspace", "import-keyspace", "attach-keyspace", "detach-keyspace", "drop-keyspace",
+        "keyspace", "keyspace-bootstrap", "keyspace-history", "keyspace-legacy", "keyspace-policy", "keyspace-quota",
+        "create-user", "change-user", "delete-user", "create-role", "change-role", "delete-role",
+        "create-token", "extend-token", "import-tokens", "revoke-token",
+        "begin-standby", "cancel-standby", "begin-promotion", "cancel-promotion", "promote",
+        "stop-writes", "resume-writes",
+    ];
+
+    /// Whether a stored event with this action was reported by a node.
+    pub fn is_reported(action: &str) -> bool {
+        !Self::CATALOG_ACTIONS.contains(&action)
+    }
+}
