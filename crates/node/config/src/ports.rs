@@ -40,7 +40,6 @@ pub const PORTS: &[PortSpec] = &[
 
 /// An optional port.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct PortSpec {
     /// Its section of the settings, its flag in `drover dev`, and its label in metrics.
     pub name: &'static str,
@@ -66,7 +65,6 @@ pub struct PortSpec {
 
 /// A protocol of a port, and the setting that names its keyspace.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct KeyspaceSpec {
     /// The protocol's rules.
     pub protocol: &'static Protocol,

@@ -18,7 +18,6 @@ const MIN_BYTES: u64 = 256 * MIB;
 /// The value of `node.memory`: a size, or a percentage of what the process may use.
 #[derive(Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(try_from = "String", into = "String")]
-#[non_exhaustive]
 pub enum Memory {
     Bytes(u64),
     Percent(u8),
@@ -69,7 +68,6 @@ impl SettingValue for Memory {
 
 /// What a process may use. The default is a machine of which nothing is known.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct Machine {
     pub cores: u64,
     /// The installed memory, or the lowest limit of the enclosing cgroups.

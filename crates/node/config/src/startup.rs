@@ -20,7 +20,6 @@ const ADMIN_ADVERTISE: &str = "node.admin_advertise";
 
 /// A second flag for a common setting.
 #[derive(Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ShortFlag {
     /// The flag, without the dashes.
     pub name: &'static str,
@@ -65,7 +64,6 @@ pub static SHORT_FLAGS: &[ShortFlag] = &[
 
 /// How a node starts.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Startup {
     /// The configuration sets `node.id` and `cluster.id`.
     WithIds(Config),
@@ -75,7 +73,6 @@ pub enum Startup {
 
 /// A valid configuration that lacks only the ids. The first start of a node completes it.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct WithoutIds {
     /// The ids are placeholders.
     pub config: Config,

@@ -105,7 +105,6 @@ macro_rules! settings {
         $(
             $(#[doc = $section_doc])+
             #[derive(Debug, Clone, PartialEq, Eq)]
-            #[non_exhaustive]
             pub struct $Section {
                 $( $(#[doc = $doc])+ pub $field: $ty, )+
             }
@@ -125,7 +124,6 @@ macro_rules! settings {
 
         /// A node's configuration. The setting `section.name_ms` is the [`Duration`] field `section.name`.
         #[derive(Debug, Clone, PartialEq, Eq)]
-        #[non_exhaustive]
         pub struct Config {
             $( $(#[doc = $section_doc])+ pub $section: $Section, )+
             pub(super) explicit: Explicit,

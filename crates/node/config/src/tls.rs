@@ -8,7 +8,6 @@ use crate::Config;
 /// How far a node with certificates has moved from plaintext to TLS. Neighbouring stages work together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum TlsStage {
     /// Accepts both, and dials plaintext.
     Accept,
@@ -40,7 +39,6 @@ impl SettingValue for TlsStage {
 
 /// A version of TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-#[non_exhaustive]
 pub enum TlsVersion {
     /// TLS 1.2.
     #[serde(rename = "1.2")]

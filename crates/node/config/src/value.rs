@@ -432,7 +432,6 @@ impl SettingValue for LogFormat {
 
 /// How a leader proves its leadership before it serves a read or issues a timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ReadMode {
     /// Trust a recent quorum acknowledgement, as timed by the monotonic clock.
     Lease,

@@ -18,15 +18,6 @@ mod options;
 mod progress;
 mod step;
 
-// Name in release 0.2.
-#[doc(hidden)]
-pub use BaseChecksum as BaseSum;
-// Name in release 0.2.
-#[doc(hidden)]
-pub use JobContext as Surroundings;
-// Name in release 0.2.
-#[doc(hidden)]
-pub use MAX_FAILURE_REASON_BYTES as MAX_WHY_BYTES;
 use drover_guards::{
     Guard, {self as guards},
 };
