@@ -130,10 +130,10 @@ pub(super) fn unknown(noun: &str, name: impl Display) -> String {
     format!("there is no {noun} {name}: see `drover {noun} list`")
 }
 
-pub(super) fn put(row: AccessRow) -> Change {
+pub(super) fn put(row: AccessRow) -> CatalogChange {
     CatalogChange::Put(CatalogRow::Access(row))
 }
 
-pub(super) fn delete(key: AccessKey) -> Change {
+pub(super) fn delete(key: AccessKey) -> CatalogChange {
     CatalogChange::Delete(RowKey::Access(key))
 }
