@@ -133,7 +133,7 @@ impl Client {
             let this = self.current();
             match this.inner.drive(this.in_keyspace(PendingCall::read(call.clone(), key.clone())), due).await {
                 Err(error) if self.may_follow(&this, &error) => {}
-                result => return Ok(result?),
+                result => return result,
             }
         }
     }
@@ -240,14 +240,15 @@ impl Client {
         }
     }
 
-    /// Performs any kind of write, optionally with the caller's idempotency key.
+    /// Performs a put, a delete, a compare-and-set, a range delete or a settle, optionally with the caller's idempotency key.
     ///
     /// # Errors
     /// Unknown if the write may have applied. If [`WriteOptions::idempotency`] was set, the caller can then
     /// [settle](Self::settle) the write or repeat the call.
     pub async fn write(&self, kind: WriteKind, options: WriteOptions) -> Result<WriteAnswer, Error> {
-        if let WriteKind::Txn(_) = kind {
-            let message = "only nodes send transaction steps; nothing was sent; use Client::transaction";
+        if let WriteKind::Atomic { .. } | WriteKind::Txn(_) = kind {
+            let message =
+                "only nodes send this kind of write; nothing was sent; use Client::atomic or Client::transaction";
             return Err(Error::definite(Reason::InvalidArgument, message));
         }
         self.check(|limits| limits.check_write(&kind))?;
@@ -276,12 +277,12 @@ impl Client {
                     idempotency = idempotency.map(|_| new_key(&this));
                     continue;
                 }
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(error),
             };
             // The key came from a clock that lags the cluster's. Fetch the cluster time, or later keys expire too.
             let learned = self.with_deadline(due.saturating_duration_since(Instant::now())).wait_for_timestamp().await;
             if error.is_unknown() || key_is_final || learned.is_err() {
-                return Err(error.into());
+                return Err(error);
             }
             (key_is_final, idempotency) = (true, Some(new_key(&this)));
         }

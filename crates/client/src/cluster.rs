@@ -14,7 +14,7 @@ use tonic::{Code, Response, Status};
 
 use crate::Client;
 use crate::connection::Epoch;
-use crate::diagnosis::{LostMajority, is_from_node, is_unavailable};
+use crate::diagnosis::{MajorityReport, is_from_node, is_unavailable};
 use crate::drive::server_timeout_ms;
 use crate::membership::request_id;
 use crate::node::Node;
@@ -193,7 +193,7 @@ impl Client {
     {
         let (this, due) = (self.current(), self.due());
         let mut last = Error::definite(Reason::Unavailable, "no node is known; nothing was sent or changed");
-        let mut majority = LostMajority::default();
+        let mut majority = MajorityReport::default();
         let mut queue: VecDeque<_> = this.nodes_in_order().into_iter().map(|node| (node, 1)).collect();
         while let Some((node, attempt)) = queue.pop_front() {
             let is_first = attempt == 1;
@@ -218,10 +218,6 @@ impl Client {
                 }
             };
             let is_lost = matches!(&response, Ok(Err(status)) if !is_from_node(status) && !was_not_sent(status));
-            let detail = match &response {
-                Ok(Err(status)) => drover_wire::status_to_error(status).detail().cloned(),
-                Ok(Ok(_)) | Err(_) => None,
-            };
             let error = match response {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 // A node that is down must not hide that the others are full.
@@ -229,9 +225,8 @@ impl Client {
                 Ok(Err(status)) => node_error(&node, &status),
                 Err(_) => timeout_error(&node, remaining),
             };
-            let detailed = drover_types::Error::from(error.clone()).with_detail(detail);
-            majority.observe(&detailed);
-            let (retryable, renewed) = (is_retryable(&error), this.inner.caller.has_newer_token(&detailed, epoch));
+            majority.observe(&error);
+            let (retryable, renewed) = (is_retryable(&error), this.inner.caller.has_newer_token(&error, epoch));
             if retryable || is_unavailable(error.reason) {
                 node.back_off();
                 node.start_redial(epoch);
@@ -251,7 +246,7 @@ impl Client {
         if let Err(replaced) = this.inner.check_current() {
             last = combine(&last, replaced);
         }
-        Err(majority.explain(last.into()).into())
+        Err(majority.explain(last))
     }
 
     fn nodes_in_order(&self) -> Vec<Arc<Node>> {
@@ -299,7 +294,7 @@ pub(crate) fn address_error(at: &str, status: &Status) -> Error {
         return Error::definite(Reason::FailedPrecondition, message);
     }
     let error = status_to_error(status);
-    if error.is_denial() { error } else { Error { message: format!("{at}: {why}"), ..error } }
+    if error.is_denial() { error } else { error.reworded(|_| format!("{at}: {why}")) }
 }
 
 /// Whether connecting failed, which proves that the request was never sent.

@@ -10,9 +10,9 @@ use crate::session::describe;
 
 /// A lost majority that a node has reported during a call. It explains more than the attempts on nodes that are down.
 #[derive(Debug, Default)]
-pub(crate) struct LostMajority(Option<drover_types::LostMajority>);
+pub(crate) struct MajorityReport(Option<crate::LostMajority>);
 
-impl LostMajority {
+impl MajorityReport {
     /// Records the error of an attempt.
     pub(crate) fn observe(&mut self, error: &Error) {
         let lost = if let Some(Detail::NoMajority(lost)) = error.detail() { Some(*lost) } else { None };
@@ -66,9 +66,12 @@ pub(crate) fn connect_error(failures: &[(&str, Status)]) -> Error {
     if statuses().all(|status| HandshakeError::is_refusal(status) || status.code() == tonic::Code::FailedPrecondition) {
         return Error::definite(Reason::FailedPrecondition, causes);
     }
-    let summary = if statuses().any(is_from_node) { "no endpoint is ready" } else { "no endpoint responded" };
+    let (summary, detail) = match statuses().any(is_from_node) {
+        true => ("no endpoint is ready", None),
+        false => ("no endpoint responded", Some(Detail::NoEndpointResponded)),
+    };
     let message = format!("{summary} ({causes}); nothing was sent or changed");
-    let mut error = Error::definite(Reason::Unavailable, message);
+    let mut error = Error::definite(Reason::Unavailable, message).with_detail(detail);
     error.retry_after_ms = errors().filter(|error| is_unavailable(error.reason)).find_map(|error| error.retry_after_ms);
     error
 }
@@ -82,5 +85,13 @@ mod tests {
         let cause = Error::definite(Reason::Unavailable, "reworded").with_detail(Detail::RightsUnconfirmed);
         let failures = [("a:1", Status::unavailable("refused")), ("b:1", drover_wire::error_to_status(&cause))];
         assert_eq!(connect_error(&failures), cause);
+    }
+
+    #[test]
+    fn only_silence_on_every_endpoint_has_that_detail() {
+        let starting = drover_wire::error_to_status(&Error::definite(Reason::Unavailable, "starting"));
+        let failures = [("a:1", Status::unavailable("refused")), ("b:1", starting)];
+        assert!(connect_error(&failures[..1]).is(Detail::NoEndpointResponded));
+        assert_eq!(connect_error(&failures).detail(), None);
     }
 }

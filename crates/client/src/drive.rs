@@ -20,7 +20,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
 use crate::connection::Epoch;
-use crate::diagnosis::{LostMajority, is_unavailable};
+use crate::diagnosis::{MajorityReport, is_unavailable};
 use crate::failover::{Successor, Tag};
 use crate::node::{Caller, LARGE_CALL_BYTES, Node};
 use crate::request::{millis, set_attempt, set_timeout};
@@ -122,12 +122,10 @@ impl Inner {
     }
 
     /// Picks the node for `key`, if possible another than `failed`.
-    pub(crate) fn pick(&self, key: &[u8], failed: Option<&Arc<Node>>) -> Result<Arc<Node>, drover_types::Error> {
+    pub(crate) fn pick(&self, key: &[u8], failed: Option<&Arc<Node>>) -> Result<Arc<Node>, Error> {
         let node = self.topology.load().pick(key, failed);
         self.check_current()?;
-        node.ok_or_else(|| {
-            drover_types::Error::definite(Reason::Unavailable, "no node is known; nothing was sent or changed")
-        })
+        node.ok_or_else(|| Error::definite(Reason::Unavailable, "no node is known; nothing was sent or changed"))
     }
 
     /// Whether the client generates idempotency keys for its writes.
@@ -177,7 +175,7 @@ impl Inner {
             let PendingCall { mut call, key, class, foreign_key, sent } = pending;
             let earlier = sent.as_ref().map_or(0, |sent| sent.count());
             let unknown = sent.as_ref().is_some_and(|sent| sent.may_be_committed());
-            let not_sent = |error: Error| Error::from(final_error(error.into(), unknown));
+            let not_sent = |error: Error| final_error(error, unknown);
             let bytes = call.encoded_len();
             if bytes > MAX_CALL_BYTES {
                 let message =
@@ -187,7 +185,7 @@ impl Inner {
             let _permit = self.admit(deadline).await.map_err(not_sent)?;
             let mut history = History { foreign_key, unknown, ..History::default() };
             let mut failed: Option<Arc<Node>> = None;
-            let (mut majority, mut full_disks) = (LostMajority::default(), 0);
+            let (mut majority, mut full_disks) = (MajorityReport::default(), 0);
             loop {
                 let node = self.pick(&key, failed.as_ref());
                 let node = node.map_err(|error| final_error(error, history.unknown && class != Class::Read))?;
@@ -230,15 +228,13 @@ impl Inner {
                 let remaining = deadline.saturating_duration_since(Instant::now());
                 let was_unknown = error.is_unknown();
                 let hinted = error.leader_hint.is_some_and(|leader| Some(leader) != node.id());
-                // `decide` is part of the API, and so takes the released error.
-                let detail = error.detail().cloned();
-                match decide(&self.settings.retry, class, history, error.into(), remaining, rand::random()) {
+                match decide(&self.settings.retry, class, history, error, remaining, rand::random()) {
                     Decision::Retry { after } => {
                         if !after.is_zero() {
                             tokio::time::sleep(after).await;
                         }
                     }
-                    Decision::Fail(error) => return Err(majority.explain(Error::from(error).with_detail(detail))),
+                    Decision::Fail(error) => return Err(majority.explain(error)),
                 }
                 history.unknown |= was_unknown;
                 // A node that hints at another leader is healthy. Follow the hint, but do not exclude the node.
@@ -409,7 +405,7 @@ impl Inner {
                 Ok(answer)
             }
             // Mark the error unknown so that the call is retried.
-            None => Err(Error::from(malformed(class, "an empty response")).with_certainty(Certainty::Unknown)),
+            None => Err(malformed(class, "an empty response").with_certainty(Certainty::Unknown)),
         }
     }
 
@@ -464,11 +460,13 @@ pub(crate) fn server_timeout_ms(remaining: Duration) -> u32 {
 
 fn no_response_error(at: &str, class: Class, cause: NoResponse) -> Error {
     let effect = effect(class);
+    let not_sent = |why: &str| {
+        Error::definite(Reason::Unavailable, format!("{at} cannot be reached ({why}); nothing was sent or changed"))
+    };
     match cause {
-        NoResponse::NotSent(why) => {
-            Error::definite(Reason::Unavailable, format!("{at} cannot be reached ({why}); nothing was sent or changed"))
-        }
-        NoResponse::Refused(error) => (*error).into(),
+        NoResponse::NotSent(why) => not_sent(&why),
+        NoResponse::Refused(error) => *error,
+        NoResponse::Unusable(cause) => not_sent(&cause.message).caused_by(&cause),
         NoResponse::Lost(why) => Error::unknown(
             Reason::Unavailable,
             format!("the connection to {at} was lost before the response ({why}); {effect}"),
@@ -490,11 +488,11 @@ fn effect(class: Class) -> &'static str {
     }
 }
 
-pub(crate) fn malformed(class: Class, what: &str) -> drover_types::Error {
+pub(crate) fn malformed(class: Class, what: &str) -> Error {
     let message = format!("the server sent {what}; {}", effect(class));
     match class {
-        Class::Read => drover_types::Error::definite(Reason::Internal, message),
-        Class::NamedWrite | Class::BlindWrite => drover_types::Error::unknown(Reason::Internal, message),
+        Class::Read => Error::definite(Reason::Internal, message),
+        Class::NamedWrite | Class::BlindWrite => Error::unknown(Reason::Internal, message),
     }
 }
 
@@ -514,6 +512,13 @@ mod tests {
         let (read, write) = (malformed(Class::Read, "noise"), malformed(Class::NamedWrite, "noise"));
         assert_eq!((read.is_unknown(), read.message.as_str()), (false, "the server sent noise; nothing was changed"));
         assert!(write.is_unknown() && write.message.ends_with("may have been applied"), "{write}");
+    }
+
+    #[test]
+    fn a_refused_session_passes_its_detail_to_the_call() {
+        let cause = Error::definite(Reason::Unavailable, "x").with_detail(Detail::RightsUnconfirmed);
+        let error = no_response_error("n:1", Class::NamedWrite, NoResponse::Unusable(Box::new(cause)));
+        assert_eq!((error.detail_name(), error.is_unknown()), (Some("RIGHTS_UNCONFIRMED"), false));
     }
 
     #[test]

@@ -66,7 +66,7 @@ impl Client {
     }
 
     /// Whether a single request that failed on the cluster of `sent` may go to its successor instead.
-    pub(crate) fn may_follow(&self, sent: &Client, error: &drover_types::Error) -> bool {
+    pub(crate) fn may_follow(&self, sent: &Client, error: &Error) -> bool {
         !self.is_pinned
             && !error.is_unknown()
             && error.reason == Reason::WrongCluster

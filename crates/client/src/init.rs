@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use drover_tls::HandshakeError;
 use drover_types::{ClusterId, Error, Reason};
-use drover_wire::proto::v1::{GetNodeStatusRequest, InitClusterRequest, InitClusterResponse};
+use drover_wire::proto::v1::{InitClusterRequest, InitClusterResponse};
 use tokio::time::Instant;
-use tonic::{Code, Status};
 
 use crate::ClientBuilder;
 use crate::cluster::{node_error, timeout_error};
@@ -40,17 +39,19 @@ impl ClientBuilder {
         let mut last = Error::definite(Reason::Unavailable, "nothing was sent");
         loop {
             let (node, remaining) = (&nodes[0], self.deadline.saturating_sub(began.elapsed()));
-            let error = match tokio::time::timeout(remaining, attempt(node)).await {
-                Ok(Ok(InitClusterResponse { cluster_id, created })) => {
+            let error = match tokio::time::timeout(remaining, node.init().init_cluster(InitClusterRequest::default()))
+                .await
+            {
+                Ok(Ok(response)) => {
+                    let InitClusterResponse { cluster_id, created } = response.into_inner();
                     let cluster = cluster_id.parse().map_err(|why: String| Error::unknown(Reason::Internal, why))?;
                     return Ok(Initialized { cluster, created });
                 }
                 Ok(Err(status)) if HandshakeError::is_refusal(&status) => {
-                    Error { reason: Reason::FailedPrecondition, ..node_error(node, &status) }
+                    node_error(node, &status).with_reason(Reason::FailedPrecondition)
                 }
                 Ok(Err(status)) => {
-                    let error = node_error(node, &status);
-                    Error { message: error.message + port_advice(&status), ..error }
+                    node_error(node, &status).reworded(|message| format!("{message}{}", port_advice(&status)))
                 }
                 Err(_) => timeout_error(node, remaining),
             };
@@ -66,17 +67,5 @@ impl ClientBuilder {
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }
-    }
-}
-
-async fn attempt(node: &Node) -> Result<InitClusterResponse, Status> {
-    match node.init().init_cluster(InitClusterRequest::default()).await {
-        // Release 0.2 lacks the service, and its nodes always belong to a cluster.
-        Err(status) if status.code() == Code::Unimplemented => {
-            let cluster_id =
-                node.cluster().get_node_status(GetNodeStatusRequest::default()).await?.into_inner().cluster_id;
-            Ok(InitClusterResponse { cluster_id, created: false })
-        }
-        response => response.map(tonic::Response::into_inner),
     }
 }

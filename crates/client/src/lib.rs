@@ -21,10 +21,12 @@
 //!
 //! # What an error means
 //!
-//! Every error is a [`drover_types::Error`] with a [`Certainty`](drover_types::Certainty). *Definite* means the operation did
+//! Every error is an [`Error`] with a [`Reason`] and a [`Certainty`]. *Definite* means the operation did
 //! not apply and never will. *Unknown* means it may have applied or may still apply. Unknown is sticky: after one
 //! attempt of a write gets no response, only a result from Raft apply makes the outcome definite. A later refusal does
 //! not.
+//!
+//! Where a reason has several causes, [`Error::detail`] gives a [`Detail`]. Never decide on the message.
 //!
 //! # Retries and idempotency
 //!
@@ -96,12 +98,11 @@ pub use builder::{ClientBuilder, IdempotencyKeys};
 pub use changes::Changes;
 pub use client::{BatchGot, Client, CompareAndSet, Settled, WriteAnswer, WriteOptions};
 pub use cluster::{DigestComparison, Leadership};
-// The same type as `drover_types::Error`, which clippy reports so that it stays out of the node.
 pub use drover_types::Certainty;
 pub use drover_types::{
-    CatalogVersion, Change, ChangesCursor, ChangesPage, ChangesQuery, ClusterId, End, Entry, Expectation, GroupId,
-    HistoryId, Idempotency, Interval, JobId, Limits, NodeId, PlainError as Error, Reason, RouteId, ScanLimits,
-    Timestamp, TxnId, Update, Versioned, WriteKind,
+    CatalogVersion, Change, ChangesCursor, ChangesPage, ChangesQuery, ClusterId, Detail, End, Entry, Error,
+    Expectation, GroupId, HistoryId, Idempotency, Interval, JobId, Limits, LostMajority, NodeId, Reason, RouteId,
+    ScanLimits, Timestamp, TxnId, Update, Versioned, WriteKind,
 };
 /// Cluster status and administration messages, generated from `proto/drover/v1/`.
 pub use drover_wire::proto::v1::AuditEvent;

@@ -88,7 +88,7 @@ impl Caller {
     }
 
     /// Whether `error` refuses the token of `sent`, and the token file now holds another.
-    pub(crate) fn has_newer_token(&self, error: &drover_types::Error, sent: Epoch) -> bool {
+    pub(crate) fn has_newer_token(&self, error: &Error, sent: Epoch) -> bool {
         let Some(bearer) = self.bearer.as_ref().filter(|_| error.is_unauthenticated()) else { return false };
         if bearer.renewals() == sent.renewals {
             bearer.reload();
@@ -327,7 +327,9 @@ impl Node {
             Ok(_) => self.last_response_ms.store(millis(self.started.elapsed()), Ordering::Relaxed),
             // The node may be a leader that only this client cannot reach, so hints would keep pointing to it.
             Err(NoResponse::Unconnected) if began.elapsed() >= SLOW_CONNECT => self.back_off_if_silent(began),
-            Err(NoResponse::Unconnected | NoResponse::NotSent(_) | NoResponse::Lost(_)) => self.back_off(),
+            Err(NoResponse::Unconnected | NoResponse::NotSent(_) | NoResponse::Unusable(_) | NoResponse::Lost(_)) => {
+                self.back_off()
+            }
             Err(_) => {}
         }
         reply

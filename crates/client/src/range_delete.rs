@@ -54,6 +54,5 @@ fn with_progress(error: Error, so_far: &RangeProgress) -> Error {
     if *batches == 0 {
         return error;
     }
-    let message = format!("{}; {deleted} keys were deleted by {batches} earlier batches", error.message);
-    Error { message, ..error }
+    error.reworded(|message| format!("{message}; {deleted} keys were deleted by {batches} earlier batches"))
 }

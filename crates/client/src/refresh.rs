@@ -47,7 +47,8 @@ pub(crate) async fn connect(
     settings: &ClientBuilder,
     caller: &Caller,
 ) -> Result<(Topology, bool), Error> {
-    let mut last = Error::definite(Reason::Unavailable, "no endpoint responded in time; nothing was sent or changed");
+    let mut last = Error::definite(Reason::Unavailable, "no endpoint responded in time; nothing was sent or changed")
+        .with_detail(crate::Detail::NoEndpointResponded);
     let attempts = async {
         let mut pause_ms = None;
         loop {
@@ -243,7 +244,7 @@ async fn first_routes(nodes: &[Arc<Node>]) -> Result<(Arc<Node>, Vec<Route>, Loc
             Err(failure) => failures.push(failure),
         }
     }
-    Err(connect_error(&failures).into())
+    Err(connect_error(&failures))
 }
 
 /// Requests the identity of every node whose id is unknown.

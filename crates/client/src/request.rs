@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_types::{Error, Expectation, Idempotency, Mutation, Reason, Timestamp, Update, WriteKind};
+use drover_types::{Error, Expectation, Idempotency, Mutation, Reason, Timestamp, TxnUpdate, Update, WriteKind};
 use drover_wire::encode_key_range;
 use drover_wire::proto::v1::session_call::Call;
 use drover_wire::proto::v1::{
@@ -60,20 +60,21 @@ pub(crate) fn write_call(kind: &WriteKind, cursor: Bytes, idempotency: Option<&I
             Call::DeleteRange(v1::DeleteRangeRequest { range: Some(encode_key_range(&interval)), cursor, options })
         }
         WriteKind::Settle { key } => Call::Settle(v1::SettleRequest { key, options, cursor, sent_here: false }),
-        WriteKind::Txn(_) => unreachable!("only nodes send transaction steps"),
+        WriteKind::Atomic { .. } | WriteKind::Txn(_) => unreachable!("`Client::write` refuses these"),
     }
 }
 
-/// Encodes a transaction's write to one key. `expire_at` is the absolute expiry of a put.
-pub(crate) fn encode_mutation(mutation: &Mutation, expire_at: Option<&Timestamp>) -> v1::Mutation {
-    let update = match (&mutation.update, expire_at) {
-        (Update::Put { value, .. }, Some(at)) => {
-            v1::mutation::Update::PutUntil(v1::PutUntilUpdate { value: value.clone(), expire_at: at.raw() })
+/// Encodes a transaction's write to one key.
+pub(crate) fn encode_mutation(mutation: &Mutation) -> v1::Mutation {
+    let update = match mutation.update.clone() {
+        TxnUpdate::Put { value, ttl_ms } => {
+            v1::mutation::Update::Put(v1::PutUpdate { value, ttl_ms: encode_ttl(ttl_ms) })
         }
-        (Update::Put { value, ttl_ms }, None) => {
-            v1::mutation::Update::Put(v1::PutUpdate { value: value.clone(), ttl_ms: encode_ttl(*ttl_ms) })
+        TxnUpdate::PutUntil { value, expire_at } => {
+            v1::mutation::Update::PutUntil(v1::PutUntilUpdate { value, expire_at: expire_at.raw() })
         }
-        (Update::Delete, _) => v1::mutation::Update::Delete(v1::DeleteUpdate {}),
+        TxnUpdate::Delete => v1::mutation::Update::Delete(v1::DeleteUpdate {}),
+        TxnUpdate::Atomic(_) => unreachable!("a `Transaction` buffers no atomic operation"),
     };
     v1::Mutation { key: mutation.key.clone(), update: Some(update) }
 }
@@ -236,7 +237,7 @@ mod tests {
                 let got = Request::try_from(v1::SessionCall { id: 1, call }).unwrap();
                 assert_eq!(got, Request::Write { kind: expect, options: WriteOptions::default() });
             }
-            let mutation = |ttl_ms| encode_mutation(&Mutation { key: "k".into(), update: update(ttl_ms) }, None);
+            let mutation = |ttl_ms| encode_mutation(&Mutation { key: "k".into(), update: update(ttl_ms).into() });
             assert_eq!(mutation(ttl_ms), mutation(expect));
         }
     }

@@ -120,7 +120,7 @@ pub fn decide(
     let attempts_left = policy.max_attempts.is_none_or(|max| history.attempts < max);
     let pause = pause(policy, history, &error, random);
     match classify(class, &error) {
-        ErrorClass::Final => Decision::Fail(Error { certainty: Certainty::Definite, ..error }),
+        ErrorClass::Final => Decision::Fail(error.with_certainty(Certainty::Definite)),
         // Backing off until the deadline would only waste the caller's time.
         ErrorClass::Transient if pause >= remaining => {
             Decision::Fail(deadline_passed(history.attempts, unknown, &error))
@@ -153,7 +153,7 @@ fn deadline_passed(attempts: u32, unknown: bool, last: &Error) -> Error {
         (Reason::Timeout, Certainty::Definite, "nothing was changed; try again with a longer deadline")
     };
     let message = format!("ran out of time after {attempts} attempt(s); {effect}; last error: {last}");
-    Error { certainty, ..Error::definite(reason, message) }
+    Error::definite(reason, message).with_certainty(certainty).caused_by(last)
 }
 
 /// Keeps a cluster request's outcome unknown if the previous attempt's was. The previous node may still forward that
@@ -166,12 +166,8 @@ pub(crate) fn sticky(before: &Error, error: Error) -> Error {
 }
 
 fn mark_unknown(error: Error, why: &str) -> Error {
-    Error {
-        reason: if error.reason == Reason::Timeout { Reason::TimeoutIndefinite } else { error.reason },
-        certainty: Certainty::Unknown,
-        message: format!("{}; {why}", error.message),
-        ..error
-    }
+    let reason = if error.reason == Reason::Timeout { Reason::TimeoutIndefinite } else { error.reason };
+    error.with_reason(reason).with_certainty(Certainty::Unknown).reworded(|message| format!("{message}; {why}"))
 }
 
 /// Builds the error that a failed call returns. `unknown` means that some attempt may have applied.
@@ -179,7 +175,7 @@ pub(crate) fn final_error(error: Error, unknown: bool) -> Error {
     match (unknown, error.is_unknown()) {
         (true, false) => mark_unknown(error, "but an earlier attempt may have been applied: settle it"),
         (true, true) => error,
-        (false, _) => Error { certainty: Certainty::Definite, ..error },
+        (false, _) => error.with_certainty(Certainty::Definite),
     }
 }
 
@@ -277,6 +273,22 @@ mod tests {
         let error = Error::unknown(Reason::IdempotencyExpired, "x");
         let decision = decide(&RetryPolicy::default(), NamedWrite, history, error, LEFT, 0.0);
         assert!(matches!(decision, Decision::Fail(error) if error.is_unknown()));
+    }
+
+    #[test]
+    fn a_failed_call_keeps_the_detail_of_its_last_attempt() {
+        for (reason, detail, left) in [
+            (Reason::DiskFull, crate::Detail::OverQuota, LEFT),
+            (Reason::FailedPrecondition, crate::Detail::PermissionDenied, LEFT),
+            (Reason::Unavailable, crate::Detail::RightsUnconfirmed, NONE),
+        ] {
+            for unknown in [false, true] {
+                let history = History { attempts: 1, unknown, ..History::default() };
+                let error = Error::definite(reason, "x").with_detail(detail.clone());
+                let decision = decide(&RetryPolicy::default(), NamedWrite, history, error, left, 0.0);
+                assert!(matches!(&decision, Decision::Fail(error) if error.is(detail.clone())), "{decision:?}");
+            }
+        }
     }
 
     #[test]

@@ -38,6 +38,8 @@ pub(crate) enum NoResponse {
     Lost(Arc<str>),
     /// The server did not read the call's message, because it was too large or the server is overloaded.
     Refused(Box<Error>),
+    /// The server belongs to another cluster or cannot verify the credentials, and did not read the call.
+    Unusable(Box<Error>),
     /// Connecting took too long. The call was not sent and never will be.
     Unconnected,
     /// The deadline passed while the call was queued. It will never be sent.
@@ -118,8 +120,8 @@ impl State {
     /// Closes the stream, and tells each waiting caller whether its call may have applied.
     fn close(&mut self, end: End) {
         let why = match &end {
-            End::Lost(why) | End::Unusable(why) => why.clone(),
-            End::Refused(error) | End::Unread(error) => error.message.as_str().into(),
+            End::Lost(why) => why.clone(),
+            End::Refused(error) | End::Unread(error) | End::Unusable(error) => error.message.as_str().into(),
         };
         let sent = self.waiting.iter().filter(|(_, waiting)| waiting.call.is_none());
         let largest = sent.max_by_key(|(_, waiting)| waiting.bytes).map(|(slot, _)| slot);
@@ -130,7 +132,8 @@ impl State {
                 // The largest sent call gets the error, because the rest of its message is small in comparison.
                 End::Refused(error) if Some(slot) == largest => NoResponse::Refused(Box::new(error.clone())),
                 End::Unread(error) => NoResponse::Refused(Box::new(error.clone())),
-                End::Lost(_) | End::Refused(_) | End::Unusable(_) => NoResponse::NotSent(why.clone()),
+                End::Unusable(error) => NoResponse::Unusable(Box::new(error.clone())),
+                End::Lost(_) | End::Refused(_) => NoResponse::NotSent(why.clone()),
             };
             // The caller may have stopped waiting.
             let _ = waiting.reply.send(Err(reply));
@@ -152,7 +155,7 @@ enum End {
     /// responded to every call that it read.
     Unread(Error),
     /// The server belongs to another cluster or cannot verify the credentials, and read no waiting call.
-    Unusable(Arc<str>),
+    Unusable(Error),
 }
 
 impl From<&str> for End {
@@ -167,7 +170,7 @@ impl From<&tonic::Status> for End {
         match error.reason {
             Reason::BatchTooLarge if !error.is_unknown() => End::Refused(error),
             Reason::Overloaded | Reason::FailedPrecondition if !error.is_unknown() => End::Unread(error),
-            Reason::WrongCluster | Reason::Unavailable if !error.is_unknown() => End::Unusable(error.message.into()),
+            Reason::WrongCluster | Reason::Unavailable if !error.is_unknown() => End::Unusable(error),
             _ => End::Lost(describe(status).into()),
         }
     }
@@ -424,11 +427,10 @@ mod tests {
         let (_, mut sent) = queued(&mut state, get(1));
         state.next_batch().unwrap();
         let (_, mut unsent) = queued(&mut state, get(1));
-        let refusal = drover_wire::error_to_status(&Error::definite(Reason::WrongCluster, "another one"));
-        let End::Unusable(why) = End::from(&refusal) else { panic!("{refusal:?}") };
-        state.close(End::Unusable(why));
+        let refusal = Error::definite(Reason::WrongCluster, "another one");
+        state.close(End::from(&drover_wire::error_to_status(&refusal)));
         for answer in [&mut sent, &mut unsent] {
-            assert_eq!(answer.try_recv().unwrap(), Err(NoResponse::NotSent("another one".into())));
+            assert_eq!(answer.try_recv().unwrap(), Err(NoResponse::Unusable(Box::new(refusal.clone()))));
         }
         assert!(state.closed.is_some());
     }

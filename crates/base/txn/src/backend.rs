@@ -11,17 +11,11 @@ use futures::future::BoxFuture;
 use crate::Commit;
 
 /// The result of a call to a [`Backend`].
-pub type Reply<'a, T, E = Error> = BoxFuture<'a, Result<T, E>>;
-
-/// The error type of a [`Backend`].
-pub trait BackendError: Clone + From<drover_types::Error> + Into<drover_types::Error> + Send + 'static {}
-
-impl BackendError for Error {}
-impl BackendError for drover_types::Error {}
+pub type Reply<'a, T> = BoxFuture<'a, Result<T, Error>>;
 
 /// One user's access to one keyspace. Each call ends within its `timeout`, which may be zero, and retries transient
 /// failures itself. Only a commit may fail with an unknown outcome.
-pub trait Backend<E = Error>: Debug + Send + Sync {
+pub trait Backend: Debug + Send + Sync {
     /// The time allowed for all of [`run()`](crate::run()), or for each call of any other transaction.
     fn timeout(&self) -> Duration;
 
@@ -41,20 +35,20 @@ pub trait Backend<E = Error>: Debug + Send + Sync {
         keys: Vec<Bytes>,
         at: Option<Timestamp>,
         timeout: Duration,
-    ) -> Reply<'_, (Vec<Option<Versioned>>, Timestamp), E>;
+    ) -> Reply<'_, (Vec<Option<Versioned>>, Timestamp)>;
 
     /// Reads one page of a scan. A cursor continues at the snapshot of the page that returned it.
-    fn read_page(&self, request: ScanPageRequest, timeout: Duration) -> Reply<'_, ScanPage, E>;
+    fn read_page(&self, request: ScanPageRequest, timeout: Duration) -> Reply<'_, ScanPage>;
 
     /// Returns a new timestamp, for a transaction that commits without having read.
-    fn fresh_timestamp(&self, timeout: Duration) -> Reply<'_, Timestamp, E>;
+    fn fresh_timestamp(&self, timeout: Duration) -> Reply<'_, Timestamp>;
 
     /// Commits, and returns the commit timestamp. Every attempt must be recorded in [`Commit::attempts`] before it is
     /// sent, and an error is definite only if none of the recorded attempts can apply. [`Commit::send_once`] ensures both.
-    fn commit(&self, commit: Commit, timeout: Duration) -> Reply<'_, Timestamp, E>;
+    fn commit(&self, commit: Commit, timeout: Duration) -> Reply<'_, Timestamp>;
 
     /// Takes or releases a reservation.
-    fn reserve(&self, reservation: Reservation, timeout: Duration) -> Reply<'_, (), E>;
+    fn reserve(&self, reservation: Reservation, timeout: Duration) -> Reply<'_, ()>;
 }
 
 /// One page of a scan.

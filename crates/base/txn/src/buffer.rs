@@ -1,7 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use drover_types::{Error, Interval, Timestamp, Update};
+use drover_types::{Error, Interval, Timestamp, TxnUpdate, Update};
 
 /// A transaction's read set and buffered writes.
 #[derive(Debug, Default)]
@@ -40,6 +40,14 @@ impl Buffer {
     pub fn footprint(&self) -> Vec<Interval> {
         let keys = self.read_keys.iter().chain(&self.order).cloned().map(Interval::point);
         keys.chain(self.read_intervals.iter().cloned()).collect()
+    }
+
+    /// What the commit writes to a buffered key.
+    pub fn update_of(&self, key: &Bytes) -> TxnUpdate {
+        match (self.writes[key].clone(), self.expiries.get(key)) {
+            (Update::Put { value, .. }, Some(&expire_at)) => TxnUpdate::PutUntil { value, expire_at },
+            (update, _) => update.into(),
+        }
     }
 
     pub fn write(&mut self, key: Bytes, update: Update) {

@@ -1,12 +1,11 @@
 //! Commits a transaction by sending its writes and read set in one request.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_types::{Error, Mutation, ReadSet, Reason, Timestamp};
 
-use crate::{BackendError, Commit, Transaction};
+use crate::{Commit, Transaction};
 
 /// The outcome of one run of a transaction.
 pub(crate) enum RunOutcome {
@@ -16,7 +15,7 @@ pub(crate) enum RunOutcome {
     Failed(Error),
 }
 
-impl<E: BackendError> Transaction<E> {
+impl Transaction {
     /// Commits and returns the commit timestamp. A transaction without writes returns its snapshot timestamp, or zero
     /// if it read nothing either.
     ///
@@ -24,10 +23,10 @@ impl<E: BackendError> Transaction<E> {
     /// `TXN_CONFLICT` if data that the transaction read has changed, or any write error. If the outcome is unknown, the
     /// message gives the transaction id and primary key for `Client::transaction_status`. Committing a clone again
     /// also returns the outcome.
-    pub async fn commit(self) -> Result<Timestamp, E> {
+    pub async fn commit(self) -> Result<Timestamp, Error> {
         match self.commit_run().await {
             RunOutcome::Committed(commit_ts) => Ok(commit_ts),
-            RunOutcome::Conflict(error) | RunOutcome::Failed(error) => Err(error.into()),
+            RunOutcome::Conflict(error) | RunOutcome::Failed(error) => Err(error),
         }
     }
 
@@ -42,7 +41,7 @@ impl<E: BackendError> Transaction<E> {
             return self.unknown_outcome(&primary, Error::unknown(Reason::TimeoutIndefinite, message));
         };
         // Collect the read set only now, so that it includes that read.
-        let (mutations, expiries, reads) = self.to_commit();
+        let (mutations, reads) = self.to_commit();
         let Some(primary) = mutations.first().map(|first| first.key.clone()) else { return self.read_only_outcome() };
         // Once an attempt may have committed, a later local failure says nothing about the outcome.
         if !self.sent.may_be_committed() {
@@ -50,7 +49,7 @@ impl<E: BackendError> Transaction<E> {
                 return RunOutcome::Conflict(stale);
             }
             if let Some(Err(error)) = self.backend.limits().map(|limits| limits.check_txn(&mutations, &reads)) {
-                return RunOutcome::Failed(error.into());
+                return RunOutcome::Failed(error);
             }
         }
         let start_ts = match begun {
@@ -58,7 +57,7 @@ impl<E: BackendError> Transaction<E> {
             None => match self.backend.fresh_timestamp(self.timeout()).await {
                 // Store the timestamp so that a repeated commit sends the same transaction.
                 Ok(begun) => *self.inner.lock().start_ts.get_or_insert(begun),
-                Err(error) => return RunOutcome::Failed(error.into()),
+                Err(error) => return RunOutcome::Failed(error),
             },
         };
         if start_ts == Timestamp::ZERO {
@@ -66,8 +65,8 @@ impl<E: BackendError> Transaction<E> {
                            run it again with a newer snapshot";
             return RunOutcome::Conflict(Error::definite(Reason::TxnTooOld, message));
         }
-        let commit = Commit { id: self.id, start_ts, mutations, expiries, reads, attempts: Arc::clone(&self.sent) };
-        let response: Result<_, Error> = self.backend.commit(commit, self.timeout()).await.map_err(E::into);
+        let commit = Commit { id: self.id, start_ts, mutations, reads, attempts: Arc::clone(&self.sent) };
+        let response = self.backend.commit(commit, self.timeout()).await;
         if response.as_ref().is_err_and(|error| !error.is_unknown()) {
             self.sent.mark_failed();
         }
@@ -79,13 +78,13 @@ impl<E: BackendError> Transaction<E> {
         }
     }
 
-    /// Returns the mutations, in order of first write, their absolute expiries, and the read set.
-    fn to_commit(&self) -> (Vec<Mutation>, BTreeMap<Bytes, Timestamp>, ReadSet) {
+    /// Returns the mutations, in order of first write, and the read set.
+    fn to_commit(&self) -> (Vec<Mutation>, ReadSet) {
         let inner = self.inner.lock();
-        let mutation = |key: &Bytes| Mutation { key: key.clone(), update: inner.writes[key].clone() };
+        let mutation = |key: &Bytes| Mutation { key: key.clone(), update: inner.update_of(key) };
         let mutations = inner.order.iter().map(mutation).collect();
         let (keys, intervals) = (inner.read_keys.iter().cloned().collect(), inner.read_intervals.clone());
-        (mutations, inner.expiries.clone(), ReadSet { keys, intervals })
+        (mutations, ReadSet { keys, intervals })
     }
 
     /// The outcome of a transaction without writes.

@@ -13,9 +13,6 @@
 //!  └ conflicts          whether to run again, and whether to reserve (pure)
 //! ```
 //!
-//! The runner works on the node's error type. Its parameter `E` is the type that the backend and the caller use: the
-//! released one for the client, and the node's for a session, whose errors are therefore never converted.
-//!
 //! # Invariants
 //!
 //! - All reads of a transaction, concurrent ones included, use the snapshot that the first one took.
@@ -38,10 +35,10 @@ mod snapshot;
 mod tests;
 mod transaction;
 
-pub use backend::{Backend, BackendError, Reply, ScanPage};
+pub use backend::{Backend, Reply, ScanPage};
 pub use commit::is_conflict;
 pub use options::TransactionOptions;
 pub use request::{Commit, CommitAttempts};
-pub use run::{run, run_on};
+pub use run::run;
 pub use snapshot::{Snapshot, snapshot};
 pub use transaction::{Transaction, TransactionContents, begin};

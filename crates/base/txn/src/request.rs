@@ -1,13 +1,11 @@
 //! A commit as a backend receives it, and the record of its attempts.
 
-use std::collections::BTreeMap;
+use std::mem::take;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-use bytes::Bytes;
-use drover_types::{Error, Mutation, ReadSet, Reason, Timestamp, TxnId, Update};
+use drover_types::{Error, Mutation, ReadSet, Reason, Timestamp, TxnId, TxnUpdate};
 use drover_wire::{CommitRequest, checked_put};
-use futures::TryFutureExt;
 
 /// A transaction to commit.
 #[derive(Debug)]
@@ -19,8 +17,6 @@ pub struct Commit {
     pub start_ts: Timestamp,
     /// The writes, of which there is at least one. The first key is the primary.
     pub mutations: Vec<Mutation>,
-    /// The absolute expiry of the puts that have one.
-    pub expiries: BTreeMap<Bytes, Timestamp>,
     /// The read set.
     pub reads: ReadSet,
     /// The attempts so far.
@@ -33,16 +29,7 @@ impl Commit {
     /// # Errors
     /// `INVALID_ARGUMENT` for an expiry that is out of range, or an error from `send`. After an attempt with an unknown
     /// outcome, only an error that decides the whole transaction is definite.
-    pub async fn send_once<F>(self, send: impl FnOnce(CommitRequest) -> F) -> Result<Timestamp, drover_types::Error>
-    where
-        F: Future<Output = Result<Timestamp, drover_types::Error>>,
-    {
-        Ok(self.attempt(|request| send(request).err_into()).await?)
-    }
-
-    /// Like [`Commit::send_once`], with the node's error type.
-    #[doc(hidden)]
-    pub async fn attempt<F>(self, send: impl FnOnce(CommitRequest) -> F) -> Result<Timestamp, Error>
+    pub async fn send_once<F>(self, send: impl FnOnce(CommitRequest) -> F) -> Result<Timestamp, Error>
     where
         F: Future<Output = Result<Timestamp, Error>>,
     {
@@ -52,12 +39,13 @@ impl Commit {
     }
 
     fn next_attempt(self) -> Result<CommitRequest, Error> {
-        let Self { id, start_ts, mut mutations, expiries, reads, attempts } = self;
-        for Mutation { key, update } in &mut mutations {
-            if let Update::Put { value, ttl_ms } = update {
-                let ttl_ms = ttl_ms.map(|ttl_ms| ttl_ms.max(1));
-                *update = checked_put(std::mem::take(value), ttl_ms, expiries.get(key).copied())?;
-            }
+        let Self { id, start_ts, mut mutations, reads, attempts } = self;
+        for Mutation { update, .. } in &mut mutations {
+            *update = match update {
+                TxnUpdate::Put { value, ttl_ms } => checked_put(take(value), ttl_ms.map(|ms| ms.max(1)), None)?,
+                TxnUpdate::PutUntil { value, expire_at } => checked_put(take(value), None, Some(*expire_at))?,
+                TxnUpdate::Delete | TxnUpdate::Atomic(_) => continue,
+            };
         }
         let number = attempts.count() + 1;
         attempts.record(number);

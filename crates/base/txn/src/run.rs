@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::commit::RunOutcome;
 use crate::conflicts::Conflicts;
-use crate::{Backend, BackendError, Transaction, TransactionOptions};
+use crate::{Backend, Transaction, TransactionOptions};
 
 /// Timeout for releasing a reservation, which otherwise ends with its lease.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -33,21 +33,7 @@ pub async fn run<T, E, W, F>(backend: Arc<dyn Backend>, options: TransactionOpti
 where
     W: Fn(Transaction) -> F,
     F: Future<Output = Result<T, E>>,
-    E: From<drover_types::Error>,
-{
-    run_on(backend, options, work).await
-}
-
-/// Like [`run()`], for a backend with either error type.
-pub async fn run_on<B, T, E, F>(
-    backend: Arc<dyn Backend<B>>,
-    options: TransactionOptions,
-    work: impl Fn(Transaction<B>) -> F,
-) -> Result<T, E>
-where
-    B: BackendError,
-    F: Future<Output = Result<T, E>>,
-    E: From<B>,
+    E: From<Error>,
 {
     let began = Instant::now();
     let due = began + backend.timeout();
@@ -58,7 +44,7 @@ where
         let reservation = wanted.take().map(|(keys, lease)| Reservation::new(transaction.id, keys, lease));
         let reserved = reservation.is_some();
         if let Some(reservation) = &reservation {
-            // Reservations are advisory, and nodes of release 0.2 lack the call, so a failure does not end the run.
+            // Reservations are advisory, so a failure does not end the run.
             let _ = backend.reserve(reservation.clone(), remaining()).await;
         }
         let started = Instant::now();
@@ -87,12 +73,12 @@ where
     };
     let unit = if conflicts.runs == 1 { "run" } else { "runs" };
     let conflict = conflict.reworded(|message| format!("{message} (after {} {unit})", conflicts.runs));
-    Err(E::from(B::from(conflict)))
+    Err(conflict.into())
 }
 
-impl<B: BackendError> Transaction<B> {
+impl Transaction {
     /// Awaits the caller's `work` on this transaction, then commits.
-    async fn finish_run<T, E: From<B>>(&self, work: impl Future<Output = Result<T, E>>) -> Result<T, RunError<E>> {
+    async fn finish_run<T, E: From<Error>>(&self, work: impl Future<Output = Result<T, E>>) -> Result<T, RunError<E>> {
         let done = work.await.map_err(|error| {
             let mut inner = self.inner.lock();
             match inner.stale.take() {
@@ -105,9 +91,9 @@ impl<B: BackendError> Transaction<B> {
             RunOutcome::Committed(_) => Ok(done),
             RunOutcome::Conflict(error) => Err(RunError::Conflict(error)),
             RunOutcome::Failed(error) if error.reason == Reason::Timeout && !error.is_unknown() => {
-                Err(RunError::TimedOut(E::from(B::from(error))))
+                Err(RunError::TimedOut(error.into()))
             }
-            RunOutcome::Failed(error) => Err(RunError::Failed(E::from(B::from(error)))),
+            RunOutcome::Failed(error) => Err(RunError::Failed(error.into())),
         }
     }
 }

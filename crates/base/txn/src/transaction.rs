@@ -11,15 +11,15 @@ use tokio::time::Instant;
 
 use crate::buffer::Buffer;
 use crate::merge::{Merge, page_rows};
-use crate::{Backend, BackendError, CommitAttempts};
+use crate::{Backend, CommitAttempts};
 
 /// An open transaction. Clones refer to the same transaction.
 ///
 /// Its writes are visible only to its own reads and scans until it commits. If data that it read changes before the
 /// commit, the commit fails and the transaction must run again.
 #[derive(Debug, Clone)]
-pub struct Transaction<E = drover_types::Error> {
-    pub(crate) backend: Arc<dyn Backend<E>>,
+pub struct Transaction {
+    pub(crate) backend: Arc<dyn Backend>,
     /// Deadline for the whole transaction. If `None`, the backend's timeout applies to each call.
     pub(crate) due: Option<Instant>,
     pub(crate) id: TxnId,
@@ -51,8 +51,8 @@ pub fn begin(backend: Arc<dyn Backend>, start_ts: Option<Timestamp>) -> Transact
     Transaction::new(backend, start_ts, None)
 }
 
-impl<E: BackendError> Transaction<E> {
-    pub(crate) fn new(backend: Arc<dyn Backend<E>>, start_ts: Option<Timestamp>, due: Option<Instant>) -> Self {
+impl Transaction {
+    pub(crate) fn new(backend: Arc<dyn Backend>, start_ts: Option<Timestamp>, due: Option<Instant>) -> Self {
         let inner = Arc::new(Mutex::new(Buffer { start_ts, ..Buffer::default() }));
         let (first_read, committing, sent) = Default::default();
         Self { id: backend.new_id(), backend, due, inner, first_read, committing, sent }
@@ -113,7 +113,7 @@ impl<E: BackendError> Transaction<E> {
     ///
     /// # Errors
     /// Always definite.
-    pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, E> {
+    pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, Error> {
         let mut values = self.batch_get([key.into()]).await?;
         Ok(values.pop().flatten())
     }
@@ -122,7 +122,10 @@ impl<E: BackendError> Transaction<E> {
     ///
     /// # Errors
     /// Always definite.
-    pub async fn batch_get(&self, keys: impl IntoIterator<Item = impl Into<Bytes>>) -> Result<Vec<Option<Bytes>>, E> {
+    pub async fn batch_get(
+        &self,
+        keys: impl IntoIterator<Item = impl Into<Bytes>>,
+    ) -> Result<Vec<Option<Bytes>>, Error> {
         let keys: Vec<Bytes> = keys.into_iter().map(Into::into).collect();
         let mut found: BTreeMap<Bytes, Option<Bytes>> = BTreeMap::new();
         {
@@ -148,7 +151,7 @@ impl<E: BackendError> Transaction<E> {
     ///
     /// # Errors
     /// Always definite.
-    pub async fn scan(&self, interval: Interval, reverse: bool, limit: usize) -> Result<Vec<(Bytes, Bytes)>, E> {
+    pub async fn scan(&self, interval: Interval, reverse: bool, limit: usize) -> Result<Vec<(Bytes, Bytes)>, Error> {
         let (start_ts, _snapshot_lock) = self.read_at().await;
         let own = {
             let inner = self.inner.lock();
@@ -167,6 +170,7 @@ impl<E: BackendError> Transaction<E> {
             reverse,
             keys_only: false,
             count_only: false,
+            prefixes_only: false,
             limits: ScanLimits { rows, bytes: 0 },
             cursor: None,
             options: ReadOptions { read_ts: start_ts, timeout_ms: None },
@@ -214,7 +218,7 @@ impl<E: BackendError> Transaction<E> {
     }
 
     /// Buffers a put that expires at the cluster time `expire_at`. If that time has come by the commit, the key is
-    /// deleted. The commit is refused below cluster version 0.3, and if `expire_at` is zero or after the year 4199.
+    /// deleted. The commit is refused if `expire_at` is zero or after the year 4199.
     pub fn put_until(&self, key: impl Into<Bytes>, value: impl Into<Bytes>, expire_at: Timestamp) {
         let (key, mut inner) = (key.into(), self.inner.lock());
         inner.write(key.clone(), Update::Put { value: value.into(), ttl_ms: None });
@@ -243,13 +247,13 @@ impl<E: BackendError> Transaction<E> {
     ///
     /// # Errors
     /// Definite. [`Expectation::Version`] is refused for a key that this transaction wrote, which has no version yet.
-    pub async fn update_if(&self, key: impl Into<Bytes>, expect: Expectation, update: Update) -> Result<bool, E> {
+    pub async fn update_if(&self, key: impl Into<Bytes>, expect: Expectation, update: Update) -> Result<bool, Error> {
         let key = key.into();
         let own = self.inner.lock().writes.get(&key).map(value_of);
         let holds = match (&expect, own) {
             (Expectation::Version(_), Some(_)) => {
                 let message = "a key that the transaction has written has no version yet; nothing was changed";
-                return Err(Error::definite(Reason::InvalidArgument, message).into());
+                return Err(Error::definite(Reason::InvalidArgument, message));
             }
             (Expectation::Version(wanted), None) => {
                 self.version(&key).await?.is_some_and(|version| version.commit_ts == *wanted)
@@ -264,7 +268,7 @@ impl<E: BackendError> Transaction<E> {
         Ok(holds)
     }
 
-    async fn or_get(&self, own: Option<Option<Bytes>>, key: &Bytes) -> Result<Option<Bytes>, E> {
+    async fn or_get(&self, own: Option<Option<Bytes>>, key: &Bytes) -> Result<Option<Bytes>, Error> {
         match own {
             Some(value) => Ok(value),
             None => self.get(key.clone()).await,
@@ -273,12 +277,12 @@ impl<E: BackendError> Transaction<E> {
 
     /// Reads a key's version in the snapshot, ignoring the transaction's own writes.
     #[doc(hidden)]
-    pub async fn version(&self, key: &Bytes) -> Result<Option<Versioned>, E> {
+    pub async fn version(&self, key: &Bytes) -> Result<Option<Versioned>, Error> {
         Ok(self.read_snapshot(std::slice::from_ref(key)).await?.pop().flatten())
     }
 
     /// Reads `keys` from the snapshot and adds them to the read set.
-    async fn read_snapshot(&self, keys: &[Bytes]) -> Result<Vec<Option<Versioned>>, E> {
+    async fn read_snapshot(&self, keys: &[Bytes]) -> Result<Vec<Option<Versioned>>, Error> {
         let (start_ts, _snapshot_lock) = self.read_at().await;
         let read = self.backend.read_keys(keys.to_vec(), start_ts, self.timeout());
         let (versions, read_ts) = self.record_failure(read.await)?;
@@ -289,15 +293,11 @@ impl<E: BackendError> Transaction<E> {
     }
 
     /// Records the failures that the retry loop acts on. It cannot inspect the caller's own error type.
-    fn record_failure<T>(&self, read: Result<T, E>) -> Result<T, E> {
-        read.map_err(|error| {
-            let error: Error = error.into();
-            match error.reason {
-                Reason::SnapshotTooOld => self.inner.lock().stale = Some(error.clone()),
-                Reason::Timeout => self.inner.lock().timed_out = true,
-                _ => {}
-            }
-            error.into()
+    fn record_failure<T>(&self, read: Result<T, Error>) -> Result<T, Error> {
+        read.inspect_err(|error| match error.reason {
+            Reason::SnapshotTooOld => self.inner.lock().stale = Some(error.clone()),
+            Reason::Timeout => self.inner.lock().timed_out = true,
+            _ => {}
         })
     }
 }

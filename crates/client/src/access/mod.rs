@@ -239,9 +239,8 @@ impl Client {
         let me = self.who_am_i().await?;
         let (own, others): (Vec<_>, Vec<_>) =
             users.iter().partition(|user| me.enforced && Some(&user.name) == me.user.as_ref());
-        let partial = |error: Error| Error {
-            message: format!("{}; earlier users and roles may have been imported", error.message),
-            ..error
+        let partial = |error: Error| {
+            error.reworded(|message| format!("{message}; earlier users and roles may have been imported"))
         };
         for role in &roles {
             self.change_role(AccessEdit::Put, role).await.map_err(partial)?;

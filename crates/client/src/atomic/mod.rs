@@ -1,14 +1,13 @@
 //! Increment, append and swap, which the cluster evaluates, so that concurrent ones do not conflict.
 //!
-//! A cluster below version 0.4 refuses them, and the client then runs the equivalent update. As there, a new write
-//! starts only when the previous one can no longer apply.
+//! As in an update, a new write starts only when the previous one can no longer apply.
 
 mod operation;
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_types::{Detail, Error, Idempotency, Reason, Versioned};
+use drover_types::{Error, Idempotency, Reason, Versioned};
 use operation::unexpected;
 pub use operation::{Atomic, AtomicAnswer};
 use tokio::time::Instant;
@@ -99,7 +98,7 @@ impl Client {
             before_write(&id);
             match writer.send_atomic(&key, &op, &idempotency, false).await {
                 Err(error) if error.is_unknown() => {
-                    if Box::pin(id.settle(&rest(), &key, error.into())).await?.is_some() {
+                    if Box::pin(id.settle(&rest(), &key, error)).await?.is_some() {
                         // A retry returns the recorded result.
                         let recorded = rest().send_atomic(&key, &op, &idempotency, true).await;
                         return recorded.map_err(|error| result_lost(&id, &error));
@@ -108,11 +107,7 @@ impl Client {
                 Err(error) if error.reason == Reason::IdempotencyExpired => {
                     Box::pin(rest().wait_for_timestamp()).await?;
                 }
-                Err(error) if may_be_unsupported(&error) => {
-                    let updated = Box::pin(rest().update_with(key, |current| op.edit(current), before_write)).await?;
-                    return op.answer(updated);
-                }
-                result => return Ok(result.inspect(|answer| this.inner.observe_timestamp(answer.commit_ts()))?),
+                result => return result.inspect(|answer| this.inner.observe_timestamp(answer.commit_ts())),
             }
             runs += 1;
             this.pause_after(runs, remaining()).await?;
@@ -120,7 +115,7 @@ impl Client {
     }
 
     /// Sends an atomic operation with the caller's idempotency key. A later call with the same arguments changes
-    /// nothing and returns the original result. Needs cluster version 0.4.
+    /// nothing and returns the original result.
     ///
     /// # Errors
     /// See [`Client::write`].
@@ -134,7 +129,7 @@ impl Client {
         let key = key.into();
         this.check(|limits| op.check(&key, limits))?;
         this.inner.check_id(&idempotency.key)?;
-        Ok(this.send_atomic(&key, &op, idempotency, true).await?)
+        this.send_atomic(&key, &op, idempotency, true).await
     }
 
     async fn send_atomic(
@@ -143,20 +138,15 @@ impl Client {
         op: &Atomic,
         idempotency: &Idempotency,
         foreign_key: bool,
-    ) -> Result<AtomicAnswer, drover_types::Error> {
+    ) -> Result<AtomicAnswer, Error> {
         let call = op.call(key.clone(), idempotency);
         let pending = PendingCall { call, key: key.clone(), class: Class::NamedWrite, foreign_key, sent: None };
-        Ok(AtomicAnswer::decode(self.inner.drive(self.in_keyspace(pending), self.due()).await?)?)
+        AtomicAnswer::decode(self.inner.drive(self.in_keyspace(pending), self.due()).await?)
     }
 }
 
-/// A node of an earlier release takes the call for a malformed one. If an argument is invalid, the update says so too.
-fn may_be_unsupported(error: &drover_types::Error) -> bool {
-    error.reason == Reason::InvalidArgument || error.is(Detail::AtomicsUnsupported)
-}
-
 /// A definite error would tell the caller that nothing was changed.
-fn result_lost(id: &WriteId, error: &drover_types::Error) -> Error {
+fn result_lost(id: &WriteId, error: &Error) -> Error {
     let message =
         format!("the write ({id}) was applied, but fetching its result failed with {}; read the key", error.name());
     Error::unknown(Reason::TimeoutIndefinite, message)

@@ -1,4 +1,4 @@
-//! An atomic operation as a call, and as the equivalent update. Does no I/O.
+//! An atomic operation as a call, and its result. Does no I/O.
 
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use drover_wire::proto::v1::session_answer::Answer;
 use drover_wire::proto::v1::session_call::Call;
 use drover_wire::proto::v1::{self};
 
+use crate::Class;
 use crate::drive::malformed;
 use crate::request::{millis, write_options};
-use crate::{Class, Edit, Updated};
 
 /// A change that the cluster computes from a key's current value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,26 +55,6 @@ impl Atomic {
             Self::Append { value, .. } => Call::Append(v1::AppendValueRequest { key, value, ttl_ms, options }),
             Self::Swap { value, .. } => Call::Swap(v1::SwapRequest { key, value, ttl_ms, options }),
         }
-    }
-
-    pub(super) fn edit(&self, current: Option<&Versioned>) -> Result<Edit, Error> {
-        Ok(match (self.clone(), current) {
-            (Self::Increment { by, ttl }, _) => Edit::increment(current, by, ttl)?.0,
-            (Self::Append { value, .. }, Some(current)) => Edit::Put([current.value.clone(), value].concat().into()),
-            (Self::Append { value, ttl } | Self::Swap { value, ttl }, _) => Edit::PutTtl(value, ttl),
-        })
-    }
-
-    /// The result of an update by [`Atomic::edit`].
-    pub(super) fn answer(&self, Updated { previous, value, commit_ts }: Updated) -> Result<AtomicAnswer, Error> {
-        let (commit_ts, value) = commit_ts.zip(value).expect("every edit of an atomic operation is a put");
-        Ok(match *self {
-            Self::Increment { by, ttl } => {
-                AtomicAnswer::Incremented { commit_ts, count: Edit::increment(previous.as_ref(), by, ttl)?.1 }
-            }
-            Self::Append { .. } => AtomicAnswer::Appended { commit_ts, length: value.len() as u64 },
-            Self::Swap { .. } => AtomicAnswer::Swapped { commit_ts, previous },
-        })
     }
 }
 

@@ -49,7 +49,7 @@ impl Claim {
                 }
                 Err(cause) => {
                     let message = format!("the lock may be blocked for one TTL; try again; last error: {cause}");
-                    return Err(Error::unknown(Reason::TimeoutIndefinite, message));
+                    return Err(Error::unknown(Reason::TimeoutIndefinite, message).caused_by(&cause));
                 }
             },
             Err(error) => return Err(error),

@@ -11,7 +11,7 @@ use drover_wire::proto::v1::{ReserveRequest, TxnCommitRequest};
 use drover_wire::{ScanPageRequest, encode_key_range, encode_reservation, encode_txn_id};
 use tokio::time::Instant;
 
-use crate::diagnosis::LostMajority;
+use crate::diagnosis::MajorityReport;
 use crate::drive::{PendingCall, malformed};
 use crate::request::encode_mutation;
 use crate::{Class, Client, Decision, History, Scan, ScanQuery, decide};
@@ -42,7 +42,7 @@ impl Backend for Client {
     }
 
     fn read_page(&self, request: ScanPageRequest, timeout: Duration) -> Reply<'_, ScanPage> {
-        let ScanPageRequest { interval, reverse, keys_only, count_only, limits, cursor, options } = request;
+        let ScanPageRequest { interval, reverse, keys_only, count_only, limits, cursor, options, .. } = request;
         let query = ScanQuery { interval, at: options.read_ts, reverse, keys_only, count_only, limit: 0, page: limits };
         Box::pin(async move {
             let (page, cursor) = Scan::new(self.with_deadline(timeout), query).page_at(cursor).await?;
@@ -55,12 +55,12 @@ impl Backend for Client {
     }
 
     fn commit(&self, commit: Commit, timeout: Duration) -> Reply<'_, Timestamp> {
-        let Commit { id, start_ts, mutations, expiries, reads, attempts, .. } = commit;
+        let Commit { id, start_ts, mutations, reads, attempts, .. } = commit;
         let call = Call::Commit(TxnCommitRequest {
             txn_id: encode_txn_id(id),
             attempt: 1,
             start_ts: start_ts.raw(),
-            mutations: mutations.iter().map(|one| encode_mutation(one, expiries.get(&one.key))).collect(),
+            mutations: mutations.iter().map(encode_mutation).collect(),
             read_keys: reads.keys,
             read_ranges: reads.intervals.iter().map(encode_key_range).collect(),
             timeout_ms: 0,
@@ -96,7 +96,7 @@ impl Backend for Client {
 impl Client {
     /// Fetches a timestamp that a write needs first. Retries as the write would, instead of asking each node once.
     pub(crate) async fn wait_for_timestamp(&self) -> Result<Timestamp, Error> {
-        let (due, mut history, mut majority) = (self.due(), History::default(), LostMajority::default());
+        let (due, mut history, mut majority) = (self.due(), History::default(), MajorityReport::default());
         let remaining = || due.saturating_duration_since(Instant::now());
         loop {
             let error = match self.with_deadline(remaining()).now().await {
@@ -104,10 +104,10 @@ impl Client {
                 Err(error) => error,
             };
             history.attempts += 1;
-            majority.observe(&error.clone().into());
+            majority.observe(&error);
             match decide(&self.inner.settings.retry, Class::Read, history, error, remaining(), rand::random()) {
                 Decision::Retry { after } => tokio::time::sleep(after).await,
-                Decision::Fail(error) => return Err(majority.explain(error.into()).into()),
+                Decision::Fail(error) => return Err(majority.explain(error)),
             }
         }
     }

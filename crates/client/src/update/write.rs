@@ -101,8 +101,8 @@ impl WriteId {
                 Err(error) => error,
             },
         };
-        let message = format!("{}; settling the write ({self}) failed with {}", unknown.message, failure.name());
-        Err(Error { message, ..unknown })
+        Err(unknown
+            .reworded(|message| format!("{message}; settling the write ({self}) failed with {}", failure.name())))
     }
 }
 

@@ -141,7 +141,7 @@ impl Feed {
     /// Schedules the next subscription, or returns the error if no node would accept one.
     fn retry(&mut self, error: Error) -> Result<(), Error> {
         self.unsubscribe();
-        if self.client.inner.caller.has_newer_token(&error.clone().into(), self.epoch) {
+        if self.client.inner.caller.has_newer_token(&error, self.epoch) {
             self.due = Instant::now();
             return Ok(());
         }

@@ -148,7 +148,7 @@ pub async fn wait_for_planner<T>(
             Err(error) if error.is_transient() || error.reason == Reason::Timeout => {}
             Err(error) => {
                 let message = format!("the change has started, but cannot be followed ({})", error.message);
-                return Err(Error::unknown(error.reason, message));
+                return Err(Error::unknown(error.reason, message).caused_by(&error));
             }
         }
         if asked.elapsed() >= PLAN_INTERVAL {

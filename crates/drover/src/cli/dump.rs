@@ -200,12 +200,11 @@ fn explain(error: Error, rows: u64) -> anyhow::Error {
     if error.reason != Reason::SnapshotTooOld || rows == 0 {
         return error.into();
     }
-    let message = format!(
-        "{}\nthe dump stopped after {rows} rows; if its snapshot expired for lack of a hold, raise \
-         storage.gc_retention_ms on all nodes, or dump smaller ranges",
-        error.message
+    let advice = format!(
+        "the dump stopped after {rows} rows; if its snapshot expired for lack of a hold, raise \
+         storage.gc_retention_ms on all nodes, or dump smaller ranges"
     );
-    Error { message, ..error }.into()
+    error.reworded(|message| format!("{message}\n{advice}")).into()
 }
 
 #[cfg(test)]

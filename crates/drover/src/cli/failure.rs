@@ -177,7 +177,7 @@ mod tests {
             "exit_code": 4,
         });
         assert_eq!(shown(&anyhow::Error::from(refused).context("line 3")), expect);
-        let over_quota = Error::definite(Reason::DiskFull, "keyspace q is over its quota");
+        let over_quota = Error::definite(Reason::DiskFull, "full").with_detail(drover_client::Detail::OverQuota);
         assert_eq!(shown(&over_quota.into())["error"]["detail"], "OVER_QUOTA");
         let usage = json!({ "error": { "certainty": "definite", "retry": "no", "message": "not so" }, "exit_code": 2 });
         assert_eq!(shown(&UsageError("not so".to_owned()).into()), usage);

@@ -180,8 +180,8 @@ impl Global {
 fn endpoint_error(error: Error) -> anyhow::Error {
     match error.reason {
         Reason::InvalidArgument => UsageError(error.message).into(),
-        Reason::Unavailable if drover_types::Error::from(error.clone()).is(Detail::NoEndpointResponded) => {
-            Error { message: error.message + ENDPOINTS_ADVICE, ..error }.into()
+        Reason::Unavailable if error.is(Detail::NoEndpointResponded) => {
+            error.reworded(|message| format!("{message}{ENDPOINTS_ADVICE}")).into()
         }
         _ => error.into(),
     }

@@ -381,7 +381,7 @@ fn dump_treats_a_broken_pipe_as_success() {
     BufReader::new(child.stdout.take().unwrap()).read_line(&mut first).unwrap();
     let ended = child.wait_with_output().unwrap();
     assert!(first.starts_with("k00000\t"));
-    // This server, like release 0.2, has no holds.
+    // This server has no holds.
     assert!(err(&ended).starts_with("warning: the dump has no hold"), "{}", err(&ended));
     assert_eq!((code(&ended), err(&ended).lines().count()), (0, 1));
 }

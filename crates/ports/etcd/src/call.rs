@@ -14,7 +14,7 @@ use crate::held::HeldRows;
 use crate::{Error, Result, Store, View, pb};
 
 /// A transaction on stored keys.
-pub type Transaction = drover_txn::Transaction<drover_types::Error>;
+pub type Transaction = drover_txn::Transaction;
 
 pub(crate) type Requests<T> = BoxStream<'static, Result<T>>;
 pub(crate) type Responses<T> = BoxStream<'static, Result<T>>;
@@ -117,7 +117,7 @@ impl Call {
         let backend = self.session.backend(self.store.attachment.id(), self.timeout())?;
         let options = TransactionOptions { max_runs: u32::MAX, ..TransactionOptions::default() };
         let (work, held_before) = (&work, self.held.lock().bytes);
-        let (done, txn, start_ts) = drover_txn::run_on(backend, options, |txn: Transaction| async move {
+        let (done, txn, start_ts) = drover_txn::run(backend, options, |txn: Transaction| async move {
             // The previous attempt's rows have been dropped, so this attempt reuses their memory charge.
             self.held.lock().bytes = held_before;
             self.held.lock().deferred.iter_mut().for_each(Vec::clear);

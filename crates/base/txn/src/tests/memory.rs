@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_types::{Entry, Error, Reason, Reservation, Timestamp, TxnId, Update, Versioned};
+use drover_types::{Entry, Error, Reason, Reservation, Timestamp, TxnId, TxnUpdate, Versioned};
 use drover_wire::{CommitRequest, ScanPageRequest};
 use parking_lot::Mutex;
 
@@ -18,7 +18,7 @@ pub struct Memory(pub Mutex<State>);
 #[derive(Debug, Default)]
 pub struct State {
     clock: u64,
-    versions: BTreeMap<Bytes, BTreeMap<Timestamp, Update>>,
+    versions: BTreeMap<Bytes, BTreeMap<Timestamp, TxnUpdate>>,
     committed: BTreeMap<TxnId, Timestamp>,
     /// The errors of the next calls. An unknown one replaces the response of a call that took effect.
     pub faults: VecDeque<Error>,
@@ -34,10 +34,11 @@ impl State {
 
     fn get(&self, key: &Bytes, at: Timestamp) -> Option<Versioned> {
         match self.versions.get(key)?.range(..=at).next_back()? {
-            (&commit_ts, Update::Put { value, .. }) => {
+            (&commit_ts, TxnUpdate::Put { value, .. } | TxnUpdate::PutUntil { value, .. }) => {
                 Some(Versioned { value: value.clone(), commit_ts, expire_at: None })
             }
-            (_, Update::Delete) => None,
+            (_, TxnUpdate::Delete) => None,
+            (_, TxnUpdate::Atomic(_)) => unreachable!("a `Transaction` buffers no atomic operation"),
         }
     }
 
@@ -86,7 +87,7 @@ impl Memory {
             .versions
             .entry(key.into())
             .or_default()
-            .insert(commit_ts, Update::Put { value: value.into(), ttl_ms: None });
+            .insert(commit_ts, TxnUpdate::Put { value: value.into(), ttl_ms: None });
     }
 
     fn call<T>(&self, call: impl FnOnce(&mut State) -> Result<T, Error> + Send + 'static) -> Reply<'_, T> {

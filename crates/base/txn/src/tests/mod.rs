@@ -5,7 +5,7 @@ mod memory;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_types::{Error, Interval, Reason, Timestamp, Update};
+use drover_types::{Error, Interval, Reason, Timestamp, TxnUpdate, Update};
 use memory::Memory;
 
 use crate::{Transaction, TransactionOptions, begin, run, snapshot};
@@ -130,16 +130,16 @@ async fn an_outcome_stays_unknown_until_a_repeated_commit_reaches_the_store() {
 async fn expiries_reach_a_node_in_its_own_form_or_are_refused() {
     let (store, at) = (store(&[]), Timestamp::from_raw(99));
     let put = |ttl_ms| Update::Put { value: "v".into(), ttl_ms: Some(ttl_ms) };
-    let until = Update::until("v".into(), at).unwrap();
-    let [valid, zero, huge_ttl] = [(); 3].map(|()| begin(store.clone(), None));
+    let until = TxnUpdate::PutUntil { value: "v".into(), expire_at: at };
+    let [valid, zero, too_late] = [(); 3].map(|()| begin(store.clone(), None));
     zero.put_until("a", "v", Timestamp::ZERO);
-    huge_ttl.write("a", until.clone());
-    for txn in [zero, huge_ttl] {
+    too_late.put_until("a", "v", Timestamp::from_raw(TxnUpdate::EXPIRIES.end));
+    for txn in [zero, too_late] {
         assert_eq!(txn.commit().await.unwrap_err().reason, Reason::InvalidArgument);
     }
     valid.put_until("a", "v", at);
     valid.write("b", put(0));
     valid.commit().await.unwrap();
     let sent = store.0.lock().commits.remove(0).mutations;
-    assert_eq!([&sent[0].update, &sent[1].update], [&until, &put(1)]);
+    assert_eq!([&sent[0].update, &sent[1].update], [&until, &put(1).into()]);
 }

@@ -23,7 +23,7 @@ pub enum Detail {
     NoEndpointResponded,
     /// The request failed because its node reaches no majority of a group.
     NoMajority(LostMajority),
-    /// These bytes of the message are an escaped route key, which the coordinator translates for its client.
+    /// These bytes of the message are an escaped route key, which the coordinator translates. Only nodes see this.
     Key(Range<usize>),
 }
 

@@ -185,6 +185,15 @@ mod tests {
     }
 
     #[test]
+    fn messages_keep_the_phrases_that_the_rust_client_of_0_7_looks_for() {
+        assert!(Error::unauthenticated("x").message.starts_with("not authenticated: "));
+        assert!(Error::permission_denied("x").message.starts_with("not allowed: "));
+        let lost = crate::LostMajority::new(NodeId(4), 1, 3, crate::GroupId(2));
+        let message = lost.explain(Error::definite(Reason::Timeout, "x")).message;
+        assert!(message.starts_with("no majority: node 4 reaches only 1 of the 3 replicas of group 2;"), "{message}");
+    }
+
+    #[test]
     fn a_denial_does_not_depend_on_its_wording() {
         assert!(Error::permission_denied("x").reworded(|_| "no".to_owned()).is_permission_denied());
         assert!(!Error::definite(Reason::FailedPrecondition, "not allowed: x").is_denial());

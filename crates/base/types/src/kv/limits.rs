@@ -103,8 +103,7 @@ impl Limits {
     ///
     /// # Errors
     /// The first limit exceeded; definite.
-    #[doc(hidden)]
-    pub fn check_operation(&self, kind: &WriteKind) -> Result<(), Error> {
+    pub fn check_write(&self, kind: &WriteKind) -> Result<(), Error> {
         match kind {
             WriteKind::Put { key, value, .. } => {
                 self.check_key(key)?;
@@ -136,8 +135,7 @@ impl Limits {
     ///
     /// # Errors
     /// The first limit it exceeds, a duplicate key, or bounds that are reversed; definite.
-    #[doc(hidden)]
-    pub fn check_mutations(&self, mutations: &[Mutation], reads: &ReadSet) -> Result<(), Error> {
+    pub fn check_txn(&self, mutations: &[Mutation], reads: &ReadSet) -> Result<(), Error> {
         let count = |what: &str, count: usize, limit: usize| match count > limit {
             true => Err(Error::definite(
                 Reason::BatchTooLarge,
@@ -239,7 +237,7 @@ mod tests {
             (vec![put("a", "1"), delete("a")], reads(&[]), Err(Reason::InvalidArgument)),
         ];
         for (mutations, reads, expect) in table {
-            let got = limits.check_mutations(&mutations, &reads).map_err(|error| error.reason);
+            let got = limits.check_txn(&mutations, &reads).map_err(|error| error.reason);
             assert_eq!(got, expect, "{mutations:?} {reads:?}");
         }
     }
@@ -260,7 +258,7 @@ mod tests {
             (WriteKind::Settle { key: vec![1; 6].into() }, Err(Reason::KeyTooLarge)),
         ];
         for (kind, expect) in table {
-            let got = limits.check_operation(&kind);
+            let got = limits.check_write(&kind);
             assert_eq!(got.clone().map_err(|e| e.reason), expect, "{kind:?}");
             if let Err(error) = got
                 && error.reason != Reason::KeyEmpty

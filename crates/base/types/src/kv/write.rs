@@ -43,7 +43,7 @@ pub enum WriteKind {
     Delete { key: Bytes },
     /// Write if the current value matches the expectation.
     CompareAndSet { key: Bytes, expect: Expectation, update: Update },
-    /// Write a value that apply derives from the current one. Since cluster version 0.4.
+    /// Write a value that apply derives from the current one.
     Atomic { key: Bytes, op: Box<AtomicOp> },
     /// Delete every live key in an interval. A client's interval may span the whole owned range. Before proposing, the
     /// leader narrows it to a bounded batch and sets `resume` to the start of the remainder.

@@ -1,7 +1,7 @@
-//! Atomic operations that lose a response, or that the cluster does not have yet.
+//! Atomic operations that lose a response.
 
+use drover_wire::proto::v1::IncrementResponse;
 use drover_wire::proto::v1::settle_response::Verdict;
-use drover_wire::proto::v1::{IncrementResponse, compare_and_set_request};
 
 use super::*;
 
@@ -32,38 +32,11 @@ async fn increment(errors: &[&Error], verdict: Verdict) -> Result<i64, Certainty
 
 #[tokio::test]
 async fn an_operation_gets_a_new_key_only_if_it_can_never_apply() {
-    let (lost, old_node) = (
-        Error::unknown(Reason::TimeoutIndefinite, "lost"),
-        Error::definite(Reason::InvalidArgument, "call is missing"),
-    );
+    let (lost, refused) =
+        (Error::unknown(Reason::TimeoutIndefinite, "lost"), Error::definite(Reason::FailedPrecondition, "refused"));
     assert_eq!(increment(&[&lost], Verdict::Applied).await, Ok(1));
     assert_eq!(increment(&[&lost], Verdict::Never).await, Ok(2));
     assert_eq!(increment(&[&lost], Verdict::Unspecified).await, Err(Certainty::Unknown));
-    assert_eq!(increment(&[&lost, &old_node], Verdict::Applied).await, Err(Certainty::Unknown));
+    assert_eq!(increment(&[&lost, &refused], Verdict::Applied).await, Err(Certainty::Unknown));
     assert_eq!(increment(&[&Error::unknown(Reason::IdempotencyExpired, "late")], Verdict::Applied).await, Ok(2));
-}
-
-#[tokio::test]
-async fn below_version_0_4_the_client_compares_and_sets() {
-    let value = std::sync::Mutex::new(bytes::Bytes::from("1"));
-    let script = script(move |call| {
-        let mut value = value.lock().unwrap();
-        let answer = match call {
-            Call::BatchGet(_) => {
-                let version = Some(Version { value: value.clone(), commit_ts: 5, expire_at: 0 });
-                Answer::BatchGet(BatchGetResponse { versions: vec![MaybeVersion { version }], read_ts: 6 })
-            }
-            Call::CompareAndSet(request) if let Some(compare_and_set_request::Update::Put(put)) = &request.update => {
-                *value = put.value.clone();
-                Answer::CompareAndSet(CompareAndSetResponse { succeeded: true, commit_ts: 8, current: None })
-            }
-            _ => return failed(&Error::definite(Reason::FailedPrecondition, "atomic operations need more")),
-        };
-        Action::Answer(answer, 0)
-    });
-    let server = Server::with_admin(1, Vec::new(), AdminResponses::default(), script).await;
-    let client = connect(&server).await;
-    assert_eq!(client.append("n", "2").await, Ok(2));
-    assert_eq!(client.swap("n", "5").await.unwrap().unwrap().value, "12");
-    assert_eq!(client.increment("n", 1).await, Ok(6));
 }

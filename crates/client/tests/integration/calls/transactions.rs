@@ -229,7 +229,7 @@ async fn a_timeout_caused_by_conflicts_names_the_conflict() {
         transaction.put("k", "v");
         Ok::<_, Error>(())
     };
-    // Like release 0.2, this server has no reservations.
+    // This server refuses every reservation.
     let error = client_without_retries(&server).await.transaction(work).await.unwrap_err();
     assert_eq!(error, Error::definite(Reason::TxnConflict, "hot changed (after 4 runs)"));
 }

@@ -16,8 +16,6 @@ async fn increment(
     let seen = Arc::clone(&writes);
     let script = script(move |call| {
         let answer = match (call, verdict) {
-            // As a node of release 0.3 does.
-            (Call::Increment(_), _) => return failed(&Error::definite(Reason::InvalidArgument, "call is missing")),
             (Call::BatchGet(_), _) => {
                 let value = if seen.load(Ordering::SeqCst) == 0 { "10" } else { "20" }.into();
                 let version = Some(Version { value, commit_ts: 5, expire_at });
@@ -37,8 +35,15 @@ async fn increment(
     });
     let server = Server::with_admin(1, Vec::new(), AdminResponses { aborted, ..Default::default() }, script).await;
     let builder = Client::builder().endpoints([server.endpoint()]).deadline(Duration::from_secs(60));
-    let sum = builder.retry(RetryPolicy::never()).connect().await.unwrap().increment("n", 1).await;
-    (sum.map_err(|error| error.certainty), writes.load(Ordering::SeqCst))
+    let client = builder.retry(RetryPolicy::never()).connect().await.unwrap();
+    let mut sum = 0;
+    let add = |current: Option<&drover_client::Versioned>| {
+        let (edit, count) = drover_client::Edit::increment(current, 1, None)?;
+        sum = count;
+        Ok::<_, Error>(edit)
+    };
+    let updated = client.update("n", add).await;
+    (updated.map(|_| sum).map_err(|error| error.certainty), writes.load(Ordering::SeqCst))
 }
 
 #[tokio::test]

@@ -70,8 +70,7 @@ impl Member {
         let anonymous = client.with_max_response_bytes(MAX_RESPONSE_BYTES);
         let (authenticated, newest, page_keys) = (RefCell::default(), Cell::new(0), Cell::new(16));
         let member = Self { name, timeout, anonymous, login, authenticated, cluster_id: 0, newest, page_keys };
-        let advise =
-            |error: Error| Error { message: format!("{}; nothing was changed; {advice}", error.message), ..error };
+        let advise = |error: Error| error.reworded(|message| format!("{message}; nothing was changed; {advice}"));
         let response = member.send(count_all()).await.map_err(|status| advise(member.error(status)))?;
         Ok(Self { cluster_id: response.header.unwrap_or_default().cluster_id, ..member })
     }

@@ -213,7 +213,7 @@ fn exceeded_limit(error: &Error) -> Option<&'static str> {
 /// Names the key that exceeds a limit.
 fn explain(stored: &Bytes, error: Error) -> Error {
     let Some(setting) = exceeded_limit(&error) else { return error };
-    let (row, why) = (show_row(stored), &error.message);
-    let message = format!("cannot store {row}: {why}; raise {setting} on all nodes, or delete the key from etcd");
-    Error { message, ..error }
+    let row = show_row(stored);
+    error
+        .reworded(|why| format!("cannot store {row}: {why}; raise {setting} on all nodes, or delete the key from etcd"))
 }

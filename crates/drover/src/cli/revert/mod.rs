@@ -370,7 +370,7 @@ fn explain(to: Timestamp, error: drover_backup::Error) -> anyhow::Error {
                 moment(to),
                 error.message
             );
-            Error { message, ..error }.into()
+            error.reworded(|_| message).into()
         }
         other => classify(other),
     }

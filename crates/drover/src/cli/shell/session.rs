@@ -187,7 +187,7 @@ impl Session {
             (true, Some(primary)) => Settle::Txn { id, primary }.add_to(error),
             _ => {
                 let advice = "the transaction is closed and wrote nothing; begin a new one";
-                Error { message: format!("{}\n{advice}", error.message), ..error }.into()
+                error.reworded(|message| format!("{message}\n{advice}")).into()
             }
         }
     }

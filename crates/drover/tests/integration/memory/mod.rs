@@ -195,6 +195,7 @@ impl Rows {
             WriteKind::DeleteRange { .. } | WriteKind::Settle { .. } | WriteKind::Txn(_) => {
                 unreachable!("decoded as other requests")
             }
+            WriteKind::Atomic { .. } => unreachable!("these tests send no atomic operation"),
         }
     }
 

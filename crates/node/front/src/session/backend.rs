@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_txn::{Backend, BackendError, Commit, Reply, ScanPage};
+use drover_txn::{Backend, Commit, Reply, ScanPage};
 use drover_types::{Error, KeyspaceId, Reason, Reservation, Timestamp, Versioned};
-use drover_wire::{Released, ScanPageRequest};
+use drover_wire::ScanPageRequest;
 use futures::TryFutureExt;
 
 use crate::{Answer, Request, Session};
@@ -19,20 +19,17 @@ struct InKeyspace {
 }
 
 impl Session {
-    /// The backend for [`drover_txn::run_on`]. Each read and the commit is a request of this session.
+    /// The backend for [`drover_txn::run()`]. Each read and the commit is a request of this session.
     /// Memory is charged only while a request runs, so the protocol must bound what a transaction keeps.
     ///
     /// # Errors
     /// If the node is still starting.
-    pub fn backend<E>(&self, keyspace: KeyspaceId, timeout: Option<Duration>) -> Result<Arc<dyn Backend<E>>, Error>
-    where
-        E: BackendError,
-    {
+    pub fn backend(&self, keyspace: KeyspaceId, timeout: Option<Duration>) -> Result<Arc<dyn Backend>, Error> {
         Ok(Arc::new(InKeyspace { session: self.clone(), keyspace, timeout: self.front()?.allowed(0, timeout) }))
     }
 }
 
-impl<E: BackendError> Backend<E> for InKeyspace {
+impl Backend for InKeyspace {
     fn timeout(&self) -> Duration {
         self.timeout
     }
@@ -42,35 +39,33 @@ impl<E: BackendError> Backend<E> for InKeyspace {
         keys: Vec<Bytes>,
         read_ts: Option<Timestamp>,
         timeout: Duration,
-    ) -> Reply<'_, (Vec<Option<Versioned>>, Timestamp), E> {
-        Box::pin(self.session.reader(self.keyspace, Some(timeout)).at(read_ts).get_all(keys).err_into())
+    ) -> Reply<'_, (Vec<Option<Versioned>>, Timestamp)> {
+        Box::pin(self.session.reader(self.keyspace, Some(timeout)).at(read_ts).get_all(keys))
     }
 
-    fn read_page(&self, scan: ScanPageRequest, timeout: Duration) -> Reply<'_, ScanPage, E> {
+    fn read_page(&self, mut scan: ScanPageRequest, timeout: Duration) -> Reply<'_, ScanPage> {
         Box::pin(async move {
-            let mut scan = scan.into_node();
             let page = self.session.reader(self.keyspace, Some(timeout)).page(&mut scan).await?;
             Ok(ScanPage::new(page.entries, scan.cursor, page.read_ts))
         })
     }
 
-    fn fresh_timestamp(&self, timeout: Duration) -> Reply<'_, Timestamp, E> {
-        Box::pin(self.session.next_timestamp(Some(timeout)).err_into())
+    fn fresh_timestamp(&self, timeout: Duration) -> Reply<'_, Timestamp> {
+        Box::pin(self.session.next_timestamp(Some(timeout)))
     }
 
-    fn commit(&self, commit: Commit, timeout: Duration) -> Reply<'_, Timestamp, E> {
-        let attempt = commit.attempt(move |request| async move {
-            let request = Request::Commit(request.into_node()).in_keyspace(self.keyspace);
+    fn commit(&self, commit: Commit, timeout: Duration) -> Reply<'_, Timestamp> {
+        Box::pin(commit.send_once(move |request| async move {
+            let request = Request::Commit(request).in_keyspace(self.keyspace);
             match self.session.run(request, Some(timeout)).await?.answer {
                 Answer::Committed(commit_ts) => Ok(commit_ts),
                 _ => Err(unexpected()),
             }
-        });
-        Box::pin(attempt.err_into())
+        }))
     }
 
-    fn reserve(&self, reservation: Reservation, timeout: Duration) -> Reply<'_, (), E> {
-        Box::pin(self.session.reserve_ranges(self.keyspace, reservation, Some(timeout)).map_ok(drop).err_into())
+    fn reserve(&self, reservation: Reservation, timeout: Duration) -> Reply<'_, ()> {
+        Box::pin(self.session.reserve_ranges(self.keyspace, reservation, Some(timeout)).map_ok(drop))
     }
 }
 

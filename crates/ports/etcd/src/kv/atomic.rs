@@ -50,7 +50,7 @@ pub(super) async fn put_all(call: &Call, request: &pb::TxnRequest) -> Result<Opt
     let (mutations, reads): (Vec<_>, _) = (puts.into_iter().map(mutation).collect(), ReadSet::default());
     // An atomic operation is slightly larger than a plain put, so a Txn that is too large here may still fit the
     // general path.
-    if limits.check_mutations(&mutations, &reads).is_err() || !attachment.has_version(IN_TRANSACTIONS_SINCE).await? {
+    if limits.check_txn(&mutations, &reads).is_err() || !attachment.has_version(IN_TRANSACTIONS_SINCE).await? {
         return Ok(None);
     }
     let committed = commit(call, call.now().await?.at, mutations, reads).await?;

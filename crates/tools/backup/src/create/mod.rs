@@ -244,7 +244,7 @@ impl Runner {
             )
         };
         Err(match error {
-            Error::Cluster(cause) => drover_client::Error::definite(cause.reason, explain(&cause.message)).into(),
+            Error::Cluster(cause) => cause.reworded(explain).with_certainty(drover_client::Certainty::Definite).into(),
             error => Error::Refused(explain(&error.to_string())),
         })
     }

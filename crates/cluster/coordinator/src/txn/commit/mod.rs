@@ -154,9 +154,9 @@ impl Coordinator {
             // A commit in one entry has no step between its timestamp and its decision to check the missing keyspaces.
             let has_others = !others.parts.is_empty() || !others.missing.is_empty();
             let is_chunked = (limits != *self.limits() && (has_many_ranges || has_others))
-                || self.limits().check_mutations(&request.mutations, &request.reads).is_err();
+                || self.limits().check_txn(&request.mutations, &request.reads).is_err();
             for part in others.parts.iter().map(|(_, part)| part).chain([&request]) {
-                limits.check_mutations(&part.mutations, &part.reads)?;
+                limits.check_txn(&part.mutations, &part.reads)?;
             }
             self.commit_checked((sender, keyspace), request, &others, not_after, is_chunked, deadline).await
         }
@@ -194,7 +194,7 @@ impl Coordinator {
         not_after: Option<Timestamp>,
         deadline: Instant,
     ) -> Result<Timestamp, Error> {
-        self.limits().check_mutations(&request.mutations, &request.reads)?;
+        self.limits().check_txn(&request.mutations, &request.reads)?;
         self.commit_checked((sender, keyspace), request, &OtherKeyspaces::default(), not_after, false, deadline).await
     }
 

@@ -113,7 +113,7 @@ async fn append(session: &Session, key: &'static str) -> Result<TxnId, Error> {
         txn.put(key, [&txn.get(key).await?.unwrap_or_default()[..], b"x"].concat());
         Ok(txn.id())
     };
-    drover_txn::run(session.transactions(DEFAULT, None)?, TransactionOptions::default(), work).await
+    drover_txn::run(session.backend(DEFAULT, None)?, TransactionOptions::default(), work).await
 }
 
 /// The outcome of every way in which a session reaches a key.
@@ -206,7 +206,7 @@ async fn a_session_reruns_conflicting_transactions_and_watches_each_commit() {
     }
     assert_eq!(values, ["x", "xx", "xxx", "xxxx"]);
 
-    let txn = drover_txn::begin(ada.transactions(DEFAULT, None).unwrap(), None);
+    let txn = drover_txn::begin(ada.backend(DEFAULT, None).unwrap(), None);
     txn.put("ada/new", "buffered");
     let rows = txn.scan(Interval::prefix("ada/"), false, 10).await.unwrap();
     assert_eq!(Vec::from_iter(rows.into_iter().map(|row| row.1)), ["xxxx", "buffered"]);
