@@ -10,18 +10,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::{Args, Parser, Subcommand};
 use drover_guards::CrashPoint;
-use drover_jepsen::analysis::{
-    Results, {self},
-};
+use drover_jepsen::analysis::{self, Results};
 use drover_jepsen::check::Valid;
-use drover_jepsen::matrix::{
-    Options, Part, Tier, {self},
-};
+use drover_jepsen::matrix::{self, Options, Part, Tier};
 use drover_jepsen::nemesis::{Activity, Fault, Probe, Target};
 use drover_jepsen::net::Net;
-use drover_jepsen::run::{
-    Paths, Test, {self},
-};
+use drover_jepsen::run::{self, Paths, Test};
 use drover_jepsen::{disk, selftest, serve};
 use tokio_util::sync::CancellationToken;
 

@@ -1,8 +1,8 @@
 //! The planner and its policy, and the lifecycle of groups and nodes. Changes need cluster version 0.3.
 
 use drover_types::{Error, GroupId, NodeId, RouteId};
+use drover_wire::proto::v1;
 use drover_wire::proto::v1::explain_request::Subject;
-use drover_wire::proto::v1::{self};
 
 use crate::Client;
 

@@ -1,9 +1,7 @@
 //! The id, the history and the time of a cluster. Any user may ask for them.
 
 use drover_types::{ClusterId, Error, Interval, Timestamp};
-use drover_wire::proto::v1::{
-    GetNodeStatusRequest, TxnBeginRequest, {self},
-};
+use drover_wire::proto::v1::{self, GetNodeStatusRequest, TxnBeginRequest};
 use drover_wire::{Ancestor, ClusterHistory, decode_history, encode_ancestors, encode_key_range};
 use tonic::{Code, Response, Status};
 

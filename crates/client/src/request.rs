@@ -6,9 +6,7 @@ use bytes::Bytes;
 use drover_types::{Error, Expectation, Idempotency, Mutation, Reason, Timestamp, TxnUpdate, Update, WriteKind};
 use drover_wire::encode_key_range;
 use drover_wire::proto::v1::session_call::Call;
-use drover_wire::proto::v1::{
-    compare_and_set_request, expectation, {self},
-};
+use drover_wire::proto::v1::{self, compare_and_set_request, expectation};
 
 /// The `Options` of a read.
 ///

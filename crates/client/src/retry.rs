@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Certainty, Error, Reason};
 
 /// How a client retries.

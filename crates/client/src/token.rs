@@ -4,9 +4,7 @@
 //! user could apply a write twice. A token ends with its user, so the rule also rejects a partly written file.
 
 use std::fs::File;
-use std::io::{
-    Read, {self},
-};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};

@@ -12,12 +12,8 @@ use anyhow::{Context, bail};
 use clap::{Arg, ArgAction, ArgMatches, Args, FromArgMatches, value_parser};
 use drover_config::{SHORT_FLAGS, Setting, ShortFlag, Sources, Startup};
 use drover_server::lifecycle::{Shutdown, abort_on_panic, finish_log, raise_open_files, start_logging};
-use drover_server::node::{
-    Resume, Stopped, {self},
-};
-use drover_server::start::{
-    StartError, StartOptions, {self},
-};
+use drover_server::node::{self, Resume, Stopped};
+use drover_server::start::{self, StartError, StartOptions};
 use drover_types::ClusterId;
 use futures::FutureExt;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};

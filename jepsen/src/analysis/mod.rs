@@ -35,9 +35,7 @@ use required::{never_happened, planner_work};
 pub(crate) use required::{never_moved, never_woken, without_action};
 use serde::{Deserialize, Serialize};
 
-use crate::check::{
-    Finding, Valid, Verdict, {self},
-};
+use crate::check::{self, Finding, Valid, Verdict};
 use crate::cluster::Exit;
 use crate::nemesis::{BOTH, NOT_REPLACED, Outcome, SECOND, WRONG, Work, points};
 use crate::ownership::Ownership;

@@ -154,9 +154,7 @@ fn has_expired(since: u64, ttl_ms: Option<u64>, at: u64) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use drover_checkers::history::Type::{
-        Info, Ok, {self},
-    };
+    use drover_checkers::history::Type::{self, Info, Ok};
     use drover_checkers::testing::sequence;
     use serde_json::{Value, json};
 

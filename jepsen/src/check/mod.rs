@@ -26,9 +26,7 @@ use std::time::Duration;
 
 pub use drover_checkers::Finding;
 use drover_checkers::history::{Event, Op, indices, may_have_happened, operations};
-use drover_checkers::isolation::{
-    Datatype, {self},
-};
+use drover_checkers::isolation::{self, Datatype};
 use drover_checkers::{Report, bank, register, timestamps};
 use drover_workloads::UNEXPECTED_VALUE;
 use serde::{Deserialize, Serialize};

@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use drover_checkers::Report;
 use drover_checkers::history::{Event, Op, operations};
-use drover_checkers::register::{
-    Action, Expect, Reply, {self},
-};
+use drover_checkers::register::{self, Action, Expect, Reply};
 use serde::Deserialize;
 
 use crate::workload::Kind;

@@ -12,9 +12,7 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use super::act::{ACTOR, other_voters};
-use super::crash::{
-    Scenario, {self},
-};
+use super::crash::{self, Scenario};
 use super::jobs::assist_job;
 use super::{Attempt, Fault, Nemesis, Outcome, Undo};
 

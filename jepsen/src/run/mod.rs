@@ -21,9 +21,7 @@ pub(crate) use after::check_sound;
 pub use after::{Comparisons, DIFFER, Interventions, LEFT};
 use after::{compare_replicas, compare_while_busy, nothing_left, wait_for_owners, wait_quiescent, wait_verified};
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use drover_checkers::history::{
-    Event, Recorder, {self},
-};
+use drover_checkers::history::{self, Event, Recorder};
 use rand::RngExt;
 use rounds::run_nemeses;
 use serde::{Deserialize, Serialize};
@@ -32,9 +30,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use worker::{Worker, hot_keys};
 
-use crate::analysis::{
-    Results, {self},
-};
+use crate::analysis::{self, Results};
 use crate::check::watch::Watched;
 use crate::cluster::{Cluster, Exit, Plan, READY_TIMEOUT};
 use crate::nemesis::{
@@ -42,12 +38,8 @@ use crate::nemesis::{
     prepare_planner, start_repairs, stop_planner,
 };
 use crate::net::Net;
-use crate::ownership::{
-    Ownership, {self},
-};
-use crate::routes::{
-    Maps, Row, {self},
-};
+use crate::ownership::{self, Ownership};
+use crate::routes::{self, Maps, Row};
 use crate::workload::{
     AwsClient, Clients, ETCD_KEYSPACE, EtcdClient, Generator, Kind, REDIS_KEYSPACE, RedisClient, S3Client, Watchers,
     age, bound_to, final_reads, set_splits, set_up, sparse,

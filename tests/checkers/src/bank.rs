@@ -181,9 +181,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::history::Type::{
-        Fail, Info, Invoke, Ok, {self},
-    };
+    use crate::history::Type::{self, Fail, Info, Invoke, Ok};
     use crate::testing::{history, sequence};
 
     /// Builds a read result from the first balances. The other accounts keep their initial balance.

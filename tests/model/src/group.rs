@@ -3,9 +3,7 @@
 
 use bytes::Bytes;
 use drover_fsm::codec::txn::{Lock, TxnMarker};
-use drover_fsm::gate::fence::{
-    Class, {self},
-};
+use drover_fsm::gate::fence::{self, Class};
 use drover_fsm::gate::txn::{LockStatus, Requester};
 use drover_fsm::gate::{composed, conditions, floor, idempotency, owner, txn};
 use drover_fsm::moving::{MoveRefusal, MoveStep, Stop, apply_step, note_tracked, tracked_ranges};
@@ -13,9 +11,7 @@ use drover_fsm::{
     GroupState, MoveCommand, OwnedInterval, ReadError, admit, advance_safe_point, gc_rules, join_intervals,
     may_become_visible, recheck_snapshot,
 };
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_mvcc::Stored;
 use drover_types::{
     Attempt, CatalogVersion, GroupId, Idempotency, Interval, JobId, Refusal, ShardId, Timestamp, TxnId, TxnRef, Update,

@@ -6,9 +6,7 @@ use std::convert::Infallible;
 use bytes::Bytes;
 use drover_fsm::codec::txn::{Lock, TxnMarker};
 use drover_fsm::moving::MovedRows;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_mvcc::{ExportBudget, ExportChunk, GcRules, RawRow, RowChecksum, RowKind, Stored, Tracking};
 use drover_types::{DataKey, Interval, JobId, LogicalKey, ShardId, Timestamp, TxnId, shard_prefix};
 

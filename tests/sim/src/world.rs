@@ -9,24 +9,16 @@ use drover_coordinator::Replica as Running;
 use drover_types::{GroupId, NodeId};
 use turmoil::{Builder, Sim};
 
-use crate::clients::{
-    Shared, {self},
-};
+use crate::clients::{self, Shared};
 use crate::history::History;
 use crate::machine;
 use crate::net::SimulatedNetwork;
 use crate::node::{Machine, NODES, name};
-use crate::plan::{
-    FAULTS_END, Fault, Planned, Trigger, Victim, {self},
-};
-use crate::properties::{
-    Property, Replica, Tick, {self},
-};
+use crate::plan::{self, FAULTS_END, Fault, Planned, Trigger, Victim};
+use crate::properties::{self, Property, Replica, Tick};
 use crate::queue::Queue;
 use crate::scenario::Scenario;
-use crate::steps::{
-    AppliedStep, {self},
-};
+use crate::steps::{self, AppliedStep};
 use crate::trace::Trace;
 
 /// Maximum length of a run, in simulated time.

@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use drover_checkers::history::{
-    Recorder, {self},
-};
+use drover_checkers::history::{self, Recorder};
 use drover_checkers::isolation::Datatype;
 use drover_checkers::{register, timestamps};
 use drover_client::{Client, End, Interval};

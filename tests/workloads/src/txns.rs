@@ -5,12 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use drover_checkers::history::{
-    ClientInfo, Recorder, Type, {self},
-};
-use drover_checkers::isolation::{
-    Datatype, {self},
-};
+use drover_checkers::history::{self, ClientInfo, Recorder, Type};
+use drover_checkers::isolation::{self, Datatype};
 use drover_checkers::timestamps;
 use drover_types::Error;
 use rand::rngs::StdRng;

@@ -27,6 +27,8 @@ pub enum ApplyReply {
     None,
     /// The reply to a write batch: one result per operation, in order.
     Writes(Vec<OpResult>),
+    /// The catalog's reply or refusal. A refusal changes nothing.
+    Catalog(Box<Result<CatalogReply, CatalogRefusal>>),
     /// The reply to any other command.
     Control(ControlReply),
 }
@@ -42,6 +44,4 @@ pub enum ControlReply {
     Refused(String),
     /// A gate refused a routed command. Nothing was changed.
     Gated(Box<drover_types::Refusal>),
-    /// The catalog's reply or refusal. A refusal changes nothing.
-    Catalog(Box<Result<CatalogReply, CatalogRefusal>>),
 }

@@ -1,8 +1,6 @@
 //! Finds out what the file system really holds: which directory a path leads to, and which bytes are on the disk.
 
-use std::fs::{
-    File, {self},
-};
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};

@@ -1,8 +1,6 @@
 //! A connection that lasts only as long as the other side's certificate is valid.
 
-use std::io::{
-    IoSlice, {self},
-};
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};

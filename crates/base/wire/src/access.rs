@@ -6,9 +6,7 @@ use drover_catalog::access::{AccessCommand, Edit, Grant};
 
 use crate::WireError;
 use crate::proto::v1::grant::Kind;
-use crate::proto::v1::{
-    AccessEdit, {self},
-};
+use crate::proto::v1::{self, AccessEdit};
 
 /// Encodes a grant.
 pub fn encode_grant(grant: &Grant) -> v1::Grant {

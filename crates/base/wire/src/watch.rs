@@ -4,9 +4,7 @@ use drover_types::watch::{EVENT_OVERHEAD_BYTES, Event, Position, SpanPage, SpanR
 use drover_types::{CatalogVersion, Error, NodeId, ReadOp, ReadReply, Timestamp};
 
 use crate::error::{error_to_status_bytes, status_bytes_to_error};
-use crate::proto::v1::{
-    group_request, group_response, {self},
-};
+use crate::proto::v1::{self, group_request, group_response};
 use crate::txn::{decode_lock, encode_lock};
 use crate::{WireError, decode_range, decode_version, encode_range, encode_version};
 

@@ -13,9 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_types::{Error, Reason};
-use drover_wire::proto::v1::{
-    AccessEdit, {self},
-};
+use drover_wire::proto::v1::{self, AccessEdit};
 pub use keys::NewAccessKey;
 use prost::Message;
 pub use types::{Grant, Identity, ImportedAccess, NewToken, RoleInfo};

@@ -4,8 +4,8 @@ use std::fmt;
 
 use bytes::Bytes;
 use drover_types::Error;
+use drover_wire::proto::v1;
 use drover_wire::proto::v1::grant::Kind;
-use drover_wire::proto::v1::{self};
 
 use crate::Class;
 use crate::drive::malformed;

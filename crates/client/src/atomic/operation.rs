@@ -5,9 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_types::{Error, Idempotency, Limits, Timestamp, Versioned};
 use drover_wire::decode_version;
+use drover_wire::proto::v1;
 use drover_wire::proto::v1::session_answer::Answer;
 use drover_wire::proto::v1::session_call::Call;
-use drover_wire::proto::v1::{self};
 
 use crate::Class;
 use crate::drive::malformed;

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Error, Expectation, Interval, Reason, Timestamp, Update, Versioned, WriteKind};
 use parking_lot::Mutex;
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use drover_types::{Error, GroupId, Reason, Timestamp, TxnId};
 use drover_wire::proto::v1::txn_state::Kind;
 use drover_wire::proto::v1::{
-    ListPreparedRequest, TxnAbortRequest, TxnHeartbeatRequest, TxnResolveRequest, TxnState, TxnStatusRequest, {self},
+    self, ListPreparedRequest, TxnAbortRequest, TxnHeartbeatRequest, TxnResolveRequest, TxnState, TxnStatusRequest,
 };
 use drover_wire::{decode_txn_id, encode_txn_id};
 

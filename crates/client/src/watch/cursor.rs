@@ -1,8 +1,6 @@
 //! Joins the fragments of a transaction, and knows where a watch resumes.
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Error, Timestamp};
 
 use super::{WatchBatch, WatchEvent};

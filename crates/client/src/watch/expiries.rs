@@ -6,9 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Timestamp, Versioned};
 
 use super::{EventKind, WatchBatch, WatchEvent};

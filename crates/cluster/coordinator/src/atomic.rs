@@ -5,9 +5,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use drover_catalog::Version;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::atomic::{AtomicOp, Change, Evaluation};
 use drover_types::{Detail, Error, Idempotency, KeyspaceId, Outcome, Reason, WriteKind};
 

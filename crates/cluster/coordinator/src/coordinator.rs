@@ -10,9 +10,7 @@ use drover_catalog::{
     CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow, Meta, RequestId, Version,
 };
 use drover_fsm::{decode_catalog_reply, decode_catalog_row, encode_catalog_command};
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_raftgroup::SharedTimestamps;
 use drover_types::{Error, GroupId, Idempotency, JobId, KeyspaceId, Limits, ReadReply, Reason, Timestamp, WriteKind};
 use drover_wire::{CatalogPart, GroupOp, GroupReply, IdempotencyKey, Request};

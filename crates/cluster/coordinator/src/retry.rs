@@ -1,8 +1,6 @@
 //! Decides whether a retry is safe and which error a failed operation returns. Does no I/O.
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Certainty, Error, NodeId, Reason};
 
 /// Precedes the message of an error that follows an attempt with an unknown outcome.

@@ -3,9 +3,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{
     End, Entry, Error, Interval, KeyMapping, KeyspaceId, ReadOp, ReadReply, Reason, ScanCursor, ScanLimits, ScanPage,
     ScanRequest, Timestamp,

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 
 /// Sequential source and catalog commits during the write pause: the write fence, the read fence, and the catalog's
 /// assignment of the range to the target.

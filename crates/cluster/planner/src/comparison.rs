@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_wire::proto::storage::v1::Comparison;
 
 /// The answers to one `DigestSpan`.

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use drover_fsm::{Command, MoveCrash, ReadError, Reply, catalog_rows, decode_catalog_command, encode_catalog_reply};
+use drover_fsm::{Command, MoveCrash, ReadError, catalog_rows, decode_catalog_command, encode_catalog_reply};
 use drover_guards::Moment;
-use drover_rafttypes::ControlReply;
+use drover_rafttypes::{ApplyReply, ControlReply};
 use drover_types::{Error, Interval, Reason};
 use drover_wire::{CatalogPart, OwnershipFacts, RangeFacts, catalog_refusal_to_error};
 
@@ -103,15 +103,15 @@ impl Group {
 }
 
 /// Converts the apply result of a catalog command into the caller's response.
-fn to_response(reply: Reply) -> Result<Bytes, Error> {
+fn to_response(reply: ApplyReply) -> Result<Bytes, Error> {
     match reply {
-        Reply::Catalog(result) => match *result {
+        ApplyReply::Catalog(result) => match *result {
             Ok(reply) => Ok(encode_catalog_reply(&reply)),
             Err(refusal) => Err(catalog_refusal_to_error(&refusal)),
         },
         // The entry was admitted in one term and appended in another, so a retry may succeed. This must not look like a
         // catalog refusal: a registering node would treat that as permanent and stop.
-        Reply::Control(ControlReply::Refused(why)) => Err(Error::definite(Reason::NotLeader, why)),
+        ApplyReply::Control(ControlReply::Refused(why)) => Err(Error::definite(Reason::NotLeader, why)),
         other => Err(Error::unknown(Reason::Internal, format!("unexpected reply to a catalog command: {other:?}"))),
     }
 }
@@ -125,11 +125,11 @@ mod tests {
 
     #[test]
     fn only_a_catalog_refusal_is_final() {
-        let refusal = Reply::Catalog(Box::new(Err(CatalogRefusal::UnknownNode { node: NodeId(7) })));
+        let refusal = ApplyReply::Catalog(Box::new(Err(CatalogRefusal::UnknownNode { node: NodeId(7) })));
         let table = [
             (refusal, Reason::UnknownNode, false, false),
-            (Reply::Control(ControlReply::Refused("the term is over".to_owned())), Reason::NotLeader, false, true),
-            (Reply::None, Reason::Internal, true, false),
+            (ApplyReply::Control(ControlReply::Refused("the term is over".to_owned())), Reason::NotLeader, false, true),
+            (ApplyReply::None, Reason::Internal, true, false),
         ];
         for (reply, reason, unknown, transient) in table {
             let error = to_response(reply.clone()).unwrap_err();

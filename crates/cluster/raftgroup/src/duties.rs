@@ -9,9 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_fsm::{Command, DueRecords, Grant, RecordClass};
-use drover_guards::{
-    Guard, InjectedBug, Place, is_injected, {self as guards},
-};
+use drover_guards::{self as guards, Guard, InjectedBug, Place, is_injected};
 use drover_rafttypes::{ControlReply, LogId, TypeConfig};
 use drover_seams::blocking;
 use drover_types::{Error, GroupId, Reason, Timestamp, TxnWrite, WriteKind};
@@ -25,9 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::group::Group;
 use crate::leadership::Leadership;
-use crate::retention::{
-    Follower, LagHistory, {self},
-};
+use crate::retention::{self, Follower, LagHistory};
 use crate::step::reached;
 
 /// Fetches the intervals that a new group initially owns. `None` means that the group is unknown and must not be

@@ -4,9 +4,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
 use drover_fsm::{Command, FsmHandle, FsmStateMachine};
-use drover_guards::{
-    Guard, Place, {self as guards},
-};
+use drover_guards::{self as guards, Guard, Place};
 use drover_raftlog::{GroupLog, GroupLogReader};
 use drover_rafttypes::{CommandBytes, ControlReply, Node, TypeConfig};
 use drover_types::advice::REPLACE_NODE;

@@ -7,9 +7,7 @@
 use std::io;
 
 use drover_fsm::codec::table;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_mvcc::TableId;
 use drover_seams::blocking;
 use openraft::RaftLogReader;

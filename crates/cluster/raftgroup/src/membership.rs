@@ -13,9 +13,7 @@ use std::time::{Duration, Instant};
 use drover_catalog::{
     CatalogCommandKind, GroupDescriptor, MembershipStep, RaftMembership, Topology, next_membership_step,
 };
-use drover_guards::{
-    Guard, Place, {self as guards},
-};
+use drover_guards::{self as guards, Guard, Place};
 use drover_rafttypes::{LogId, Node, StoredMembership, TypeConfig};
 use drover_types::{Error, NodeId, Reason};
 use futures::FutureExt;

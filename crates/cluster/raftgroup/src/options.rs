@@ -2,9 +2,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_fsm::{DeleteBounds, ValidationLimits};
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::Limits;
 
 use crate::watch::WatchBudget;

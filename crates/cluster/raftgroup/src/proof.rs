@@ -11,9 +11,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_rafttypes::{Acknowledgements, TypeConfig, VoteCount};
 use drover_types::{Error, NodeId, Reason};
 use futures::stream::FuturesUnordered;

@@ -4,10 +4,7 @@
 
 use std::time::Instant;
 
-use drover_fsm::{Reply, ReplySlot};
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_rafttypes::{ApplyReply, CommandBytes, ControlReply, TypeConfig};
 use drover_types::{Error, Reason};
 use openraft::errors::ClientWriteError;
@@ -21,7 +18,7 @@ use crate::leadership::Leadership;
 /// The outcome of a proposal.
 pub(crate) enum ProposalOutcome {
     /// Applied, at this log index.
-    Applied(u64, Reply),
+    Applied(u64, ApplyReply),
     /// The entry was not and will not be appended.
     Refused(Error),
     /// The entry may be in some log.
@@ -59,15 +56,9 @@ pub(crate) fn bind_to_term<'a, F>(
 }
 
 /// Classifies openraft's response to a proposal. Only a refusal before the append is definite.
-pub(crate) fn interpret(
-    outcome: Option<openraft::raft::ClientWriteResult<TypeConfig>>,
-    slot: &ReplySlot,
-) -> ProposalOutcome {
+pub(crate) fn interpret(outcome: Option<openraft::raft::ClientWriteResult<TypeConfig>>) -> ProposalOutcome {
     match outcome {
-        Some(Ok(response)) => {
-            let index = response.log_id.index;
-            ProposalOutcome::Applied(index, slot.take(index).expect("apply fills the slot before it responds"))
-        }
+        Some(Ok(response)) => ProposalOutcome::Applied(response.log_id.index, response.data),
         Some(Err(ClientWriteError::ForwardToLeader(forward))) => ProposalOutcome::Refused(
             Error::definite(Reason::NotLeader, "this replica does not lead the group; nothing happened")
                 .leader_hint(forward.leader_id.map(drover_types::NodeId)),
@@ -107,7 +98,7 @@ pub(crate) async fn propose_command(
     command: CommandBytes,
     deadline: Instant,
     on_queued: impl FnOnce(),
-) -> Result<(u64, Reply), Error> {
+) -> Result<(u64, ApplyReply), Error> {
     let (responder, outcome) = ProgressResponder::complete_only();
     group.renew_lease(leadership, deadline).await?;
     leadership.admission().await;
@@ -116,12 +107,11 @@ pub(crate) async fn propose_command(
         let message = "the leadership of the group ended before the command was proposed; nothing happened";
         return Err(Error::definite(Reason::NotLeader, message));
     }
-    let slot = group.fsm().reply_slot();
     bind_to_term(group.raft().write(command), leadership).responder(responder).await.map_err(|_| stopped())?;
     on_queued();
     let outcome = tokio::select! {
         biased;
-        outcome = outcome => interpret(outcome.ok(), &slot),
+        outcome = outcome => interpret(outcome.ok()),
         () = tokio::time::sleep_until(deadline.into()) => ProposalOutcome::Unknown(unknown(
             "the deadline passed while a command was being replicated",
         )),
@@ -145,8 +135,8 @@ pub(crate) async fn propose_control(
     on_queued: impl FnOnce(),
 ) -> Result<(u64, ControlReply), Error> {
     let (index, reply) = propose_command(group, leadership, command, deadline, on_queued).await?;
-    match reply.try_into() {
-        Ok(ApplyReply::Control(reply)) => Ok((index, reply)),
+    match reply {
+        ApplyReply::Control(reply) => Ok((index, reply)),
         other => Err(Error::unknown(Reason::Internal, format!("unexpected apply reply to a command: {other:?}"))),
     }
 }

@@ -13,10 +13,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
-use drover_fsm::{Command, FsmHandle, Reply, TimedWrite, TxnCrash};
-use drover_guards::{
-    Guard, Moment, Place, {self as guards},
-};
+use drover_fsm::{Command, FsmHandle, TimedWrite, TxnCrash};
+use drover_guards::{self as guards, Guard, Moment, Place};
+use drover_rafttypes::ApplyReply;
 use drover_types::{Error, Issued, Outcome, Reason, Step, Timestamp, TxnWrite, WriteKind, WriteOp};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, FuturesUnordered};
@@ -414,7 +413,6 @@ impl Pipeline {
         };
         batch.writes.iter().for_each(|write| TxnCrash::trigger(&write.op.kind, Moment::Unproposed));
         let (responder, outcome) = ProgressResponder::complete_only();
-        let slot = self.parts.fsm.reply_slot();
         // The keys are pending only in this leadership's memory. If this replica were re-elected and appended the entry
         // in a later term, reads in that term would not wait for it.
         let sent = bind_to_term(self.parts.raft.write(command), &batch.leadership).responder(responder).await;
@@ -431,7 +429,7 @@ impl Pipeline {
                     tokio::time::sleep(GRACE_AFTER_LEADERSHIP).await;
                 };
                 let outcome = tokio::select! {
-                    outcome = outcome => interpret(outcome.ok(), &slot),
+                    outcome = outcome => interpret(outcome.ok()),
                     () = late => ProposalOutcome::Unknown(unknown(
                         "the leadership of the group ended while the write was being replicated",
                     )),
@@ -455,7 +453,7 @@ impl Pipeline {
                 }
                 fail_all(batch.writes, &error);
             }
-            ProposalOutcome::Applied(_, Reply::Writes(results)) if results.len() == batch.writes.len() => {
+            ProposalOutcome::Applied(_, ApplyReply::Writes(results)) if results.len() == batch.writes.len() => {
                 batch.writes.iter().for_each(|write| TxnCrash::trigger(&write.op.kind, Moment::Applied));
                 batch.leadership.pending.remove(batch.ticket);
                 for (write, result) in batch.writes.into_iter().zip(results) {

@@ -6,9 +6,7 @@
 
 use std::time::Instant;
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{CatalogVersion, Timestamp};
 use parking_lot::Mutex;
 

@@ -13,9 +13,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_fsm::{At, ReadError, ReadOutcome};
-use drover_guards::{
-    Guard, Place, {self as guards},
-};
+use drover_guards::{self as guards, Guard, Place};
 use drover_rafttypes::VoteCount;
 use drover_seams::blocking;
 use drover_types::{CatalogVersion, Error, Interval, ReadOp, ReadReply, ReadSet, Reason, Timestamp, WriteKind};

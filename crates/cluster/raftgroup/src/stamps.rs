@@ -5,9 +5,7 @@
 
 use bytes::Bytes;
 use drover_catalog::keyspace::Keyspaces;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Error, Issued, Reason, Step, Timestamp, TxnDecide, TxnWrite, WriteKind};
 
 /// The timestamp that one operation needs.

@@ -3,9 +3,7 @@
 //! A file is part of its entry: a replica has the file on disk before it appends the entry, and until it has purged it.
 //! Raft's guarantees for entries therefore hold for files too.
 
-use std::io::{
-    ErrorKind, {self},
-};
+use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use bytes::Bytes;

@@ -13,9 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use drover_fsm::moving::Fence;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Error, Interval, JobEpoch, JobId, Mutation, Reason, TxnWrite, WriteKind};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;

@@ -11,9 +11,7 @@ use drover_rafttypes::TypeConfig;
 use drover_types::{GroupId, ReplicaId};
 use drover_wire::proto::v1;
 use futures::future::{BoxFuture, OptionFuture};
-use futures::stream::{
-    BoxStream, {self},
-};
+use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, AppendResult};

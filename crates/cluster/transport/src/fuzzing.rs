@@ -8,9 +8,7 @@ use drover_wire::proto::v1::link_message::Body;
 use openraft::raft::TransferLeaderRequest;
 use prost::Message;
 
-use crate::codec::{
-    AppendSpan, {self},
-};
+use crate::codec::{self, AppendSpan};
 use crate::options::{LeaseTerms, PeerOptions, Tuning};
 use crate::{handshake, identities, snapshot};
 

@@ -1,9 +1,7 @@
 //! Builds and validates the handshake messages with which two nodes identify each other.
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::advice::REPLACE_NODE;
 use drover_types::{ClusterId, Error, NodeId, Reason, StoreId};
 use drover_wire::proto::v1;

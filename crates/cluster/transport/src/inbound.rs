@@ -15,9 +15,7 @@ use prost::Message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
-use crate::codec::{
-    MessageError, {self},
-};
+use crate::codec::{self, MessageError};
 use crate::inbound_append::Appends;
 use crate::options::Tuning;
 use crate::outbox::Outbox;

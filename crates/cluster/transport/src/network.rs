@@ -16,9 +16,7 @@ use openraft::raft::{
 };
 use tokio::time::Instant;
 
-use crate::codec::{
-    AppendSpan, MessageError, {self},
-};
+use crate::codec::{self, AppendSpan, MessageError};
 use crate::pending::LinkBody;
 use crate::pool::PeerPool;
 use crate::service::Snapshot;

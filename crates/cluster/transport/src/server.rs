@@ -9,9 +9,7 @@ use drover_wire::error_to_status;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::internal_server::{Internal, InternalServer as TonicInternalServer};
 use futures::StreamExt;
-use futures::stream::{
-    BoxStream, {self},
-};
+use futures::stream::{self, BoxStream};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;

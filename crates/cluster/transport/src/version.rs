@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use drover_catalog::Version;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 
 /// Yields the oldest release that may receive a group's data.
 #[derive(Clone)]

@@ -6,9 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_wire::proto::v1::{
-    VoteCount, {self},
-};
+use drover_wire::proto::v1::{self, VoteCount};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 

@@ -1,8 +1,6 @@
 //! `drover dump`: exports a range from one snapshot, which it holds against garbage collection.
 
-use std::fs::{
-    File, {self},
-};
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

@@ -2,9 +2,7 @@
 
 use bytes::Bytes;
 use drover_client::{Client, Error, Timestamp};
-use drover_wire::proto::v1::{
-    Object, ObjectAttribute, {self},
-};
+use drover_wire::proto::v1::{self, Object, ObjectAttribute};
 use serde_json::{Map, Value};
 
 use super::compat::format_time;

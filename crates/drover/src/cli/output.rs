@@ -1,8 +1,6 @@
 //! Buffered output to standard output or a file. A terminal gets no control characters except newline and tab.
 
-use std::io::{
-    BufWriter, IsTerminal, Write, {self},
-};
+use std::io::{self, BufWriter, IsTerminal, Write};
 
 use comfy_table::presets::NOTHING;
 use comfy_table::{ContentArrangement, Table};

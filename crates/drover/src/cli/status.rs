@@ -4,16 +4,12 @@ use std::collections::BTreeMap;
 
 use drover_client::{Descent, NodeStatus, ReplicaStatus, Role};
 use drover_report::health::balance_summary;
-use drover_report::json::{
-    extend, {self},
-};
+use drover_report::json::{self, extend};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
 use super::exit::Exit;
-use super::health::{
-    Report, {self},
-};
+use super::health::{self, Report};
 use super::output::Output;
 use super::{Global, balance};
 

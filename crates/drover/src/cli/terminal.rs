@@ -1,8 +1,6 @@
 //! What text looks like on a terminal: printable characters as themselves, and everything else as escapes.
 
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 
 use drover_types::{escape, escape_controls, is_control};
 

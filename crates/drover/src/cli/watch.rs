@@ -1,8 +1,6 @@
 //! `drover watch` and `drover kv watch`: print changes as they commit.
 
-use std::io::{
-    IsTerminal, {self},
-};
+use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
 use clap::ArgGroup;

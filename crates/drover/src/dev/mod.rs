@@ -35,9 +35,7 @@ use ports::ProtocolPorts;
 use process::NodeSpec;
 use supervisor::{Announce, Options, supervise};
 
-use crate::cli::{
-    UsageError, {self},
-};
+use crate::cli::{self, UsageError};
 use crate::server_cmd;
 
 /// Arguments of `drover dev`.

@@ -1,11 +1,7 @@
 //! Conditional replacement and durability on a file system.
 
-use std::fs::{
-    File, {self},
-};
-use std::io::{
-    Write, {self},
-};
+use std::fs::{self, File};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use crate::format::Rollup;

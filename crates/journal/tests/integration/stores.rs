@@ -5,9 +5,7 @@ use std::sync::Arc;
 
 use drover_journal::Store;
 use drover_minio::{ACCESS_KEY, REGION};
-use futures::stream::{
-    BoxStream, {self},
-};
+use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryFutureExt, TryStreamExt};
 use object_store::aws::AmazonS3Builder;
 use object_store::path::Path;

@@ -10,9 +10,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::read::{Reader, nearest};
 use super::table::Bootstrap;
-use super::tiling::{
-    TilingError, {self},
-};
+use super::tiling::{self, TilingError};
 use super::value::{Address, BadValue, Kind, SettingValue};
 
 const NODES: &str = "bootstrap.nodes";

@@ -12,9 +12,7 @@ use super::error::{Origin, Problem};
 use super::preset::{PRESET, Preset, TIMERS};
 use super::remembered::Remembered;
 use super::startup::SHORT_FLAGS;
-use super::table::{
-    SECTIONS, Setting, {self},
-};
+use super::table::{self, SECTIONS, Setting};
 use super::value::{Kind, SettingValue};
 use super::variables::{UnknownVariable, setting_of};
 

@@ -2,9 +2,7 @@
 
 use super::kubernetes::is_service_link;
 use super::read::{Sources, nearest, unknown};
-use super::table::{
-    SECTIONS, Setting, {self},
-};
+use super::table::{self, SECTIONS, Setting};
 
 /// The sections of release 0.4. Add none: users may already have their own variables with a new section's prefix.
 const STRICT_SECTIONS: &str = "node cluster tls bootstrap raft storage limits txn watch migration statistics oracle \

@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 use drover_types::{GroupId, ReplicaId};
 
 use crate::replicas::{decode, encode};
-use crate::untrusted::{
-    Cause, {self},
-};
+use crate::untrusted::{self, Cause};
 use crate::{RecordState, ReplicaRecord, parse_nodes, render_nodes};
 
 /// Whether the bytes are a `replicas` file.

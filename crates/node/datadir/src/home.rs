@@ -3,9 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_seams::files::{Anchor, Displaced};
 
 use crate::{DataDirError, DirLock, durable};

@@ -1,8 +1,6 @@
 //! Keeps the machine's other users out of a data directory. Its group is the operator's choice, as with `fsGroup`.
 
-use std::fs::{
-    Permissions, {self},
-};
+use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::{fs, io};
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{GroupId, ReplicaId};
 
 use super::{DataDir, DataDirError, Identity, NODES, PEERS, PROMISE, RecordState, ReplicaRecord, SNAPSHOTS};

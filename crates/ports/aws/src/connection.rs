@@ -4,9 +4,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use drover_front::trace::{
-    Command, RequestResult, {self},
-};
+use drover_front::trace::{self, Command, RequestResult};
 use drover_front::{Connection as Slot, Session};
 use drover_kit::socket::{ConnectionInfo, Flow, Inbound, Outbound, Version, serve_http};
 use drover_tls::Protocol;

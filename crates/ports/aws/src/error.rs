@@ -5,9 +5,7 @@
 
 use std::fmt;
 
-use drover_front::trace::{
-    RequestResult, {self},
-};
+use drover_front::trace::{self, RequestResult};
 use drover_types::{Detail, Reason};
 use serde::Serialize;
 
@@ -31,8 +29,6 @@ pub(crate) struct Details {
     status: Option<u16>,
     query_code: Option<&'static str>,
     members: Vec<u8>,
-    /// The cause as released programs ask for it.
-    pub released_cause: crate::released::Cause,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -49,14 +45,7 @@ impl Error {
         if message.len() > MAX_MESSAGE_BYTES {
             message = format!("{}...", &message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)]);
         }
-        Self(Box::new(Details {
-            kind,
-            message,
-            status: None,
-            query_code: None,
-            members: Vec::new(),
-            released_cause: Default::default(),
-        }))
+        Self(Box::new(Details { kind, message, status: None, query_code: None, members: Vec::new() }))
     }
 
     /// An error of an AWS type, such as `ResourceNotFoundException`, with status 400.

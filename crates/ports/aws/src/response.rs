@@ -6,9 +6,7 @@ use hyper::http::response::Builder;
 use serde_json::{Value, json};
 
 use crate::query::xml;
-use crate::tree::{
-    Mode, {self},
-};
+use crate::tree::{self, Mode};
 use crate::{Dialect, Error, Reply};
 
 const JSON: &str = "application/x-amz-json-1.0";

@@ -4,9 +4,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 use drover_etcdtypes::row::Malformed;
-use drover_front::trace::{
-    RequestResult, {self},
-};
+use drover_front::trace::{self, RequestResult};
 use drover_types::Reason;
 use tonic::Code;
 

@@ -15,9 +15,7 @@ use futures::FutureExt;
 use futures::future::{OptionFuture, join};
 use tonic::Code;
 
-use crate::kv::{
-    CountCache, KeyQueues, OpenLeases, Origin, {self},
-};
+use crate::kv::{self, CountCache, KeyQueues, OpenLeases, Origin};
 use crate::{Error, Result, lease, pb};
 
 /// The Raft term in every header. It is constant, because Patroni rejects a node that reports a lower term than another

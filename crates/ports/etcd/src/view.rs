@@ -3,9 +3,7 @@
 use bytes::Bytes;
 use drover_etcdtypes::row::{MARK_KEY, decode_mark};
 use drover_front::{Page, Reader};
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Entry, Interval, ScanLimits, Timestamp, Versioned};
 
 use crate::{Call, Error, Result, pb};

@@ -3,9 +3,7 @@
 use prost::Message;
 
 use crate::pb::request_op::Request;
-use crate::pb::{
-    election, lock, {self},
-};
+use crate::pb::{self, election, lock};
 
 /// A request of one gRPC method.
 pub trait Method: Message + Default + 'static {

@@ -13,9 +13,7 @@ use drover_kit::adapter::Txn;
 use drover_types::Interval;
 
 use crate::commands::stream::Id;
-use crate::rows::{
-    Kind, Map, Span, damaged, {self},
-};
+use crate::rows::{self, Kind, Map, Span, damaged};
 use crate::{Context, Db, Error, Reply, Result, dispatch, glob};
 
 /// The most pages that one sample scans for a pattern. It stops earlier once it has `PAGE_ROWS` matches.

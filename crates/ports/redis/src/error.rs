@@ -3,9 +3,7 @@
 use std::borrow::Cow;
 use std::fmt::Display;
 
-use drover_front::trace::{
-    RequestResult, {self},
-};
+use drover_front::trace::{self, RequestResult};
 use drover_types::Reason;
 
 use crate::Reply;

@@ -16,20 +16,14 @@ use crate::databases::Databases;
 use crate::dispatch::Space;
 use crate::draws::SpareDraws;
 use crate::notify::Notifications;
-use crate::pubsub::{
-    PubSub, {self},
-};
+use crate::pubsub::{self, PubSub};
 use crate::redeliver::Redelivery;
 use crate::registry::Registry;
 use crate::script::Scripts;
-use crate::sentinel::{
-    Sentinel, {self},
-};
+use crate::sentinel::{self, Sentinel};
 use crate::server::KeyCounts;
 use crate::statistics::Statistics;
-use crate::tracking::{
-    Tracking, {self},
-};
+use crate::tracking::{self, Tracking};
 
 /// What the port needs from the node that hosts it.
 pub trait Host: Send + Sync {

@@ -18,9 +18,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use crate::table::{
-    Flag, {self},
-};
+use crate::table::{self, Flag};
 
 /// A pipeline has ended once its client has sent no commands together for this long. The protocol does not mark the
 /// end, and a long pipeline arrives in parts.

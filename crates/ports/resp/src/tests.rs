@@ -2,9 +2,7 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::fuzzing::{
-    encode, parse, {self},
-};
+use crate::fuzzing::{self, encode, parse};
 use crate::{Encoder, Limit, Protocol, Reply, encode_command, format_double};
 
 const LIMIT: Limit = Limit::Bytes(1 << 20);

@@ -2,21 +2,15 @@
 
 use bytes::Bytes;
 use drover_aws::signature::{ChunkVerifier, Payload};
-use drover_front::trace::{
-    Phase, {self},
-};
+use drover_front::trace::{self, Phase};
 use drover_front::{Memory, Received};
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_kit::socket::{Inbound, ReadError};
 use ring::digest::{Context, SHA256};
 
 use crate::error::{Error, Result};
 use crate::store::{CHUNK_BYTES, Checksum, Digests, Writer};
-use crate::wire::checksum::{
-    Algorithm, Hasher, {self},
-};
+use crate::wire::checksum::{self, Algorithm, Hasher};
 use crate::wire::chunked::Decoder;
 use crate::wire::document::Element;
 use crate::wire::head::RequestHead;

@@ -6,9 +6,7 @@
 use std::fmt::Display;
 
 use drover_aws::signature::SignatureError;
-use drover_front::trace::{
-    RequestResult, {self},
-};
+use drover_front::trace::{self, RequestResult};
 use drover_kit::socket::ReadError;
 use drover_types::Reason;
 

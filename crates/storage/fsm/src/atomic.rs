@@ -3,9 +3,7 @@
 //! Logs replay through these rules, so they must never change.
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::atomic::{AtomicOp, Change, Evaluation, Replace, Rule};
 use drover_types::{Outcome, Versioned, WriteKind};
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};

@@ -4,9 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_catalog::Catalog;
-use drover_guards::{
-    Guard, Place, {self as guards},
-};
+use drover_guards::{self as guards, Guard, Place};
 use drover_mvcc::{StoreError, StoreSnapshot};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 

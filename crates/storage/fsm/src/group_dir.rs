@@ -14,12 +14,8 @@
 
 #![expect(clippy::disallowed_methods, reason = "this module manages the directory; apply never reads it")]
 
-use std::fs::{
-    File, {self},
-};
-use std::io::{
-    Write, {self},
-};
+use std::fs::{self, File};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_catalog::Catalog;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_mvcc::{Digest, GcRule, GcRules, GroupStore, StoreError, SweepProgress, TableDir, TableId};
 use drover_rafttypes::{Entry, LogId};
 use drover_seams::blocking::aside;
@@ -25,7 +23,6 @@ use crate::digest::DigestCache;
 use crate::error::{ApplyError, ReadError, Severity};
 use crate::group_dir::GroupDir;
 use crate::moving::TableChunk;
-use crate::reply::Replies;
 use crate::state::GroupState;
 use crate::watch::WatchIndex;
 
@@ -39,7 +36,6 @@ pub(crate) struct Shared {
     pub(crate) cell: StateCell,
     pub(crate) digests: DigestCache,
     pub(crate) compared: Mutex<Compared>,
-    pub(crate) replies: Arc<Mutex<Replies>>,
     pub(crate) apply_time: Mutex<Duration>,
     pub(crate) verification: Mutex<(u64, u64)>,
     pub(crate) catalog: watch::Sender<Arc<Catalog>>,

@@ -2,9 +2,7 @@
 //!
 //! A join only raises bounds, so it is safe at any time: late, twice, or without the merge that it prepares.
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Interval, JobId, ShardId, Timestamp};
 
 use crate::state::{GroupState, OwnedInterval};

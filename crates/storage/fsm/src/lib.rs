@@ -65,7 +65,6 @@ mod omitted;
 mod ownership;
 mod read;
 mod remote_locks;
-mod reply;
 mod state;
 pub mod watch;
 
@@ -101,5 +100,4 @@ pub use read::{
     admit, may_become_visible, recheck_snapshot,
 };
 pub use remote_locks::RemoteLocks;
-pub use reply::{Reply, ReplySlot};
 pub use state::{GroupState, InvalidState, OracleCeiling, OwnedInterval};

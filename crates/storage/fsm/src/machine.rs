@@ -7,9 +7,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use drover_catalog::Catalog;
-use drover_guards::{
-    Guard, Moment, Place, {self as guards},
-};
+use drover_guards::{self as guards, Guard, Moment, Place};
 use drover_mvcc::{CheckpointInfo, GroupStore, KeptHistory, MetaKey, StoreEnv, TableDir, inspect_checkpoint};
 use drover_rafttypes::{Entry, LogId, Responder, SnapshotDir, SnapshotMeta, StoredMembership, TypeConfig};
 use drover_types::{GroupId, JobId};
@@ -70,7 +68,6 @@ impl FsmStateMachine {
             durable_imports: Default::default(),
             digests: DigestCache::default(),
             compared: Compared::load(current.home.store())?.into(),
-            replies: Arc::default(),
             apply_time: Default::default(),
             verification: Default::default(),
             catalog: watch::Sender::new(Arc::clone(&current.catalog)),
@@ -143,10 +140,9 @@ impl FsmStateMachine {
         // see the effect of its own entry.
         shared.publish_catalog(&committed.catalog);
         shared.applied.send_replace(committed.applied.log_id);
-        for ((entry, responder), reply) in pending.entries.iter().zip(pending.responders).zip(committed.replies) {
+        for (responder, reply) in pending.responders.into_iter().zip(committed.replies) {
             if let Some(responder) = responder {
-                let released = shared.replies.lock().deliver(entry.log_id.index, reply);
-                responder.send(released);
+                responder.send(reply);
             }
         }
         Ok(())

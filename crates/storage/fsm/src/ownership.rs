@@ -8,6 +8,7 @@
 use drover_catalog::CatalogCommandKind;
 use drover_catalog::job::JobEvent;
 use drover_mvcc::RowChecksum;
+use drover_rafttypes::ApplyReply;
 use drover_types::{
     CatalogVersion, GroupId, Interval, JobEpoch, JobId, OpResult, Outcome, Timestamp, TxnWrite, Verdict, WriteKind,
     escape,
@@ -17,7 +18,6 @@ use tracing::Level;
 use crate::apply::{Body, DecodedEntry};
 use crate::codec::entry::{Command, Grant, MoveCommand, TimedWrite};
 use crate::moving::MoveStep;
-use crate::reply::Reply;
 use crate::state::{GroupState, OwnedInterval};
 
 /// The log target that enables the per-key lines.
@@ -146,12 +146,12 @@ impl OwnershipChange {
 }
 
 /// Logs the keys that a batch writes, if the trace target is enabled.
-pub(crate) fn log_writes(group: GroupId, entries: &[DecodedEntry], replies: &[Reply]) {
+pub(crate) fn log_writes(group: GroupId, entries: &[DecodedEntry], replies: &[ApplyReply]) {
     if !tracing::enabled!(target: WRITES, Level::TRACE) {
         return;
     }
     for (entry, reply) in entries.iter().zip(replies) {
-        let (Body::Command { command: Command::Write(writes), .. }, Reply::Writes(results)) = (&entry.body, reply)
+        let (Body::Command { command: Command::Write(writes), .. }, ApplyReply::Writes(results)) = (&entry.body, reply)
         else {
             continue;
         };

@@ -5,9 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_seams::blocking;
 use drover_types::{Interval, JobId, KeyFamily, LogicalKey, ShardId, Timestamp, key_prefix, split_versioned_key};
 use parking_lot::Mutex;
@@ -23,9 +21,7 @@ use crate::lock::{LockVisit, each_lock, visit_lock};
 use crate::meta::{APPLIED_KEY, COMPARISON_KEY, KEPT_KEY, MetaKey, catalog_key};
 use crate::record::{RecordKind, RecordRow, decode_record_key, kept_key, record_key};
 use crate::row::{RawRow, RowChecksum, RowKind, with_shard, without_shard};
-use crate::scan::{
-    Visit, decode_value, version_key, version_stamp, {self},
-};
+use crate::scan::{self, Visit, decode_value, version_key, version_stamp};
 use crate::spans::Span;
 use crate::store::GroupStore;
 use crate::tracker::{Tracking, encode_entry, tracker_key, tracker_range};

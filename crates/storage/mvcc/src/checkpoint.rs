@@ -9,14 +9,10 @@ use drover_types::DataKey;
 use rocksdb::checkpoint::Checkpoint;
 
 use crate::bounds::PhysicalRange;
-use crate::engine::{
-    Db, Family, handle, {self},
-};
+use crate::engine::{self, Db, Family, handle};
 use crate::env::{EnvResources, StoreEnvOptions};
 use crate::error::StoreError;
-use crate::format::{
-    Contents, {self},
-};
+use crate::format::{self, Contents};
 use crate::meta::{APPLIED_KEY, FORMAT_KEY};
 use crate::record::{decode_kept_key, decode_record_key};
 use crate::scan::decode_value;

@@ -8,9 +8,7 @@
 //! The file is written before a database is created and after a checkpoint is complete, so a directory with RocksDB
 //! files but no `FORMAT` is not a store.
 
-use std::fs::{
-    File, {self},
-};
+use std::fs::{self, File};
 use std::io::Write;
 use std::path::Path;
 

@@ -16,9 +16,7 @@ use std::ffi::CStr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Interval, ShardId, Timestamp, split_versioned_key};
 use rocksdb::CompactionDecision;
 use rocksdb::compaction_filter::CompactionFilter;

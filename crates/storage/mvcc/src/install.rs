@@ -9,9 +9,7 @@
 //! a directory. If it finds `LIVE.old` without `LIVE`, the new store was never moved into place, so it restores the old
 //! one.
 
-use std::fs::{
-    File, {self},
-};
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use crate::error::StoreError;

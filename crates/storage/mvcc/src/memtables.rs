@@ -14,17 +14,13 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::mpsc::{
-    RecvTimeoutError, SyncSender, {self},
-};
+use std::sync::mpsc::{self, RecvTimeoutError, SyncSender};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rocksdb::{Cache, FlushOptions, WriteBatch, WriteBufferManager, properties};
 
-use crate::engine::{
-    Db, EMPTY_MEMTABLES_BYTES, Family, MEMTABLES_OVERHEAD_BYTES, handle, {self},
-};
+use crate::engine::{self, Db, EMPTY_MEMTABLES_BYTES, Family, MEMTABLES_OVERHEAD_BYTES, handle};
 use crate::env::StoreEnvOptions;
 use crate::error::StoreError;
 use crate::row_cache::RowTable;

@@ -8,9 +8,7 @@
 //! The name needs no escaping because it comes last and has no version suffix.
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{DecodeError, JobId, ShardId, memcomparable, shard_prefix};
 
 const SHARD_BYTES: usize = 8;

@@ -8,9 +8,7 @@ use drover_types::{Interval, ShardId};
 use rocksdb::{ReadOptions, ReadTier};
 
 use crate::bounds::PhysicalRange;
-use crate::engine::{
-    Db, Family, handle, {self},
-};
+use crate::engine::{self, Db, Family, handle};
 use crate::error::StoreError;
 use crate::spans;
 use crate::stats::TableTotals;

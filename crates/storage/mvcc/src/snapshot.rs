@@ -10,23 +10,17 @@ use self_cell::self_cell;
 
 use crate::bounds::PhysicalRange;
 use crate::derived::{HeadScan, LiveScan, VisitHead};
-use crate::digest::{
-    Digest, DigestScope, {self},
-};
+use crate::digest::{self, Digest, DigestScope};
 use crate::engine::Family;
 use crate::error::StoreError;
-use crate::export::{
-    ChecksumScan, ExportBudget, ExportChunk, TrackedChunk, {self},
-};
+use crate::export::{self, ChecksumScan, ExportBudget, ExportChunk, TrackedChunk};
 use crate::kept::KeptHistory;
 use crate::lock::{LockVisit, each_lock, visit_lock};
 use crate::marks::CopyMarks;
 use crate::meta::{APPLIED_KEY, KEPT_KEY, MetaKey};
 use crate::record::{RecordKind, RecordPosition, RecordRow, decode_kept_key, decode_record_key, record_key};
 use crate::row::{RowChecksum, RowKind};
-use crate::scan::{
-    Visit, VisitKey, VisitRow, {self},
-};
+use crate::scan::{self, Visit, VisitKey, VisitRow};
 use crate::store::GroupStore;
 use crate::strays;
 use crate::value::Stored;

@@ -8,9 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_seams::blocking;
 use drover_types::{Interval, ShardId, Timestamp};
 use parking_lot::{Mutex, MutexGuard, Once};
@@ -20,20 +18,14 @@ use crate::batch::Batch;
 use crate::bounds::PhysicalRange;
 use crate::checkpoint;
 use crate::derived::{Derived, Sequence};
-use crate::engine::{
-    Db, Family, handle, {self},
-};
+use crate::engine::{self, Db, Family, handle};
 use crate::env::{EnvResources, OpenDir};
 use crate::error::StoreError;
-use crate::format::{
-    Contents, {self},
-};
+use crate::format::{self, Contents};
 use crate::gc::{GcRules, GcState};
 use crate::install::{parent, sync_dir};
 use crate::kept::KeptHistory;
-use crate::memtables::{
-    Registration, {self},
-};
+use crate::memtables::{self, Registration};
 use crate::meta::{APPLIED_KEY, COMPARISON_KEY, FORMAT_KEY, KEPT_KEY, MetaKey};
 use crate::row_cache::RowCache;
 use crate::snapshot::StoreSnapshot;

@@ -1,9 +1,7 @@
 //! The read path that batches and snapshots share. It reads either the latest state or a RocksDB snapshot.
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_seams::blocking;
 use drover_types::Timestamp;
 use parking_lot::Mutex;

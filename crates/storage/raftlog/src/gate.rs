@@ -9,9 +9,7 @@ use drover_types::GroupId;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::watch;
 
-use crate::engine::{
-    Change, LogEngine, Recovered, {self},
-};
+use crate::engine::{self, Change, LogEngine, Recovered};
 use crate::error::LogError;
 use crate::node_log::NodeLog;
 use crate::options::LogOptions;

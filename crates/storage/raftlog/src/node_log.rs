@@ -13,9 +13,7 @@ use parking_lot::{Condvar, Mutex, RwLock};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
 use crate::engine::mark::Mark;
-use crate::engine::{
-    LogEngine, LogFile, MemoryDisk, Recovered, rewrite, {self},
-};
+use crate::engine::{self, LogEngine, LogFile, MemoryDisk, Recovered, rewrite};
 use crate::error::{LogError, Place};
 use crate::group_log::GroupLog;
 use crate::group_state::{GroupCell, GroupState};

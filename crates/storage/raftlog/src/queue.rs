@@ -3,9 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_rafttypes::{LogId, TypeConfig, Vote};
 use openraft::storage::IOFlushed;
 use parking_lot::{Condvar, Mutex};

@@ -5,9 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_guards::{
-    Guard, Place, crash_point, {self as guards},
-};
+use drover_guards::{self as guards, Guard, Place, crash_point};
 use drover_rafttypes::{LogId, TypeConfig, Vote};
 use drover_seams::blocking::reached;
 use drover_types::GroupId;

@@ -16,9 +16,7 @@ use openraft::type_config::TypeConfigExt;
 use openraft::type_config::alias::OneshotReceiverOf;
 use parking_lot::{Condvar, Mutex};
 
-use crate::engine::{
-    Change, LogEngine, Recovered, {self},
-};
+use crate::engine::{self, Change, LogEngine, Recovered};
 use crate::error::{LogError, Place};
 use crate::group_log::GroupLog;
 use crate::node_log::NodeLog;

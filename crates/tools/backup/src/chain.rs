@@ -8,9 +8,7 @@ use object_store::path::Path;
 use crate::format::check;
 use crate::format::encryption::UNDECRYPTABLE;
 use crate::format::manifest::{Manifest, PartEntry};
-use crate::format::part::{
-    Part, {self},
-};
+use crate::format::part::{self, Part};
 use crate::{Backup, Catalog, Damage, Error, Id, Progress, Repository, Result, State};
 
 /// How many parts `verify` reads at once.

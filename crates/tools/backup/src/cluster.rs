@@ -11,9 +11,7 @@ use drover_client::{
     AdoptOptions, Ancestor, AttachOptions, Change, ChangesCursor, ChangesQuery, Client, ClusterHistory, Entry, Error,
     GroupId, Interval, KeyspaceOptions, KeyspaceState, Reason, ScanQuery, ServedOptions, Timestamp, Transaction,
 };
-use futures::stream::{
-    BoxStream, StreamExt, TryStreamExt, {self},
-};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 
 use crate::format::block::between;
 use crate::plan::locate;

@@ -6,12 +6,8 @@ use drover_client::Interval;
 use crate::format::block::Block;
 use crate::format::envelope;
 use crate::format::fact::Fact;
-use crate::format::manifest::{
-    Manifest, {self},
-};
-use crate::format::part::{
-    Part, {self},
-};
+use crate::format::manifest::{self, Manifest};
+use crate::format::part::{self, Part};
 use crate::plan::pieces::Pieces;
 use crate::plan::standby::Position;
 use crate::{Catalog, Identities, Location, Recipients, Retention};

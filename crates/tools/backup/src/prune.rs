@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 
 use crate::error::refuse;
 use crate::format::fact::Fact;

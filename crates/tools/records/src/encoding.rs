@@ -1,8 +1,6 @@
 //! Detects a file's encoding and converts it to UTF-8. UTF-8 itself passes unchecked, because cells may be binary.
 
-use std::io::{
-    BufRead, BufReader, Cursor, Read, {self},
-};
+use std::io::{self, BufRead, BufReader, Cursor, Read};
 
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 

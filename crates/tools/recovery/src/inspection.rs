@@ -19,9 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{RecoveryError, refused};
 use crate::plan::NextIds;
-use crate::text::{
-    Key, {self},
-};
+use crate::text::{self, Key};
 
 const MAGIC: &[u8] = b"DROVERIN";
 const FORMAT: u8 = 5;

@@ -9,9 +9,7 @@ use drover_catalog::standby::{Phase, Progress, Standby};
 use drover_catalog::{Catalog, CatalogRow};
 use drover_types::{Step, Timestamp};
 
-use crate::plan::{
-    Plan, {self},
-};
+use crate::plan::{self, Plan};
 
 pub fn rebuild(old: &Catalog, plan: &Plan) -> Vec<CatalogRow> {
     let (map, mut registry) = (&plan.keyspace_map, old.keyspace_registry().cloned());

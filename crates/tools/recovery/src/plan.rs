@@ -15,9 +15,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::error::{RecoveryError, refused};
 use crate::inspection::{AttemptName, Position};
-use crate::text::{
-    Key, {self},
-};
+use crate::text::{self, Key};
 
 pub(crate) const FORMAT: u32 = 3;
 /// Counters stay below this, so that the cluster can increment them.

@@ -2,9 +2,7 @@
 //!
 //! Every string of an inspection goes through this module. It borrows from the input, so a wrong length allocates nothing.
 
-use std::fmt::{
-    Display, {self},
-};
+use std::fmt::{self, Display};
 use std::marker::PhantomData;
 use std::str::FromStr;
 

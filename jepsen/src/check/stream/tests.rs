@@ -1,6 +1,4 @@
-use drover_checkers::history::Type::{
-    Fail, Info, Invoke, Ok, {self},
-};
+use drover_checkers::history::Type::{self, Fail, Info, Invoke, Ok};
 use drover_checkers::history::operations;
 use drover_checkers::testing::{history, sequence};
 use serde_json::{Value, json};

@@ -1,8 +1,6 @@
 //! The ways in which a bad disk harms a node's files.
 
-use std::fs::{
-    File, {self},
-};
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};

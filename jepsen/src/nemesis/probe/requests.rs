@@ -7,9 +7,7 @@ use bytes::Bytes;
 use drover_client::{Interval, Timestamp, TxnId, WriteKind, WriteOptions};
 use drover_wire::proto::v1::kv_client::KvClient;
 use drover_wire::proto::v1::txn_client::TxnClient;
-use drover_wire::proto::v1::{
-    ScanRequest, TxnCommitRequest, {self},
-};
+use drover_wire::proto::v1::{self, ScanRequest, TxnCommitRequest};
 use drover_wire::{encode_key_range, encode_txn_id};
 use rand::RngExt;
 use rand::rngs::StdRng;

@@ -3,9 +3,7 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use drover_checkers::register::{
-    Action, Expect, Seen, {self},
-};
+use drover_checkers::register::{self, Action, Expect, Seen};
 use drover_client::Error;
 use drover_resp::Reply;
 use drover_workloads::{OnConflict, Snapshot, Step, Transfer, WorkloadClient};

@@ -14,9 +14,7 @@ use futures::TryStreamExt;
 
 use crate::cli::Cli;
 use crate::upgrade::{OWN_VERSION, cluster_version, replace};
-use crate::watch_service::{
-    One, {self},
-};
+use crate::watch_service::{self, One};
 
 const ACTOR: &str = "test";
 const HOUR: Duration = Duration::from_secs(3_600);

@@ -3,9 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use drover_checkers::history::{
-    Event, Recorder, Type, {self},
-};
+use drover_checkers::history::{self, Event, Recorder, Type};
 use drover_checkers::{register, timestamps};
 use drover_client::{Client, IdempotencyKeys, RetryPolicy, Timestamp};
 use drover_testkit::Cluster;

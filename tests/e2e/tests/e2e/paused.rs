@@ -18,9 +18,7 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::Endpoint;
 
 use crate::admission::wait_metric;
-use crate::aws::{
-    sqs, {self},
-};
+use crate::aws::{self, sqs};
 use crate::etcd;
 use crate::port::{wait_all_serving, with_all_ports};
 use crate::redis::{Redis, dial, pipeline, show, text};

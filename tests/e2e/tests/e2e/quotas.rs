@@ -9,9 +9,7 @@ use futures::future::try_join_all;
 use futures::{TryStreamExt, stream};
 use serde_json::{Value, json};
 
-use crate::aws::{
-    create_table, dynamodb, sqs, table, {self},
-};
+use crate::aws::{self, create_table, dynamodb, sqs, table};
 use crate::cli::Cli;
 use crate::etcd;
 use crate::port::{wait_all_serving, with_all_ports};

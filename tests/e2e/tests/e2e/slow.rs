@@ -8,14 +8,10 @@ use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, http_get_with};
 use drover_testkit::wait::wait_until;
 use serde_json::{Value, json};
 
-use crate::aws::{
-    dynamodb, sqs, {self},
-};
+use crate::aws::{self, dynamodb, sqs};
 use crate::cli::Cli;
 use crate::port::{wait_all_serving, with_all_ports};
-use crate::redis::{
-    forwarding, pipeline, text, {self},
-};
+use crate::redis::{self, forwarding, pipeline, text};
 use crate::{etcd, s3};
 
 const SCRIPT: &str = "for i = 1, 2e6 do end return redis.call('incr', KEYS[1])";

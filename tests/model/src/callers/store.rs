@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drover_fsm::codec::txn::{TxnMarker, TxnRecord, TxnState};
-use drover_fsm::gate::txn::{
-    Requester, {self as gate},
-};
+use drover_fsm::gate::txn::{self as gate, Requester};
 use drover_fsm::{Lock, Marker, TxnRows};
 use drover_types::{Attempt, KeyRole, Outcome, Timestamp, TxnId, TxnRef, TxnUpdate};
 

@@ -1,8 +1,6 @@
 //! Checks the adoption model, and that each of its safeguards is necessary.
 
-use drover_model::adoption::Safeguard::{
-    *, {self},
-};
+use drover_model::adoption::Safeguard::{self, *};
 use drover_model::adoption::{AT_MOST_ONCE, AdoptionModel, Budget, READS_ARE_RIGHT};
 use stateright::{Checker, HasDiscoveries, Model};
 

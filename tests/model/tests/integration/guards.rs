@@ -1,9 +1,7 @@
 //! Checks the second guard table in `docs/internals/model.md`: disabling each guard must produce a counterexample in
 //! its scenario.
 
-use drover_guards::{
-    VARIABLE, {self as guards},
-};
+use drover_guards::{self as guards, VARIABLE};
 use drover_model::MoveModel;
 use drover_model::scenario::SMALL;
 use stateright::{Checker, HasDiscoveries, Model};

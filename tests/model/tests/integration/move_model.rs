@@ -4,13 +4,9 @@
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Instant;
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_model::MoveModel;
-use drover_model::scenario::{
-    Scenario, {self},
-};
+use drover_model::scenario::{self, Scenario};
 use stateright::{Checker, HasDiscoveries, Model};
 
 /// Maximum number of generated states per test. Shrink any scenario that exceeds it.

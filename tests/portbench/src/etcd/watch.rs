@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use drover_etcdtypes::pb;
 use drover_etcdtypes::pb::watch_request::RequestUnion;
-use drover_etcdtypes::pb::{self};
 use futures::{StreamExt, stream};
 use serde_json::Value;
 use tokio::task::JoinSet;

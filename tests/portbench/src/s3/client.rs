@@ -6,15 +6,11 @@ use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use hyper::client::conn::http1::{
-    SendRequest, {self},
-};
+use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use ring::digest::{SHA256, digest};
-use ring::hmac::{
-    HMAC_SHA256, Key, {self},
-};
+use ring::hmac::{self, HMAC_SHA256, Key};
 use tokio::net::TcpStream;
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";

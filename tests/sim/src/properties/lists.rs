@@ -1,9 +1,7 @@
 use std::time::Duration;
 
 use drover_checkers::history::{Completion, Span, Type, from_spans};
-use drover_checkers::isolation::{
-    Datatype, {self},
-};
+use drover_checkers::isolation::{self, Datatype};
 use serde_json::{Value, json};
 
 use super::{Property, Tick};

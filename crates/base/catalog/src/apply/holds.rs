@@ -2,15 +2,11 @@
 
 use std::sync::Arc;
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::Timestamp;
 
 use super::{AuditNote, Decision, Evaluator, PendingReply, Plan};
-use crate::keyspace::{
-    KeyspaceState, {self},
-};
+use crate::keyspace::{self, KeyspaceState};
 use crate::{CatalogChange, CatalogRefusal, CatalogReply, CatalogRow, Hold, HoldCommand, MAX_HOLDS, RowKey};
 
 /// The lowest `storage.gc_retention_ms` that a node accepts.

@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{CatalogVersion, End, GroupId, Interval, JobEpoch, JobId, RouteId, ShardId};
 
 use super::{AuditNote, Decision, Evaluator, PendingReply, Plan, audited_key, format_key};

@@ -1,8 +1,6 @@
 //! The catalog's two steps of a merge: the job that brings two routes into one shard, and the change of the map.
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{CatalogVersion, RouteId};
 
 use super::{AuditNote, Decision, Evaluator, PendingReply, audited_key};

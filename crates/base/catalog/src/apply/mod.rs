@@ -29,9 +29,7 @@ mod tokens;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{NodeId, PhysicalMs};
 
 use crate::catalog::{Catalog, Contents};

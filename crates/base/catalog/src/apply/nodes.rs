@@ -1,8 +1,6 @@
 //! Node registry commands.
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::NodeId;
 
 use super::{AuditNote, Decision, Evaluator, MAX_ID, PendingReply};

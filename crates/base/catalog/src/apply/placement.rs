@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{GroupId, NodeId};
 
 use super::{AuditNote, Decision, Evaluator, PendingReply, Plan};

@@ -1,9 +1,7 @@
 //! The planner's commands, and the rows that tell its work from an operator's.
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{GroupId, Interval};
 
 use super::{Decision, Evaluator, Plan};

@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 
 use super::keyspaces::refuse;
 use super::{AuditNote, Decision, Evaluator};

@@ -1,8 +1,6 @@
 //! The job lifecycle: events and the state transitions they cause.
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{JobEpoch, JobId, PhysicalMs};
 
 use super::{

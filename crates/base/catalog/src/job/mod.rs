@@ -18,9 +18,7 @@ mod options;
 mod progress;
 mod step;
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, PhysicalMs, RouteId, ShardId, Timestamp};
 #[cfg(test)]
 pub(crate) use lifecycle::tests::all_events;

@@ -3,9 +3,7 @@
 //! The driver loops: it observes both groups and executes the step. Every step is idempotent, so a driver may crash at
 //! any point, and two drivers may execute the same step concurrently.
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{JobEpoch, ShardId};
 
 use super::{JobEvent, JobPhase, SplitJob};

@@ -27,9 +27,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{CatalogVersion, Step, Timestamp};
 
 pub use self::command::{KeyspaceCommand, KeyspaceEvent, MAX_ERROR_BYTES, check_name};

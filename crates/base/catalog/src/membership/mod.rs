@@ -5,9 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::NodeId;
 
 use crate::{CatalogCommandKind, GroupDescriptor, Replica, ReplicaState};

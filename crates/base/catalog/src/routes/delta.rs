@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{CatalogVersion, Interval, RouteId, escape};
 
 use super::Route;

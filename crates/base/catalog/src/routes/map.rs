@@ -1,9 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{CatalogVersion, End, GroupId, Interval, RouteId, ShardId, escape};
 
 use super::tiles::Tiles;

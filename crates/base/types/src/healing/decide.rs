@@ -1,8 +1,6 @@
 //! Maps the evidence about a failure to the node's next action.
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 
 use crate::healing::{Finding, Grade};
 

@@ -1,8 +1,6 @@
 //! Classifies an I/O failure by how strongly it indicates a damaged file.
 
-use std::io::{
-    ErrorKind, {self},
-};
+use std::io::{self, ErrorKind};
 
 /// The system's messages for a lack of descriptors, memory or space. RocksDB and raft-engine return no error numbers.
 const SHORTAGES: [&str; 4] =

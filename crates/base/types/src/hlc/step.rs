@@ -1,8 +1,6 @@
 //! The spacing of the oracle's timestamps.
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 
 use crate::Timestamp;
 

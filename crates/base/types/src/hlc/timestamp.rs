@@ -1,9 +1,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 
 const LOGICAL_BITS: u32 = 16;
 const PHYSICAL_BITS: u32 = 48;

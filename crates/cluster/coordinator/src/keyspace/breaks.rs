@@ -2,9 +2,7 @@
 
 use drover_catalog::history::Break;
 use drover_catalog::keyspace::{Keyspace, Keyspaces};
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Error, Interval, KeyMapping, KeyspaceId, Reason, Timestamp};
 
 /// How far a source's clock may have been ahead.

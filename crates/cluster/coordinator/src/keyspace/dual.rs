@@ -4,9 +4,7 @@
 //! a snapshot is therefore the one that the snapshot sees.
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{
     Change, End, Entry, Idempotency, Interval, KeyMapping, KeyspaceStep, ReadOp, ReadReply, ScanLimits, ScanPage,
     ScanRequest, Timestamp, Versioned, WriteKind,

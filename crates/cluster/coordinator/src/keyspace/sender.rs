@@ -3,9 +3,7 @@
 use drover_catalog::RouteMap;
 use drover_catalog::keyspace::{Keyspace, Served};
 use drover_catalog::standby::Fence;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Error, KeyspaceId, Reason};
 
 /// The side from which a request comes. At most one side may write a served keyspace at any time.

@@ -1,8 +1,6 @@
 use std::time::Duration;
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{PhysicalMs, Step, Timestamp};
 
 /// Why no timestamp can be issued right now. Nothing was issued.

@@ -3,9 +3,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use drover_fsm::{Command, OracleCeiling};
-use drover_guards::{
-    Guard, Place, {self as guards},
-};
+use drover_guards::{self as guards, Guard, Place};
 use drover_raftgroup::{Group, Handover, Leadership, reached};
 use drover_rafttypes::{ControlReply, VoteCount};
 use drover_types::{Error, Issued, PhysicalMs, Reason, Step, Timestamp, WallClock};
@@ -313,10 +311,7 @@ impl Oracle {
             ControlReply::Done => {}
             // An unchanged ceiling is valid only if it was set in this term.
             ControlReply::AlreadyDone if self.group.fsm().state().oracle_ceiling.term == leadership.term => {}
-            reply @ (ControlReply::AlreadyDone
-            | ControlReply::Refused(_)
-            | ControlReply::Catalog(_)
-            | ControlReply::Gated(_)) => {
+            reply @ (ControlReply::AlreadyDone | ControlReply::Refused(_) | ControlReply::Gated(_)) => {
                 let message = format!("the ceiling was not raised: {reply:?}; nothing was issued");
                 return Err(Error::definite(Reason::Unavailable, message));
             }

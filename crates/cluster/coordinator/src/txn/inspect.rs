@@ -12,9 +12,7 @@ use drover_types::{
     Attempt, End, Error, GroupId, Interval, LockInfo, ReadOp, ReadReply, Reason, Timestamp, TxnId, TxnStatus,
 };
 use drover_wire::{GroupOp, GroupReply};
-use futures::stream::{
-    StreamExt, TryStreamExt, {self},
-};
+use futures::stream::{self, StreamExt, TryStreamExt};
 use rand::seq::SliceRandom;
 
 use crate::coordinator::{Coordinator, unexpected_response};

@@ -3,9 +3,7 @@
 use std::time::Instant;
 
 use drover_fsm::{RemoteLocks, TxnCrash};
-use drover_guards::{
-    Guard, InjectedBug, Moment, is_injected, {self as guards},
-};
+use drover_guards::{self as guards, Guard, InjectedBug, Moment, is_injected};
 use drover_raftgroup::reached;
 use drover_types::{
     Error, KeyRole, KeyspaceId, LockInfo, Outcome, Reason, RollbackCause, Timestamp, TxnFinish, TxnResolve,

@@ -9,9 +9,7 @@ use bytes::Bytes;
 use drover_catalog::RouteMap;
 use drover_fsm::RemoteLocks;
 use drover_types::{Error, Interval, Mutation, TxnResolve};
-use futures::stream::{
-    StreamExt, {self},
-};
+use futures::stream::{self, StreamExt};
 
 use super::inspect::{LOCKS_PER_READ, RESOLVE_CONCURRENCY};
 use crate::coordinator::Coordinator;

@@ -3,9 +3,7 @@
 use std::time::Instant;
 
 use drover_catalog::Version;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Error, GroupId, KeyRole, TxnWrite};
 
 use crate::coordinator::Coordinator;

@@ -1,8 +1,6 @@
 //! Merges the parts of a round, and sizes the next round.
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::Timestamp;
 use drover_types::revert_marker::RevertMarker;
 use drover_types::watch::{Event, Position, SpanPage};

@@ -26,9 +26,7 @@ use drover_wire::proto::v1::{ImportRangeVersionsRequest, ImportRangeVersionsResp
 use drover_wire::{GroupOp, GroupReply};
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use futures::stream::{
-    BoxStream, FuturesUnordered, {self},
-};
+use futures::stream::{self, BoxStream, FuturesUnordered};
 
 use crate::throttle::WriteLimit;
 

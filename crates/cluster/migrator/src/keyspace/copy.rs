@@ -3,9 +3,7 @@
 use std::time::{Duration, Instant};
 
 use drover_catalog::keyspace::{CopyCursor, KeyspaceEvent};
-use drover_guards::{
-    Guard, Place, {self as guards},
-};
+use drover_guards::{self as guards, Guard, Place};
 use drover_raftgroup::reached;
 use drover_types::{ChangesCursor, ChangesQuery, Error, Interval, KeyMapping, Reason, Summary, Timestamp};
 

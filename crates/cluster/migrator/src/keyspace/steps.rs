@@ -8,9 +8,7 @@ use drover_catalog::history::HistoryCommand;
 use drover_catalog::keyspace::{DriverStep, Keyspace, KeyspaceCommand, KeyspaceEvent, KeyspaceRecord};
 use drover_catalog::standby::{StandbyCommand, StandbyStep};
 use drover_catalog::{Catalog, CatalogCommandKind};
-use drover_guards::{
-    Guard, Place, {self as guards},
-};
+use drover_guards::{self as guards, Guard, Place};
 use drover_raftgroup::reached;
 use drover_types::{ChangesQuery, Error, Interval, KeyspaceStep, Marker, Reason, Timestamp};
 

@@ -8,9 +8,7 @@ use std::cmp::Reverse;
 
 use drover_catalog::{GroupState, PolicySetting};
 
-use super::piece::{
-    Piece, {self},
-};
+use super::piece::{self, Piece};
 use super::share::{Level, Share};
 use super::{replica_balance, split};
 use crate::cluster::{Cluster, Group, Node};

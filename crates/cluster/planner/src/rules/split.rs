@@ -5,9 +5,7 @@ use std::cmp::Reverse;
 use bytesize::ByteSize;
 use drover_catalog::{GroupState, Policy, PolicySetting};
 
-use super::piece::{
-    Piece, {self},
-};
+use super::piece::{self, Piece};
 use crate::cluster::{Cluster, Group, Node};
 use crate::cpu::SHORT_PERCENT;
 use crate::figures::{Figures, TARGET_PERCENT, is_below};

@@ -16,9 +16,7 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 
-use super::manifest::{
-    Content, ManifestFile, {self},
-};
+use super::manifest::{self, Content, ManifestFile};
 use super::staging::{PartFile, Staging, StagingError};
 use crate::codec;
 use crate::service::{NodeService, Snapshot};

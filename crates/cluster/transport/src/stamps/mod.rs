@@ -11,9 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_seams::files::Anchor;
 use drover_types::{Error, NodeId, Reason};
 use drover_wire::proto::v1;

@@ -7,9 +7,7 @@ use std::sync::Mutex;
 use drover_rafttypes::{LogId, TypeConfig, Vote};
 use drover_transport::{EndpointError, RaftEndpoint, Snapshot};
 use futures::StreamExt;
-use futures::stream::{
-    BoxStream, {self},
-};
+use futures::stream::{self, BoxStream};
 use openraft::impls::leader_id_std::LeaderId;
 use openraft::raft::*;
 use openraft::vote::RaftLeaderId;

@@ -14,9 +14,7 @@ use drover_types::{ClusterId, Error, GroupId, NodeId, Reason, ReplicaId, StoreId
 use drover_wire::proto::storage::v1 as stored;
 use drover_wire::proto::v1;
 use futures::StreamExt;
-use futures::stream::{
-    BoxStream, {self},
-};
+use futures::stream::{self, BoxStream};
 use tokio::net::TcpListener;
 use tokio::time::Instant;
 use tokio_stream::wrappers::TcpListenerStream;

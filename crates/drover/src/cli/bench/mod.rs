@@ -12,9 +12,7 @@ mod watch;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use drover_bench::generator::{
-    Distribution, Mix, Plan, Workload, {self},
-};
+use drover_bench::generator::{self, Distribution, Mix, Plan, Workload};
 use indicatif::ProgressBar;
 use report::Measurement;
 use tokio::time::Instant;

@@ -9,9 +9,7 @@ use anyhow::{Context, Result};
 use drover_client::Reason;
 use futures::future::try_join_all;
 use indicatif::ProgressBar;
-use tokio::sync::mpsc::{
-    Receiver, Sender, {self},
-};
+use tokio::sync::mpsc::{self, Receiver, Sender};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::export::DataFile;

@@ -10,9 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use drover_etcdtypes::pb::KeyValue;
-use drover_etcdtypes::row::{
-    Envelope, Lease, {self},
-};
+use drover_etcdtypes::row::{self, Envelope, Lease};
 use futures::{StreamExt, TryStreamExt, stream};
 use indicatif::ProgressBar;
 

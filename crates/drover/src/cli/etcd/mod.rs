@@ -34,9 +34,7 @@ use target::Target;
 
 use super::exit::{Exit, UsageError, exit_for};
 use super::failure::{Syntax, report_error};
-use super::importing::{
-    retry, show_key, {self},
-};
+use super::importing::{self, retry, show_key};
 use super::output::Output;
 use super::{Global, notice};
 

@@ -8,9 +8,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use drover_client::{AttachOptions, Client, Error, Interval, Reason, ScanQuery, ServedOptions, Transaction};
-use drover_etcdtypes::row::{
-    Envelope, IMPORT_KEY, {self},
-};
+use drover_etcdtypes::row::{self, Envelope, IMPORT_KEY};
 use drover_types::Step;
 use futures::{StreamExt, TryStreamExt, stream};
 

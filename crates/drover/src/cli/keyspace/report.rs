@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use drover_client::{Keyspace, KeyspaceState, KeyspacesStatus, Quota, Timestamp, Tries};
-use drover_report::json::{
-    Bootstrap, Legacy, ServedState, variant, {self},
-};
+use drover_report::json::{self, Bootstrap, Legacy, ServedState, variant};
 use serde_json::{Value, json};
 
 use super::super::Global;

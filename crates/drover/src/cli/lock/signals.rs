@@ -5,9 +5,7 @@ use std::io;
 use std::task::Poll;
 
 use rustix::process::Signal;
-use tokio::signal::unix::{
-    SignalKind, {self},
-};
+use tokio::signal::unix::{self, SignalKind};
 
 /// These would end the process without a release.
 const CAUGHT: [Signal; 6] = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM, Signal::USR1, Signal::USR2];

@@ -4,9 +4,7 @@
 //! The watchdog is this program under another name. It reads a pipe: the grace period in milliseconds, the group's id,
 //! and then the end of the file, which means that the writer has died.
 
-use std::io::{
-    PipeWriter, Read, Write, {self},
-};
+use std::io::{self, PipeWriter, Read, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::Duration;

@@ -10,9 +10,7 @@ use drover_resp::{Client, Reply};
 use tokio::sync::{mpsc, oneshot};
 
 use super::inventory::CHANGES;
-use super::reply::{
-    Result, bulk, refusal, {self},
-};
+use super::reply::{self, Result, bulk, refusal};
 use super::server::{Info, Server, parse_info};
 
 /// A save resets the source's counter of writes, so it is read often.

@@ -8,9 +8,7 @@ use indicatif::ProgressBar;
 
 use super::patch::{Patch, Stop};
 use super::reader::{Piece, Reader, TOO_LARGE, is_oversized};
-use super::reply::{
-    Result, field, integer, words, {self},
-};
+use super::reply::{self, Result, field, integer, words};
 use super::server::{Key, PAGE_KEYS, Server};
 use crate::cli::importing::{is_temporary, retry, show_key};
 use crate::cli::notice;

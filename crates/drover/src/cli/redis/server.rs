@@ -10,9 +10,7 @@ use drover_resp::{Client, Reply};
 
 use super::endpoint::Endpoint;
 use super::inventory::DATABASES;
-use super::reply::{
-    Result, Words, bulk, integer, items, number, refusal, size, words, {self},
-};
+use super::reply::{self, Result, Words, bulk, integer, items, number, refusal, size, words};
 
 /// How many keys are handled together.
 pub const PAGE_KEYS: usize = 100;

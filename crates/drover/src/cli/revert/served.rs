@@ -8,9 +8,7 @@ use drover_wire::proto::v1::RevertOutcome::{Kept, Lost, Newer, Unchanged};
 use drover_wire::proto::v1::{RevertObjectsRequest, RevertObjectsResponse};
 use indicatif::{ProgressBar, ProgressFinish};
 
-use super::outcomes::{
-    Outcomes, {self},
-};
+use super::outcomes::{self, Outcomes};
 use super::plan::Plan;
 use super::{Args, NO_HOLD, PREVIEW_LEASE, ask, hold_name, release_hold, summary};
 use crate::cli::backup::moment;

@@ -1,9 +1,7 @@
 //! The location and permissions of the history file.
 
 use std::ffi::OsString;
-use std::fs::{
-    DirBuilder, Permissions, {self},
-};
+use std::fs::{self, DirBuilder, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};

@@ -19,9 +19,7 @@ use tokio::{join, spawn};
 
 use crate::site::{COUNT, LOG, SOON, Site, add, flushed, manual, until};
 use crate::stores::Fault::{HoldRequest, HoldResponse, HoldSecondPage, LoseRequest, LoseResponse, NotFound};
-use crate::stores::Verb::{
-    Delete, Get, Put, {self},
-};
+use crate::stores::Verb::{self, Delete, Get, Put};
 use crate::stores::{Tap, s3};
 
 /// A case that is missing from the list is dead code, which the lints refuse.

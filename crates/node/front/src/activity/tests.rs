@@ -6,9 +6,7 @@ use drover_types::NodeId;
 use futures::FutureExt;
 
 use super::clients::{MAX_ACCOUNTS, SAMPLES};
-use super::trace::{
-    Command, Phase, RequestResult, {self},
-};
+use super::trace::{self, Command, Phase, RequestResult};
 use crate::{Authority, Connection, Ingress};
 
 const PAUSE: Duration = Duration::from_millis(5);

@@ -19,9 +19,7 @@ use super::denials::Denials;
 use super::footprint::Footprint;
 use super::operation::Operation;
 use super::policy::{Policy, Principal, Proof, unproven};
-use super::source::{
-    Reading, {self},
-};
+use super::source::{self, Reading};
 use super::usage::Usage;
 use crate::Ingress;
 use crate::metrics::{Metrics, gauge_value};

@@ -7,9 +7,7 @@ use drover_catalog::Route;
 use drover_catalog::access::{ADMIN, Access, BUILT_IN_ROLES, Grant, MONITOR, OPERATOR};
 use drover_catalog::keyspace::Keyspaces;
 
-use super::Privilege::{
-    Admin, Backup, Monitor, Node, Operate, Script, {self},
-};
+use super::Privilege::{self, Admin, Backup, Monitor, Node, Operate, Script};
 use super::key_set::KeySet;
 use super::rights::Rights;
 

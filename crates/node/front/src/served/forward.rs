@@ -14,9 +14,7 @@ use super::Attachment;
 use crate::Session;
 use crate::auth::Delegation;
 use crate::budget::Charge;
-use crate::trace::{
-    Phase, {self},
-};
+use crate::trace::{self, Phase};
 
 const FORWARDS_SINCE: Version = Version::new(0, 5);
 

@@ -14,9 +14,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 
 use super::Attachment;
-use crate::trace::{
-    Phase, {self},
-};
+use crate::trace::{self, Phase};
 
 /// The release whose nodes can finish a transaction that commits in chunks.
 const CHUNKS_SINCE: Version = Version::new(0, 5);

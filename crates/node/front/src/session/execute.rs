@@ -12,9 +12,7 @@ use super::senders::{FOUND, Question};
 use crate::auth::{Footprint, Owner};
 use crate::budget::{Charge, Reservation, SMALL_BYTES};
 use crate::describe::{Description, Keys, describe};
-use crate::trace::{
-    Phase, {self},
-};
+use crate::trace::{self, Phase};
 use crate::{Answer, Received, Request};
 
 /// The memory that a response takes besides its rows.

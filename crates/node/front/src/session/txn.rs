@@ -12,9 +12,7 @@ use crate::Front;
 use crate::auth::{Footprint, Owner};
 use crate::describe::Keys;
 use crate::served::INTERNAL_ROWS;
-use crate::trace::{
-    Phase, {self},
-};
+use crate::trace::{self, Phase};
 
 impl Session {
     /// Returns a timestamp that is later than every acknowledged write. On a standby, all but the follower get the

@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use drover_types::Error;
 use futures::StreamExt;
-use futures::stream::{
-    BoxStream, {self},
-};
+use futures::stream::{self, BoxStream};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;

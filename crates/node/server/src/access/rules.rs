@@ -1,9 +1,7 @@
 //! Who may call which method. A method that is not listed is refused.
 
 use Rule::{AnyOf, Keys, Public, User};
-use drover_front::Privilege::{
-    Admin, Backup, Monitor, Node, Operate, {self},
-};
+use drover_front::Privilege::{self, Admin, Backup, Monitor, Node, Operate};
 
 /// What a caller needs before the node reads its request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

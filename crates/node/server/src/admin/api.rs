@@ -17,7 +17,7 @@ use crate::planner::PlannerDriver;
 use crate::services::balance::BalanceService;
 use crate::services::keyspaces::KeyspacesService;
 use crate::services::objects::ObjectsService;
-use crate::services::{ClusterService, CompatService, DistributionService, Sessions};
+use crate::services::{ClusterService, CompatService, DistributionService};
 use crate::status::Nodes;
 use crate::tls::NodeTls;
 
@@ -69,20 +69,8 @@ impl Api {
             Arc::new(Services {
                 cluster_id: config.cluster.id,
                 nodes: nodes(),
-                cluster: ClusterService::with(
-                    Sessions::FromPort,
-                    config.cluster.id,
-                    nodes(),
-                    front(),
-                    Arc::clone(peers),
-                ),
-                distribution: DistributionService::with(
-                    Sessions::FromPort,
-                    config.cluster.id,
-                    front(),
-                    nodes(),
-                    config.job_options(),
-                ),
+                cluster: ClusterService::with(config.cluster.id, nodes(), front(), Arc::clone(peers)),
+                distribution: DistributionService::with(config.cluster.id, front(), nodes(), config.job_options()),
                 balance: BalanceService { nodes: nodes(), planner: Arc::clone(planner) },
                 compat: CompatService::new(front()),
                 keyspaces: KeyspacesService(front()),

@@ -13,9 +13,7 @@ use drover_wire::proto::v1::{AuditEvent, ListAuditEventsRequest};
 use parking_lot::Mutex;
 
 use super::api::Services;
-use crate::services::failed_attempt::{
-    FailedAttempt, {self},
-};
+use crate::services::failed_attempt::{self, FailedAttempt};
 
 /// Each of the two kinds of caller may have `SHARE` failures among the newest `WINDOW` events.
 const WINDOW: u32 = 100;

@@ -11,12 +11,8 @@ use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
 use utoipa_axum::routes;
 
 use super::error::ApiError;
-use super::gate::{
-    GET_STATUS, Rule, {self},
-};
-use super::probes::{
-    Probes, {self},
-};
+use super::gate::{self, GET_STATUS, Rule};
+use super::probes::{self, Probes};
 use super::v1::{activity, backups, balance, cluster, jobs, keyspaces, kv, moves, ranges, status, traffic};
 use super::{Api, compat, console, openapi};
 

@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_front::FOLLOWER;
-use drover_front::trace::{
-    Command, NATIVE, RequestResult, {self},
-};
+use drover_front::trace::{self, Command, NATIVE, RequestResult};
 use drover_kit::socket::{Outbound, grpc};
 use drover_types::{Error, Reason};
 use drover_wire::proto::v1::{GetRequest, PutRequest};

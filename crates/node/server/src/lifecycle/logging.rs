@@ -1,6 +1,4 @@
-use std::io::{
-    IsTerminal, Write, {self},
-};
+use std::io::{self, IsTerminal, Write};
 
 use drover_config::{Log, LogFormat};
 use drover_types::{escape_controls, escape_json_controls};
@@ -8,16 +6,12 @@ use tracing::{Level, Metadata};
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::{FilterExt, filter_fn};
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
-use tracing_subscriber::fmt::{
-    FormatFields, {self},
-};
+use tracing_subscriber::fmt::{self, FormatFields};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 use tracing_subscriber::{EnvFilter, Layer, Registry};
 
-use super::stderr::{
-    Stderr, {self},
-};
+use super::stderr::{self, Stderr};
 use super::warnings::KeepWarnings;
 
 /// A failure to initialize logging.

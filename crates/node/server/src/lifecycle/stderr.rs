@@ -5,9 +5,7 @@
 //! to wait for, and is written directly.
 
 use std::collections::VecDeque;
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 

@@ -20,9 +20,7 @@ use drover_raftgroup::Group;
 use drover_rafttypes::{TypeConfig, Vote};
 use drover_transport::{EndpointError, PeerPool, RaftEndpoint, Snapshot};
 use futures::StreamExt;
-use futures::stream::{
-    BoxStream, {self},
-};
+use futures::stream::{self, BoxStream};
 use openraft::raft::{
     AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,

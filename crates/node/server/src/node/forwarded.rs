@@ -6,9 +6,7 @@ use drover_front::budget::{Budget, Charge, Reservation, SMALL_BYTES, signature};
 use drover_transport::NodeService;
 use drover_types::Error;
 use drover_wire::proto::storage::v1::operation::Kind;
-use drover_wire::proto::v1::{
-    group_request, group_response, {self},
-};
+use drover_wire::proto::v1::{self, group_request, group_response};
 use prost::Message;
 
 /// Runs `request` on `service`, and returns its response with the charge. Small messages always pass: links limit their

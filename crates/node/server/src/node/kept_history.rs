@@ -7,9 +7,7 @@ use std::time::Instant;
 
 use drover_coordinator::Coordinator;
 use drover_datadir::disk::DiskState;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_mvcc::KeptHistory;
 use drover_raftgroup::{HistorySource, SharedTimestamps};
 use drover_types::{Error, GroupId, NodeId, Reason};

@@ -99,9 +99,7 @@ use crate::planner::PlannerDriver;
 pub use crate::status::NodeView;
 use crate::status::Nodes;
 pub use crate::status::clock::{NodeClock, SystemClock, shift_clock};
-use crate::status::topology::{
-    TopologyCache, {self},
-};
+use crate::status::topology::{self, TopologyCache};
 use crate::tls::NodeTls;
 
 /// The outcome of a requested shutdown.
@@ -253,7 +251,7 @@ pub(crate) async fn run_node(
         .with_retention(config.storage.gc_retention);
     ingress.open(Arc::clone(&front), watches, stop.clone());
     let view = NodeView {
-        authority: Arc::new(crate::released::auth::Authority(Arc::clone(ingress.authority()))),
+        authority: Arc::clone(ingress.authority()),
         node: config.node.id,
         grpc_address: config.advertised_grpc().as_str().to_owned(),
         admin_address: config.advertised_admin().as_str().to_owned(),

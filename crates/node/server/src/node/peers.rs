@@ -21,9 +21,7 @@ use drover_wire::{
     GroupOp, GroupReply, decode_group_request, decode_reservation, encode_group_response, encode_route_delta,
 };
 use futures::future::BoxFuture;
-use futures::stream::{
-    BoxStream, {self},
-};
+use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use parking_lot::RwLock;
 use tokio::sync::watch;

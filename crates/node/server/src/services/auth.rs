@@ -6,20 +6,16 @@ use std::time::Instant;
 use bytes::Bytes;
 use drover_catalog::access::{Access, AccessCommand, LASTING_TOKENS_SINCE, Token, TokenHash, TokenId, expiry};
 use drover_catalog::{CatalogCommandKind, CatalogReply, RequestId};
-use drover_front::access_key::{
-    CredentialKind, {self},
-};
-use drover_front::token::{
-    Bearer, {self},
-};
+use drover_front::access_key::{self, CredentialKind};
+use drover_front::token::{self, Bearer};
 use drover_front::{Authority, Caller, Front, Identity, source};
 use drover_types::{Error, PhysicalMs, Reason};
+use drover_wire::proto::v1;
 use drover_wire::proto::v1::auth_server::Auth;
-use drover_wire::proto::v1::{self};
 use drover_wire::{WireError, decode_role_change, decode_user_change, encode_grant};
 use tonic::Request;
 
-use super::call::{Reply, Sessions, respond};
+use super::call::{self, Reply, respond};
 use super::command::{actor, deadline, request_id, require_version, unexpected_reply};
 
 pub(crate) struct AuthService(pub(crate) Arc<Front>, pub(crate) Arc<Authority>);
@@ -170,7 +166,7 @@ pub(crate) fn encode_identity(me: Identity) -> v1::WhoAmIResponse {
 #[tonic::async_trait]
 impl Auth for AuthService {
     async fn who_am_i(&self, request: Request<v1::WhoAmIRequest>) -> Reply<v1::WhoAmIResponse> {
-        respond(Sessions::FromPort.caller(&request)?.who_am_i().await.map(encode_identity))
+        respond(call::caller_of(&request)?.who_am_i().await.map(encode_identity))
     }
 
     async fn list_access(&self, request: Request<v1::ListAccessRequest>) -> Reply<v1::ListAccessResponse> {
@@ -178,26 +174,26 @@ impl Auth for AuthService {
     }
 
     async fn change_user(&self, request: Request<v1::ChangeUserRequest>) -> Reply<v1::AccessChanged> {
-        let (caller, request) = (Sessions::FromPort.caller(&request)?, request.into_inner());
+        let (caller, request) = (call::caller_of(&request)?, request.into_inner());
         let command = decode_user_change(&request).map_err(Error::from);
         respond(self.change(caller, command, &request.request_id, request.timeout_ms).await)
     }
 
     async fn change_role(&self, request: Request<v1::ChangeRoleRequest>) -> Reply<v1::AccessChanged> {
-        let (caller, request) = (Sessions::FromPort.caller(&request)?, request.into_inner());
+        let (caller, request) = (call::caller_of(&request)?, request.into_inner());
         let command = decode_role_change(&request).map_err(Error::from);
         respond(self.change(caller, command, &request.request_id, request.timeout_ms).await)
     }
 
     async fn create_token(&self, request: Request<v1::CreateTokenRequest>) -> Reply<v1::CreateTokenResponse> {
-        let (caller, request) = (Sessions::FromPort.caller(&request)?, request.into_inner());
+        let (caller, request) = (call::caller_of(&request)?, request.into_inner());
         let (bearer, token) = token::generate(&request.user);
         let issued = self.issue(caller, &request, bearer).await;
         respond(issued.map(|info| v1::CreateTokenResponse { token, info: Some(info) }))
     }
 
     async fn create_access_key(&self, request: Request<v1::CreateTokenRequest>) -> Reply<v1::CreateAccessKeyResponse> {
-        let (caller, request) = (Sessions::FromPort.caller(&request)?, request.into_inner());
+        let (caller, request) = (call::caller_of(&request)?, request.into_inner());
         let issuing = async {
             require_version(&self.0, access_key::SINCE, deadline(request.timeout_ms)).await?;
             let (bearer, secret) = self.1.generate_access_key(&request.user)?;
@@ -215,7 +211,7 @@ impl Auth for AuthService {
     }
 
     async fn extend_token(&self, request: Request<v1::ExtendTokenRequest>) -> Reply<v1::AccessChanged> {
-        let (caller, request) = (Sessions::FromPort.caller(&request)?, request.into_inner());
+        let (caller, request) = (call::caller_of(&request)?, request.into_inner());
         let changed = self.change(caller, extension(&request), &request.request_id, request.timeout_ms).await;
         respond(changed.map_err(|error| naming(&request.id, error)))
     }
@@ -225,12 +221,12 @@ impl Auth for AuthService {
     }
 
     async fn import_tokens(&self, request: Request<v1::ImportTokensRequest>) -> Reply<v1::AccessChanged> {
-        let (caller, request) = (Sessions::FromPort.caller(&request)?, request.into_inner());
+        let (caller, request) = (call::caller_of(&request)?, request.into_inner());
         respond(self.change(caller, import(request.tokens), &request.request_id, request.timeout_ms).await)
     }
 
     async fn revoke_token(&self, request: Request<v1::RevokeTokenRequest>) -> Reply<v1::AccessChanged> {
-        let (caller, request) = (Sessions::FromPort.caller(&request)?, request.into_inner());
+        let (caller, request) = (call::caller_of(&request)?, request.into_inner());
         let changed = self.change(caller, revocation(&request.id), &request.request_id, request.timeout_ms).await;
         respond(changed.map_err(|error| naming(&request.id, error)))
     }

@@ -28,49 +28,36 @@ impl Call {
     }
 }
 
-/// Where a service finds the session of a request.
-pub enum Sessions {
-    /// In its [`Call`]. A request without one is denied.
-    FromPort,
-    /// Another program serves the service, through a released constructor.
-    Embedded(Session),
+/// The session in a request's [`Call`]. A request without one is denied.
+pub fn session_of<M>(request: &Request<M>) -> Result<Session, Status> {
+    let session = request.extensions().get::<Arc<Call>>().and_then(|call| call.session.clone());
+    let missing = || Error::unauthenticated("the request has no authenticated session; nothing was changed");
+    session.ok_or_else(|| error_to_status(&missing()))
 }
 
-impl Sessions {
-    pub fn of<M>(&self, request: &Request<M>) -> Result<Session, Status> {
-        let session = match self {
-            Sessions::FromPort => request.extensions().get::<Arc<Call>>().and_then(|call| call.session.as_ref()),
-            Sessions::Embedded(session) => Some(session),
-        };
-        let missing = || Error::unauthenticated("the request has no authenticated session; nothing was changed");
-        session.cloned().ok_or_else(|| error_to_status(&missing()))
-    }
+pub fn caller_of<M>(request: &Request<M>) -> Result<Caller, Status> {
+    session_of(request).map(|session| session.caller().clone())
+}
 
-    pub fn caller<M>(&self, request: &Request<M>) -> Result<Caller, Status> {
-        self.of(request).map(|session| session.caller().clone())
-    }
+/// Runs a unary management call, and hides the keys that its caller may not read.
+pub async fn masked<M, T: HasKeys, F: Future<Output = Result<T, Error>>>(
+    front: &Front,
+    request: Request<M>,
+    method: impl FnOnce(M) -> F,
+) -> Reply<T> {
+    let caller = caller_of(&request)?;
+    respond(masked(&caller, front, method(request.into_inner())).await)
+}
 
-    /// Runs a unary management call, and hides the keys that its caller may not read.
-    pub async fn masked<M, T: HasKeys, F: Future<Output = Result<T, Error>>>(
-        &self,
-        front: &Front,
-        request: Request<M>,
-        method: impl FnOnce(M) -> F,
-    ) -> Reply<T> {
-        let caller = self.caller(&request)?;
-        respond(masked(&caller, front, method(request.into_inner())).await)
-    }
-
-    /// Runs a unary data call, and converts its answer with `encode`.
-    pub async fn execute<M, R>(&self, request: Request<M>, encode: fn(Answer) -> Result<R, Error>) -> Reply<R>
-    where
-        drover_front::Request: TryFrom<M, Error = WireError>,
-    {
-        let session = self.of(&request)?;
-        let (metadata, mut extensions, message) = request.into_parts();
-        let answer = execute(session, message.try_into(), grpc_timeout(&metadata), extensions.remove()).await;
-        respond(answer.and_then(encode))
-    }
+/// Runs a unary data call, and converts its answer with `encode`.
+pub async fn execute<M, R>(request: Request<M>, encode: fn(Answer) -> Result<R, Error>) -> Reply<R>
+where
+    drover_front::Request: TryFrom<M, Error = WireError>,
+{
+    let session = session_of(&request)?;
+    let (metadata, mut extensions, message) = request.into_parts();
+    let answer = execute(session, message.try_into(), grpc_timeout(&metadata), extensions.remove()).await;
+    respond(answer.and_then(encode))
 }
 
 async fn execute(
@@ -120,7 +107,7 @@ mod tests {
         let mut probe = Request::new(());
         probe.extensions_mut().insert(Call::new(None));
         for request in [Request::new(()), probe] {
-            assert_eq!(Sessions::FromPort.of(&request).err().unwrap().code(), tonic::Code::Unauthenticated);
+            assert_eq!(session_of(&request).err().unwrap().code(), tonic::Code::Unauthenticated);
         }
     }
 

@@ -12,7 +12,7 @@ use drover_wire::proto::v1::diagnostics_server::{Diagnostics, DiagnosticsServer}
 use futures::future::join_all;
 use tonic::Request;
 
-use super::call::{Reply, Sessions, grpc_timeout, respond};
+use super::call::{self, Reply, grpc_timeout, respond};
 use super::mask::Mask;
 use crate::lifecycle::recent_warnings;
 use crate::status::Nodes;
@@ -67,7 +67,7 @@ impl DiagnosticsService {
 impl Diagnostics for DiagnosticsService {
     async fn collect(&self, request: Request<v1::CollectDiagnosticsRequest>) -> Reply<v1::CollectDiagnosticsResponse> {
         let v1::CollectDiagnosticsRequest { only_local, timeout_ms } = *request.get_ref();
-        let mask = Mask::of(&Sessions::FromPort.caller(&request)?, &self.nodes.view().front);
+        let mask = Mask::of(&call::caller_of(&request)?, &self.nodes.view().front);
         let due = self.nodes.view().front.deadline(timeout_ms, grpc_timeout(request.metadata()));
         // The rest of the time is for the response.
         let deadline = due - (due - Instant::now()) / 3;

@@ -7,12 +7,12 @@ use drover_catalog::{CatalogCommandKind as Kind, CatalogReply, Hold, HoldCommand
 use drover_coordinator::Answer;
 use drover_front::Front;
 use drover_types::{ClusterId, Error, Reason, Timestamp};
+use drover_wire::proto::v1;
 use drover_wire::proto::v1::history_server::History;
-use drover_wire::proto::v1::{self};
 use drover_wire::{encode_changes_page, encode_history};
 use tonic::Request;
 
-use super::call::{Reply, Sessions, grpc_timeout, respond};
+use super::call::{self, Reply, grpc_timeout, respond};
 use super::command::{actor, request_id, unexpected_reply};
 use super::{last_backups, lineage};
 
@@ -152,7 +152,7 @@ impl History for HistoryService {
     }
 
     async fn record_descent(&self, request: Request<v1::RecordDescentRequest>) -> Reply<v1::RecordDescentResponse> {
-        let session = Sessions::FromPort.of(&request)?;
+        let session = call::session_of(&request)?;
         respond(lineage::record(&self.0, &session, request.into_inner()).await.map(|()| v1::RecordDescentResponse {}))
     }
 
@@ -161,6 +161,6 @@ impl History for HistoryService {
             Answer::Changes(page) => Ok(encode_changes_page(page)),
             other => Err(super::kv::unexpected_reply(&other)),
         };
-        Sessions::FromPort.execute(request, encode).await
+        call::execute(request, encode).await
     }
 }

@@ -5,23 +5,22 @@ use std::sync::Arc;
 use drover_coordinator::Answer;
 use drover_front::Front;
 use drover_types::{Error, Outcome, Reason};
+use drover_wire::proto::v1;
 use drover_wire::proto::v1::kv_server::Kv;
-use drover_wire::proto::v1::{self};
 use futures::{StreamExt, TryStreamExt};
 use tonic::{Request, Response, Streaming};
 
-use super::call::{Reply, ReplyStream, Sessions};
+use super::call::{self, Reply, ReplyStream};
 use super::multiplex;
 
 /// `drover.v1.Kv`.
 pub struct KvService {
-    sessions: Sessions,
     front: Arc<Front>,
 }
 
 impl KvService {
-    pub(crate) fn with(sessions: Sessions, front: Arc<Front>) -> Self {
-        Self { sessions, front }
+    pub(crate) fn with(front: Arc<Front>) -> Self {
+        Self { front }
     }
 }
 
@@ -114,57 +113,57 @@ pub(super) fn commit(answer: Answer) -> Result<v1::TxnCommitResponse, Error> {
 #[tonic::async_trait]
 impl Kv for KvService {
     async fn get(&self, request: Request<v1::GetRequest>) -> Reply<v1::GetResponse> {
-        self.sessions.execute(request, get).await
+        call::execute(request, get).await
     }
 
     async fn batch_get(&self, request: Request<v1::BatchGetRequest>) -> Reply<v1::BatchGetResponse> {
-        self.sessions.execute(request, batch_get).await
+        call::execute(request, batch_get).await
     }
 
     async fn put(&self, request: Request<v1::PutRequest>) -> Reply<v1::PutResponse> {
-        self.sessions.execute(request, put).await
+        call::execute(request, put).await
     }
 
     async fn delete(&self, request: Request<v1::DeleteRequest>) -> Reply<v1::DeleteResponse> {
-        self.sessions.execute(request, delete).await
+        call::execute(request, delete).await
     }
 
     async fn compare_and_set(&self, request: Request<v1::CompareAndSetRequest>) -> Reply<v1::CompareAndSetResponse> {
-        self.sessions.execute(request, compare_and_set).await
+        call::execute(request, compare_and_set).await
     }
 
     async fn increment(&self, request: Request<v1::IncrementRequest>) -> Reply<v1::IncrementResponse> {
-        self.sessions.execute(request, atomic).await
+        call::execute(request, atomic).await
     }
 
     async fn append(&self, request: Request<v1::AppendValueRequest>) -> Reply<v1::AppendValueResponse> {
-        self.sessions.execute(request, atomic).await
+        call::execute(request, atomic).await
     }
 
     async fn swap(&self, request: Request<v1::SwapRequest>) -> Reply<v1::SwapResponse> {
-        self.sessions.execute(request, atomic).await
+        call::execute(request, atomic).await
     }
 
     async fn scan(&self, request: Request<v1::ScanRequest>) -> Reply<v1::ScanResponse> {
-        self.sessions.execute(request, scan).await
+        call::execute(request, scan).await
     }
 
     async fn delete_range(&self, request: Request<v1::DeleteRangeRequest>) -> Reply<v1::DeleteRangeResponse> {
-        self.sessions.execute(request, delete_range).await
+        call::execute(request, delete_range).await
     }
 
     async fn latest_commit_ts(&self, request: Request<v1::LatestCommitTsRequest>) -> Reply<v1::LatestCommitTsResponse> {
-        self.sessions.execute(request, latest_commit_ts).await
+        call::execute(request, latest_commit_ts).await
     }
 
     async fn settle(&self, request: Request<v1::SettleRequest>) -> Reply<v1::SettleResponse> {
-        self.sessions.execute(request, settle).await
+        call::execute(request, settle).await
     }
 
     type SessionStream = ReplyStream<v1::SessionResponse>;
 
     async fn session(&self, request: Request<Streaming<v1::SessionRequest>>) -> Reply<Self::SessionStream> {
-        let session = self.sessions.of(&request)?;
+        let session = call::session_of(&request)?;
         let requests = request.into_inner().map_ok(|request| (request, None)).boxed();
         Ok(Response::new(
             multiplex::serve(Arc::clone(&self.front), session, requests).map_ok(|(response, _)| response).boxed(),

@@ -13,14 +13,14 @@ use drover_coordinator::JoinOutcome;
 use drover_front::{Caller, Front};
 use drover_report::hidden::StandIn;
 use drover_types::{CatalogVersion, Error, GroupId, Reason, RouteId};
+use drover_wire::proto::v1;
 use drover_wire::proto::v1::advance_merge_response::State;
 use drover_wire::proto::v1::merge_server::Merge;
-use drover_wire::proto::v1::{self};
 use drover_wire::{catalog_refusal_to_error, encode_job};
 use rand::RngExt;
 use tonic::Request;
 
-use super::call::{Reply, Sessions, respond};
+use super::call::{self, Reply, respond};
 use super::cluster::membership;
 use super::command::{actor, deadline, unexpected_reply};
 use super::jobs::request::adjustment;
@@ -269,13 +269,13 @@ async fn on_stable_routes<T, F: Future<Output = Result<T, Error>>>(attempt: impl
 #[tonic::async_trait]
 impl Merge for MergeService {
     async fn plan_merge(&self, request: Request<v1::PlanMergeRequest>) -> Reply<v1::MergePlan> {
-        let (caller, request) = (Sessions::FromPort.caller(&request)?, request.into_inner());
+        let (caller, request) = (call::caller_of(&request)?, request.into_inner());
         let deadline = deadline(request.timeout_ms);
         respond(masked(&caller, &self.front, on_stable_routes(|| self.plan(&caller, &request, deadline))).await)
     }
 
     async fn advance_merge(&self, request: Request<v1::AdvanceMergeRequest>) -> Reply<v1::AdvanceMergeResponse> {
-        let (caller, request) = (Sessions::FromPort.caller(&request)?, request.into_inner());
+        let (caller, request) = (call::caller_of(&request)?, request.into_inner());
         let deadline = deadline(request.timeout_ms);
         respond(masked(&caller, &self.front, on_stable_routes(|| self.advance(&caller, &request, deadline))).await)
     }

@@ -50,7 +50,7 @@ pub mod unread;
 pub(crate) mod versions;
 pub(crate) mod watch;
 
-pub(crate) use call::{Call, Reply, Sessions, respond};
+pub(crate) use call::{Call, Reply, respond};
 pub use cluster::ClusterService;
 pub(crate) use cluster::membership::{groups as read_groups, read_audit};
 pub use cluster_id::require_cluster;

@@ -13,19 +13,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drover_coordinator::Answer;
 use drover_front::budget::Charge;
-use drover_front::trace::{
-    Command, NATIVE, RequestResult, {self},
-};
+use drover_front::trace::{self, Command, NATIVE, RequestResult};
 use drover_front::{Front, Operation, Received, Session, pause};
 use drover_types::Error;
 use drover_wire::proto::v1::session_call::Call;
-use drover_wire::proto::v1::{
-    session_answer, {self},
-};
+use drover_wire::proto::v1::{self, session_answer};
 use drover_wire::{Request, error_to_status, error_to_status_bytes};
-use futures::stream::{
-    BoxStream, {self},
-};
+use futures::stream::{self, BoxStream};
 use futures::{FutureExt, Stream, StreamExt};
 use prost::Message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};

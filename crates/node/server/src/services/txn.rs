@@ -14,7 +14,7 @@ use drover_wire::proto::v1::txn_state::Kind;
 use drover_wire::{decode_txn_id, encode_txn_id};
 use tonic::Request;
 
-use super::call::{Reply, Sessions, grpc_timeout, respond, timeout_of};
+use super::call::{self, Reply, grpc_timeout, respond, timeout_of};
 use super::command::invalid;
 use super::kv;
 
@@ -23,13 +23,12 @@ const LOCKS_PER_PAGE: u32 = 1_000;
 
 /// `drover.v1.Txn`.
 pub struct TxnService {
-    sessions: Sessions,
     front: Arc<Front>,
 }
 
 impl TxnService {
-    pub(crate) fn with(sessions: Sessions, front: Arc<Front>) -> Self {
-        Self { sessions, front }
+    pub(crate) fn with(front: Arc<Front>) -> Self {
+        Self { front }
     }
 
     /// A page of locks whose cursor is its number. The usual cursor is a key, and a chosen one would find any lock's.
@@ -90,32 +89,32 @@ async fn respond_with_state(status: impl Future<Output = Result<TxnStatus, Error
 impl Txn for TxnService {
     async fn begin(&self, request: Request<v1::TxnBeginRequest>) -> Reply<v1::TxnBeginResponse> {
         let begun =
-            self.sessions.of(&request)?.next_timestamp(timeout_of(&request, request.get_ref().timeout_ms)).await;
+            call::session_of(&request)?.next_timestamp(timeout_of(&request, request.get_ref().timeout_ms)).await;
         respond(
             begun.map(|at| v1::TxnBeginResponse { txn_id: encode_txn_id(TxnId(rand::random())), start_ts: at.raw() }),
         )
     }
 
     async fn commit(&self, request: Request<v1::TxnCommitRequest>) -> Reply<v1::TxnCommitResponse> {
-        self.sessions.execute(request, kv::commit).await
+        call::execute(request, kv::commit).await
     }
 
     async fn abort(&self, request: Request<v1::TxnAbortRequest>) -> Reply<v1::TxnState> {
-        let (session, timeout) = (self.sessions.of(&request)?, timeout_of(&request, request.get_ref().timeout_ms));
+        let (session, timeout) = (call::session_of(&request)?, timeout_of(&request, request.get_ref().timeout_ms));
         let v1::TxnAbortRequest { txn_id, primary, start_ts, keyspace_id, .. } = request.into_inner();
         let (keyspace, start_ts) = (KeyspaceId(keyspace_id), Timestamp::from_raw(start_ts));
         respond_with_state(async { session.abort_txn(keyspace, id(&txn_id)?, primary, start_ts, timeout).await }).await
     }
 
     async fn heartbeat(&self, request: Request<v1::TxnHeartbeatRequest>) -> Reply<v1::TxnState> {
-        let (session, timeout) = (self.sessions.of(&request)?, timeout_of(&request, request.get_ref().timeout_ms));
+        let (session, timeout) = (call::session_of(&request)?, timeout_of(&request, request.get_ref().timeout_ms));
         let v1::TxnHeartbeatRequest { txn_id, primary, keyspace_id, .. } = request.into_inner();
         let keyspace = KeyspaceId(keyspace_id);
         respond_with_state(async { session.extend_txn(keyspace, id(&txn_id)?, primary, timeout).await }).await
     }
 
     async fn status(&self, request: Request<v1::TxnStatusRequest>) -> Reply<v1::TxnState> {
-        let (session, timeout) = (self.sessions.of(&request)?, timeout_of(&request, request.get_ref().timeout_ms));
+        let (session, timeout) = (call::session_of(&request)?, timeout_of(&request, request.get_ref().timeout_ms));
         let v1::TxnStatusRequest { txn_id, primary, keyspace_id, .. } = request.into_inner();
         let keyspace = KeyspaceId(keyspace_id);
         respond_with_state(async { session.read_txn_status(keyspace, id(&txn_id)?, primary, timeout).await }).await
@@ -123,7 +122,7 @@ impl Txn for TxnService {
 
     async fn list_prepared(&self, request: Request<v1::ListPreparedRequest>) -> Reply<v1::ListPreparedResponse> {
         let deadline = self.front.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
-        let sees_all_keys = self.sessions.caller(&request)?.sees_all_keys();
+        let sees_all_keys = call::caller_of(&request)?.sees_all_keys();
         let list = |v1::ListPreparedRequest { limit_locks, cursor, .. }| async move {
             let limit = if limit_locks == 0 { LOCKS_PER_PAGE } else { limit_locks };
             let Prepared { transactions, rest, away } = match sees_all_keys {
@@ -137,7 +136,7 @@ impl Txn for TxnService {
                 away: away.into_iter().map(|group| group.0).collect(),
             })
         };
-        self.sessions.masked(&self.front, request, list).await
+        call::masked(&self.front, request, list).await
     }
 
     async fn resolve(&self, request: Request<v1::TxnResolveRequest>) -> Reply<v1::TxnState> {
@@ -146,6 +145,6 @@ impl Txn for TxnService {
             self.front.check_serving()?;
             Ok(state(&self.front.coordinator().resolve_by_id(id(&txn_id)?, force, deadline).await?))
         };
-        self.sessions.masked(&self.front, request, resolve).await
+        call::masked(&self.front, request, resolve).await
     }
 }

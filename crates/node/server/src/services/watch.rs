@@ -6,13 +6,11 @@ use std::time::Duration;
 use drover_front::budget::Charge;
 use drover_front::{Session, WatchCommand, WatchRequest, WatchUpdate, WatchUpdates};
 use drover_types::{Error, Interval, KeyspaceId, Timestamp};
+use drover_wire::proto::v1;
 use drover_wire::proto::v1::watch_create::Keys;
 use drover_wire::proto::v1::watch_request::Op;
-use drover_wire::proto::v1::{self};
 use drover_wire::{WireError, decode_key_range, encode_watch_event, error_to_status, error_to_status_bytes};
-use futures::stream::{
-    BoxStream, {self},
-};
+use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use tonic::Status;
 

@@ -7,9 +7,7 @@ use drover_datadir::{DataDirError, Inspected, StartRecord};
 use futures::future::BoxFuture;
 
 use super::{StartError, StartOptions, check_expected, check_security, decide, resolve, unrecorded_start};
-use crate::node::{
-    NodeError, rejoin, {self},
-};
+use crate::node::{self, NodeError, rejoin};
 use crate::tls::NodeTls;
 
 /// What a start would do.

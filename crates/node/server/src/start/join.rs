@@ -11,9 +11,7 @@ use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::status_to_error;
 
-use super::decide::{
-    Candidate, State, {self},
-};
+use super::decide::{self, Candidate, State};
 use super::probe;
 use crate::dial::connect_to_peer;
 use crate::node::{CAPABILITIES, NodeError, build_version};

@@ -39,9 +39,7 @@ use futures::future::BoxFuture;
 use waiting::{Outcome, Waiting};
 
 use crate::lifecycle::Shutdown;
-use crate::node::{
-    Environment, NodeError, Ports, Resume, Stopped, {self},
-};
+use crate::node::{self, Environment, NodeError, Ports, Resume, Stopped};
 pub use crate::status::resources::sizing::machine;
 use crate::tls::NodeTls;
 

@@ -17,9 +17,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Request, Response};
 
-use super::decide::{
-    Candidate, InitStep, {self},
-};
+use super::decide::{self, Candidate, InitStep};
 use super::{StartError, join, probe};
 use crate::dial::connect_to_peer;
 use crate::services::{Reply, respond};

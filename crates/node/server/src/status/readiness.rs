@@ -5,9 +5,7 @@ use drover_wire::proto::v1::PortStatus;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::ports::{
-    NodePorts, {self},
-};
+use super::ports::{self, NodePorts};
 
 /// The name of a check that holds up a rollout, but not clients.
 pub(crate) const REPAIR_CHECK: &str = "repair";

@@ -20,7 +20,6 @@ use tokio::sync::watch;
 
 use super::topology::TopologyCache;
 use super::{Check, NodeClock, Readiness};
-use crate::released::auth::Authority;
 use crate::tls::NodeTls;
 
 /// A view of a node's components, for status reporting.
@@ -57,7 +56,7 @@ pub struct NodeView {
     /// The node's certificates.
     pub tls: Arc<NodeTls>,
     #[doc(hidden)]
-    pub authority: Arc<Authority>,
+    pub authority: Arc<drover_front::Authority>,
 }
 
 impl NodeView {
@@ -85,12 +84,12 @@ impl NodeView {
             resources: None,
             ports: Vec::new(),
             tls_stage: self.tls.stage_name().to_owned(),
-            tls_warnings: self.tls.warnings().into_iter().chain(self.authority.0.access_key_warning()).collect(),
-            cluster_key_id: self.authority.0.cluster_key_id(),
+            tls_warnings: self.tls.warnings().into_iter().chain(self.authority.access_key_warning()).collect(),
+            cluster_key_id: self.authority.cluster_key_id(),
             revocations_id,
             revocations,
             next_certificate: self.tls.next_expiry(),
-            expiring_tokens: self.authority.0.expiring_tokens(),
+            expiring_tokens: self.authority.expiring_tokens(),
             draining: self.front.is_draining(),
             replicas: self.directory.replicas().into_iter().map(|(id, replica)| replica_status(id, &replica)).collect(),
             snapshots: Vec::new(),

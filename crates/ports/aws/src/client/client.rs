@@ -7,9 +7,7 @@ use bytes::Bytes;
 use drover_tls::{Dialer, HandshakeError, Protocol};
 use futures::future::BoxFuture;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1::{
-    SendRequest, {self},
-};
+use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Request, header};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;

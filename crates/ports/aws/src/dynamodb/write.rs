@@ -1,9 +1,7 @@
 //! Writes an item together with its index rows. All of them have the same expiry.
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_kit::adapter::{Result, Row, Txn};
 use drover_types::{PhysicalMs, Timestamp};
 

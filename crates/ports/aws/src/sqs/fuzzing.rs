@@ -9,14 +9,12 @@ use serde_json::{Map, Value, json};
 use crate::Result;
 use crate::sqs::environment::{Environment, Suspended};
 use crate::sqs::name::Name;
-use crate::sqs::operations::{
-    Operation, Progress, Step, {self},
-};
+use crate::sqs::operations::{self, Operation, Progress, Step};
 use crate::sqs::queue::{NextStep, Queue};
 use crate::sqs::receipt::Receipt;
 use crate::sqs::request::Request;
 use crate::sqs::rows::{
-    Attempt, Delivery, Field, Group, Keys, MOVING, Message, QueueMeta, Sent, Sequence, Tags, Task, Token, {self},
+    self, Attempt, Delivery, Field, Group, Keys, MOVING, Message, QueueMeta, Sent, Sequence, Tags, Task, Token,
 };
 
 const MAX_LINES: usize = 64;

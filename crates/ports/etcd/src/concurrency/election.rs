@@ -3,9 +3,7 @@
 use tonic::Code;
 
 use super::keys;
-use super::queue::{
-    Winner, {self},
-};
+use super::queue::{self, Winner};
 use crate::pb::election::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest, ProclaimResponse,
     ResignRequest, ResignResponse,

@@ -4,9 +4,7 @@ use bytes::Bytes;
 use tonic::Code;
 
 use super::keys;
-use super::queue::{
-    Winner, {self},
-};
+use super::queue::{self, Winner};
 use crate::pb::lock::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use crate::{Call, Error, Result, kv};
 

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_front::trace::{
-    Phase, {self},
-};
+use drover_front::trace::{self, Phase};
 use futures::{TryStreamExt, stream};
 use tokio::sync::oneshot;
 use tonic::Code;

@@ -4,9 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use drover_etcdtypes::row::{Lease, lease_key, stored_key};
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{End, Interval, ReadSet, Reason, Update};
 
 use super::path::{Operation, Path};

@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use drover_etcdtypes::row::{Lease, renewal_key};
 use drover_front::budget::Charge;
-use drover_front::trace::{
-    Command, RequestResult, {self},
-};
+use drover_front::trace::{self, Command, RequestResult};
 use drover_types::Expectation;
 use futures::{StreamExt, stream};
 use tokio::task::JoinSet;

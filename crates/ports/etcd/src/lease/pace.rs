@@ -4,9 +4,7 @@
 //! [`MAX_COUNTED_MS`] counts in full. A longer one counts only as much as the previous interval, up to that limit. An
 //! outage thus costs a lease almost nothing, while leases still expire in a cluster that is always slow.
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 
 /// The time between heartbeats.
 pub(super) const HEARTBEAT_MS: u64 = 250;

@@ -9,9 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_etcdtypes::row::{
-    Envelope, Lease, REPAIR_KEY, {self},
-};
+use drover_etcdtypes::row::{self, Envelope, Lease, REPAIR_KEY};
 use drover_types::{End, Entry, Interval};
 use futures::{StreamExt, TryStreamExt, stream};
 

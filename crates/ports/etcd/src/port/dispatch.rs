@@ -8,9 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_front::Operation;
 use drover_front::budget::{Charge, SMALL_BYTES};
-use drover_front::trace::{
-    Command, RequestResult, {self},
-};
+use drover_front::trace::{self, Command, RequestResult};
 use drover_kit::socket::grpc;
 use futures::future::{BoxFuture, OptionFuture};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};

@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use drover_catalog::access::AccessCommand::{
-    Role, User, {self},
-};
+use drover_catalog::access::AccessCommand::{self, Role, User};
 use drover_catalog::access::{ADMIN, ALL_KEYSPACES, Access, BUILT_IN_ROLES, Edit, Grant, ROOT};
 use drover_front::Permissions;
 use drover_types::Interval;

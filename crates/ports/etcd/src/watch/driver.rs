@@ -7,9 +7,7 @@ use drover_etcdtypes::row::user_key;
 use drover_front::budget::Charge;
 use drover_front::{Operation, WatchUpdate};
 use drover_types::watch::Event;
-use futures::stream::{
-    Fuse, {self},
-};
+use futures::stream::{self, Fuse};
 use futures::{StreamExt, TryStreamExt};
 use tonic::Code;
 

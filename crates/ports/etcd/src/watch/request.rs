@@ -1,9 +1,7 @@
 //! Does the reads that a watch request needs, and turns it into an input of the state machine.
 
 use drover_etcdtypes::row::stored_range;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::Interval;
 use tonic::Code;
 

@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_front::{Large, Session, pause};
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Error, Mutation, ReadSet, Reason, Timestamp, TxnId, TxnStatus};
 use drover_wire::CommitRequest;
 use tokio::time::Instant;

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use drover_front::trace::{
-    Phase, {self},
-};
+use drover_front::trace::{self, Phase};
 use tokio::time::Instant;
 
 use crate::adapter::Txn;

@@ -5,9 +5,7 @@ use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_front::trace::{
-    Phase, {self},
-};
+use drover_front::trace::{self, Phase};
 use drover_front::{Answer, Attachment, Reader, Request, Session, pause};
 use drover_txn::is_conflict;
 use drover_types::{Error, Interval, Mutation, ReadSet, Reason, Timestamp, TxnId};
@@ -16,9 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::adapter::batch::{
-    Contention, {self},
-};
+use crate::adapter::batch::{self, Contention};
 use crate::adapter::cost::Cost;
 use crate::adapter::forward::Origin;
 use crate::adapter::job::{ErasedJob, Pipeline};

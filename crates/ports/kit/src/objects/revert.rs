@@ -1,9 +1,7 @@
 //! What a revert asks for, and the rule that decides each object.
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::Interval;
 use drover_wire::proto::v1::RevertObjectsRequest;
 

@@ -10,9 +10,7 @@
 //! - `h2` flushes on every poll, and only between frames and header blocks.
 //! - A [`Cork`] takes a small write whole or not at all.
 
-use std::io::{
-    IoSlice, {self},
-};
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;

@@ -2,9 +2,7 @@
 //!
 //! The `h2` crate flushes after every data frame of 256 bytes or more, so each small response would be its own packet.
 
-use std::io::{
-    IoSlice, {self},
-};
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};

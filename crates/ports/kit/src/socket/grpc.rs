@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
-use futures::stream::{
-    Stream, StreamExt, {self},
-};
+use futures::stream::{self, Stream, StreamExt};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderName, HeaderValue};

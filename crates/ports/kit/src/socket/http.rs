@@ -1,9 +1,7 @@
 //! Runs hyper's servers on one connection.
 
 use std::convert::Infallible;
-use std::io::{
-    Cursor, {self},
-};
+use std::io::{self, Cursor};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,16 +3,12 @@
 //! Asking the kernel is not enough: once the receive window is full, the end of the stream waits on the client's machine.
 
 use std::collections::VecDeque;
-use std::io::{
-    IoSlice, {self},
-};
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use drover_front::pause::{
-    Hold, {self},
-};
+use drover_front::pause::{self, Hold};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{Semaphore, SemaphorePermit};

@@ -11,9 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_front::trace::{
-    Phase, {self},
-};
+use drover_front::trace::{self, Phase};
 use drover_front::{Session, pause};
 use drover_kit::adapter::{Command, Forwardable, Job, Store, Txn};
 use drover_types::{Interval, Reason, Timestamp};
@@ -25,9 +23,7 @@ use tokio_util::sync::CancellationToken;
 use crate::commands::stream::ReadOptions;
 use crate::db::Blocked;
 use crate::dispatch::{Admission, Wait};
-use crate::forward::{
-    Unit, Waiter, {self},
-};
+use crate::forward::{self, Unit, Waiter};
 use crate::rows::{KeyMeta, Kind, meta_key, meta_keys};
 use crate::{Args, Client, Context, Db, Error, Reply, Result, dispatch, redeliver, table};
 

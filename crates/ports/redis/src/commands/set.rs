@@ -4,12 +4,8 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::algebra::{
-    Aggregate, Operand, Operation, {self},
-};
-use super::collection::{
-    distinct, key_count, pop_count, {self},
-};
+use super::algebra::{self, Aggregate, Operand, Operation};
+use super::collection::{self, distinct, key_count, pop_count};
 use super::sample::Sample;
 use crate::draws::{Draws, Sampler, Source};
 use crate::rows::{Kind, Map, Span};

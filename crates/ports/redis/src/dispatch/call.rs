@@ -7,9 +7,7 @@ use futures::future::BoxFuture;
 use crate::error::denied;
 use crate::notify::Observation;
 use crate::rows::meta_key;
-use crate::table::{
-    Flag, Function, Spec, {self},
-};
+use crate::table::{self, Flag, Function, Spec};
 use crate::{Args, Db, Error, Reply, Result};
 
 /// Checks the command's arity and grants, and runs it. An error rolls its writes back. The reply stays charged until

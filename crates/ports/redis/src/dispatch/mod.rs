@@ -21,17 +21,13 @@ use std::pin::pin;
 
 use bytes::Bytes;
 pub(crate) use call::call;
-use drover_front::trace::{
-    Command, RequestResult, {self},
-};
+use drover_front::trace::{self, Command, RequestResult};
 use drover_front::{Memory, Operation};
 use drover_kit::adapter::Txn;
 use drover_types::Timestamp;
 pub(crate) use space::{Admission, Claim, Space, Wait, admit_script, end_step, keep_credit, take_changes};
 
-use crate::table::{
-    Flag, Function, Spec, {self},
-};
+use crate::table::{self, Flag, Function, Spec};
 use crate::{Args, Client, Db, Error, PROTOCOL, Reply, Result, blocking};
 
 /// The connection must close without a reply, because a command may or may not have taken effect, or because of an

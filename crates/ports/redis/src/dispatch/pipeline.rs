@@ -7,16 +7,12 @@ use drover_kit::adapter::{Overwrite, Store};
 use drover_types::Reason;
 use futures::future::BoxFuture;
 
-use super::work::{
-    Abandonment, Work, {self},
-};
+use super::work::{self, Abandonment, Work};
 use crate::commands::string::as_overwrite;
 use crate::error::denied;
 use crate::forward::{Unit, Words};
 use crate::rows::{decode_string, is_long, meta_key};
-use crate::table::{
-    Flag, Function, Spec, {self},
-};
+use crate::table::{self, Flag, Function, Spec};
 use crate::{Client, Db, Error, Reply, Result, redeliver, script};
 
 /// The most commands that are submitted together. One batch runs no more than this.

@@ -5,17 +5,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drover_front::{Session, pause};
 use drover_kit::adapter::{Command, Forwardable, Job, Store, Txn};
-use drover_types::Reason::{
-    BatchTooLarge, KeyTooLarge, ValueTooLarge, {self},
-};
+use drover_types::Reason::{self, BatchTooLarge, KeyTooLarge, ValueTooLarge};
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::Admission;
-use crate::forward::{
-    Unit, {self},
-};
+use crate::forward::{self, Unit};
 use crate::redeliver::Claim;
 use crate::table::Flag;
 use crate::{Client, Context, Db, Error, Reply, Result};

@@ -21,9 +21,7 @@ use tokio::time::Instant;
 use crate::blocking::Retry;
 use crate::db::Blocked;
 use crate::dispatch::work::Work;
-use crate::dispatch::{
-    Admission, {self},
-};
+use crate::dispatch::{self, Admission};
 use crate::multi::Transaction;
 use crate::redeliver::Claim;
 use crate::{Context, Db, Node, Reply};

@@ -15,9 +15,7 @@ use mlua::{Function, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, Valu
 
 use crate::lua::convert::{Exporter, one_line, to_lua};
 use crate::lua::limits::{Limits, Meter};
-use crate::lua::native::{
-    CHUNK, Library, State, {self},
-};
+use crate::lua::native::{self, CHUNK, Library, State};
 use crate::lua::{Abort, bit, json, msgpack, random, sha1_hex, source, structs};
 
 const DEFAULT_HEAP_BYTES: usize = 64 << 20;

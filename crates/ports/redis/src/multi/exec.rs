@@ -6,13 +6,9 @@ use futures::future::BoxFuture;
 
 use super::{Multi, Queued, Watches, discarded};
 use crate::dispatch::Wait;
-use crate::dispatch::work::{
-    Work, {self},
-};
+use crate::dispatch::work::{self, Work};
 use crate::forward::{Exec, Unit, Words};
-use crate::table::{
-    Flag, Function, {self},
-};
+use crate::table::{self, Flag, Function};
 use crate::{Args, Client, Db, Error, Reply, Result, blocking, dispatch, script};
 
 pub(crate) struct Transaction {

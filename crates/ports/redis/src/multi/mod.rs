@@ -11,9 +11,7 @@ mod watch;
 
 use bytes::Bytes;
 use drover_front::budget::SMALL_BYTES;
-use drover_front::trace::{
-    RequestResult, {self},
-};
+use drover_front::trace::{self, RequestResult};
 use drover_front::{Memory, Received};
 pub(crate) use exec::{Transaction, exec};
 use watch::Watches;

@@ -13,12 +13,8 @@ use futures::future::join_all;
 use tokio::sync::{Mutex, Notify, OnceCell, watch};
 use tokio::time::timeout;
 
-use super::timers::{
-    Timers, {self},
-};
-use crate::peers::{
-    Question, {self},
-};
+use super::timers::{self, Timers};
+use crate::peers::{self, Question};
 use crate::rows::SINCE_0_6;
 use crate::{Client, Error, Node, Result, server};
 

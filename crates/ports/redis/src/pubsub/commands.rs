@@ -7,9 +7,7 @@ use drover_front::Permissions;
 use drover_kit::adapter::Version;
 
 use super::counts::{Counts, Key};
-use super::message::{
-    Message, {self},
-};
+use super::message::{self, Message};
 use super::mirrors;
 use super::topic::{Mode, SWITCH_CHANNEL, Topic};
 use crate::args::quoted;

@@ -10,9 +10,7 @@ use drover_types::{Error, Interval, Reason, Timestamp};
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::{Notify, watch};
 
-use super::message::{
-    Message, {self},
-};
+use super::message::{self, Message};
 use crate::Node;
 
 const BACKOFF: Duration = Duration::from_millis(200);

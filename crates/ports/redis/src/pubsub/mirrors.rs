@@ -18,9 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::counts::Counts;
 use super::ledger::Page;
 use crate::Node;
-use crate::peers::{
-    Question, {self},
-};
+use crate::peers::{self, Question};
 
 const LEASE: Duration = Duration::from_secs(3);
 /// How long a poll waits for a change. Two polls with their round trips must fit a lease.

@@ -14,9 +14,7 @@ use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::peers::{
-    Question, {self},
-};
+use crate::peers::{self, Question};
 use crate::{Node, Reply};
 
 /// A delivery tag is a UUID.

@@ -18,9 +18,7 @@ use tokio::time::Instant;
 
 use super::celery::Task;
 use super::{AUTO_SINCE, Claim, Recording, Redelivery, SINCE};
-use crate::table::{
-    Flag, {self},
-};
+use crate::table::{self, Flag};
 use crate::{Client, Node, Reply, Result};
 
 /// Keeps a connection in [`Redelivery::connections`] until it is dropped.

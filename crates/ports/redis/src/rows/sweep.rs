@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_kit::adapter::{Job, Layout, Result, Store, Txn};
 use drover_types::Interval;
 use futures::future::BoxFuture;
@@ -13,9 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::map::draft_key;
 use super::{KeyMeta, Kind, index, nested};
-use crate::redeliver::{
-    layout, {self},
-};
+use crate::redeliver::{self, layout};
 
 const PAGE_ROWS: usize = 1024;
 

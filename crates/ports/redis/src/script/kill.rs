@@ -7,9 +7,7 @@ use prost::Message;
 use tokio::time::{Instant, sleep};
 
 use super::pool;
-use crate::peers::{
-    Question, {self},
-};
+use crate::peers::{self, Question};
 use crate::{Error, Node, Reply, Result};
 
 /// As in Redis, the command stops only a slow script, and waits this long for one that has just begun.

@@ -10,9 +10,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::pool::{
-    LARGE_HEAP_BYTES, {self},
-};
+use super::pool::{self, LARGE_HEAP_BYTES};
 use crate::commands::stream::ReadOptions;
 use crate::lua::{Abort, Sandbox, Writes};
 use crate::{Args, Db, Error, Reply, Result, dispatch, server, table};

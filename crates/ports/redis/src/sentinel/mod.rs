@@ -23,9 +23,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 pub(crate) use view::Report;
 use view::{Choice, Health, Member, View};
 
-use crate::peers::{
-    Question, {self},
-};
+use crate::peers::{self, Question};
 use crate::{Node, pubsub};
 
 const ROUND: Duration = Duration::from_millis(500);

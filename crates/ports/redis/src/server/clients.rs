@@ -10,9 +10,7 @@ use prost::Message;
 use super::{require, unknown_subcommand, unsupported};
 use crate::args::{parse_integer, quoted};
 use crate::client::{DEFAULT_USER, ReplyMode};
-use crate::peers::{
-    Ids, Question, Unblock, {self},
-};
+use crate::peers::{self, Ids, Question, Unblock};
 use crate::registry::{Entry, Listed, Listing, may_have};
 use crate::{Args, Client, Error, Node, Reply, Result, tracking};
 

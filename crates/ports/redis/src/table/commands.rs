@@ -3,9 +3,7 @@
 use super::Flag::{
     Blocking, Immediate, Local, NoAuth, NoMulti, NoScript, Redelivers, Scans, Script, Subscriber, Writes,
 };
-use super::keys::Place::{
-    At, BeforeTimeout, Counted, From, Pairs, Stored, Streams, {self},
-};
+use super::keys::Place::{self, At, BeforeTimeout, Counted, From, Pairs, Stored, Streams};
 use super::keys::{Access, Keys, bitfield_writes, set_has_get, zadd_has_incr};
 use super::{Function, Spec, describe};
 use crate::commands::{bitmap, hash, hyperloglog, key, list, set, sort, stream, string, zset};

@@ -16,9 +16,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::mailbox::{Mailbox, Pending};
-use crate::peers::{
-    Question, {self},
-};
+use crate::peers::{self, Question};
 use crate::rows::SINCE_0_6;
 use crate::{Client, Error, Node, Result, server};
 

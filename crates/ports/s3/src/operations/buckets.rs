@@ -3,9 +3,7 @@
 use super::Call;
 use crate::body::SHORT_XML_BYTES;
 use crate::error::{Error, Result};
-use crate::store::{
-    Change, {self},
-};
+use crate::store::{self, Change};
 use crate::wire::metadata::{MAX_BUCKET_TAGS, tag_set};
 use crate::wire::reply::Reply;
 use crate::wire::xml::Xml;

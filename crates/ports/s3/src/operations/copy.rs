@@ -2,19 +2,13 @@
 
 use std::ops::Range;
 
-use drover_front::trace::{
-    Phase, {self},
-};
+use drover_front::trace::{self, Phase};
 use futures::TryStreamExt;
 
 use super::Call;
 use crate::error::{Error, Result};
-use crate::store::{
-    CHUNK_BYTES, Digests, Metadata, Object, ObjectReader, Path, Writer, {self},
-};
-use crate::wire::checksum::{
-    Algorithm, Hasher, {self},
-};
+use crate::store::{self, CHUNK_BYTES, Digests, Metadata, Object, ObjectReader, Path, Writer};
+use crate::wire::checksum::{self, Algorithm, Hasher};
 use crate::wire::head::RequestHead;
 use crate::wire::reply::Reply;
 use crate::wire::xml::Xml;

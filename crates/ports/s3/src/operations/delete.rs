@@ -4,9 +4,7 @@ use super::{Call, MAX_ENTRIES};
 use crate::body::LONG_XML_BYTES;
 use crate::error::{Error, Result};
 use crate::store::Conditions;
-use crate::wire::conditions::{
-    unquote, {self},
-};
+use crate::wire::conditions::{self, unquote};
 use crate::wire::document::Element;
 use crate::wire::head::check_version;
 use crate::wire::reply::Reply;

@@ -17,9 +17,7 @@ use tokio::sync::Notify;
 
 use crate::body::{Body, missing_length};
 use crate::error::Result;
-use crate::store::{
-    Storage, Writer, {self},
-};
+use crate::store::{self, Storage, Writer};
 use crate::wire::head::RequestHead;
 
 /// The most entries in a page of a listing, and the most keys in a batch.

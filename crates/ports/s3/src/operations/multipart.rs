@@ -3,12 +3,8 @@
 use super::{Call, page_size};
 use crate::body::LONG_XML_BYTES;
 use crate::error::{Error, Result};
-use crate::store::{
-    Completion, Digests, MAX_PARTS, Part, Upload, {self},
-};
-use crate::wire::checksum::{
-    Algorithm, type_name, {self},
-};
+use crate::store::{self, Completion, Digests, MAX_PARTS, Part, Upload};
+use crate::wire::checksum::{self, Algorithm, type_name};
 use crate::wire::document::Element;
 use crate::wire::head::RequestHead;
 use crate::wire::reply::Reply;

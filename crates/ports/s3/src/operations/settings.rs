@@ -9,9 +9,7 @@ use crate::error::{Error, Result};
 use crate::store::Change;
 use crate::store::records::Lifecycle;
 use crate::wire::document::Element;
-use crate::wire::lifecycle::{
-    MINIMUM_SIZE, MINIMUM_SIZES, {self},
-};
+use crate::wire::lifecycle::{self, MINIMUM_SIZE, MINIMUM_SIZES};
 use crate::wire::reply::Reply;
 use crate::wire::xml::Xml;
 use crate::wire::{cors, metadata};

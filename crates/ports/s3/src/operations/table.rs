@@ -3,12 +3,8 @@
 use futures::TryFutureExt;
 use futures::future::BoxFuture;
 
-use super::absent::{
-    Answer, {self},
-};
-use super::settings::{
-    Setting, {self},
-};
+use super::absent::{self, Answer};
+use super::settings::{self, Setting};
 use super::{Call, buckets, copy, delete, listing, multipart, objects};
 use crate::error::{Error, Result};
 use crate::wire::head::{COPY_SOURCE, RequestHead};

@@ -5,16 +5,10 @@ use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use drover_aws::signature::{
-    Authenticated, {self},
-};
+use drover_aws::signature::{self, Authenticated};
 use drover_front::Connection as Slot;
-use drover_front::trace::{
-    Command, RequestResult, {self},
-};
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_front::trace::{self, Command, RequestResult};
+use drover_guards::{self as guards, Guard};
 use drover_kit::socket::{ConnectionInfo, Flow, Inbound, Outbound, Version, serve_http};
 use drover_tls::Protocol;
 use drover_types::protocols::S3;

@@ -7,20 +7,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_front::trace::{
-    Phase, {self},
-};
+use drover_front::trace::{self, Phase};
 use drover_front::{Permissions, Session};
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_kit::adapter::{Purpose, Txn, Version, object_scan};
 use drover_types::{Interval, Reason, Timestamp};
 use tokio::time::{Instant, sleep};
 
-use super::keys::{
-    UploadKeys, {self},
-};
+use super::keys::{self, UploadKeys};
 use super::{Bucket, Change, Error, Result, Storage, load, now_ms, records, save, timestamp, uploads};
 
 /// The first cluster version that allows buckets. Older releases would restore a backup without its internal rows, such

@@ -9,17 +9,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_kit::adapter::{Purpose, Txn, object_scan};
 use drover_types::{End, Interval};
 use futures::StreamExt;
 use tokio::time::{Instant, sleep};
 
-use super::records::{
-    GcMarker, {self},
-};
+use super::records::{self, GcMarker};
 use super::{Error, Object, Result, Storage, keys, load, now_ms, save};
 
 /// How long a pending marker lasts without a renewal.

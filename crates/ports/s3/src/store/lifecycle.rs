@@ -11,9 +11,7 @@ use drover_kit::adapter::{Purpose, Txn};
 use drover_types::Interval;
 use tokio::time::sleep;
 
-use super::keys::{
-    UploadKeys, {self},
-};
+use super::keys::{self, UploadKeys};
 use super::{Bucket, Path, Result, Storage, load, now_ms, records, uploads};
 
 const DAY_MS: u64 = 86_400_000;

@@ -9,9 +9,7 @@ use drover_front::Session;
 use drover_kit::adapter::object_scan::starting_at;
 use drover_types::{Interval, ScanLimits};
 
-use super::records::{
-    malformed, {self},
-};
+use super::records::{self, malformed};
 use super::{Metadata, Object, Result, Storage, Upload, keys};
 
 const PAGE_BYTES: u64 = 1 << 20;

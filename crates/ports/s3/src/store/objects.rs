@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 
 use drover_front::Session;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_kit::adapter::{Purpose, Txn};
 
 use super::buckets::Lease;

@@ -11,13 +11,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_front::{Memory, Received, Session};
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Reason, Timestamp};
-use futures::stream::{
-    BoxStream, StreamExt, {self},
-};
+use futures::stream::{self, BoxStream, StreamExt};
 use tokio::task::JoinHandle;
 
 use super::records::Blob;

@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 use drover_front::Session;
 use drover_kit::adapter::{Purpose, Txn, Version};
 
-use super::records::{
-    CorsRule, Lifecycle, Settings, {self},
-};
+use super::records::{self, CorsRule, Lifecycle, Settings};
 use super::{Bucket, Error, Result, Storage, buckets, keys, load, save};
 
 /// The first cluster version that allows settings. An older release would drop them when it rewrites the row.

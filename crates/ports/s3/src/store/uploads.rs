@@ -3,18 +3,12 @@
 use std::collections::BTreeMap;
 
 use drover_front::Session;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_kit::adapter::{Purpose, Txn, object_scan};
 use ring::digest;
 
-use super::keys::{
-    UploadKeys, {self},
-};
-use super::objects::{
-    Target, {self},
-};
+use super::keys::{self, UploadKeys};
+use super::objects::{self, Target};
 use super::writer::Body;
 use super::{
     Checksum, Conditions, Digests, Error, Metadata, Object, Part, Path, Result, Storage, Upload, garbage, load, now_ms,

@@ -11,18 +11,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_front::Session;
 use drover_front::budget::Charge;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_kit::adapter::Txn;
 use drover_types::Reason;
 use futures::FutureExt;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::keys::{
-    UploadKeys, {self},
-};
+use super::keys::{self, UploadKeys};
 use super::objects::Target;
 use super::records::{Blob, GcMarker};
 use super::turns::{Transfer, Turn};

@@ -15,9 +15,7 @@ use drover_types::protocols::S3;
 use futures::future::try_join_all;
 
 use super::{fetch, past, valid_path};
-use crate::store::keys::{
-    AREA_BYTES, {self},
-};
+use crate::store::keys::{self, AREA_BYTES};
 use crate::store::reader::{Piece, pieces};
 use crate::store::records::{Bucket, GcMarker};
 use crate::store::{CHUNK_BYTES, Change, Error, Object, Path, Result, Storage, buckets, garbage, load, objects};

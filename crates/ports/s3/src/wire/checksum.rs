@@ -7,15 +7,11 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use crc_fast::CrcAlgorithm;
 use md5::{Digest, Md5};
-use ring::digest::{
-    SHA1_FOR_LEGACY_USE_ONLY, SHA256, {self},
-};
+use ring::digest::{self, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
 
 use super::head::RequestHead;
 use crate::error::{Error, Result};
-use crate::store::{
-    Checksum, Digests, Part, {self},
-};
+use crate::store::{self, Checksum, Digests, Part};
 
 pub(crate) const TYPE: &str = "x-amz-checksum-type";
 pub(crate) const ALGORITHM: &str = "x-amz-checksum-algorithm";

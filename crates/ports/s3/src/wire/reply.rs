@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
-use futures::stream::{
-    BoxStream, StreamExt, {self},
-};
+use futures::stream::{self, BoxStream, StreamExt};
 use hyper::http::response::Builder;
 use tokio::time::timeout;
 

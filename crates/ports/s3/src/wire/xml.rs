@@ -1,9 +1,7 @@
 //! Writes the XML of a response.
 
 use std::collections::BTreeMap;
-use std::fmt::{
-    Display, Write, {self},
-};
+use std::fmt::{self, Display, Write};
 
 use chrono::SecondsFormat;
 

@@ -3,34 +3,31 @@
 use std::sync::Arc;
 
 use drover_catalog::{CatalogChange, CatalogCommand, CatalogCommandKind, CatalogRefusal};
-use drover_guards::{
-    Guard, {self as guards},
-};
-use drover_rafttypes::ControlReply;
+use drover_guards::{self as guards, Guard};
+use drover_rafttypes::{ApplyReply, ControlReply};
 use drover_types::GroupId;
 
 use super::Prepared;
 use crate::codec::catalog::row;
 use crate::ownership::OwnershipChange;
-use crate::reply::Reply;
 
 impl Prepared<'_> {
     /// Applies the catalog command logged at `term` and `index` and writes the changed rows. Only the default group accepts
     /// catalog commands.
-    pub(super) fn catalog_command(&mut self, term: u64, index: u64, command: &CatalogCommand) -> Reply {
+    pub(super) fn catalog_command(&mut self, term: u64, index: u64, command: &CatalogCommand) -> ApplyReply {
         if self.applied.group != GroupId::DEFAULT {
             let why = format!("group {} has no catalog; nothing was changed", self.applied.group);
-            return Reply::Control(ControlReply::Refused(why));
+            return ApplyReply::Control(ControlReply::Refused(why));
         }
         if matches!(&command.kind, CatalogCommandKind::Planned(planned) if planned.term != term)
             && guards::on(Guard::PlanIsCurrent)
         {
             let stale = CatalogRefusal::StalePlan { changed: "the leader".to_owned() };
-            return Reply::Catalog(Box::new(Err(stale)));
+            return ApplyReply::Catalog(Box::new(Err(stale)));
         }
         let (reply, changes) = match Arc::make_mut(&mut self.catalog).apply(command) {
             Ok(applied) => applied,
-            Err(refusal) => return Reply::Catalog(Box::new(Err(refusal))),
+            Err(refusal) => return ApplyReply::Catalog(Box::new(Err(refusal))),
         };
         for change in changes {
             match change {
@@ -41,6 +38,6 @@ impl Prepared<'_> {
             }
         }
         self.changes.extend(OwnershipChange::scanned(index, &command.kind, &self.catalog));
-        Reply::Catalog(Box::new(Ok(reply)))
+        ApplyReply::Catalog(Box::new(Ok(reply)))
     }
 }

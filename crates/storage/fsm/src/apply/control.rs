@@ -2,9 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_mvcc::{Batch, RecordKind};
 use drover_rafttypes::ControlReply;
 use drover_types::{Interval, PhysicalMs, ShardId, Timestamp};

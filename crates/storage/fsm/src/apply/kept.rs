@@ -6,9 +6,7 @@
 //! - Only owned keys are listed.
 //! - No reply and no other state depends on the list, so a recovery may replay the log without it.
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_mvcc::{KeptHistory, StoreError};
 use drover_types::JobId;
 

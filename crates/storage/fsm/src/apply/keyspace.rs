@@ -1,18 +1,14 @@
 //! Applies keyspace steps. They leave no state of their own: a required version is an acquired version, which only
 //! rises when a range moves or merges.
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_mvcc::Stored;
 use drover_rafttypes::ControlReply;
 use drover_types::{CatalogVersion, Change, Interval, KeyspaceStep, LogicalKey, Refusal};
 
 use super::Prepared;
 use crate::ApplyError;
-use crate::gate::fence::{
-    Class, {self},
-};
+use crate::gate::fence::{self, Class};
 use crate::gate::{composed, floor, owner};
 use crate::join::positions;
 use crate::ownership::OwnershipChange;

@@ -25,11 +25,9 @@ use std::sync::Arc;
 
 pub use control::advance_safe_point;
 use drover_catalog::Catalog;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_mvcc::{Batch, GroupStore, KeptHistory, MetaKey, StoreError, TableId};
-use drover_rafttypes::{ControlReply, Entry, LogId, Membership, Payload, StoredMembership};
+use drover_rafttypes::{ApplyReply, ControlReply, Entry, LogId, Membership, Payload, StoredMembership};
 use drover_types::Interval;
 pub use keyspace::check_keyspace_step;
 
@@ -39,7 +37,6 @@ use crate::codec::state;
 use crate::holders::LockHolders;
 use crate::moving::{MoveStep, TableChunk, note_tracked, tracked_ranges};
 use crate::ownership::OwnershipChange;
-use crate::reply::Reply;
 use crate::state::GroupState;
 use crate::{ApplyError, landmarks};
 
@@ -118,7 +115,7 @@ pub struct Prepared<'a> {
     /// The log id and membership as of the batch's last entry.
     pub applied: Applied,
     /// One reply per entry, in log order.
-    pub replies: Vec<Reply>,
+    pub replies: Vec<ApplyReply>,
     /// The ownership changes made by the entries, in log order.
     pub changes: Vec<OwnershipChange>,
 }
@@ -160,7 +157,7 @@ pub struct Committed {
     /// The log id and membership as of the batch's last entry.
     pub applied: Applied,
     /// One reply per entry, in log order.
-    pub replies: Vec<Reply>,
+    pub replies: Vec<ApplyReply>,
 }
 
 /// Applies `entries`, which follow `applied` in the log, to `state` and the data in `store`. Each operation sees the
@@ -222,13 +219,15 @@ pub(crate) fn apply_keeping<'a>(
 }
 
 impl Prepared<'_> {
-    fn apply(&mut self, entry: &DecodedEntry, kept: Option<&KeptHistory>) -> Result<Reply, ApplyError> {
+    fn apply(&mut self, entry: &DecodedEntry, kept: Option<&KeptHistory>) -> Result<ApplyReply, ApplyError> {
         let entry_term = *entry.log_id.leader_id;
         match &entry.body {
-            Body::Blank => landmarks::add(&mut self.batch, entry.log_id.index, entry_term, None).map(|()| Reply::None),
+            Body::Blank => {
+                landmarks::add(&mut self.batch, entry.log_id.index, entry_term, None).map(|()| ApplyReply::None)
+            }
             Body::Membership(membership) => {
                 self.applied.membership = StoredMembership::new(Some(entry.log_id), membership.clone()).into();
-                Ok(Reply::None)
+                Ok(ApplyReply::None)
             }
             Body::Command { admitted_term, command }
                 if *admitted_term != entry_term && guards::on(Guard::AdmittedTerm) =>
@@ -236,13 +235,13 @@ impl Prepared<'_> {
                 Ok(wrong_term(*admitted_term, entry_term, command))
             }
             Body::Command { command: Command::Write(writes), .. } => {
-                writes.iter().map(|op| self.write(op)).collect::<Result<_, _>>().map(Reply::Writes)
+                writes.iter().map(|op| self.write(op)).collect::<Result<_, _>>().map(ApplyReply::Writes)
             }
             Body::Command { command: Command::Catalog(command), .. } => {
                 Ok(self.catalog_command(entry_term, entry.log_id.index, command))
             }
             Body::Command { command: Command::Move(command), .. } => {
-                self.move_step(entry.log_id.index, command).map(Reply::Control)
+                self.move_step(entry.log_id.index, command).map(ApplyReply::Control)
             }
             Body::Command { command, .. } => {
                 if let Some(wanted) = kept {
@@ -253,20 +252,20 @@ impl Prepared<'_> {
                     let granted = grants.iter().map(|grant| OwnershipChange::granted(entry.log_id.index, grant));
                     self.changes.extend(granted);
                 }
-                Ok(Reply::Control(reply))
+                Ok(ApplyReply::Control(reply))
             }
         }
     }
 }
 
 /// Refuses a command that was admitted in a different term, because the leader's in-memory checks no longer hold.
-fn wrong_term(admitted_term: u64, entry_term: u64, command: &Command) -> Reply {
+fn wrong_term(admitted_term: u64, entry_term: u64, command: &Command) -> ApplyReply {
     use drover_types::Refusal::TermMismatch;
     match command {
         Command::Write(writes) => {
-            Reply::Writes(writes.iter().map(|_| Err(TermMismatch { admitted_term, entry_term })).collect())
+            ApplyReply::Writes(writes.iter().map(|_| Err(TermMismatch { admitted_term, entry_term })).collect())
         }
-        _ => Reply::Control(ControlReply::Refused(format!(
+        _ => ApplyReply::Control(ControlReply::Refused(format!(
             "the command was admitted in term {admitted_term} and appended in term {entry_term}; nothing was changed"
         ))),
     }

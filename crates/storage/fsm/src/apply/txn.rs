@@ -11,9 +11,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_mvcc::{Batch, RecordKind, StoreError, Stored};
 use drover_types::{
     Interval, LogicalKey, Mutation, Outcome, ReadSet, Refusal, RollbackCause, ShardId, Timestamp, TxnCommit, TxnDecide,
@@ -27,9 +25,7 @@ use crate::codec::lock::Lock;
 use crate::codec::marker::Marker;
 use crate::codec::txn::{TxnMarker, TxnRecord, TxnState};
 use crate::fingerprint::txn_fingerprint;
-use crate::gate::fence::{
-    Class, {self},
-};
+use crate::gate::fence::{self, Class};
 use crate::gate::primary::TxnRows;
 use crate::gate::txn::{LockStatus, Requester};
 use crate::gate::{composed, conditions, floor, owner, txn as gate};

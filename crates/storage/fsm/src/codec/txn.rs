@@ -128,10 +128,11 @@ impl TxnMarker {
 
 #[cfg(test)]
 mod tests {
-    use drover_types::{TxnId, TxnRef, Update};
+    use drover_types::{TxnId, TxnRef, TxnUpdate};
     use proptest::prelude::*;
 
     use super::*;
+    use crate::Lock;
     use crate::state::tests::ts;
 
     const ATTEMPT: Attempt = Attempt { number: 2, coordinator: 3 };
@@ -141,7 +142,7 @@ mod tests {
     #[test]
     fn lock_info_does_not_retain_the_locked_value() {
         let txn = TxnRef { id: TxnId([7; 16]), attempt: ATTEMPT };
-        let update = Update::Put { value: vec![0; 1 << 20].into(), ttl_ms: None };
+        let update = TxnUpdate::Put { value: vec![0; 1 << 20].into(), ttl_ms: None };
         let lock = Lock { txn, primary: "p".into(), start_ts: ts(5), expire_at: ts(6), fingerprint: 9, update };
         let row = lock.encode();
         let info = Lock::decode(row.clone()).unwrap().info("k".into());
@@ -154,8 +155,8 @@ mod tests {
         let lock =
             |update| Lock { txn, primary: "p".into(), start_ts: ts(5), expire_at: ts(6), fingerprint: 9, update };
         let head = [&[10, 16][..], &[7; 16], &[18], &GOLDEN_ATTEMPT, &[26, 1, b'p', 32, 5, 40, 6]].concat();
-        let put = Update::Put { value: "v".into(), ttl_ms: Some(9) };
-        for (update, middle) in [(Update::Delete, &[][..]), (put, &[50, 1, b'v', 56, 9])] {
+        let put = TxnUpdate::Put { value: "v".into(), ttl_ms: Some(9) };
+        for (update, middle) in [(TxnUpdate::Delete, &[][..]), (put, &[50, 1, b'v', 56, 9])] {
             let golden = [&head, middle, &[65, 9, 0, 0, 0, 0, 0, 0, 0]].concat();
             assert_eq!(lock(update.clone()).encode(), golden);
             assert_eq!(Lock::decode(golden.into()).unwrap(), lock(update));

@@ -9,9 +9,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_mvcc::{RecordKind, RecordPosition, RecordRow};
 use drover_types::{Interval, Timestamp, TxnId, TxnRef};
 use parking_lot::Mutex;

@@ -1,8 +1,6 @@
 //! Refuses requests that were routed with a catalog version from before this group became the owner.
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{CatalogVersion, Refusal};
 
 use crate::state::OwnedInterval;

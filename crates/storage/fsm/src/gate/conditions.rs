@@ -1,8 +1,6 @@
 //! Checks that depend on the rows: other transactions' locks, and compare-and-set expectations.
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_mvcc::Stored;
 use drover_types::{Expectation, LockInfo, Refusal, Timestamp, Versioned};
 

@@ -1,8 +1,6 @@
 //! Refuses writes to a range that is fenced for cutover.
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Interval, Refusal};
 
 use crate::moving::Fence;

@@ -1,8 +1,6 @@
 //! Refuses commit timestamps that are not above everything already served.
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Refusal, Timestamp};
 
 use crate::state::{GroupState, OwnedInterval};

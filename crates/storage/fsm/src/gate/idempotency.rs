@@ -1,9 +1,7 @@
 //! Returns the recorded outcome to a retry, and refuses operations that were settled or whose record may have been
 //! removed.
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Idempotency, OpResult, Outcome, Refusal, Timestamp};
 
 use crate::codec::outcome::OutcomeRecord;
@@ -54,7 +52,6 @@ mod tests {
     use drover_types::Outcome;
 
     use super::*;
-    use crate::codec::record::OutcomeRecord;
     use crate::state::tests::ts;
 
     fn write(fingerprint: u64, commit_ts: u64) -> Attempt {
@@ -68,14 +65,14 @@ mod tests {
         let failed = Outcome::CompareFailed { current: None };
         let record =
             |outcome: &Outcome| Some(OutcomeRecord { fingerprint: 7, not_after: ts(10), outcome: outcome.clone() });
-        let replayed = |outcome: &Outcome| Verdict::Answer(Ok(outcome.clone()));
-        let refused = |refusal| Verdict::Answer(Err(refusal));
+        let replayed = |outcome: &Outcome| Some(Ok(outcome.clone()));
+        let refused = |refusal| Some(Err(refusal));
         let expired = || refused(Refusal::IdempotencyExpired { not_after: ts(10) });
         let settled = Outcome::Settled;
-        // attempt, record, horizon, verdict
+        // attempt, record, horizon, result
         let table = [
-            ("a first attempt", write(7, 5), None, 0, Verdict::Proceed),
-            ("at not_after", write(7, 10), None, 9, Verdict::Proceed),
+            ("a first attempt", write(7, 5), None, 0, None),
+            ("at not_after", write(7, 10), None, 9, None),
             ("past not_after", write(7, 11), None, 0, expired()),
             ("records may have been removed", write(7, 5), None, 10, expired()),
             ("a retry", write(7, 5), record(&written), 0, replayed(&written)),
@@ -85,7 +82,7 @@ mod tests {
             ("another operation", write(8, 5), record(&written), 0, refused(Refusal::IdempotencyReused)),
             ("a late attempt after a settle", write(7, 5), record(&settled), 0, refused(Refusal::IdempotencySettled)),
             ("any write after a settle", write(8, 99), record(&settled), 99, refused(Refusal::IdempotencySettled)),
-            ("a settle without a record", Settle, None, 0, Verdict::Proceed),
+            ("a settle without a record", Settle, None, 0, None),
             ("a settle at the horizon", Settle, None, 10, expired()),
             ("a settle of a write", Settle, record(&written), 0, replayed(&written)),
             ("a settle of a failed compare", Settle, record(&failed), 99, replayed(&failed)),
@@ -93,7 +90,7 @@ mod tests {
         ];
         let idempotency = Idempotency { key: "k".into(), not_after: ts(10) };
         for (case, attempt, recorded, horizon, expect) in table {
-            assert_eq!(check(attempt, &idempotency, recorded.as_ref(), ts(horizon)), expect, "{case}");
+            assert_eq!(known_result(attempt, &idempotency, recorded.as_ref(), ts(horizon)), expect, "{case}");
         }
     }
 }

@@ -2,9 +2,7 @@
 
 use std::borrow::Cow;
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Interval, Refusal, RouteHint};
 
 use crate::moving::Fence;

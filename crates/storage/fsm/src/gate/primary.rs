@@ -5,9 +5,7 @@
 //! transaction, which would then commit without that write.
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Attempt, KeyRole, Outcome, Refusal, Timestamp, TxnRollback, TxnStatus};
 
 use super::txn;

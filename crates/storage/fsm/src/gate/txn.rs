@@ -1,8 +1,6 @@
 //! Gates for transaction steps: recorded outcomes, snapshot age, locks and read set changes.
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_mvcc::Stored;
 use drover_types::{Attempt, Refusal, RollbackCause, Timestamp, TxnRef};
 
@@ -179,10 +177,9 @@ pub use should_write_marker as is_left;
 
 #[cfg(test)]
 mod tests {
-    use drover_types::{TxnId, Update};
+    use drover_types::{TxnId, TxnUpdate};
 
     use super::*;
-    use crate::codec::txn::Lock;
     use crate::state::tests::{owned, ts};
 
     fn attempt(number: u32) -> Attempt {
@@ -274,7 +271,7 @@ mod tests {
             start_ts: ts(1),
             expire_at: ts(2),
             fingerprint: 5,
-            update: Update::Delete,
+            update: TxnUpdate::Delete,
         };
         let key: bytes::Bytes = "k".into();
         let locked = |lock: &Lock| Err(Refusal::Locked { lock: Box::new(lock.info(key.clone())) });
@@ -291,10 +288,14 @@ mod tests {
         ];
         for (case, held, supersedes, expect) in table {
             let requester = Requester { txn: txn(7, 2), fingerprint: 5, supersedes };
-            assert_eq!(lock(&key, held, requester), expect, "{case}");
+            assert_eq!(check_lock(&key, held, requester), expect, "{case}");
         }
         let other = Requester { txn: txn(7, 2), fingerprint: 6, supersedes: true };
-        assert_eq!(lock(&key, Some(&lower), other), Err(Refusal::TxnReused), "the same id with different mutations");
+        assert_eq!(
+            check_lock(&key, Some(&lower), other),
+            Err(Refusal::TxnReused),
+            "the same id with different mutations"
+        );
     }
 
     /// Hazard H47.

@@ -1,9 +1,7 @@
 //! Applies a move step to a group's state and rows. The product and the model checker share this code; [`MovedRows`]
 //! abstracts the row storage.
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_mvcc::{RawRow, RowChecksum, Tracking};
 use drover_types::{CatalogVersion, Interval, JobEpoch, JobId, ShardId};
 

@@ -1,9 +1,7 @@
 //! The target side of a move. Until activation, the group does not own the imported range and readers cannot see it.
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_mvcc::{BadRow, RawRow, RowChecksum, RowKind};
 use drover_types::{GroupId, Interval, JobEpoch, JobId, ShardId, Timestamp};
 

@@ -16,9 +16,7 @@ mod step;
 use std::collections::BTreeSet;
 
 pub use apply::{MovedRows, Stop, apply_step, note_tracked, tracked_ranges};
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{CatalogVersion, GroupId, Interval, JobEpoch, JobId};
 pub use export::{ExportRequest, ExportRows, Exported};
 pub use facts::{MoveFacts, SourceFacts};

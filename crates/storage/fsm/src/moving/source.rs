@@ -1,8 +1,6 @@
 //! The source side of a move: the write tracker and fence of an outgoing range.
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_mvcc::{RowChecksum, Tracking};
 use drover_types::{GroupId, Interval, JobEpoch, JobId, ShardId, Timestamp};
 

@@ -6,9 +6,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_mvcc::Stored;
 use drover_types::{CatalogVersion, Change, ChangesCursor, ChangesPage, ChangesQuery, ScanLimits, Timestamp};
 

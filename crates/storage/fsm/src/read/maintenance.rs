@@ -3,9 +3,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_mvcc::{RecordKind, RecordPosition, RecordRow};
 use drover_types::{CatalogVersion, End, Interval, LogicalKey, Mutation, Timestamp, TxnCommit, TxnRef, WriteKind};
 
@@ -18,12 +16,8 @@ use crate::codec::outcome::OutcomeRecord;
 use crate::codec::txn::{TxnMarker, TxnRecord, TxnState};
 use crate::due::txn_id;
 use crate::error::ReadError;
-use crate::gate::conditions::{
-    live, {self},
-};
-use crate::gate::fence::{
-    Class, {self},
-};
+use crate::gate::conditions::{self, live};
+use crate::gate::fence::{self, Class};
 use crate::gate::owner;
 use crate::handle::FsmHandle;
 

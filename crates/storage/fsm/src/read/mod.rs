@@ -26,9 +26,7 @@ mod watch;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_mvcc::Stored;
 use drover_types::{CatalogVersion, Error, Interval, LogicalKey, Reason, Timestamp, Versioned};
 pub use maintenance::{Bounded, DeleteBounds, ExpiredRecords, ExpiredTxnRecords, UnfinishedTxn};

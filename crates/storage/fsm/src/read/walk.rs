@@ -8,9 +8,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_mvcc::StoreSnapshot;
 use drover_types::watch::{Position, SpanRead};
 use drover_types::{CatalogVersion, Interval, Timestamp};

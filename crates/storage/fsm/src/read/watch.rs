@@ -1,8 +1,6 @@
 //! Reads the events of watched spans. A span is resolved up to a timestamp exactly if a scan at it would succeed.
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::watch::{Event, Position, SpanPage, SpanRead};
 use drover_types::{Error, LogicalKey, NodeId, Reason, Timestamp};
 

@@ -4,9 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::watch::{EVENT_OVERHEAD_BYTES, Position, SpanRead, Topic};
 use drover_types::{CatalogVersion, Error, Interval, NodeId, Reason, Timestamp};
 

@@ -46,7 +46,7 @@ fn split(version: u64, route: u64, at: u8) -> CatalogCommandKind {
 
 fn catalog_reply(reply: ApplyReply) -> Result<CatalogReply, CatalogRefusal> {
     match reply {
-        ApplyReply::Control(ControlReply::Catalog(catalog_reply)) => *catalog_reply,
+        ApplyReply::Catalog(catalog_reply) => *catalog_reply,
         other => panic!("{other:?}"),
     }
 }

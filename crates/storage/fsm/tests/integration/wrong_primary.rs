@@ -1,9 +1,9 @@
 //! Rollbacks under "z", a secondary key of a transaction whose primary is "a".
 
 use drover_fsm::codec::txn::TxnRecord;
-use drover_fsm::{Command, DecodedEntry, Reply, TimedWrite, TxnRecordName, apply_batch};
+use drover_fsm::{Command, DecodedEntry, TimedWrite, TxnRecordName, apply_batch};
 use drover_mvcc::RecordKind;
-use drover_rafttypes::{ControlReply, Entry, Payload};
+use drover_rafttypes::{ApplyReply, ControlReply, Entry, Payload};
 use drover_types::{
     Attempt, KeyRole, OpResult, Outcome, Refusal, RollbackCause, ShardId, TxnRef, TxnResolve, TxnRollback, TxnWrite,
     Verdict, WriteKind, WriteOp,
@@ -22,7 +22,7 @@ fn run(replica: &mut Replica, step: TxnWrite) -> OpResult {
     let prepared = apply_batch(&replica.store, &replica.state, &replica.catalog, &replica.applied, &[entry]);
     let mut committed = prepared.unwrap().commit().unwrap();
     (replica.state, replica.applied) = (committed.state, committed.applied);
-    let Some(Reply::Writes(mut results)) = committed.replies.pop() else { panic!("the entry has a write") };
+    let Some(ApplyReply::Writes(mut results)) = committed.replies.pop() else { panic!("the entry has a write") };
     results.remove(0)
 }
 

@@ -7,9 +7,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{KeyFamily, LogicalKey, ShardId, Timestamp, key_prefix, shard_prefix};
 
 use super::run::{Life, Listed, MAX_DEAD, MAX_LISTED, Run, long_before};
@@ -18,9 +16,7 @@ use super::{HeadKey, HeadScan, VersionHead, VisitHead};
 use crate::bounds::PhysicalRange;
 use crate::engine::Family;
 use crate::error::StoreError;
-use crate::scan::{
-    RowPrefix, VisitKey, {self},
-};
+use crate::scan::{self, RowPrefix, VisitKey};
 use crate::store::GroupStore;
 use crate::value::Stored;
 use crate::view::{Caching, View};

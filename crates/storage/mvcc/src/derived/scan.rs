@@ -5,9 +5,7 @@ use std::ops::ControlFlow;
 use std::time::Instant;
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{KeyFamily, LogicalKey, ShardId, Timestamp, key_prefix, shard_prefix};
 
 use super::chunk::{CHUNK_ROWS, Chunk, Row};
@@ -15,9 +13,7 @@ use super::{HeadKey, Sequence, VersionHead, VisitHead};
 use crate::bounds::PhysicalRange;
 use crate::engine::Family;
 use crate::error::StoreError;
-use crate::scan::{
-    RowPrefix, {self},
-};
+use crate::scan::{self, RowPrefix};
 use crate::store::GroupStore;
 use crate::view::{Caching, View};
 

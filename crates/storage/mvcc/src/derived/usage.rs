@@ -14,9 +14,7 @@ use super::VersionHead;
 use crate::bounds::PhysicalRange;
 use crate::engine::Family;
 use crate::error::StoreError;
-use crate::scan::{
-    RowPrefix, {self},
-};
+use crate::scan::{self, RowPrefix};
 use crate::store::GroupStore;
 use crate::view::{Caching, View};
 

@@ -10,12 +10,8 @@ use std::{fs, io};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::scrub::block::{
-    TRAILER_BYTES, {self},
-};
-use crate::scrub::disk::{
-    READ_BYTES, damage, {self},
-};
+use crate::scrub::block::{self, TRAILER_BYTES};
+use crate::scrub::disk::{self, READ_BYTES, damage};
 
 const FOOTER_BYTES: usize = 53;
 /// The footer's bytes 0 and 41: the type of the checksums, and the format.

@@ -13,9 +13,7 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::Timestamp;
 use rocksdb::WriteBatch;
 use xxhash_rust::xxh3::xxh3_64;

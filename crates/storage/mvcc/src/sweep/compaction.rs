@@ -4,18 +4,12 @@
 //! store at any time. Closing the store cancels the compaction.
 
 use std::sync::Arc;
-use std::sync::mpsc::{
-    Receiver, RecvTimeoutError, {self},
-};
-use std::thread::{
-    JoinHandle, {self},
-};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use crate::bounds::PhysicalRange;
-use crate::engine::{
-    Db, Family, {self},
-};
+use crate::engine::{self, Db, Family};
 use crate::error::StoreError;
 use crate::stats::TableTotals;
 

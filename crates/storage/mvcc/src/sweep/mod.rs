@@ -27,9 +27,7 @@ use self::compaction::{Compacted, Compaction};
 use self::pass::Pass;
 use self::plan::{MIN_GARBAGE_BYTES, Plan, SpaceLimits, has_many_deletions, regions};
 use crate::bounds::PhysicalRange;
-use crate::engine::{
-    Db, Family, {self},
-};
+use crate::engine::{self, Db, Family};
 use crate::error::StoreError;
 use crate::gc::{EffectiveRules, GcState};
 use crate::spans::Span;

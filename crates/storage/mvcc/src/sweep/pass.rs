@@ -1,8 +1,6 @@
 //! One pass over the versions of a span, in steps. It deletes dead keys and takes the census.
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use rocksdb::WriteBatch;
 
 use super::SweepProgress;

@@ -1,9 +1,7 @@
 //! Builds a table file in memory.
 
 use std::fs::File;
-use std::io::{
-    Read, {self},
-};
+use std::io::{self, Read};
 use std::os::fd::AsRawFd;
 use std::sync::LazyLock;
 

@@ -10,20 +10,14 @@
 //! *unplaced* until the owner reads the end of the log, and keeps them through that index.
 
 use std::collections::BTreeMap;
-use std::fs::{
-    File, {self},
-};
-use std::io::{
-    ErrorKind, {self},
-};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, Place, crash_point, {self as guards},
-};
+use drover_guards::{self as guards, Guard, Place, crash_point};
 use drover_types::{Interval, ShardId, Timestamp};
 use parking_lot::Mutex;
 use rocksdb::IngestExternalFileOptions;

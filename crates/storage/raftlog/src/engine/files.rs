@@ -1,8 +1,6 @@
 //! The numbered files in raft-engine's directory.
 
-use std::fs::{
-    File, {self},
-};
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use drover_seams::files::sync_and_evict;

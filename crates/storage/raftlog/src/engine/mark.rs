@@ -24,9 +24,7 @@
 //!
 //! Records of each kind alternate between two slots, so a torn write leaves the previous record intact.
 
-use std::fs::{
-    File, {self},
-};
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};

@@ -11,9 +11,7 @@
 //! Removing the old `DURABLE` is the commit point. An older release without rewrite support therefore sees either a
 //! complete log or a missing one. If it continues with the old log, the copy is never used.
 
-use std::fs::{
-    File, {self},
-};
+use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
@@ -21,9 +19,7 @@ use drover_guards::{Place, crash_point};
 
 use super::files::{SUFFIXES, numbered_files};
 use super::{Change, LogEngine, mark, open};
-use crate::error::{
-    LogError, {self},
-};
+use crate::error::{self, LogError};
 use crate::options::LogOptions;
 use crate::record::Records;
 

@@ -13,9 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::encryption::{Encrypted, Identities, Recipients};
 use super::fact::Fact;
-use super::text::{
-    Text, {self},
-};
+use super::text::{self, Text};
 use crate::{BackupJob, RestoreJob};
 
 /// Placeholder for a non-empty prefix. Code that cannot decrypt the prefix only checks whether it is empty.

@@ -3,9 +3,7 @@
 //! Errors never quote their input, which may be a secret key in the wrong place.
 
 use std::collections::BTreeMap;
-use std::io::{
-    Read, Write, {self},
-};
+use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use age::x25519;

@@ -4,9 +4,7 @@
 use drover_client::{Ancestor, ClusterHistory, Descent, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::text::{
-    Text, {self},
-};
+use super::text::{self, Text};
 use crate::{BackupJob, Error, Result};
 
 /// Recorded from cluster version 0.8.

@@ -20,9 +20,7 @@ pub mod served;
 mod tests;
 pub mod text;
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 pub use xxhash_rust::xxh3::xxh3_64 as checksum;
 
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -8,9 +8,7 @@ use super::bounds::BoundsKey;
 use super::envelope;
 use super::fact::Fact;
 use super::limits::Limits;
-use super::manifest::{
-    Manifest, {self},
-};
+use super::manifest::{self, Manifest};
 use super::part::{Part, PartWriter, Position, Sizes};
 use crate::{BackupJob, Cursor, Id, RestoreJob, Row, Settings};
 

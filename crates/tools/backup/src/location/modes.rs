@@ -4,9 +4,7 @@
 //! subdirectories instead. If the directory already denies access to others, this leaves group access as the operator
 //! set it.
 
-use std::fs::{
-    File, Permissions, {self},
-};
+use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 

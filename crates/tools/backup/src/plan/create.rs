@@ -2,9 +2,7 @@
 
 use bytes::Bytes;
 use drover_client::{ClusterHistory, DEFAULT_KEYSPACE, Interval, Timestamp};
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 
 use crate::error::refuse;
 use crate::format::history::History;

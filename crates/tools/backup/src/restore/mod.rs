@@ -18,9 +18,7 @@ mod write;
 use std::collections::BTreeSet;
 
 use drover_client::{DEFAULT_KEYSPACE, Interval, Timestamp};
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::escape;
 use futures::{StreamExt, TryStreamExt, stream};
 
@@ -30,9 +28,7 @@ use crate::error::refuse;
 use crate::format::fact::Fact;
 use crate::format::note::{InPlace, Note};
 use crate::limits::replaced_quotas;
-use crate::plan::descent::{
-    Record, {self},
-};
+use crate::plan::descent::{self, Record};
 use crate::plan::pieces::{Piece, Pieces};
 use crate::plan::restore as plan;
 use crate::settings::write_settings;

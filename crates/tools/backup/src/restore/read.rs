@@ -11,9 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::budget::Budget;
 use crate::chain::PartFile;
 use crate::format::block::Block;
-use crate::format::part::{
-    Index, {self},
-};
+use crate::format::part::{self, Index};
 use crate::format::{check, envelope};
 use crate::plan::merge::Merge;
 use crate::{Damage, Repository, Result, Row, Runner};

@@ -13,9 +13,7 @@ use bytes::Bytes;
 use drover_catalog::Version;
 use drover_client::{ClusterHistory, ClusterId, Error, GroupId, Interval, Reason, Timestamp};
 use drover_types::revert_marker::{Form, RevertMarker};
-use futures::stream::{
-    BoxStream, StreamExt, {self},
-};
+use futures::stream::{self, BoxStream, StreamExt};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::steps::Steps;

@@ -7,9 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use bytes::{Buf, Bytes};
 use drover_client::{Interval, WatchBatch};
-use futures::stream::{
-    BoxStream, {self},
-};
+use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use hdrhistogram::Histogram;
 use tokio::time::Instant;

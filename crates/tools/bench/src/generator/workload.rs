@@ -6,16 +6,12 @@ use rand::rngs::StdRng;
 use tokio::time::Instant;
 
 use super::Plan;
-use super::cas::{
-    Versions, {self},
-};
+use super::cas::{self, Versions};
 use super::keys::{Keys, key};
 use super::mix::Mix;
 use super::report::Kind;
 use super::target::Target;
-use super::txn::{
-    Execution, Transactions, {self},
-};
+use super::txn::{self, Execution, Transactions};
 
 /// The longest scan of YCSB E.
 const MAX_SCAN_ROWS: u64 = 100;

@@ -3,9 +3,7 @@
 use bytes::Bytes;
 use serde::de::IgnoredAny;
 
-use super::frame::{
-    Nesting, {self},
-};
+use super::frame::{self, Nesting};
 use super::object::{NOT_UTF8, describe};
 use crate::input::Input;
 use crate::item::{Items, refused};

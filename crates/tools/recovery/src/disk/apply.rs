@@ -12,13 +12,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use drover_datadir::offline::{
-    GROUPS, IDENTITY, RAFTLOG, RECOVERED, RECOVERING, REPLACED, RETAINED, {self},
-};
+use drover_datadir::offline::{self, GROUPS, IDENTITY, RAFTLOG, RECOVERED, RECOVERING, REPLACED, RETAINED};
 use drover_datadir::{Identity, durable, keyspaces};
-use drover_guards::{
-    Guard, Place, crash_point, {self as guards},
-};
+use drover_guards::{self as guards, Guard, Place, crash_point};
 use drover_raftlog::{LogOptions, NodeLog};
 use drover_types::NodeId;
 

@@ -5,17 +5,13 @@
 //! reopens the files of a forked replica.
 
 use std::collections::BTreeSet;
-use std::fs::{
-    DirBuilder, {self},
-};
+use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::time::Duration;
 
-use drover_datadir::offline::{
-    GROUPS, IDENTITY, RAFTLOG, REPLICAS, {self},
-};
+use drover_datadir::offline::{self, GROUPS, IDENTITY, RAFTLOG, REPLICAS};
 use drover_datadir::untrusted::Untrusted;
 use drover_datadir::{durable, keyspaces};
 use drover_types::{GroupId, PhysicalMs, ReplicaId};

@@ -1,11 +1,7 @@
 //! Copies, hashes, syncs and removes directory trees.
 
-use std::fs::{
-    File, {self},
-};
-use std::io::{
-    BufRead, BufReader, {self},
-};
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use drover_datadir::keyspaces;

@@ -4,17 +4,13 @@
 //! replaces its store.
 
 use std::collections::BTreeMap;
-use std::io::{
-    ErrorKind, {self},
-};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use drover_catalog::Catalog;
 use drover_datadir::durable::create_dir_all;
-use drover_datadir::offline::{
-    GROUPS, RAFTLOG, REVERTED, {self},
-};
+use drover_datadir::offline::{self, GROUPS, RAFTLOG, REVERTED};
 use drover_datadir::untrusted::{Cause, Untrusted};
 use drover_fsm::{Applied, ApplyError, DecodedEntry, FsmStateMachine, GroupState, TABLES, apply_batch};
 use drover_mvcc::{GcRules, GroupStore, StoreEnv, StoreEnvOptions, StoreError, TableDir};

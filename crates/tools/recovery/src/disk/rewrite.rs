@@ -18,9 +18,7 @@ use drover_wire::proto::storage::v1 as pb;
 use openraft::storage::RaftLogStorage;
 
 use super::replay::Replayed;
-use super::summary::{
-    LockTable, {self},
-};
+use super::summary::{self, LockTable};
 use crate::plan::{Condition, Group, Plan, Range, ranges_from};
 
 /// Bounds the memory of a batch that commits locks.

@@ -18,9 +18,7 @@ use drover_types::{GroupId, Interval, Timestamp, escape};
 
 use super::evidence::Evidence;
 use crate::inspection::primary_of;
-use crate::plan::{
-    Condition, Range, ranges_from, {self},
-};
+use crate::plan::{self, Condition, Range, ranges_from};
 use crate::text::Key;
 
 #[derive(Default)]

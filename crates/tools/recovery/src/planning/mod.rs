@@ -25,9 +25,7 @@ mod users;
 
 use std::time::Duration;
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::Timestamp;
 use evidence::Evidence;
 

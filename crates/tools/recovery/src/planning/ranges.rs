@@ -6,9 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{CatalogVersion, End, GroupId, Interval, RouteId, ShardId, Timestamp};
 
 use super::evidence::Evidence;

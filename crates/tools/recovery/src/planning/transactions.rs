@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drover_fsm::RemoteLocks;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 
 use super::evidence::Evidence;
 use crate::inspection::AttemptName;

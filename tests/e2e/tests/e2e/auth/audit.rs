@@ -1,8 +1,6 @@
 //! Audits deletions, settings, denials and failed logins, follows the audit file, and checks who can open the directories.
 
-use std::fs::{
-    Permissions, {self},
-};
+use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 

@@ -4,12 +4,12 @@ use drover_client::{
     GroupId, Interval, Route, RouteEventKind, RouteId, RouteWatch, Settled, TransactionStatus, WriteKind, WriteOptions,
 };
 use drover_coordinator::cursor::{Cursor, request_hash};
+use drover_wire::proto::v1;
 use drover_wire::proto::v1::distribution_client::DistributionClient;
 use drover_wire::proto::v1::kv_client::KvClient;
 use drover_wire::proto::v1::reservations_client::ReservationsClient;
 use drover_wire::proto::v1::session_answer::Answer;
 use drover_wire::proto::v1::session_call::Call;
-use drover_wire::proto::v1::{self};
 use drover_wire::{encode_key_range, status_bytes_to_error};
 
 use super::*;

@@ -16,9 +16,7 @@ use futures::TryStreamExt;
 use serde_json::json;
 
 use super::{Aws, sqs};
-use crate::programs::jobs::{
-    JOBS, {self},
-};
+use crate::programs::jobs::{self, JOBS};
 use crate::programs::{Process, balancer, confined, program, python_path, script, wrapper};
 
 /// The pause after each move and merge.

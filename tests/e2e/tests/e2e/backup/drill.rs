@@ -9,13 +9,9 @@ use drover_testkit::wait::wait_until;
 use serde_json::json;
 
 use super::{Site, one_node};
-use crate::aws::{
-    create_table, dynamodb, sqs, {self},
-};
+use crate::aws::{self, create_table, dynamodb, sqs};
 use crate::port::{wait_all_serving, with_all_ports};
-use crate::redis::{
-    pipeline, text, {self},
-};
+use crate::redis::{self, pipeline, text};
 use crate::{etcd, s3};
 
 /// A value other than the default for each setting of a port, except `listen`.

@@ -9,9 +9,7 @@ use futures::{TryStreamExt, stream};
 use serde_json::{Value, json};
 
 use super::{FULL_MEGABYTES, Small};
-use crate::aws::{
-    create_table, dynamodb, sqs, table, {self},
-};
+use crate::aws::{self, create_table, dynamodb, sqs, table};
 use crate::etcd;
 use crate::redis::{call, pipeline, show, text};
 

@@ -17,9 +17,7 @@ use super::restore::{all, assert_continues_after, attached_keys, delete, grant, 
 use super::{Etcd, dial, put, range};
 use crate::cli::Cli;
 use crate::port::with_all_ports;
-use crate::upgrade::mixed::{
-    NEW, OLD, {self},
-};
+use crate::upgrade::mixed::{self, NEW, OLD};
 
 pub struct Target<'a> {
     drover: &'a Etcd,

@@ -10,9 +10,7 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 
 use super::{Http, assert_passes, token};
-use crate::aws::{
-    create_table, dynamodb, sqs, table, {self},
-};
+use crate::aws::{self, create_table, dynamodb, sqs, table};
 use crate::port::{wait_all_serving, with_all_ports};
 use crate::{etcd, redis, s3};
 

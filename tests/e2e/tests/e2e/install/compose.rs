@@ -2,9 +2,7 @@
 
 use drover_config::PORTS;
 
-use super::image::{
-    Image, {self},
-};
+use super::image::{self, Image};
 use super::sandbox::{Host, Sandbox, wait_success};
 use super::{run, strings, text, try_run, yaml};
 

@@ -6,12 +6,8 @@ use drover_config::PORTS;
 use drover_testkit::cluster::drover_binary;
 use serde_json::Value;
 
-use super::chart::{
-    NAMESPACE, {self},
-};
-use super::image::{
-    Image, {self},
-};
+use super::chart::{self, NAMESPACE};
+use super::image::{self, Image};
 use super::sandbox::{Host, Sandbox, wait_output, wait_success};
 use super::{in_checkout, items, output, read, run, text, try_run, yaml};
 

@@ -1,9 +1,7 @@
 //! The alert rules and the dashboard.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{
-    File, {self},
-};
+use std::fs::{self, File};
 use std::process::Command;
 
 use drover_testkit::Cluster;

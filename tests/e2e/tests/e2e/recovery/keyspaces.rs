@@ -7,9 +7,7 @@ use drover_client::{
     NodeId, ScanQuery,
 };
 use drover_guards::{CrashPoint, Moment, MoveEntry};
-use drover_recovery::Condition::{
-    Damaged, Intact, {self},
-};
+use drover_recovery::Condition::{self, Damaged, Intact};
 use drover_server::datadir::keyspaces;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;

@@ -14,9 +14,7 @@ use super::import::{EVERY_TYPE, EVERY_TYPE_READS, assert_same};
 use super::{Redis, call, pipeline, text};
 use crate::cli::Cli;
 use crate::port::with_all_ports;
-use crate::upgrade::mixed::{
-    NEW, OLD, {self},
-};
+use crate::upgrade::mixed::{self, NEW, OLD};
 
 struct Setup {
     drover: Redis,

@@ -6,9 +6,7 @@ use drover_testkit::Cluster;
 
 use super::blocking::{block, next};
 use super::collections::{nth_row, wait_rows};
-use super::forwarding::{
-    make_busy, {self},
-};
+use super::forwarding::{self, make_busy};
 use super::*;
 use crate::cli::Cli;
 use crate::watch_service::metric;

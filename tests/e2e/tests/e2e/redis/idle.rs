@@ -9,9 +9,7 @@ use drover_types::NodeId;
 use futures::future::join_all;
 
 use super::blocking::{next, send};
-use super::forwarding::{
-    forwarded, make_busy, {self},
-};
+use super::forwarding::{self, forwarded, make_busy};
 use super::*;
 
 const POLL: &str = "BRPOP urgent jobs 0.5";

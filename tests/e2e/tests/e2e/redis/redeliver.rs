@@ -11,9 +11,7 @@ use drover_testkit::wait::wait_until;
 use drover_types::{GroupId, Interval, NodeId};
 
 use super::batches::{assert_waits, reply, send};
-use super::forwarding::{
-    forwarded, make_busy, {self},
-};
+use super::forwarding::{self, forwarded, make_busy};
 use super::*;
 use crate::cli::Cli;
 use crate::recovery::{apply_and_start, attach, layout, plan};

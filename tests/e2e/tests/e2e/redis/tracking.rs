@@ -13,9 +13,7 @@ use super::blocking::{last, next, send};
 use super::{Redis, head_key, pipeline, show, text};
 use crate::cli::Cli;
 use crate::port::with_all_ports;
-use crate::upgrade::mixed::{
-    NEW, OLD, {self},
-};
+use crate::upgrade::mixed::{self, NEW, OLD};
 
 const FLUSH: &str = "[invalidate, nil]";
 /// What rueidis 1.0.76 sends when it connects, and for a cached read. valkey-go is its fork.

@@ -16,9 +16,7 @@ use tokio::task::JoinHandle;
 use super::{advised, health_omits, shows};
 use crate::cli::Cli;
 use crate::port::{wait_all_serving, with_all_ports};
-use crate::upgrade::mixed::{
-    NEW, OLD, {self},
-};
+use crate::upgrade::mixed::{self, NEW, OLD};
 
 /// Copies the current certificates to a directory that gets no updates.
 fn copy_certificates(cluster: &Cluster, name: &str) -> PathBuf {

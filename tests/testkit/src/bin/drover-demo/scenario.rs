@@ -18,9 +18,7 @@ use drover_types::{End, GroupId, Interval, NodeId};
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio_util::sync::CancellationToken;
 
-use crate::moving::{
-    Half, {self},
-};
+use crate::moving::{self, Half};
 use crate::outage::OutageWatch;
 use crate::report::Report;
 use crate::{Args, growth};

@@ -2,9 +2,7 @@ use drover_types::{ClusterId, Interval, KeyspaceId, Timestamp};
 
 use super::*;
 use crate::HoldCommand;
-use crate::history::Descent::{
-    Promotion, Recovery, Restore, Upgrade, {self},
-};
+use crate::history::Descent::{self, Promotion, Recovery, Restore, Upgrade};
 use crate::history::{ClusterHistory, HISTORY_ID_SINCE, HistoryCommand, HistoryId, Lineage, MAX_ANCESTORS};
 use crate::standby::StandbyStep;
 

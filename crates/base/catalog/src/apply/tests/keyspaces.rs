@@ -6,9 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::HoldCommand;
-use crate::keyspace::KeyspaceState::{
-    *, {self},
-};
+use crate::keyspace::KeyspaceState::{self, *};
 use crate::keyspace::{KeyspaceCommand as Command, KeyspaceEvent as Event, KeyspaceRecord};
 
 const SWITCH: Event = Event::Switch { at: Timestamp::MAX, is_empty: false };

@@ -4,9 +4,7 @@ use super::keyspaces::plain;
 use super::*;
 use crate::HoldCommand;
 use crate::keyspace::{KeyspaceCommand, ServedCommand};
-use crate::standby::StandbyStep::{
-    Cancel, Claim, Enforced, Finish, Record, Report, Resume, {self},
-};
+use crate::standby::StandbyStep::{self, Cancel, Claim, Enforced, Finish, Record, Report, Resume};
 use crate::standby::{Fence, Progress, StandbyCommand};
 
 const FOLLOW: StandbyStep = Claim { promotes: false };

@@ -4,9 +4,9 @@ use drover_types::WriteOp;
 use drover_wire::atomic::{
     AtomicOp, AtomicOutcome, AtomicReplace, Change, Evaluation, HeaderField, Mismatch, Replaced, Rule, Scale, TooLarge,
 };
+use drover_wire::proto::v1;
 use drover_wire::proto::v1::session_answer::Answer;
 use drover_wire::proto::v1::session_call::Call;
-use drover_wire::proto::v1::{self};
 use drover_wire::{GroupOp, GroupReply};
 
 use super::{Case, case, group};

@@ -1,8 +1,6 @@
 //! Holds, changes and absolute expiry.
 
-use drover_types::{
-    Interval, ReadOp, ReadReply, Timestamp, {self as kv},
-};
+use drover_types::{self as kv, Interval, ReadOp, ReadReply, Timestamp};
 use drover_wire::proto::v1::*;
 use drover_wire::{CatalogPart, GroupOp, GroupReply, atomic};
 

@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use drover_fsm::TxnCrash;
-use drover_guards::{
-    Guard, Moment, Place, {self as guards},
-};
+use drover_guards::{self as guards, Guard, Moment, Place};
 use drover_raftgroup::reached;
 use drover_types::{Attempt, Certainty, Error, Outcome, Reason, Timestamp, TxnCommit, TxnDecide, TxnRef, TxnWrite};
 use drover_wire::GroupReply;

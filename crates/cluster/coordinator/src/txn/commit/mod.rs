@@ -29,9 +29,7 @@ use bytes::Bytes;
 use drover_catalog::RouteMap;
 use drover_catalog::keyspace::{Keyspaces, SERVED_SINCE};
 use drover_fsm::txn_fingerprint;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{
     Attempt, Error, Idempotency, KeyRole, KeyspaceId, Limits, LockInfo, Mutation, Reason, RollbackCause, Timestamp,
     TxnRef, TxnRollback, TxnUpdate, TxnWrite, WriteKind, WriteOp,

@@ -12,9 +12,7 @@ use drover_resp::Reply;
 
 use super::endpoint::Side;
 use super::reader::{Reader, TOO_LARGE, is_oversized};
-use super::reply::{
-    Words, integer, {self},
-};
+use super::reply::{self, Words, integer};
 use super::server::{Key, Server};
 
 /// Why a patch ended early.

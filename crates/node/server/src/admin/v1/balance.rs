@@ -3,9 +3,7 @@
 use axum::{Extension, Json};
 use drover_report::health::balance_summary;
 use drover_report::json::{Explanation, Plan};
-use drover_wire::proto::v1::{
-    explain_request, {self},
-};
+use drover_wire::proto::v1::{self, explain_request};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 

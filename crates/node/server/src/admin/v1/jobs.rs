@@ -4,8 +4,8 @@ use axum::{Extension, Json};
 use drover_catalog::job::JobEvent;
 use drover_report::json::{Progress, present, variant};
 use drover_types::{Error, Reason};
+use drover_wire::proto::v1;
 use drover_wire::proto::v1::list_split_jobs_request::Which;
-use drover_wire::proto::v1::{self};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 

@@ -3,8 +3,8 @@
 use axum::{Extension, Json};
 use drover_report::json::{Refusal, present};
 use drover_types::{Error, Reason};
+use drover_wire::proto::v1;
 use drover_wire::proto::v1::start_split_migration_request::What;
-use drover_wire::proto::v1::{self};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

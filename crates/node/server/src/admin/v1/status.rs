@@ -4,8 +4,8 @@ use axum::{Extension, Json};
 use drover_report::health::{Health, Observation, assess};
 use drover_report::json::{History, PortStatus, ReplicaStatus, Resources, present};
 use drover_wire::encode_topology;
+use drover_wire::proto::v1;
 use drover_wire::proto::v1::split_job::Phase;
-use drover_wire::proto::v1::{self};
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -1,9 +1,7 @@
 //! The file that a collector reads. Every call may block.
 
 use std::fs::{File, Permissions};
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, FileTypeExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 

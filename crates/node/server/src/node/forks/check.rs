@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_raftgroup::Group;
 use drover_raftlog::NodeLog;
 use drover_rafttypes::{LogId, TypeConfig, Vote};
@@ -18,9 +16,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::watch;
 
-use super::answer::{
-    Answer, PORT, Question, {self},
-};
+use super::answer::{self, Answer, PORT, Question};
 use super::excerpt::{Finding, Fingerprint};
 use crate::status::Nodes;
 

@@ -14,18 +14,14 @@ mod survey;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
-use std::io::{
-    ErrorKind, {self},
-};
+use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use drover_config::Config;
 use drover_datadir::untrusted::{Cause, Untrusted};
 use drover_datadir::{DataDir, log_reset, offline};
-use drover_guards::{
-    Guard, Place, crash_point, {self as guards},
-};
+use drover_guards::{self as guards, Guard, Place, crash_point};
 use drover_raftlog::{LogDir, LogError, NodeLog};
 use drover_seams::{blocking, is_simulated};
 use drover_transport::Stamps;

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_fsm::FsmHandle;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_mvcc::scrub::table::Table;
 use drover_mvcc::scrub::{disk, manifest};
 use drover_raftgroup::Group;

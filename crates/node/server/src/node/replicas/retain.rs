@@ -11,9 +11,7 @@ use std::time::{Duration, Instant};
 use drover_catalog::{CatalogRow, Topology};
 use drover_datadir::log_reset;
 use drover_datadir::untrusted::Cause;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_planner::Quorum;
 use drover_seams::blocking;
 use drover_types::{GroupId, NodeId, ReplicaId};

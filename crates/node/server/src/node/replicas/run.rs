@@ -11,9 +11,7 @@ use drover_coordinator::oracle::Oracle;
 use drover_datadir::untrusted::Cause;
 use drover_datadir::{RecordState, ReplicaRecord};
 use drover_fsm::{FsmHandle, FsmStateMachine, Severity};
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_migrator::{Cluster, ClusterParts, Migrator};
 use drover_raftgroup::{AnyNetwork, Group, GroupParts, ReplicaPlan};
 use drover_seams::blocking;

@@ -5,7 +5,7 @@ use drover_wire::proto::v1::balance_server::Balance;
 use tonic::Request;
 
 use super::{BalanceService, Sender};
-use crate::services::call::{Reply, Sessions, respond};
+use crate::services::call::{self, Reply, respond};
 
 #[tonic::async_trait]
 impl Balance for BalanceService {
@@ -23,12 +23,12 @@ impl Balance for BalanceService {
 
     async fn get_plan(&self, request: Request<v1::GetPlanRequest>) -> Reply<v1::BalancePlan> {
         let sender = Sender::of(&request);
-        Sessions::FromPort.masked(&self.nodes.view().front, request, |request| self.plan(sender, request)).await
+        call::masked(&self.nodes.view().front, request, |request| self.plan(sender, request)).await
     }
 
     async fn explain(&self, request: Request<v1::ExplainRequest>) -> Reply<v1::Explanation> {
         let sender = Sender::of(&request);
-        Sessions::FromPort.masked(&self.nodes.view().front, request, |request| self.explanation(sender, request)).await
+        call::masked(&self.nodes.view().front, request, |request| self.explanation(sender, request)).await
     }
 
     async fn create_group(&self, request: Request<v1::CreateGroupRequest>) -> Reply<v1::CreateGroupResponse> {

@@ -6,19 +6,19 @@ use futures::FutureExt;
 use tonic::Request;
 
 use super::ClusterService;
-use crate::services::call::{Reply, ReplyStream, respond, respond_stream};
+use crate::services::call::{self, Reply, ReplyStream, respond, respond_stream};
 
 #[tonic::async_trait]
 impl Cluster for ClusterService {
     type WatchTopologyStream = ReplyStream<v1::Topology>;
 
     async fn get_status(&self, request: Request<v1::GetStatusRequest>) -> Reply<v1::GetStatusResponse> {
-        self.sessions.masked(&self.front, request, |request| self.status(request).map(Ok)).await
+        call::masked(&self.front, request, |request| self.status(request).map(Ok)).await
     }
 
     async fn get_node_status(&self, request: Request<v1::GetNodeStatusRequest>) -> Reply<v1::GetNodeStatusResponse> {
-        let caller = self.sessions.caller(&request)?;
-        self.sessions.masked(&self.front, request, |request| self.node_status(&caller, request)).await
+        let caller = call::caller_of(&request)?;
+        call::masked(&self.front, request, |request| self.node_status(&caller, request)).await
     }
 
     async fn transfer_leader(&self, request: Request<v1::TransferLeaderRequest>) -> Reply<v1::TransferLeaderResponse> {
@@ -26,8 +26,8 @@ impl Cluster for ClusterService {
     }
 
     async fn compare_digests(&self, request: Request<v1::CompareDigestsRequest>) -> Reply<v1::CompareDigestsResponse> {
-        let caller = self.sessions.caller(&request)?;
-        self.sessions.masked(&self.front, request, |request| self.compare(&caller, request)).await
+        let caller = call::caller_of(&request)?;
+        call::masked(&self.front, request, |request| self.compare(&caller, request)).await
     }
 
     async fn list_nodes(&self, request: Request<v1::ListNodesRequest>) -> Reply<v1::ListNodesResponse> {
@@ -66,6 +66,6 @@ impl Cluster for ClusterService {
         &self,
         request: Request<v1::ListAuditEventsRequest>,
     ) -> Reply<v1::ListAuditEventsResponse> {
-        self.sessions.masked(&self.front, request, |request| self.audit_events(request)).await
+        call::masked(&self.front, request, |request| self.audit_events(request)).await
     }
 }

@@ -7,9 +7,7 @@ use drover_catalog::{
     CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow, GroupDescriptor, GroupState, RegisterNode, Version,
 };
 use drover_coordinator::Coordinator;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_report::audit::readable_details;
 use drover_types::{Error, GroupId, NodeId, Reason, StoreId};
 use drover_wire::proto::v1;

@@ -30,7 +30,6 @@ use ring::hmac;
 use tonic::transport::Channel;
 use tonic::{Request, Response};
 
-use crate::services::call::Sessions;
 use crate::services::cluster_id::check_cluster;
 use crate::services::succession;
 use crate::status::Nodes;
@@ -46,7 +45,6 @@ const PACKED_SINCE: drover_catalog::Version = drover_catalog::Version::new(0, 7)
 
 /// `drover.v1.Cluster`.
 pub struct ClusterService {
-    sessions: Sessions,
     cluster: ClusterId,
     nodes: Arc<Nodes>,
     front: Arc<Front>,
@@ -56,15 +54,9 @@ pub struct ClusterService {
 }
 
 impl ClusterService {
-    pub(crate) fn with(
-        sessions: Sessions,
-        cluster: ClusterId,
-        nodes: Arc<Nodes>,
-        front: Arc<Front>,
-        peers: Arc<PeerPool>,
-    ) -> Self {
+    pub(crate) fn with(cluster: ClusterId, nodes: Arc<Nodes>, front: Arc<Front>, peers: Arc<PeerPool>) -> Self {
         let directory = Arc::clone(&nodes.view().directory);
-        Self { sessions, cluster, nodes, front, directory, peers }
+        Self { cluster, nodes, front, directory, peers }
     }
 
     /// Every node's report. With `statistics`, each group's leader adds its load and size.

@@ -25,7 +25,6 @@ use drover_types::{CatalogVersion, ClusterId, Error, Interval, Reason, RouteId};
 use drover_wire::proto::v1;
 use drover_wire::{OwnershipFacts, decode_key_range};
 
-use crate::services::call::Sessions;
 use crate::services::command::{actor, deadline, request_id, unexpected_reply};
 use crate::services::jobs::Jobs;
 use crate::services::keyspaces::routes::{locations, mapping, mapping_in};
@@ -40,7 +39,6 @@ const ROUTES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// `drover.v1.Distribution`.
 pub struct DistributionService {
-    sessions: Sessions,
     cluster: ClusterId,
     front: Arc<Front>,
     pub(crate) jobs: Jobs,
@@ -48,15 +46,9 @@ pub struct DistributionService {
 
 impl DistributionService {
     /// Creates the service. `defaults` supplies the move options that a request omits.
-    pub(crate) fn with(
-        sessions: Sessions,
-        cluster: ClusterId,
-        front: Arc<Front>,
-        nodes: Arc<Nodes>,
-        defaults: JobOptions,
-    ) -> Self {
+    pub(crate) fn with(cluster: ClusterId, front: Arc<Front>, nodes: Arc<Nodes>, defaults: JobOptions) -> Self {
         let jobs = Jobs::new(Arc::clone(&front), nodes, defaults);
-        Self { sessions, cluster, front, jobs }
+        Self { cluster, front, jobs }
     }
 
     fn routes(&self) -> &Arc<RouteCache> {

@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use drover_catalog::job::{JobPhase, SplitJob};
 use drover_types::{Error, GroupId, JobId, Reason};
+use drover_wire::proto::v1;
 use drover_wire::proto::v1::list_split_jobs_request::Which;
-use drover_wire::proto::v1::{self};
 use drover_wire::{decode_phase, encode_phase};
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -6,8 +6,8 @@ use drover_catalog::{CatalogCommandKind, CatalogReply, RequestId};
 use drover_front::Caller;
 use drover_report::hidden::StandIn;
 use drover_types::{Error, GroupId, Reason};
+use drover_wire::proto::v1;
 use drover_wire::proto::v1::start_split_migration_request::What;
-use drover_wire::proto::v1::{self};
 use rand::RngExt;
 
 use super::copy_time::likely_copy_ms;

@@ -9,7 +9,7 @@ use drover_wire::proto::v1::keyspaces_server::Keyspaces;
 use tonic::Request;
 
 use super::KeyspacesService;
-use crate::services::call::{Reply, Sessions, grpc_timeout, respond};
+use crate::services::call::{self, Reply, grpc_timeout, respond};
 use crate::services::mask::{HasKeys, Mask};
 
 impl KeyspacesService {
@@ -21,7 +21,7 @@ impl KeyspacesService {
         change: impl FnOnce(M, Instant) -> F,
     ) -> Reply<T> {
         let deadline = self.0.deadline(timeout_ms(request.get_ref()), grpc_timeout(request.metadata()));
-        let mask = Mask::of(&Sessions::FromPort.caller(&request)?, &self.0).map_err(|error| error_to_status(&error))?;
+        let mask = Mask::of(&call::caller_of(&request)?, &self.0).map_err(|error| error_to_status(&error))?;
         respond(change(request.into_inner(), deadline).await.map(|changed| mask.apply(changed)))
     }
 }
@@ -29,7 +29,7 @@ impl KeyspacesService {
 #[tonic::async_trait]
 impl Keyspaces for KeyspacesService {
     async fn create(&self, request: Request<v1::CreateKeyspaceRequest>) -> Reply<v1::Keyspace> {
-        let caller = Sessions::FromPort.caller(&request)?;
+        let caller = call::caller_of(&request)?;
         self.for_operator(request, |request| request.timeout_ms, |request, by| self.create_for(&caller, request, by))
             .await
     }
@@ -88,11 +88,11 @@ impl Keyspaces for KeyspacesService {
 
     async fn get(&self, request: Request<v1::GetKeyspaceRequest>) -> Reply<v1::Keyspace> {
         let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
-        respond(self.one(&Sessions::FromPort.caller(&request)?, request.into_inner(), deadline).await)
+        respond(self.one(&call::caller_of(&request)?, request.into_inner(), deadline).await)
     }
 
     async fn status(&self, request: Request<v1::GetKeyspacesStatusRequest>) -> Reply<v1::KeyspacesStatus> {
         let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
-        respond(self.list(&Sessions::FromPort.caller(&request)?, request.get_ref().with_sizes, deadline).await)
+        respond(self.list(&call::caller_of(&request)?, request.get_ref().with_sizes, deadline).await)
     }
 }

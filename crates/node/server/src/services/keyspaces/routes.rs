@@ -7,8 +7,8 @@ use drover_catalog::keyspace::Keyspace;
 use drover_coordinator::keyspace::Layout;
 use drover_front::{Front, Permissions};
 use drover_types::{Error, Interval, KeyMapping, KeyspaceId};
+use drover_wire::proto::v1;
 use drover_wire::proto::v1::start_split_migration_request::What;
-use drover_wire::proto::v1::{self};
 use drover_wire::{decode_key_range, encode_key_range};
 
 use super::status::location;

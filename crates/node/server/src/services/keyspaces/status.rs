@@ -6,9 +6,9 @@ use drover_catalog::keyspace::{
     Keyspace, KeyspaceRecord, KeyspaceState, Keyspaces, Registry, Revisions, Served, Tries,
 };
 use drover_types::{Limits, PhysicalMs, Timestamp};
+use drover_wire::proto::v1;
 use drover_wire::proto::v1::keyspace::State;
 use drover_wire::proto::v1::keyspace_bootstrap::State as Phase;
-use drover_wire::proto::v1::{self};
 
 pub fn default_keyspace() -> v1::Keyspace {
     v1::Keyspace { name: "default".to_owned(), state: State::Complete.into(), ..Default::default() }

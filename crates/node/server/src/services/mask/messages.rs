@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use drover_report::hidden::{error_without_keys, log_line_without_keys, without_keys};
 use drover_types::{End, Interval};
+use drover_wire::proto::v1;
 use drover_wire::proto::v1::advance_merge_response::State;
-use drover_wire::proto::v1::{self};
 
 use super::{HasKeys, Mask};
 

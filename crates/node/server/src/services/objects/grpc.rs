@@ -4,20 +4,20 @@ use std::sync::Arc;
 
 use drover_front::Session;
 use drover_kit::objects::Result;
+use drover_wire::proto::v1;
 use drover_wire::proto::v1::objects_server::Objects;
-use drover_wire::proto::v1::{self};
 use prost::Message;
 use tonic::Request;
 
 use super::ObjectsService;
-use crate::services::call::{Call, Reply, Sessions, respond};
+use crate::services::call::{self, Call, Reply, respond};
 
 /// Runs `method`, and charges its response until the socket has taken it.
 async fn serve<M, R: Message, F>(request: Request<M>, method: impl FnOnce(Session, M) -> F) -> Reply<R>
 where
     F: Future<Output = Result<R>>,
 {
-    let (session, call) = (Sessions::FromPort.of(&request)?, request.extensions().get::<Arc<Call>>().cloned());
+    let (session, call) = (call::session_of(&request)?, request.extensions().get::<Arc<Call>>().cloned());
     let result = method(session.clone(), request.into_inner()).await;
     if let (Ok(response), Some(call)) = (&result, call) {
         *call.response.lock() = Some(session.memory().charge_computed_response(response.encoded_len()));

@@ -15,9 +15,7 @@ use std::sync::Arc;
 
 use drover_front::{Front, Ingress, Received, Session};
 use drover_kit::objects::{PAGE_BYTES, Result, Snapshot, View};
-use drover_types::protocols::{
-    Protocol, {self as protocols},
-};
+use drover_types::protocols::{self as protocols, Protocol};
 use drover_types::{Error, Interval, Reason, Timestamp};
 
 use super::command::invalid;

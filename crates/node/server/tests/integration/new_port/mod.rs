@@ -15,14 +15,12 @@ use drover_front::{
     Authority, Credentials, Front, Ingress, Operation, Privilege, Request, Session, WatchLimits, WatchRequest, token,
 };
 use drover_server::lifecycle::{Shutdown, ShutdownTrigger};
-use drover_server::node::{
-    Environment, NodeError, Stopped, {self},
-};
+use drover_server::node::{self, Environment, NodeError, Stopped};
 use drover_tls::Subject;
 use drover_txn::{Transaction, TransactionOptions};
 use drover_types::{Error, Interval, KeyspaceId, Reservation, Timestamp, TxnId, TxnStatus, WriteKind};
+use drover_wire::proto::v1;
 use drover_wire::proto::v1::kv_server::Kv;
-use drover_wire::proto::v1::{self};
 use futures::{StreamExt, TryStreamExt};
 use tokio::task::JoinHandle;
 

@@ -13,9 +13,7 @@ use super::capacity::{Meter, read_rate};
 use super::change::{Action, Change, Kind};
 use super::key::row_of_key;
 use super::lookup::{Lookup, Lookups};
-use super::request::{
-    check_count, check_distinct, {self},
-};
+use super::request::{self, check_count, check_distinct};
 use super::response::Response;
 use crate::dynamodb::database::{Access, Database};
 use crate::dynamodb::errors::of_types;

@@ -2,14 +2,10 @@
 
 use std::borrow::Cow;
 
-use super::bulky::{
-    VALUES, {self},
-};
+use super::bulky::{self, VALUES};
 use super::request::{check_count, choice};
 use crate::dynamodb::errors::of_types;
-use crate::dynamotypes::legacy::{
-    Join, {self},
-};
+use crate::dynamotypes::legacy::{self, Join};
 use crate::dynamotypes::{Condition, KeyCondition, Placeholders, Projection, Update};
 use crate::{Error, Params, Result};
 

@@ -5,9 +5,7 @@ use serde_json::{Map, Value as Json};
 use super::bulky;
 use super::change::Kind;
 use super::expressions::Expressions;
-use super::request::{
-    choice, {self},
-};
+use super::request::{self, choice};
 use crate::dynamotypes::{Condition, Item, Update};
 use crate::{Params, Result};
 

@@ -13,9 +13,7 @@ use super::capacity::Meter;
 use super::change::{Change, Kind};
 use super::cursor::Order;
 use super::query::Search;
-use super::single::{
-    SingleWrite, {self},
-};
+use super::single::{self, SingleWrite};
 use super::transact::{Transaction, parse_actions};
 use crate::dynamodb::lease::Lease;
 use crate::dynamodb::table::tests::example;

@@ -11,9 +11,7 @@ use futures::future::BoxFuture;
 use super::Effect;
 use super::task::Task;
 use crate::dynamodb::database::Database;
-use crate::dynamodb::lease::{
-    LEASE_MS, read_table, {self},
-};
+use crate::dynamodb::lease::{self, LEASE_MS, read_table};
 use crate::dynamodb::table::Table;
 use crate::dynamodb::{errors, rows};
 use crate::{Error, Result};

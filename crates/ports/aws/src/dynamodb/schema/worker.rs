@@ -14,9 +14,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::Effect;
-use super::backfill::{
-    Progress, STEP_ITEMS, Step, {self},
-};
+use super::backfill::{self, Progress, STEP_ITEMS, Step};
 use super::change::Change;
 use crate::Result;
 use crate::dynamodb::database::Database;

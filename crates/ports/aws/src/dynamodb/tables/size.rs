@@ -17,9 +17,7 @@ use futures::future::join_all;
 use crate::Call;
 use crate::dynamodb::database::Database;
 use crate::dynamodb::errors::corrupt;
-use crate::dynamodb::rows::{
-    PARTITION_BYTES, {self},
-};
+use crate::dynamodb::rows::{self, PARTITION_BYTES};
 use crate::dynamodb::table::{Index, Table};
 use crate::dynamotypes::{decode_item, item_size};
 

@@ -5,9 +5,7 @@
 //! cutoff, and the retry skips it.
 
 use bytes::Bytes;
-use drover_kit::adapter::object_scan::{
-    Pairs, Position, {self},
-};
+use drover_kit::adapter::object_scan::{self, Pairs, Position};
 use drover_kit::adapter::{Command, Job, Row, Store, Txn};
 use drover_kit::objects::{Difference, PAGE_BYTES, Page, Result, Revert, RevertOutcome, RevertedObject};
 use drover_types::protocols::DYNAMODB;

@@ -1,8 +1,6 @@
 //! Key conditions: the conditions that select one interval of one partition.
 
-use std::ops::Bound::{
-    Excluded, Included, Unbounded, {self},
-};
+use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use std::sync::Arc;
 
 use super::condition::{Node, Operator};

@@ -2,9 +2,7 @@ use serde_json::{Value as Json, json};
 
 use super::assert_refused;
 use crate::dynamotypes::fuzzing::{placeholders, sample};
-use crate::dynamotypes::legacy::{
-    Join, {self},
-};
+use crate::dynamotypes::legacy::{self, Join};
 
 fn compare(operator: &str, values: &[&str]) -> Json {
     let values = Vec::from_iter(values.iter().map(|name| sample()[*name].clone()));

@@ -8,9 +8,7 @@ use drover_kit::adapter::Txn;
 use crate::sqs::error;
 use crate::sqs::queue::Queue;
 use crate::sqs::request::Request;
-use crate::sqs::rows::{
-    Tags, {self},
-};
+use crate::sqs::rows::{self, Tags};
 use crate::{Echo, Result};
 
 const POLICY: &str = "Policy";

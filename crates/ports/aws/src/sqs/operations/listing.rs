@@ -9,14 +9,10 @@ use serde_json::json;
 use super::{Progress, Step};
 use crate::Result;
 use crate::sqs::error;
-use crate::sqs::name::{
-    Name, {self},
-};
+use crate::sqs::name::{self, Name};
 use crate::sqs::queue::Queue;
 use crate::sqs::request::{Request, bounded};
-use crate::sqs::rows::{
-    QueueMeta, {self},
-};
+use crate::sqs::rows::{self, QueueMeta};
 
 const MAX_RESULTS: u64 = 1000;
 const PAGES_PER_STEP: usize = 32;

@@ -3,17 +3,13 @@
 use drover_kit::adapter::Txn;
 use serde_json::json;
 
-use super::echoed::{
-    Echoed, {self},
-};
+use super::echoed::{self, Echoed};
 use super::{Progress, Step, add_map, select, tags};
 use crate::sqs::error;
 use crate::sqs::name::Name;
 use crate::sqs::queue::{MessageCounter, Queue};
 use crate::sqs::request::Request;
-use crate::sqs::rows::{
-    Settings, now_ms, {self},
-};
+use crate::sqs::rows::{self, Settings, now_ms};
 use crate::{Error, Result};
 
 /// In the order of [`MessageCounter::step`].

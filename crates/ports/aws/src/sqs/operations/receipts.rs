@@ -4,9 +4,7 @@ use bytes::Bytes;
 use drover_kit::adapter::Txn;
 use serde_json::json;
 
-use super::batch::{
-    MAX_ENTRIES, Results, {self},
-};
+use super::batch::{self, MAX_ENTRIES, Results};
 use super::{Progress, Step};
 use crate::sqs::error;
 use crate::sqs::name::Name;

@@ -7,9 +7,7 @@ use super::send::sequence_number;
 use super::{Progress, Step, add_map, select};
 use crate::sqs::name::{ACCOUNT, Name};
 use crate::sqs::queue::{MAX_MESSAGES, Queue, Receive, Received};
-use crate::sqs::request::{
-    Request, bounded, {self},
-};
+use crate::sqs::request::{self, Request, bounded};
 use crate::sqs::settings::{VISIBILITY_S, WAIT_S};
 use crate::sqs::{attributes, digest};
 use crate::{Error, Params, Result};

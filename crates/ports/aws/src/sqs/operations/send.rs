@@ -3,14 +3,10 @@
 use drover_kit::adapter::Txn;
 use serde_json::{Value, json};
 
-use super::batch::{
-    Results, {self},
-};
+use super::batch::{self, Results};
 use super::{Progress, Step};
 use crate::sqs::queue::Queue;
-use crate::sqs::request::{
-    Request, {self},
-};
+use crate::sqs::request::{self, Request};
 use crate::sqs::rows::{EarlierReceives, Message, Sequence, now_ms};
 use crate::sqs::settings::{DELAY_S, MAX_MESSAGE_BYTES};
 use crate::sqs::{attributes, digest, error};

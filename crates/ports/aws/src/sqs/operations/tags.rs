@@ -6,9 +6,7 @@ use serde_json::json;
 use super::{Progress, Step, add_map};
 use crate::sqs::queue::Queue;
 use crate::sqs::request::Request;
-use crate::sqs::rows::{
-    Tags, {self},
-};
+use crate::sqs::rows::{self, Tags};
 use crate::{Error, Result};
 
 const MAX_TAGS: usize = 50;

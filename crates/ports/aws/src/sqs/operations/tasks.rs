@@ -10,9 +10,7 @@ use super::{Progress, Step};
 use crate::sqs::name::Name;
 use crate::sqs::queue::{MessageCounter, Queue};
 use crate::sqs::request::{Request, bounded};
-use crate::sqs::rows::{
-    Status, Task, now_ms, {self},
-};
+use crate::sqs::rows::{self, Status, Task, now_ms};
 use crate::sqs::{digest, error};
 use crate::{Error, Result};
 

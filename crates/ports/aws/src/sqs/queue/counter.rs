@@ -8,9 +8,7 @@ use drover_types::Interval;
 
 use super::Queue;
 use crate::Result;
-use crate::sqs::rows::{
-    Due, Group, Keys, Message, Sequence, now_ms, {self},
-};
+use crate::sqs::rows::{self, Due, Group, Keys, Message, Sequence, now_ms};
 
 const PAGE_ROWS: usize = if cfg!(test) { 4 } else { 4096 };
 const PAGES_PER_STEP: usize = 8;

@@ -1,17 +1,13 @@
 //! What a consumer can do with a message that it has received.
 
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_kit::adapter::Txn;
 
 use super::{DEDUPLICATION_MS, Queue, Received};
 use crate::Result;
 use crate::sqs::error;
 use crate::sqs::receipt::Receipt;
-use crate::sqs::rows::{
-    Attempt, Delivery, Due, Sequence, now_ms, {self},
-};
+use crate::sqs::rows::{self, Attempt, Delivery, Due, Sequence, now_ms};
 use crate::sqs::settings::VISIBILITY_S;
 
 impl Queue {

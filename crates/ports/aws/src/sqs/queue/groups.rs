@@ -8,9 +8,7 @@ use drover_kit::adapter::{Txn, Version};
 use super::Queue;
 use crate::Result;
 use crate::sqs::error;
-use crate::sqs::rows::{
-    Due, Group, Sequence, now_ms, {self},
-};
+use crate::sqs::rows::{self, Due, Group, Sequence, now_ms};
 
 /// From this cluster version, a group is due as soon as its first message is visible. Before, it waits for all its
 /// messages in flight, because an older node would deliver those again too.

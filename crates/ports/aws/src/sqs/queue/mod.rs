@@ -19,9 +19,7 @@ pub(crate) use retention::sequences;
 
 use crate::Result;
 use crate::sqs::name::Name;
-use crate::sqs::rows::{
-    Due, Field, Generation, Keys, Message, QueueMeta, Sent, Sequence, Settings, now_ms, {self},
-};
+use crate::sqs::rows::{self, Due, Field, Generation, Keys, Message, QueueMeta, Sent, Sequence, Settings, now_ms};
 use crate::sqs::{digest, error};
 
 /// How long a FIFO queue remembers a deduplication id or a receive attempt.

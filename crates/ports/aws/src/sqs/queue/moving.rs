@@ -12,9 +12,7 @@ use super::Queue;
 use super::retention::{STEP_BYTES, STEP_MESSAGES, sequences};
 use crate::Result;
 use crate::sqs::name::Name;
-use crate::sqs::rows::{
-    Delivery, Group, Message, Sequence, Status, Task, Token, now_ms, {self},
-};
+use crate::sqs::rows::{self, Delivery, Group, Message, Sequence, Status, Task, Token, now_ms};
 use crate::sqs::{digest, error};
 
 /// Another node may take a task over once its next step is this late.

@@ -7,9 +7,7 @@ use super::Queue;
 use crate::Result;
 use crate::sqs::environment::Environment;
 use crate::sqs::receipt::Receipt;
-use crate::sqs::rows::{
-    Delivery, Due, Group, Message, Sequence, Token, now_ms, {self},
-};
+use crate::sqs::rows::{self, Delivery, Due, Group, Message, Sequence, Token, now_ms};
 use crate::sqs::{digest, error};
 
 pub(crate) const MAX_MESSAGES: usize = 10;

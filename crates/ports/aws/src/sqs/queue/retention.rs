@@ -11,9 +11,7 @@ use drover_types::{End, Interval};
 use super::Queue;
 use crate::Result;
 use crate::sqs::error;
-use crate::sqs::rows::{
-    Delivery, Due, Message, Ranges, Sequence, now_ms, {self},
-};
+use crate::sqs::rows::{self, Delivery, Due, Message, Ranges, Sequence, now_ms};
 
 const RETENTION_CHANGES_SINCE: Version = Version::new(0, 5);
 pub(super) const STEP_MESSAGES: usize = 256;

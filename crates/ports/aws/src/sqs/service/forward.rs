@@ -13,9 +13,7 @@ use prost::Message;
 use super::{Driver, Poll, Run};
 use crate::Reply;
 use crate::sqs::environment::Environment;
-use crate::sqs::operations::{
-    Operation, Progress, Step, {self},
-};
+use crate::sqs::operations::{self, Operation, Progress, Step};
 
 #[derive(Clone, PartialEq, Message)]
 struct Input {

@@ -19,9 +19,7 @@ use tokio_util::sync::CancellationToken;
 use crate::sqs::attributes::TRACE_MEMBER;
 use crate::sqs::environment::{Environment, Suspended};
 use crate::sqs::name::Name;
-use crate::sqs::operations::{
-    Actor, Grants, OPERATIONS, Operation, Progress, Step, {self},
-};
+use crate::sqs::operations::{self, Actor, Grants, OPERATIONS, Operation, Progress, Step};
 use crate::sqs::request::Request;
 use crate::sqs::rows;
 use crate::sqs::settings::WAIT_S;

@@ -13,9 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::lift_cluster_error;
 use crate::sqs::name::Name;
 use crate::sqs::queue::{NextStep, Queue};
-use crate::sqs::rows::{
-    MOVING, Token, {self},
-};
+use crate::sqs::rows::{self, MOVING, Token};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 const MAX_REST: Duration = Duration::from_secs(1);

@@ -16,9 +16,7 @@ use crate::Result;
 use crate::sqs::digest;
 use crate::sqs::name::Name;
 use crate::sqs::queue::{Depth, Queue, sequences};
-use crate::sqs::rows::{
-    Delivery, Message, Sequence, now_ms, {self},
-};
+use crate::sqs::rows::{self, Delivery, Message, Sequence, now_ms};
 
 /// A page of queues ends after this many names, or once its queues have this many messages.
 const PAGE_NAMES: usize = 128;

@@ -5,9 +5,7 @@
 //! after which no revert returns the message anyway.
 
 use bytes::Bytes;
-use drover_kit::adapter::object_scan::{
-    Pairs, Position, {self},
-};
+use drover_kit::adapter::object_scan::{self, Pairs, Position};
 use drover_kit::adapter::{Command, Job, Store, Txn};
 use drover_kit::objects::{Page, Revert, RevertOutcome, RevertedObject, Snapshot};
 use drover_types::protocols::SQS;
@@ -18,9 +16,7 @@ use crate::Result;
 use crate::sqs::digest;
 use crate::sqs::name::Name;
 use crate::sqs::queue::Queue;
-use crate::sqs::rows::{
-    Generation, Message, now_ms, {self},
-};
+use crate::sqs::rows::{self, Generation, Message, now_ms};
 
 /// The most rows that returning a message writes, including the queue's metadata row.
 const MESSAGE_ROWS: usize = 6;

@@ -5,9 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use drover_etcdtypes::row::lease_key;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{NodeId, Reason, Timestamp, TxnId, TxnStatus};
 use parking_lot::Mutex;
 use prost::Message;

@@ -1,8 +1,6 @@
 //! Decides which keys a revert must skip because they belong to a lease or a lock.
 
-use drover_kit::objects::RevertOutcome::{
-    Kept, Lost, {self},
-};
+use drover_kit::objects::RevertOutcome::{self, Kept, Lost};
 
 use crate::concurrency::key_of;
 use crate::pb::KeyValue;

@@ -10,9 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_etcdtypes::row::stored_key;
-use drover_kit::objects::{
-    Object, ObjectEntry, PAGE_BYTES, Page, Revert, RevertedObject, Snapshot, {self as objects},
-};
+use drover_kit::objects::{self as objects, Object, ObjectEntry, PAGE_BYTES, Page, Revert, RevertedObject, Snapshot};
 use drover_types::{Interval, Reason};
 use futures::future::{BoxFuture, TryFutureExt, ready};
 

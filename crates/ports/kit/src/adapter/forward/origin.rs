@@ -8,9 +8,7 @@ use drover_types::{NodeId, Timestamp};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
 
-use super::reply_record::{
-    Ticket, {self},
-};
+use super::reply_record::{self, Ticket};
 use crate::adapter::Store;
 use crate::adapter::job::Pipeline;
 use crate::adapter::queue::Keys;

@@ -13,9 +13,7 @@
 //! secret that exists only while the request is in flight.
 
 use bytes::{Buf, Bytes};
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Error, NodeId, Reason, Timestamp};
 use prost::Message;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};

@@ -8,9 +8,7 @@ use std::mem::take;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Interval, Timestamp};
 
 use super::Txn;

@@ -3,9 +3,7 @@
 use std::slice;
 
 use bytes::Bytes;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Interval, Reason, Timestamp};
 use futures::future::BoxFuture;
 

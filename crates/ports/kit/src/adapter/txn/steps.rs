@@ -5,9 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_front::{Large, Session};
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Error, Interval, Mutation, ReadSet, Reason, Timestamp, TxnId, TxnUpdate};
 
 use super::snapshot::Snapshot;

@@ -26,12 +26,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_front::Session;
-use drover_front::trace::{
-    Phase, {self},
-};
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_front::trace::{self, Phase};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Error, Reason, Timestamp};
 pub(crate) use forwarded::Attempts;
 use futures::future::BoxFuture;

@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_front::WatchRequest;
-use drover_guards::{
-    Guard, {self as guards},
-};
+use drover_guards::{self as guards, Guard};
 use drover_types::Timestamp;
 use futures::TryStreamExt;
 use tokio::time::sleep;

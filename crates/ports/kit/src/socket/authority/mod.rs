@@ -15,9 +15,7 @@ pub mod fuzzing;
 #[cfg(test)]
 mod tests;
 
-use std::io::{
-    IoSlice, {self},
-};
+use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

@@ -9,9 +9,7 @@
 //!             1vvvvvnn             n times v
 //! ```
 
-use super::estimate::{
-    REGISTERS, {self},
-};
+use super::estimate::{self, REGISTERS};
 use crate::{Error, Result};
 
 const HEADER_BYTES: usize = 16;

@@ -10,9 +10,7 @@ use futures::future::BoxFuture;
 
 use crate::error::denied;
 use crate::notify::{Setting, Timers};
-use crate::rows::{
-    plain_key, {self},
-};
+use crate::rows::{self, plain_key};
 use crate::view::native;
 use crate::{Args, Client, Error, Reply, Result, databases, redeliver};
 

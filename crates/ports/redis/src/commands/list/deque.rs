@@ -15,9 +15,7 @@ use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 
-use super::position::{
-    DIGIT_BYTES, between, ceiling, floor, integer, {self},
-};
+use super::position::{self, DIGIT_BYTES, between, ceiling, floor, integer};
 use crate::commands::collection::{ELEMENT_BYTES, End, ranked, should_rebuild};
 use crate::rows::{HAS_GAPS, Kind, Map, Pairs, Span, damaged, successor};
 use crate::{Db, Result};

@@ -1,8 +1,6 @@
 //! `XINFO`.
 
-use super::groups::{
-    Directory, {self},
-};
+use super::groups::{self, Directory};
 use super::trim::BLOCK_ENTRIES;
 use super::{Id, Stream};
 use crate::args::quoted;

@@ -4,9 +4,7 @@ use bytes::Bytes;
 
 use super::sorted::encode_score;
 use super::{SortedSet, entries_reply};
-use crate::commands::algebra::{
-    Aggregate, Operand, Operation, {self},
-};
+use crate::commands::algebra::{self, Aggregate, Operand, Operation};
 use crate::rows::Kind;
 use crate::{Args, Db, Error, Reply, Result};
 

@@ -13,9 +13,7 @@ use parking_lot::Mutex;
 use super::allowance::{Allowance, Growth, Pool, Shortage};
 use super::taken::{Claim, TakenJobs};
 use crate::Node;
-use crate::peers::{
-    Question, {self},
-};
+use crate::peers::{self, Question};
 
 /// A claim delays the other commands of its batch, so it does not wait long.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(1);

@@ -10,9 +10,7 @@ use crate::rows::extents::Extents;
 use crate::rows::index::Index;
 use crate::rows::meta::Elements;
 use crate::rows::nested::FAMILY;
-use crate::rows::tree::{
-    MIN_WIDTH, Tree, {self},
-};
+use crate::rows::tree::{self, MIN_WIDTH, Tree};
 use crate::rows::{KeyMeta, Kind, SINCE_0_5, Span, damaged};
 use crate::{Db, Error, Result};
 

@@ -15,9 +15,7 @@ use super::parts::{
     bytes16, decode_group, decode_routes, decode_settings, decode_version, encode_group, encode_route, encode_settings,
     encode_version, map, missing, set, time,
 };
-use super::placement::{
-    encode_nodes, {self},
-};
+use super::placement::{self, encode_nodes};
 use super::standby;
 use super::{access, hold, job, keyspace};
 

@@ -1,7 +1,5 @@
 use drover_catalog::access::{AccessRow, Grant};
-use drover_catalog::keyspace::KeyspaceState::{
-    Alias, Complete, Copying, Dropping, Paused, Switching, {self},
-};
+use drover_catalog::keyspace::KeyspaceState::{self, Alias, Complete, Copying, Dropping, Paused, Switching};
 use drover_catalog::keyspace::{FreedPrefix, KEYSPACES_SINCE, Keyspace, Keyspaces, Revisions, Served};
 use drover_catalog::{Catalog, CatalogRow};
 use drover_types::{End, Interval, KeyspaceId, Marker};

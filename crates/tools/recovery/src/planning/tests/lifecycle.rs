@@ -2,9 +2,7 @@
 //! stops after any step, and each group and the map keep their latest state or an earlier one.
 
 use bytes::Bytes;
-use drover_catalog::keyspace::KeyspaceState::{
-    Alias, Complete, Copying, Dropping, Paused, Switching, {self},
-};
+use drover_catalog::keyspace::KeyspaceState::{self, Alias, Complete, Copying, Dropping, Paused, Switching};
 use drover_catalog::keyspace::Keyspaces;
 use drover_types::{End, Interval, KeyspaceId};
 use rand::rngs::StdRng;

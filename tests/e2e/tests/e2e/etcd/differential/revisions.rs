@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 
 use drover_etcdtypes::pb::compare::TargetUnion;
-use drover_etcdtypes::pb::{
-    request_op, response_op, {self},
-};
+use drover_etcdtypes::pb::{self, request_op, response_op};
 
 use super::message::{Request, Response};
 

@@ -6,9 +6,7 @@
 use std::ops::RangeInclusive;
 
 use drover_etcdtypes::pb::range_request::{SortOrder, SortTarget};
-use drover_etcdtypes::pb::{
-    request_op, {self},
-};
+use drover_etcdtypes::pb::{self, request_op};
 
 use super::message::{Request, Response};
 use super::pair::Pair;

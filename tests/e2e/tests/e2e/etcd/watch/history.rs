@@ -9,9 +9,7 @@ use drover_testkit::wait::wait_until;
 use drover_types::{GroupId, NodeId};
 
 use super::*;
-use crate::change_cost::{
-    SPAN_LIMIT_BYTES, noise, reads_of, {self},
-};
+use crate::change_cost::{self, SPAN_LIMIT_BYTES, noise, reads_of};
 use crate::cli::Cli;
 use crate::etcd::expiry::{confine_renewals, three_nodes};
 

@@ -6,9 +6,7 @@ use std::time::Duration;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 
-use crate::programs::jobs::{
-    JOBS, VICTIM, {self},
-};
+use crate::programs::jobs::{self, JOBS, VICTIM};
 use crate::programs::{confined, program, python_path, script};
 use crate::redis::{Redis, head_key};
 

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use serde::de::{
-    Deserialize, Deserializer, MapAccess, SeqAccess, Visitor, {self},
-};
+use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::dynamotypes::error::{Error, Result, excerpt, invalid_parameter};

@@ -14,9 +14,7 @@
 //! appends its text to `done` and one byte to `count`.
 
 use std::collections::BTreeSet;
-use std::fs::{
-    File, {self},
-};
+use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::Command;
 
