@@ -305,6 +305,7 @@ mod tests {
             request_id: RequestId([7; 16]),
             actor: "a".to_owned(),
             now: PhysicalMs::new(5).unwrap(),
+            follower: None,
             kind: CatalogCommandKind::Freeze,
         };
         let catalog_bytes = [&[0x52, 25, 10, 16][..], &[7; 16], &[18, 1, b'a', 24, 5, 0x72, 0]].concat();
