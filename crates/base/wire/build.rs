@@ -2,6 +2,19 @@
 
 mod default_methods;
 
+/// The messages that the HTTP API and `drover --json` print as they are, each with its name in `/openapi.json`.
+const JSON_MESSAGES: [(&str, &str); 9] = [
+    ("AuditEvent", "AuditEvent"),
+    ("BlockedAction", "Blocked"),
+    ("Explanation", "Explanation"),
+    ("MoveRefusal", "Refusal"),
+    ("ObjectAttribute", "ObjectAttribute"),
+    ("PlannedAction", "Action"),
+    ("Quota", "Quota"),
+    ("SlowPhase", "SlowPhase"),
+    ("UnansweredNode", "UnansweredNode"),
+];
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Read the variable at run time, because several checkouts may share a target directory.
     let root = std::path::PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("../../../proto");
@@ -38,6 +51,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile(files, [&root])?;
     let out = std::path::PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("descriptors.bin"), prost::Message::encode_to_vec(&descriptors))?;
-    tonic_prost_build::configure().bytes(".").compile_fds(descriptors)?;
+    let mut builder = tonic_prost_build::configure().bytes(".");
+    for (message, schema) in JSON_MESSAGES {
+        let derive = format!("derive(serde::Serialize, utoipa::ToSchema), schema(as = {schema})");
+        builder = builder
+            .type_attribute(format!(".drover.v1.{message}"), format!(r#"#[cfg_attr(feature = "json", {derive})]"#));
+    }
+    builder.compile_fds(descriptors)?;
     Ok(default_methods::add(&out.join("drover.v1.rs"))?)
 }

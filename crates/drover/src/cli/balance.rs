@@ -8,7 +8,6 @@ use clap::{Subcommand, ValueEnum};
 use drover_catalog::LEADER_ZONES;
 use drover_client::{BalancePlan, BalancePolicy, BalanceSubject, Client, Error, GroupId, NodeId, Reason, RouteId};
 use drover_report::health::{PAUSED, balance_summary};
-use drover_report::json::{Explanation, Plan, extend};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 
@@ -71,7 +70,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             };
             let lines = client.explain_balance(subject).await?;
             match global.json {
-                true => output.json(&json!(Explanation::from(lines)))?,
+                true => output.json(&json!({ "lines": lines }))?,
                 false => lines.iter().try_for_each(|line| output.line(line))?,
             }
         }
@@ -100,11 +99,10 @@ fn print_policy(as_json: bool, output: &mut Output, policy: BalancePolicy) -> st
 }
 
 fn print_plan(as_json: bool, output: &mut Output, plan: BalancePlan) -> std::io::Result<()> {
-    if as_json {
-        let mode = json!({ "mode": plan.mode });
-        return output.json(&extend(Plan::from(plan), mode));
-    }
     let BalancePlan { mode, paused, actions, blocked } = plan;
+    if as_json {
+        return output.json(&json!({ "mode": mode, "paused": paused, "actions": actions, "blocked": blocked }));
+    }
     if paused {
         output.line(PAUSED)?;
     }

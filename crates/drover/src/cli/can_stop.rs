@@ -29,8 +29,7 @@ pub struct Args {
 }
 
 pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<Exit> {
-    let mut request = StopRequest::default();
-    (request.nodes, request.zones, request.ignore_unknown) = (args.nodes, args.zone, args.ignore_unknown);
+    let request = StopRequest { nodes: args.nodes, zones: args.zone, ignore_unknown: args.ignore_unknown };
     let answer = match args.wait {
         Some(limit) => wait(limit, || check(global, &request)).await?,
         None => check(global, &request).await?,

@@ -108,7 +108,7 @@ pub fn format_time(unix_ms: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::output::tests::Captured;
+    use super::super::output::tests::printed;
     use super::*;
 
     #[test]
@@ -122,13 +122,7 @@ mod tests {
             freeze: Some(freeze),
             nodes: vec![],
         };
-        let shown = |json| {
-            let captured = Captured::default();
-            let mut output = Output::to(captured.clone());
-            show(json, &mut output, &state).unwrap();
-            output.flush().unwrap();
-            captured.text()
-        };
+        let shown = |json| printed(|output| show(json, output, &state));
         let text = shown(false);
         assert!(text.contains("frozen at 1.2 by ada at 1970-01-01T00:00:01.000Z"), "{text}");
         assert!(shown(true).contains(r#""outcome":"frozen""#), "{}", shown(true));

@@ -312,7 +312,7 @@ fn print_digests(as_json: bool, output: &mut Output, comparison: &DigestComparis
 mod tests {
     use drover_client::ReplicaDigest;
 
-    use super::super::output::tests::Captured;
+    use super::super::output::tests::printed;
     use super::*;
 
     #[test]
@@ -320,13 +320,7 @@ mod tests {
         let silent = ReplicaDigest { node_id: 2, error: "no answer".into(), ..ReplicaDigest::default() };
         let digest = ReplicaDigest { node_id: 1, digest: vec![0xab; 2].into(), rows: 7, error: String::new() };
         let comparison = DigestComparison { index: 9, digests: vec![digest, silent], equal: false };
-        let shown = |json| {
-            let captured = Captured::default();
-            let mut output = Output::to(captured.clone());
-            print_digests(json, &mut output, &comparison).unwrap();
-            output.flush().unwrap();
-            captured.text()
-        };
+        let shown = |json| printed(|output| print_digests(json, output, &comparison));
         let text = shown(false);
         assert!(text.starts_with("at log index 9: some digests are missing\n") && text.contains("no answer"), "{text}");
         assert!(shown(true).contains(r#""digest":"abab""#), "{}", shown(true));

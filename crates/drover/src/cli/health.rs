@@ -41,7 +41,7 @@ pub async fn run(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {
     let exit = match health.verdict {
         Verdict::Healthy => Exit::Done,
         Verdict::Degraded => Exit::No,
-        _ => Exit::Refused,
+        Verdict::Unavailable => Exit::Refused,
     };
     Ok(exit.after_printing(printed)?)
 }
@@ -71,18 +71,21 @@ pub async fn fetch(client: &Client) -> Result<Report, Error> {
         client.history(),
         join_all(silent)
     );
-    let mut observed = Observation::default();
-    (observed.nodes, observed.policy, observed.groups) = (status.nodes.clone(), policy.ok(), groups.ok());
-    observed.reached_directly = reached.into_iter().flatten().collect();
-    observed.failed_jobs = jobs.ok().map(|jobs| jobs.into_iter().filter_map(|status| status.job).collect());
-    observed.recent_jobs = recent.ok();
-    if let Ok(status) = keyspaces {
-        observed.writes_stopped = status.writes_stopped;
-        (observed.keyspaces, observed.standby) = (Some(status.keyspaces), status.standby);
-    }
+    let keyspaces = keyspaces.ok();
     let encode = |Hold { name, at, .. }| v1::Hold { name, at: at.raw(), ..Default::default() };
-    observed.holds = holds.ok().map(|found| found.holds.into_iter().map(encode).collect());
-    observed.clock_unix_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64);
+    let observed = Observation {
+        nodes: status.nodes.clone(),
+        reached_directly: reached.into_iter().flatten().collect(),
+        groups: groups.ok(),
+        policy: policy.ok(),
+        failed_jobs: jobs.ok().map(|jobs| jobs.into_iter().filter_map(|status| status.job).collect()),
+        recent_jobs: recent.ok(),
+        writes_stopped: keyspaces.as_ref().is_some_and(|status| status.writes_stopped),
+        standby: keyspaces.as_ref().and_then(|status| status.standby.clone()),
+        keyspaces: keyspaces.map(|status| status.keyspaces),
+        holds: holds.ok().map(|found| found.holds.into_iter().map(encode).collect()),
+        clock_unix_ms: SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64),
+    };
     let history = history.ok().as_ref().map(History::from);
     Ok(Report {
         status,
@@ -123,8 +126,7 @@ async fn zone_warnings(
     predict: impl AsyncFnOnce(&Observation) -> Result<Vec<String>, Error>,
 ) -> Vec<String> {
     let found = async {
-        let mut observed = Observation::default();
-        observed.nodes = client.status().await?.nodes;
+        let observed = Observation { nodes: client.status().await?.nodes, ..Observation::default() };
         if observed.nodes.iter().all(|node| node.zone.is_empty()) { Ok(Vec::new()) } else { predict(&observed).await }
     };
     let warnings = found.await.unwrap_or_else(|error| vec![format!("the zones were not checked: {error}")]);

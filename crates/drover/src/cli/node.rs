@@ -184,7 +184,7 @@ pub async fn audit(global: &Global, args: AuditArgs, output: &mut Output) -> any
     let events = global.connect().await?.audit_events(args.limit).await?;
     if global.json {
         for event in events {
-            output.json(&json!(json::AuditEvent::from(event)))?;
+            output.json(&json!(event))?;
         }
         return Ok(Exit::Done);
     }

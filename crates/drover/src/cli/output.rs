@@ -130,6 +130,15 @@ pub mod tests {
         }
     }
 
+    /// Returns what `print` writes to a pipe.
+    pub fn printed(print: impl FnOnce(&mut Output) -> io::Result<()>) -> String {
+        let captured = Captured::default();
+        let mut output = Output::to(captured.clone());
+        print(&mut output).unwrap();
+        output.flush().unwrap();
+        captured.text()
+    }
+
     fn shown(terminal: bool, raw: &[u8]) -> Vec<u8> {
         let captured = Captured::default();
         let mut output = if terminal { Output::terminal(captured.clone()) } else { Output::to(captured.clone()) };
@@ -150,11 +159,7 @@ pub mod tests {
 
     #[test]
     fn a_table_has_aligned_columns_and_no_trailing_blanks() {
-        let captured = Captured::default();
-        let mut output = Output::to(captured.clone());
         let rows = vec![vec!["1".to_owned(), "leader".to_owned()], vec!["200".to_owned(), String::new()]];
-        output.table(&["group", "role"], rows).unwrap();
-        output.flush().unwrap();
-        assert_eq!(captured.text(), " group  role\n 1      leader\n 200\n");
+        assert_eq!(printed(|output| output.table(&["group", "role"], rows)), " group  role\n 1      leader\n 200\n");
     }
 }

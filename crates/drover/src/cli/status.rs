@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use drover_client::{Descent, NodeStatus, ReplicaStatus, Role};
 use drover_report::health::balance_summary;
-use drover_report::json::{self, extend};
+use drover_report::json::{self, NodeReport, extend, present, without};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
@@ -171,25 +171,16 @@ fn lag(leader: u64, replica: &ReplicaStatus) -> String {
 }
 
 fn node_json(node: &NodeStatus) -> Value {
-    json!({
+    let fields = json!({
         "node_id": node.node_id,
         "grpc_address": node.grpc_address,
-        "admin_address": node.admin_address,
-        "zone": (!node.zone.is_empty()).then_some(&node.zone),
-        "version": node.version,
-        "tls_stage": (!node.tls_stage.is_empty()).then_some(&node.tls_stage),
-        "uptime_ms": node.uptime_ms,
-        "disk_used_bytes": node.disk_used_bytes,
-        "disk_free_bytes": node.disk_free_bytes,
-        "resources": node.resources.map(json::Resources::from),
-        "disk_full": node.disk_full,
-        "disk_stalled": node.disk_stalled,
-        "clock_unix_ms": (node.clock_unix_ms != 0).then_some(node.clock_unix_ms),
+        "tls_stage": present(node.tls_stage.as_str()),
+        "clock_unix_ms": present(node.clock_unix_ms),
         "draining": node.draining,
-        "error": (!node.error.is_empty()).then_some(&node.error),
-        "ports": node.ports.iter().map(json::PortStatus::from).collect::<Vec<_>>(),
-        "replicas": node.replicas.iter().map(|replica| replica_json(node.node_id, replica)).collect::<Vec<_>>(),
-    })
+        "error": present(node.error.as_str()),
+        "replicas": node.replicas.iter().map(|replica| replica_json(node.node_id, replica)).collect::<Value>(),
+    });
+    extend(without(NodeReport::from(node), &["disk_reserve_bytes", "stopping", "next_certificate"]), fields)
 }
 
 fn replica_json(node: u64, replica: &ReplicaStatus) -> Value {

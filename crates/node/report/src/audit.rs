@@ -39,7 +39,6 @@ const ESCAPED_TWICE: [&str; 4] = ["split-range", "merge-routes", "start-job", "c
 
 /// An event, or a whole move.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Entry {
     /// A move has the action `move`, and the number, time and actor of its first event.
     pub event: AuditEvent,

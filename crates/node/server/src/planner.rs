@@ -122,8 +122,7 @@ impl PlannerDriver {
 
     /// Publishes, for each zone, the groups that its loss would stop. An idle planner polls for this too.
     fn report_zones(&self, statuses: Vec<v1::NodeStatus>) {
-        let mut observed = Observation::default();
-        observed.nodes = statuses;
+        let observed = Observation { nodes: statuses, ..Observation::default() };
         let (zones, gauges) =
             (Survival::of(&observed).zones, &self.nodes.view().front.metrics().planner.zone_critical_groups);
         gauges.reset();

@@ -50,7 +50,7 @@ pub enum Error {
 }
 
 /// A file that is missing or differs from what was written.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, thiserror::Error)]
 #[error("{file} is damaged: {reason}")]
 #[non_exhaustive]
 pub struct Damage {

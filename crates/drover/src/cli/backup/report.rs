@@ -45,10 +45,6 @@ fn keys_text(global: &Global, keyspace: Option<&str>, range: Option<&Interval>) 
     range_text(global, range) + &keyspace.map(|name| format!(" of {name}")).unwrap_or_default()
 }
 
-fn damage_json<'a>(damage: impl IntoIterator<Item = &'a Damage>) -> Value {
-    damage.into_iter().map(|found| json!({ "file": found.file, "reason": found.reason })).collect()
-}
-
 fn state_text(catalog: &Catalog, backup: &Backup) -> &'static str {
     let is_damaged = backup.state == State::Complete && !catalog.damage(&backup.job.id).is_empty();
     if is_damaged { "damaged" } else { backup.state.name() }
@@ -74,7 +70,7 @@ fn backup_json(global: &Global, catalog: &Catalog, backup: &Backup) -> Value {
         "settings": summary.map(|summary| summary.settings),
         "tokens": job.tokens,
         "recipients": job.recipients,
-        "damage": damage_json(catalog.damage(&job.id)),
+        "damage": catalog.damage(&job.id),
     })
 }
 
@@ -253,7 +249,7 @@ pub fn verified(global: &Global, verified: &Verified, output: &mut Output) -> io
             "parts": parts,
             "rows": rows,
             "bytes": bytes,
-            "damage": damage_json(damage),
+            "damage": damage,
             "checksums_only": checksums_only,
         }));
     }
@@ -271,7 +267,7 @@ pub fn repaired(global: &Global, repaired: &Repaired, output: &mut Output) -> io
     let Repaired { added, skipped, damage, .. } = repaired;
     if global.json {
         let skipped: Vec<_> = skipped.iter().map(|(id, reason)| json!({ "id": id, "reason": reason })).collect();
-        return output.json(&json!({ "added": added, "skipped": skipped, "damage": damage_json(damage) }));
+        return output.json(&json!({ "added": added, "skipped": skipped, "damage": damage }));
     }
     added.iter().try_for_each(|id| output.line(&format!("added {id}")))?;
     damage.iter().try_for_each(|found| output.line(&found.to_string()))?;

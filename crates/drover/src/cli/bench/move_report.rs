@@ -260,7 +260,7 @@ mod tests {
     use drover_client::{GroupId, JobId};
 
     use super::*;
-    use crate::cli::output::tests::Captured;
+    use crate::cli::output::tests::printed;
 
     fn report() -> MoveReport {
         let moved = |n, bytes, ms| Moved {
@@ -322,11 +322,7 @@ mod tests {
 
     #[test]
     fn tables_show_dashes_for_missing_measurements() {
-        let captured = Captured::default();
-        let mut output = Output::to(captured.clone());
-        report().print(false, &Value::Null, &mut output).unwrap();
-        output.flush().unwrap();
-        let text = captured.text();
+        let text = printed(|output| report().print(false, &Value::Null, output));
         assert!(text.starts_with("loaded 10.0 MB in 0.2 s, 50.0 MB a second\n"), "{text}");
         assert!(
             text.contains(

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use drover_client::{Client, JobId, JobPhase, Reason, SplitJob, SplitJobProgress, SplitJobStatus};
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::{Printer, details, excess_line, headline, line};
+use super::text::{details, excess_line, headline, line};
+use super::{Printer, json};
 use crate::cli::exit::Exit;
 use crate::cli::notice;
 use crate::cli::output::Output;
@@ -113,7 +114,7 @@ impl View<'_> {
             output.line(&excess)?;
         }
         match self.printer.json {
-            true => output.json(&self.printer.json_status(status))?,
+            true => output.json(&json::status(&self.printer.keys, status))?,
             false => output.line(&line(status))?,
         }
         self.printed = Some((status.clone(), now));

@@ -4,8 +4,8 @@ use std::io;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use drover_client::{Keyspace, KeyspaceState, KeyspacesStatus, Quota, Timestamp, Tries};
-use drover_report::json::{self, Bootstrap, Legacy, ServedState, variant};
+use drover_client::{Keyspace, KeyspaceState, KeyspacesStatus, Quota, Tries};
+use drover_report::json::{self, Bootstrap, Legacy, ServedState, extend, variant, without};
 use serde_json::{Value, json};
 
 use super::super::Global;
@@ -119,23 +119,15 @@ fn attempts(Tries { attempts, last_attempt_unix_ms, last_error }: &Tries) -> Str
 }
 
 fn to_json(notation: Notation, keyspace: &Keyspace) -> Value {
-    let mut object = json!({
+    let shared = without(json::Keyspace::from(keyspace.clone()), &["keyspace_id", "prefix", "route_prefix", "cursor"]);
+    let fields = json!({
         "id": keyspace.id,
-        "name": keyspace.name,
-        "state": variant(keyspace.state().as_str_name()),
-        "legacy": Legacy::of(keyspace),
-        "served": keyspace.served.as_ref().map(json::Served::from),
-        "switch_ts": (keyspace.switch_ts != 0).then(|| Timestamp::from_raw(keyspace.switch_ts).to_string()),
-        "quota": keyspace.quota.map(json::Quota::from),
-        "rows": keyspace.rows,
+        // Null if they are hidden from the caller, where the HTTP API counts no attempts.
         "tries": keyspace.tries.clone().map(json::Tries::from),
         "max_pause_ms": keyspace.max_pause_ms,
         "max_bytes_per_second": keyspace.max_bytes_per_second,
-        "holds_gc": keyspace.holds_gc,
-        "stalled": keyspace.stalled,
-        "approximate_bytes": keyspace.approximate_bytes,
-        "row_bytes": keyspace.row_bytes,
     });
+    let mut object = extend(shared, fields);
     for (field, key) in [("prefix", &keyspace.prefix), ("cursor", &keyspace.cursor)] {
         if !key.is_empty() {
             notation.add_json(object.as_object_mut().expect("it was built as an object"), field, key);

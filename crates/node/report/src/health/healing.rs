@@ -12,7 +12,6 @@ use super::problems::list;
 
 /// What the cluster has lost, and what it does about that.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
-#[non_exhaustive]
 pub struct Healing {
     /// The nodes that do not respond.
     pub down_nodes: Vec<DownNode>,
@@ -22,7 +21,6 @@ pub struct Healing {
 
 /// A node that does not respond.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
-#[non_exhaustive]
 pub struct DownNode {
     /// The node.
     pub node_id: u64,
@@ -33,7 +31,6 @@ pub struct DownNode {
 
 /// An under-replicated group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
-#[non_exhaustive]
 pub struct GroupRepair {
     /// The group.
     pub group_id: u64,
@@ -54,7 +51,6 @@ pub struct GroupRepair {
 /// The step that a repair is at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum RepairState {
     /// The replica may still come back, or the planner has not acted yet.
     Waiting,

@@ -38,7 +38,6 @@ pub use verification::Verification;
 
 /// What an observer has learned about a cluster. `None` means that the request failed.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Observation {
     /// Every node, as one of them sees it.
     pub nodes: Vec<NodeStatus>,
@@ -67,7 +66,6 @@ pub struct Observation {
 /// How well a cluster serves, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Verdict {
     /// Nothing has failed.
     Healthy,
@@ -90,7 +88,6 @@ impl fmt::Display for Verdict {
 /// The stable name of a problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum ProblemKind {
     /// No node reported the cluster's status.
     Unreachable,
@@ -153,7 +150,6 @@ impl ProblemKind {
 
 /// One fault and its remedy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
-#[non_exhaustive]
 pub struct Problem {
     /// The kind of fault.
     pub kind: ProblemKind,
@@ -165,7 +161,6 @@ pub struct Problem {
 
 /// The result of [`assess`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
-#[non_exhaustive]
 pub struct Health {
     /// The verdict of the worst problem.
     pub verdict: Verdict,

@@ -14,7 +14,6 @@ use super::{are_linked, leader_of};
 
 /// The nodes that would stop together.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct StopRequest {
     /// Ids, advertised addresses or host names. A name selects every node that it matches.
     pub nodes: Vec<String>,
@@ -26,7 +25,6 @@ pub struct StopRequest {
 
 /// Whether some nodes can stop now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
-#[non_exhaustive]
 pub struct StopCheck {
     /// Whether every group can commit without the nodes.
     pub can_stop: bool,
@@ -38,7 +36,6 @@ pub struct StopCheck {
 
 /// One reason to keep the nodes running.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
-#[non_exhaustive]
 pub struct Obstacle {
     /// Null if the reason concerns no single group.
     pub group_id: Option<u64>,

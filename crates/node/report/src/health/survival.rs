@@ -15,7 +15,6 @@ use super::problems::list;
 
 /// What the cluster can still lose, with the voters that run now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
-#[non_exhaustive]
 pub struct Survival {
     /// How many more nodes may fail at once, whichever they are.
     pub nodes: usize,
@@ -27,7 +26,6 @@ pub struct Survival {
 
 /// What the loss of one zone would do.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
-#[non_exhaustive]
 pub struct ZoneLoss {
     /// The zone's name.
     pub zone: String,

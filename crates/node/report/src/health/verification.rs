@@ -9,7 +9,6 @@ use super::problems::list;
 
 /// The verification of one running replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
-#[non_exhaustive]
 pub struct Verification {
     pub node_id: u64,
     pub group_id: u64,

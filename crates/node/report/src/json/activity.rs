@@ -1,13 +1,12 @@
 //! The slow log (`/v1/slow`) and the load of clients (`/v1/clients`).
 
-use drover_wire::proto::v1;
+use drover_wire::proto::v1::{self, SlowPhase, UnansweredNode};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::present;
 
 #[derive(Debug, Serialize, ToSchema)]
-#[non_exhaustive]
 pub struct SlowLog {
     commands: Vec<SlowCommand>,
     unanswered: Vec<UnansweredNode>,
@@ -43,21 +42,6 @@ struct SlowCommand {
 }
 
 #[derive(Debug, Serialize, ToSchema)]
-struct SlowPhase {
-    /// `queue`, `reads`, `run`, `script`, `commit`, `forwarded` or `other`.
-    name: String,
-    duration_us: u64,
-}
-
-/// A node whose records are missing.
-#[derive(Debug, Serialize, ToSchema)]
-struct UnansweredNode {
-    node_id: u64,
-    reason: String,
-}
-
-#[derive(Debug, Serialize, ToSchema)]
-#[non_exhaustive]
 pub struct Clients {
     /// The busiest is first.
     clients: Vec<ClientLoad>,
@@ -81,7 +65,6 @@ struct ClientLoad {
 
 impl From<v1::ListSlowResponse> for SlowLog {
     fn from(response: v1::ListSlowResponse) -> Self {
-        let phase = |v1::SlowPhase { name, duration_us }| SlowPhase { name, duration_us };
         let commands = response.commands.into_iter().map(|one| SlowCommand {
             node_id: one.node_id,
             id: one.id,
@@ -96,11 +79,11 @@ impl From<v1::ListSlowResponse> for SlowLog {
             key_hidden: one.key_hidden,
             result: one.result,
             duration_us: one.duration_us,
-            phases: one.phases.into_iter().map(phase).collect(),
+            phases: one.phases,
             attempts: one.attempts,
             pipelined: one.pipelined,
         });
-        Self { commands: commands.collect(), unanswered: unanswered(response.unanswered) }
+        Self { commands: commands.collect(), unanswered: response.unanswered }
     }
 }
 
@@ -118,10 +101,6 @@ impl From<v1::ListClientsResponse> for Clients {
             slow: one.slow,
             mean_duration_us: one.duration_us.checked_div(one.requests),
         });
-        Self { clients: clients.collect(), unanswered: unanswered(response.unanswered) }
+        Self { clients: clients.collect(), unanswered: response.unanswered }
     }
-}
-
-fn unanswered(nodes: Vec<v1::UnansweredNode>) -> Vec<UnansweredNode> {
-    nodes.into_iter().map(|v1::UnansweredNode { node_id, reason }| UnansweredNode { node_id, reason }).collect()
 }

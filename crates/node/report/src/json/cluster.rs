@@ -1,4 +1,4 @@
-//! Audit events, nodes, replicas and groups.
+//! Nodes, replicas and groups.
 
 use drover_wire::proto::v1;
 use serde::Serialize;
@@ -7,25 +7,62 @@ use utoipa::ToSchema;
 use super::{present, variant};
 
 #[derive(Debug, Serialize, ToSchema)]
-#[non_exhaustive]
-pub struct AuditEvent {
-    seq: u64,
-    at_unix_ms: u64,
-    actor: String,
-    action: String,
-    subject: String,
-    details: String,
+pub struct NodeReport {
+    admin_address: String,
+    zone: Option<String>,
+    version: String,
+    uptime_ms: u64,
+    disk_used_bytes: u64,
+    disk_free_bytes: u64,
+    /// The free space that the node needs in order to accept writes.
+    disk_reserve_bytes: u64,
+    disk_full: bool,
+    disk_stalled: bool,
+    stopping: bool,
+    resources: Option<Resources>,
+    /// One for each protocol of the optional ports.
+    ports: Vec<PortStatus>,
+    replicas: Vec<ReplicaStatus>,
+    /// The first of the node's certificates and CAs to expire. Null without TLS.
+    next_certificate: Option<CertificateExpiry>,
 }
 
-impl From<v1::AuditEvent> for AuditEvent {
-    fn from(event: v1::AuditEvent) -> Self {
-        let v1::AuditEvent { seq, at_unix_ms, actor, action, subject, details } = event;
-        Self { seq, at_unix_ms, actor, action, subject, details }
+#[derive(Debug, Serialize, ToSchema)]
+struct CertificateExpiry {
+    /// `node.crt`, `ca.crt` or `tls.public_cert`.
+    file: String,
+    /// Zero or less once it has expired.
+    remaining_ms: i64,
+    /// Whether the node warns of it.
+    due: bool,
+}
+
+impl From<&v1::NodeStatus> for NodeReport {
+    fn from(node: &v1::NodeStatus) -> Self {
+        Self {
+            admin_address: node.admin_address.clone(),
+            zone: present(node.zone.clone()),
+            version: node.version.clone(),
+            uptime_ms: node.uptime_ms,
+            disk_used_bytes: node.disk_used_bytes,
+            disk_free_bytes: node.disk_free_bytes,
+            disk_reserve_bytes: node.disk_reserve_bytes,
+            disk_full: node.disk_full,
+            disk_stalled: node.disk_stalled,
+            stopping: node.draining,
+            resources: node.resources.map(Resources::from),
+            ports: node.ports.iter().map(PortStatus::from).collect(),
+            replicas: node.replicas.iter().map(ReplicaStatus::from).collect(),
+            next_certificate: node.next_certificate.as_ref().map(|next| CertificateExpiry {
+                file: next.file.clone(),
+                remaining_ms: next.remaining_ms,
+                due: next.is_due,
+            }),
+        }
     }
 }
 
 #[derive(Debug, Serialize, ToSchema)]
-#[non_exhaustive]
 pub struct ReplicaStatus {
     group_id: u64,
     /// `leader`, `follower`, `candidate`, `learner`, `stopped`, or `unspecified` while the replica starts.
@@ -58,8 +95,7 @@ impl From<&v1::ReplicaStatus> for ReplicaStatus {
 
 /// One protocol on an optional port of a node.
 #[derive(Debug, Serialize, ToSchema)]
-#[non_exhaustive]
-pub struct PortStatus {
+struct PortStatus {
     port: String,
     protocol: String,
     keyspace: String,
@@ -92,8 +128,7 @@ impl From<&v1::PortStatus> for PortStatus {
 
 /// The CPU and memory of a node's process.
 #[derive(Debug, Serialize, ToSchema)]
-#[non_exhaustive]
-pub struct Resources {
+struct Resources {
     /// The average of the last seconds, in thousandths of a core. Null just after the start.
     cpu_used_millicores: Option<u64>,
     cpu_limit_millicores: Option<u64>,

@@ -7,7 +7,6 @@ use utoipa::ToSchema;
 /// The history of a cluster.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 #[schema(as = ClusterHistory)]
-#[non_exhaustive]
 pub struct History {
     /// Random for each founding, unlike the cluster id. Null below cluster version 0.8.
     pub id: Option<String>,
@@ -17,7 +16,6 @@ pub struct History {
 
 /// A history whose data a cluster has taken over.
 #[derive(Debug, Clone, Serialize, ToSchema)]
-#[non_exhaustive]
 pub struct Ancestor {
     /// Its cluster id.
     pub cluster_id: String,

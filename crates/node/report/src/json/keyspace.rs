@@ -1,16 +1,85 @@
-//! The parts of the keyspaces' status.
+//! Keyspaces and their adoptions.
 
+use drover_types::Timestamp;
 use drover_types::protocols::Protocol;
-use drover_wire::proto::v1;
+use drover_wire::proto::v1::{self, Quota};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{present, variant};
+use super::{Key, present, variant};
+
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Keyspaces {
+    /// Whether a new keyspace adopts its prefix by default.
+    adopt: bool,
+    /// In order of creation, starting with `default`.
+    keyspaces: Vec<Keyspace>,
+    bootstrap: Bootstrap,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Keyspace {
+    keyspace_id: u32,
+    name: String,
+    /// `alias`, `switching`, `copying`, `complete` or `dropping`.
+    state: String,
+    /// The prefix of `default` that it was created from.
+    prefix: Option<Key>,
+    legacy: Option<Legacy>,
+    served: Option<Served>,
+    quota: Option<Quota>,
+    /// The start of its route keys, once it has switched.
+    route_prefix: Option<Key>,
+    /// The estimated size of what has been flushed to disk. Only GET reports it.
+    approximate_bytes: Option<u64>,
+    /// The estimated uncompressed size, including unflushed writes.
+    row_bytes: Option<u64>,
+    /// The timestamp from which writes go to the keyspace.
+    switch_ts: Option<String>,
+    /// The key that the copy has reached.
+    cursor: Option<Key>,
+    /// The versions copied so far.
+    rows: u64,
+    /// Whether its adoption holds back garbage collection.
+    holds_gc: bool,
+    /// Whether its adoption or drop has stopped making progress.
+    stalled: bool,
+    tries: Tries,
+}
+
+impl From<v1::KeyspacesStatus> for Keyspaces {
+    fn from(status: v1::KeyspacesStatus) -> Self {
+        let bootstrap = status.bootstrap.unwrap_or_default().into();
+        Self { adopt: status.adopt, keyspaces: status.keyspaces.into_iter().map(Keyspace::from).collect(), bootstrap }
+    }
+}
+
+impl From<v1::Keyspace> for Keyspace {
+    fn from(keyspace: v1::Keyspace) -> Self {
+        Self {
+            keyspace_id: keyspace.id,
+            state: variant(keyspace.state().as_str_name()),
+            legacy: Legacy::of(&keyspace),
+            served: keyspace.served.as_ref().map(Served::from),
+            quota: keyspace.quota,
+            name: keyspace.name,
+            prefix: present(Key(keyspace.prefix)),
+            route_prefix: present(Key(keyspace.route_prefix)),
+            approximate_bytes: keyspace.approximate_bytes,
+            row_bytes: keyspace.row_bytes,
+            switch_ts: present(keyspace.switch_ts).map(|raw| Timestamp::from_raw(raw).to_string()),
+            cursor: present(Key(keyspace.cursor)),
+            rows: keyspace.rows,
+            holds_gc: keyspace.holds_gc,
+            stalled: keyspace.stalled,
+            tries: keyspace.tries.unwrap_or_default().into(),
+        }
+    }
+}
 
 /// What happens to requests for the prefix in `default`.
 #[derive(Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Legacy {
     Forward,
     Refuse,
@@ -31,27 +100,9 @@ impl Legacy {
     }
 }
 
-/// The limit on a keyspace's live keys and values.
-#[derive(Debug, Serialize, ToSchema)]
-#[non_exhaustive]
-pub struct Quota {
-    bytes: u64,
-    /// Unknown until the first count is complete.
-    used_bytes: Option<u64>,
-    /// Whether new data is refused.
-    exceeded: bool,
-}
-
-impl From<v1::Quota> for Quota {
-    fn from(v1::Quota { bytes, used_bytes, exceeded }: v1::Quota) -> Self {
-        Self { bytes, used_bytes, exceeded }
-    }
-}
-
 /// The protocol whose ports serve a keyspace.
 #[derive(Debug, Serialize, ToSchema)]
-#[non_exhaustive]
-pub struct Served {
+struct Served {
     protocol: String,
     /// Whether each row's key starts with the memcomparable encoding of a name.
     encodes_names: bool,
@@ -85,7 +136,6 @@ impl From<&v1::Served> for Served {
 /// The protocol's ports serve a keyspace only while it is `attached`.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum ServedState {
     Attached,
     Detaching,
@@ -132,7 +182,6 @@ struct Revisions {
 
 /// The conversion of grants on adopted prefixes into grants on their keyspaces.
 #[derive(Debug, Serialize, ToSchema)]
-#[non_exhaustive]
 pub struct Bootstrap {
     /// `pending` or `complete`.
     state: String,
@@ -146,7 +195,6 @@ impl From<v1::KeyspaceBootstrap> for Bootstrap {
 }
 
 #[derive(Debug, Serialize, ToSchema)]
-#[non_exhaustive]
 pub struct Tries {
     attempts: u64,
     last_attempt_unix_ms: Option<u64>,

@@ -1,26 +1,27 @@
-//! The JSON shapes that `drover --json` and the HTTP API share. Each converts from its protobuf message.
+//! The JSON results that `drover --json` and the HTTP API share. Each converts from its protobuf message. A message that
+//! needs no conversion has no type here: the build script of `drover-wire` lists it, and derives its serialization.
 //!
-//! HTTP serializes a shape as it is, in field order. The CLI converts it to a [`Value`] first, which sorts the keys, and
-//! adds its own fields with [`extend`]. Nodes, groups, routes, jobs and keyspaces as a whole are not here: the two
-//! interfaces name their ids and write their keys differently.
+//! HTTP serializes a result as it is, in field order. The CLI converts it to a [`Value`] first, which sorts the keys. Where
+//! the CLI's documented fields differ, it drops fields with [`without`] and adds its own with [`extend`]. Listed nodes,
+//! groups, routes and jobs are not here, because most of their fields differ between the two interfaces.
 //!
 //! The names and doc comments of the types appear in `/openapi.json`.
 
 mod activity;
-mod balance;
 mod cluster;
 mod history;
 mod job;
+mod key;
 mod keyspace;
 mod standby;
 
 pub use activity::{Clients, SlowLog};
-pub use balance::{Explanation, Plan};
-pub use cluster::{AuditEvent, PortStatus, ReplicaStatus, Resources, group_state};
+pub use cluster::{NodeReport, ReplicaStatus, group_state};
 use drover_wire::proto::v1;
 pub use history::History;
-pub use job::{Progress, Refusal};
-pub use keyspace::{Bootstrap, Legacy, Quota, Served, ServedState, Tries};
+pub use job::{MovePlan, Progress};
+pub use key::Key;
+pub use keyspace::{Bootstrap, Keyspace, Keyspaces, Legacy, ServedState, Tries};
 use serde::Serialize;
 use serde_json::{Value, json};
 pub use standby::Standby;
@@ -35,6 +36,24 @@ pub fn extend(shape: impl Serialize, fields: Value) -> Value {
     };
     object.extend(fields);
     object.into()
+}
+
+/// The fields of `shape`, except those in `names`.
+///
+/// # Panics
+/// If `shape` lacks one of them.
+pub fn without(shape: impl Serialize, names: &[&str]) -> Value {
+    let mut object = json!(shape);
+    for name in names {
+        object.as_object_mut().and_then(|object| object.remove(*name)).expect("the shape has this field");
+    }
+    object
+}
+
+/// Drops the null fields of an object, for a result that leaves out what is unknown.
+pub fn without_nulls(mut object: Value) -> Value {
+    object.as_object_mut().expect("only objects have fields").retain(|_, value| !value.is_null());
+    object
 }
 
 /// `None` for the zero or empty text with which protobuf marks an absent value.
@@ -57,10 +76,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shape_keeps_its_field_order_and_an_extended_one_is_sorted() {
-        let plan = Plan::from(v1::BalancePlan::default());
-        assert_eq!(serde_json::to_string(&plan).unwrap(), r#"{"paused":false,"actions":[],"blocked":[]}"#);
-        let extended = extend(plan, json!({ "mode": "off", "paused": true }));
-        assert_eq!(extended.to_string(), r#"{"actions":[],"blocked":[],"mode":"off","paused":true}"#);
+    fn a_shape_keeps_its_field_order_and_an_adjusted_one_is_sorted() {
+        let quota = v1::Quota { bytes: 9, used_bytes: None, exceeded: false };
+        assert_eq!(serde_json::to_string(&quota).unwrap(), r#"{"bytes":9,"used_bytes":null,"exceeded":false}"#);
+        let adjusted = extend(without(quota, &["bytes"]), json!({ "limit": 9, "exceeded": true }));
+        assert_eq!(adjusted.to_string(), r#"{"exceeded":true,"limit":9,"used_bytes":null}"#);
+        assert_eq!(without_nulls(adjusted).to_string(), r#"{"exceeded":true,"limit":9}"#);
     }
 }

@@ -9,7 +9,6 @@ use super::variant;
 
 /// The state of a standby.
 #[derive(Debug, Clone, Serialize, ToSchema)]
-#[non_exhaustive]
 pub struct Standby {
     /// `restoring`, `following`, `promoting` or `promoted`.
     pub state: String,

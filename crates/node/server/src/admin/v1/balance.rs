@@ -2,8 +2,7 @@
 
 use axum::{Extension, Json};
 use drover_report::health::balance_summary;
-use drover_report::json::{Explanation, Plan};
-use drover_wire::proto::v1::{self, explain_request};
+use drover_wire::proto::v1::{self, BlockedAction, Explanation, PlannedAction, explain_request};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -62,11 +61,20 @@ pub async fn set_policy(Extension(call): Extension<Call>, body: InBody<SetPolicy
     Ok(Json(Changed { changed: call.services.balance.set(request).await?.changed }))
 }
 
+#[derive(Serialize, ToSchema)]
+pub struct Plan {
+    /// Whether the planner starts none of the actions.
+    paused: bool,
+    /// In order of priority.
+    actions: Vec<PlannedAction>,
+    blocked: Vec<BlockedAction>,
+}
+
 /// Get the actions that the planner would start now
 #[utoipa::path(get, path = "/v1/balance/plan", responses((status = OK, body = Plan)))]
 pub async fn get_plan(Extension(call): Extension<Call>) -> Reply<Plan> {
     let plan = call.masked(call.services.balance.plan(Sender::Client, Default::default())).await?;
-    Ok(Json(plan.into()))
+    Ok(Json(Plan { paused: plan.paused, actions: plan.actions, blocked: plan.blocked }))
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -103,5 +111,5 @@ pub async fn explain(Extension(call): Extension<Call>, path: InPath<ExplainPath>
     let explained = call
         .masked(call.services.balance.explanation(Sender::Client, v1::ExplainRequest { subject, timeout_ms: 0 }))
         .await?;
-    Ok(Json(explained.lines.into()))
+    Ok(Json(explained))
 }

@@ -4,8 +4,8 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use drover_report::audit::fold;
 use drover_report::health::{StopCheck, StopRequest};
-use drover_report::json::{AuditEvent, group_state, present, variant, version};
-use drover_wire::proto::v1;
+use drover_report::json::{group_state, present, variant, version};
+use drover_wire::proto::v1::{self, AuditEvent};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -81,8 +81,7 @@ pub async fn can_stop_nodes(
 ) -> Result<(StatusCode, Json<StopCheck>), ApiError> {
     let StopQuery { nodes, zone, ignore_unknown } = query?.0;
     let split = |list: Option<String>| list.unwrap_or_default().split_terminator(',').map(str::to_owned).collect();
-    let mut request = StopRequest::default();
-    (request.nodes, request.zones, request.ignore_unknown) = (split(nodes), split(zone), ignore_unknown == Some(true));
+    let request = StopRequest { nodes: split(nodes), zones: split(zone), ignore_unknown: ignore_unknown == Some(true) };
     if request.nodes.is_empty() && request.zones.is_empty() {
         return Err(ApiError::invalid("name the nodes to check in nodes or zone"));
     }
@@ -165,10 +164,7 @@ pub async fn list_audit_events(Extension(call): Extension<Call>, query: InQuery<
     let query = query?.0;
     let request = v1::ListAuditEventsRequest { limit: limit(query.limit.unwrap_or(100), 10_000)?, timeout_ms: 0 };
     let listed = call.masked(call.services.cluster.audit_events(request)).await?;
-    let entry = |event: v1::AuditEvent, steps: Vec<v1::AuditEvent>| AuditEntry {
-        event: event.into(),
-        steps: steps.into_iter().map(AuditEvent::from).collect(),
-    };
+    let entry = |event, steps| AuditEntry { event, steps };
     let events = match query.fold {
         Some(true) => fold(listed.events).into_iter().rev().map(|one| entry(one.event, one.steps)).collect(),
         _ => listed.events.into_iter().rev().map(|event| entry(event, Vec::new())).collect(),

@@ -2,14 +2,14 @@
 
 use axum::{Extension, Json};
 use drover_catalog::job::JobEvent;
-use drover_report::json::{Progress, present, variant};
+use drover_report::json::{Key, Progress, present, variant};
 use drover_types::{Error, Reason};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::list_split_jobs_request::Which;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use super::fields::{InPath, InQuery, Key, limit};
+use super::fields::{InPath, InQuery, limit};
 use crate::admin::call::Call;
 use crate::admin::error::{ApiError, Reply};
 

@@ -2,86 +2,17 @@
 
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use drover_report::json::{Bootstrap, Legacy, Quota, Served, Tries, present, variant};
-use drover_types::{Reason, Timestamp};
+use drover_report::json::{Key, Keyspace, Keyspaces, Legacy};
+use drover_types::Reason;
 use drover_wire::proto::v1;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
-use super::fields::{InBody, InPath, Key};
+use super::fields::{InBody, InPath};
 use super::moves::{Rate, Whole};
 use crate::admin::call::Call;
 use crate::admin::error::{ApiError, Reply};
 use crate::services::keyspaces::change::Change;
-
-#[derive(Serialize, ToSchema)]
-pub struct Keyspaces {
-    /// Whether a new keyspace adopts its prefix by default.
-    adopt: bool,
-    /// In order of creation, starting with `default`.
-    keyspaces: Vec<Keyspace>,
-    bootstrap: Bootstrap,
-}
-
-#[derive(Serialize, ToSchema)]
-pub struct Keyspace {
-    keyspace_id: u32,
-    name: String,
-    /// `alias`, `switching`, `copying`, `complete` or `dropping`.
-    state: String,
-    /// The prefix of `default` that it was created from.
-    prefix: Option<Key>,
-    legacy: Option<Legacy>,
-    served: Option<Served>,
-    quota: Option<Quota>,
-    /// The start of its route keys, once it has switched.
-    route_prefix: Option<Key>,
-    /// The estimated size of what has been flushed to disk. Only GET reports it.
-    approximate_bytes: Option<u64>,
-    /// The estimated uncompressed size, including unflushed writes.
-    row_bytes: Option<u64>,
-    /// The timestamp from which writes go to the keyspace.
-    switch_ts: Option<String>,
-    /// The key that the copy has reached.
-    cursor: Option<Key>,
-    /// The versions copied so far.
-    rows: u64,
-    /// Whether its adoption holds back garbage collection.
-    holds_gc: bool,
-    /// Whether its adoption or drop has stopped making progress.
-    stalled: bool,
-    tries: Tries,
-}
-
-impl From<v1::KeyspacesStatus> for Keyspaces {
-    fn from(status: v1::KeyspacesStatus) -> Self {
-        let bootstrap = status.bootstrap.unwrap_or_default().into();
-        Self { adopt: status.adopt, keyspaces: status.keyspaces.into_iter().map(Keyspace::from).collect(), bootstrap }
-    }
-}
-
-impl From<v1::Keyspace> for Keyspace {
-    fn from(keyspace: v1::Keyspace) -> Self {
-        Self {
-            keyspace_id: keyspace.id,
-            state: variant(keyspace.state().as_str_name()),
-            legacy: Legacy::of(&keyspace),
-            served: keyspace.served.as_ref().map(Served::from),
-            quota: keyspace.quota.map(Quota::from),
-            name: keyspace.name,
-            prefix: present(Key(keyspace.prefix)),
-            route_prefix: present(Key(keyspace.route_prefix)),
-            approximate_bytes: keyspace.approximate_bytes,
-            row_bytes: keyspace.row_bytes,
-            switch_ts: present(keyspace.switch_ts).map(|raw| Timestamp::from_raw(raw).to_string()),
-            cursor: present(Key(keyspace.cursor)),
-            rows: keyspace.rows,
-            holds_gc: keyspace.holds_gc,
-            stalled: keyspace.stalled,
-            tries: keyspace.tries.unwrap_or_default().into(),
-        }
-    }
-}
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
@@ -98,10 +29,11 @@ pub async fn list_keyspaces(Extension(call): Extension<Call>) -> Reply<Keyspaces
 
 /// Get a keyspace
 #[utoipa::path(get, path = "/v1/keyspaces/{name}", params(KeyspacePath), responses((status = OK, body = Keyspace)))]
-pub async fn get_keyspace(call: Extension<Call>, path: InPath<KeyspacePath>) -> Reply<Keyspace> {
+pub async fn get_keyspace(Extension(call): Extension<Call>, path: InPath<KeyspacePath>) -> Reply<Keyspace> {
     let name = path?.0.name;
-    let found = list_keyspaces(call).await?.0.keyspaces.into_iter().find(|keyspace| keyspace.name == name);
-    found.map(Json).ok_or_else(|| unknown(&name))
+    let all = call.services.keyspaces.list(call.session.caller(), true, call.deadline(0)).await?;
+    let found = all.keyspaces.into_iter().find(|keyspace| keyspace.name == name);
+    Ok(Json(found.ok_or_else(|| unknown(&name))?.into()))
 }
 
 pub(super) fn unknown(name: &str) -> ApiError {

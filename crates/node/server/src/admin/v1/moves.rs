@@ -1,14 +1,14 @@
 //! Plans and starts moves.
 
 use axum::{Extension, Json};
-use drover_report::json::{Refusal, present};
+use drover_report::json::{Key, MovePlan};
 use drover_types::{Error, Reason};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::start_split_migration_request::What;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use utoipa::ToSchema;
 
-use super::fields::{InBody, Key};
+use super::fields::InBody;
 use super::jobs::Job;
 use crate::admin::call::Call;
 use crate::admin::error::Reply;
@@ -95,31 +95,6 @@ pub async fn start_move(Extension(call): Extension<Call>, body: InBody<Move>) ->
     Job::new(started.job, None).map(Json)
 }
 
-/// The result of a dry run. A null figure is unknown.
-#[derive(Serialize, ToSchema)]
-pub struct MovePlan {
-    /// Null if the move would be accepted now.
-    refusal: Option<Refusal>,
-    source_group: Option<u64>,
-    /// The size of the range's compressed files, without write buffers.
-    approximate_bytes: Option<u64>,
-    /// The estimated uncompressed size, including unflushed writes.
-    row_bytes: Option<u64>,
-    keys: Option<u64>,
-    /// The time of the copy at the rate limit, which is a lower bound.
-    copy_ms: Option<u64>,
-    /// The time of the copy at the speed of the last move.
-    likely_copy_ms: Option<u64>,
-    target_nodes: Vec<TargetNode>,
-}
-
-#[derive(Serialize, ToSchema)]
-struct TargetNode {
-    node_id: u64,
-    /// The free space above the node's reserve, once its running moves have finished.
-    available_bytes: Option<u64>,
-}
-
 /// Check and estimate a move without starting it
 #[utoipa::path(post, path = "/v1/jobs/dry-run", request_body = Move, responses((status = OK, body = MovePlan)))]
 pub async fn dry_run_move(Extension(call): Extension<Call>, body: InBody<Move>) -> Reply<MovePlan> {
@@ -128,18 +103,5 @@ pub async fn dry_run_move(Extension(call): Extension<Call>, body: InBody<Move>) 
         .await;
     let plan = result.map_err(Error::for_read)?.plan;
     let plan = plan.ok_or_else(|| Error::definite(Reason::Internal, "the service returned no plan"))?;
-    let target_nodes = plan.rooms.iter().map(|node| {
-        let available = node.free_bytes.saturating_sub(node.reserve_bytes).saturating_sub(node.pending_bytes);
-        TargetNode { node_id: node.node_id, available_bytes: node.error.is_empty().then_some(available) }
-    });
-    Ok(Json(MovePlan {
-        refusal: plan.refusal.map(Refusal::from),
-        source_group: present(plan.source_group),
-        approximate_bytes: plan.approximate_bytes,
-        row_bytes: plan.row_bytes,
-        keys: plan.keys,
-        copy_ms: plan.copy_ms,
-        likely_copy_ms: plan.likely_copy_ms,
-        target_nodes: target_nodes.collect(),
-    }))
+    Ok(Json(MovePlan::from(&plan)))
 }

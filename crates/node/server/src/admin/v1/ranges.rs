@@ -4,14 +4,14 @@ use std::cmp::Reverse;
 
 use axum::{Extension, Json};
 use drover_report::health::leader_of;
-use drover_report::json::present;
+use drover_report::json::{Key, present};
 use drover_types::{Error, Reason, RouteId};
 use drover_wire::encode_route;
 use drover_wire::proto::v1;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use super::fields::{InQuery, Key, limit};
+use super::fields::{InQuery, limit};
 use super::kv::fields::QueryKey;
 use crate::admin::call::Call;
 use crate::admin::error::Reply;

@@ -2,7 +2,7 @@
 
 use axum::{Extension, Json};
 use drover_report::health::{Health, Observation, assess};
-use drover_report::json::{History, PortStatus, ReplicaStatus, Resources, present};
+use drover_report::json::{History, NodeReport, present};
 use drover_wire::encode_topology;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::split_job::Phase;
@@ -65,38 +65,6 @@ struct NodeStatus {
     report: Option<NodeReport>,
 }
 
-#[derive(Serialize, ToSchema)]
-struct NodeReport {
-    admin_address: String,
-    zone: Option<String>,
-    version: String,
-    uptime_ms: u64,
-    disk_used_bytes: u64,
-    disk_free_bytes: u64,
-    /// The free space that the node needs in order to accept writes.
-    disk_reserve_bytes: u64,
-    disk_full: bool,
-    disk_stalled: bool,
-    stopping: bool,
-    /// Null before release 0.4.
-    resources: Option<Resources>,
-    /// One for each protocol of the optional ports. Empty before release 0.5.
-    ports: Vec<PortStatus>,
-    replicas: Vec<ReplicaStatus>,
-    /// The first of the node's certificates and CAs to expire. Null without TLS, and before release 0.7.
-    next_certificate: Option<CertificateExpiry>,
-}
-
-#[derive(Serialize, ToSchema)]
-struct CertificateExpiry {
-    /// `node.crt`, `ca.crt` or `tls.public_cert`.
-    file: String,
-    /// Zero or less once it has expired.
-    remaining_ms: i64,
-    /// Whether the node warns of it.
-    due: bool,
-}
-
 /// Get the health verdict, the problems behind it, and every node's report
 ///
 /// The status code is 200 whatever the verdict.
@@ -117,44 +85,26 @@ pub async fn get_status(Extension(call): Extension<Call>) -> Reply<Status> {
     );
     let mask = call.mask()?;
     let [jobs, recent] = [jobs, recent].map(|listed| mask.result(listed));
-    let mut observed = Observation::default();
-    observed.reached_directly = mask.apply(services.nodes.reach_indirectly(&status.nodes).await);
-    observed.nodes = mask.apply(status.nodes);
-    observed.groups = present(encode_topology(&view.topology.current()).groups);
-    observed.policy = policy.ok();
-    observed.failed_jobs = jobs.ok().map(|jobs| jobs.jobs.into_iter().filter_map(|one| one.job).collect());
-    observed.recent_jobs = recent.ok().map(|recent| recent.jobs);
-    if let Ok(status) = keyspaces {
-        observed.writes_stopped = status.writes_stopped;
-        (observed.keyspaces, observed.standby) = (Some(status.keyspaces), status.standby);
-    }
-    observed.holds = holds.ok().map(|found| found.holds);
-    observed.clock_unix_ms = view.clock.wall().unix_ms();
+    let keyspaces = keyspaces.ok();
+    let observed = Observation {
+        reached_directly: mask.apply(services.nodes.reach_indirectly(&status.nodes).await),
+        nodes: mask.apply(status.nodes),
+        groups: present(encode_topology(&view.topology.current()).groups),
+        policy: policy.ok(),
+        failed_jobs: jobs.ok().map(|jobs| jobs.jobs.into_iter().filter_map(|one| one.job).collect()),
+        recent_jobs: recent.ok().map(|recent| recent.jobs),
+        writes_stopped: keyspaces.as_ref().is_some_and(|status| status.writes_stopped),
+        standby: keyspaces.as_ref().and_then(|status| status.standby.clone()),
+        keyspaces: keyspaces.map(|status| status.keyspaces),
+        holds: holds.ok().map(|found| found.holds),
+        clock_unix_ms: view.clock.wall().unix_ms(),
+    };
     let (health, nodes) = (assess(&observed), observed.nodes.into_iter().map(node).collect());
     let history = history.ok().as_ref().map(History::from);
     Ok(Json(Status { cluster_id: status.cluster_id, history, node_id: view.node.0, health, nodes }))
 }
 
 fn node(node: v1::NodeStatus) -> NodeStatus {
-    let report = node.error.is_empty().then(|| NodeReport {
-        admin_address: node.admin_address,
-        zone: present(node.zone),
-        version: node.version,
-        uptime_ms: node.uptime_ms,
-        disk_used_bytes: node.disk_used_bytes,
-        disk_free_bytes: node.disk_free_bytes,
-        disk_reserve_bytes: node.disk_reserve_bytes,
-        disk_full: node.disk_full,
-        disk_stalled: node.disk_stalled,
-        stopping: node.draining,
-        resources: node.resources.map(Resources::from),
-        ports: node.ports.iter().map(PortStatus::from).collect(),
-        replicas: node.replicas.iter().map(ReplicaStatus::from).collect(),
-        next_certificate: node.next_certificate.map(|next| CertificateExpiry {
-            file: next.file,
-            remaining_ms: next.remaining_ms,
-            due: next.is_due,
-        }),
-    });
+    let report = node.error.is_empty().then(|| NodeReport::from(&node));
     NodeStatus { node_id: node.node_id, grpc_address: node.grpc_address, error: present(node.error), report }
 }

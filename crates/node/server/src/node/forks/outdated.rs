@@ -89,7 +89,6 @@ async fn is_spare(nodes: &Nodes) -> bool {
     if groups.is_empty() {
         return topology.revision > 0;
     }
-    let mut request = StopRequest::default();
-    request.nodes = vec![me.to_string()];
+    let request = StopRequest { nodes: vec![me.to_string()], ..StopRequest::default() };
     request.check(Ok(groups), &nodes.all().await).can_stop
 }

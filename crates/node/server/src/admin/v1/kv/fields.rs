@@ -1,11 +1,10 @@
 //! Keys, timestamps, cursors and versions as text.
 
 use bytes::Bytes;
+use drover_report::json::Key;
 use drover_types::{Expectation, Timestamp, Versioned};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
-
-use crate::admin::v1::fields::Key;
 
 /// Bytes, written as on the command line and then URL-encoded.
 #[derive(Default, Deserialize, ToSchema)]

@@ -2,6 +2,7 @@
 
 use axum::{Extension, Json};
 use drover_catalog::keyspace::KeyspaceState;
+use drover_report::json::Key;
 use drover_types::protocols::Protocol;
 use drover_types::{Interval, KeyspaceId};
 use serde::Serialize;
@@ -10,7 +11,6 @@ use utoipa::ToSchema;
 use super::DEFAULT_KEYSPACE;
 use crate::admin::call::Call;
 use crate::admin::error::Reply;
-use crate::admin::v1::fields::Key;
 use crate::services::objects::views;
 
 #[derive(Serialize, ToSchema)]

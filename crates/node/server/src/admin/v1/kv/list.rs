@@ -7,6 +7,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use drover_coordinator::cursor::Cursor;
 use drover_front::Page;
+use drover_report::json::Key;
 use drover_types::{End, Entry, Interval, KeyspaceId};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -15,7 +16,7 @@ use super::Store;
 use super::fields::{KeyVersion, QueryKey};
 use crate::admin::call::Call;
 use crate::admin::error::ApiError;
-use crate::admin::v1::fields::{InQuery, Key, limit};
+use crate::admin::v1::fields::{InQuery, limit};
 
 /// The keys of one scan. All but the first may be in one folder, and thus wasted.
 const SCAN_ROWS: u32 = 32;

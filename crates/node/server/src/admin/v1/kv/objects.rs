@@ -3,16 +3,16 @@
 use axum::Extension;
 use axum::response::Response;
 use bytes::Bytes;
-use drover_report::json::present;
+use drover_report::json::{Key, present};
 use drover_types::{Interval, Timestamp};
-use drover_wire::proto::v1;
+use drover_wire::proto::v1::{self, ObjectAttribute};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::fields::{Hex, QueryKey, Ts, text_or_hex};
 use crate::admin::call::Call;
 use crate::admin::error::ApiError;
-use crate::admin::v1::fields::{InQuery, Key, limit};
+use crate::admin::v1::fields::{InQuery, limit};
 
 /// A Redis key, an etcd key, a table or a queue.
 #[derive(Serialize, ToSchema)]
@@ -24,13 +24,6 @@ struct StoredObject {
     length: Option<u64>,
     expire_at: Option<Ts>,
     attributes: Vec<ObjectAttribute>,
-}
-
-/// A property that only some kinds have, such as `mod_revision` or `in_flight`.
-#[derive(Serialize, ToSchema)]
-struct ObjectAttribute {
-    name: String,
-    value: String,
 }
 
 #[derive(Default, Serialize, ToSchema)]
@@ -129,7 +122,7 @@ pub async fn read_object(Extension(call): Extension<Call>, query: InQuery<ReadQu
     let entries = page.entries.into_iter().map(|entry| ObjectEntry {
         key: Key(entry.key),
         value: value(entry.value),
-        attributes: attributes(entry.attributes),
+        attributes: entry.attributes,
     });
     let (object, cursor) = (page.object.map(object), present(page.cursor).map(Hex));
     Ok(call.json(&ObjectContent { object, entries: entries.collect(), at: ts(page.at), cursor }))
@@ -212,12 +205,8 @@ fn ts(raw: u64) -> Ts {
 }
 
 fn object(object: v1::Object) -> StoredObject {
-    let (expire_at, attributes) = (present(object.expire_at).map(ts), attributes(object.attributes));
+    let (expire_at, attributes) = (present(object.expire_at).map(ts), object.attributes);
     StoredObject { name: Key(object.name), kind: object.kind, length: object.length, expire_at, attributes }
-}
-
-fn attributes(all: Vec<v1::ObjectAttribute>) -> Vec<ObjectAttribute> {
-    all.into_iter().map(|v1::ObjectAttribute { name, value }| ObjectAttribute { name, value }).collect()
 }
 
 fn value(bytes: Bytes) -> ObjectValue {

@@ -8,10 +8,9 @@ use drover_client::{HotKey, HotRoute, RouteStatistics, SplitPoint};
 use drover_report::json::extend;
 use serde_json::{Value, json};
 
-use super::Global;
-use super::output::Output;
-use super::route::serves_keyspace;
-use super::route_keys::RouteKeys;
+use super::{RouteKeys, serves_keyspace};
+use crate::cli::Global;
+use crate::cli::output::Output;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {

@@ -6,15 +6,15 @@ use bytesize::ByteSize;
 use drover_client::{
     Client, Error, JobId, JobPhase, MergeMove, MergeOptions, MergePlan, MergeProgress, MoveRefusal, Reason, RouteId,
 };
-use drover_report::json::Refusal;
 use serde_json::{Value, json};
 
-use super::exit::Exit;
-use super::interrupt::change;
-use super::output::Output;
-use super::pace::Pace;
-use super::settle::Settle;
-use super::{Global, job, notice, route};
+use super::printer::Printer;
+use crate::cli::exit::Exit;
+use crate::cli::interrupt::change;
+use crate::cli::output::Output;
+use crate::cli::pace::Pace;
+use crate::cli::settle::Settle;
+use crate::cli::{Global, job, notice};
 
 /// Delay before asking a group again to join the routes.
 const JOIN_INTERVAL: Duration = Duration::from_millis(500);
@@ -53,7 +53,7 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
         Err(error) if args.dry_run && is_refusal(&error) => {
             let (reason, message) = (error.reason.to_string(), error.message);
             let text = format!("would be refused: {reason}: {message}");
-            global.print(output, &text, json!({ "refusal": Refusal::from(MoveRefusal { reason, message }) }))?;
+            global.print(output, &text, json!({ "refusal": MoveRefusal { reason, message } }))?;
             Ok(Exit::No)
         }
         Err(error) => Err(error.into()),
@@ -107,7 +107,7 @@ async fn merge(
                 waiting = why;
             }
             MergeProgress::Merged(version, merged) => {
-                route::Printer::new(global, client).list(output, version, &[merged])?;
+                Printer::new(global, client).list(output, version, &[merged])?;
                 return Ok(Exit::Done);
             }
             _ => tokio::time::sleep(JOIN_INTERVAL).await,

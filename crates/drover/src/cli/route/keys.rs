@@ -3,9 +3,9 @@
 use drover_client::{Client, Interval, Keyspace};
 use serde_json::{Map, Value};
 
-use super::Global;
-use super::key_names::KeyNames;
-use super::notation::Notation;
+use crate::cli::Global;
+use crate::cli::key_names::KeyNames;
+use crate::cli::notation::Notation;
 
 pub struct RouteKeys {
     notation: Notation,
