@@ -23,7 +23,6 @@ mod queues;
 mod quotas;
 mod replica;
 mod requests;
-mod seconds;
 mod served;
 mod tls;
 pub mod traffic;
@@ -39,8 +38,8 @@ pub use ports::{PortSeries, RequestResult};
 pub use process::resident_bytes;
 use prometheus::core::Collector;
 use prometheus::{
-    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
-    TextEncoder,
+    Counter, Gauge, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,
+    Registry, TextEncoder,
 };
 pub use protocol::{MethodMetrics, OpenCall};
 pub use replica::{ReplicaMetrics, ReplicaSample};
@@ -119,8 +118,8 @@ pub struct RaftLogMetrics {
     pub appends: IntCounter,
     /// Bytes appended.
     pub bytes: IntCounter,
-    /// Time spent writing and syncing, in microseconds.
-    pub write_micros: IntCounter,
+    /// Time spent writing and syncing.
+    pub write_seconds: Counter,
 }
 
 /// The file system of the data directory.
@@ -161,10 +160,10 @@ impl LinkMetrics {
 
 /// The node's hybrid logical clock.
 pub struct ClockMetrics {
-    /// Physical part of the highest timestamp seen, in Unix milliseconds.
-    pub last_physical_ms: IntGauge,
-    /// Lead of the local clock over that timestamp, in milliseconds.
-    pub ahead_ms: IntGauge,
+    /// Physical part of the highest timestamp seen, as a Unix time.
+    pub last_seen_seconds: Gauge,
+    /// Lead of the local clock over that timestamp.
+    pub ahead_seconds: Gauge,
     /// Timestamps that were too far ahead of this machine's clock.
     pub refused: IntCounter,
 }
@@ -264,11 +263,7 @@ impl Metrics {
             sample(self);
         }
         self.process.sample();
-        let mut families = self.registry.gather();
-        let in_seconds: Vec<_> = families.iter().filter_map(seconds::convert).collect();
-        families.extend(in_seconds);
-        families.sort_by(|a, b| a.name().cmp(b.name()));
-        TextEncoder::new().encode_to_string(&families)
+        TextEncoder::new().encode_to_string(&self.registry.gather())
     }
 }
 
@@ -284,8 +279,8 @@ impl RaftLogMetrics {
             fsyncs: families.counter("drover_raftlog_fsyncs_total", "Fsyncs of the Raft log"),
             appends: families.counter("drover_raftlog_appends_total", "Entries appended to the Raft log"),
             bytes: families.counter("drover_raftlog_appended_bytes_total", "Bytes appended to the Raft log"),
-            write_micros: families
-                .counter("drover_raftlog_write_microseconds_total", "Time spent writing and syncing the Raft log"),
+            write_seconds: families
+                .add(Counter::new("drover_raftlog_write_seconds_total", "Time spent writing and syncing the Raft log")),
         }
     }
 }
@@ -310,14 +305,14 @@ impl DiskMetrics {
 impl ClockMetrics {
     fn register(families: &Families<'_>) -> Self {
         Self {
-            last_physical_ms: families.gauge(
-                "drover_clock_last_seen_unix_ms",
-                "Physical part of the highest timestamp seen, in Unix milliseconds",
-            ),
-            ahead_ms: families.gauge(
-                "drover_clock_ahead_ms",
-                "Lead of the local clock over the highest timestamp seen, in milliseconds",
-            ),
+            last_seen_seconds: families.add(Gauge::new(
+                "drover_clock_last_seen_timestamp_seconds",
+                "Physical part of the highest timestamp seen, in Unix seconds",
+            )),
+            ahead_seconds: families.add(Gauge::new(
+                "drover_clock_ahead_seconds",
+                "Lead of the local clock over the highest timestamp seen, in seconds",
+            )),
             refused: families
                 .counter("drover_clock_refused_total", "Timestamps ignored for being too far ahead of the local clock"),
         }
@@ -342,6 +337,11 @@ impl LinkMetrics {
 /// Raises a counter to a total kept elsewhere. A lower total, as after its source restarts, adds nothing.
 pub fn follow_total(counter: &IntCounter, total: u64) {
     counter.inc_by(total.saturating_sub(counter.get()));
+}
+
+/// Like [`follow_total`], for a counter of seconds whose total is kept in microseconds.
+pub fn follow_micros(seconds: &Counter, total_us: u64) {
+    seconds.inc_by((total_us as f64 / 1e6 - seconds.get()).max(0.0));
 }
 
 /// Converts to a gauge value, saturating at `i64::MAX`.
@@ -394,6 +394,18 @@ mod tests {
             let text = metrics.render().unwrap();
             assert!(text.contains(&format!("drover_raftlog_fsyncs_total {expect}\n")), "{now}: {text}");
         }
+    }
+
+    #[test]
+    fn totals_in_microseconds_are_exported_in_seconds() {
+        let metrics = Metrics::new();
+        for total_us in [500_000, 1_500_000, 1_500_000, 250_000] {
+            follow_micros(&metrics.raftlog.write_seconds, total_us);
+        }
+        metrics.replicas.observe(drover_types::GroupId(2), &ReplicaSample { slowed_us: 7, ..ReplicaSample::default() });
+        let text = metrics.render().unwrap();
+        assert!(text.contains("drover_raftlog_write_seconds_total 1.5\n"), "{text}");
+        assert!(text.contains("drover_replica_slowed_seconds_total{group=\"2\"} 0.000007\n"), "{text}");
     }
 
     #[test]

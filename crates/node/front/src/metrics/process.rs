@@ -6,14 +6,14 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::{Families, gauge_value};
 
-/// Resource usage of the process, under the standard names. Each pair also has its released `drover_process_` name.
+/// Resource usage of the process, under the standard names.
 ///
 /// The `prometheus` crate's collector is not used, because it truncates CPU time to whole seconds.
 pub(super) struct ProcessMetrics {
     cpu_seconds: Counter,
     virtual_bytes: IntGauge,
-    resident_bytes: [IntGauge; 2],
-    open_files: [IntGauge; 2],
+    resident_bytes: IntGauge,
+    open_files: IntGauge,
     max_files: IntGauge,
     threads: IntGauge,
 }
@@ -21,9 +21,7 @@ pub(super) struct ProcessMetrics {
 impl ProcessMetrics {
     pub(super) fn register(families: &Families<'_>) -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-        for name in ["process_start_time_seconds", "drover_process_start_time_seconds"] {
-            families.gauge(name, "When the process started, Unix time").set(gauge_value(now));
-        }
+        families.gauge("process_start_time_seconds", "When the process started, Unix time").set(gauge_value(now));
         families
             .gauges("drover_build_info", "Always 1; the label holds the version", &["version"])
             .with_label_values(&[env!("CARGO_PKG_VERSION")])
@@ -31,10 +29,8 @@ impl ProcessMetrics {
         Self {
             cpu_seconds: families.add(Counter::new("process_cpu_seconds_total", "User and system CPU time")),
             virtual_bytes: families.gauge("process_virtual_memory_bytes", "Virtual memory of the process"),
-            resident_bytes: ["process_resident_memory_bytes", "drover_process_resident_bytes"]
-                .map(|name| families.gauge(name, "Resident memory of the process")),
-            open_files: ["process_open_fds", "drover_process_open_files"]
-                .map(|name| families.gauge(name, "Open file descriptors")),
+            resident_bytes: families.gauge("process_resident_memory_bytes", "Resident memory of the process"),
+            open_files: families.gauge("process_open_fds", "Open file descriptors"),
             max_files: families.gauge("process_max_fds", "Limit on open file descriptors"),
             threads: families.gauge("process_threads", "Threads of the process"),
         }
@@ -46,10 +42,10 @@ impl ProcessMetrics {
         }
         if let Some((virtual_bytes, resident_bytes)) = memory_bytes() {
             self.virtual_bytes.set(gauge_value(virtual_bytes));
-            self.resident_bytes.iter().for_each(|gauge| gauge.set(gauge_value(resident_bytes)));
+            self.resident_bytes.set(gauge_value(resident_bytes));
         }
         if let Some(files) = count_entries("/proc/self/fd") {
-            self.open_files.iter().for_each(|gauge| gauge.set(files));
+            self.open_files.set(files);
         }
         if let Some(threads) = count_entries("/proc/self/task") {
             self.threads.set(threads);
@@ -89,14 +85,12 @@ mod tests {
     }
 
     #[test]
-    fn standard_metrics_are_sampled_and_agree_with_the_released_ones() {
+    fn standard_metrics_are_sampled() {
         let text = Metrics::new().render().unwrap();
         let value = |name: &str| -> f64 {
             text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')).expect(name).parse().unwrap()
         };
-        assert_eq!(value("process_start_time_seconds"), value("drover_process_start_time_seconds"));
-        assert_eq!(value("process_resident_memory_bytes"), value("drover_process_resident_bytes"));
-        assert_eq!(value("process_open_fds"), value("drover_process_open_files"));
+        assert!(value("process_start_time_seconds") > 1e9);
         assert!((1.0..value("process_max_fds")).contains(&value("process_open_fds")));
         assert!((1.0..value("process_virtual_memory_bytes")).contains(&value("process_resident_memory_bytes")));
         assert!(value("process_cpu_seconds_total") > 0.0 && value("process_threads") >= 1.0);

@@ -2,9 +2,9 @@ use std::collections::BTreeSet;
 
 use drover_types::GroupId;
 use parking_lot::Mutex;
-use prometheus::{IntCounterVec, IntGaugeVec};
+use prometheus::{CounterVec, IntCounterVec, IntGaugeVec, Opts};
 
-use super::{Families, follow_total, gauge_value};
+use super::{Families, follow_micros, follow_total, gauge_value};
 
 /// A point-in-time sample of a replica's statistics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -83,7 +83,7 @@ pub struct ReplicaMetrics {
     waited_reads: IntCounterVec,
     held_requests: IntCounterVec,
     slowed_writes: IntCounterVec,
-    slowed_us: IntCounterVec,
+    slowed_seconds: CounterVec,
     swept_versions: IntCounterVec,
     scanned_keys: IntCounterVec,
     verified: IntGaugeVec,
@@ -163,10 +163,13 @@ impl ReplicaMetrics {
                 "drover_replica_slowed_writes_total",
                 "Writes throttled because the copy of their range fell behind",
             ),
-            slowed_us: counter(
-                "drover_replica_slowed_microseconds_total",
-                "Total delay of writes throttled because the copy of their range fell behind",
-            ),
+            slowed_seconds: families.add(CounterVec::new(
+                Opts::new(
+                    "drover_replica_slowed_seconds_total",
+                    "Total delay of writes throttled because the copy of their range fell behind",
+                ),
+                &["group"],
+            )),
             swept_versions: counter(
                 "drover_replica_swept_versions_total",
                 "Versions of deleted or expired keys removed by garbage collection",
@@ -204,6 +207,7 @@ impl ReplicaMetrics {
             // Removal fails only if the series does not exist.
             self.gauges.iter().for_each(|gauge| drop(gauge.remove_label_values(&label)));
             self.counters.iter().for_each(|counter| drop(counter.remove_label_values(&label)));
+            drop(self.slowed_seconds.remove_label_values(&label));
         }
         exported.clone_from(groups);
     }
@@ -245,11 +249,11 @@ impl ReplicaMetrics {
             (&self.waited_reads, sample.waited_reads),
             (&self.held_requests, sample.held_requests),
             (&self.slowed_writes, sample.slowed_writes),
-            (&self.slowed_us, sample.slowed_us),
             (&self.swept_versions, sample.swept_versions),
         ] {
             follow_total(&counter.with_label_values(&[group.to_string()]), total);
         }
+        follow_micros(&self.slowed_seconds.with_label_values(&[group.to_string()]), sample.slowed_us);
     }
 
     /// Sets the Unix times at which the group's voters last agreed and last differed.

@@ -8,7 +8,7 @@ use drover_config::Config;
 use drover_coordinator::{GroupDirectory, Replica};
 use drover_datadir::disk::DiskState;
 use drover_front::Ingress;
-use drover_front::metrics::{Metrics, follow_total, gauge_value};
+use drover_front::metrics::{Metrics, follow_micros, follow_total, gauge_value};
 use drover_raftlog::NodeLog;
 use drover_transport::{InternalServer, PeerPool};
 use drover_types::{GroupId, NodeId};
@@ -134,8 +134,8 @@ pub fn export(
         let lead_ms = clock.highest().physical().unix_ms().saturating_sub(clock.wall().unix_ms());
         metrics.time_lead_seconds.set(gauge_value(lead_ms / 1_000));
         if let Some((last, ahead_ms)) = clock.reading() {
-            metrics.clock.last_physical_ms.set(i64::try_from(last.physical().unix_ms()).unwrap_or(i64::MAX));
-            metrics.clock.ahead_ms.set(ahead_ms);
+            metrics.clock.last_seen_seconds.set(last.physical().unix_ms() as f64 / 1e3);
+            metrics.clock.ahead_seconds.set(ahead_ms as f64 / 1e3);
         }
     });
     metrics.on_scrape(move |metrics| metrics.disk.set(*disk.borrow()));
@@ -187,7 +187,7 @@ pub fn export(
         follow_total(&metrics.raftlog.fsyncs, stats.fsyncs);
         follow_total(&metrics.raftlog.appends, stats.entries);
         follow_total(&metrics.raftlog.bytes, stats.written_bytes);
-        follow_total(&metrics.raftlog.write_micros, stats.write_micros);
+        follow_micros(&metrics.raftlog.write_seconds, stats.write_micros);
     });
     let (peers, exported) = (Arc::clone(peers), Mutex::new(BTreeSet::new()));
     metrics.on_scrape(move |metrics| {

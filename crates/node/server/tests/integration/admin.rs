@@ -81,7 +81,7 @@ async fn metrics_are_sampled_when_they_are_read() {
         assert!(body.contains(&format!("drover_raftlog_appends_total {expect}\n")), "{body}");
     }
     let (_, body) = server.get("/metrics").await;
-    let resident = body.lines().find_map(|line| line.strip_prefix("drover_process_resident_bytes "));
+    let resident = body.lines().find_map(|line| line.strip_prefix("process_resident_memory_bytes "));
     assert!(resident.and_then(|bytes| bytes.parse::<u64>().ok()).is_some_and(|bytes| bytes > 1 << 20), "{body}");
 }
 

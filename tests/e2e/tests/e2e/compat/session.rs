@@ -89,7 +89,18 @@ async fn run_all(cluster: &Cluster, binary: &Path, variables: &[(&str, String)],
     }
 }
 
+/// The prefixes of the metrics that the changelog lists as removed.
+const REMOVED_METRICS: [&str; 5] = [
+    "drover_clock_ahead_ms",
+    "drover_clock_last_seen_unix_ms",
+    "drover_process_",
+    "drover_raftlog_write_microseconds_total",
+    "drover_replica_slowed_microseconds_total",
+];
+
 async fn assert_metrics_are_kept(cluster: &Cluster, file: &str) {
+    let mut kept = recorded_lines(RELEASE, file);
+    kept.retain(|line| !REMOVED_METRICS.iter().any(|removed| line.starts_with(removed)));
     // Some series appear only with their first event, or only on a leader.
     let scraped = wait_until("the released metrics", TIMEOUT, async || {
         let mut current = Vec::new();
@@ -97,7 +108,7 @@ async fn assert_metrics_are_kept(cluster: &Cluster, file: &str) {
             let scrape = http_get_with(&cluster.dialer(), &node.admin_address(), "/metrics").await;
             current.extend(metrics(&scrape.map_err(|error| error.to_string())?.body));
         }
-        check_kept(RELEASE, &recorded_lines(RELEASE, file), &current).map(|()| current)
+        check_kept(RELEASE, &kept, &current).map(|()| current)
     });
     eprintln!("{file}: {:?}", std::collections::BTreeSet::from_iter(scraped.await.unwrap()));
 }

@@ -148,13 +148,5 @@ async fn a_cluster_exports_every_metric_and_label_that_the_alerts_and_the_dashbo
     let file = cluster.dir().join("metrics");
     fs::write(&file, &scrapes[0]).unwrap();
     let lint = output(Command::new("promtool").args(["check", "metrics"]).stdin(File::open(file).unwrap()));
-    let problems = String::from_utf8(lint.stderr).unwrap();
-    let unconventional: BTreeSet<&str> = problems.lines().filter_map(|line| line.split(' ').next()).collect();
-    let kept_for_compatibility = [
-        "drover_clock_ahead_ms",
-        "drover_clock_last_seen_unix_ms",
-        "drover_raftlog_write_microseconds_total",
-        "drover_replica_slowed_microseconds_total",
-    ];
-    assert_eq!(unconventional, kept_for_compatibility.into(), "{problems}");
+    assert!(lint.status.success(), "{}", String::from_utf8_lossy(&lint.stderr));
 }
