@@ -12,7 +12,7 @@ use anyhow::{Context, bail};
 use clap::{Arg, ArgAction, ArgMatches, Args, FromArgMatches, value_parser};
 use drover_config::{SHORT_FLAGS, Setting, ShortFlag, Sources, Startup};
 use drover_server::lifecycle::{Shutdown, abort_on_panic, finish_log, raise_open_files, start_logging};
-use drover_server::node::{self, Resume, Stopped};
+use drover_server::node::{self, NodeError, Resume, Stopped};
 use drover_server::start::{self, StartError, StartOptions};
 use drover_types::ClusterId;
 use futures::FutureExt;
@@ -238,10 +238,12 @@ fn serve(args: ServerArgs, expect_cluster: Option<ClusterId>) -> anyhow::Result<
             Shutdown::on_signals(startup.config().server.drain_timeout).context("cannot listen for signals")?;
         let stop_requested = shutdown.requested();
         match start::launch(startup, options, shutdown).await {
-            Err(StartError::Node(error)) if error.wants_restart() && stop_requested.now_or_never().is_none() => {
+            Err(StartError::Node(ref error @ NodeError::Restart { resume, .. }))
+                if stop_requested.now_or_never().is_none() =>
+            {
                 tracing::error!("{error}");
                 finish_log(None);
-                Err(restart(directory, error.resume())).context("cannot restart; start the node again")
+                Err(restart(directory, resume)).context("cannot restart; start the node again")
             }
             ended => anyhow::Ok(ended?),
         }

@@ -268,6 +268,9 @@ impl Group {
         self.fsm.report_read_error(&error);
         match error {
             ReadError::Refused(refusal) => drover_wire::refusal_to_error(&refusal),
+            ReadError::Store { why, .. } => {
+                Error::definite(Reason::ReplicaStopped, format!("{why}; nothing was changed, try another replica"))
+            }
             ReadError::Failed(error) => error.into(),
         }
     }

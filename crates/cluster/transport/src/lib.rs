@@ -17,7 +17,7 @@
 //!
 //! Only the node that opened a connection sends requests on it, so each pair of nodes has two connections.
 //!
-//! On the receiving side, [`InternalServer`] calls into the node through [`node::NodeService`], and into a group's Raft
+//! On the receiving side, [`InternalServer`] calls into the node through [`NodeService`], and into a group's Raft
 //! through [`RaftEndpoint`].
 //!
 //! # Failed calls

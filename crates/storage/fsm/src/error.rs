@@ -4,7 +4,7 @@ use std::io;
 
 use drover_mvcc::StoreError;
 use drover_types::healing::Grade;
-use drover_types::{Error, Reason, Refusal};
+use drover_types::{Error, Refusal};
 
 use crate::state::InvalidState;
 
@@ -81,8 +81,7 @@ impl Severity {
         match (error.downcast_ref::<ApplyError>(), error.downcast_ref::<StoreError>()) {
             (Some(ApplyError::Store(inner)), _) => Self::of(inner),
             (_, Some(StoreError::NoSpace { .. })) => Self::NoSpace,
-            (Some(_), _) | (_, Some(StoreError::NewerFormat { .. })) => Self::Fatal,
-            (_, Some(error)) if error.is_bad_row() => Self::Fatal,
+            (Some(_), _) | (_, Some(StoreError::NewerFormat { .. } | StoreError::BadRow { .. })) => Self::Fatal,
             (_, store) => {
                 let is_corrupt = matches!(store, Some(StoreError::Corruption { .. } | StoreError::NotAStore { .. }));
                 Self::Files(Grade::of_message(&error.to_string(), is_corrupt))
@@ -100,29 +99,20 @@ impl Severity {
     }
 }
 
-/// One of these starts the message of a [`ReadError`], which is released and so has no field for a [`Severity`].
-const PREFIXES: [(&str, Severity); 4] = [
-    ("the replica must stop: ", Severity::Fatal),
-    ("the node is short of resources: ", Severity::Files(Grade::Shortage)),
-    ("the replica cannot read a file: ", Severity::Files(Grade::Suspicion)),
-    ("", Severity::Files(Grade::Proof)),
-];
-
 /// The reason a read failed. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReadError {
     /// A gate refused the read.
     Refused(Refusal),
+    /// The store failed.
+    Store {
+        /// What the failure means for the replica.
+        severity: Severity,
+        /// The store's error.
+        why: String,
+    },
     /// The read failed for any other reason.
     Failed(Error),
-}
-
-impl ReadError {
-    /// Returns the store's failure, if that is why the read failed.
-    pub(crate) fn failure(&self) -> Option<(Severity, &str)> {
-        let Self::Failed(Error { reason: Reason::ReplicaStopped, message, .. }) = self else { return None };
-        PREFIXES.iter().find_map(|(prefix, severity)| Some((*severity, message.strip_prefix(prefix)?)))
-    }
 }
 
 impl From<Refusal> for ReadError {
@@ -144,8 +134,6 @@ impl From<ApplyError> for ReadError {
             Severity::NoSpace => Severity::Files(Grade::Shortage),
             other => other,
         };
-        let prefix = PREFIXES.iter().find(|(_, one)| *one == severity).map_or("", |(prefix, _)| prefix);
-        let message = format!("{prefix}{error}; nothing was changed, try another replica");
-        ReadError::Failed(Error::definite(Reason::ReplicaStopped, message))
+        ReadError::Store { severity, why: error.to_string() }
     }
 }

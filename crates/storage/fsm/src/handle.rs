@@ -198,8 +198,8 @@ impl FsmHandle {
 
     /// Reports the store's failure, if that is why a read failed.
     pub fn report_read_error(&self, error: &ReadError) {
-        if let Some((severity, why)) = error.failure() {
-            self.shared.report_failure(severity, why);
+        if let ReadError::Store { severity, why } = error {
+            self.shared.report_failure(*severity, why);
         }
     }
 

@@ -5,8 +5,6 @@ use std::path::{Path, PathBuf};
 use drover_types::advice::REPLACE_REPLICA;
 use drover_types::escape;
 
-const BAD_ROW: &str = "row ";
-
 /// An error from a store operation. Nothing was changed on disk unless the variant states otherwise. All of these
 /// errors are fatal to a state machine: the replica stops and reports the error to the operator.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -14,7 +12,13 @@ pub enum StoreError {
     /// Data on disk is corrupt. Discard this replica's store and rebuild it from its peers.
     #[error("store is corrupt: {message}; nothing was changed; {REPLACE_REPLICA}")]
     Corruption {
-        /// Describes the corruption, including the file and offset, or the row.
+        /// Describes the corruption, including the file and offset.
+        message: String,
+    },
+    /// A row cannot be decoded although its checksum is valid, so other rows may be wrong unnoticed.
+    #[error("store is corrupt: {message}; nothing was changed; {REPLACE_REPLICA}")]
+    BadRow {
+        /// Names the row and its fault.
         message: String,
     },
     /// The disk is full and the failed write is not durable. Open the store again once there is space.
@@ -66,7 +70,7 @@ pub enum StoreError {
 impl StoreError {
     /// Whether data on disk is corrupt, so the store must be replaced.
     pub fn is_corruption(&self) -> bool {
-        matches!(self, StoreError::Corruption { .. })
+        matches!(self, StoreError::Corruption { .. } | StoreError::BadRow { .. })
     }
 
     /// Whether the disk is full.
@@ -74,14 +78,9 @@ impl StoreError {
         matches!(self, StoreError::NoSpace { .. })
     }
 
-    /// Whether a row with a valid checksum cannot be decoded. This type is released, so that has no variant of its own.
-    pub fn is_bad_row(&self) -> bool {
-        matches!(self, StoreError::Corruption { message } if message.starts_with(BAD_ROW))
-    }
-
     /// Creates the error for a stored row that cannot be decoded.
     pub(crate) fn bad_row(family: &str, key: &[u8], reason: impl std::fmt::Display) -> Self {
-        StoreError::Corruption { message: format!("{BAD_ROW}{} of {family}: {reason}", escape(key)) }
+        StoreError::BadRow { message: format!("row {} of {family}: {reason}", escape(key)) }
     }
 
     /// Creates the error for a failed system call on `path`.

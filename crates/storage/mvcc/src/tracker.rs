@@ -105,7 +105,7 @@ mod tests {
             (&longer, b"\x01row"),
             (&last, b"\x01row"),
         ] {
-            assert!(matches!(decode_entry(key, value), Err(StoreError::Corruption { .. })), "{key:?} {value:?}");
+            assert!(matches!(decode_entry(key, value), Err(StoreError::BadRow { .. })), "{key:?} {value:?}");
         }
     }
 

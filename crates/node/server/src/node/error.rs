@@ -45,17 +45,17 @@ pub enum NodeError {
     /// The cluster rejected this node.
     #[error("the cluster refuses this node: {0}")]
     Refused(drover_types::Error),
+    /// The node stopped in order to heal, which it does at its next start.
+    #[error("this node must restart: {why}")]
+    Restart {
+        /// What the node found.
+        why: String,
+        /// What to pass to that start. `None` if the node had no identity yet.
+        resume: Option<Resume>,
+    },
     /// An essential component failed or exited.
     #[error("{0}")]
     Failed(String),
-}
-
-/// Stands in for a variant, which the released enum cannot get.
-#[derive(Debug, thiserror::Error)]
-#[error("{why}")]
-struct Restart {
-    why: String,
-    resume: Option<Resume>,
 }
 
 /// Which directory a node that has restarted itself waits for. It founds no cluster, as it might on an empty one.
@@ -74,22 +74,12 @@ impl NodeError {
     }
 
     pub(crate) fn restart(why: String, resume: Option<Resume>) -> Self {
-        Self::Io { what: "this node must restart", source: std::io::Error::other(Restart { why, resume }) }
+        Self::Restart { why, resume }
     }
 
-    fn as_restart(&self) -> Option<&Restart> {
-        let Self::Io { source, .. } = self else { return None };
-        source.get_ref()?.downcast_ref()
-    }
-
-    /// Whether the node stopped in order to heal, which it does at its next start.
+    /// Whether this is [`NodeError::Restart`].
     pub fn wants_restart(&self) -> bool {
-        self.as_restart().is_some()
-    }
-
-    /// What to pass to that start. `None` if the node had no identity yet.
-    pub fn resume(&self) -> Option<Resume> {
-        self.as_restart()?.resume
+        matches!(self, Self::Restart { .. })
     }
 }
 

@@ -202,7 +202,7 @@ fn is_damage(error: &io::Error) -> bool {
         Some(ApplyError::Store(error)) => Some(error),
         Some(_) | None => inner.downcast_ref(),
     });
-    matches!(store, Some(StoreError::Corruption { .. } | StoreError::NotAStore { .. }))
+    matches!(store, Some(StoreError::Corruption { .. } | StoreError::BadRow { .. } | StoreError::NotAStore { .. }))
         || matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::NotFound | ErrorKind::UnexpectedEof)
         || mentions(&["Input/output error", "No such file"])
 }
