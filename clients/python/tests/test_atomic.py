@@ -3,22 +3,13 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from drover import DefiniteError, UnknownOutcomeError
-from proxy import lack_call, lose_request, lose_response, refuse
+from proxy import lose_request, lose_response, refuse
 
 METHODS = ("Increment", "Append", "Swap")
-TOO_LOW = refuse("FAILED_PRECONDITION", message="atomic operations need cluster version 0.4")
+REFUSED = refuse("FAILED_PRECONDITION")
 
 
-@pytest.fixture(params=[None, lack_call, TOO_LOW], ids=["current", "old node", "old cluster version"])
-def any_version(request, proxied, proxy):
-    if request.param:
-        proxy.faults.update({method: [request.param] * 100 for method in METHODS})
-    yield proxied
-    assert bool(proxy.requests["BatchGet"]) == bool(request.param)
-
-
-def test_only_swap_replaces_the_expiry(any_version):
-    db = any_version
+def test_only_swap_replaces_the_expiry(db):
     assert (db.increment("n", 0, ttl=3600), db.append("a", "", ttl=3600), db.swap("s", "", ttl=3600)) == (0, 0, None)
     expiries = [db.get_entry(key).expire_at for key in "nas"]
     assert all(expiries)
@@ -28,13 +19,12 @@ def test_only_swap_replaces_the_expiry(any_version):
     assert [db.get_entry(key).expire_at for key in "nas"] == [*expiries[:2], None]
 
 
-@pytest.mark.parametrize("any_version", [None, lack_call], indirect=True)
-def test_increment_refuses_other_values_and_overflow(any_version):
+def test_increment_refuses_other_values_and_overflow(db):
     for value in ["", " 1", "1\n", "1_000", "1.0", "\u0661", str(2**63 - 1), str(-(2**63) - 1)]:
-        any_version.put("k", value)
+        db.put("k", value)
         with pytest.raises(DefiniteError, match="FAILED_PRECONDITION"):
-            any_version.increment("k")
-        assert any_version.get("k") == value.encode()
+            db.increment("k")
+        assert db.get("k") == value.encode()
 
 
 def test_concurrent_operations_each_see_another_state(db):
@@ -45,7 +35,7 @@ def test_concurrent_operations_each_see_another_state(db):
     assert sorted(int(value or 0) for value in [*swapped, db.get("s")]) == list(range(25))
 
 
-@pytest.mark.parametrize("faults", [[lose_response], [lose_response, TOO_LOW], [lose_request, lack_call, lack_call]])
+@pytest.mark.parametrize("faults", [[lose_response], [lose_response, REFUSED], [lose_request, REFUSED]])
 def test_a_retry_applies_once_and_returns_the_first_result(proxied, proxy, faults):
     proxy.faults.update({method: list(faults) for method in METHODS})
     assert (proxied.increment("k"), proxied.append("k", "0"), proxied.swap("k", "new")) == (1, 2, b"10")
@@ -58,8 +48,8 @@ def test_a_refusal_whose_response_is_lost_is_still_definite(proxied, proxy):
         proxied.increment("k")
 
 
-def test_no_transaction_repeats_an_operation_that_has_applied(proxied, proxy):
-    proxy.faults["Increment"] = [lose_response, lack_call, lack_call]
+def test_an_applied_operation_whose_result_is_lost_stays_unknown(proxied, proxy):
+    proxy.faults["Increment"] = [lose_response, REFUSED, REFUSED]
     with pytest.raises(UnknownOutcomeError) as caught:
         proxied.increment("k")
     assert proxied.get("k", at=proxied.settle(caught.value)) == proxied.get("k") == b"1"

@@ -16,23 +16,14 @@ def failure(reason, message, **metadata):
     return to_failure("a:1", RpcStatus(grpc.StatusCode.UNKNOWN, message, status.SerializeToString()))
 
 
-@pytest.mark.parametrize(
-    ("reason", "old_message", "detail"),
-    [
-        ("DISK_FULL", "keyspace a is over its quota of 1 bytes", "OVER_QUOTA"),
-        ("FAILED_PRECONDITION", "atomic operations need cluster version 0.4", "ATOMICS_UNSUPPORTED"),
-    ],
-)
-def test_a_detail_comes_from_its_field_or_from_the_text_of_an_older_node(reason, old_message, detail):
-    assert failure(reason, "reworded", detail=detail).detail == detail
-    assert failure(reason, old_message).detail == detail
-    assert failure(reason, "reworded").detail is None
+def test_a_detail_comes_from_its_field_and_never_from_the_text():
+    assert failure("DISK_FULL", "reworded", detail="OVER_QUOTA").detail == "OVER_QUOTA"
+    assert failure("DISK_FULL", "keyspace a is over its quota of 1 bytes").detail is None
 
 
 def test_a_lost_majority_is_described_from_its_fields():
     fields = {"detail": "NO_MAJORITY", "node": "4", "reached": "1", "replicas": "3", "group": "2"}
     assert failure("TIMEOUT", "reworded", **fields).lost_majority == LOST
-    assert failure("TIMEOUT", f"last error: {LOST}; nothing was changed").lost_majority == LOST
 
 
 @pytest.mark.parametrize("detail", ["NO_MAJORITY", "RIGHTS_UNCONFIRMED"])

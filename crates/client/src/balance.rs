@@ -1,4 +1,4 @@
-//! The planner and its policy, and the lifecycle of groups and nodes. Changes need cluster version 0.3.
+//! The planner and its policy, and the lifecycle of groups and nodes.
 
 use drover_types::{Error, GroupId, NodeId, RouteId};
 use drover_wire::proto::v1;
@@ -33,7 +33,7 @@ impl Client {
     /// Sets one value of the balance policy, such as `dead_after` to `5m`. Returns whether it changed.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT`, or `FAILED_PRECONDITION` below cluster version 0.3.
+    /// `INVALID_ARGUMENT`.
     /// Unknown if a response was lost.
     pub async fn set_balance_policy(&self, name: &str, value: &str, actor: &str) -> Result<bool, Error> {
         let call = self.change_as(actor, |endpoint, request_id, actor, timeout_ms| async move {

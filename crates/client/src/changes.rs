@@ -1,4 +1,4 @@
-//! Reads every version between two timestamps. Needs cluster version 0.3.
+//! Reads every version between two timestamps.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Holds, which keep old snapshots readable. They need cluster version 0.3.
+//! Holds, which keep old snapshots readable.
 
 use std::time::Duration;
 
@@ -96,8 +96,8 @@ impl Client {
     /// Creates or replaces a hold on the snapshot at `at`, or on the current one, in all keyspaces.
     ///
     /// # Errors
-    /// `SNAPSHOT_TOO_OLD`, `TIMESTAMP_IN_FUTURE`, `INVALID_ARGUMENT`, or `FAILED_PRECONDITION` below version 0.3
-    /// and at the limit on holds. Unknown if a response was lost.
+    /// `SNAPSHOT_TOO_OLD`, `TIMESTAMP_IN_FUTURE`, `INVALID_ARGUMENT`, or `FAILED_PRECONDITION` at the limit on holds.
+    /// Unknown if a response was lost.
     pub async fn set_hold(
         &self,
         name: &str,
@@ -108,8 +108,8 @@ impl Client {
         self.set_hold_in(&[], name, at, lease, actor).await
     }
 
-    /// Like [`Client::set_hold`], but lets the garbage of other keyspaces go. The hold still covers all below cluster
-    /// version 0.7, or if `keyspaces` is empty, or has `default` or one whose adoption is not complete.
+    /// Like [`Client::set_hold`], but lets the garbage of other keyspaces go. The hold still covers all if
+    /// `keyspaces` is empty, or has `default` or one whose adoption is not complete.
     ///
     /// # Errors
     /// As for [`Client::set_hold`], and `FAILED_PRECONDITION` if a keyspace does not exist.
@@ -187,7 +187,7 @@ impl Client {
     /// Lists the current holds.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` below cluster version 0.3. Always definite.
+    /// Always definite.
     pub async fn holds(&self) -> Result<Holds, Error> {
         let call = self.read_any_node(|node, timeout_ms| async move {
             node.history().list_holds(v1::ListHoldsRequest { timeout_ms }).await

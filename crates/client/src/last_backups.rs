@@ -1,4 +1,4 @@
-//! The cluster's record of the last backup in each repository, for monitoring. It needs cluster version 0.5.
+//! The cluster's record of the last backup in each repository, for monitoring.
 
 use std::time::Duration;
 

@@ -21,10 +21,9 @@
 //!
 //! # What an error means
 //!
-//! Every error is an [`Error`] with a [`Reason`] and a [`Certainty`]. *Definite* means the operation did
-//! not apply and never will. *Unknown* means it may have applied or may still apply. Unknown is sticky: after one
-//! attempt of a write gets no response, only a result from Raft apply makes the outcome definite. A later refusal does
-//! not.
+//! Every error is an [`Error`] with a [`Reason`] and a [`Certainty`]. *Definite* means the operation did not apply and
+//! never will. *Unknown* means it may have applied or may still apply. Unknown is sticky: after one attempt of a write
+//! gets no response, only a result from Raft apply makes the outcome definite. A later refusal does not.
 //!
 //! Where a reason has several causes, [`Error::detail`] gives a [`Detail`]. Never decide on the message.
 //!

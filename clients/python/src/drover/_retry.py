@@ -43,7 +43,7 @@ class Failure:
     bad_endpoint: bool = False
     """Waiting will not help, but another endpoint may."""
     detail: str | None = None
-    """One of the details in docs/reference/errors.md, or `UNIMPLEMENTED` if the node lacks the call."""
+    """One of the details in docs/reference/errors.md."""
     lost_majority: str | None = None
     """Describes the majority that the node does not reach, if that is the cause."""
     successor: str = ""

@@ -2,7 +2,7 @@
 
 import math
 import time
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
 from ._discovery import Discovery
 from ._errors import DefiniteError, DroverError, UnknownOutcomeError
@@ -74,11 +74,7 @@ class Session:
             options.timeout_ms = max(1, int(timeout * 1000))
             if isinstance(request, kv.TxnCommitRequest):
                 request.attempt += 1
-            result = await self.pool.send(node, method, request, response, timeout)
-            if isinstance(result, Failure) and isinstance(request, Atomic) and result.detail == "UNIMPLEMENTED":
-                # While one node is too old, the others refuse as well.
-                return replace(result, bad_endpoint=False)
-            return result
+            return await self.pool.send(node, method, request, response, timeout)
 
         slow = size > _LARGE_BYTES or isinstance(request, txn.ReserveRequest)
         is_write = isinstance(request, (_Write, kv.TxnCommitRequest))

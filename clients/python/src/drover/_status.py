@@ -1,7 +1,5 @@
 """Converts a gRPC status to a `Failure`. The outcome is unknown unless the status proves otherwise."""
 
-import re
-from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
@@ -55,8 +53,8 @@ def to_failure(address: str, status: RpcStatus) -> Failure:
     code, message = status.code, status.message
     if info := _error_info(status.details):
         delay_ms = info.metadata.get("retry_after_ms", "")
-        fields = info.metadata if "detail" in info.metadata else _detail_in_text(info.reason, message)
-        detail = fields.get("detail")
+        detail = info.metadata.get("detail")
+        numbers = map(info.metadata.get, _MAJORITY_FIELDS)
         return Failure(
             info.reason,
             message,
@@ -65,11 +63,11 @@ def to_failure(address: str, status: RpcStatus) -> Failure:
             bad_endpoint=info.reason == "WRONG_CLUSTER",
             successor=status.successor,
             detail=detail,
-            lost_majority=_NO_MAJORITY.format(*map(fields.get, _MAJORITY_FIELDS)) if detail == "NO_MAJORITY" else None,
+            lost_majority=_NO_MAJORITY.format(*numbers) if detail == "NO_MAJORITY" else None,
         )
     if code == grpc.StatusCode.UNIMPLEMENTED:
         message = f"{address} lacks this call; check its port and version"
-        return Failure("FAILED_PRECONDITION", message, bad_endpoint=True, detail="UNIMPLEMENTED")
+        return Failure("FAILED_PRECONDITION", message, bad_endpoint=True)
     if code == grpc.StatusCode.UNAVAILABLE and message.startswith(_NOT_CONNECTED):
         if any(text in message for text in _BAD_TLS):
             message = f"TLS with {address} failed; check both certificates, the CA and that it uses TLS: {message}"
@@ -79,17 +77,6 @@ def to_failure(address: str, status: RpcStatus) -> Failure:
         return Failure("UNAVAILABLE", f"{address}: {message}")
     reason = "TIMEOUT" if code == grpc.StatusCode.DEADLINE_EXCEEDED else "UNAVAILABLE"
     return Failure(reason, f"{address}: {message}", unknown=True)
-
-
-def _detail_in_text(reason: str, message: str) -> Mapping[str, str]:
-    """Recovers the fields of a detail from the message of a node before 0.6, which sends none."""
-    if reason == "DISK_FULL" and "is over its quota" in message:
-        return {"detail": "OVER_QUOTA"}
-    if reason == "FAILED_PRECONDITION" and message.startswith("atomic operations need"):
-        return {"detail": "ATOMICS_UNSUPPORTED"}
-    if found := re.search(_NO_MAJORITY.replace("{}", r"(\d+)"), message):
-        return dict(zip(_MAJORITY_FIELDS, found.groups(), strict=True), detail="NO_MAJORITY")
-    return {}
 
 
 def _error_info(details: bytes) -> ErrorInfo | None:

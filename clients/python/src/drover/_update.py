@@ -1,17 +1,12 @@
 """Read-modify-write of one key, as the body of a transaction. A compare-and-set could not keep the expiry exactly."""
 
-import re
 from collections.abc import Awaitable, Callable
 
-from ._errors import DefiniteError
 from ._transaction import Transaction
-from ._types import Data, Duration, Edit, Entry, Put, awaited, to_bytes
+from ._types import Data, Edit, Entry, Put, awaited, to_bytes
 
 Edited = Data | Put | Edit
 Editor = Callable[[Entry | None], Awaitable[Edited] | Edited]
-
-_COUNTER = re.compile(rb"([+-]?)0*([0-9]{1,19})")
-INT64 = range(-(2**63), 2**63)
 
 
 async def update(txn: Transaction, key: Data, edit: Editor) -> bytes | None:
@@ -34,31 +29,6 @@ async def update(txn: Transaction, key: Data, edit: Editor) -> bytes | None:
                 )
             _put_keeping_expiry(txn, key, value, entry)
     return to_bytes(value)
-
-
-async def increment(txn: Transaction, key: Data, by: int, ttl: Duration | None) -> int:
-    entry = await txn.get_entry(key)
-    if entry is None:
-        txn.put(key, str(by), ttl=ttl)
-        return by
-    match = _COUNTER.fullmatch(entry.value)
-    if not match or (count := int(match[1] + match[2])) not in INT64:
-        message = f"the value of {entry.key!r} is not a decimal 64-bit integer; nothing was changed"
-        raise DefiniteError("FAILED_PRECONDITION", message)
-    if count + by not in INT64:
-        raise DefiniteError("FAILED_PRECONDITION", f"adding {by} to {entry.key!r} would overflow; nothing was changed")
-    _put_keeping_expiry(txn, key, str(count + by), entry)
-    return count + by
-
-
-async def append(txn: Transaction, key: bytes, value: bytes, ttl: Duration | None) -> int:
-    return len(await update(txn, key, lambda entry: entry.value + value if entry else Put(value, ttl)) or b"")
-
-
-async def swap(txn: Transaction, key: bytes, value: bytes, ttl: Duration | None) -> bytes | None:
-    previous = await txn.get(key)
-    txn.put(key, value, ttl=ttl)
-    return previous
 
 
 def _put_keeping_expiry(txn: Transaction, key: Data, value: Data, entry: Entry | None) -> None:

@@ -1,4 +1,4 @@
-//! Access keys, for S3, DynamoDB and SQS. They need cluster version 0.5.
+//! Access keys, for S3, DynamoDB and SQS.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Users, roles and tokens. Changes need role `admin` and cluster version 0.3.
+//! Users, roles and tokens. Changes need role `admin`.
 //!
 //! A user has roles, a custom role has [`Grant`]s, and a token stands for one user. These calls read and edit those
 //! records in the catalog. The nodes enforce them; the client checks no rights.
@@ -136,7 +136,7 @@ impl Client {
     /// Like [`Client::create_token`], for a token that lasts until it is revoked. Its expiry reads as the year 2200.
     ///
     /// # Errors
-    /// Also `FAILED_PRECONDITION` below cluster version 0.5.
+    /// See [`Client::create_token`].
     pub async fn create_permanent_token(&self, user: &str) -> Result<NewToken, Error> {
         self.issue_token(user, None).await
     }
@@ -155,7 +155,7 @@ impl Client {
     /// Makes a token last for at least `ttl` from now, or else until it is revoked. Returns false if it already did.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` if the token is unknown or has expired, and below cluster version 0.5. Unknown if a response
+    /// `FAILED_PRECONDITION` if the token is unknown or has expired. Unknown if a response
     /// was lost.
     pub async fn extend_token(&self, id: &str, ttl: Option<Duration>) -> Result<bool, Error> {
         let (ttl_ms, never_expires, request_id) = (ttl.map_or(0, millis), ttl.is_none(), request_id());
@@ -200,7 +200,7 @@ impl Client {
         Ok(self.list_access().await?.encode_to_vec().into())
     }
 
-    /// Like [`Client::export_access`], with the hashes of the tokens. Needs cluster version 0.5.
+    /// Like [`Client::export_access`], with the hashes of the tokens.
     ///
     /// # Errors
     /// Always definite.

@@ -130,7 +130,7 @@ impl Client {
     /// Sets whether [`Client::create_keyspace`] adopts a prefix by default. Existing keyspaces stay where they are.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` below cluster version 0.3. Unknown if a response was lost.
+    /// Unknown if a response was lost.
     pub async fn set_keyspace_policy(&self, adopt: bool, actor: &str) -> Result<KeyspacesStatus, Error> {
         let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
             let request = v1::SetKeyspacePolicyRequest { adopt, request_id, actor, timeout_ms };

@@ -1,4 +1,4 @@
-//! Keyspaces: named, isolated sets of keys. They need cluster version 0.3.
+//! Keyspaces: named, isolated sets of keys.
 //!
 //! A request carries its keyspace's id, and the nodes translate its keys. The client computes route keys only to pick
 //! a leader, so a stale location costs a hop and never changes a result.
@@ -28,7 +28,7 @@ impl Client {
     /// connections. If the keyspace is dropped, the client's requests fail, even after the name is used again.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for an invalid name, `FAILED_PRECONDITION` for an unknown one or below cluster version 0.3.
+    /// `INVALID_ARGUMENT` for an invalid name, `FAILED_PRECONDITION` for an unknown one.
     /// Definite.
     pub async fn keyspace(&self, name: &str) -> Result<Client, Error> {
         if name == DEFAULT_KEYSPACE {

@@ -9,8 +9,8 @@ impl Client {
     /// Limits a keyspace's live keys and values to `bytes`, or removes the limit. Above it, new data gets `DISK_FULL`.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for zero bytes or for `default`. `FAILED_PRECONDITION` for an unknown name, or below cluster
-    /// version 0.5. It is safe to repeat after an unknown outcome.
+    /// `INVALID_ARGUMENT` for zero bytes or for `default`. `FAILED_PRECONDITION` for an unknown name.
+    /// It is safe to repeat after an unknown outcome.
     pub async fn set_keyspace_quota(&self, name: &str, bytes: Option<u64>, actor: &str) -> Result<Keyspace, Error> {
         let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
             let request = v1::SetKeyspaceQuotaRequest { name: name.to_owned(), bytes, request_id, actor, timeout_ms };

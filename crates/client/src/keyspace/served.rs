@@ -1,4 +1,4 @@
-//! Manages the keyspaces that another protocol's port serves. They need cluster version 0.4.
+//! Manages the keyspaces that another protocol's port serves.
 
 use std::time::Duration;
 

@@ -55,8 +55,8 @@ impl Client {
     /// outlasts outages. If the call is cancelled, a lock that it was acquiring is released.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` if the key has a value that is not a lock, or if the caller has to wait below cluster
-    /// version 0.3. `INVALID_ARGUMENT` for the TTL. After an unknown outcome, the lock may be blocked for one TTL.
+    /// `FAILED_PRECONDITION` if the key has a value that is not a lock. `INVALID_ARGUMENT` for the TTL.
+    /// After an unknown outcome, the lock may be blocked for one TTL.
     pub async fn lock_with(&self, name: impl Into<Bytes>, options: LockOptions) -> Result<Option<LockGuard>, Error> {
         options.validate()?;
         self.acquire(name.into(), options).await

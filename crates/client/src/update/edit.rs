@@ -9,7 +9,7 @@ use drover_types::{Error, Reason, Versioned};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Edit {
-    /// Writes a value that expires when the current one would have. Keeping an expiry needs cluster version 0.3.
+    /// Writes a value that expires when the current one would have.
     Put(Bytes),
     /// Writes a value that expires this long after the commit, or never.
     PutTtl(Bytes, Option<Duration>),

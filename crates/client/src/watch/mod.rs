@@ -1,4 +1,4 @@
-//! Watches: ordered streams of the changes to a range. They need cluster version 0.3.
+//! Watches: ordered streams of the changes to a range.
 //!
 //! ```text
 //! Watch ── initial scan, Expiries (pure)
@@ -63,8 +63,7 @@ impl Client {
     /// Starts a watch, and returns once a node has accepted it. It reports every write that starts after that.
     ///
     /// # Errors
-    /// `TIMESTAMP_IN_FUTURE`, `SNAPSHOT_TOO_OLD`, `OVERLOADED` at the limit on watchers, or `FAILED_PRECONDITION` below
-    /// cluster version 0.3. Always definite.
+    /// `TIMESTAMP_IN_FUTURE`, `SNAPSHOT_TOO_OLD`, or `OVERLOADED` at the limit on watchers. Always definite.
     pub async fn watch(&self, query: impl Into<WatchQuery>) -> Result<Watch, Error> {
         let query = query.into();
         if query.after == Some(Timestamp::ZERO) {

@@ -24,7 +24,7 @@ const RECENT_JOBS: usize = 100;
 /// A cluster's status and what follows from it.
 pub struct Report {
     pub status: ClusterStatus,
-    /// `None` if the catalog did not respond, or no node runs release 0.3.
+    /// `None` if the catalog did not respond.
     pub policy: Option<BalancePolicy>,
     /// `None` if the catalog did not respond.
     pub history: Option<History>,

@@ -45,7 +45,7 @@ pub async fn run(global: &Global, key: Bytes, args: Args, output: &mut Output) -
         && history.printed == 0
         && let Err(error) = history.of_object(args.item).await
     {
-        // A detached keyspace and a node of release 0.4 have only rows.
+        // A detached keyspace has only rows.
         let has_no_view = |error: &Error| error.reason == Reason::FailedPrecondition && !error.is_denial();
         if !(is_key && history.printed == 0 && error.downcast_ref().is_some_and(has_no_view)) {
             return Err(error);

@@ -2,33 +2,25 @@
 
 use std::time::Duration;
 
-use drover_client::{Client, DEFAULT_KEYSPACE, Reason};
+use drover_client::{Client, DEFAULT_KEYSPACE};
 
 use crate::cluster::{is_temporary, retry};
 use crate::format::checksum;
 use crate::{BackupJob, Connection, Id, Result, Runner};
 
 impl Runner {
-    /// Records a complete backup in the cluster, with the `period` of its schedule if it has one. Without a `label`, it
-    /// does nothing if the cluster's version is too low for such records.
+    /// Records a complete backup in the cluster, with the `period` of its schedule if it has one.
     pub async fn announce(&self, job: &BackupJob, label: Option<&str>, period: Option<Duration>) -> Result<()> {
         let Some(Connection { client, .. }) = self.cluster.connection() else { return Ok(()) };
         let inherited = if label.is_none() && period.is_none() { self.series_label(client, job).await? } else { None };
         let chosen = label.map(str::to_owned).or(inherited).unwrap_or_else(|| self.default_label(job));
         let id = job.id.to_string();
-        match retry!(client.record_backup(&chosen, &id, job.at, period, scope(job))) {
-            Ok(()) => Ok(()),
-            Err(error) if error.reason == Reason::FailedPrecondition && !error.is_denial() && label.is_none() => Ok(()),
-            Err(error) => Err(error.into()),
-        }
+        Ok(retry!(client.record_backup(&chosen, &id, job.at, period, scope(job)))?)
     }
 
     /// The label of an earlier backup in the series. Under another, a backup by hand would raise an alert of its own.
     async fn series_label(&self, client: &Client, job: &BackupJob) -> Result<Option<String>> {
-        let mut records = match retry!(client.last_backups()) {
-            Err(error) if error.reason == Reason::FailedPrecondition && !error.is_denial() => return Ok(None),
-            records => records?,
-        };
+        let mut records = retry!(client.last_backups())?;
         let catalog = self.repository.catalog().await?;
         let is_in_series = |id: Id| catalog.backup(&id).is_ok_and(|backup| backup.job.same_series(job));
         records.retain(|last| last.id.parse().is_ok_and(is_in_series));

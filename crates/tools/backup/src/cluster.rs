@@ -94,7 +94,6 @@ pub trait Cluster: Send + Sync {
     async fn now(&self) -> Result<Timestamp, Error>;
     /// The starts of the routes, ascending.
     async fn route_starts(&self) -> Result<Vec<Bytes>, Error>;
-    /// Fails below cluster version 0.3.
     async fn holds(&self) -> Result<Holds, Error>;
     /// Returns the hold's timestamp, which is a new one unless `at` is set.
     async fn set_hold(&self, name: &str, at: Option<Timestamp>, lease: Duration) -> Result<Timestamp, Error>;
@@ -136,13 +135,9 @@ pub trait Cluster: Send + Sync {
         let message = format!("this cluster cannot restore the served keyspace {}", keyspace.name);
         Err(Error::definite(Reason::FailedPrecondition, message))
     }
-    /// The cluster version, or `None` if the cluster does not tell it to this caller. That is the default.
+    /// The cluster version, or `None` if it is not known. That is the default.
     async fn version(&self) -> Result<Option<Version>, Error> {
         Ok(None)
-    }
-    /// Whether a revert may write hidden markers. Needs only read access to `range`. The default is that it may not.
-    async fn hides_revert_markers(&self, _range: &Interval) -> Result<bool, Error> {
-        Ok(false)
     }
     /// One row for each key, without a value if the key is absent. The default refuses.
     async fn get(&self, _keys: &[Bytes], _at: Timestamp) -> Result<Vec<Row>, Error> {
@@ -380,14 +375,6 @@ impl Cluster for Connection {
         commit(transaction, rows).await
     }
 
-    async fn hides_revert_markers(&self, range: &Interval) -> Result<bool, Error> {
-        let now = self.now().await?;
-        let mut query = ChangesQuery::new(range.clone(), now, now);
-        query.with_revert_markers = true;
-        let mut changes = self.client.changes(query);
-        Ok(retry!(changes.next_page())?.is_some_and(|page| page.hides_revert_markers))
-    }
-
     async fn get(&self, keys: &[Bytes], at: Timestamp) -> Result<Vec<Row>, Error> {
         let found = retry!(self.client.batch_get(keys.to_vec(), Some(at)))?;
         let rows = keys.iter().cloned().zip(found.versions).map(|(key, version)| match version {
@@ -461,11 +448,7 @@ impl Cluster for Connection {
     }
 
     async fn version(&self) -> Result<Option<Version>, Error> {
-        let version = match retry!(self.client.cluster_version(&self.actor)) {
-            // Release 0.4 requires the monitor role, which its backups did not need.
-            Err(error) if error.is_permission_denied() => None,
-            version => version?,
-        };
+        let version = retry!(self.client.cluster_version(&self.actor))?;
         Ok(version.map(|version| Version::new(version.major as u16, version.minor as u16)))
     }
 }

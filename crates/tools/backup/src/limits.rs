@@ -50,7 +50,7 @@ impl Connection {
             if error.reason != Reason::FailedPrecondition || error.is_denial() {
                 return Err(error.into());
             }
-            // The cluster lacks the keyspace, or its version is too low.
+            // The cluster lacks the keyspace.
             let why = error.message.split(';').next().unwrap_or_default();
             warnings.push(format!("the quota of keyspace {name}, {bytes} bytes, was not restored: {why}"));
         }

@@ -126,8 +126,8 @@ impl Patcher {
             let (outcome, is_due) = self.rules.decide(edit, later, with_markers);
             tally.add(outcome, &edit.wanted.key);
             rows.extend(is_due.then(|| self.rules.row(edit).clone()));
-            if let (Some(markers @ Markers { form: Some(form), .. }), None) = (&self.markers, later.marker) {
-                let key = markers.of(&edit.wanted.key, *form);
+            if let (Some(markers @ Markers { is_writing: true, .. }), None) = (&self.markers, later.marker) {
+                let key = markers.of(&edit.wanted.key, Form::Hidden);
                 rows.push(Row { key, commit_ts: snapshot, value: None, expire_at: None });
             }
         }

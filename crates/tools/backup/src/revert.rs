@@ -121,9 +121,7 @@ impl Revert {
         let rules = Rules { existing: self.existing, cutoff: self.until, began, undo: self.undo };
         let read = Read::new(self.range.clone(), self.until, Some(self.to));
         let mut markers = Markers::new(began, self.refused.clone());
-        if !dry_run && !self.undo {
-            markers.form = Some(markers.choose_form(&*self.cluster, &self.range).await?);
-        }
+        markers.is_writing = !dry_run && !self.undo;
         let patcher = Arc::new(Patcher { cluster: Arc::clone(&self.cluster), rules, markers: Some(markers), dry_run });
         let (mut pages, mut last) = (self.cluster.read(read), None);
         let (mut tasks, mut tally) = (JoinSet::<Result<Tally>>::new(), Tally::default());
@@ -145,7 +143,7 @@ impl Revert {
         if self.undo && !is_recorded && tally.written() == 0 && tally.count(Outcome::Newer) > 0 {
             refuse!(
                 "keys of this range were written after --until, but none has a record of revert {began}; nothing was \
-                 changed; check the id and the range, or if release 0.4 made the revert, undo it with that release"
+                 changed; check the id and the range"
             );
         }
         Ok(tally)

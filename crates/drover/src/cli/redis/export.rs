@@ -95,8 +95,10 @@ async fn prepare(global: &Global, source: Endpoint, target: Endpoint) -> anyhow:
     warn_of_notifications(&mut source, &mut target).await;
     let limit = target.setting("proto-max-bulk-len").await;
     let value_bytes = limit.and_then(|limit| limit.parse().ok()).unwrap_or(DEFAULT_VALUE_BYTES);
+    let first =
+        from.get("drover_keyspace").context("the source does not name its keyspace; upgrade it to release 0.7")?;
     // The watches start before the first key is read.
-    let watch = async || Writes::watch(cluster.clone(), from.get("drover_keyspace").cloned()).await;
+    let watch = async || Writes::watch(cluster.clone(), first.clone()).await;
     let writes = retry(is_temporary, watch).await?;
     let bar = ProgressBar::new(0).with_finish(ProgressFinish::AndClear);
     let databases = list_databases(&mut source, &bar).await?;

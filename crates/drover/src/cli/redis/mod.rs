@@ -152,9 +152,6 @@ async fn check_servers(
         }
     }
     target.select(0);
-    if args.follow && !target.has_groups().await? {
-        return Err(refusal("--follow needs cluster version 0.5; finish the upgrade"));
-    }
     Ok((from, skew_ms))
 }
 

@@ -20,7 +20,6 @@ const LAST_EXPIRY_MS: i64 = 70_000_000_000_000;
 /// A collection with more elements is patched while it changes, instead of being copied again.
 const SMALL_ELEMENTS: i64 = 256;
 const MAX_NAME_BYTES: usize = 64 << 10;
-const NO_GROUPS: &str = "its consumer groups, which need cluster version 0.5";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Pass {
@@ -126,21 +125,13 @@ impl Copier {
         self.skipped.extend(skipped.filter(Key::exists).map(|key| (db, key.name)));
         keys.retain(|key| key.exists() || matches!(pass, Pass::Copy | Pass::Patch | Pass::Count));
         let findings = match pass {
-            Pass::Survey => self.survey(&keys).await?,
+            Pass::Survey => foreign(&keys),
             Pass::Measure => self.measure(&keys).await?,
             Pass::Copy | Pass::Patch => self.copy(pass, db, &keys).await?,
             Pass::Verify => self.verify(&keys).await?,
             Pass::Count => self.extra(&keys).await?,
         };
         Ok((keys.len(), findings))
-    }
-
-    async fn survey(&mut self, keys: &[Key]) -> Result<Findings> {
-        let (mut findings, grouped) = (foreign(keys), with_groups(&mut self.source, keys).await?);
-        if !grouped.is_empty() && !self.target.has_groups().await? {
-            findings.extend(grouped.into_iter().map(|name| (name, NO_GROUPS.to_owned())));
-        }
-        Ok(findings)
     }
 
     async fn measure(&mut self, keys: &[Key]) -> Result<Findings> {
@@ -152,8 +143,7 @@ impl Copier {
             findings.extend(large.map(|reader| (reader.key.name.clone(), TOO_LARGE.to_owned())));
         }
         for key in keys.iter().filter(|key| key.kind == "string" && key.name.len() <= MAX_NAME_BYTES) {
-            // Pages need the same cluster version as groups.
-            if findings.contains_key(&key.name) && self.target.endpoint.is_drover() && self.target.has_groups().await? {
+            if findings.contains_key(&key.name) && self.target.endpoint.is_drover() {
                 findings.remove(&key.name);
                 let name = show_key(&key.name);
                 self.warn(&format!("key {name} is copied as a bitmap; SET cannot write more than limits.value_bytes"));
@@ -165,9 +155,6 @@ impl Copier {
     /// The keys that are written one at a time, by a patch.
     async fn keys_to_patch(&mut self, pass: Pass, keys: &[Key]) -> Result<BTreeSet<Bytes>> {
         let mut names = with_groups(&mut self.source, keys).await?;
-        if !names.is_empty() && !self.target.has_groups().await? {
-            names.clear();
-        }
         let collections = keys.iter().filter(|key| pass == Pass::Patch && key.kind != "string").filter_map(Reader::new);
         let summaries: Vec<_> = collections.clone().map(|reader| reader.summary()).collect();
         for (reader, summary) in collections.zip(self.source.read(&summaries).await?) {
@@ -253,7 +240,7 @@ impl Copier {
         }
         let grouped = &with_groups(&mut self.source, keys).await? | &with_groups(&mut self.target, keys).await?;
         for key in keys.iter().filter(|key| grouped.contains(&key.name)) {
-            if !findings.contains_key(&key.name) && self.target.has_groups().await? {
+            if !findings.contains_key(&key.name) {
                 match Box::pin(self.patch(key).compare_groups()).await {
                     Ok(()) => {}
                     Err(Stop::Failed(error)) => return Err(error),

@@ -50,7 +50,6 @@ pub struct Server {
     /// Before Redis 7.0, an expiry is the sum of two readings.
     pub has_exact_expiry: bool,
     pub timeout: Duration,
-    has_groups: Option<bool>,
     db: u32,
     /// With the database that it has selected.
     client: Option<(Client, u32)>,
@@ -59,8 +58,7 @@ pub struct Server {
 impl Server {
     /// This does not retry, so a wrong argument fails at once.
     pub async fn connect(endpoint: Endpoint, timeout: Duration) -> Result<Self> {
-        let has_groups = (!endpoint.is_drover()).then_some(true);
-        let mut server = Self { endpoint, has_exact_expiry: false, timeout, has_groups, db: 0, client: None };
+        let mut server = Self { endpoint, has_exact_expiry: false, timeout, db: 0, client: None };
         let replies = server.pipeline(&[words(["PEXPIRETIME", "key"])]).await?;
         server.has_exact_expiry = matches!(replies[..], [Reply::Integer(_)]);
         Ok(server)
@@ -113,23 +111,6 @@ impl Server {
             Some(error) => Err(self.refused(&error)),
         };
         replies.into_iter().map(check).collect()
-    }
-
-    /// Whether the target can store consumer groups. It tries one in a transaction that leaves nothing behind.
-    pub async fn has_groups(&mut self) -> Result<bool> {
-        if let Some(known) = self.has_groups {
-            return Ok(known);
-        }
-        let name = format!("drover-import-{:x}", rand::random::<u128>());
-        let lines = ["MULTI", &format!("XGROUP CREATE {name} g $ MKSTREAM"), &format!("DEL {name}"), "EXEC"];
-        let replies = self.exchange(&lines.map(|line| words(line.split(' ')))).await?;
-        let error = replies.iter().chain(items(&replies[3]).unwrap_or_default()).find_map(reply::error);
-        match error {
-            Some(error) if !error.contains("unknown command") && !error.contains("cluster version") => {
-                Err(self.refused(&error))
-            }
-            _ => Ok(*self.has_groups.insert(error.is_none())),
-        }
     }
 
     /// Like [`Server::pipeline`], but fails for any error.

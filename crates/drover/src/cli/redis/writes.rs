@@ -26,14 +26,14 @@ const RESTORED: u16 = 1;
 
 pub struct Writes {
     cluster: Client,
-    /// The keyspace of database 0. Release 0.5 does not report it, and then all Redis keyspaces are watched.
-    first: Option<String>,
+    /// The keyspace of database 0.
+    first: String,
     watches: BTreeMap<String, Watch>,
 }
 
 impl Writes {
     /// Fails temporarily while a popped element may return, because no command shows it.
-    pub async fn watch(cluster: Client, first: Option<String>) -> Result<Self> {
+    pub async fn watch(cluster: Client, first: String) -> Result<Self> {
         let mut writes = Self { cluster, first, watches: BTreeMap::new() };
         for name in writes.keyspaces().await? {
             let query = WatchQuery::new(REDIS.rows(&Interval::all())).previous();
@@ -82,9 +82,8 @@ impl Writes {
         let mut names = Vec::new();
         for keyspace in self.cluster.keyspaces(false).await?.keyspaces {
             let name = keyspace.name;
-            let is_database =
-                |first: &String| name == *first || DATABASES.skip(1).any(|db| name == format!("{first}-{db}"));
-            match keyspace.served.filter(|one| one.protocol == REDIS.name && self.first.iter().all(is_database)) {
+            let is_database = name == self.first || DATABASES.skip(1).any(|db| name == format!("{}-{db}", self.first));
+            match keyspace.served.filter(|one| one.protocol == REDIS.name && is_database) {
                 Some(served) if served.attached => names.push(name),
                 Some(_) => return Err(refusal(format!("keyspace {name} is detached; attach or drop it"))),
                 None => {}

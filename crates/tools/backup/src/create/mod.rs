@@ -23,7 +23,6 @@ use crate::error::refuse;
 use crate::format::bounds::BoundsKey;
 use crate::format::fact::Fact;
 use crate::format::manifest::Manifest;
-use crate::format::served::VERSION_RECORDED_SINCE;
 use crate::plan::create as plan;
 use crate::{Backup, BackupJob, Catalog, Damage, Error, Id, Read, Result, Runner, Settings, State, Status, Summary};
 
@@ -144,7 +143,7 @@ impl Runner {
                 keyspace.splits = plan::splits(&job.range, cluster.route_starts().await?);
             }
             if let Some(served) = &mut keyspace.served {
-                served.cluster_version = version.filter(|version| *version >= VERSION_RECORDED_SINCE);
+                served.cluster_version = version;
                 if served.revisions.is_none() {
                     served.restored_at = self.restore_mark(&keyspace.name).await?.map(|mark| mark.commit_ts);
                 }

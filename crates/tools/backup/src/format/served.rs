@@ -8,9 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use super::text;
 
-/// Earlier releases refuse a repository that records a cluster version.
-pub const VERSION_RECORDED_SINCE: Version = Version::new(0, 5);
-
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Served {

@@ -88,7 +88,7 @@ impl ServedPiece {
              upgrade its nodes and run `drover compat unfreeze`, or restore a backup from before the source's upgrade, \
              or only other keyspaces with --keyspace",
             self.target.name,
-            cluster.map_or("not known to this user".to_owned(), |version| version.to_string())
+            cluster.map_or("not known".to_owned(), |version| version.to_string())
         )
     }
 

@@ -287,10 +287,6 @@ impl Cluster for Model {
         self.call(|data| data.keyspaces.clone()).await
     }
 
-    async fn hides_revert_markers(&self, _: &Interval) -> Result<bool, Error> {
-        Ok(self.data().version.is_none_or(|version| version >= Version::new(0, 6)))
-    }
-
     async fn version(&self) -> Result<Option<Version>, Error> {
         Ok(self.data().version)
     }

@@ -133,11 +133,10 @@ async fn a_restore_in_place_never_touches_a_database() {
 
 #[tokio::test]
 async fn a_chain_through_an_upgrade_restores_into_an_older_cluster_only_up_to_the_last_backup_before() {
-    let (world, [old, new]) = (World::default(), ["0.4", "0.5"].map(|version| version.parse().ok()));
+    let (world, [old, new]) = (World::default(), ["0.7", "0.8"].map(|version| version.parse().ok()));
     serve(&world.source).await;
     world.source.data().version = old;
     let before = world.backup(full()).await;
-    assert!(!serde_json::to_string(&before).unwrap().contains("version"), "release 0.4 could not read it");
     world.source.data().version = new;
     let between = world.source.named("redis").write("a", Some("v"), None);
     world.backup(incremental()).await;
@@ -153,7 +152,7 @@ async fn a_chain_through_an_upgrade_restores_into_an_older_cluster_only_up_to_th
         let restored = world.runner(&target).await.restore(&RestoreOptions { at, ..Default::default() }).await;
         assert_eq!(target.data().keyspaces.named.is_empty(), is_refused, "{restored:?}");
         if is_refused {
-            assert_fails(restored, "need cluster version 0.5");
+            assert_fails(restored, "need cluster version 0.8");
         }
     }
 }

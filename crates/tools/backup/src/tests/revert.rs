@@ -1,4 +1,3 @@
-use drover_catalog::Version;
 use drover_types::revert_marker::{Form, RevertMarker};
 
 use super::*;
@@ -71,25 +70,22 @@ async fn a_write_at_any_step_survives_the_revert_its_resume_and_its_undo() {
 }
 
 #[tokio::test]
-async fn a_resume_keeps_listed_markers_and_an_undo_reads_both_forms() {
-    use Form::{Hidden, Listed};
-    for (first_minor, resumed, expected) in [
-        (6, Interval::all(), [Hidden; 4]),
-        (5, Interval::all(), [Listed; 4]),
-        (5, range("c", "z"), [Listed, Listed, Hidden, Hidden]),
-    ] {
-        let ((cluster, to, until), progress) = (mistake(), Progress::default());
-        let job = || revert(Arc::new(cluster.clone()), to, until);
-        for (minor, range) in [(first_minor, range("a", "c")), (6, resumed)] {
-            cluster.data().version = Some(Version::new(0, minor));
-            Revert { range, ..job() }.run(until, &progress).await.unwrap();
-        }
-        let versions: Vec<_> = cluster.data().versions(b"").collect();
-        let forms: Vec<_> = versions.iter().filter_map(|row| Some(RevertMarker::parse(&row.key)?.form)).collect();
-        assert_eq!(forms, expected);
-        job().undo(true).run(until, &progress).await.unwrap();
-        assert_eq!(cluster.rows(), cluster.rows_at(until));
-    }
+async fn a_resume_and_an_undo_read_the_listed_markers_of_an_older_release() {
+    let ((cluster, to, until), progress) = (mistake(), Progress::default());
+    let job = || revert(Arc::new(cluster.clone()), to, until);
+    // That release has reverted the first key.
+    let key = crate::markers::Markers::new(until, Vec::new()).of(b"a", Form::Listed);
+    let now = Cluster::now(&cluster).await.unwrap();
+    let mut rows = Cluster::get(&cluster, &["a".into()], to).await.unwrap();
+    rows.push(Row { key, commit_ts: now, value: None, expire_at: None });
+    Cluster::replace(&cluster, now, &rows).await.unwrap();
+
+    job().run(until, &progress).await.unwrap();
+    let versions: Vec<_> = cluster.data().versions(b"").collect();
+    let forms: Vec<_> = versions.iter().filter_map(|row| Some(RevertMarker::parse(&row.key)?.form)).collect();
+    assert_eq!(forms, [Form::Listed, Form::Hidden, Form::Hidden, Form::Hidden]);
+    job().undo(true).run(until, &progress).await.unwrap();
+    assert_eq!(cluster.rows(), cluster.rows_at(until));
 }
 
 #[tokio::test]
@@ -135,7 +131,7 @@ async fn an_undo_finds_the_writes_of_runs_with_other_ranges() {
 async fn an_undo_refuses_a_range_in_which_the_revert_has_neither_written_nor_skipped_a_key() {
     let ((cluster, to, until), progress) = (mistake(), Progress::default());
     let revert = |undo| Revert { range: Interval::point("e"), undo, ..revert(Arc::new(cluster.clone()), to, until) };
-    // A client, or release 0.4, makes the planned write.
+    // A client makes the planned write.
     cluster.write("e", None, None);
     assert_fails(revert(true).run(until, &progress).await, "none has a record");
     for undo in [false, true] {
