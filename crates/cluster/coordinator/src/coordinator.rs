@@ -211,7 +211,7 @@ impl Coordinator {
             matches!(sender, Sender::Protocol { .. }) && !writes && !matches!(request, Request::Settle { .. });
         let reads_present = sender == Sender::Native
             && (unset_read_ts(&mut request).is_some() || matches!(request, Request::LatestCommitTs { .. }));
-        let was_standby = reads_present && self.is_standby();
+        let was_fenced = reads_present && self.is_fenced();
         async move {
             let is_refused = writes && self.check_sender(sender, keyspace).is_err();
             if is_refused || needs_current_map(&self.routes().peek(), keyspace, &request) {
@@ -219,7 +219,7 @@ impl Coordinator {
                 let confirmed = Box::pin(self.confirmed_routes(deadline)).await;
                 confirmed.map_err(|error| Attempts::after(is_resent).failed_before_sending(error))?;
             }
-            if was_standby && let Some(read_ts) = unset_read_ts(&mut request) {
+            if was_fenced && let Some(read_ts) = unset_read_ts(&mut request) {
                 *read_ts = Box::pin(self.standby_snapshot(deadline)).await?;
             }
             // A future is as large as its largest branch, and every request copies it. Large branches are boxed.
@@ -257,7 +257,7 @@ impl Coordinator {
                 }
                 Request::LatestCommitTs { key, options: _ } => {
                     self.options.limits.check_key(&key)?;
-                    let whole = if was_standby { Box::pin(self.standby_snapshot(deadline)).await? } else { None };
+                    let whole = if was_fenced { Box::pin(self.standby_snapshot(deadline)).await? } else { None };
                     match self.read(keyspace, &key, PointRead::LatestCommitTs, deadline).await? {
                         ReadReply::LatestCommitTs(at) => check_latest(at, whole).map(Answer::LatestCommitTs),
                         other => Err(unexpected_response(&other)),
@@ -284,7 +284,7 @@ impl Coordinator {
             if is_protocol_read {
                 self.check_sender(sender, keyspace).map_err(Error::from).and(answer)
             } else if reads_present {
-                check_present(was_standby, self.routes().peek().keyspaces(), answer)
+                check_present(was_fenced, self.routes().peek().keyspaces(), answer)
             } else {
                 answer
             }
@@ -318,7 +318,8 @@ impl Coordinator {
         }
     }
 
-    /// Fetches a timestamp above all previously issued ones.
+    /// Fetches a timestamp above all previously issued ones. If the cluster was a standby then, or its writes were
+    /// stopped, the cached route map is at least that new afterwards.
     ///
     /// # Errors
     /// All errors are definite.
@@ -334,6 +335,9 @@ impl Coordinator {
         let at = self.timestamps.timestamps(count, deadline).await;
         let at = at.map_err(|error| self.dispatcher().explain(GroupId::DEFAULT, error))?;
         self.note_issued(at);
+        if self.timestamps.was_fenced(at) && !self.is_fenced() {
+            Box::pin(self.confirmed_routes(deadline)).await?;
+        }
         Ok(at)
     }
 

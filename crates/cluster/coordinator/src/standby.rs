@@ -1,5 +1,6 @@
 //! Chooses the snapshot that a standby's clients read. They must not read the newest rows, which may come from a partly
-//! applied backup.
+//! applied backup. A cluster whose writes are stopped gives its clients no snapshot: its successor may have newer rows,
+//! and could not tell a timestamp from after its promotion from one of its own.
 
 use std::time::Instant;
 
@@ -11,29 +12,39 @@ use drover_wire::{CatalogPart, Request};
 use crate::coordinator::Coordinator;
 
 impl Coordinator {
+    /// Whether the cached route map is that of a standby, or of a cluster whose writes are stopped.
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.routes().peek().keyspaces().standby().is_some()
+    }
+
     /// Whether the cached route map is that of a standby.
     pub(crate) fn is_standby(&self) -> bool {
-        is_standby(self.routes().peek().keyspaces())
+        self.routes().peek().keyspaces().standby().is_some_and(|fence| !fence.is_stop)
     }
 
     /// The snapshot of the last backup that was applied whole, or `None` if the newest rows may be read. A standby asks
     /// the catalog each time, so that no client goes back to an earlier backup.
     ///
     /// # Errors
-    /// If a standby has no such snapshot, or the catalog cannot be read; definite.
+    /// If a standby has no such snapshot, writes are stopped, or the catalog cannot be read; definite.
     pub async fn standby_snapshot(&self, deadline: Instant) -> Result<Option<Timestamp>, Error> {
         // A node that has just started cannot tell whether it belongs to a standby.
         if !self.routes().is_known() {
             Box::pin(self.confirmed_routes(deadline)).await?;
         }
-        if !self.is_standby() {
+        if !self.is_fenced() {
             return Ok(None);
         }
         let rows = Box::pin(self.catalog_rows(CatalogPart::Keyspaces, 1, deadline)).await?;
         let Some(CatalogRow::Registry(registry)) = rows.first() else { return Ok(None) };
+        if registry.write_stop.is_some() {
+            let message = "this cluster's writes are stopped, and another may have newer data; nothing was read; use the \
+                           cluster that replaces it, or run `drover standby resume-writes`";
+            return Err(Error::definite(Reason::FailedPrecondition, message));
+        }
         let Some(standby) = registry.standby.as_ref().filter(|standby| standby.is_active()) else {
-            // The standby was promoted, so refresh the route map first. Only the new map ends the watches, which would
-            // otherwise deliver writes that the promotion has rolled back.
+            // The fence is gone, so refresh the route map first. After a promotion, only the new map ends the watches,
+            // which would otherwise deliver writes that the promotion has rolled back.
             return Box::pin(self.confirmed_routes(deadline)).await.map(|_| None);
         };
         let (reason, why) = match (standby.progress.consistent_at, &standby.progress.backup) {
@@ -51,15 +62,26 @@ impl Coordinator {
     /// # Errors
     /// All errors are definite.
     pub async fn present(&self, deadline: Instant) -> Result<Timestamp, Error> {
-        match self.standby_snapshot(deadline).await? {
-            Some(at) => Ok(at),
-            None => self.next_timestamp(deadline).await,
+        loop {
+            if let Some(at) = self.standby_snapshot(deadline).await? {
+                return Ok(at);
+            }
+            // The node may learn of a fence only with the timestamp.
+            let at = self.next_timestamp(deadline).await?;
+            if !self.is_fenced() {
+                return Ok(at);
+            }
         }
     }
-}
 
-fn is_standby(keyspaces: &Keyspaces) -> bool {
-    keyspaces.standby().is_some_and(|fence| !fence.is_stop)
+    /// Lets a watch whose map has a fence read up to `through` only if that is within a whole backup. The node may
+    /// have chosen it, from a timestamp or a leader's hint, before it knew of the fence.
+    pub(crate) async fn check_whole(&self, through: Timestamp, deadline: Instant) -> Result<(), Error> {
+        if self.standby_snapshot(deadline).await? >= Some(through) {
+            return Ok(());
+        }
+        Err(Error::definite(Reason::Unavailable, "this standby is applying a backup; nothing was read; retry"))
+    }
 }
 
 /// Returns the `read_ts` field of a read if the client left it unset for the node to choose.
@@ -83,17 +105,17 @@ pub(crate) fn check_latest(latest: Option<Timestamp>, whole: Option<Timestamp>) 
 }
 
 /// Makes the client retry a read of the latest data if the current map, `now`, shows that the node chose an invalid
-/// snapshot. The node may have learned only during the read that it belongs to a standby, or a pending break may have
+/// snapshot. The node may have learned only during the read of a fence, or a pending break may have
 /// taken effect while the read waited.
-pub(crate) fn check_present<T>(was_standby: bool, now: &Keyspaces, answer: Result<T, Error>) -> Result<T, Error> {
+pub(crate) fn check_present<T>(was_fenced: bool, now: &Keyspaces, answer: Result<T, Error>) -> Result<T, Error> {
     let is_overtaken = match &answer {
-        Ok(_) => !was_standby && is_standby(now),
+        Ok(_) => !was_fenced && now.standby().is_some(),
         Err(error) => error.reason == Reason::SnapshotTooOld && !now.breaks().is_empty(),
     };
     if !is_overtaken {
         return answer;
     }
-    let message = "a restore, a promotion or a standby's follower has overtaken the read; nothing was changed; retry";
+    let message = "a restore, a promotion or a fence on writes has overtaken the read; nothing was changed; retry";
     Err(Error::definite(Reason::RouteFenced, message))
 }
 
@@ -120,18 +142,18 @@ mod tests {
         let one = Break { version: CatalogVersion(1), oldest: Timestamp::from_raw(9), ranges: vec![], held: vec![] };
         let promoted = Keyspaces::default().with_breaks(vec![one]);
         let (old, repeat) = (Some(Reason::SnapshotTooOld), Some(Reason::RouteFenced));
-        for (was_standby, now, failure, expected) in [
+        for (was_fenced, now, failure, expected) in [
             (false, fenced(false), None, repeat),
             (true, fenced(false), None, None),
-            (false, fenced(true), None, None),
+            (false, fenced(true), None, repeat),
             (true, promoted.clone(), None, None),
             (true, promoted.clone(), old, repeat),
             (false, promoted, old, repeat),
             (false, Keyspaces::default(), old, old),
         ] {
             let answer = failure.map_or(Ok(()), |reason| Err(Error::definite(reason, "refused")));
-            let found = check_present(was_standby, &now, answer).err().map(|error| error.reason);
-            assert_eq!(found, expected, "{was_standby} {now:?}");
+            let found = check_present(was_fenced, &now, answer).err().map(|error| error.reason);
+            assert_eq!(found, expected, "{was_fenced} {now:?}");
         }
     }
 }

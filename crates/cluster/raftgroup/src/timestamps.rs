@@ -23,6 +23,11 @@ pub trait TimestampSource: Send + Sync + 'static {
     /// The map that tells which writes need a multiple of the step. It may be stale. Without one, as below cluster
     /// version 0.5, every operation gets its own multiple.
     fn routes(&self) -> Option<Arc<RouteMap>>;
+
+    /// Whether the response that began with this timestamp, or a later one, was [fenced](Issued::is_fenced).
+    fn was_fenced(&self, _first: Timestamp) -> bool {
+        false
+    }
 }
 
 /// A shared source.

@@ -244,11 +244,12 @@ fn overloaded() -> Error {
 
 fn timestamps(result: Result<Issued, Error>) -> LinkBody {
     let step = result.as_ref().ok().map(|issued| issued.step).filter(|step| *step != Step::ONE).map(Step::get);
+    let fenced = result.as_ref().is_ok_and(|issued| issued.is_fenced);
     let body = match result {
         Ok(issued) => v1::timestamp_response::Body::First(issued.first.raw()),
         Err(error) => v1::timestamp_response::Body::Error(error_to_status_bytes(&error)),
     };
-    LinkBody::TimestampResponse(v1::TimestampResponse { body: Some(body), step })
+    LinkBody::TimestampResponse(v1::TimestampResponse { body: Some(body), step, fenced })
 }
 
 fn raft_error(error: impl ToString) -> LinkBody {

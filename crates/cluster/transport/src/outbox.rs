@@ -201,6 +201,7 @@ mod tests {
     fn message(id: u64, bytes: usize) -> v1::LinkMessage {
         let body = v1::link_message::Body::TimestampResponse(v1::TimestampResponse {
             step: None,
+            fenced: false,
             body: Some(v1::timestamp_response::Body::Error(Bytes::from(vec![7; bytes]))),
         });
         v1::LinkMessage { id, body: Some(body) }

@@ -287,10 +287,10 @@ impl PeerPool {
     ) -> Result<Issued, Error> {
         let request = LinkBody::TimestampRequest(v1::TimestampRequest { sender: self.votes.read(), ..request });
         match self.peer(node)?.connection(deadline).await?.control.call(request, deadline).await? {
-            LinkBody::TimestampResponse(v1::TimestampResponse { body: Some(body), step }) => match body {
+            LinkBody::TimestampResponse(v1::TimestampResponse { body: Some(body), step, fenced }) => match body {
                 v1::timestamp_response::Body::First(raw) => {
                     let step = Step::new(step.unwrap_or(1)).ok_or_else(|| unexpected_response(node))?;
-                    Ok(Issued::new(Timestamp::from_raw(raw), step))
+                    Ok(Issued::new(Timestamp::from_raw(raw), step).fenced(fenced))
                 }
                 v1::timestamp_response::Body::Error(bytes) => Err(status_bytes_to_error(&bytes)),
             },

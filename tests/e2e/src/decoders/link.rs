@@ -57,6 +57,7 @@ pub(super) fn frames() -> Vec<Vec<u8>> {
         Body::TimestampRequest(v1::TimestampRequest { count: 4, pass_on: true, consecutive: true, sender: None }),
         Body::TimestampResponse(v1::TimestampResponse {
             step: None,
+            fenced: false,
             body: Some(v1::timestamp_response::Body::First(300)),
         }),
         Body::AppendOpen(v1::AppendOpen { group_id: 2, replica_id: 3 }),

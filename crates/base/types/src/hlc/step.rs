@@ -38,17 +38,25 @@ pub struct Issued {
     pub first: Timestamp,
     /// The distance from each to the next.
     pub step: Step,
+    /// Whether the cluster was a standby, or its writes were stopped, when they were issued.
+    pub is_fenced: bool,
 }
 
 impl Issued {
     /// Timestamps that start at `first` and lie `step` apart.
     pub fn new(first: Timestamp, step: Step) -> Self {
-        Self { first, step }
+        Self { first, step, is_fenced: false }
     }
 
     /// Timestamps from an oracle that has no step.
     pub fn consecutive(first: Timestamp) -> Self {
         Self::new(first, Step::ONE)
+    }
+
+    /// Sets [`Issued::is_fenced`].
+    #[must_use]
+    pub fn fenced(self, is_fenced: bool) -> Self {
+        Self { is_fenced, ..self }
     }
 
     /// The timestamps after the first `count`.

@@ -1,8 +1,8 @@
 //! Keeps `Settle` from reporting a write as unapplied if it may have gone to a cluster that this one has replaced.
 //!
 //! A backup has a write's rows but not its idempotency record, and a recovery may lose either. A `Settle` does not say
-//! when the write was sent; it has only `not_after`, which is later by an unknown amount. So a missing record proves
-//! nothing until both `not_after` and the current time are [`DOUBT_MS`] past the takeover.
+//! when the write was sent; it has only `not_after`, which is later by any amount. So a missing record never proves
+//! anything about a key that was taken over, unless the client knows that the write went to this history.
 
 use std::time::Instant;
 
@@ -10,17 +10,13 @@ use drover_catalog::CatalogRow;
 use drover_catalog::history::{Descent, Lineage};
 use drover_catalog::keyspace::Keyspaces;
 use drover_catalog::standby::Standby;
-use drover_types::{Error, GroupId, Idempotency, KeyspaceId, Reason, Timestamp, WriteKind};
+use drover_types::{Error, GroupId, Idempotency, Interval, KeyspaceId, Reason, Timestamp, WriteKind};
 use drover_wire::CatalogPart;
 
 use super::{Layout, Target, breaks};
 use crate::coordinator::Coordinator;
 use crate::dispatch::{Attempts, CallError};
 use crate::routing::{Backoff, Reader};
-
-/// Assumed upper bound on the time from a write to its `not_after`. Drover's clients set it to two minutes after the
-/// deadline.
-const DOUBT_MS: u64 = 3_600_000;
 
 impl Coordinator {
     /// Fails with an unknown outcome if this cluster has no record of the write but a predecessor may have had one.
@@ -40,9 +36,8 @@ impl Coordinator {
         let rows = self.catalog_rows(CatalogPart::Keyspaces, 1, deadline).await?;
         let Some(CatalogRow::Registry(registry)) = rows.first() else { return Ok(()) };
         if !registry.standby.as_ref().is_some_and(Standby::is_active) {
-            let by = self.next_timestamp(deadline).await?.min(idempotency.not_after);
             let routes = self.routes().current();
-            if !is_recent_takeover(&registry.lineage, routes.keyspaces(), keyspace, settle.record_key(), by) {
+            if !was_taken_over(&registry.lineage, routes.keyspaces(), keyspace, settle.record_key()) {
                 return Ok(());
             }
         }
@@ -84,40 +79,36 @@ impl Reader<'_> {
     }
 }
 
-/// Whether `key` was taken over from another history after `by` minus [`DOUBT_MS`].
-fn is_recent_takeover(lineage: &Lineage, all: &Keyspaces, keyspace: KeyspaceId, key: &[u8], by: Timestamp) -> bool {
-    // Use the maximum logical counter so that `at` matches no hold. A break exempts the exact timestamps of holds.
-    let at = Timestamp::new(by.physical().saturating_sub_ms(DOUBT_MS), u16::MAX);
-    lineage.ancestors.iter().any(|ancestor| ancestor.descent == Descent::Recovery && at < ancestor.until)
-        || breaks::check(&lineage.breaks, Some(all), all.get(keyspace.0), at, |keys| keys.contains(key)).is_err()
+/// Whether `key` was ever taken over from another history.
+fn was_taken_over(lineage: &Lineage, all: &Keyspaces, keyspace: KeyspaceId, key: &[u8]) -> bool {
+    let (named, touches) = (all.get(keyspace.0), |keys: &Interval| keys.contains(key));
+    lineage.ancestors.iter().any(|ancestor| ancestor.descent == Descent::Recovery)
+        || breaks::check(&lineage.breaks, Some(all), named, Timestamp::ZERO, touches).is_err()
 }
 
 #[cfg(test)]
 mod tests {
     use drover_catalog::history::{Break, ClusterHistory};
-    use drover_types::{CatalogVersion, ClusterId, Interval};
+    use drover_types::{CatalogVersion, ClusterId};
 
     use super::*;
 
     #[test]
-    fn a_missing_record_proves_nothing_for_an_hour_after_its_key_was_taken_over() {
-        let minute = |n: u64| Timestamp::from_raw((n * 60_000) << 16);
+    fn a_missing_record_proves_nothing_once_its_key_was_taken_over() {
+        let long_ago = Timestamp::from_raw(9);
         let doubts = |lineage: Lineage| {
-            let settles = [("a1", 99), ("a1", 159), ("a1", 161), ("b", 101)];
-            let (all, keyspace) = (Keyspaces::default(), KeyspaceId::DEFAULT);
-            settles.map(|(key, by)| is_recent_takeover(&lineage, &all, keyspace, key.as_bytes(), minute(by)))
+            [b"a", b"b"].map(|key| was_taken_over(&lineage, &Keyspaces::default(), KeyspaceId::DEFAULT, key))
         };
         let broken = |oldest, ranges| Lineage {
-            breaks: vec![Break { version: CatalogVersion(1), oldest, ranges, held: vec![minute(99)] }],
+            breaks: vec![Break { version: CatalogVersion(1), oldest, ranges, held: vec![Timestamp::from_raw(5)] }],
             ..Lineage::default()
         };
-        let ancestors = ClusterHistory::unknown(ClusterId([1; 16])).bequeath(Descent::Recovery, minute(100));
+        let ancestors = ClusterHistory::unknown(ClusterId([1; 16])).bequeath(Descent::Recovery, long_ago);
 
-        assert_eq!(doubts(Lineage::default()), [false; 4]);
-        assert_eq!(doubts(Lineage { ancestors, ..Lineage::default() }), [true, true, false, true]);
-        assert_eq!(doubts(broken(minute(100), Vec::new())), [true, true, false, true]);
-        assert_eq!(doubts(broken(Timestamp::MAX, Vec::new())), [true; 4]);
-        let restored = vec![(KeyspaceId::DEFAULT, Interval::prefix("a"))];
-        assert_eq!(doubts(broken(minute(100), restored)), [true, true, false, false]);
+        assert_eq!(doubts(Lineage::default()), [false; 2]);
+        assert_eq!(doubts(Lineage { ancestors, ..Lineage::default() }), [true; 2]);
+        assert_eq!(doubts(broken(long_ago, Vec::new())), [true; 2]);
+        assert_eq!(doubts(broken(Timestamp::MAX, Vec::new())), [true; 2]);
+        assert_eq!(doubts(broken(long_ago, vec![(KeyspaceId::DEFAULT, Interval::prefix("a"))])), [true, false]);
     }
 }

@@ -43,8 +43,8 @@ impl Sender {
         let message = match (self, fence) {
             (Self::Native | Self::Protocol { .. }, None) => return Ok(()),
             (_, Some(Fence { is_stop: true, .. })) => {
-                "this cluster's writes are stopped, and it serves only native reads; nothing was changed; use the \
-                 cluster that replaces it, or run `drover standby resume-writes`"
+                "this cluster's writes are stopped; nothing was changed; use the cluster that replaces it, \
+                 or run `drover standby resume-writes`"
             }
             (Self::Follower { epoch }, Some(fence)) if fence.epoch == epoch && !fence.is_pending => return Ok(()),
             _ if !guards::on(Guard::StandbyWritesFenced) => return Ok(()),

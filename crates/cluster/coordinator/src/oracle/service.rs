@@ -2,6 +2,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use drover_catalog::standby::STOP_SINCE;
 use drover_fsm::{Command, OracleCeiling};
 use drover_guards::{self as guards, Guard, Place};
 use drover_raftgroup::{Group, Handover, Leadership, reached};
@@ -166,7 +167,7 @@ impl Oracle {
             if let Some(issued) = self.try_issue(&leadership, count, spacing) {
                 self.stats.issued.fetch_add(u64::from(count), Ordering::Relaxed);
                 self.stats.requests.fetch_add(1, Ordering::Relaxed);
-                return Ok(issued);
+                return Ok(issued.fenced(self.is_fenced()));
             }
             // A request that waits for a poll of the clocks needs no renewal, which would only wake it again.
             if self.clock.steady_now().is_some() {
@@ -190,6 +191,12 @@ impl Oracle {
             // An early error would only make the caller retry.
             None => leadership.wait_for(deadline, std::future::pending()).await,
         }
+    }
+
+    /// Call this after issuing. If there is still no fence, the timestamps precede every write of a standby's follower.
+    fn is_fenced(&self) -> bool {
+        let catalog = self.group.fsm().catalog().borrow();
+        catalog.fence().is_some() && catalog.meta().is_some_and(|meta| meta.cluster_version >= Some(STOP_SINCE))
     }
 
     fn step(&self) -> Step {

@@ -107,9 +107,9 @@ impl Hub {
     ) -> BoxFuture<'_, Result<Watcher, Error>> {
         async move {
             let routes = self.coordinator.routes_for(spec.keyspace, deadline).await?;
-            let now = match self.coordinator.standby_snapshot(deadline).await? {
-                Some(whole) => whole,
-                None => self.coordinator.snapshot(now, deadline).await?,
+            let now = match now.filter(|_| !self.coordinator.is_fenced()) {
+                Some(now) => self.coordinator.snapshot(Some(now), deadline).await?,
+                None => self.coordinator.present(deadline).await?,
             };
             let after = self.coordinator.admit(after, deadline).await?.unwrap_or(now);
             checked_routes(&self.coordinator, routes, &spec, after, deadline).await?;

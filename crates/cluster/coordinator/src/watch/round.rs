@@ -66,6 +66,9 @@ impl Round {
         let Self { hub, feed, from, through, size } = self;
         let (spec, deadline) = (&feed.spec, Instant::now() + READ_TIMEOUT);
         let routes = checked_routes(&hub.coordinator, cached, spec, from.resolved(), deadline).await?;
+        if routes.keyspaces().standby().is_some() {
+            Box::pin(hub.coordinator.check_whole(*through, deadline)).await?;
+        }
         let layout = Layout::new(&routes, spec.keyspace)?;
         let parts = parts(&routes, &layout.windows(&spec.interval, from.resolved(), *through)?, from);
         let max_bytes =

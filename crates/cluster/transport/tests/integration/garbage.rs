@@ -150,6 +150,7 @@ async fn a_malformed_frame_closes_only_its_link() {
     // Field 1 holds bytes that are not a valid `LinkMessage`.
     let garbage = v1::TimestampResponse {
         step: None,
+        fenced: false,
         body: Some(v1::timestamp_response::Body::Error(Bytes::from_static(&[0xff; 40]))),
     };
     let mut grpc = tonic::client::Grpc::new(peer.channel.clone());

@@ -1,7 +1,7 @@
 //! Reports this node's timestamps to its clock, and exempts them from the step once the cluster version allows it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use drover_catalog::{RouteMap, Version};
@@ -22,11 +22,13 @@ pub struct NodeTimestamps {
     routes: Arc<RouteCache>,
     clock: Arc<NodeClock>,
     exempts: AtomicBool,
+    /// Raw form of the highest timestamp that came in a fenced response.
+    last_fenced: Arc<AtomicU64>,
 }
 
 impl NodeTimestamps {
     pub fn new(oracle: Arc<OracleClient>, routes: Arc<RouteCache>, clock: Arc<NodeClock>) -> Arc<Self> {
-        Arc::new(Self { oracle, routes, clock, exempts: AtomicBool::new(false) })
+        Arc::new(Self { oracle, routes, clock, exempts: AtomicBool::new(false), last_fenced: Arc::default() })
     }
 
     pub fn set_cluster_version(&self, version: Version) {
@@ -39,8 +41,13 @@ impl NodeTimestamps {
         spacing: Spacing,
         deadline: Instant,
     ) -> impl Future<Output = Result<Issued, Error>> + use<> {
-        let clock = Arc::clone(&self.clock);
-        self.oracle.request(count, spacing, deadline).inspect_ok(move |issued| clock.observe(issued.first))
+        let (clock, last_fenced) = (Arc::clone(&self.clock), Arc::clone(&self.last_fenced));
+        self.oracle.request(count, spacing, deadline).inspect_ok(move |issued| {
+            clock.observe(issued.first);
+            if issued.is_fenced {
+                last_fenced.fetch_max(issued.first.raw(), Ordering::SeqCst);
+            }
+        })
     }
 
     /// The spacing for a caller that needs no multiple of the step.
@@ -60,5 +67,9 @@ impl TimestampSource for NodeTimestamps {
 
     fn routes(&self) -> Option<Arc<RouteMap>> {
         self.exempts.load(Ordering::Relaxed).then(|| self.routes.current())
+    }
+
+    fn was_fenced(&self, first: Timestamp) -> bool {
+        first.raw() <= self.last_fenced.load(Ordering::SeqCst)
     }
 }

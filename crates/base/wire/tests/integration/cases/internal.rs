@@ -148,10 +148,20 @@ fn calls() -> Vec<Case> {
         ),
         link(
             "LinkFrame/timestamp_step",
-            Body::TimestampResponse(TimestampResponse { step: Some(16), body: Some(first.clone()) }),
+            Body::TimestampResponse(TimestampResponse { step: Some(16), body: Some(first.clone()), fenced: false }),
         ),
-        link("LinkFrame/timestamp_first", Body::TimestampResponse(TimestampResponse { step: None, body: Some(first) })),
-        link("LinkFrame/timestamp_error", Body::TimestampResponse(TimestampResponse { step: None, body: Some(error) })),
+        link(
+            "LinkFrame/timestamp_fenced",
+            Body::TimestampResponse(TimestampResponse { step: None, body: Some(first.clone()), fenced: true }),
+        ),
+        link(
+            "LinkFrame/timestamp_first",
+            Body::TimestampResponse(TimestampResponse { step: None, body: Some(first), fenced: false }),
+        ),
+        link(
+            "LinkFrame/timestamp_error",
+            Body::TimestampResponse(TimestampResponse { step: None, body: Some(error), fenced: false }),
+        ),
         link("LinkFrame/raft_append", raft_call(RequestBody::Append(append()))),
         link("LinkFrame/raft_vote", raft_call(RequestBody::Vote(candidate()))),
         link(
