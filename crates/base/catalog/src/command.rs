@@ -9,14 +9,14 @@ use drover_types::{
 };
 
 use crate::access::AccessCommand;
-use crate::history::{HISTORY_ID_SINCE, HistoryCommand};
+use crate::history::HistoryCommand;
 use crate::job::{JobEvent, JobOptions, MAX_FAILURE_REASON_BYTES};
 use crate::keyspace::{KEYSPACES_SINCE, KeyspaceCommand, QUOTAS_SINCE, SERVED_SINCE, STEP_SINCE, ServedCommand};
 use crate::node_entry::{check_addresses, check_capabilities};
-use crate::standby::{STANDBY_SINCE, STOP_SINCE, StandbyCommand};
+use crate::standby::{STANDBY_SINCE, StandbyCommand};
 use crate::{
     Audit, CatalogRefusal, CatalogSettings, HISTORY_SINCE, HoldCommand, KEYSPACE_HOLDS_SINCE, LAST_BACKUPS_SINCE,
-    LEADER_ZONES_SINCE, MAX_PLAN_REASON_BYTES, PLACEMENT_SINCE, PlacementCommand, Planned, Route, Version,
+    LEADER_ZONES_SINCE, MAX_PLAN_REASON_BYTES, PLACEMENT_SINCE, PlacementCommand, Planned, Route, Version, features,
 };
 
 /// Maximum length of an actor name.
@@ -389,15 +389,15 @@ impl CatalogCommandKind {
             Self::StartJob(_) => Some(MOVES_SINCE),
             Self::Keyspace(KeyspaceCommand::SetTimestampStep(_)) => Some(STEP_SINCE),
             Self::Access(command) => Some(command.required_version()),
-            Self::Hold(HoldCommand::RecordBackup(last)) if last.scope.is_some() => Some(crate::BACKUP_SCOPES_SINCE),
+            Self::Hold(HoldCommand::RecordBackup(last)) if last.scope.is_some() => Some(features::BACKUP_SCOPES),
             Self::Hold(HoldCommand::RecordBackup(_) | HoldCommand::RetireRepository(_)) => Some(LAST_BACKUPS_SINCE),
             Self::Hold(command) if !command.keyspaces().is_empty() => Some(KEYSPACE_HOLDS_SINCE),
             Self::Hold(_) => Some(HISTORY_SINCE),
             Self::Audit(_) => Some(Audit::SINCE),
-            Self::History(_) => Some(HISTORY_ID_SINCE),
+            Self::History(_) => Some(features::HISTORY_IDS),
             Self::Standby(command) => Some(command.since()),
             Self::LeaderZones(_) => Some(LEADER_ZONES_SINCE),
-            Self::StopWrites(_) => Some(STOP_SINCE),
+            Self::StopWrites(_) => Some(features::STOP_WRITES),
             Self::Keyspace(KeyspaceCommand::Served(
                 ServedCommand::SetQuota { .. } | ServedCommand::Measured { .. },
             )) => Some(QUOTAS_SINCE),

@@ -9,11 +9,9 @@ use std::str::FromStr;
 pub use drover_types::HistoryId;
 use drover_types::{CatalogVersion, ClusterId, Interval, KeyspaceId, Timestamp};
 
+use crate::CatalogRefusal;
 use crate::keyspace::MAX_KEYSPACES;
-use crate::{CatalogRefusal, Version};
 
-/// The cluster version that added this module's state.
-pub const HISTORY_ID_SINCE: Version = Version::new(0, 8);
 /// Older ancestors are forgotten.
 pub const MAX_ANCESTORS: usize = 32;
 /// The most ranges and held timestamps in all breaks. A restore of every keyspace fits several times.
@@ -156,7 +154,7 @@ pub struct Lineage {
     /// A random secret for encrypting the key bounds of backups. No backup contains it. Absent until a backup first
     /// needs it.
     pub backup_secret: Option<[u8; 32]>,
-    /// When the cluster reached [`HISTORY_ID_SINCE`], unless it began there.
+    /// When the cluster reached [`crate::features::HISTORY_IDS`], unless it began there.
     pub upgraded_at: Option<Timestamp>,
     /// Newest first.
     pub ancestors: Vec<Ancestor>,

@@ -6,8 +6,6 @@ use crate::{Catalog, Version};
 
 /// The cluster version that added [`LastBackup`].
 pub const LAST_BACKUPS_SINCE: Version = Version::new(0, 5);
-/// The cluster version that added [`LastBackup::scope`].
-pub const BACKUP_SCOPES_SINCE: Version = Version::new(0, 8);
 
 /// The newest complete backup in a repository. The record outlasts the backup's hold.
 #[derive(Debug, Clone, PartialEq, Eq)]

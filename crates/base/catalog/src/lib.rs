@@ -37,6 +37,7 @@ mod apply;
 mod audit;
 mod catalog;
 mod command;
+pub mod features;
 mod fingerprint;
 mod group;
 pub mod history;
@@ -67,7 +68,7 @@ pub use command::{
 };
 pub use group::{GroupDescriptor, Replica, ReplicaRole, ReplicaState};
 pub use hold::{HISTORY_SINCE, Hold, HoldCommand, KEYSPACE_HOLDS_SINCE, MAX_HOLDS};
-pub use last_backup::{BACKUP_SCOPES_SINCE, LAST_BACKUPS_SINCE, LastBackup};
+pub use last_backup::{LAST_BACKUPS_SINCE, LastBackup};
 pub use load::InvalidCatalog;
 pub use membership::{MembershipStep, RaftMembership, next_membership_step};
 pub use node_entry::{MAX_ADDRESS_BYTES, MAX_CAPABILITIES, MAX_CAPABILITY_BYTES, NodeEntry, Presence, RemovedNode};

@@ -17,14 +17,10 @@ use bytes::Bytes;
 use drover_types::{PhysicalMs, Timestamp};
 
 use crate::access::check_name;
-use crate::{Catalog, CatalogRefusal, Version};
+use crate::{Catalog, CatalogRefusal, Version, features};
 
 /// The cluster version that added standbys.
 pub const STANDBY_SINCE: Version = Version::new(0, 7);
-/// The cluster version from which an operator can stop writes.
-pub const STOP_SINCE: Version = Version::new(0, 8);
-/// The cluster version from which a follower reports failures and the period, and records what a round has left to do.
-pub const REPORTS_SINCE: Version = Version::new(0, 8);
 /// The maximum size of [`Progress::position`].
 pub const MAX_POSITION_BYTES: usize = 512 << 10;
 /// The maximum size of [`Standby::failure`].
@@ -85,7 +81,7 @@ pub struct Progress {
     pub consistent_at: Option<Timestamp>,
     /// What the next follower needs to continue. Nodes do not read it.
     pub position: Bytes,
-    /// The usual time between backups. Zero below [`REPORTS_SINCE`].
+    /// The usual time between backups. Zero below [`crate::features::STANDBY_REPORTS`].
     pub period_ms: u64,
 }
 
@@ -124,7 +120,7 @@ impl StandbyCommand {
     /// The cluster version that it requires.
     pub fn since(&self) -> Version {
         match &self.step {
-            StandbyStep::Report(_) | StandbyStep::Record(Progress { period_ms: 1.., .. }) => REPORTS_SINCE,
+            StandbyStep::Report(_) | StandbyStep::Record(Progress { period_ms: 1.., .. }) => features::STANDBY_REPORTS,
             _ => STANDBY_SINCE,
         }
     }

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use drover_catalog::access::AccessRow;
 use drover_catalog::keyspace::{KEYSPACES_SINCE, SERVED_SINCE};
-use drover_catalog::standby::{STANDBY_SINCE, STOP_SINCE};
+use drover_catalog::standby::STANDBY_SINCE;
 use drover_catalog::{
     AuditEvent, Catalog, CatalogRow, CatalogSettings, GroupDescriptor, GroupState, InvalidCatalog, Meta, NodeEntry,
-    RemovedNode, Replica, ReplicaRole, ReplicaState, Route, RouteDelta, RouteState, Version,
+    RemovedNode, Replica, ReplicaRole, ReplicaState, Route, RouteDelta, RouteState, Version, features,
 };
 use drover_types::{CatalogVersion, ReplicaId};
 
@@ -91,8 +91,9 @@ fn meta(old: Option<&Meta>, plan: &Plan) -> Meta {
     // Keyspaces prove a version that an old catalog may not have reached.
     let served = plan.keyspace_map.iter().any(|keyspace| keyspace.served.is_some()).then_some(SERVED_SINCE);
     let proven = (plan.keyspace_map.version().0 > 0).then_some(KEYSPACES_SINCE).max(served);
-    let proven =
-        proven.max(plan.keyspace_map.standby().map(|fence| if fence.is_stop { STOP_SINCE } else { STANDBY_SINCE }));
+    let proven = proven.max(
+        plan.keyspace_map.standby().map(|fence| if fence.is_stop { features::STOP_WRITES } else { STANDBY_SINCE }),
+    );
     Meta {
         settings: old.map_or_else(CatalogSettings::default, |old| old.settings),
         bootstrap: old.map_or(0, |old| old.bootstrap),

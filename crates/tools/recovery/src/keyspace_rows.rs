@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use drover_catalog::access::Grant;
-use drover_catalog::history::{Descent, HISTORY_ID_SINCE, Lineage};
+use drover_catalog::history::{Descent, Lineage};
 use drover_catalog::keyspace::{Keyspace, KeyspaceRecord, KeyspaceState};
 use drover_catalog::standby::{Phase, Progress, Standby};
-use drover_catalog::{Catalog, CatalogRow};
+use drover_catalog::{Catalog, CatalogRow, features};
 use drover_types::{Step, Timestamp};
 
 use crate::plan::{self, Plan};
@@ -14,7 +14,7 @@ use crate::plan::{self, Plan};
 pub fn rebuild(old: &Catalog, plan: &Plan) -> Vec<CatalogRow> {
     let (map, mut registry) = (&plan.keyspace_map, old.keyspace_registry().cloned());
     // A catalog that may still roll back gets no history. Without a catalog, the nodes' own release decides the version.
-    if old.meta().and_then(|meta| meta.cluster_version).is_none_or(|version| version >= HISTORY_ID_SINCE) {
+    if old.meta().and_then(|meta| meta.cluster_version).is_none_or(|version| version >= features::HISTORY_IDS) {
         let lineage = &mut Arc::make_mut(registry.get_or_insert_default()).lineage;
         let ancestors = lineage.history(plan.old_cluster).bequeath(Descent::Recovery, plan.ceiling);
         *lineage = Lineage { ancestors, ..Lineage::default() };

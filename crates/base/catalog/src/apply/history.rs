@@ -7,9 +7,9 @@ use drover_types::{Interval, KeyspaceId, Timestamp};
 use super::keyspaces::refuse;
 use super::{AuditNote, Decision, Evaluator};
 use crate::catalog::Contents;
-use crate::history::{Ancestor, HISTORY_ID_SINCE, HistoryCommand, MAX_ANCESTORS};
+use crate::history::{Ancestor, HistoryCommand, MAX_ANCESTORS};
 use crate::keyspace::{DEFAULT, Registry};
-use crate::{CatalogChange, CatalogRefusal, CatalogRow, Version};
+use crate::{CatalogChange, CatalogRefusal, CatalogRow, Version, features};
 
 impl Evaluator<'_> {
     pub(super) fn history(&self, command: &HistoryCommand) -> Result<Decision, CatalogRefusal> {
@@ -81,7 +81,7 @@ impl Contents {
     /// Records the time of the upgrade if the cluster version has just risen from `before` to one with history ids. The
     /// cluster can then recognize backups without a history id as its own.
     pub(super) fn record_upgrade(&mut self, before: Option<Version>) -> Option<CatalogChange> {
-        before.filter(|before| *before < HISTORY_ID_SINCE && self.at_least(HISTORY_ID_SINCE))?;
+        before.filter(|before| *before < features::HISTORY_IDS && self.at_least(features::HISTORY_IDS))?;
         let mut registry = self.keyspaces.registry();
         registry.lineage.upgraded_at = Some(Timestamp::new(self.meta.clock, 0));
         self.put_row(CatalogRow::Registry(Arc::new(registry)))

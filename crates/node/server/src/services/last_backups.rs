@@ -3,8 +3,7 @@
 use std::time::Instant;
 
 use drover_catalog::{
-    BACKUP_SCOPES_SINCE, CatalogCommandKind, CatalogReply, CatalogRow, HoldCommand, LAST_BACKUPS_SINCE, LastBackup,
-    RequestId,
+    CatalogCommandKind, CatalogReply, CatalogRow, HoldCommand, LAST_BACKUPS_SINCE, LastBackup, RequestId, features,
 };
 use drover_front::{Front, source};
 use drover_types::{Error, GroupId, Reason, Timestamp};
@@ -17,7 +16,7 @@ use crate::status::NodeView;
 pub(super) async fn record(front: &Front, mut request: v1::RecordBackupRequest) -> Result<v1::BackupsChanged, Error> {
     let deadline = deadline(request.timeout_ms);
     if let Some(backup) = &mut request.backup
-        && source::read_version(front.coordinator(), deadline).await? < Some(BACKUP_SCOPES_SINCE)
+        && source::read_version(front.coordinator(), deadline).await? < Some(features::BACKUP_SCOPES)
     {
         backup.scope = None;
     }

@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
-use drover_catalog::history::{Break, ClusterHistory, HISTORY_ID_SINCE, HistoryCommand, HistoryId};
+use drover_catalog::history::{Break, ClusterHistory, HistoryCommand, HistoryId};
 use drover_catalog::standby::Standby;
-use drover_catalog::{CatalogCommandKind, RequestId};
+use drover_catalog::{CatalogCommandKind, RequestId, features};
 use drover_front::{FOLLOWER, Front, Session, source};
 use drover_types::{ClusterId, Error, Interval, KeyspaceId, Reason};
 use drover_wire::decode_descent;
@@ -15,7 +15,7 @@ use super::command::{actor, deadline, request_id, require_version};
 /// Returns the cluster's history. The first read generates the history id.
 pub(crate) async fn read(front: &Front, cluster: ClusterId, deadline: Instant) -> Result<ClusterHistory, Error> {
     let coordinator = front.coordinator();
-    if source::read_version(coordinator, deadline).await? < Some(HISTORY_ID_SINCE) {
+    if source::read_version(coordinator, deadline).await? < Some(features::HISTORY_IDS) {
         return Ok(ClusterHistory::unknown(cluster));
     }
     loop {
@@ -36,7 +36,7 @@ pub(crate) async fn read(front: &Front, cluster: ClusterId, deadline: Instant) -
 
 /// Returns the secret that encrypts the key bounds of backups. The first read generates it.
 pub(super) async fn backup_secret(front: &Front, deadline: Instant) -> Result<v1::BackupSecret, Error> {
-    require_version(front, HISTORY_ID_SINCE, deadline).await?;
+    require_version(front, features::HISTORY_IDS, deadline).await?;
     loop {
         if let Some(secret) = front.coordinator().read_keyspaces(deadline).await?.0.lineage.backup_secret {
             return Ok(v1::BackupSecret { secret: secret.to_vec().into() });
@@ -49,7 +49,7 @@ pub(super) async fn backup_secret(front: &Front, deadline: Instant) -> Result<v1
 pub(super) async fn record(front: &Front, session: &Session, request: v1::RecordDescentRequest) -> Result<(), Error> {
     let (id, deadline) = (request_id(&request.request_id)?, deadline(request.timeout_ms));
     let command = decode_descent(request.ancestors, request.ranges, FOLLOWER.try_get().ok())?;
-    require_version(front, HISTORY_ID_SINCE, deadline).await?;
+    require_version(front, features::HISTORY_IDS, deadline).await?;
     authorize(front, session, &command, deadline).await?;
     front.run_catalog(id, actor(request.actor), CatalogCommandKind::History(command), deadline).await?;
     await_breaks(front, deadline).await.map_err(|error| {

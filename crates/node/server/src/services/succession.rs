@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_catalog::history::{ClusterHistory, Descent, HISTORY_ID_SINCE};
+use drover_catalog::features;
+use drover_catalog::history::{ClusterHistory, Descent};
 use drover_front::{Front, source};
 use drover_types::{ClusterId, Error, GroupId, Reason};
 use drover_wire::{CLUSTER_HEADER, HISTORY_HEADER, NO_HISTORY_ID, SUCCESSOR_HEADER, error_to_status};
@@ -57,7 +58,7 @@ async fn read(front: &Front, cluster: ClusterId, timeout: Duration) -> Result<Ar
 fn local(front: &Front, cluster: ClusterId) -> Option<ClusterHistory> {
     let group = front.coordinator().dispatcher().directory().running(GroupId::DEFAULT)?;
     let catalog = Arc::clone(&group.fsm().catalog().borrow());
-    if catalog.meta()?.cluster_version? < HISTORY_ID_SINCE {
+    if catalog.meta()?.cluster_version? < features::HISTORY_IDS {
         return Some(ClusterHistory::unknown(cluster));
     }
     Some(catalog.keyspace_registry()?.lineage.history(cluster)).filter(|history| history.id.is_some())
@@ -70,7 +71,7 @@ pub(super) async fn header(front: &Front, cluster: ClusterId) -> String {
         return id.to_string();
     }
     let id = match source::read_version(front.coordinator(), Instant::now() + STATUS_TIMEOUT).boxed().await {
-        Ok(Some(version)) if version < HISTORY_ID_SINCE => return NO_HISTORY_ID.to_owned(),
+        Ok(Some(version)) if version < features::HISTORY_IDS => return NO_HISTORY_ID.to_owned(),
         Ok(Some(_)) => read(front, cluster, STATUS_TIMEOUT).await.ok().and_then(|history| history.id),
         // Send nothing while the version is unknown. A new cluster has no version at first and gets its id without an
         // upgrade, so it would later refuse a client that sends `NO_HISTORY_ID`.

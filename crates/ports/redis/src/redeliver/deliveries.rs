@@ -12,12 +12,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use drover_catalog::features;
 use drover_kit::adapter::Store;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::celery::Task;
-use super::{AUTO_SINCE, Claim, Recording, Redelivery, SINCE};
+use super::{Claim, Recording, Redelivery, SINCE};
 use crate::table::{self, Flag};
 use crate::{Client, Node, Reply, Result};
 
@@ -104,7 +105,7 @@ pub(crate) async fn claim(client: &Client, store: &Arc<Store>, command: &[Bytes]
     }
     let Some(spec) = table::find(&command[0]).filter(|spec| spec.has(Flag::Redelivers)) else { return Ok(None) };
     let (lists, mut if_job) = node.coverage.select(spec.name, spec.keys(command).map(|(name, _)| name));
-    if !if_job.is_empty() && !store.attachment().has_version(AUTO_SINCE).await? {
+    if !if_job.is_empty() && !store.attachment().has_version(features::REDIS_AUTO_REDELIVERY).await? {
         if_job.clear();
     }
     if (lists.is_empty() && if_job.is_empty()) || !store.attachment().has_version(SINCE).await? {

@@ -56,8 +56,6 @@ use tokio::time::Instant;
 use crate::Error;
 
 const SINCE: Version = Version::new(0, 6);
-/// The release whose executors know [`Recording::if_job`].
-const AUTO_SINCE: Version = Version::new(0, 8);
 /// How often a node renews its lease, and checks those of the others.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 const LEASE: Duration = Duration::from_secs(6);

@@ -7,7 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_catalog::standby::{MAX_POSITION_BYTES, REPORTS_SINCE};
+use drover_catalog::features;
+use drover_catalog::standby::MAX_POSITION_BYTES;
 use drover_client::Timestamp;
 
 use super::Applied;
@@ -57,7 +58,7 @@ impl Claim {
         runner.progress.update(|status| *status = Status::default());
         // Read and check everything first, so that a damaged or pruned backup mostly fails before the first change.
         let version = self.connection.version().await?;
-        let is_current = version >= Some(REPORTS_SINCE);
+        let is_current = version >= Some(features::STANDBY_REPORTS);
         self.wait_until_after(target.job.at, is_current).await?;
         let found = self.connection.keyspaces().await?;
         let Round { job, is_reversible, drops, keyspaces, staged, reads, during, applied, mut warnings } =

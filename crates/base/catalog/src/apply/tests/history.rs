@@ -1,10 +1,10 @@
 use drover_types::{ClusterId, Interval, KeyspaceId, Timestamp};
 
 use super::*;
-use crate::HoldCommand;
 use crate::history::Descent::{self, Promotion, Recovery, Restore, Upgrade};
-use crate::history::{ClusterHistory, HISTORY_ID_SINCE, HistoryCommand, HistoryId, Lineage, MAX_ANCESTORS};
+use crate::history::{ClusterHistory, HistoryCommand, HistoryId, Lineage, MAX_ANCESTORS};
 use crate::standby::StandbyStep;
+use crate::{HoldCommand, features};
 
 fn ts(raw: u64) -> Timestamp {
     Timestamp::from_raw(raw)
@@ -78,14 +78,14 @@ fn the_heir_of_an_upgraded_cluster_descends_from_no_other_founding_with_its_clus
 #[test]
 fn only_an_upgraded_cluster_owns_the_backups_without_a_history() {
     let (cluster, old) = (ClusterId([1; 16]), Version::new(0, 7));
-    let mut new = World::at_version(HISTORY_ID_SINCE);
+    let mut new = World::at_version(features::HISTORY_IDS);
     assert!(new.identify(1) && new.identify(2));
     assert_eq!(new.lineage().history(cluster), founded(1, 1));
     assert!(!founded(1, 1).continues(&ClusterHistory::unknown(cluster)));
 
     let mut world = World::at_version(old);
     assert!(!world.identify(1) && world.catalog.keyspace_registry().is_none());
-    (1..=3).for_each(|n| drop(world.run(register(n, HISTORY_ID_SINCE)).unwrap()));
+    (1..=3).for_each(|n| drop(world.run(register(n, features::HISTORY_IDS)).unwrap()));
     world.stabilize();
     assert!(world.identify(1));
     let upgraded = world.lineage().history(cluster);
@@ -125,12 +125,12 @@ fn a_restore_is_recorded_once_and_its_break_waits_for_the_groups() {
 fn a_cluster_that_takes_the_data_of_its_descendant_keeps_its_id_unless_it_is_a_standby() {
     let own = child(&ClusterHistory::unknown(ClusterId([9; 16])), Upgrade, 9, 9);
     let descendant = child(&own, Promotion, 2, 2);
-    let mut live = World::at_version(HISTORY_ID_SINCE);
+    let mut live = World::at_version(features::HISTORY_IDS);
     assert!(live.identify(9) && live.operate(descend(&descendant, None, &["default"])));
     assert_eq!((live.lineage().id, live.oldest().len()), (own.id, 1));
     assert_eq!(live.lineage().ancestors, founded(2, 2).bequeath(Restore, ts(5)));
 
-    let mut standby = World::at_version(HISTORY_ID_SINCE);
+    let mut standby = World::at_version(features::HISTORY_IDS);
     assert!(standby.identify(9) && standby.claim(7, 0, StandbyStep::Claim { promotes: false }));
     assert!(standby.claim(8, 1, StandbyStep::Claim { promotes: true }));
     assert!(standby.operate(descend(&descendant, Some(8), &[])));
@@ -139,7 +139,7 @@ fn a_cluster_that_takes_the_data_of_its_descendant_keeps_its_id_unless_it_is_a_s
 
 #[test]
 fn only_the_promoting_follower_records_a_descent_and_the_end_of_the_promotion_adds_the_break() {
-    for (version, breaks) in [(HISTORY_ID_SINCE, vec![u64::MAX]), (Version::new(0, 7), vec![])] {
+    for (version, breaks) in [(features::HISTORY_IDS, vec![u64::MAX]), (Version::new(0, 7), vec![])] {
         let (mut world, is_recorded) = (World::at_version(version), !breaks.is_empty());
         assert!(world.claim(7, 0, StandbyStep::Claim { promotes: false }));
         assert!(world.claim(8, 1, StandbyStep::Claim { promotes: true }));

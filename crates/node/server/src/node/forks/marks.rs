@@ -3,13 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_catalog::Version;
+use drover_catalog::{Version, features};
 use drover_fsm::Command;
 use drover_raftgroup::Group;
 use tokio::sync::watch;
 
-/// The first cluster version with `MarkLeadership`. A replica of an older release would stop on that command.
-const SINCE: Version = Version::new(0, 8);
 const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -18,7 +16,7 @@ pub async fn mark_leaderships(group: Arc<Group>, mut version: watch::Receiver<Ve
     // Skip waiting for the cluster version if a landmark exists, which proves that the version is high enough. A node
     // that has just started may accept writes before it has read the version.
     let is_marked = group.fsm().landmarks().await.is_ok_and(|(landmarks, _)| !landmarks.is_empty());
-    if !is_marked && version.wait_for(|version| *version >= SINCE).await.is_err() {
+    if !is_marked && version.wait_for(|version| *version >= features::LEADERSHIP_MARKS).await.is_err() {
         return;
     }
     loop {

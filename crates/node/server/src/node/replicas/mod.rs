@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 pub use bootstrap::founding;
 use bootstrap::voters;
-use drover_catalog::{CatalogCommand, Version};
+use drover_catalog::{CatalogCommand, Version, features};
 use drover_config::{Config, ReadMode};
 use drover_coordinator::oracle::{OracleClient, OracleOptions, VoterClocks};
 use drover_coordinator::{Coordinator, GroupDirectory, Replica};
@@ -184,7 +184,6 @@ impl Replicas {
     pub(super) fn on_cluster_version(&self) -> impl Fn(Version) + use<> {
         const SPANS_SINCE: Version = Version::new(0, 6);
         const RUNS_SINCE: Version = Version::new(0, 7);
-        const VOTE_COUNTS_SINCE: Version = Version::new(0, 8);
         let (env, peers, votes) = (self.env.clone(), Arc::clone(&self.parts.peers), self.parts.log.votes());
         let (known, wall) = (self.version.clone(), Arc::clone(&self.parts.time.wall));
         move |version| {
@@ -195,7 +194,7 @@ impl Replicas {
             if version >= RUNS_SINCE {
                 env.set_all_replicas_skip();
             }
-            if version >= VOTE_COUNTS_SINCE {
+            if version >= features::VOTE_COUNTS {
                 peers.share_votes(&votes, &wall);
             }
         }

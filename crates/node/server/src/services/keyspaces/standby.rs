@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use drover_catalog::standby::{Fence, Phase, Progress, STOP_SINCE, Standby, StandbyCommand, StandbyStep};
-use drover_catalog::{CatalogCommandKind, RequestId};
+use drover_catalog::standby::{Fence, Phase, Progress, Standby, StandbyCommand, StandbyStep};
+use drover_catalog::{CatalogCommandKind, RequestId, features};
 use drover_front::FOLLOWER;
 use drover_types::{Error, PhysicalMs, Reason, Timestamp};
 use drover_wire::WireError;
@@ -47,7 +47,7 @@ impl KeyspacesService {
         deadline: Instant,
     ) -> Result<v1::KeyspacesStatus, Error> {
         let (id, stopped) = (request_id(&request.request_id)?, request.stopped);
-        require_version(&self.0, STOP_SINCE, deadline).await?;
+        require_version(&self.0, features::STOP_WRITES, deadline).await?;
         self.0.run_catalog(id, actor(request.actor), CatalogCommandKind::StopWrites(stopped), deadline).await?;
         let fence = self.fence(|fence| stopped && fence.is_stop, deadline).await.map_err(|error| {
             let message = format!("{}; the change is recorded, but may not be in force; repeat it", error.message);

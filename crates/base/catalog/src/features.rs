@@ -1,0 +1,27 @@
+//! The features that wait for a cluster version.
+//!
+//! A node serves only once the cluster version is [`BASELINE`], so whatever that release had needs no check. A newer
+//! feature writes to a log or a store, or sends to a peer, what a node of that release cannot read. It waits for the
+//! version listed here, so that a frozen cluster can roll back. Every such check uses one of these constants.
+
+use crate::Version;
+
+/// The oldest cluster version at which a node serves, and the oldest release that it accepts as a peer.
+pub const BASELINE: Version = Version::new(0, 7);
+
+const V0_8: Version = Version::new(0, 8);
+
+/// The cluster has a [history id](crate::history), and records restores and promotions. Clients can follow a promotion.
+pub const HISTORY_IDS: Version = V0_8;
+/// The record of a repository's last backup has a [scope](crate::LastBackup::scope).
+pub const BACKUP_SCOPES: Version = V0_8;
+/// An operator can stop all writes.
+pub const STOP_WRITES: Version = V0_8;
+/// A standby's follower reports its failures and its period, and records what a round has left to do.
+pub const STANDBY_REPORTS: Version = V0_8;
+/// A leader logs a random id at the start of its term, by which replicas detect a fork.
+pub const LEADERSHIP_MARKS: Version = V0_8;
+/// Nodes exchange counts of their votes, so that one message confirms the leaders of all groups.
+pub const VOTE_COUNTS: Version = V0_8;
+/// Redis recognizes the popped jobs of Celery, Sidekiq and RQ, and redelivers them without a setting.
+pub const REDIS_AUTO_REDELIVERY: Version = V0_8;
