@@ -20,7 +20,7 @@
 //! # Formats
 //!
 //! Every record starts with a format byte, and `src/record.rs` describes the rest. Records have no checksum because
-//! both engines add their own.
+//! raft-engine adds its own.
 //!
 //! One record per group defines the contents of its log: the first, last and committed log ids. Every batch that
 //! changes the log rewrites this *window*. Entries outside it are ignored, even if the engine still holds them. A
@@ -29,9 +29,8 @@
 //!
 //! # Engines
 //!
-//! [`EngineKind`] selects TiKV's raft-engine or RocksDB. Both pass the same tests, and
-//! `docs/internals/design/0002-log-store.md` explains which one Drover uses and why. Simulations use an in-memory
-//! engine with an async task as the writer: see [`NodeLog::in_memory`].
+//! The log is stored in TiKV's raft-engine, and `docs/internals/design/0002-log-store.md` explains why. Simulations use
+//! an in-memory engine with an async task as the writer: see [`NodeLog::in_memory`].
 //!
 //! # Invariants
 //!
@@ -71,7 +70,7 @@ pub use engine::{LogFile, MemoryDisk};
 pub use error::{LogError, Place};
 pub use group_log::GroupLog;
 pub use node_log::{LogDir, NodeLog};
-pub use options::{EngineKind, LogOptions};
+pub use options::LogOptions;
 pub use reader::GroupLogReader;
 pub use stats::LogStats;
 pub use writer::{Delay, Pace};

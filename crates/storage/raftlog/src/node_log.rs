@@ -170,7 +170,7 @@ impl NodeLog {
         self.shared.outcome(removed).await
     }
 
-    /// Returns the files in use, from memory. Only raft-engine, which nodes use, lists any.
+    /// Returns the files in use, from memory. The in-memory engine lists none.
     pub fn files(&self) -> Vec<LogFile> {
         self.shared.with_engine(|engine| Ok(engine.files())).unwrap_or_default()
     }

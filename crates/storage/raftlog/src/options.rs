@@ -1,20 +1,8 @@
 //! Log store configuration.
 
-/// The storage engine that holds the log.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum EngineKind {
-    /// TiKV's raft-engine: an append-only log with an index in memory.
-    #[default]
-    RaftEngine,
-    /// RocksDB with a synchronous write-ahead log.
-    RocksDb,
-}
-
-/// The engine and size limits of a [`crate::NodeLog`].
+/// The size limits of a [`crate::NodeLog`].
 #[derive(Debug, Clone)]
 pub struct LogOptions {
-    /// The storage engine. A directory must always be opened with the engine that created it.
-    pub engine: EngineKind,
     /// Maximum size of the entries waiting for the writer, across all groups. `append` waits while the queue is full.
     pub queue_bytes: u32,
     /// Maximum size of the entries in one batch. A batch always takes at least one request.
@@ -33,7 +21,6 @@ impl Default for LogOptions {
     fn default() -> Self {
         const MIB: usize = 1 << 20;
         Self {
-            engine: EngineKind::default(),
             queue_bytes: 64 << 20,
             batch_bytes: 8 * MIB,
             cache_bytes_per_group: 4 * MIB,

@@ -17,8 +17,7 @@ pub struct LogStats {
     pub entries: u64,
     /// Encoded size of those entries.
     pub entry_bytes: u64,
-    /// Bytes passed to the engine, including records, votes, windows and framing. Measured before compression for
-    /// RocksDB and after compression for raft-engine.
+    /// Bytes passed to the engine, including records, votes, windows and framing. Measured after compression.
     pub written_bytes: u64,
     /// Number of votes made durable.
     pub votes: u64,

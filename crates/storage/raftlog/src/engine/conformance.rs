@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use super::{Change, LogEngine, MemoryDisk, Recovered, open, verify};
 use crate::error::LogError;
 use crate::node_log::NodeLog;
-use crate::options::{EngineKind, LogOptions};
+use crate::options::LogOptions;
 use crate::record::{Records, Window};
 
 const G: GroupId = GroupId(7);
@@ -53,7 +53,7 @@ fn vote(term: u64) -> Vote {
 
 /// The engine under test.
 enum Kind {
-    Files(EngineKind),
+    Files,
     Memory,
 }
 
@@ -67,9 +67,9 @@ impl Fixture {
     fn try_open(&self) -> Result<Box<dyn LogEngine>, LogError> {
         match self.kind {
             Kind::Memory => Ok(Box::new(self.disk.open()?)),
-            Kind::Files(engine) => {
+            Kind::Files => {
                 let (file_bytes, reclaim_bytes) = (8 << 10, 16 << 10);
-                let options = LogOptions { engine, file_bytes, reclaim_bytes, ..LogOptions::default() };
+                let options = LogOptions { file_bytes, reclaim_bytes, ..LogOptions::default() };
                 open(&self.dir.path().join("log"), &options)
             }
         }
@@ -249,10 +249,7 @@ fn walk(dir: &Path) -> u64 {
 macro_rules! conformance {
     ($($behaviour:ident),* $(,)?) => {
         mod raft_engine {
-            $(#[test] fn $behaviour() { super::run(super::Kind::Files(crate::EngineKind::RaftEngine), super::$behaviour) })*
-        }
-        mod rocksdb {
-            $(#[test] fn $behaviour() { super::run(super::Kind::Files(crate::EngineKind::RocksDb), super::$behaviour) })*
+            $(#[test] fn $behaviour() { super::run(super::Kind::Files, super::$behaviour) })*
         }
         mod memory {
             $(#[test] fn $behaviour() { super::run(super::Kind::Memory, super::$behaviour) })*

@@ -1,8 +1,8 @@
-//! The log store's engine interface, with two on-disk implementations and an in-memory one for simulations.
+//! The log store's engine interface, with an implementation on disk and an in-memory one for simulations.
 //!
 //! A [`LogEngine`] stores the entries, the vote and the window of each group. It is synchronous: one thread writes, and
-//! any thread reads. [`open`] wraps either on-disk engine with the durability mark (`mark`), and `conformance` tests
-//! every engine.
+//! any thread reads. [`open`] wraps raft-engine with the durability mark (`mark`), and `conformance` tests
+//! both engines.
 //!
 //! # Invariants
 //!
@@ -18,7 +18,6 @@ mod marked;
 mod memory;
 mod raft_engine;
 pub(crate) mod rewrite;
-mod rocks;
 pub(crate) mod torn;
 mod written;
 
@@ -34,10 +33,9 @@ use drover_types::GroupId;
 use self::marked::MarkedEngine;
 pub use self::memory::MemoryDisk;
 pub use self::raft_engine::RaftEngineLog;
-pub use self::rocks::RocksLog;
 pub use self::written::LogFile;
 use crate::error::{LogError, Place};
-use crate::options::{EngineKind, LogOptions};
+use crate::options::LogOptions;
 use crate::record::{Records, Window};
 
 /// One change to one group.
@@ -96,20 +94,15 @@ pub trait LogEngine: Send + Sync {
     fn set_short_of_space(&self, _is_short: bool) {}
 }
 
-/// Opens the engine selected in `options`.
+/// Opens the log in `dir`, and creates it if there is none.
 ///
 /// # Errors
 /// If files are damaged or cannot be read, or another process has the directory open.
 pub fn open(dir: &Path, options: &LogOptions) -> Result<Box<dyn LogEngine>, LogError> {
-    Ok(match options.engine {
-        EngineKind::RaftEngine => {
-            create_dir(dir)?;
-            rewrite::finish(dir)?;
-            files::sync_newest(dir)?;
-            Box::new(MarkedEngine::open(dir, || RaftEngineLog::open(dir, options))?)
-        }
-        EngineKind::RocksDb => Box::new(MarkedEngine::open(dir, || RocksLog::open(dir))?),
-    })
+    create_dir(dir)?;
+    rewrite::finish(dir)?;
+    files::sync_newest(dir)?;
+    Ok(Box::new(MarkedEngine::open(dir, || RaftEngineLog::open(dir, options))?))
 }
 
 /// Creates `dir` unless it exists.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 
-use drover_raftlog::{EngineKind, NodeLog};
+use drover_raftlog::{NodeLog};
 use drover_types::GroupId;
 use openraft::storage::RaftLogStorage;
 
@@ -12,96 +12,87 @@ use crate::support::*;
 
 const G: GroupId = GroupId(3);
 const CHILD_DIR: &str = "RAFTLOG_TEST_DIR";
-const CHILD_ENGINE: &str = "RAFTLOG_TEST_ENGINE";
 const CHILD_GROUPS: u64 = 4;
 const RETAINED_ENTRIES: u64 = 40;
 
 /// Simulates a kill by opening a copy of the current files.
-fn killed(dir: &tempfile::TempDir, node: NodeLog, engine: EngineKind) -> (tempfile::TempDir, NodeLog) {
+fn killed(dir: &tempfile::TempDir, node: NodeLog) -> (tempfile::TempDir, NodeLog) {
     let crash_image = tempfile::tempdir().unwrap();
     copy_dir(dir.path(), crash_image.path());
     drop(node);
-    let reopened = open(crash_image.path(), &small(engine)).unwrap();
+    let reopened = open(crash_image.path(), &small()).unwrap();
     (crash_image, reopened)
 }
 
 #[tokio::test]
 async fn truncation_survives_a_crash() {
-    for engine in ENGINES {
-        let dir = tempfile::tempdir().unwrap();
-        let node = open(dir.path(), &small(engine)).unwrap();
-        let mut log = node.group(G);
-        append(&mut log, entries(1, 0..9)).await;
-        log.truncate_after(Some(log_id(1, 4))).await.unwrap();
-        wait_durable(&node).await;
-        let (dir, node) = killed(&dir, node, engine);
-        let mut log = node.group(G);
-        assert_eq!(ends(&mut log).await, (None, Some(log_id(1, 4))), "{engine:?}");
-        append(&mut log, entries(2, 5..7)).await;
-        let (_dir, node) = killed(&dir, node, engine);
-        let expected = [entries(1, 0..5), entries(2, 5..7)].concat();
-        assert_eq!(read_all(&mut node.group(G)).await, expected, "{engine:?}");
-    }
+    let dir = tempfile::tempdir().unwrap();
+    let node = open(dir.path(), &small()).unwrap();
+    let mut log = node.group(G);
+    append(&mut log, entries(1, 0..9)).await;
+    log.truncate_after(Some(log_id(1, 4))).await.unwrap();
+    wait_durable(&node).await;
+    let (dir, node) = killed(&dir, node);
+    let mut log = node.group(G);
+    assert_eq!(ends(&mut log).await, (None, Some(log_id(1, 4))));
+    append(&mut log, entries(2, 5..7)).await;
+    let (_dir, node) = killed(&dir, node);
+    let expected = [entries(1, 0..5), entries(2, 5..7)].concat();
+    assert_eq!(read_all(&mut node.group(G)).await, expected);
 }
 
 #[tokio::test]
 async fn a_log_truncated_to_nothing_stays_empty() {
-    for engine in ENGINES {
-        let dir = tempfile::tempdir().unwrap();
-        let node = open(dir.path(), &small(engine)).unwrap();
-        let mut log = node.group(G);
-        append(&mut log, entries(1, 0..9)).await;
-        log.truncate_after(None).await.unwrap();
-        wait_durable(&node).await;
-        let (_dir, node) = killed(&dir, node, engine);
-        let mut log = node.group(G);
-        assert_eq!(ends(&mut log).await, (None, None), "{engine:?}");
-        assert_eq!(read_all(&mut log).await, [], "{engine:?}");
-    }
+    let dir = tempfile::tempdir().unwrap();
+    let node = open(dir.path(), &small()).unwrap();
+    let mut log = node.group(G);
+    append(&mut log, entries(1, 0..9)).await;
+    log.truncate_after(None).await.unwrap();
+    wait_durable(&node).await;
+    let (_dir, node) = killed(&dir, node);
+    let mut log = node.group(G);
+    assert_eq!(ends(&mut log).await, (None, None));
+    assert_eq!(read_all(&mut log).await, []);
 }
 
 #[tokio::test]
 async fn purge_survives_a_crash_and_allows_later_appends() {
-    for engine in ENGINES {
-        let dir = tempfile::tempdir().unwrap();
-        let node = open(dir.path(), &small(engine)).unwrap();
-        let mut log = node.group(G);
-        append(&mut log, entries(1, 0..9)).await;
-        log.purge(log_id(1, 3)).await.unwrap();
-        wait_durable(&node).await;
-        let (dir, node) = killed(&dir, node, engine);
-        let mut log = node.group(G);
-        assert_eq!(ends(&mut log).await, (Some(log_id(1, 3)), Some(log_id(1, 8))), "{engine:?}");
-        assert_eq!(read_all(&mut log).await, entries(1, 4..9), "{engine:?}");
-        // Simulate installing a snapshot that is ahead of the log.
-        log.purge(log_id(4, 90)).await.unwrap();
-        append(&mut log, entries(4, 91..93)).await;
-        let (_dir, node) = killed(&dir, node, engine);
-        let mut log = node.group(G);
-        assert_eq!(ends(&mut log).await, (Some(log_id(4, 90)), Some(log_id(4, 92))), "{engine:?}");
-        assert_eq!(read_all(&mut log).await, entries(4, 91..93), "{engine:?}");
-    }
+    let dir = tempfile::tempdir().unwrap();
+    let node = open(dir.path(), &small()).unwrap();
+    let mut log = node.group(G);
+    append(&mut log, entries(1, 0..9)).await;
+    log.purge(log_id(1, 3)).await.unwrap();
+    wait_durable(&node).await;
+    let (dir, node) = killed(&dir, node);
+    let mut log = node.group(G);
+    assert_eq!(ends(&mut log).await, (Some(log_id(1, 3)), Some(log_id(1, 8))));
+    assert_eq!(read_all(&mut log).await, entries(1, 4..9));
+    // Simulate installing a snapshot that is ahead of the log.
+    log.purge(log_id(4, 90)).await.unwrap();
+    append(&mut log, entries(4, 91..93)).await;
+    let (_dir, node) = killed(&dir, node);
+    let mut log = node.group(G);
+    assert_eq!(ends(&mut log).await, (Some(log_id(4, 90)), Some(log_id(4, 92))));
+    assert_eq!(read_all(&mut log).await, entries(4, 91..93));
 }
 
 #[tokio::test]
 async fn groups_in_one_store_are_isolated() {
-    for engine in ENGINES {
-        let dir = tempfile::tempdir().unwrap();
-        let node = open(dir.path(), &small(engine)).unwrap();
-        for round in 0..5 {
-            for group in 1..=50_u64 {
-                let mut log = node.group(GroupId(group));
-                log.append(entries(group, round * 3..round * 3 + 3), openraft::storage::IOFlushed::noop())
-                    .await
-                    .unwrap();
-            }
-        }
-        wait_durable(&node).await;
-        let (_dir, node) = killed(&dir, node, engine);
-        assert_eq!(node.groups().len(), 51, "50 groups plus the one used by wait_durable");
+    let dir = tempfile::tempdir().unwrap();
+    let node = open(dir.path(), &small()).unwrap();
+    for round in 0..5 {
         for group in 1..=50_u64 {
-            assert_eq!(read_all(&mut node.group(GroupId(group))).await, entries(group, 0..15), "{engine:?}");
+            let mut log = node.group(GroupId(group));
+            log.append(entries(group, round * 3..round * 3 + 3), openraft::storage::IOFlushed::noop())
+                .await
+                .unwrap();
         }
+    }
+    wait_durable(&node).await;
+    let (_dir, node) = killed(&dir, node);
+    assert_eq!(node.groups().len(), 51, "50 groups plus the one used by wait_durable");
+    for group in 1..=50_u64 {
+        assert_eq!(read_all(&mut node.group(GroupId(group))).await, entries(group, 0..15));
     }
 }
 
@@ -110,33 +101,30 @@ async fn killed_process_loses_no_acknowledged_writes() {
     if let Some(dir) = std::env::var_os(CHILD_DIR) {
         return write_until_killed(dir.as_ref()).await;
     }
-    for engine in ENGINES {
-        for reports in [40, 300] {
-            let dir = tempfile::tempdir().unwrap();
-            let reported = run_and_kill(dir.path(), engine, reports);
-            let node = open(dir.path(), &small(engine)).unwrap();
-            for (group, durable) in reported {
-                let mut log = node.group(GroupId(group));
-                let (purged, last) = ends(&mut log).await;
-                let last = last.unwrap().index;
-                assert!(last >= durable, "{engine:?}: group {group} ends at {last}, {durable} was durable");
-                let first = purged.map_or(0, |id| id.index + 1);
-                assert!(
-                    first == 0 || first + RETAINED_ENTRIES <= last + 1,
-                    "{engine:?}: group {group} starts at {first}"
-                );
-                assert_eq!(read_all(&mut log).await, entries(1, first..last + 1), "{engine:?}");
-                assert!(saved_vote(&mut log).await.unwrap().leader_id.term > durable, "{engine:?}");
-            }
+    for reports in [40, 300] {
+        let dir = tempfile::tempdir().unwrap();
+        let reported = run_and_kill(dir.path(), reports);
+        let node = open(dir.path(), &small()).unwrap();
+        for (group, durable) in reported {
+            let mut log = node.group(GroupId(group));
+            let (purged, last) = ends(&mut log).await;
+            let last = last.unwrap().index;
+            assert!(last >= durable, "group {group} ends at {last}, {durable} was durable");
+            let first = purged.map_or(0, |id| id.index + 1);
+            assert!(
+                first == 0 || first + RETAINED_ENTRIES <= last + 1,
+                "group {group} starts at {first}"
+            );
+            assert_eq!(read_all(&mut log).await, entries(1, first..last + 1));
+            assert!(saved_vote(&mut log).await.unwrap().leader_id.term > durable);
         }
     }
 }
 
 /// Kills a writing child process after `reports` acknowledgements. Returns the last acknowledged index of each group.
-fn run_and_kill(dir: &std::path::Path, engine: EngineKind, reports: usize) -> BTreeMap<u64, u64> {
+fn run_and_kill(dir: &std::path::Path, reports: usize) -> BTreeMap<u64, u64> {
     let mut child = drover_subprocess::this_test()
         .env(CHILD_DIR, dir)
-        .env(CHILD_ENGINE, format!("{engine:?}"))
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
@@ -160,9 +148,7 @@ fn run_and_kill(dir: &std::path::Path, engine: EngineKind, reports: usize) -> BT
 }
 
 async fn write_until_killed(dir: &std::path::Path) {
-    let named = std::env::var(CHILD_ENGINE).expect("the parent sets the engine");
-    let engine = *ENGINES.iter().find(|engine| format!("{engine:?}") == named).unwrap();
-    let node = open(dir, &small(engine)).unwrap();
+    let node = open(dir, &small()).unwrap();
     let writers: Vec<_> = (1..=CHILD_GROUPS)
         .map(|group| {
             let mut log = node.group(GroupId(group));

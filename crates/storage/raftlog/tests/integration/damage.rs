@@ -4,7 +4,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use drover_raftlog::{EngineKind, LogError, LogOptions, NodeLog};
+use drover_raftlog::{LogError, LogOptions, NodeLog};
 use drover_rafttypes::{Entry, Vote};
 use drover_types::GroupId;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
@@ -94,7 +94,7 @@ fn log_files(dir: &Path, suffixes: &[&str]) -> Vec<(PathBuf, u64)> {
 
 #[tokio::test]
 async fn raft_engine_detects_flipped_bytes_at_any_offset() {
-    let options = LogOptions { reclaim_bytes: 1 << 20, file_bytes: 4 << 10, ..small(EngineKind::RaftEngine) };
+    let options = LogOptions { reclaim_bytes: 1 << 20, file_bytes: 4 << 10, ..small() };
     let (dir, after) = history(&options, 16).await;
     let files = log_files(dir.path(), &[".raftlog"]);
     assert!(files.len() > 1, "{files:?}");
@@ -121,7 +121,7 @@ async fn raft_engine_detects_flipped_bytes_at_any_offset() {
 
 #[tokio::test]
 async fn damage_that_a_read_meets_is_a_failure_of_the_whole_log() {
-    let options = LogOptions { engine: EngineKind::RaftEngine, ..LogOptions::default() };
+    let options = LogOptions::default();
     let (dir, _) = history(&options, 4).await;
     let node = open(dir.path(), &options).unwrap();
     let (file, bytes) = log_files(dir.path(), &[".raftlog"]).remove(0);
@@ -132,7 +132,7 @@ async fn damage_that_a_read_meets_is_a_failure_of_the_whole_log() {
 
 #[tokio::test]
 async fn flipped_byte_error_names_file_and_offset() {
-    let options = LogOptions { engine: EngineKind::RaftEngine, ..LogOptions::default() };
+    let options = LogOptions::default();
     let (dir, after) = history(&options, 4).await;
     let (file, _) = log_files(dir.path(), &[".raftlog"]).remove(0);
     let found = damage(dir.path(), &options, &after, &file, |bytes| bytes[300] ^= 1).await;
@@ -143,29 +143,27 @@ async fn flipped_byte_error_names_file_and_offset() {
 
 #[tokio::test]
 async fn truncated_file_is_rejected_if_data_is_missing() {
-    for engine in ENGINES {
-        let options = LogOptions { reclaim_bytes: 1 << 20, file_bytes: 4 << 10, ..small(engine) };
-        let (dir, after) = history(&options, 16).await;
-        let (mut refused, mut intact) = (0, 0);
-        for (file, bytes) in log_files(dir.path(), &[".raftlog", ".log"]) {
-            for len in (1..bytes as usize).step_by(1 + bytes as usize / 25) {
-                match damage(dir.path(), &options, &after, &file, |bytes| bytes.truncate(len)).await {
-                    Found::Refused(_) => refused += 1,
-                    // The truncation only removed preallocated space.
-                    Found::After(batches) => {
-                        assert_eq!(batches + 1, after.len(), "{engine:?}: {len} bytes of {}", file.display());
-                        intact += 1;
-                    }
+    let options = LogOptions { reclaim_bytes: 1 << 20, file_bytes: 4 << 10, ..small() };
+    let (dir, after) = history(&options, 16).await;
+    let (mut refused, mut intact) = (0, 0);
+    for (file, bytes) in log_files(dir.path(), &[".raftlog"]) {
+        for len in (1..bytes as usize).step_by(1 + bytes as usize / 25) {
+            match damage(dir.path(), &options, &after, &file, |bytes| bytes.truncate(len)).await {
+                Found::Refused(_) => refused += 1,
+                // The truncation only removed preallocated space.
+                Found::After(batches) => {
+                    assert_eq!(batches + 1, after.len(), "{len} bytes of {}", file.display());
+                    intact += 1;
                 }
             }
         }
-        assert!(refused > intact, "{engine:?}: {refused} refused, {intact} intact");
     }
+    assert!(refused > intact, "{refused} refused, {intact} intact");
 }
 
 #[tokio::test]
 async fn truncated_newest_file_error_names_file_and_offset() {
-    let options = LogOptions { engine: EngineKind::RaftEngine, ..LogOptions::default() };
+    let options = LogOptions::default();
     let (dir, after) = history(&options, 4).await;
     let (file, _) = log_files(dir.path(), &[".raftlog"]).remove(0);
     let found = damage(dir.path(), &options, &after, &file, |content| content.truncate(500)).await;
@@ -178,7 +176,7 @@ async fn truncated_newest_file_error_names_file_and_offset() {
 /// Writes until the engine rewrites an idle group's old entries, then damages the rewrite file.
 #[tokio::test]
 async fn damaged_rewrite_file_is_rejected_if_data_is_missing() {
-    let options = small(EngineKind::RaftEngine);
+    let options = small();
     let dir = tempfile::tempdir().unwrap();
     let node = open(dir.path(), &options).unwrap();
     let (mut idle, mut busy) = (node.group(GroupId(1)), node.group(GroupId(2)));
@@ -219,7 +217,7 @@ async fn damaged_rewrite_file_is_rejected_if_data_is_missing() {
 
 #[tokio::test]
 async fn gap_in_the_file_numbers_names_the_missing_file_and_changes_nothing() {
-    let options = LogOptions { reclaim_bytes: 1 << 20, file_bytes: 1 << 10, ..small(EngineKind::RaftEngine) };
+    let options = LogOptions { reclaim_bytes: 1 << 20, file_bytes: 1 << 10, ..small() };
     for kind in ["raftlog", "rewrite"] {
         let (dir, _) = history(&options, 8).await;
         let file = |number: u64| dir.path().join(format!("log/{number:016}.{kind}"));
@@ -236,22 +234,19 @@ async fn gap_in_the_file_numbers_names_the_missing_file_and_changes_nothing() {
 
 #[tokio::test]
 async fn missing_or_damaged_durability_mark_is_rejected() {
-    for engine in ENGINES {
-        let options = small(engine);
-        let (dir, after) = history(&options, 2).await;
-        let mark = log_files(dir.path(), &["DURABLE"]).remove(0).0;
-        let found = damage(dir.path(), &options, &after, &mark, |bytes| bytes.truncate(100)).await;
-        assert!(matches!(&found, Found::Refused(error) if error.contains("DURABLE: damaged")), "{engine:?}: {found:?}");
-        std::fs::remove_file(dir.path().join(&mark)).unwrap();
-        let error = open(dir.path(), &options).unwrap_err().to_string();
-        assert!(error.contains("the DURABLE file is missing"), "{engine:?}: {error}");
-    }
+    let options = small();
+    let (dir, after) = history(&options, 2).await;
+    let mark = log_files(dir.path(), &["DURABLE"]).remove(0).0;
+    let found = damage(dir.path(), &options, &after, &mark, |bytes| bytes.truncate(100)).await;
+    assert!(matches!(&found, Found::Refused(error) if error.contains("DURABLE: damaged")), "{found:?}");
+    std::fs::remove_file(dir.path().join(&mark)).unwrap();
+    let error = open(dir.path(), &options).unwrap_err().to_string();
+    assert!(error.contains("the DURABLE file is missing"), "{error}");
 }
 
 #[tokio::test]
 async fn truncated_older_file_error_names_file_and_offset() {
-    let kind = EngineKind::RaftEngine;
-    let options = LogOptions { reclaim_bytes: 1 << 20, file_bytes: 4 << 10, ..small(kind) };
+    let options = LogOptions { reclaim_bytes: 1 << 20, file_bytes: 4 << 10, ..small() };
     let (dir, after) = history(&options, 16).await;
     let files = log_files(dir.path(), &[".raftlog"]);
     assert!(files.len() > 1, "{files:?}");
@@ -259,30 +254,6 @@ async fn truncated_older_file_error_names_file_and_offset() {
     let found = damage(dir.path(), &options, &after, file, |content| content.truncate(*bytes as usize / 2)).await;
     let Found::Refused(error) = found else { panic!("{found:?}") };
     assert!(error.contains("0000000000000001.raftlog at byte "), "{error}");
-}
-
-#[tokio::test]
-async fn flipped_byte_in_the_rocksdb_wal_never_yields_wrong_data() {
-    let options = small(EngineKind::RocksDb);
-    let (dir, after) = history(&options, 8).await;
-    for (file, bytes) in log_files(dir.path(), &[".log"]) {
-        for at in (0..bytes as usize).step_by(1 + bytes as usize / 25) {
-            // `damage` asserts that the result is an error or the contents after some batch.
-            damage(dir.path(), &options, &after, &file, |bytes| bytes[at] ^= 0x04).await;
-        }
-    }
-}
-
-/// RocksDB's recovery mistakes this for a torn write, which is one reason it is not the default engine. The durability
-/// mark detects the loss.
-#[tokio::test]
-async fn damaged_length_in_the_rocksdb_wal_is_rejected() {
-    let options = small(EngineKind::RocksDb);
-    let (dir, after) = history(&options, 8).await;
-    let (wal, _) = log_files(dir.path(), &[".log"]).remove(0);
-    // Flip a bit in the high byte of the first record's length, which follows its checksum.
-    let found = damage(dir.path(), &options, &after, &wal, |bytes| bytes[5] ^= 0x40).await;
-    assert!(matches!(&found, Found::Refused(error) if error.contains("with batch 0")), "{found:?}");
 }
 
 /// The child's file size limit. The child ignores SIGXFSZ, so exceeding the limit looks like a full disk.
@@ -294,40 +265,35 @@ fn full_disk_returns_an_error_and_preserves_durable_entries() {
         return fill_the_disk(dir.into());
     }
     let this_test = drover_subprocess::this_test();
-    for engine in ENGINES {
-        let dir = tempfile::tempdir().unwrap();
-        let script = format!("trap '' XFSZ; ulimit -f {LIMIT_KIB}; exec \"$0\" \"$@\"");
-        // Capture output through pipes. The test's own output may go to a file, which would be subject to the limit.
-        let child = Command::new("bash")
-            .args(["-c", &script])
-            .arg(this_test.get_program())
-            .args(this_test.get_args())
-            .env(CHILD_DIR, dir.path())
-            .env("RAFTLOG_TEST_ENGINE", format!("{engine:?}"))
-            .process_group(0)
-            .output()
-            .unwrap();
-        assert!(child.status.success(), "{engine:?}: {child:?}");
-        let durable: u64 = std::fs::read_to_string(dir.path().join("durable")).unwrap().parse().unwrap();
-        assert!(durable > 0, "{engine:?}");
-        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        runtime.block_on(async {
-            let options = LogOptions { engine, ..LogOptions::default() };
-            let node = open(dir.path(), &options).unwrap();
-            let mut log = node.group(GroupId(1));
-            let found = read_all(&mut log).await;
-            assert!(found.len() as u64 >= durable, "{engine:?}: {} entries of {durable}", found.len());
-            assert_eq!(found, entries(1, 0..found.len() as u64), "{engine:?}");
-            append(&mut log, entries(1, found.len() as u64..found.len() as u64 + 1)).await;
-        });
-    }
+    let dir = tempfile::tempdir().unwrap();
+    let script = format!("trap '' XFSZ; ulimit -f {LIMIT_KIB}; exec \"$0\" \"$@\"");
+    // Capture output through pipes. The test's own output may go to a file, which would be subject to the limit.
+    let child = Command::new("bash")
+        .args(["-c", &script])
+        .arg(this_test.get_program())
+        .args(this_test.get_args())
+        .env(CHILD_DIR, dir.path())
+        .process_group(0)
+        .output()
+        .unwrap();
+    assert!(child.status.success(), "{child:?}");
+    let durable: u64 = std::fs::read_to_string(dir.path().join("durable")).unwrap().parse().unwrap();
+    assert!(durable > 0);
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    runtime.block_on(async {
+        let options = LogOptions::default();
+        let node = open(dir.path(), &options).unwrap();
+        let mut log = node.group(GroupId(1));
+        let found = read_all(&mut log).await;
+        assert!(found.len() as u64 >= durable, "{} entries of {durable}", found.len());
+        assert_eq!(found, entries(1, 0..found.len() as u64));
+        append(&mut log, entries(1, found.len() as u64..found.len() as u64 + 1)).await;
+    });
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn fill_the_disk(dir: PathBuf) {
-    let named = std::env::var("RAFTLOG_TEST_ENGINE").expect("the parent sets the engine");
-    let engine = *ENGINES.iter().find(|engine| format!("{engine:?}") == named).unwrap();
-    let node = open(&dir, &LogOptions { engine, ..LogOptions::default() }).unwrap();
+    let node = open(&dir, &LogOptions::default()).unwrap();
     let mut log = node.group(GroupId(1));
     let mut durable = 0_u64;
     while log.blocking_append(entries(1, durable..durable + 1)).await.is_ok() {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use drover_raftlog::{EngineKind, NodeLog};
+use drover_raftlog::{NodeLog};
 use drover_rafttypes::{Entry, LogId, Vote};
 use drover_types::GroupId;
 use openraft::storage::RaftLogStorage;
@@ -89,16 +89,15 @@ impl Model {
 
 struct World {
     dir: TempDir,
-    engine: EngineKind,
     node: Option<NodeLog>,
     models: BTreeMap<u64, Model>,
 }
 
 impl World {
-    fn new(engine: EngineKind) -> Self {
+    fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let node = open(dir.path(), &small(engine)).unwrap();
-        Self { dir, engine, node: Some(node), models: BTreeMap::new() }
+        let node = open(dir.path(), &small()).unwrap();
+        Self { dir, node: Some(node), models: BTreeMap::new() }
     }
 
     fn node(&self) -> &NodeLog {
@@ -179,7 +178,7 @@ impl World {
     }
 
     async fn reopen(&mut self, clean_shutdown: bool) {
-        self.node = Some(open(self.dir.path(), &small(self.engine)).unwrap());
+        self.node = Some(open(self.dir.path(), &small()).unwrap());
         for (group, model) in &mut self.models {
             let committed = self.node.as_ref().unwrap().group(GroupId(*group)).read_committed().await.unwrap();
             if clean_shutdown {
@@ -203,10 +202,10 @@ impl World {
     }
 }
 
-fn run(engine: EngineKind, ops: Vec<Op>) {
+fn run(ops: Vec<Op>) {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(async {
-        let mut world = World::new(engine);
+        let mut world = World::new();
         for op in ops {
             world.step(op).await;
         }
@@ -218,11 +217,6 @@ proptest! {
 
     #[test]
     fn raft_engine_agrees_with_the_model(ops in prop::collection::vec(op(), 1..60)) {
-        run(EngineKind::RaftEngine, ops);
-    }
-
-    #[test]
-    fn rocksdb_agrees_with_the_model(ops in prop::collection::vec(op(), 1..60)) {
-        run(EngineKind::RocksDb, ops);
+        run(ops);
     }
 }

@@ -1,6 +1,5 @@
 //! Tests the entries that openraft reads ahead of apply.
 
-use drover_raftlog::EngineKind;
 use drover_rafttypes::{CommandBytes, Entry, Payload};
 use drover_types::GroupId;
 use futures::TryStreamExt;
@@ -11,7 +10,7 @@ use crate::support::*;
 #[tokio::test]
 async fn only_the_stream_for_apply_omits_large_commands() {
     let dir = tempfile::tempdir().unwrap();
-    let node = open(dir.path(), &small(EngineKind::RaftEngine)).unwrap();
+    let node = open(dir.path(), &small()).unwrap();
     let mut log = node.group(GroupId(2));
     let mut expected = vec![entry(1, 0, 64), entry(1, 1, 1 << 20), entry(1, 2, 16 << 10)];
     append(&mut log, expected.clone()).await;

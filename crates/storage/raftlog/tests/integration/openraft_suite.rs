@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use drover_raftlog::{EngineKind, GroupLog, NodeLog};
+use drover_raftlog::{GroupLog, NodeLog};
 use drover_rafttypes::{ApplyReply, LogId, Payload, SnapshotMeta, StoredMembership, TypeConfig};
 use drover_types::GroupId;
 use futures::{Stream, TryStreamExt};
@@ -13,7 +13,7 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::alias::SnapshotOf;
 use parking_lot::Mutex;
 
-use crate::support::{ENGINES, open, small};
+use crate::support::{open, small};
 
 #[derive(Debug, Clone, Default)]
 struct MemoryState {
@@ -73,20 +73,18 @@ impl RaftStateMachine<TypeConfig> for MemoryState {
     }
 }
 
-struct Builder(EngineKind);
+struct Builder;
 
 impl StoreBuilder<TypeConfig, GroupLog, MemoryState, (NodeLog, tempfile::TempDir)> for Builder {
     async fn build(&self) -> Result<((NodeLog, tempfile::TempDir), GroupLog, MemoryState), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
-        let node = open(dir.path(), &small(self.0)).unwrap();
+        let node = open(dir.path(), &small()).unwrap();
         let log = node.group(GroupId(1));
         Ok(((node, dir), log, MemoryState::default()))
     }
 }
 
 #[tokio::test]
-async fn openrafts_suite_passes_on_each_engine() {
-    for engine in ENGINES {
-        Suite::test_all(Builder(engine)).await.unwrap();
-    }
+async fn openrafts_suite_passes() {
+    Suite::test_all(Builder).await.unwrap();
 }

@@ -3,14 +3,14 @@
 use std::fs;
 use std::path::Path;
 
-use drover_raftlog::{EngineKind, LogDir, LogError, LogOptions, NodeLog};
+use drover_raftlog::{LogDir, LogError, LogOptions, NodeLog};
 use drover_types::GroupId;
 use openraft::storage::RaftLogStorage;
 
 use crate::support::*;
 
 fn options() -> LogOptions {
-    LogOptions { reclaim_bytes: 1 << 30, ..small(EngineKind::RaftEngine) }
+    LogOptions { reclaim_bytes: 1 << 30, ..small() }
 }
 
 /// Group 1 has entries in several files, and group 2 only a vote.

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use drover_raftlog::EngineKind;
 use drover_subprocess::{FileCall, traced};
 use drover_types::GroupId;
 use openraft::storage::RaftLogStorage;
@@ -12,7 +11,7 @@ use crate::support::*;
 /// Writes until the engine has rewritten an idle group's entries, in several batches, and deleted old files.
 #[tokio::main(flavor = "current_thread")]
 async fn reclaim(dir: &Path) {
-    let node = open(dir, &small(EngineKind::RaftEngine)).unwrap();
+    let node = open(dir, &small()).unwrap();
     let (mut idle, mut busy) = (node.group(GroupId(1)), node.group(GroupId(2)));
     append(&mut idle, (0..3).map(|index| entry(1, index, 130 << 10)).collect()).await;
     let mut next = 0;
@@ -48,7 +47,7 @@ fn each_deletion_is_synced_before_the_next() {
 
 #[test]
 fn opening_syncs_the_newest_files_and_the_directory() {
-    let (dir, options) = (tempfile::tempdir().unwrap(), small(EngineKind::RaftEngine));
+    let (dir, options) = (tempfile::tempdir().unwrap(), small());
     open(dir.path(), &options).unwrap().close().unwrap();
     // Closing would sync too.
     let reopen = |dir: &Path| std::mem::forget(open(dir, &options).unwrap());

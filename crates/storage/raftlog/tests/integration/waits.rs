@@ -1,6 +1,5 @@
 //! Tests waiting for entries.
 
-use drover_raftlog::EngineKind;
 use drover_types::GroupId;
 use openraft::storage::RaftLogStorage;
 
@@ -9,7 +8,7 @@ use crate::support::*;
 #[tokio::test]
 async fn a_reader_waits_until_a_later_entry_is_appended() {
     let dir = tempfile::tempdir().unwrap();
-    let node = open(dir.path(), &small(EngineKind::RaftEngine)).unwrap();
+    let node = open(dir.path(), &small()).unwrap();
     let mut log = node.group(GroupId(2));
     let reader = log.get_log_reader().await;
     let waiting = tokio::spawn(async move { reader.wait_for_entry_after(1).await });

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use drover_raftlog::{EngineKind, LogFile, NodeLog};
+use drover_raftlog::{LogFile, NodeLog};
 use drover_types::GroupId;
 use openraft::storage::RaftLogStorage;
 
@@ -23,7 +23,7 @@ fn newest(node: &NodeLog, kind: &str) -> LogFile {
 #[tokio::test]
 async fn damage_up_to_the_last_written_byte_is_found() {
     let (dir, crashed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let options = small(EngineKind::RaftEngine);
+    let options = small();
     let node = open(dir.path(), &options).unwrap();
     append(&mut node.group(GroupId(1)), entries(1, 0..3)).await;
     // One batch is compressed, and one has no entries.
@@ -54,7 +54,7 @@ async fn damage_up_to_the_last_written_byte_is_found() {
 async fn a_torn_file_header_neither_looks_like_damage_nor_hides_it() {
     let format_1 = b"RAFT-LOG-FILE-HEADER-9986AB3E47F320B394C8E84916EB0ED5\0\0\0\0\0\0\0\x01";
     for (start, version) in [(&[][..], 2), (&[0; 4096], 2), (&format_1[..20], 2), (format_1, 1)] {
-        let (dir, options) = (tempfile::tempdir().unwrap(), small(EngineKind::RaftEngine));
+        let (dir, options) = (tempfile::tempdir().unwrap(), small());
         open(dir.path(), &options).unwrap().close().unwrap();
         for kind in ["raftlog", "rewrite"] {
             fs::write(dir.path().join(format!("log/0000000000000002.{kind}")), start).unwrap();
@@ -79,7 +79,7 @@ async fn a_torn_file_header_neither_looks_like_damage_nor_hides_it() {
 
 #[tokio::test]
 async fn reclaiming_space_neither_looks_like_damage_nor_hides_it() {
-    let (dir, options) = (tempfile::tempdir().unwrap(), small(EngineKind::RaftEngine));
+    let (dir, options) = (tempfile::tempdir().unwrap(), small());
     let node = open(dir.path(), &options).unwrap();
     node.group(GroupId(2)).save_vote(&vote(1, 1)).await.unwrap();
     let (first, mut log, mut index) = (newest(&node, "raftlog"), node.group(GroupId(1)), 0);
@@ -110,7 +110,7 @@ async fn reclaiming_space_neither_looks_like_damage_nor_hides_it() {
 #[tokio::test]
 async fn a_read_that_meets_a_wrong_compression_flag_reports_damage() {
     for bytes in [64, 20_000] {
-        let (dir, options) = (tempfile::tempdir().unwrap(), small(EngineKind::RaftEngine));
+        let (dir, options) = (tempfile::tempdir().unwrap(), small());
         let node = open(dir.path(), &options).unwrap();
         let file = newest(&node, "raftlog");
         append(&mut node.group(GroupId(1)), vec![entry(1, 0, bytes)]).await;

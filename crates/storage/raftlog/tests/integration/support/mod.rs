@@ -5,19 +5,16 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use drover_raftlog::{EngineKind, GroupLog, LogError, LogOptions, NodeLog};
+use drover_raftlog::{GroupLog, LogError, LogOptions, NodeLog};
 use drover_rafttypes::{CommandBytes, Entry, LogId, Payload, TypeConfig, Vote, decode_log_id};
 use drover_types::GroupId;
 use drover_wire::proto::storage::v1 as pb;
 use openraft::impls::leader_id_std::LeaderId;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
 
-pub const ENGINES: [EngineKind; 2] = [EngineKind::RaftEngine, EngineKind::RocksDb];
-
 /// Options with small files and a tiny cache, so that rotation, reclamation and disk reads are frequent.
-pub fn small(engine: EngineKind) -> LogOptions {
+pub fn small() -> LogOptions {
     LogOptions {
-        engine,
         cache_bytes_per_group: 256,
         read_bytes: 1 << 10,
         file_bytes: 8 << 10,
@@ -77,7 +74,7 @@ pub async fn wait_durable(node: &NodeLog) {
     node.group(GroupId(u64::MAX)).save_vote(&vote(1, 1)).await.expect("the store works");
 }
 
-/// Takes a point-in-time copy of the files, as a killed process would leave them. The engines may change files in the
+/// Takes a point-in-time copy of the files, as a killed process would leave them. The engine may change files in the
 /// background, so this retries until nothing changes during the copy.
 pub fn copy_dir(from: &Path, to: &Path) {
     loop {
