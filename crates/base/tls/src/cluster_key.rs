@@ -40,7 +40,7 @@ impl ClusterKey {
     /// The secret of an access key. Like those of AWS, it has 40 characters.
     pub fn secret(&self, access_key_id: &str) -> String {
         let tag = hmac::sign(&self.key, access_key_id.as_bytes());
-        tag.as_ref()[..20].iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(&tag.as_ref()[..20])
     }
 }
 

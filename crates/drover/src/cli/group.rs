@@ -15,7 +15,6 @@ use serde_json::json;
 use super::balance::wait_for_planner;
 use super::exit::Exit;
 use super::interrupt::change;
-use super::notation::format_hex;
 use super::output::Output;
 use super::settle::Settle;
 use super::{Global, notice};
@@ -289,7 +288,7 @@ fn print_digests(as_json: bool, output: &mut Output, comparison: &DigestComparis
             .map(|digest| {
                 json!({
                     "node_id": digest.node_id,
-                    "digest": (!digest.digest.is_empty()).then(|| format_hex(&digest.digest)),
+                    "digest": (!digest.digest.is_empty()).then(|| hex::encode(&digest.digest)),
                     "rows": digest.rows,
                     "error": (!digest.error.is_empty()).then_some(&digest.error),
                 })
@@ -302,7 +301,7 @@ fn print_digests(as_json: bool, output: &mut Output, comparison: &DigestComparis
     let verdict = if comparison.equal { "all equal" } else { unequal };
     output.line(&format!("at log index {}: {verdict}", comparison.index))?;
     let rows = comparison.digests.iter().map(|digest| {
-        let shown = if digest.error.is_empty() { format_hex(&digest.digest) } else { digest.error.clone() };
+        let shown = if digest.error.is_empty() { hex::encode(&digest.digest) } else { digest.error.clone() };
         vec![digest.node_id.to_string(), shown, digest.rows.to_string()]
     });
     output.table(&["node", "digest", "rows"], rows.collect())

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::exit::{Exit, UsageError};
 use super::interrupt::change;
 use super::key_names::KeyNames;
-use super::notation::{Notation, RangeArgs, format_hex, parse_duration, parse_hex, parse_period, parse_time};
+use super::notation::{Notation, RangeArgs, parse_duration, parse_hex, parse_period, parse_time};
 use super::output::Output;
 use super::settle::{Settle, print_verdict};
 use super::{Global, delete_range, history, notice, update, watch, wildcard};
@@ -347,7 +347,7 @@ pub fn print_found(global: &Global, output: &mut Output, key: &[u8], found: Opti
     };
     match (global.json, global.hex) {
         (true, _) => output.json(&row_json(notation, key, &version, false))?,
-        (false, true) => output.line(&format_hex(&version.value))?,
+        (false, true) => output.line(&hex::encode(&version.value))?,
         (false, false) => output.value(&version.value)?,
     }
     Ok(Exit::Done)
@@ -426,7 +426,7 @@ async fn scan(global: &Global, range: &RangeArgs, args: &ScanOptions, output: &m
         for Entry { key, version } in &page.entries {
             match (global.json, args.keys_only) {
                 (true, keys_only) => output.json(&row_json(notation, key, version, keys_only))?,
-                (false, _) if args.print_value_only && global.hex => output.line(&format_hex(&version.value))?,
+                (false, _) if args.print_value_only && global.hex => output.line(&hex::encode(&version.value))?,
                 (false, _) if args.print_value_only => output.value_line(&version.value)?,
                 (false, true) => output.line(&notation.format(key))?,
                 (false, false) => output.line(&row_line(notation, key, &version.value))?,

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 pub use drover_records::parse_hex;
-pub use drover_types::format_hex;
 use drover_types::{End, Interval, PhysicalMs, Timestamp, escape, unescape};
 use serde_json::{Map, Value};
 
@@ -45,7 +44,7 @@ impl Notation {
     pub fn format(self, raw: &[u8]) -> String {
         match self {
             Notation::Escaped => escape(raw),
-            Notation::Hex => format_hex(raw),
+            Notation::Hex => hex::encode(raw),
         }
     }
 
@@ -53,7 +52,7 @@ impl Notation {
     pub fn add_json(self, object: &mut Map<String, Value>, name: &str, raw: &[u8]) {
         match std::str::from_utf8(raw) {
             Ok(text) if self == Notation::Escaped => object.insert(name.to_owned(), text.into()),
-            _ => object.insert(format!("{name}_hex"), format_hex(raw).into()),
+            _ => object.insert(format!("{name}_hex"), hex::encode(raw).into()),
         };
     }
 

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::Global;
 use super::compat::format_time;
-use super::notation::{Notation, format_hex};
+use super::notation::Notation;
 use super::output::Output;
 use super::shell::words::word;
 
@@ -49,9 +49,9 @@ impl Settle {
     pub fn command(&self, endpoints: &[String]) -> Option<String> {
         let words = match self {
             Settle::Write { key, idempotency } => {
-                format!("kv settle --hex {} {}", format_hex(key), idempotency_flags(idempotency))
+                format!("kv settle --hex {} {}", hex::encode(key), idempotency_flags(idempotency))
             }
-            Settle::Txn { id, primary } => format!("txn status --hex {id} {}", format_hex(primary)),
+            Settle::Txn { id, primary } => format!("txn status --hex {id} {}", hex::encode(primary)),
             Settle::Check(words) => words.clone(),
             Settle::Again | Settle::AgainUntil(_) => return None,
         };
@@ -75,12 +75,12 @@ impl Settle {
         Some(match self {
             Settle::Write { key, idempotency } => json!({
                 "command": command,
-                "key_hex": format_hex(key),
-                "idempotency_key": format_hex(&idempotency.key),
+                "key_hex": hex::encode(key),
+                "idempotency_key": hex::encode(&idempotency.key),
                 "not_after": idempotency.not_after.to_string(),
             }),
             Settle::Txn { id, primary } => {
-                json!({ "command": command, "transaction": id.to_string(), "primary_hex": format_hex(primary) })
+                json!({ "command": command, "transaction": id.to_string(), "primary_hex": hex::encode(primary) })
             }
             Settle::Check(_) => json!({ "command": command }),
             Settle::Again | Settle::AgainUntil(_) => return None,
@@ -133,5 +133,5 @@ pub fn print_verdict(
 
 /// The `settle` flags that identify a write.
 fn idempotency_flags(idempotency: &Idempotency) -> String {
-    format!("--idempotency-key {} --not-after {}", format_hex(&idempotency.key), idempotency.not_after)
+    format!("--idempotency-key {} --not-after {}", hex::encode(&idempotency.key), idempotency.not_after)
 }

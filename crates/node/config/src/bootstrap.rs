@@ -364,12 +364,7 @@ impl SettingValue for HexKey {
     const KIND: Kind = Kind::Text("hexadecimal digits");
 
     fn from_text(text: &str) -> Result<Self, String> {
-        let digits: Option<Vec<u32>> = text.chars().map(|c| c.to_digit(16)).collect();
-        match digits {
-            Some(digits) if digits.len() % 2 == 0 => {
-                Ok(Self(digits.chunks_exact(2).map(|pair| (pair[0] * 16 + pair[1]) as u8).collect()))
-            }
-            _ => Err(format!("{text:?} is not an even number of hexadecimal digits")),
-        }
+        let bytes = hex::decode(text).map_err(|_| format!("{text:?} is not an even number of hexadecimal digits"))?;
+        Ok(Self(bytes.into()))
     }
 }

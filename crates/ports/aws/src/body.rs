@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use drover_front::{Memory, Received};
 use drover_kit::socket::{Inbound, ReadError};
-use drover_types::{Reason, format_hex};
+use drover_types::Reason;
 use flate2::bufread::MultiGzDecoder;
 use hyper::Uri;
 use ring::digest::{Context, SHA256};
@@ -116,7 +116,7 @@ pub(crate) async fn read_unverified<'a>(
             digest.update(&part);
             text.append(&part);
         }
-        Ok((text, format_hex(digest.finish().as_ref())))
+        Ok((text, hex::encode(digest.finish().as_ref())))
     };
     let read = timeout(UNVERIFIED_TIMEOUT, reading).await;
     read.map_err(|_| overloaded("the connection's first signed request did not arrive in 30 s"))?

@@ -96,14 +96,7 @@ impl Iterator for Reader {
 /// # Errors
 /// If the text has other characters or an odd length.
 pub fn parse_hex(text: &str) -> Result<Bytes, String> {
-    let digits: Option<Vec<u8>> = text.chars().map(|c| c.to_digit(16).map(|digit| digit as u8)).collect();
-    match digits {
-        Some(digits) if digits.len().is_multiple_of(2) => {
-            Ok(digits.chunks_exact(2).map(|pair| (pair[0] << 4) | pair[1]).collect())
-        }
-        Some(_) => Err("an odd number of hexadecimal digits".to_owned()),
-        None => Err("not hexadecimal digits".to_owned()),
-    }
+    hex::decode(text).map(Bytes::from).map_err(|_| "not pairs of hexadecimal digits".to_owned())
 }
 
 #[cfg(test)]

@@ -43,4 +43,4 @@ pub use interval::{End, Interval, IntervalError};
 pub use keyspace::{KeyMapping, KeyspaceId, Marker};
 pub use logical::{KeyFamily, LogicalKey};
 pub use physical::{DataKey, key_prefix, shard_end, shard_prefix, split_versioned_key};
-pub use text::{escape, format_hex, unescape};
+pub use text::{escape, unescape};

@@ -15,12 +15,6 @@ pub fn escape(raw: &[u8]) -> String {
     out
 }
 
-/// Writes `raw` as pairs of hexadecimal digits in lower case.
-pub fn format_hex(raw: &[u8]) -> String {
-    let digit = |nibble: u8| char::from(b"0123456789abcdef"[usize::from(nibble)]);
-    raw.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]).collect()
-}
-
 /// Parses the escapes `\xNN`, `\\`, `\n`, `\r`, `\t` and `\0`. Other characters become their UTF-8 bytes.
 ///
 /// # Errors

@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn the_keys_are_stable() {
-        let hex = |row: Bytes| drover_types::format_hex(row.strip_prefix(b"tab\0\x01\0\0\0\0\0\0\0\x07").unwrap());
+        let hex = |row: Bytes| hex::encode(row.strip_prefix(b"tab\0\x01\0\0\0\0\0\0\0\x07").unwrap());
         assert_eq!(
             rows(&example()).map(hex),
             [

@@ -2,7 +2,6 @@
 //! request's headers.
 
 use drover_guards::Guard;
-use drover_types::format_hex;
 use ring::digest::{Context, SHA256};
 use ring::hmac;
 
@@ -39,7 +38,7 @@ impl ChunkVerifier {
     /// [`Refusal::SignatureDoesNotMatch`].
     pub fn verify_chunk(&mut self, signature: &[u8]) -> Result<(), SignatureError> {
         let data = std::mem::replace(&mut self.data, Context::new(&SHA256)).finish();
-        self.advance(signature, "-PAYLOAD", &format!("{}\n{}", sha256_hex(b""), format_hex(data.as_ref())))
+        self.advance(signature, "-PAYLOAD", &format!("{}\n{}", sha256_hex(b""), hex::encode(data.as_ref())))
     }
 
     /// Verifies the value of `x-amz-trailer-signature`. `headers` has each other trailing header as `name:value\n`.
@@ -51,7 +50,7 @@ impl ChunkVerifier {
     }
 
     fn advance(&mut self, signature: &[u8], kind: &str, digests: &str) -> Result<(), SignatureError> {
-        let lines = format!("{}\n{digests}", format_hex(&self.previous));
+        let lines = format!("{}\n{digests}", hex::encode(self.previous));
         let valid = parse_digest(signature).filter(|signature| self.is_signature(signature, kind, &lines));
         let why = "the signature of a chunk or of the trailer does not match";
         self.previous = valid.ok_or_else(|| Refusal::SignatureDoesNotMatch.because(why))?;

@@ -32,7 +32,6 @@ pub use chunks::ChunkVerifier;
 use drover_front::access_key::Claim;
 use drover_front::{Connection, Session};
 use drover_kit::socket::ConnectionInfo;
-use drover_types::format_hex;
 pub use error::{Refusal, SignatureError};
 use hyper::http::request::Parts;
 pub use payload::Payload;
@@ -168,13 +167,9 @@ impl<'a> Pending<'a> {
 }
 
 pub(crate) fn sha256_hex(bytes: &[u8]) -> String {
-    format_hex(digest(&SHA256, bytes).as_ref())
+    hex::encode(digest(&SHA256, bytes).as_ref())
 }
 
 fn parse_digest(text: &[u8]) -> Option<[u8; 32]> {
-    let (text, mut bytes) = (<&[u8; 64]>::try_from(text).ok()?, [0; 32]);
-    for (index, digit) in text.iter().enumerate() {
-        bytes[index / 2] = bytes[index / 2] << 4 | char::from(*digit).to_digit(16)? as u8;
-    }
-    Some(bytes)
+    hex::FromHex::from_hex(text).ok()
 }

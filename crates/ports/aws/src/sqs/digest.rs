@@ -1,15 +1,14 @@
 //! Digests, and the ids that derive from them.
 
 use drover_kit::adapter::Txn;
-use drover_types::format_hex;
 use md5::{Digest, Md5};
 
 pub(crate) fn md5(bytes: &[u8]) -> String {
-    format_hex(&Md5::digest(bytes))
+    hex::encode(Md5::digest(bytes))
 }
 
 pub(crate) fn sha256(bytes: &[u8]) -> String {
-    format_hex(ring::digest::digest(&ring::digest::SHA256, bytes).as_ref())
+    hex::encode(ring::digest::digest(&ring::digest::SHA256, bytes).as_ref())
 }
 
 /// At most 16 random bytes.
@@ -21,5 +20,5 @@ pub(crate) fn random<const N: usize>(txn: &mut Txn) -> [u8; N] {
 /// Shows random bytes as a version 4 UUID.
 pub(crate) fn uuid(mut id: [u8; 16]) -> String {
     (id[6], id[8]) = (id[6] & 0x0f | 0x40, id[8] & 0x3f | 0x80);
-    [&id[..4], &id[4..6], &id[6..8], &id[8..10], &id[10..]].map(format_hex).join("-")
+    [&id[..4], &id[4..6], &id[6..8], &id[8..10], &id[10..]].map(hex::encode).join("-")
 }

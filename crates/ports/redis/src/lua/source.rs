@@ -10,7 +10,7 @@ const MAX_BYTES: usize = 256 << 10;
 
 /// The name of a script, and the result of `redis.sha1hex`.
 pub fn sha1_hex(bytes: &[u8]) -> String {
-    digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes))
 }
 
 /// What a script's `#!` line says about writes.

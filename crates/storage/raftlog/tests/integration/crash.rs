@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 
-use drover_raftlog::{NodeLog};
+use drover_raftlog::NodeLog;
 use drover_types::GroupId;
 use openraft::storage::RaftLogStorage;
 
@@ -83,9 +83,7 @@ async fn groups_in_one_store_are_isolated() {
     for round in 0..5 {
         for group in 1..=50_u64 {
             let mut log = node.group(GroupId(group));
-            log.append(entries(group, round * 3..round * 3 + 3), openraft::storage::IOFlushed::noop())
-                .await
-                .unwrap();
+            log.append(entries(group, round * 3..round * 3 + 3), openraft::storage::IOFlushed::noop()).await.unwrap();
         }
     }
     wait_durable(&node).await;
@@ -111,10 +109,7 @@ async fn killed_process_loses_no_acknowledged_writes() {
             let last = last.unwrap().index;
             assert!(last >= durable, "group {group} ends at {last}, {durable} was durable");
             let first = purged.map_or(0, |id| id.index + 1);
-            assert!(
-                first == 0 || first + RETAINED_ENTRIES <= last + 1,
-                "group {group} starts at {first}"
-            );
+            assert!(first == 0 || first + RETAINED_ENTRIES <= last + 1, "group {group} starts at {first}");
             assert_eq!(read_all(&mut log).await, entries(1, first..last + 1));
             assert!(saved_vote(&mut log).await.unwrap().leader_id.term > durable);
         }
@@ -123,11 +118,7 @@ async fn killed_process_loses_no_acknowledged_writes() {
 
 /// Kills a writing child process after `reports` acknowledgements. Returns the last acknowledged index of each group.
 fn run_and_kill(dir: &std::path::Path, reports: usize) -> BTreeMap<u64, u64> {
-    let mut child = drover_subprocess::this_test()
-        .env(CHILD_DIR, dir)
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut child = drover_subprocess::this_test().env(CHILD_DIR, dir).stdout(Stdio::piped()).spawn().unwrap();
     let lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let mut reported = BTreeMap::new();
     let mut count = 0;

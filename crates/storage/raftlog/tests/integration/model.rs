@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use drover_raftlog::{NodeLog};
+use drover_raftlog::NodeLog;
 use drover_rafttypes::{Entry, LogId, Vote};
 use drover_types::GroupId;
 use openraft::storage::RaftLogStorage;

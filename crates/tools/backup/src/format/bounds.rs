@@ -36,7 +36,7 @@ impl BoundsKey {
     /// it to confirm a guessed range.
     pub fn digest(&self, range: &Interval) -> String {
         let json = serde_json::to_vec(&range.to_json()).expect("a range has a JSON form");
-        hmac::sign(&self.0, &json).as_ref()[..16].iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(&hmac::sign(&self.0, &json).as_ref()[..16])
     }
 }
 

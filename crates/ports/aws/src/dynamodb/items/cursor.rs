@@ -46,7 +46,7 @@ impl Order<'_> {
         if !as_text {
             return [(POSITION.into(), Value::L(vec![Value::B(bytes.to_vec())]))].into();
         }
-        let position = Value::S(drover_types::format_hex(bytes));
+        let position = Value::S(hex::encode(bytes));
         [(POSITION.into(), if self.is_key(POSITION) { Value::L(vec![position]) } else { position })].into()
     }
 
@@ -68,9 +68,9 @@ impl Order<'_> {
 
     fn position(self, cursor: &Item) -> Option<Bytes> {
         let position = match cursor.get(POSITION).filter(|_| cursor.len() == 1)? {
-            Value::S(digits) if !self.is_key(POSITION) => from_hex(digits)?,
+            Value::S(digits) if !self.is_key(POSITION) => hex::decode(digits).ok()?,
             Value::L(list) => match &list[..] {
-                [Value::S(digits)] => from_hex(digits)?,
+                [Value::S(digits)] => hex::decode(digits).ok()?,
                 [Value::B(bytes)] => bytes.clone(),
                 _ => return None,
             },
@@ -86,8 +86,4 @@ impl Order<'_> {
     fn is_key(self, name: &str) -> bool {
         self.table.key.contains(name) || self.table.schema(self.index).contains(name)
     }
-}
-
-fn from_hex(digits: &str) -> Option<Vec<u8>> {
-    (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok()).collect()
 }

@@ -74,16 +74,13 @@ impl TryFrom<String> for Hex {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        let digit = |byte: &u8| char::from(*byte).to_digit(16);
-        let bytes = text.as_bytes().chunks(2).map(|pair| Some((16 * digit(&pair[0])? + digit(pair.get(1)?)?) as u8));
-        bytes.collect::<Option<_>>().map(Self).ok_or("expected pairs of hexadecimal digits")
+        hex::decode(text).map(|bytes| Self(bytes.into())).map_err(|_| "expected pairs of hexadecimal digits")
     }
 }
 
 impl From<Hex> for String {
     fn from(hex: Hex) -> Self {
-        let digits = hex.0.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-        digits.map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])).collect()
+        hex::encode(hex.0)
     }
 }
 
