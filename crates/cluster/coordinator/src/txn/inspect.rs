@@ -207,7 +207,7 @@ impl Coordinator {
                     }
                     Err(error) => {
                         let message = format!("transaction {id} may have been rolled back, check its status: {error}");
-                        return Err(Error::unknown(Reason::TimeoutIndefinite, message));
+                        return Err(Error::unknown(Reason::TimeoutIndefinite, message).caused_by(&error));
                     }
                 }
             }
@@ -219,7 +219,7 @@ impl Coordinator {
                 .await
                 .map_err(|error| {
                     let message = format!("transaction {id} was settled, check its status: {error}");
-                    Error::unknown(Reason::TimeoutIndefinite, message)
+                    Error::unknown(Reason::TimeoutIndefinite, message).caused_by(&error)
                 }),
             (None, Some((_, error))) => Err(error),
             (None, None) => {

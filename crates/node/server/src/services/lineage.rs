@@ -54,7 +54,7 @@ pub(super) async fn record(front: &Front, session: &Session, request: v1::Record
     front.run_catalog(id, actor(request.actor), CatalogCommandKind::History(command), deadline).await?;
     await_breaks(front, deadline).await.map_err(|error| {
         let message = format!("the descent was recorded, but may not be in force yet ({error}); repeat the call");
-        Error::unknown(error.reason, message)
+        Error::unknown(error.reason, message).caused_by(&error)
     })
 }
 

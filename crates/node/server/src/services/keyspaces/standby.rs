@@ -51,7 +51,7 @@ impl KeyspacesService {
         self.0.run_catalog(id, actor(request.actor), CatalogCommandKind::StopWrites(stopped), deadline).await?;
         let fence = self.fence(|fence| stopped && fence.is_stop, deadline).await.map_err(|error| {
             let message = format!("{}; the change is recorded, but may not be in force; repeat it", error.message);
-            Error::unknown(Reason::TimeoutIndefinite, message)
+            Error::unknown(Reason::TimeoutIndefinite, message).caused_by(&error)
         })?;
         if fence.is_some_and(|fence| fence.is_stop) != stopped {
             let message = "another command has undone this one; see `drover audit`, and repeat it if you need it";
