@@ -97,132 +97,32 @@ pub use builder::{ClientBuilder, IdempotencyKeys};
 pub use changes::Changes;
 pub use client::{BatchGot, Client, CompareAndSet, Settled, WriteAnswer, WriteOptions};
 pub use cluster::{DigestComparison, Leadership};
-pub use drover_types::Certainty;
 pub use drover_types::{
-    CatalogVersion, Change, ChangesCursor, ChangesPage, ChangesQuery, ClusterId, Detail, End, Entry, Error,
+    CatalogVersion, Certainty, Change, ChangesCursor, ChangesPage, ChangesQuery, ClusterId, Detail, End, Entry, Error,
     Expectation, GroupId, HistoryId, Idempotency, Interval, JobId, Limits, LostMajority, NodeId, Reason, RouteId,
     ScanLimits, Timestamp, TxnId, Update, Versioned, WriteKind,
 };
 /// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::AuditEvent;
+pub use drover_wire::proto::v1::{
+    AuditEvent, CompatFreeze, CompatResponse, GetRouteOwnershipResponse, GetStatusResponse as ClusterStatus, GroupInfo,
+    GroupReplica, GroupTopology, MergeMove, MergePlan, MovePlan, MoveRefusal, NodeRoom, NodeStatus, Ownership,
+    RegisteredNode, ReplicaDigest, ReplicaStatus, Route, RouteDelta, RouteEvent, RouteSnapshotPart, SoftwareVersion,
+    SplitJob, SplitJobCopyTime, SplitJobFailure, SplitJobPause, SplitJobProgress, SplitJobStatus, SplitRangeResponse,
+    compat_response::Outcome as CompatOutcome, group_replica::State as ReplicaState, replica_status::Role,
+    route::State as RouteState, route_event::Event as RouteEventKind, split_job::Phase as JobPhase,
+};
 /// Messages of the planner, generated from `proto/drover/v1/balance.proto`.
-pub use drover_wire::proto::v1::BalancePlan;
-/// Messages of the planner, generated from `proto/drover/v1/balance.proto`.
-pub use drover_wire::proto::v1::BalancePolicy;
-/// Messages of the planner, generated from `proto/drover/v1/balance.proto`.
-pub use drover_wire::proto::v1::BalanceSetting;
-/// Messages of the planner, generated from `proto/drover/v1/balance.proto`.
-pub use drover_wire::proto::v1::BlockedAction;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::CompatFreeze;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::CompatResponse;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::GetRouteOwnershipResponse;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::GetStatusResponse as ClusterStatus;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::GroupInfo;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::GroupReplica;
+pub use drover_wire::proto::v1::{BalancePlan, BalancePolicy, BalanceSetting, BlockedAction, PlannedAction};
 /// Load and size statistics, generated from `proto/drover/v1/statistics.proto`.
-pub use drover_wire::proto::v1::GroupStatistics;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::GroupTopology;
-/// Load and size statistics, generated from `proto/drover/v1/statistics.proto`.
-pub use drover_wire::proto::v1::HotKey;
+pub use drover_wire::proto::v1::{GroupStatistics, HotKey, RouteStatistics, SplitPoint};
 /// Keyspaces, generated from `proto/drover/v1/keyspaces.proto`.
-pub use drover_wire::proto::v1::Keyspace;
-/// Keyspaces, generated from `proto/drover/v1/keyspaces.proto`.
-pub use drover_wire::proto::v1::KeyspaceBootstrap;
-/// Keyspaces, generated from `proto/drover/v1/keyspaces.proto`.
-pub use drover_wire::proto::v1::KeyspacesStatus;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::MergeMove;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::MergePlan;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::MovePlan;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::MoveRefusal;
-/// Keyspaces, generated from `proto/drover/v1/keyspaces.proto`.
-pub use drover_wire::proto::v1::NodeDiagnostics;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::NodeRoom;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::NodeStatus;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::Ownership;
-/// Messages of the planner, generated from `proto/drover/v1/balance.proto`.
-pub use drover_wire::proto::v1::PlannedAction;
-/// Keyspaces, generated from `proto/drover/v1/keyspaces.proto`.
-pub use drover_wire::proto::v1::Quota;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::RegisteredNode;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::ReplicaDigest;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::ReplicaStatus;
-/// Keyspaces, generated from `proto/drover/v1/keyspaces.proto`.
-pub use drover_wire::proto::v1::Revisions;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::Route;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::RouteDelta;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::RouteEvent;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::RouteSnapshotPart;
-/// Load and size statistics, generated from `proto/drover/v1/statistics.proto`.
-pub use drover_wire::proto::v1::RouteStatistics;
-/// Keyspaces, generated from `proto/drover/v1/keyspaces.proto`.
-pub use drover_wire::proto::v1::Served;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::SoftwareVersion;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::SplitJob;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::SplitJobCopyTime;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::SplitJobFailure;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::SplitJobPause;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::SplitJobProgress;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::SplitJobStatus;
-/// Load and size statistics, generated from `proto/drover/v1/statistics.proto`.
-pub use drover_wire::proto::v1::SplitPoint;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::SplitRangeResponse;
-/// Keyspaces, generated from `proto/drover/v1/keyspaces.proto`.
-pub use drover_wire::proto::v1::Standby;
-/// Keyspaces, generated from `proto/drover/v1/keyspaces.proto`.
-pub use drover_wire::proto::v1::StandbyProgress;
+pub use drover_wire::proto::v1::{
+    Keyspace, KeyspaceBootstrap, KeyspacesStatus, NodeDiagnostics, Quota, Revisions, Served, Standby, StandbyProgress,
+    Tries, keyspace::State as KeyspaceState, keyspace_bootstrap::State as KeyspaceBootstrapState,
+    standby::State as StandbyState,
+};
 /// Users and tokens, generated from `proto/drover/v1/auth.proto`.
-pub use drover_wire::proto::v1::TokenInfo;
-/// Keyspaces, generated from `proto/drover/v1/keyspaces.proto`.
-pub use drover_wire::proto::v1::Tries;
-/// Users and tokens, generated from `proto/drover/v1/auth.proto`.
-pub use drover_wire::proto::v1::UserInfo;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::compat_response::Outcome as CompatOutcome;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::group_replica::State as ReplicaState;
-/// Keyspaces, generated from `proto/drover/v1/keyspaces.proto`.
-pub use drover_wire::proto::v1::keyspace::State as KeyspaceState;
-/// Keyspaces, generated from `proto/drover/v1/keyspaces.proto`.
-pub use drover_wire::proto::v1::keyspace_bootstrap::State as KeyspaceBootstrapState;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::replica_status::Role;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::route::State as RouteState;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::route_event::Event as RouteEventKind;
-/// Cluster status and administration messages, generated from `proto/drover/v1/`.
-pub use drover_wire::proto::v1::split_job::Phase as JobPhase;
-/// Keyspaces, generated from `proto/drover/v1/keyspaces.proto`.
-pub use drover_wire::proto::v1::standby::State as StandbyState;
+pub use drover_wire::proto::v1::{TokenInfo, UserInfo};
 pub use drover_wire::{Ancestor, ClusterHistory, Descent};
 pub use holds::{Hold, HoldKeeper, Holds};
 pub use init::Initialized;

@@ -248,8 +248,8 @@ impl Group {
         committed: Option<Timestamp>,
     ) -> Result<(), Refusal> {
         let this = attempt(number);
-        let owned = self.route_gates(&point(), observed, Class::Settling)?;
-        committed.map_or(Ok(()), |at| floor::check_settling(&self.state, owned, at))?;
+        let owned = self.route_gates(&point(), observed, Class::Finishing)?;
+        committed.map_or(Ok(()), |at| floor::check_finishing(&self.state, owned, at))?;
         let (shard, _) = locate(owned, &key());
         let mut fingerprint = None;
         if let Some(lock) = self.rows.lock(shard, &key()).filter(|lock| txn::holds(lock, this)).cloned() {

@@ -21,7 +21,6 @@ const LINGER: Duration = Duration::from_secs(1);
 
 impl Certificates {
     /// Refuses TLS 1.2 in every later [`Certificates::accept`].
-    #[doc(hidden)]
     pub fn require_tls13(&self) {
         self.requires_tls13.store(true, Ordering::Relaxed);
     }

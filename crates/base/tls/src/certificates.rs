@@ -110,7 +110,6 @@ pub struct Summary {
     /// The number of certificates in that fingerprint.
     pub revocations: usize,
     /// The revocations that are in force although the file of lists lacks them.
-    #[doc(hidden)]
     pub unlisted: Vec<Revocation>,
     /// The trusted CAs.
     pub authorities: Vec<Certificate>,
@@ -122,14 +121,12 @@ pub struct Summary {
 
 impl Summary {
     /// Whether a client that dials `address` (`host:port`) gets the second certificate, which is then valid there.
-    #[doc(hidden)]
     pub fn presents_public(&self, address: &str) -> bool {
         let all = self.certificate.as_ref().zip(self.public.as_ref()).zip(server_name(address));
         all.is_some_and(|((own, (public, _)), name)| public::is_selected(own, public, &name))
     }
 
     /// The first certificate to expire in each of a node's files, with the file's name in metrics and reports.
-    #[doc(hidden)]
     pub fn validities(&self) -> impl Iterator<Item = (&'static str, Validity)> {
         let public = self.public.as_ref().map(|(_, chain)| *chain);
         let all = [("node.crt", self.chain), ("tls.public_cert", public), ("ca.crt", Some(self.ca))];
@@ -229,13 +226,11 @@ impl Certificates {
     }
 
     /// Every certificate that is refused as revoked.
-    #[doc(hidden)]
     pub fn revocations(&self) -> Arc<BTreeSet<Revocation>> {
         Arc::clone(&self.current.lock().trust.revocations.all)
     }
 
     /// Adds or withdraws revocations. Those that the file of lists has stay in force. Blocks during a reload.
-    #[doc(hidden)]
     pub fn change_revocations(&self, change: impl FnOnce(&mut BTreeSet<Revocation>)) {
         let _seen = self.seen.lock();
         let mut trust = Trust::clone(&self.current().trust);
@@ -246,7 +241,6 @@ impl Certificates {
     }
 
     /// Completes once the files have been reloaded since it last did. Only one task may wait.
-    #[doc(hidden)]
     pub async fn reloaded(&self) {
         self.reloaded.notified().await;
     }

@@ -44,10 +44,7 @@ pub use dial::Dialer;
 pub use error::{FileError, HandshakeError};
 pub use files::Files;
 pub use race::race;
-#[doc(hidden)]
-pub use revocation::Revocation;
-#[doc(hidden)]
-pub use revocation::Serial;
+pub use revocation::{Revocation, Serial};
 pub use revocation_list::RevocationList;
 pub use stream::{Protocol, Stream};
 pub use throttle::Throttle;

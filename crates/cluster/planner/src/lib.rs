@@ -23,7 +23,6 @@ mod action;
 mod budget;
 mod checks;
 mod cluster;
-#[doc(hidden)]
 pub mod comparison;
 mod cpu;
 mod explain;

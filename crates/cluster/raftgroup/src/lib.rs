@@ -76,7 +76,6 @@ pub use duties::{FloorSource, GrantSource};
 pub use fair::{Sharing, Tenant};
 pub use group::{Group, GroupParts, GroupRaft, OpenError};
 pub use kept::HistorySource;
-#[doc(hidden)]
 pub use leader_watch::LeaderWatch;
 pub use leadership::Leadership;
 pub use link::AnyLink;
@@ -85,7 +84,6 @@ pub use membership::ReplicaPlan;
 pub use network::AnyNetwork;
 pub use options::GroupOptions;
 pub use pending::{Footprint, PendingRegistry, PendingWrite, Ticket};
-#[doc(hidden)]
 pub use reservations::auxiliary_id;
 pub use stats::{GroupStats, GroupStatsSnapshot};
 pub use step::reached;

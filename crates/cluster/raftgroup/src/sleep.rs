@@ -62,7 +62,6 @@ impl Leadership {
 }
 
 /// The leader's side.
-#[doc(hidden)]
 impl Group {
     /// Whether this replica leads, and sends no heartbeats because the group is idle.
     pub fn is_asleep(&self) -> bool {
@@ -131,7 +130,6 @@ impl Group {
 }
 
 /// The voter's side.
-#[doc(hidden)]
 impl Group {
     /// Handles a notice from the leader of `term`, which sends one every `interval`. Returns this replica's position,
     /// with term zero if it does not follow that leader.

@@ -48,7 +48,6 @@ mod codec;
 mod connection;
 mod error;
 #[cfg(feature = "fuzzing")]
-#[doc(hidden)]
 pub mod fuzzing;
 mod handshake;
 mod identities;

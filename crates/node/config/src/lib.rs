@@ -23,7 +23,6 @@ mod error;
 mod etcd;
 mod file;
 #[cfg(feature = "fuzzing")]
-#[doc(hidden)]
 pub mod fuzzing;
 mod hosts;
 mod kubernetes;

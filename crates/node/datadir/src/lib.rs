@@ -39,7 +39,6 @@ pub mod disk;
 pub mod durable;
 mod error;
 #[cfg(feature = "fuzzing")]
-#[doc(hidden)]
 pub mod fuzzing;
 mod home;
 mod identity;

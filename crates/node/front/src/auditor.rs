@@ -56,7 +56,6 @@ impl Ingress {
     }
 
     /// Records a change that the node has found in its own files. It neither waits nor needs a quorum.
-    #[doc(hidden)]
     pub fn audit_node_change(self: &Arc<Self>, action: &'static str, subject: String) {
         tracing::info!(action, subject, "the node's security state has changed");
         self.audit_later(LocalEvent { address: None, action, actor: "node".into(), subject, details: String::new() });

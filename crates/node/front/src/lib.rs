@@ -32,7 +32,6 @@
 //! - The interface has no type of tonic or hyper, and none of protobuf but the reports of `activity`.
 
 mod activity;
-#[doc(hidden)]
 pub mod audit;
 mod auditor;
 mod auth;
@@ -40,12 +39,10 @@ pub mod budget;
 mod describe;
 mod front;
 #[cfg(feature = "fuzzing")]
-#[doc(hidden)]
 pub mod fuzzing;
 mod ingress;
 mod memory;
 pub mod metrics;
-#[doc(hidden)]
 pub mod pause;
 mod port;
 mod served;

@@ -29,7 +29,6 @@ pub mod admin;
 mod connections;
 mod dial;
 #[cfg(feature = "fuzzing")]
-#[doc(hidden)]
 pub mod fuzzing;
 mod grpc;
 pub mod lifecycle;
@@ -41,5 +40,4 @@ pub mod start;
 mod status;
 pub mod tls;
 
-#[doc(hidden)]
 pub use drover_mvcc::disable_perf_counters;

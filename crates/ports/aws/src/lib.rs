@@ -31,7 +31,6 @@ pub mod dynamotypes;
 mod echo;
 mod error;
 #[cfg(feature = "fuzzing")]
-#[doc(hidden)]
 pub mod fuzzing;
 mod head;
 mod hosted;

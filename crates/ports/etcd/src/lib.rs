@@ -27,7 +27,6 @@ mod cluster;
 mod concurrency;
 mod error;
 #[cfg(feature = "fuzzing")]
-#[doc(hidden)]
 pub mod fuzzing;
 mod gateway;
 mod held;

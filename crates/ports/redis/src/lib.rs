@@ -65,6 +65,5 @@ pub use node::Host;
 use node::Node;
 pub use port::{PROTOCOL, Server};
 #[cfg(feature = "fuzzing")]
-#[doc(hidden)]
 pub use rows::fuzzing;
 pub use view::view;

@@ -16,7 +16,6 @@ mod decoder;
 mod double;
 mod encoder;
 #[cfg(any(test, feature = "fuzzing"))]
-#[doc(hidden)]
 pub mod fuzzing;
 mod inline;
 mod line;

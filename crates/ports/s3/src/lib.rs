@@ -19,7 +19,6 @@
 mod body;
 mod error;
 #[cfg(feature = "fuzzing")]
-#[doc(hidden)]
 pub mod fuzzing;
 mod operations;
 mod port;

@@ -40,7 +40,6 @@ impl LockHolders {
 impl FsmHandle {
     /// For each attempt that holds locks, the first that it took and their number. `None` while locks from before a
     /// restart or a snapshot remain.
-    #[doc(hidden)]
     pub fn lock_holders(&self) -> Option<Vec<(LockInfo, u64)>> {
         let (holders, locks) = self.shared.cell.holders.lock().clone();
         Some(holders.all(locks)?.cloned().collect())

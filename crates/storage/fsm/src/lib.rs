@@ -51,7 +51,6 @@ mod due;
 mod error;
 mod fingerprint;
 #[cfg(feature = "fuzzing")]
-#[doc(hidden)]
 pub mod fuzzing;
 pub mod gate;
 mod group_dir;

@@ -460,7 +460,6 @@ impl<'a> Batch<'a> {
     }
 
     /// Lists the records that the batch writes. Like a scan, it skips the record of [`Batch::pack_kept`].
-    #[doc(hidden)]
     pub fn written_records(&self) -> Vec<RecordRow> {
         let rows = self.records.iter().filter_map(|(key, value)| {
             let (value, (route_key, kind, name)) = (value.clone()?, decode_record_key(key).ok()?);

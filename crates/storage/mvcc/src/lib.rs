@@ -46,7 +46,6 @@ mod error;
 mod export;
 mod format;
 #[cfg(feature = "fuzzing")]
-#[doc(hidden)]
 pub mod fuzzing;
 mod gc;
 mod install;
@@ -78,7 +77,6 @@ pub use batch::Batch;
 pub use checkpoint::{CheckpointInfo, inspect_checkpoint};
 pub use derived::{HeadKey, VersionHead, VisitHead};
 pub use digest::{Digest, DigestScope};
-#[doc(hidden)]
 pub use engine::disable_perf_counters;
 pub use env::{StoreEnv, StoreEnvOptions};
 pub use error::StoreError;

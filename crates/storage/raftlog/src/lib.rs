@@ -48,9 +48,7 @@ mod cache;
 mod engine;
 mod error;
 #[cfg(feature = "fuzzing")]
-#[doc(hidden)]
 pub mod fuzzing;
-#[doc(hidden)]
 pub mod gate;
 mod group_log;
 mod group_state;

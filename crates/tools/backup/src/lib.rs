@@ -40,7 +40,6 @@ mod create;
 mod error;
 mod format;
 #[cfg(feature = "fuzzing")]
-#[doc(hidden)]
 pub mod fuzzing;
 mod limits;
 mod location;
@@ -85,11 +84,4 @@ pub use repository::{Access, Repository};
 pub use restore::{RestoreOptions, Restored};
 pub use revert::Revert;
 pub use runner::Runner;
-#[doc(hidden)]
-pub use standby::Applied;
-#[doc(hidden)]
-pub use standby::Follower;
-#[doc(hidden)]
-pub use standby::Promoted;
-#[doc(hidden)]
-pub use standby::Step;
+pub use standby::{Applied, Follower, Promoted, Step};

@@ -92,10 +92,6 @@ impl Rows {
     /// Minimum value size: enough for the key number and the write's sequence number.
     pub const MIN_VALUE_BYTES: usize = 12;
 
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub const LEAST_VALUE_BYTES: usize = Self::MIN_VALUE_BYTES;
-
     /// Creates `count` rows with values of `value_bytes` each. `key` maps a row number to its key.
     ///
     /// # Panics
@@ -177,12 +173,6 @@ impl Rows {
             return Err(Anomaly::WrongWrite { found: write, least, most });
         }
         Ok(())
-    }
-
-    // Name in release 0.2.
-    #[doc(hidden)]
-    pub fn judge(&self, n: u64, least: u32, found: Option<&Bytes>) -> Result<(), Anomaly> {
-        self.validate(n, least, found)
     }
 
     pub(crate) fn check(&self, n: u64, least: u32, found: Option<&Bytes>, anomalies: &mut Anomalies) {

@@ -21,7 +21,6 @@
 
 mod encoding;
 #[cfg(any(test, feature = "fuzzing"))]
-#[doc(hidden)]
 pub mod fuzzing;
 mod input;
 mod item;

@@ -17,7 +17,6 @@ mod catalog;
 mod disk;
 mod error;
 #[cfg(any(test, feature = "fuzzing"))]
-#[doc(hidden)]
 pub mod fuzzing;
 mod inspection;
 mod keyspace_rows;
@@ -30,7 +29,6 @@ pub use error::RecoveryError;
 pub use inspection::{AttemptName, Fault, Inspection, Position, Replica};
 pub use plan::{Condition, Group, Keyspace, Plan, Range, Survivor, Transaction};
 #[cfg(feature = "model")]
-#[doc(hidden)]
 pub use planning::model;
 pub use planning::{PlanOptions, plan};
 pub use text::Key;

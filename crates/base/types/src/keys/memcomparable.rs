@@ -12,7 +12,6 @@ const ESCAPED_ZERO: u8 = 0xff;
 const TERMINATOR: u8 = 0x01;
 
 /// A capacity for the encoding of `raw`. It allows for the zeros of a keyspace's prefix and of a protocol's numbers.
-#[doc(hidden)]
 pub fn usual_len(raw: &[u8]) -> usize {
     raw.len() + 24
 }

@@ -31,15 +31,6 @@ use queue::{Entered, Queue, State};
 use rand::RngExt;
 use tokio::sync::watch;
 
-// Name in release 0.2.
-#[doc(hidden)]
-pub use self::ParkError as Turned;
-#[doc(hidden)]
-pub use self::ParkState as Stay;
-#[doc(hidden)]
-pub use self::RouteStatus as Look;
-#[doc(hidden)]
-pub use self::WakeReason as Woken;
 use crate::RouteCache;
 
 /// An event in the parking queue.
@@ -62,19 +53,10 @@ pub type ParkingObserver = Arc<dyn Fn(ParkingEvent) + Send + Sync>;
 /// Why a parked request woke up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WakeReason {
-    // The released names stay the variants, because a program may import those but not a constant.
-    #[doc(hidden)]
-    News,
-    #[doc(hidden)]
-    Impatience,
-}
-
-#[allow(non_upper_case_globals)]
-impl WakeReason {
     /// The request's routes changed.
-    pub const RoutesChanged: Self = Self::News;
+    RoutesChanged,
     /// The backoff elapsed. The map may still show the fence.
-    pub const BackoffElapsed: Self = Self::Impatience;
+    BackoffElapsed,
 }
 
 /// Why a request could not be parked, or could not stay parked.

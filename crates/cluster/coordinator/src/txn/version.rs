@@ -12,7 +12,6 @@ const KEY_ROLES_SINCE: Version = Version::new(0, 6);
 
 impl Coordinator {
     /// Reports the cluster version. The node polls it, so that transactions need not read the catalog.
-    #[doc(hidden)]
     pub fn note_cluster_version(&self, version: Version) {
         let mut known = self.cluster_version.lock();
         *known = Some(version).max(*known);

@@ -30,11 +30,6 @@ impl Metrics {
 }
 
 impl TrafficRing {
-    #[doc(hidden)]
-    pub async fn sample(&self, requests: &RequestMetrics) {
-        self.follow(|| requests.totals()).await;
-    }
-
     /// Samples at multiples of the interval, so that all nodes' intervals coincide.
     async fn follow(&self, totals: impl Fn() -> TrafficSample) {
         loop {

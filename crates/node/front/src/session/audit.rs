@@ -23,7 +23,6 @@ impl Session {
 
     /// Like [`Session::audit_deletion`], for a request that deletes or overwrites the range `keys`. Frequent ones
     /// reach only the node's audit file.
-    #[doc(hidden)]
     pub fn audit_range<'a>(
         &'a self,
         action: &'static str,

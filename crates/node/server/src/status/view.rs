@@ -55,7 +55,7 @@ pub struct NodeView {
     pub clock: Arc<NodeClock>,
     /// The node's certificates.
     pub tls: Arc<NodeTls>,
-    #[doc(hidden)]
+    /// Authenticates the node's callers.
     pub authority: Arc<drover_front::Authority>,
 }
 

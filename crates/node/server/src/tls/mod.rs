@@ -17,7 +17,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use advice::Advice;
-#[doc(hidden)]
 pub use advice::add_names_command;
 use drover_config::{Config, TlsStage, TlsVersion};
 use drover_kit::socket::Acceptor;
@@ -26,7 +25,6 @@ use drover_seams::is_simulated;
 use drover_tls::{Certificates, Dialer, FileError, Files, Revocation, Serial};
 use drover_types::Error;
 use parking_lot::Mutex;
-#[doc(hidden)]
 pub use record::withdraw_revocations;
 
 use crate::listen::probed_protocols;

@@ -26,7 +26,6 @@ mod digest;
 mod environment;
 mod error;
 #[cfg(any(test, feature = "fuzzing"))]
-#[doc(hidden)]
 pub mod fuzzing;
 mod name;
 mod operations;

@@ -134,11 +134,6 @@ impl Server {
         &self.listener
     }
 
-    #[doc(hidden)]
-    pub async fn drain(&self) {
-        self.listener.drain().await;
-    }
-
     async fn started_node(&self) -> Result<&Arc<Node>> {
         if !self.node.initialized() {
             // After a timeout, `self.node()` below returns the error.

@@ -34,7 +34,6 @@ pub use acceptor::{Acceptor, ConnectionInfo};
 pub use advertise::LongLived;
 pub use authority::AnyAuthority;
 #[cfg(feature = "fuzzing")]
-#[doc(hidden)]
 pub use authority::fuzzing;
 pub use flow::{Flow, MIN_PROGRESS_BYTES};
 pub use http::{Duplex, HttpSettings, Service, Version, serve_http, sniff_http2};

@@ -23,7 +23,6 @@
 mod bit;
 mod convert;
 mod dialect;
-#[doc(hidden)]
 pub mod fuzzing;
 mod json;
 mod limits;

@@ -156,9 +156,4 @@ impl Server {
     pub fn listener(&self) -> &Listener {
         &self.listener
     }
-
-    #[doc(hidden)]
-    pub async fn drain(&self) {
-        self.listener.drain().await;
-    }
 }

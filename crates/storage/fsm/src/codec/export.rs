@@ -180,10 +180,3 @@ fn malformed(why: impl std::fmt::Display) -> Error {
     let message = format!("cannot decode a range copy message from another node: {why}; nothing was changed");
     Error::definite(Reason::Internal, message)
 }
-
-// Name in release 0.2.
-// Name in release 0.2.
-#[doc(hidden)]
-pub use decode_import_response as decode_import_answer;
-#[doc(hidden)]
-pub use encode_import_response as encode_import_answer;

@@ -18,10 +18,6 @@ pub fn check(owned: &[OwnedInterval], observed: Option<CatalogVersion>) -> Resul
     }
 }
 
-// Name in release 0.2.
-#[doc(hidden)]
-pub use check as judge;
-
 #[cfg(test)]
 mod tests {
     use super::*;

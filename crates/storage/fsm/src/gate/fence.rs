@@ -11,19 +11,11 @@ const RETRY_AFTER_MS: u64 = 10;
 
 /// The class of a write, which determines the fence level that blocks it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[expect(clippy::manual_non_exhaustive, reason = "the hidden variant is real")]
 pub enum Class {
     /// A write or a prepare.
     New,
-    // The released name stays the variant, because a program may import that but not a constant.
-    #[doc(hidden)]
-    Settling,
-}
-
-#[allow(non_upper_case_globals)]
-impl Class {
     /// A step that ends a prepared transaction or keeps it alive. These steps let a fenced range drain its locks.
-    pub const Finishing: Self = Self::Settling;
+    Finishing,
 }
 
 /// Checks that no fence overlapping `footprint` blocks writes of `class`.
@@ -41,10 +33,6 @@ pub fn check(state: &GroupState, footprint: &Interval, class: Class) -> Result<(
         false => Ok(()),
     }
 }
-
-// Name in release 0.2.
-#[doc(hidden)]
-pub use check as judge;
 
 #[cfg(test)]
 mod tests {

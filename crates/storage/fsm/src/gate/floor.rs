@@ -51,16 +51,6 @@ pub fn check_finishing(state: &GroupState, owned: &[OwnedInterval], commit_ts: T
     if guards::on(Guard::FinishingIsExempt) { Ok(()) } else { check(state, owned, None, commit_ts) }
 }
 
-// Name in release 0.2.
-#[doc(hidden)]
-pub use check as judge;
-// Name in release 0.2.
-#[doc(hidden)]
-pub use check_finishing as judge_settling;
-// Name in release 0.3.
-#[doc(hidden)]
-pub use check_finishing as check_settling;
-
 #[cfg(test)]
 mod tests {
     use super::*;

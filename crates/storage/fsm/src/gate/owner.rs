@@ -56,13 +56,6 @@ pub fn check_read_set<'a>(state: &'a GroupState, read: &Interval) -> Result<&'a 
     }
 }
 
-// Name in release 0.2.
-#[doc(hidden)]
-pub use check as judge;
-// Name in release 0.2.
-#[doc(hidden)]
-pub use check_read_set as judge_validated;
-
 #[cfg(test)]
 mod tests {
     use drover_types::{CatalogVersion, GroupId};

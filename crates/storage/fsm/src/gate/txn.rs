@@ -165,16 +165,6 @@ pub fn should_write_marker(marker: &TxnMarker, existing: Option<&TxnMarker>) -> 
     !stays && guards::on(if committed { Guard::TxnSuccessMarker } else { Guard::TxnRollbackMarker })
 }
 
-// Names in release 0.2.
-#[doc(hidden)]
-pub use LockStatus as Standing;
-#[doc(hidden)]
-pub use Requester as Who;
-#[doc(hidden)]
-pub use check_snapshot_age as young_enough;
-#[doc(hidden)]
-pub use should_write_marker as is_left;
-
 #[cfg(test)]
 mod tests {
     use drover_types::{TxnId, TxnUpdate};

@@ -62,7 +62,6 @@ impl FsmHandle {
     ///
     /// # Errors
     /// See [`FsmHandle::get`], except that locks cause no error.
-    #[doc(hidden)]
     pub fn txn_rows(&self, id: TxnId, key: &Bytes, observed: Option<CatalogVersion>) -> Result<TxnRows, ReadError> {
         let view = self.view();
         let interval = Interval::point(key.clone());
