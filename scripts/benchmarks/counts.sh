@@ -14,7 +14,8 @@ have valgrind || die "valgrind is missing; install it with: apt-get install valg
     --no-build-isolation --target "$WORK/site" ./clients/python
 export NODE_PATH="$REDIS_CLIENTS/bullmq/node_modules"
 
-# A node runs about fifty times slower, so its timers are slower too. A flush or a comparison would fall into one window.
+# A node runs about fifty times slower, so its timers are slower too. The heartbeat also sets when a proof of leadership
+# polls a second follower, which would add two messages to some reads. A flush or a comparison would fall into one window.
 export DROVER_RAFT_HEARTBEAT_MS=1s DROVER_RAFT_ELECTION_MIN_MS=4s DROVER_RAFT_ELECTION_MAX_MS=6s DROVER_RAFT_IDLE_AFTER_MS=0
 export DROVER_STORAGE_FLUSH_INTERVAL_MS=1h DROVER_STORAGE_SCRUB_INTERVAL_MS=0
 # Records expire after their request's deadline. Their removal would be counted for a later row.

@@ -23,8 +23,8 @@ use crate::group::Group;
 use crate::leadership::Leadership;
 use crate::proposal;
 
-/// How long a proof waits for the nearest followers, beyond two round trips, before it asks the others too.
-const HEDGE_DELAY: Duration = Duration::from_millis(10);
+/// The shortest [hedge delay](Group::hedge_delay), which is also that of every preset.
+const MIN_HEDGE_DELAY: Duration = Duration::from_millis(10);
 
 /// A leader's access to the vote counts of its followers.
 pub(crate) struct VoteCounts {
@@ -127,7 +127,7 @@ impl Group {
             let nearest = self.contact.nearest.lock();
             polls.extend(unasked.extract_if(.., |node| nearest.contains(node)).map(ask));
         }
-        let mut timeout = HEDGE_DELAY + *self.contact.round_trip.lock() * 2;
+        let mut timeout = self.hedge_delay() + *self.contact.round_trip.lock() * 2;
         while !self.is_quorum_with(&confirmed) {
             match tokio::time::timeout(timeout, polls.next()).await {
                 Ok(Some((node, Ok(count)))) if acknowledgements.follower(leadership.term, count) == Some(node) => {
@@ -148,6 +148,12 @@ impl Group {
             }
         }
         true
+    }
+
+    /// How long a proof waits for the nearest followers, beyond two round trips, before it asks the others too. Nodes
+    /// with slow heartbeats are expected to respond slowly, and they poll every follower for longer after a hedge.
+    fn hedge_delay(&self) -> Duration {
+        MIN_HEDGE_DELAY.max(Duration::from_millis(self.options.heartbeat_ms / 10))
     }
 
     /// Whether this node and `followers` are a quorum.
