@@ -85,6 +85,7 @@ mod scrub;
 mod serializable;
 mod sharing;
 mod shell;
+mod size;
 mod slow;
 mod space;
 mod stale_catalog;

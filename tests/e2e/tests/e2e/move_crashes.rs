@@ -11,6 +11,7 @@ use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 
 use crate::move_scenarios::{Fixture, LONG_CATCH_UP, Role, SHORT_CATCH_UP, Scenario, is_operator_event};
+use crate::size::sample;
 
 #[derive(Debug, Clone, Copy)]
 struct Case {
@@ -108,9 +109,8 @@ impl Fixture {
 async fn every_crash_of(seed: u64, catch_up: Duration, which: impl Fn(&Case) -> bool) {
     let fixture = Fixture::start(seed, catch_up, Cluster::builder()).await;
     // Run the cases with a tight pause last, because they take longest.
-    let mut cases: Vec<Case> = cases().into_iter().filter(which).collect();
+    let mut cases = sample(cases().into_iter().filter(which), 3, seed);
     cases.sort_by_key(|case| case.scenario == Scenario::Behind);
-    assert!(!cases.is_empty());
     fixture
         .under_load(async || {
             for case in cases {

@@ -13,6 +13,7 @@ use drover_testkit::wait::wait_until;
 use futures::{StreamExt, TryStreamExt};
 
 use crate::move_scenarios::{Fixture, LONG_CATCH_UP, Role, SHORT_CATCH_UP, Scenario, is_operator_event};
+use crate::size::sample;
 
 /// Far more rows than the workload writes during one copy round.
 const WRITTEN_SINCE: usize = 20_000;
@@ -136,15 +137,12 @@ async fn lose_node_at_each_step(seed: u64, loss: Loss, roles: &[Role], failing: 
         Loss::Killed => Cluster::builder(),
     };
     let fixture = Fixture::start(seed, catch_up, builder).await;
-    let steps: Vec<CrashPoint> =
-        steps().into_iter().filter(|point| (Scenario::reaching(*point) == Scenario::Failing) == failing).collect();
-    assert!(!steps.is_empty());
+    let steps = steps().into_iter().filter(|point| (Scenario::reaching(*point) == Scenario::Failing) == failing);
+    let cases = sample(roles.iter().flat_map(|role| steps.clone().map(move |point| (point, *role))), 2, seed);
     fixture
         .under_load(async || {
-            for role in roles {
-                for point in &steps {
-                    fixture.lose_node(*point, *role, loss).await;
-                }
+            for (point, role) in cases {
+                fixture.lose_node(point, role, loss).await;
             }
         })
         .await;

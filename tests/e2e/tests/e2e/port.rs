@@ -93,10 +93,3 @@ pub async fn wait_all_serving(cluster: &Cluster) {
     wait_serving::<crate::aws::AwsJson>(cluster).await;
     wait_serving::<crate::s3::S3Api>(cluster).await;
 }
-
-/// The seed of a differential test.
-pub fn seed() -> u64 {
-    let seed = std::env::var("PROPTEST_RNG_SEED").map_or(0, |seed| seed.parse().unwrap());
-    eprintln!("PROPTEST_RNG_SEED={seed}");
-    seed
-}

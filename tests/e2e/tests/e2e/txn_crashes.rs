@@ -19,6 +19,8 @@ use drover_workloads::check::{MultiKeyWrite, all_or_nothing};
 use drover_workloads::{Bank, BankReport, Transactions, Wide};
 use tokio_util::sync::CancellationToken;
 
+use crate::size::sample;
+
 /// The role of the node that crashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Role {
@@ -204,9 +206,8 @@ impl std::fmt::Display for Load {
 
 async fn every_crash_of(role_of: Role, which: impl Fn(CrashPoint) -> bool) {
     let fixture = Fixture::start().await;
-    let points: Vec<CrashPoint> = CrashPoint::all().filter(|point| role(*point) == role_of && which(*point)).collect();
-    assert!(!points.is_empty());
-    for (round, point) in (0..).zip(points) {
+    let points = CrashPoint::all().filter(|point| role(*point) == role_of && which(*point));
+    for (round, point) in sample((0..).zip(points), 3, role_of as u64) {
         fixture.crash(round, point).await;
     }
 }

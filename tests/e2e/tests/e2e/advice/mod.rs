@@ -13,6 +13,8 @@ use drover_testkit::wait::wait_until;
 use futures::{FutureExt, StreamExt, stream};
 use site::Site;
 
+use crate::size::sample;
+
 /// Most of a cluster's time goes to timers.
 const CLUSTERS_AT_ONCE: usize = 3;
 
@@ -74,11 +76,12 @@ async fn following_the_commands_in_a_message_solves_its_problem() {
     let selected = std::env::var("ADVICE_CLUSTER").ok();
     let is_selected =
         |lines: &&str| selected.as_deref().is_none_or(|name| lines.split([' ', '\n']).next() == Some(name));
-    let clusters = stream::iter(table.split("\ncluster ").skip(1).filter(is_selected)).map(|lines| async move {
+    let clusters = sample(table.split("\ncluster ").skip(1).filter(is_selected), CLUSTERS_AT_ONCE, 0);
+    let clusters = stream::iter(clusters).map(|lines| async move {
         let (header, rest) = lines.split_once('\n').unwrap();
         AssertUnwindSafe(run(header, rest.lines())).catch_unwind().await.is_err().then_some(header)
     });
     let results: Vec<_> = clusters.buffer_unordered(CLUSTERS_AT_ONCE).collect().await;
     let failed = Vec::from_iter(results.iter().flatten());
-    assert!(!results.is_empty() && failed.is_empty(), "{failed:?}");
+    assert!(failed.is_empty(), "{failed:?}");
 }

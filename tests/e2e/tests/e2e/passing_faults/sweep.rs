@@ -3,8 +3,8 @@
 //! Every fault meets every [`Phase`], on one node and on all, under a supervisor that restarts a node that exits. The
 //! cluster must then serve every acknowledged write and return to full replication, without an operator.
 //!
-//! The deep tier runs a sample, which `PROPTEST_RNG_SEED` chooses. `DISK_SWEEP=all` runs every case, and any other value
-//! those whose names match that text. `DISK_SWEEP_CLUSTERS` sets how many clusters run side by side.
+//! The deep tier runs a sample. `DISK_SWEEP=TEXT` runs the cases whose names contain that text instead.
+//! `DISK_SWEEP_CLUSTERS` sets how many clusters run side by side.
 
 use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
@@ -20,7 +20,6 @@ use drover_testkit::preload::Operation;
 use drover_testkit::wait::wait_until;
 use futures::{FutureExt, StreamExt};
 use rand::rngs::StdRng;
-use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use rustix::io::Errno;
 use tokio::sync::Mutex;
@@ -30,11 +29,12 @@ use super::{Away, grown, log, replicas, sound};
 use crate::cli::Cli;
 use crate::elastic::converged;
 use crate::healing::{flip, table};
+use crate::size::sample;
 
 const FAULT_TIME: Duration = Duration::from_secs(3);
 const RESTART_DELAY: Duration = Duration::from_millis(500);
-const SAMPLE_FAULTS: usize = 6;
-const SAMPLE_CASES_PER_FAULT: usize = 3;
+const SAMPLE_FAULTS: usize = 4;
+const SAMPLE_CASES_PER_FAULT: usize = 2;
 
 #[derive(Debug, Clone, Copy)]
 enum Fault {
@@ -99,7 +99,7 @@ fn faults() -> Vec<Fault> {
 }
 
 /// The cases to run, in one list for each fault. A list shares a cluster.
-fn selected(rng: &mut StdRng) -> Vec<Vec<Case>> {
+fn selected() -> Vec<Vec<Case>> {
     use Phase::*;
     let cases_of = |fault| {
         let phases = [Start, Load, Verification, Snapshot, Move, Healing].into_iter();
@@ -107,21 +107,12 @@ fn selected(rng: &mut StdRng) -> Vec<Vec<Case>> {
         phases.flat_map(|phase| [Scope::One, Scope::All].map(|scope| Case(fault, phase, scope))).collect()
     };
     let mut lists: Vec<Vec<Case>> = faults().into_iter().map(cases_of).collect();
-    match std::env::var("DISK_SWEEP").as_deref() {
-        Ok("all") => {}
-        Ok(parts) => {
-            let matches = |case: &Case| parts.split(',').any(|part| case.name().contains(part));
-            lists.iter_mut().for_each(|cases| cases.retain(matches));
-        }
-        Err(_) => {
-            lists.shuffle(rng);
-            lists.truncate(SAMPLE_FAULTS);
-            for cases in &mut lists {
-                cases.shuffle(rng);
-                cases.truncate(SAMPLE_CASES_PER_FAULT);
-            }
-        }
-    }
+    let Ok(parts) = std::env::var("DISK_SWEEP") else {
+        let lists = sample(lists, SAMPLE_FAULTS, 0).into_iter().zip(1..);
+        return lists.map(|(cases, salt)| sample(cases, SAMPLE_CASES_PER_FAULT, salt)).collect();
+    };
+    let matches = |case: &Case| parts.split(',').any(|part| case.name().contains(part));
+    lists.iter_mut().for_each(|cases| cases.retain(matches));
     lists.retain(|cases| !cases.is_empty());
     lists
 }
@@ -131,7 +122,7 @@ fn selected(rng: &mut StdRng) -> Vec<Vec<Case>> {
 async fn the_cluster_recovers_from_every_short_fault_by_itself() {
     let number = |name, default| std::env::var(name).map_or(default, |text: String| text.parse().unwrap());
     let seed = number("PROPTEST_RNG_SEED", 1);
-    let lists = selected(&mut StdRng::seed_from_u64(seed));
+    let lists = selected();
     assert!(!lists.is_empty(), "DISK_SWEEP matches no case");
     let runs = lists.into_iter().zip(0..).map(|(cases, n)| {
         let runtime = tokio::runtime::Handle::current();

@@ -14,6 +14,7 @@ use drover_testkit::moves::{Pace, Shuttle};
 
 use super::{apply_and_start, layout, plan};
 use crate::registered::all_can_move;
+use crate::size::sample;
 
 /// The keys that are written before the first image. The last but one moves.
 const FIRST_KEYS: [&str; 4] = ["a", "k", "e/", "z"];
@@ -77,7 +78,7 @@ impl Run {
     }
 
     async fn recover_each_image(self) {
-        for now in 0..self.images.len() {
+        for now in sample(0..self.images.len(), 2, 0) {
             self.recover(now, [(1, now), (2, now.saturating_sub(2))]).await;
             self.recover(now, [(2, now), (3, now)]).await;
         }

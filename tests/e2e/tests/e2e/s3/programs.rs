@@ -184,7 +184,7 @@ fn random_requests_get_minios_replies_as_root() {
         let churn = s3.churn().await.start_paced(&[AMONG_CHUNKS, b"main/d/2"], REST);
         let mut script = python("boto3-s3", "differential", minio.endpoint());
         script.envs([("AWS_ACCESS_KEY_ID", ACCESS_KEY), ("AWS_SECRET_ACCESS_KEY", SECRET_KEY)]);
-        script.args([&crate::port::seed().to_string(), "2000", minio.endpoint()]);
+        script.args([&crate::size::seed().to_string(), "2000", minio.endpoint()]);
         script.args([1, 2, 3].map(|node| format!("http://{}", s3.address(node))));
         Process::start(script, s3.cluster.dir().join("differential.log")).succeeds(15 * TIMEOUT).await;
         eprintln!("the requests overlapped {} moves", churn.moves());

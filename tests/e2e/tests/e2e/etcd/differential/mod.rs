@@ -17,7 +17,7 @@ use generate::{Generator, Step};
 use pair::Pair;
 
 use super::Etcd;
-use crate::port::seed;
+use crate::size::seed;
 
 /// Stored keys that separate the lease index, the leases, and the generator's keys.
 const SPLITS: [&[u8]; 4] = [b"\0\0l", b"a/", b"b", b"\xff\xff"];

@@ -15,7 +15,7 @@ use generate::Generator;
 use servers::Servers;
 
 use super::{Redis, head_key};
-use crate::port::seed;
+use crate::size::seed;
 
 /// Stored keys that separate these metadata rows from their elements.
 fn splits() -> [Vec<u8>; 5] {

@@ -7,9 +7,9 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::servers::Servers;
-use crate::port::seed;
 use crate::redis::Redis;
 use crate::redis::ranks::wait_index;
+use crate::size::seed;
 
 /// Repeats `pattern` with each number in the place of `#`.
 fn each(numbers: Range<u32>, pattern: &str) -> String {

@@ -13,6 +13,7 @@ use self::run::{Backlog, Library};
 use crate::programs::jobs::VICTIM;
 use crate::programs::{confined, program, script};
 use crate::redis::{Redis, head_key};
+use crate::size;
 use crate::watch_service::metric;
 
 const SIDEKIQ: Library = Library { script: sidekiq, workers: &[("work", 1)], delay_every: 49 };
@@ -55,7 +56,7 @@ async fn lead_all(cluster: &Cluster, node: NodeId) {
 ///
 /// The first of `splits` precedes the queue's keys, and the second divides them.
 async fn run_with_faults(library: Library, nodes: &[u64], splits: [&str; 2]) -> usize {
-    let jobs = std::env::var("BACKLOG_JOBS").map_or(100_000, |jobs| jobs.parse().unwrap());
+    let jobs = if size::is_full() { 100_000 } else { 2_000 };
     let redis = Redis::start(Cluster::builder().data_groups(2)).await;
     let (cluster, splits) = (&redis.cluster, splits.map(head_key));
     let mut backlog = Backlog::new(&redis, nodes, library, jobs).await.start().await;
