@@ -39,7 +39,7 @@ pub trait Host: Send + Sync {
     }
 
     /// Takes a question to [`Server::answer`](crate::Server::answer) on one of [`Host::peers`]. Returns `None` if that node
-    /// does not serve the port, or the cluster version is too low to ask.
+    /// does not serve the port.
     fn ask(&self, _node: NodeId, _question: Bytes, _deadline: Instant) -> BoxFuture<'_, Result<Option<Bytes>, Error>> {
         Box::pin(async { Ok(None) })
     }

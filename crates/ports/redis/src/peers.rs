@@ -35,16 +35,16 @@ pub(crate) enum Question {
     /// The answer is the other node's report.
     #[prost(message, tag = "6")]
     Sentinel(sentinel::Report),
-    /// The answer is the number of bytes that were paid. Needs cluster version 0.6.
+    /// The answer is the number of bytes that were paid.
     #[prost(message, tag = "7")]
     Claim(Claim),
-    /// The answer is how many microseconds ago Celery stored this delivery tag. Needs cluster version 0.6.
+    /// The answer is how many microseconds ago Celery stored this delivery tag.
     #[prost(bytes, tag = "8")]
     StoredTag(Vec<u8>),
-    /// The answer is whether the node has read `notify-keyspace-events` again. Needs cluster version 0.6.
+    /// The answer is whether the node has read `notify-keyspace-events` again.
     #[prost(message, tag = "9")]
     ReloadNotifications(()),
-    /// The answer is whether the target exists. Needs cluster version 0.6.
+    /// The answer is whether the target exists.
     #[prost(message, tag = "10")]
     Invalidate(tracking::Delivery),
 }

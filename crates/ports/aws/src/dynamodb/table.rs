@@ -33,7 +33,7 @@ pub(crate) struct Table {
     pub pricing: Pricing,
     #[serde(default, skip_serializing_if = "is_default")]
     pub protections: Protections,
-    /// Identifies the source from which a revert created this table, so that it can resume. Needs cluster version 0.5.
+    /// Identifies the source from which a revert created this table, so that it can resume.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restored_from: Option<u64>,
 }
@@ -77,7 +77,7 @@ pub(crate) struct Ttl {
 /// Read and write units. They are reported, and have no effect.
 pub(crate) type Capacity = (i64, i64);
 
-/// Further settings that are only reported. Below cluster version 0.5, they keep their defaults.
+/// Further settings that are only reported.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Pricing {
     pub class: Option<String>,
@@ -87,7 +87,7 @@ pub(crate) struct Pricing {
 }
 
 /// The backup, encryption and policy settings that `aws.echo_protections` accepts. They are reported back but have no
-/// effect, and need cluster version 0.5.
+/// effect.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Protections {
     pub recovery_days: Option<i64>,

@@ -3,7 +3,6 @@
 //! gets its own revision.
 
 use bytes::Bytes;
-use drover_catalog::Version;
 use drover_catalog::keyspace::Revisions;
 use drover_etcdtypes::row::{Envelope, stored_key};
 use drover_front::{Answer, Request};
@@ -16,9 +15,6 @@ use crate::pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::pb::request_op::Request::RequestPut;
 use crate::pb::response_op::Response::ResponsePut;
 use crate::{Call, Error, Result, pb};
-
-/// The first cluster version in which a transaction may contain atomic operations.
-pub(super) const IN_TRANSACTIONS_SINCE: Version = Version::new(0, 5);
 
 /// Runs a Txn that touches only `key` as one atomic operation.
 ///
@@ -40,7 +36,7 @@ pub(super) async fn put(call: &Call, request: &pb::TxnRequest, key: &Bytes) -> R
 
 /// Like [`put`], for several puts without a compare. Also returns `None` if the keys are in different groups.
 pub(super) async fn put_all(call: &Call, request: &pb::TxnRequest) -> Result<Option<pb::TxnResponse>> {
-    let (attachment, limits) = (&call.store.attachment, call.store.attachment.limits());
+    let limits = call.store.attachment.limits();
     let puts: Option<Vec<_>> = request.success.iter().map(|one| plain_put(one).filter(|put| !put.prev_kv)).collect();
     let Some(puts) = puts.filter(|puts| request.compare.is_empty() && !puts.is_empty()) else { return Ok(None) };
     let mutation = |put: &pb::PutRequest| {
@@ -50,7 +46,7 @@ pub(super) async fn put_all(call: &Call, request: &pb::TxnRequest) -> Result<Opt
     let (mutations, reads): (Vec<_>, _) = (puts.into_iter().map(mutation).collect(), ReadSet::default());
     // An atomic operation is slightly larger than a plain put, so a Txn that is too large here may still fit the
     // general path.
-    if limits.check_txn(&mutations, &reads).is_err() || !attachment.has_version(IN_TRANSACTIONS_SINCE).await? {
+    if limits.check_txn(&mutations, &reads).is_err() {
         return Ok(None);
     }
     let committed = commit(call, call.now().await?.at, mutations, reads).await?;

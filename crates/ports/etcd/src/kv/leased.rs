@@ -78,9 +78,7 @@ pub(super) async fn put(
         Mutation { key: index_key(put.lease, key), update: TxnUpdate::Put { value: Bytes::new(), ttl_ms: None } },
     ];
     let reads = ReadSet { keys: vec![lease_key(put.lease)], intervals: Vec::new() };
-    if limits.check_txn(&mutations, &reads).is_err()
-        || !store.attachment.has_version(atomic::IN_TRANSACTIONS_SINCE).await?
-    {
+    if limits.check_txn(&mutations, &reads).is_err() {
         return Ok(None);
     }
     let commit_ts = match atomic::commit(call, open_at, mutations, reads).await {

@@ -1,18 +1,13 @@
-//! The clock row of release 0.4, which reapers write until the cluster version is 0.5.
+//! Reads the clock row that release 0.4 wrote. The first heartbeat replaces it.
 //!
 //! Instead of periods it lists *gaps*: outages or jumps of cluster time, each of which restarted the TTLs of earlier
 //! renewals. After the last gap, the lease clock and cluster time agree only roughly, so a reaper that takes over such
 //! a row also restarts the TTLs of later renewals.
 
-use drover_catalog::Version;
 use drover_types::Timestamp;
 use prost::Message;
 
 use super::clock::{Clock, Period};
-
-pub(super) const PERIODS_SINCE: Version = Version::new(0, 5);
-/// A drift between cluster time and the lease clock that exceeds this is recorded as a gap.
-const JUMP_MS: u64 = 10_000;
 
 #[derive(Message)]
 struct Row {
@@ -56,20 +51,6 @@ pub(super) fn decode(value: &[u8]) -> Option<Clock> {
     })
 }
 
-pub(super) fn encode(clock: &Clock) -> Vec<u8> {
-    let heartbeat_ts = clock.periods.last().map_or(0, |last| last.end_ts);
-    let offset_ms = clock.now_ms.wrapping_sub(Timestamp::from_raw(heartbeat_ts).physical().unix_ms()).cast_signed();
-    let ends_in_gap = |period: &Period| period.restart_ms.is_some() || period.offset_ms.abs_diff(offset_ms) > JUMP_MS;
-    let count = clock.periods.iter().rposition(ends_in_gap).map_or(0, |last| last + 1);
-    let gap = |period: &Period| {
-        let end_ms = period.restart_ms.unwrap_or(period.end_ms);
-        let start = Timestamp::ZERO.physical().saturating_add_ms(end_ms.saturating_sub_signed(period.offset_ms));
-        Gap { start_ts: Timestamp::new(start, 0).raw(), end_ts: period.end_ts, end_ms }
-    };
-    let gaps = clock.periods[..count].iter().map(gap).collect();
-    Row { reaper: clock.reaper, now_ms: clock.now_ms, heartbeat_ts, gaps }.encode_to_vec()
-}
-
 #[cfg(test)]
 mod tests {
     use drover_types::Versioned;
@@ -80,20 +61,23 @@ mod tests {
     #[test]
     fn the_row_has_its_golden_bytes() {
         let golden = b"\x08\x07\x10\x02\x18\x80\x80\x0c\x22\x0a\x08\x80\x80\x04\x10\x80\x80\x08\x18\x01";
-        assert_eq!(encode(&decode(golden).unwrap()), golden);
+        let periods = vec![
+            Period { end_ts: 2 << 16, end_ms: 1, offset_ms: 0, restart_ms: Some(1) },
+            Period { end_ts: 3 << 16, end_ms: 2, offset_ms: -1, restart_ms: None },
+        ];
+        assert_eq!(decode(golden), Some(Clock { reaper: 7, now_ms: 2, periods, waits_for_space: false }));
     }
 
     #[test]
-    fn takeovers_add_a_minute_to_a_long_ttl_once_even_after_a_jump() {
+    fn a_takeover_adds_a_minute_to_a_long_ttl_once_even_after_a_jump() {
         let at = |ms: u64| Timestamp::from_raw((1_000_000_000 + ms) << 16);
-        let (mut clock, renewal) = (Clock::default(), Renewal { at: at(100), ttl_ms: 600_000 });
-        for beat in 0..2_000 {
-            clock.advance(at(beat * 250 + if beat < 900 { 0 } else { 3_600_000 }), 250, [renewal].into_iter());
-            if beat >= 1_000 && beat % 100 == 0 {
-                let row = Versioned { value: encode(&clock).into(), commit_ts: Timestamp::MAX, expire_at: None };
-                clock = Clock::take_over(&row);
-                assert_eq!(clock.deadline_ms(renewal).unwrap() / 1_000, 660);
-            }
+        let renewal = Renewal { at: at(0), ttl_ms: 600_000 };
+        // Cluster time jumped by an hour, 225 s after the renewal.
+        let jump = Gap { start_ts: at(225_000).raw(), end_ts: at(3_825_000).raw(), end_ms: 225_000 };
+        for (gaps, heartbeat_ms) in [(vec![], 250_000), (vec![jump], 3_850_000)] {
+            let row = Row { reaper: 7, now_ms: 250_000, heartbeat_ts: at(heartbeat_ms).raw(), gaps };
+            let row = Versioned { value: row.encode_to_vec().into(), commit_ts: Timestamp::MAX, expire_at: None };
+            assert_eq!(Clock::take_over(&row).deadline_ms(renewal), Some(660_000));
         }
     }
 }

@@ -13,7 +13,6 @@ use drover_front::{WatchRequest, WatchUpdates};
 use drover_types::{Expectation, Timestamp, Versioned, escape};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use prost::Message;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::clock::Clock;
@@ -23,7 +22,7 @@ use super::pace::HEARTBEAT_MS;
 use super::reaper::{Reaper, Task};
 use super::repair::repair;
 use super::revoke::expire;
-use super::{finish_revocation, legacy, swap};
+use super::{finish_revocation, swap};
 use crate::{Call, Error, Result, Store};
 
 /// The time between a standby's reads of the clock row.
@@ -154,16 +153,7 @@ fn observe(reaper: &mut Reaper, key: &[u8], row: Option<Versioned>, now_ms: u64)
     }
 }
 
-async fn send_heartbeat(
-    store: &Arc<Store>,
-    expect: Expectation,
-    mut value: Option<Bytes>,
-) -> Result<Option<Timestamp>> {
-    if let Some(value) = &mut value
-        && !store.attachment.has_version(legacy::PERIODS_SINCE).await?
-    {
-        *value = legacy::encode(&Clock::decode(&value[..]).expect("the reaper encoded it")).into();
-    }
+async fn send_heartbeat(store: &Arc<Store>, expect: Expectation, value: Option<Bytes>) -> Result<Option<Timestamp>> {
     swap(&Call::background(store), CLOCK_KEY.into(), expect, value).await
 }
 

@@ -72,7 +72,7 @@ impl Exclusive {
         let large = Arc::new(pause::retry(|| first.attachment().large()).await?);
         loop {
             let (id, started) = (TxnId(rand::random()), Instant::now());
-            let renewals = self.reserve(id, &large).await;
+            let renewals = self.reserve(id).await;
             let result = large.run(None, Box::pin(self.run(id, &large))).await;
             drop(renewals);
             let mut releases = Vec::new();
@@ -112,23 +112,21 @@ impl Exclusive {
 
     /// Reserves the range in one store after the other. Until the result is dropped, renews the reservations and the
     /// notices that keep the delayed commands from timing out.
-    async fn reserve(&self, id: TxnId, large: &Large) -> JoinSet<()> {
+    async fn reserve(&self, id: TxnId) -> JoinSet<()> {
         let (mut renewals, mut is_granted) = (JoinSet::new(), true);
         for (store, reservation) in self.reservations(id) {
             // After one failure, as in an outage, skip the remaining stores. Their renewal tasks reserve them later.
             is_granted = is_granted && reserve(store, reservation.clone(), None).await;
             let store = Arc::clone(store);
-            if large.may_delay_others() {
-                renewals.spawn(async move {
-                    let renew = async {
-                        loop {
-                            sleep(RENEWAL_PERIOD).await;
-                            reserve(&store, reservation.clone(), Some(2 * RENEWAL_PERIOD)).await;
-                        }
-                    };
-                    tokio::join!(renew, store.post_notices());
-                });
-            }
+            renewals.spawn(async move {
+                let renew = async {
+                    loop {
+                        sleep(RENEWAL_PERIOD).await;
+                        reserve(&store, reservation.clone(), Some(2 * RENEWAL_PERIOD)).await;
+                    }
+                };
+                tokio::join!(renew, store.post_notices());
+            });
         }
         renewals
     }

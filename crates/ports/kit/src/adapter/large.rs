@@ -33,11 +33,10 @@ impl Store {
         reservation: Option<Reservation>,
         transaction: impl Future,
     ) {
-        let (store, may_delay_others) = (Arc::clone(self), large.may_delay_others());
-        let _notices =
-            may_delay_others.then(|| AbortOnDropHandle::new(tokio::spawn(async move { store.post_notices().await })));
+        let store = Arc::clone(self);
+        let _notices = AbortOnDropHandle::new(tokio::spawn(async move { store.post_notices().await }));
         large.run(reservation, transaction).await;
-        *self.large_seen.lock() = may_delay_others.then(Instant::now);
+        *self.large_seen.lock() = Some(Instant::now());
     }
 
     pub(crate) async fn post_notices(&self) {

@@ -29,7 +29,7 @@
 //! - Every access, cached or not, is authorized with the session of the job that makes it.
 //! - Queues and reservations only add speed. Validation at the commit provides correctness, also for undeclared rows.
 //!
-//! This crate knows no wire protocol and no row layout, except that `object_scan` expects rows to start with a name.
+//! This crate knows no wire protocol and no row layout.
 
 mod batch;
 mod commit;
@@ -38,7 +38,6 @@ mod exclusive;
 mod forward;
 mod job;
 mod large;
-pub mod object_scan;
 mod overwrite;
 mod queue;
 mod rewrite;
@@ -47,7 +46,6 @@ mod sweep;
 mod txn;
 mod wait;
 
-pub use drover_catalog::Version;
 use drover_types::{Error, Reason};
 pub use exclusive::run_exclusive;
 pub use forward::{Forwardable, ForwardedCommand};
@@ -55,7 +53,7 @@ pub use job::{Command, Done, Job};
 pub use overwrite::Overwrite;
 pub use store::Store;
 pub use sweep::Layout;
-pub use txn::{Page, Purpose, Row, Savepoint, Txn, remainder};
+pub use txn::{Page, Purpose, Row, Savepoint, Txn, remainder, starting_at};
 pub use wait::Waiting;
 
 /// The result of a job, or of a step in one.

@@ -15,12 +15,8 @@ use drover_types::{Interval, Mutation, ReadSet, Timestamp, TxnId, TxnUpdate, Ver
 use tokio::time::{Instant, sleep_until};
 
 use crate::adapter::txn::{DELAY_MS, Expiry};
-use crate::adapter::{Result, Store, Version, commit};
+use crate::adapter::{Result, Store, commit};
 
-const POSTPONED_SINCE: Version = Version::new(0, 5);
-/// The release whose leaders let a rewrite pass the reservation of its batch, and whose readers restore rows.
-/// An older reader would find another overdue row in each run, so only locks are postponed until then.
-pub(crate) const RESERVED_REWRITES_SINCE: Version = Version::new(0, 6);
 /// A large transaction postpones this many of its first keys for as long as it can run, whatever the window. They cover
 /// a script's locks, which a second run would find expired.
 pub(crate) const LOCK_ROWS: usize = 64;
@@ -54,10 +50,6 @@ impl Rewrite {
     /// Prepares the rows for the transaction `holder`, which is expected to commit within `window`.
     pub async fn run(self, store: &Store, holder: TxnId, window: Duration, is_large: bool) -> Result<()> {
         let Self { direction, mut keys, ranges } = self;
-        if direction == Direction::Postpone && !store.attachment().has_version(POSTPONED_SINCE).await? {
-            return Ok(());
-        }
-        let is_current = store.attachment().has_version(RESERVED_REWRITES_SINCE).await == Ok(true);
         let mut seen = HashSet::new();
         keys.retain(|key| store.attachment().limits().check_key(key).is_ok() && seen.insert(key.clone()));
         drop(seen);
@@ -68,7 +60,6 @@ impl Rewrite {
             holder,
             commits: 0,
             direction,
-            may_restore: is_current,
             window: MAX_WINDOW,
             margin: Duration::ZERO,
             skipped_until: started,
@@ -80,12 +71,10 @@ impl Rewrite {
             Direction::Postpone => 0,
         });
         rewriter.rewrite_keys(essential).await?;
-        if is_current {
-            (rewriter.session, rewriter.window) = (store.background.freeing(), window);
-            rewriter.rewrite_keys(others).await?;
-            for range in ranges {
-                rewriter.rewrite_range(range, started + window).await?;
-            }
+        (rewriter.session, rewriter.window) = (store.background.freeing(), window);
+        rewriter.rewrite_keys(others).await?;
+        for range in ranges {
+            rewriter.rewrite_range(range, started + window).await?;
         }
         sleep_until(rewriter.skipped_until).await;
         Ok(())
@@ -98,7 +87,6 @@ struct Rewriter<'a> {
     holder: TxnId,
     commits: u32,
     direction: Direction,
-    may_restore: bool,
     window: Duration,
     /// A row that expires sooner than this is skipped, because it would fail its chunk. Each conflict raises it.
     margin: Duration,
@@ -186,8 +174,7 @@ impl Rewriter<'_> {
         let expire_at = match self.direction {
             _ if expiry.at <= now => return Some(TxnUpdate::Delete),
             Direction::Postpone => expiry.encode_postponed(),
-            Direction::Restore if self.may_restore => expiry.encode_restored(),
-            Direction::Restore => return None,
+            Direction::Restore => expiry.encode_restored(),
         };
         // A slice would keep the whole response in memory.
         Some(TxnUpdate::PutUntil { value: Bytes::copy_from_slice(&version.value), expire_at })

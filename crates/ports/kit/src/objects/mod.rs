@@ -15,6 +15,8 @@
 //! - A revert writes by the protocol's own rules, and checks [`Revert::decide`] in the transaction that writes.
 
 mod revert;
+pub mod scan;
+mod step;
 
 use bytes::Bytes;
 use drover_front::{Attachment, Session};
@@ -22,6 +24,9 @@ use drover_types::{Error, Interval, Reason, Timestamp};
 pub use drover_wire::proto::v1::{Object, ObjectAttribute, ObjectEntry, RevertOutcome, RevertedObject};
 use futures::future::BoxFuture;
 pub use revert::{Difference, Revert};
+pub use step::{Pairs, report};
+
+use crate::adapter::{Txn, starting_at};
 
 /// A page ends once its entries have this size.
 pub const PAGE_BYTES: usize = 1 << 20;
@@ -51,6 +56,11 @@ impl Snapshot {
     /// Describes a snapshot, without reading it.
     pub fn new(attachment: Attachment, session: Session, at: Timestamp) -> Self {
         Self { attachment, session, at }
+    }
+
+    /// Opens a transaction that reads the snapshot.
+    pub fn txn(&self) -> Txn {
+        Txn::past(&self.attachment, &self.session, self.at)
     }
 }
 
@@ -91,6 +101,12 @@ pub trait View: Send + Sync {
 /// A property of an object or an entry. `name` is in snake case.
 pub fn attribute(name: &str, value: impl std::fmt::Display) -> ObjectAttribute {
     ObjectAttribute { name: name.to_owned(), value: value.to_string() }
+}
+
+/// The part of `rows` that is left at `cursor`, a key in it.
+pub fn resume(rows: &Interval, cursor: Option<Bytes>) -> Result<Interval> {
+    let Some(start) = cursor else { return Ok(rows.clone()) };
+    starting_at(rows, start.clone()).filter(|_| rows.contains(&start)).ok_or_else(bad_cursor)
 }
 
 /// The error for a cursor that no call has returned.

@@ -16,7 +16,6 @@ pub(super) struct Input {
     pub resp3: bool,
     #[prost(oneof = "Unit", tags = "2, 3, 4, 5")]
     pub unit: Option<Unit>,
-    /// From cluster version 0.6.
     #[prost(message, optional, tag = "10")]
     pub recording: Option<Recording>,
 }

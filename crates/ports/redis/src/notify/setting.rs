@@ -15,8 +15,7 @@ use tokio::time::timeout;
 
 use super::timers::{self, Timers};
 use crate::peers::{self, Question};
-use crate::rows::SINCE_0_6;
-use crate::{Client, Error, Node, Result, server};
+use crate::{Client, Node, Result, server};
 
 const ROW: Bytes = Bytes::from_static(b"\0\0n");
 /// The flags, from the lowest bit up. `A` stands for those in [`ALL`].
@@ -100,11 +99,7 @@ impl Notifications {
     pub async fn reload(&self, node: &Node) -> Result<Setting> {
         let (store, _reading) = (node.databases.first().await?, self.reading.lock().await);
         let row = store.get(&store.attachment().background(), ROW).await?;
-        let setting = match row.and_then(|row| Setting::decode(row.value)) {
-            // A restore can bring the row into an older cluster.
-            Some(setting) if store.attachment().has_version(SINCE_0_6).await? => setting,
-            _ => Setting::default(),
-        };
+        let setting = row.and_then(|row| Setting::decode(row.value)).unwrap_or_default();
         self.setting.send_if_modified(|known| std::mem::replace(known, setting) != setting);
         let _ = self.first_read.set(());
         Ok(setting)
@@ -117,9 +112,6 @@ impl Notifications {
             return Ok(());
         }
         server::require(client, Operation::new("CONFIG SET notify-keyspace-events", &[Privilege::Operate])).await?;
-        if !store.attachment().has_version(SINCE_0_6).await? {
-            return Err(Error::fatal("events need cluster version 0.6; nothing was changed; finish the upgrade"));
-        }
         client.session()?.audit_setting("config-set", format!("notify-keyspace-events {:?}", flags.text())).await?;
         let job = Job::from_fn(Vec::new(), vec![ROW], move |txn| Box::pin(write(txn, flags)));
         store.run_one(&store.attachment().background(), job).await?;

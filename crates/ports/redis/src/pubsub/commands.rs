@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use drover_front::Permissions;
-use drover_kit::adapter::Version;
 
 use super::counts::{Counts, Key};
 use super::message::{self, Message};
@@ -14,7 +13,6 @@ use crate::args::quoted;
 use crate::error::denied;
 use crate::{Args, Db, Error, Reply, Result, glob, server};
 
-const SHARDS_SINCE: Version = Version::new(0, 5);
 const HELP: [&str; 6] = [
     "PUBSUB CHANNELS [<pattern>]",
     "PUBSUB NUMPAT",
@@ -33,9 +31,6 @@ pub(crate) async fn publish(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
 }
 
 pub(crate) async fn spublish(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    if !db.txn.has_version(SHARDS_SINCE).await? {
-        return Err(Error::fatal("SPUBLISH needs cluster version 0.5; nothing was changed; finish the upgrade first"));
-    }
     send(db, args, Mode::Shard).await
 }
 

@@ -1,9 +1,9 @@
 //! The row of a published message.
 //!
 //! The key is `00 00 m` and an id that ascends within a transaction. The value is the channel's length in 2 big-endian
-//! bytes, the channel and the payload. The length's top bit marks a shard channel, from cluster version 0.5 on.
+//! bytes, the channel and the payload. The length's top bit marks a shard channel.
 //!
-//! From 0.6 on, the next two bits mark a keyspace notification for the `__keyspace` and the `__keyevent` channel. It has
+//! The next two bits mark a keyspace notification for the `__keyspace` and the `__keyevent` channel. It has
 //! the event's name in place of the channel, and the key as its payload.
 
 use bytes::{Buf, Bytes};

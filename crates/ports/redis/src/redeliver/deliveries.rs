@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::celery::Task;
-use super::{Claim, Recording, Redelivery, SINCE};
+use super::{Claim, Recording, Redelivery};
 use crate::table::{self, Flag};
 use crate::{Client, Node, Reply, Result};
 
@@ -108,7 +108,7 @@ pub(crate) async fn claim(client: &Client, store: &Arc<Store>, command: &[Bytes]
     if !if_job.is_empty() && !store.attachment().has_version(features::REDIS_AUTO_REDELIVERY).await? {
         if_job.clear();
     }
-    if (lists.is_empty() && if_job.is_empty()) || !store.attachment().has_version(SINCE).await? {
+    if lists.is_empty() && if_job.is_empty() {
         return Ok(None);
     }
     node.activate(store);

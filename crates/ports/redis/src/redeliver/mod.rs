@@ -45,7 +45,7 @@ pub(crate) use deliveries::{Deliveries, claim};
 use drover_config::Config;
 use drover_front::metrics::Metrics;
 use drover_front::trace::RequestResult;
-use drover_kit::adapter::{Job, Purpose, Result, Store, Txn, Version};
+use drover_kit::adapter::{Job, Purpose, Result, Store, Txn};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 pub(crate) use reclaim::{restore_index, void_all};
@@ -55,7 +55,6 @@ use tokio::time::Instant;
 
 use crate::Error;
 
-const SINCE: Version = Version::new(0, 6);
 /// How often a node renews its lease, and checks those of the others.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 const LEASE: Duration = Duration::from_secs(6);

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::layout::{INDEX_PREFIX, RecordKey, Segment, directory_key, index_after, index_of, lease_key};
 use super::records::{Step, reindex};
-use super::{LEASE, PARALLEL, RENEWAL_INTERVAL, Redelivery, SINCE, run_job};
+use super::{LEASE, PARALLEL, RENEWAL_INTERVAL, Redelivery, run_job};
 use crate::rows::meta_key;
 use crate::view::native;
 use crate::{Context, Db};
@@ -38,7 +38,6 @@ impl Redelivery {
     pub async fn serve(&self, store: &Arc<Store>) {
         let own = async {
             self.activated(store).await;
-            wait_for_version(store).await;
             tokio::join!(self.keep_lease(store), self.reclaim_own(store));
         };
         tokio::join!(own, self.reclaim_dead(store));
@@ -147,23 +146,6 @@ pub(crate) async fn restore_index(store: &Arc<Store>, list: Bytes) -> Result<()>
         Box::pin(async move { reindex(&mut Db::new(txn, &Context::default()), list).await.map_err(native) })
     })
     .await
-}
-
-async fn wait_for_version(store: &Store) {
-    let mut has_logged = false;
-    loop {
-        match store.attachment().has_version(SINCE).await {
-            Ok(true) => return,
-            Ok(false) if !has_logged => {
-                tracing::warn!(
-                    "redis.redeliver has no effect until the cluster version is {SINCE}; finish the upgrade"
-                );
-                has_logged = true;
-            }
-            Ok(false) | Err(_) => {}
-        }
-        sleep(RENEWAL_INTERVAL).await;
-    }
 }
 
 /// Polls the leases of the other owners that have segments. Returns how many polls in a row have missed each.

@@ -4,8 +4,8 @@
 //! string              00 | value
 //! small collection    kind | state | (element | value)*
 //! large collection    10 + kind | state | generation (8) | extents
-//!   from 0.5 also     30 + kind | state | generation (8) | width, or 0 | deletions | is trimmed | extents
-//! paged string        from 0.5, a large collection of kind 0
+//!   or                30 + kind | state | generation (8) | width, or 0 | deletions | is trimmed | extents
+//! paged string        a large collection of kind 0
 //! state               a count, and that many integers; the others are zero
 //! ```
 

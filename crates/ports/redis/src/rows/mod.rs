@@ -53,7 +53,6 @@ mod tree;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use drover_kit::adapter::Version;
 use drover_types::{End, Interval, memcomparable};
 pub(crate) use keys::{expiry, is_inline, name_of, next_meta_key, remaining_keys};
 pub(crate) use map::{Chunk, HAS_GAPS, MAX_REWRITTEN_BYTES, Map, PAGE_BYTES, Pages, Position, StoredString};
@@ -63,11 +62,6 @@ pub(crate) use span::{Span, successor};
 pub(crate) use sweep::{sweep, sweep_discarded};
 
 use crate::Error;
-
-/// The release that added long names and elements, nested maps, the count of deletions, and trims that leave rows.
-pub(crate) const SINCE_0_5: Version = Version::new(0, 5);
-/// The release that added the index of ranks, and lists with gaps.
-pub(crate) const SINCE_0_6: Version = Version::new(0, 6);
 
 type Generation = [u8; 8];
 

@@ -8,7 +8,7 @@
 //! metadata row  40 | length | name | the usual value
 //! ```
 //!
-//! Below cluster version 0.5, a long name is stored like any other if it fits `limits.key_bytes`. Such a key stays
+//! Release 0.4 stored a long name like any other if it fit `limits.key_bytes`. Such a key stays
 //! where it is, so a long name has two possible metadata rows, of which at most one exists.
 
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use drover_types::memcomparable;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 
 use super::codec::{put_bytes, take_bytes};
-use super::{Generation, KeyMeta, SINCE_0_5, damaged, nested, tree};
+use super::{Generation, KeyMeta, damaged, nested, tree};
 use crate::{Db, Error, Result};
 
 /// The longest encoding of a name that is not long. It is part of the format, and does not follow `limits.key_bytes`.
@@ -119,7 +119,7 @@ impl Db<'_> {
         let rows = self.txn.get_many(&keys).await;
         self.txn.release(savepoint);
         let (rows, [short, plain]) = (rows?, keys);
-        Ok(match rows[0].is_some() || (rows[1].is_none() && self.txn.has_version(SINCE_0_5).await?) {
+        Ok(match rows[0].is_some() || rows[1].is_none() {
             true => Location { key: short, name: Some(Bytes::copy_from_slice(name)) },
             false => Location { key: plain, name: None },
         })

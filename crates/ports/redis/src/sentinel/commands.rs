@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use drover_front::{Operation, Privilege};
-use drover_kit::adapter::Version;
 use drover_types::NodeId;
 use tokio::time::timeout;
 
@@ -12,7 +11,6 @@ use super::{host_and_port, switch, update};
 use crate::server::{require, unknown_subcommand};
 use crate::{Args, Client, Error, Node, Reply, Result};
 
-const SINCE: Version = Version::new(0, 5);
 /// How long a command waits for the first choice of a node that has just started.
 const FIRST_CHOICE_TIMEOUT: Duration = Duration::from_secs(4);
 const NO_SUCH_MASTER: Error = Error::fixed("ERR No such master with that name");
@@ -40,9 +38,9 @@ pub(crate) async fn sentinel(client: &mut Client, mut args: Args<'_>) -> Result<
     match (subcommand.as_str(), args.len()) {
         ("help", 0) => Ok(Reply::array(HELP.map(Reply::simple))),
         ("myid", 0) => Ok(Reply::bulk(run_id(node, node.config.node.id))),
-        ("masters", 0) => Ok(Reply::array(choice(node, args).await?.map(|choice| master(node, &choice)))),
+        ("masters", 0) => Ok(Reply::array(choice(node, args).await.map(|choice| master(node, &choice)))),
         ("master", 1) => Ok(master(node, &named(node, args).await?)),
-        ("get-master-addr-by-name", 1) => Ok(choice(node, args).await?.map_or(Reply::NullArray, |choice| {
+        ("get-master-addr-by-name", 1) => Ok(choice(node, args).await.map_or(Reply::NullArray, |choice| {
             Reply::array(host_and_port(&choice.address).map(|part| Reply::bulk(part.to_owned())))
         })),
         ("replicas" | "slaves", 1) => named(node, args).await.map(|_| Reply::Array(Vec::new())),
@@ -64,29 +62,20 @@ pub(crate) async fn sentinel(client: &mut Client, mut args: Args<'_>) -> Result<
 
 /// The current master, or `None` if the name is unknown or this node is cut off. That is not an error, after which some
 /// clients would not ask the next sentinel.
-async fn choice(node: &Node, names: Args<'_>) -> Result<Option<Choice>> {
+async fn choice(node: &Node, names: Args<'_>) -> Option<Choice> {
     if names.iter().any(|name| name != node.config.redis.sentinel_name.as_str()) || node.contact.check().is_err() {
-        return Ok(None);
+        return None;
     }
     if node.sentinel.0.borrow().own.choice.is_none() {
-        timeout(FIRST_CHOICE_TIMEOUT, first_choice(node)).await.unwrap_or(Ok(()))?;
+        let mut views = node.sentinel.0.subscribe();
+        drop(timeout(FIRST_CHOICE_TIMEOUT, views.wait_for(|view| view.own.choice.is_some())).await);
     }
     update(node, |view| view.own.is_used = true);
-    Ok(node.sentinel.0.borrow().own.choice.clone())
-}
-
-async fn first_choice(node: &Node) -> Result<()> {
-    if let Ok(Some(store)) = node.databases.existing(0).await
-        && store.attachment().has_version(SINCE).await == Ok(false)
-    {
-        return Err(Error::new("Sentinel mode needs cluster version 0.5; finish the upgrade first"));
-    }
-    drop(node.sentinel.0.subscribe().wait_for(|view| view.own.choice.is_some()).await);
-    Ok(())
+    node.sentinel.0.borrow().own.choice.clone()
 }
 
 async fn named(node: &Node, name: Args<'_>) -> Result<Choice> {
-    let choice = choice(node, name).await?;
+    let choice = choice(node, name).await;
     node.contact.check().and(choice.ok_or(NO_SUCH_MASTER))
 }
 

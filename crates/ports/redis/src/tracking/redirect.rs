@@ -17,7 +17,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::mailbox::{Mailbox, Pending};
 use crate::peers::{self, Question};
-use crate::rows::SINCE_0_6;
 use crate::{Client, Error, Node, Result, server};
 
 const HEARTBEAT: Duration = Duration::from_secs(2);
@@ -57,9 +56,6 @@ impl Redirect {
         let (node, source) = (Arc::clone(&client.node), Arc::clone(&client.entry));
         let (to, _) = server::find_one(&node, target).await?.pop().ok_or(NO_TARGET)?;
         let (renews, user) = (to != node.config.node.id, source.status.lock().user.clone());
-        if renews && !node.databases.first().await?.attachment().has_version(SINCE_0_6).await? {
-            return Err(Error::new("REDIRECT to a client of another node needs cluster version 0.6"));
-        }
         let heartbeat = Delivery { target, user, lease: rand::random(), renews, ..Delivery::default() };
         send(&node, to, heartbeat.clone()).await?.then_some(()).ok_or(NO_TARGET)?;
         let (outbox, is_broken, ended) = <(Arc<Mailbox>, Arc<AtomicBool>, CancellationToken)>::default();

@@ -42,7 +42,7 @@ impl View for Keys {
     }
 
     fn history_row<'a>(&'a self, snapshot: &'a Snapshot, name: Bytes, _: Option<Bytes>) -> Call<'a, Bytes> {
-        Box::pin(async move { db(&mut open(snapshot)).meta_row(&name).await.map_err(native) })
+        Box::pin(async move { db(&mut snapshot.txn()).meta_row(&name).await.map_err(native) })
     }
 
     fn revert<'a>(&'a self, revert: &'a Revert, cursor: Option<Bytes>) -> Call<'a, Page<RevertedObject>> {
@@ -55,10 +55,6 @@ pub(crate) fn native(error: Error) -> drover_types::Error {
         Error::Cluster(error) => error,
         Error::Redis(line) => drover_types::Error::definite(Reason::FailedPrecondition, line),
     }
-}
-
-fn open(snapshot: &Snapshot) -> Txn {
-    Txn::past(&snapshot.attachment, &snapshot.session, snapshot.at)
 }
 
 fn db(txn: &mut Txn) -> Db<'_> {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use drover_kit::objects::{Object, ObjectEntry, PAGE_BYTES, Page, Snapshot, bad_cursor};
 use drover_types::{Interval, Timestamp};
 
-use super::{db, metas, open};
+use super::{db, metas};
 use crate::commands::zset::sorted;
 use crate::commands::{list, stream};
 use crate::error::denied;
@@ -12,7 +12,7 @@ use crate::rows::{KeyMeta, Kind, Map, StoredString, damaged, meta_key};
 use crate::{Db, Result};
 
 pub(super) async fn list(snapshot: &Snapshot, rows: Interval, limit: usize) -> Result<Page<Object>> {
-    let (txn, mut objects) = (&mut open(snapshot), Vec::new());
+    let (txn, mut objects) = (&mut snapshot.txn(), Vec::new());
     let (metas, rest) = metas(txn, &rows).await?;
     for (_, name) in metas.iter().take(limit) {
         match describe(&mut db(txn), name).await {
@@ -44,7 +44,7 @@ pub(super) async fn read(
     cursor: Option<Bytes>,
     limit: usize,
 ) -> Result<Option<(Object, Page<ObjectEntry>)>> {
-    let txn = &mut open(snapshot);
+    let txn = &mut snapshot.txn();
     txn.check(&[Interval::point(meta_key(&name))], &[]).await.map_err(denied("read", "the key", &name))?;
     let db = &mut db(txn);
     let Some((object, meta)) = describe(db, &name).await? else { return Ok(None) };

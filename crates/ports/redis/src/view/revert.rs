@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_kit::adapter::{Job, Store, Txn};
-use drover_kit::objects::{Difference, Page, Revert, RevertOutcome, RevertedObject, bad_cursor};
+use drover_kit::objects::{Difference, Page, Revert, RevertOutcome, RevertedObject, bad_cursor, report};
 use drover_types::protocols::REDIS;
 use drover_types::{End, Interval};
 use futures::TryFutureExt;
@@ -14,7 +14,7 @@ use prost::Message;
 use ring::digest::{SHA256, digest};
 use tokio::time::Instant;
 
-use super::{db, metas, native, open};
+use super::{db, metas, native};
 use crate::Result;
 use crate::notify::Timers;
 use crate::rows::{Chunk, KEPT_BYTES, Position, damaged, meta_key, sweep_discarded};
@@ -88,14 +88,13 @@ fn rows_of(names: &Interval) -> Interval {
 
 impl Step {
     async fn new(revert: &Revert) -> Result<Self> {
-        let target = &revert.target;
-        let now = target.attachment.background().next_timestamp(None).await?;
+        let present = revert.present().await?;
         Ok(Self {
             revert: Arc::new(revert.clone()),
-            store: Store::new(target.attachment.clone()),
-            old: open(&revert.old),
-            cutoff: revert.is_in_place().then(|| open(target)),
-            present: Txn::past(&target.attachment, &target.session, now),
+            store: Store::new(revert.target.attachment.clone()),
+            old: revert.old.txn(),
+            cutoff: revert.is_in_place().then(|| revert.target.txn()),
+            present: present.txn(),
             end: Instant::now() + STEP_TIME,
             batch: Vec::new(),
             results: Vec::new(),
@@ -219,7 +218,7 @@ impl Step {
 
     /// Records a key's outcome. Always returns true, which callers pass on to say that the key is done.
     fn report(&mut self, name: &Bytes, outcome: RevertOutcome, note: &str) -> bool {
-        self.results.push(RevertedObject { note: note.to_owned(), ..result(name, outcome) });
+        self.results.push(report(name, outcome, note));
         true
     }
 }
@@ -260,7 +259,7 @@ async fn write(
             Some(chunk) => next = db(txn).write_chunk(&new_name, &source(&revert, name), chunk).await?,
             None => db(txn).replace_key(&new_name, None).await?,
         }
-        results.extend(next.is_none().then(|| result(name, outcome)));
+        results.extend(next.is_none().then(|| report(name, outcome, "")));
         written.extend(revert.writes(outcome).then_some(new_name));
     }
     Timers::follow_revert(&mut db(txn), &written).await?;
@@ -270,8 +269,4 @@ async fn write(
 fn source(Revert { old, .. }: &Revert, name: &[u8]) -> [u8; 32] {
     let parts = [&old.attachment.id().0.to_be_bytes()[..], &old.at.raw().to_be_bytes(), name];
     digest(&SHA256, &parts.concat()).as_ref().try_into().expect("the digest has 32 bytes")
-}
-
-fn result(name: &Bytes, outcome: RevertOutcome) -> RevertedObject {
-    RevertedObject { name: name.clone(), outcome: outcome.into(), ..RevertedObject::default() }
 }

@@ -10,16 +10,13 @@ use bytes::Bytes;
 use drover_front::trace::{self, Phase};
 use drover_front::{Permissions, Session};
 use drover_guards::{self as guards, Guard};
-use drover_kit::adapter::{Purpose, Txn, Version, object_scan};
-use drover_types::{Interval, Reason, Timestamp};
+use drover_kit::adapter::{Purpose, Txn, starting_at};
+use drover_types::{Interval, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use super::keys::{self, UploadKeys};
 use super::{Bucket, Change, Error, Result, Storage, load, now_ms, records, save, timestamp, uploads};
 
-/// The first cluster version that allows buckets. Older releases would restore a backup without its internal rows, such
-/// as buckets and chunks.
-const SINCE: Version = Version::new(0, 5);
 /// The length of a lease. All nodes must agree on it, so treat it as part of the stored format.
 pub(super) const LEASE_MS: u64 = 1000;
 const RENEW: Duration = Duration::from_millis(500);
@@ -114,8 +111,7 @@ impl Storage {
         limit: usize,
     ) -> Result<Vec<(String, u64)>> {
         let (rights, session, mut found) = (user.caller().refreshed_permissions().await?, self.bind(user), Vec::new());
-        let range =
-            object_scan::starting_at(&Interval::prefix(keys::bucket(prefix)), keys::bucket(&format!("{after}\0")));
+        let range = starting_at(&Interval::prefix(keys::bucket(prefix)), keys::bucket(&format!("{after}\0")));
         let Some(mut scan) = range.map(|range| self.reader(&session).scan(range)) else { return Ok(found) };
         loop {
             for entry in self.reader(&session).page(&mut scan).await?.entries {
@@ -164,23 +160,11 @@ impl Storage {
 
 pub(crate) async fn create(txn: &mut Txn, name: &str) -> Result<()> {
     txn.check(&[], &[keys::objects(name)]).await?;
-    require_version(txn, SINCE, "S3").await?;
     if txn.get(&keys::bucket(name)).await?.is_some() {
         return Err(Error::BucketExists);
     }
     let bucket = Bucket { created_ms: now_ms(txn), generation: rand::random(), ..Bucket::default() };
     save(txn, keys::bucket(name), &bucket)
-}
-
-pub(super) async fn require_version(txn: &mut Txn, version: Version, feature: &str) -> Result<()> {
-    if txn.has_version(version).await? {
-        return Ok(());
-    }
-    let message = format!(
-        "{feature} needs cluster version {version}; nothing was changed; upgrade all nodes, and run `drover compat \
-         unfreeze`"
-    );
-    Err(drover_types::Error::definite(Reason::FailedPrecondition, message).into())
 }
 
 pub(super) async fn suspend(txn: &mut Txn, name: &str) -> Result<Bucket> {

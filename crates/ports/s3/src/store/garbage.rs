@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
-use drover_kit::adapter::{Purpose, Txn, object_scan};
+use drover_kit::adapter::{Purpose, Txn, starting_at};
 use drover_types::{End, Interval};
 use futures::StreamExt;
 use tokio::time::{Instant, sleep};
@@ -107,7 +107,7 @@ impl Storage {
                 sleep(INTERVAL.mul_f64(rand::random_range(0.5..1.5))).await;
                 // Start at a random key and wrap around, so that the nodes work on different markers.
                 let middle = keys::marker(&keys::new_area());
-                let upper = object_scan::starting_at(&Interval::prefix(keys::MARKERS), middle.clone());
+                let upper = starting_at(&Interval::prefix(keys::MARKERS), middle.clone());
                 for range in upper.into_iter().chain(Interval::new(keys::MARKERS, End::Key(middle))) {
                     if let Err(error) = self.sweep_markers(range).await {
                         tracing::debug!(?error, "failed to read S3's markers; the next walk repeats it");
@@ -134,7 +134,7 @@ impl Storage {
             let mut due = page.entries;
             due.retain(|entry| records::decode(&entry.version.value).is_ok_and(is_due));
             futures::stream::iter(due).for_each_concurrent(PARALLEL, |entry| self.sweep_marker(entry.key)).await;
-            rest = page.end.and_then(|end| object_scan::starting_at(&range, end));
+            rest = page.end.and_then(|end| starting_at(&range, end));
         }
         Ok(())
     }

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use drover_front::Session;
-use drover_kit::adapter::object_scan::starting_at;
+use drover_kit::adapter::starting_at;
 use drover_types::{Interval, ScanLimits};
 
 use super::records::{self, malformed};

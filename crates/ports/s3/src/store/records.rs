@@ -56,7 +56,7 @@ pub(crate) struct Bucket {
     /// Leases are suspended until this time, because of a `DeleteBucket`. It never decreases.
     #[prost(uint64, tag = "3")]
     pub suspended_ms: u64,
-    /// `None` while all have their defaults, and so always before cluster version 0.6.
+    /// `None` while all have their defaults.
     #[prost(message, optional, tag = "4")]
     pub settings: Option<Settings>,
 }
@@ -75,7 +75,6 @@ pub(crate) struct Settings {
     /// Whether a client has deleted the ownership controls, whose only value is `BucketOwnerEnforced`.
     #[prost(bool, tag = "5")]
     pub is_ownership_deleted: bool,
-    /// From cluster version 0.7.
     #[prost(message, optional, tag = "6")]
     pub lifecycle: Option<Lifecycle>,
 }

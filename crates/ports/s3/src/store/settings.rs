@@ -3,14 +3,10 @@
 use std::collections::BTreeMap;
 
 use drover_front::Session;
-use drover_kit::adapter::{Purpose, Txn, Version};
+use drover_kit::adapter::{Purpose, Txn};
 
 use super::records::{self, CorsRule, Lifecycle, Settings};
-use super::{Bucket, Error, Result, Storage, buckets, keys, load, save};
-
-/// The first cluster version that allows settings. An older release would drop them when it rewrites the row.
-const SINCE: Version = Version::new(0, 6);
-const LIFECYCLE_SINCE: Version = Version::new(0, 7);
+use super::{Bucket, Error, Result, Storage, keys, load, save};
 
 /// A new value for one or all of the [`Settings`].
 pub(crate) enum Change {
@@ -87,11 +83,7 @@ impl Change {
             Self::OwnershipDeleted(is_deleted) => settings.is_ownership_deleted = *is_deleted,
             Self::Lifecycle(lifecycle) => settings.lifecycle.clone_from(lifecycle),
         }
-        if settings.lifecycle.is_some() {
-            buckets::require_version(txn, LIFECYCLE_SINCE, "a lifecycle rule").await?;
-        }
         if settings != Settings::default() {
-            buckets::require_version(txn, SINCE, "this setting of a bucket").await?;
             bucket.settings = Some(settings);
         }
         save(txn, keys::bucket(name), &bucket)

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use drover_front::Session;
 use drover_guards::{self as guards, Guard};
-use drover_kit::adapter::{Purpose, Txn, object_scan};
+use drover_kit::adapter::{Purpose, Txn, starting_at};
 use ring::digest;
 
 use super::keys::{self, UploadKeys};
@@ -131,7 +131,7 @@ pub(super) async fn put_part(
 }
 
 async fn read_parts(txn: &mut Txn, upload: &UploadKeys, after: u32, limit: usize) -> Result<Vec<Part>> {
-    let range = object_scan::starting_at(&keys::data(&upload.parts()), upload.part(after.saturating_add(1)));
+    let range = starting_at(&keys::data(&upload.parts()), upload.part(after.saturating_add(1)));
     let range = range.expect("each number lies among the parts");
     txn.validate_range(range.clone())?;
     txn.scan(range, false, limit).await?.iter().map(|(_, row)| Ok(records::decode(&row.value)?)).collect()

@@ -271,7 +271,6 @@ pub(super) struct Body {
 
 impl Body {
     pub async fn put(&self, txn: &mut Txn, target: &Target, mut object: Object) -> Result<Object> {
-        // The checksums may differ, because a node of 0.5 computes no default one.
         if let Some(own) = target.published(txn).await?.filter(|own| own.digests.etag == object.digests.etag) {
             return garbage::abandon(txn, &self.blob.id).await.map(|()| own);
         }

@@ -4,7 +4,6 @@
 mod revert;
 
 use bytes::Bytes;
-use drover_kit::adapter::Txn;
 use drover_kit::objects::{Content, ObjectEntry, Page, Revert, RevertedObject, Snapshot, View, attribute, bad_cursor};
 use drover_types::{Interval, Reason};
 use futures::future::BoxFuture;
@@ -29,7 +28,7 @@ impl View for Objects {
         limit: usize,
     ) -> Call<'a, Page<drover_kit::objects::Object>> {
         call(async move {
-            let (page, rest) = past(snapshot).page(rows, false, limit).await?;
+            let (page, rest) = snapshot.txn().page(rows, false, limit).await?;
             let objects = page.iter().map(|(name, row)| Ok(describe(name, &Object::from_summary(&row.value)?)));
             Ok((objects.collect::<Result<_>>()?, rest.map(|rest| rest.start().clone())))
         })
@@ -46,7 +45,7 @@ impl View for Objects {
     ) -> Call<'a, Option<Content>> {
         call(async move {
             let Some(path) = Path::of_row(&name) else { return Ok(None) };
-            let Some(object) = objects::find(&mut past(snapshot), &path).await? else { return Ok(None) };
+            let Some(object) = objects::find(&mut snapshot.txn(), &path).await? else { return Ok(None) };
             let offset = cursor.map_or(Ok([0; 8]), |cursor| cursor[..].try_into()).map_err(|_| bad_cursor())?;
             let offset = u64::from_be_bytes(offset);
             let first = pieces(object.blobs.clone(), offset..object.size).next();
@@ -81,10 +80,6 @@ fn call<'a, T>(future: impl Future<Output = Result<T>> + Send + 'a) -> Call<'a, 
             }
         })
     })
-}
-
-fn past(snapshot: &Snapshot) -> Txn {
-    Txn::past(&snapshot.attachment, &snapshot.session, snapshot.at)
 }
 
 async fn fetch(snapshot: &Snapshot, piece: &Piece) -> Result<Bytes> {

@@ -5,16 +5,16 @@
 //! comes from the client and is not trusted, so a step resumes an area only if its marker has the same source and
 //! target.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_kit::adapter::{Store, Txn, object_scan};
-use drover_kit::objects::{Difference, Page, Revert, RevertOutcome, RevertedObject, bad_cursor};
+use drover_kit::adapter::{Store, Txn, starting_at};
+use drover_kit::objects::{Difference, Page, Revert, RevertOutcome, RevertedObject, Snapshot, bad_cursor, report};
+use drover_types::Interval;
 use drover_types::protocols::S3;
 use futures::future::try_join_all;
 
-use super::{fetch, past, valid_path};
+use super::{fetch, valid_path};
 use crate::store::keys::{self, AREA_BYTES};
 use crate::store::reader::{Piece, pieces};
 use crate::store::records::{Bucket, GcMarker};
@@ -35,27 +35,11 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
     let Some(all) = S3.object_rows(&revert.names) else { return Ok((Vec::new(), None)) };
     let cursor = cursor.unwrap_or_else(|| cursor_at(all.start()));
     let (area, start) = cursor.split_at_checked(AREA_BYTES).ok_or_else(bad_cursor)?;
-    let range = object_scan::starting_at(&all, start.to_vec()).ok_or_else(bad_cursor)?;
+    let range = starting_at(&all, start.to_vec()).ok_or_else(bad_cursor)?;
     let _charge = revert.target.session.memory().receive(PARALLEL * CHUNK_BYTES)?;
 
-    let mut later = revert.target.clone();
-    if !revert.is_in_place() {
-        later.at = Box::pin(later.session.next_timestamp(None)).await?;
-    }
-    let (mut pairs, mut next) = (BTreeMap::<Bytes, [Option<Object>; 2]>::new(), None);
-    for (side, snapshot) in [&revert.old, &later].into_iter().enumerate().take(1 + usize::from(revert.rename.is_none()))
-    {
-        let (rows, rest) = past(snapshot).page(range.clone(), false, PAGE_ROWS).await?;
-        next = next.into_iter().chain(rest.map(|rest| rest.start().clone())).min();
-        for (name, row) in rows {
-            pairs.entry(name).or_default()[side] = Some(Object::from_row(&row.value)?);
-        }
-    }
-    // Compare only up to the end of the shorter page. Beyond it, an object that seems missing may just not have been
-    // read.
-    pairs.retain(|name, _| next.as_ref().is_none_or(|next| name < next));
-    pairs.retain(|_, [old, later]| !revert.is_in_place() || difference(old, later) != Difference::None);
-
+    let (pairs, mut next) =
+        revert.select(|snapshot, _| page(snapshot, range.clone()), |old, later| content(old) == content(later)).await?;
     let (mut units, mut chunks) = (Vec::new(), 0);
     for (name, [old, _]) in pairs {
         chunks += old.as_ref().map_or(0, |old| chunks_of(old).count());
@@ -72,17 +56,11 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
             runs.push(unit.run(&storage, cursor.slice_ref(area)));
         }
         for (unit, progress) in units.iter().zip(try_join_all(runs).await?) {
-            let name = Bytes::copy_from_slice(&unit.name);
             match progress {
-                Progress::Needs { area, .. } => return Ok((reports, Some([area, name].concat().into()))),
-                Progress::Done((outcome, note)) => {
-                    reports.push(RevertedObject {
-                        name,
-                        item: Bytes::new(),
-                        outcome: outcome.into(),
-                        note: note.into(),
-                    });
+                Progress::Needs { area, .. } => {
+                    return Ok((reports, Some([&area[..], &unit.name[..]].concat().into())));
                 }
+                Progress::Done((outcome, note)) => reports.push(report(&unit.name, outcome, note)),
             }
         }
     }
@@ -93,11 +71,15 @@ fn cursor_at(name: &[u8]) -> Bytes {
     [&[0; AREA_BYTES], name].concat().into()
 }
 
-/// Compares two objects, ignoring the modification time and the blob ids, which a revert does not restore.
-fn difference(old: &Option<Object>, present: &Option<Object>) -> Difference {
-    let [old, present] =
-        [old, present].map(|it| it.as_ref().map(|it| (it.size, &it.digests, &it.metadata, &it.inline)));
-    Difference::between(old, present)
+async fn page(snapshot: Snapshot, range: Interval) -> Result<Page<(Bytes, Object)>> {
+    let (rows, rest) = snapshot.txn().page(range, false, PAGE_ROWS).await?;
+    let objects = rows.into_iter().map(|(name, row)| Ok((name, Object::from_row(&row.value)?)));
+    Ok((objects.collect::<Result<_>>()?, rest.map(|rest| rest.start().clone())))
+}
+
+/// What a revert restores of an object: all but its modification time and its blob ids.
+fn content(object: &Object) -> impl PartialEq {
+    (object.size, &object.digests, &object.metadata, &object.inline)
 }
 
 fn chunks_of(object: &Object) -> impl Iterator<Item = Piece> + use<> {
@@ -198,14 +180,15 @@ impl Unit {
         if valid_path(&self.name)?.bucket() != name {
             return Ok(());
         }
-        let old = load::<Bucket>(&mut past(&self.revert.old), &keys::bucket(name)).await?;
+        let old = load::<Bucket>(&mut self.revert.old.txn(), &keys::bucket(name)).await?;
         Change::All(old.and_then(|bucket| bucket.settings).unwrap_or_default()).apply(txn, name).await
     }
 
     async fn decide(&self, txn: &mut Txn, present: &Option<Object>) -> Result<Verdict> {
         let rows = [self.path.row(), keys::bucket(self.path.bucket())];
         let is_newer = txn.written_after(&rows, self.revert.target.at).await?;
-        let outcome = self.revert.decide(difference(&self.old, present), is_newer[0]);
+        let difference = Difference::between(self.old.as_ref().map(content), present.as_ref().map(content));
+        let outcome = self.revert.decide(difference, is_newer[0]);
         if outcome != RevertOutcome::Created || txn.get(&rows[1]).await?.is_some() {
             return Ok((outcome, ""));
         }

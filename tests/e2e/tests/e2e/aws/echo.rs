@@ -1,11 +1,9 @@
 //! The settings of tables and queues that are only reported.
 
-use drover_client::{CompatAction, NodeId};
+use drover_client::NodeId;
 use drover_testkit::Cluster;
-use drover_testkit::cluster::build_with_version;
 
 use super::*;
-use crate::upgrade::{cluster_version, replace};
 
 const SETTING: &str = "aws.echo_protections";
 const POLICY: &str = r#"{"Statement": []}"#;
@@ -66,8 +64,8 @@ async fn reported(client: &Client) -> [bool; 5] {
 }
 
 /// Creates `shop` with settings that protect nothing, and returns whether they are reported. Checks that every protection
-/// is refused for `reason`, and creates nothing.
-async fn create_unprotected(client: &Client, reason: &str) -> [bool; 2] {
+/// is refused, and creates nothing.
+async fn create_unprotected(client: &Client) -> [bool; 2] {
     create_table(client, table_with("shop", "TableClass", "STANDARD".into())).await;
     sqs(client, "CreateQueue", json!({"QueueName": "shop", "Attributes": {"KmsDataKeyReusePeriodSeconds": "60"}}))
         .await;
@@ -78,7 +76,7 @@ async fn create_unprotected(client: &Client, reason: &str) -> [bool; 2] {
     ];
     for request in switches(true).into_iter().chain(creations) {
         let error = call(client, request).await.unwrap_err();
-        assert!(!error.is_retryable() && error.to_string().contains(reason), "{error}");
+        assert!(!error.is_retryable() && error.to_string().contains(SETTING), "{error}");
     }
     assert_eq!(dynamodb(client, "ListTables", json!({})).await["TableNames"], json!(["shop"]));
     assert!(sqs(client, "ListQueues", json!({})).await["QueueUrls"][1].is_null());
@@ -90,7 +88,7 @@ async fn create_unprotected(client: &Client, reason: &str) -> [bool; 2] {
 async fn only_a_node_with_the_setting_accepts_or_reports_a_protection() {
     let aws = Aws::start(Cluster::builder().nodes(2).data_groups(1).set_on(NodeId(2), SETTING, true)).await;
     let (plain, echoing) = (aws.client(1), aws.client(2));
-    assert_eq!(create_unprotected(&plain, SETTING).await, [true; 2]);
+    assert_eq!(create_unprotected(&plain).await, [true; 2]);
     switch(&echoing, true).await;
     sqs(&plain, "PurgeQueue", json!({"QueueUrl": "shop"})).await;
     assert_eq!((reported(&plain).await, reported(&echoing).await), ([false; 5], [true; 5]));
@@ -114,25 +112,4 @@ async fn only_a_node_with_the_setting_accepts_or_reports_a_protection() {
     sqs(&plain, "DeleteQueue", json!({"QueueUrl": "shop"})).await;
     sqs(&plain, "CreateQueue", json!({"QueueName": "shop"})).await;
     assert!(describe(&plain).await.1["KmsDataKeyReusePeriodSeconds"].is_null());
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn nothing_is_stored_below_cluster_version_0_5() {
-    let aws = Aws::of(Cluster::builder().nodes(1).data_groups(1).aws().set(SETTING, true).prepare().unwrap());
-    let (cluster, client) = (&aws.cluster, aws.client(1));
-    cluster.node(NodeId(1)).set_binary(Some(build_with_version("0.4", cluster.dir()).unwrap()));
-    cluster.start_all(TIMEOUT).await.unwrap();
-    let native = cluster.client().await.unwrap().with_deadline(TIMEOUT);
-    cluster_version(&native, "0.4").await;
-    native.compat(CompatAction::Freeze, "").await.unwrap();
-    replace(cluster, NodeId(1), &None).await;
-    aws.wait_serving().await;
-
-    assert_eq!(create_unprotected(&client, "cluster version 0.5").await, [false; 2]);
-    switch(&client, false).await;
-    native.compat(CompatAction::Unfreeze, "").await.unwrap();
-    wait_until("the new version", TIMEOUT, async || call(&client, switches(true)[0].clone()).await).await.unwrap();
-    switch(&client, true).await;
-    assert_eq!(reported(&client).await, [true; 5]);
 }

@@ -1,9 +1,8 @@
 //! Tables and queues through an operator's work: moves, restores, drops, restarts and upgrades.
 
 use bytes::Bytes;
-use drover_client::{CompatAction, Interval, NodeId, ScanQuery};
-use drover_testkit::Cluster;
-use drover_testkit::cluster::{TIMEOUT, build_with_version};
+use drover_client::{Interval, NodeId, ScanQuery};
+use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::moves::Churn;
 use futures::TryStreamExt;
 use serde_json::{Value, json};
@@ -11,7 +10,6 @@ use serde_json::{Value, json};
 use super::{Aws, Client, all_items, create_table, dynamodb, sqs, table, wait_active};
 use crate::admission::wait_metric;
 use crate::cli::Cli;
-use crate::upgrade::{cluster_version, replace};
 
 const ITEMS: usize = 60;
 const GROUPS: usize = 5;
@@ -171,23 +169,4 @@ async fn a_long_poll_ends_when_its_client_leaves_or_its_node_stops() {
         node.terminate(TIMEOUT).await.unwrap()
     });
     assert!(reply["Messages"][0].is_null() && exit.success(), "{reply}, {exit}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn a_frozen_cluster_stores_nothing_until_it_is_unfrozen() {
-    let aws = Aws::of(Cluster::builder().nodes(1).data_groups(1).aws().prepare().unwrap());
-    let (cluster, node) = (&aws.cluster, aws.cluster.node(NodeId(1)));
-    node.set_binary(Some(build_with_version("0.3", cluster.dir()).unwrap()));
-    cluster.start_all(TIMEOUT).await.unwrap();
-    let native = cluster.client().await.unwrap().with_deadline(TIMEOUT);
-    cluster_version(&native, "0.3").await;
-    native.compat(CompatAction::Freeze, "").await.unwrap();
-    replace(cluster, node.id(), &None).await;
-
-    let error = aws.client(1).sqs("CreateQueue", json!({"QueueName": "jobs"})).await.unwrap_err();
-    assert!(!error.is_retryable() && error.to_string().contains("drover compat unfreeze"), "{error}");
-    assert_eq!(native.keyspaces(false).await.unwrap().keyspaces.len(), 1);
-    native.compat(CompatAction::Unfreeze, "").await.unwrap();
-    aws.wait_serving().await;
 }

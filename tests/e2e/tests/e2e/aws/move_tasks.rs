@@ -2,15 +2,12 @@
 
 use std::time::Instant;
 
-use drover_client::CompatAction;
 use drover_testkit::Cluster;
-use drover_testkit::cluster::build_with_version;
 use drover_types::{GroupId, NodeId};
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 
 use super::*;
-use crate::upgrade::{cluster_version, replace};
 
 pub fn arn(queue: &str) -> String {
     format!("arn:aws:sqs:us-east-1:123456789012:{queue}")
@@ -110,24 +107,4 @@ async fn another_node_finishes_the_task_of_a_dead_one() {
 async fn a_task_moves_each_message_of_a_large_backlog_once_across_a_restart() {
     interrupt(Cluster::builder().nodes(1), ["work.fifo", "dead.fifo"], 5_000, None).await;
     interrupt(Cluster::builder().nodes(1), ["work", "dead"], 100_000, None).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn no_task_starts_below_cluster_version_0_5() {
-    let aws = Aws::of(Cluster::builder().nodes(1).data_groups(1).aws().prepare().unwrap());
-    let cluster = &aws.cluster;
-    cluster.node(NodeId(1)).set_binary(Some(build_with_version("0.4", cluster.dir()).unwrap()));
-    cluster.start_all(TIMEOUT).await.unwrap();
-    let native = cluster.client().await.unwrap().with_deadline(TIMEOUT);
-    cluster_version(&native, "0.4").await;
-    native.compat(CompatAction::Freeze, "").await.unwrap();
-    replace(cluster, NodeId(1), &None).await;
-    aws.wait_serving().await;
-
-    let client = aws.client(1);
-    link(&client, "work", "dead").await;
-    let error = client.sqs("StartMessageMoveTask", json!({"SourceArn": arn("dead")})).await.unwrap_err();
-    assert!(error.to_string().contains("cluster version 0.5"), "{error}");
-    assert_eq!(task(&client, "dead").await, Value::Null);
 }

@@ -1,16 +1,15 @@
 //! The etcd keyspace as an operator sees it.
 
-use drover_client::{CompatAction, Reason};
+use drover_client::Reason;
 use drover_etcdtypes::pb;
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{TIMEOUT, build_with_version};
+use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
 use drover_types::NodeId;
 
 use super::{Etcd, put, range};
 use crate::cli::Cli;
 use crate::tls::metrics;
-use crate::upgrade::{cluster_version, replace};
 
 async fn expect(cli: &Cli, line: &str, code: i32, part: &str) {
     let result = cli.run(&format!("{line} --timeout 1m")).await;
@@ -79,23 +78,4 @@ async fn history_outlasts_the_retention_until_a_compaction() {
     };
     wait_until("the compacted versions to be collected", TIMEOUT, is_collected).await.unwrap();
     assert_eq!(read(third).await.value, "3");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn a_frozen_cluster_stores_nothing_until_it_is_unfrozen() {
-    let etcd = Etcd::of(Cluster::builder().nodes(1).data_groups(1).etcd().prepare().unwrap());
-    let (cluster, node) = (&etcd.cluster, etcd.cluster.node(NodeId(1)));
-    node.set_binary(Some(build_with_version("0.3", cluster.dir()).unwrap()));
-    cluster.start_all(TIMEOUT).await.unwrap();
-    let native = cluster.client().await.unwrap().with_deadline(TIMEOUT);
-    cluster_version(&native, "0.3").await;
-    native.compat(CompatAction::Freeze, "").await.unwrap();
-    replace(cluster, node.id(), &None).await;
-
-    let refusal = etcd.client(1).call(put("k", "v")).await.unwrap_err();
-    assert!(refusal.message().contains("drover compat unfreeze"), "{refusal}");
-    assert_eq!(native.keyspaces(false).await.unwrap().keyspaces.len(), 1);
-    native.compat(CompatAction::Unfreeze, "").await.unwrap();
-    etcd.wait_serving().await;
 }

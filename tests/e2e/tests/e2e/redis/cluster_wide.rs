@@ -1,15 +1,13 @@
 //! Subscribers and clients that are connected to different nodes.
 
-use drover_client::CompatAction;
 use drover_resp::Client;
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{TIMEOUT, build_with_version};
+use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
 use drover_types::{GroupId, NodeId};
 
 use super::blocking::{last, next, send, wait_blocked};
 use super::{Redis, pipeline, text};
-use crate::upgrade::{cluster_version, replace};
 
 async fn start() -> Redis {
     let redis = Redis::start(Cluster::builder().nodes(3).data_groups(1).with_proxies()).await;
@@ -105,31 +103,4 @@ async fn counts_survive_restarts_a_broken_link_and_a_frozen_node() {
     redis.cluster.node(NodeId(2)).resume().unwrap();
     let _again = subscribe(3, "after").await;
     assert_eq!(text(&mut redis.client(2).await, "PUBLISH after m").await, "1");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn no_node_asks_another_below_cluster_version_0_5() {
-    let redis = Redis::of(Cluster::builder().nodes(2).data_groups(1).redis().prepare().unwrap());
-    let (cluster, old) = (&redis.cluster, build_with_version("0.4", redis.cluster.dir()).unwrap());
-    cluster.nodes().iter().for_each(|node| node.set_binary(Some(old.clone())));
-    cluster.start_all(TIMEOUT).await.unwrap();
-    let native = cluster.client().await.unwrap().with_deadline(TIMEOUT);
-    cluster_version(&native, "0.4").await;
-    native.compat(CompatAction::Freeze, "").await.unwrap();
-    for node in cluster.node_ids() {
-        replace(cluster, node, &None).await;
-    }
-    redis.wait_serving().await;
-
-    let [asker, subscriber] = &mut [redis.client(1).await, redis.client(2).await];
-    assert_eq!(text(subscriber, "SUBSCRIBE c").await, "[subscribe, c, 1]");
-    assert_eq!(pipeline(asker, "PUBLISH c m; CLIENT KILL TYPE pubsub").await, "0; 0");
-    assert_eq!(next(subscriber).await, "[message, c, m]");
-    assert!(text(asker, "XGROUP CREATE s g $ MKSTREAM").await.contains("need cluster version 0.5"));
-    assert_eq!(pipeline(asker, "SPUBLISH c m; SENTINEL MASTERS").await.matches("needs cluster version 0.5").count(), 2);
-    assert!(text(asker, "CONFIG SET notify-keyspace-events Ex").await.contains("need cluster version 0.6"));
-    native.compat(CompatAction::Unfreeze, "").await.unwrap();
-    wait_receivers(asker, "c", "1").await;
-    super::sentinel::agreed(&redis, &[1, 2]).await;
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use drover_client::{CompatAction, GroupId, Interval, NodeId, ScanQuery};
+use drover_client::{GroupId, Interval, ScanQuery};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{TIMEOUT, build_with_version};
+use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
 use futures::TryStreamExt;
 
@@ -13,7 +13,6 @@ use super::collections::{fill, items, member, wait_rows};
 use super::{Redis, call, head_key, pipeline, show, text};
 use crate::cli::Cli;
 use crate::recovery::{apply_and_start, attach, layout, plan};
-use crate::upgrade::{cluster_version, replace};
 use crate::watch_service::metric;
 
 async fn rows(redis: &Redis, name: &str) -> BTreeSet<(Bytes, Bytes)> {
@@ -149,31 +148,6 @@ async fn an_indexed_list_with_gaps_is_shown_restored_and_reverted() {
         assert_eq!(pipeline(client, "LPUSH l a; RPUSH l z; LINDEX l 700").await, "1500; 1501; new");
         assert_eq!(items(call(client, "LRANGE l 1 -2").await), values);
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn indexes_and_gaps_wait_for_cluster_version_0_6() {
-    let redis = Redis::of(Cluster::builder().nodes(1).data_groups(1).redis().prepare().unwrap());
-    let cluster = &redis.cluster;
-    cluster.node(NodeId(1)).set_binary(Some(build_with_version("0.5", cluster.dir()).unwrap()));
-    cluster.start_all(TIMEOUT).await.unwrap();
-    let native = cluster.client().await.unwrap().with_deadline(TIMEOUT);
-    cluster_version(&native, "0.5").await;
-    native.compat(CompatAction::Freeze, "").await.unwrap();
-    replace(cluster, NodeId(1), &None).await;
-    redis.wait_serving().await;
-
-    let (client, rank) = (&mut redis.client(1).await, format!("ZRANK z {}", member(5_000)));
-    fill(client, "ZADD z", "1", 10_000).await;
-    assert_eq!(text(client, &rank).await, "5000");
-    fill(client, "RPUSH l", "", 1_500).await;
-    assert_eq!(text(client, &format!("LINSERT l AFTER {} new", member(700))).await, "1501");
-    assert_eq!(BTreeSet::from_iter(rows(&redis, "l").await.iter().skip(1).map(|row| row.0.len())).len(), 1);
-    assert_eq!(rows(&redis, "z").await.len(), 20_001);
-    native.compat(CompatAction::Unfreeze, "").await.unwrap();
-    wait_index(&redis, &rank).await;
-    assert_eq!(text(client, &rank).await, "5000");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use drover_resp::{Client, Reply};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{TIMEOUT, build_with_version};
+use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::valkey::ReferenceValkey;
 use drover_types::{GroupId, NodeId};
 use tokio::time::timeout;
@@ -248,18 +248,6 @@ async fn a_cut_off_node_flushes_its_clients_and_their_targets_on_other_nodes_clo
     redis.cluster.heal();
     redis.wait_serving().await;
     tokio::join!(converge(client, 2), text(writer, "INCR k"));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn a_redirect_to_another_node_waits_for_cluster_version_0_6() {
-    let redis = Redis::of(Cluster::builder().nodes(2).data_groups(1).redis().prepare().unwrap());
-    redis.cluster.node(OLD).set_binary(Some(build_with_version("0.5", redis.cluster.dir()).unwrap()));
-    redis.cluster.start_all(TIMEOUT).await.unwrap();
-    redis.wait_serving().await;
-    let target = &mut redis.client(OLD.0).await;
-    let refusal = text(&mut redis.client(NEW.0).await, &format!("CLIENT TRACKING ON {}", listen(target).await)).await;
-    assert!(refusal.contains("needs cluster version 0.6"), "{refusal}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

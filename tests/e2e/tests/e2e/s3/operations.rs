@@ -1,13 +1,10 @@
 //! What each operation replies.
 
-use drover_client::{CompatAction, NodeId};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{TIMEOUT, build_with_version};
 use futures::future::join_all;
 
 use super::{Client, S3, completion, content};
 use crate::cli::Cli;
-use crate::upgrade::{cluster_version, replace};
 
 const SOURCE: &str = "x-amz-copy-source";
 const WITH_CHECKSUM: (&str, &str) = ("x-amz-checksum-mode", "ENABLED");
@@ -184,23 +181,4 @@ async fn a_copy_onto_itself_undoes_no_concurrent_change_of_tags() {
         assert!(matches!(copy.status, 200 | 503), "{copy:?}");
         assert_eq!(client.get("/state/k?tagging").await.all("Value"), [round.to_string()]);
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn a_cluster_that_may_roll_back_to_release_0_4_stores_nothing() {
-    let s3 = S3::of(Cluster::builder().nodes(1).data_groups(1).s3().prepare().unwrap());
-    let (cluster, node) = (&s3.cluster, s3.cluster.node(NodeId(1)));
-    node.set_binary(Some(build_with_version("0.4", cluster.dir()).unwrap()));
-    cluster.start_all(TIMEOUT).await.unwrap();
-    let native = cluster.client().await.unwrap().with_deadline(TIMEOUT);
-    cluster_version(&native, "0.4").await;
-    native.compat(CompatAction::Freeze, "").await.unwrap();
-    replace(cluster, node.id(), &None).await;
-
-    let reply = s3.client(1).send("PUT", "/state", &[], "").await;
-    assert!(reply.status == 400 && reply.text().contains("drover compat unfreeze"), "{reply:?}");
-    assert_eq!(native.keyspaces(false).await.unwrap().keyspaces.len(), 1);
-    native.compat(CompatAction::Unfreeze, "").await.unwrap();
-    s3.wait_serving().await;
 }

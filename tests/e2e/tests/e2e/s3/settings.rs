@@ -1,12 +1,9 @@
 //! A bucket's tags, CORS rules, public access block and ownership controls.
 
-use drover_client::{CompatAction, NodeId};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{TIMEOUT, build_with_version};
 
 use super::storage::open;
 use super::{Client, Reply, S3};
-use crate::upgrade::{OWN_VERSION, cluster_version, replace};
 
 const TAG: &str = "<Tag><Key>a</Key><Value>&lt;</Value></Tag>";
 const RULES: &str = "<CORSRule><ID>app</ID><AllowedOrigin>https://*.app.test</AllowedOrigin>\
@@ -111,28 +108,4 @@ async fn only_a_rule_gives_cors_headers(s3: &S3) {
         assert_eq!((reply.code(), has_cors(&reply)), ("AccessDenied", origin == own));
         assert!(reply.header("vary").starts_with("Origin"));
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn a_cluster_that_may_roll_back_to_release_0_5_stores_no_settings() {
-    let s3 = S3::of(Cluster::builder().nodes(1).data_groups(1).s3().prepare().unwrap());
-    let (cluster, node) = (&s3.cluster, s3.cluster.node(NodeId(1)));
-    node.set_binary(Some(build_with_version("0.5", cluster.dir()).unwrap()));
-    cluster.start_all(TIMEOUT).await.unwrap();
-    let native = cluster.client().await.unwrap().with_deadline(TIMEOUT);
-    cluster_version(&native, "0.5").await;
-    native.compat(CompatAction::Freeze, "").await.unwrap();
-    replace(cluster, node.id(), &None).await;
-    s3.wait_serving().await;
-
-    let client = &s3.client(1);
-    client.put("/box", "").await;
-    for reply in [put(client, SETTINGS[1]).await, create_tagged(client, "/other").await] {
-        assert!(reply.status == 400 && reply.text().contains("drover compat unfreeze"), "{reply:?}");
-    }
-    assert_eq!(client.get("/").await.all("Name"), ["box"]);
-    native.compat(CompatAction::Unfreeze, "").await.unwrap();
-    cluster_version(&native, OWN_VERSION).await;
-    put_all(client).await;
 }

@@ -8,11 +8,9 @@
 //! table's prefix.
 //!
 //! That position is a string of hex digits, because applications pass cursors through plain JSON, which has no binary
-//! type. If the table has a key attribute of the same name, the string is wrapped in a list to tell them apart. Below
-//! cluster version [`TEXT_SINCE`] it is a list with one binary value, as older nodes expect.
+//! type. If the table has a key attribute of the same name, the string is wrapped in a list to tell them apart.
 
 use bytes::Bytes;
-use drover_kit::adapter::Version;
 use drover_types::{End, Interval};
 
 use super::key::MISMATCH;
@@ -21,7 +19,6 @@ use crate::dynamodb::table::{Index, Table};
 use crate::dynamotypes::{Item, Value};
 use crate::{Error, Result};
 
-pub(super) const TEXT_SINCE: Version = Version::new(0, 5);
 const POSITION: &str = "drover:position";
 /// The longest position that is accepted. It exceeds any real one: two hashes and the longest encoded sort key.
 const MAX_POSITION_BYTES: usize = 3 * MAX_SORT_KEY_BYTES;
@@ -40,12 +37,9 @@ impl Order<'_> {
         item
     }
 
-    pub fn cursor_before(self, unread: &Interval, as_text: bool) -> Item {
+    pub fn cursor_before(self, unread: &Interval) -> Item {
         let bound = if self.reverse { unread.end().as_key().expect("a query is bounded") } else { unread.start() };
         let bytes = &bound[self.table.prefix(self.index).len()..];
-        if !as_text {
-            return [(POSITION.into(), Value::L(vec![Value::B(bytes.to_vec())]))].into();
-        }
         let position = Value::S(hex::encode(bytes));
         [(POSITION.into(), if self.is_key(POSITION) { Value::L(vec![position]) } else { position })].into()
     }
@@ -71,7 +65,6 @@ impl Order<'_> {
             Value::S(digits) if !self.is_key(POSITION) => hex::decode(digits).ok()?,
             Value::L(list) => match &list[..] {
                 [Value::S(digits)] => hex::decode(digits).ok()?,
-                [Value::B(bytes)] => bytes.clone(),
                 _ => return None,
             },
             _ => return None,

@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::capacity::Meter;
-use super::cursor::{Order, TEXT_SINCE};
+use super::cursor::Order;
 use super::response::{Response, Text};
 use super::selection::Selection;
 use crate::Reply;
@@ -97,9 +97,7 @@ impl PageRead {
                 _ if page.is_complete => break,
                 None => return Ok(None),
                 Some(rest) if Instant::now() < deadline => unread = rest,
-                Some(rest) if page.last.is_none() => {
-                    return Ok(Some(order.cursor_before(&rest, txn.has_version(TEXT_SINCE).await?)));
-                }
+                Some(rest) if page.last.is_none() => return Ok(Some(order.cursor_before(&rest))),
                 Some(_) => break,
             }
         }

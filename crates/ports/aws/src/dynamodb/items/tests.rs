@@ -18,7 +18,6 @@ use super::transact::{Transaction, parse_actions};
 use crate::dynamodb::lease::Lease;
 use crate::dynamodb::table::tests::example;
 use crate::dynamodb::table::{Index, KeySchema};
-use crate::dynamotypes::item_from_json;
 use crate::{Dialect, Params, Reply, Result};
 
 /// A table with the keys `pk` and `sk`. The global index `idx` and the local index `local` use `color`, and project `shown`.
@@ -171,16 +170,13 @@ fn a_cursor_without_an_item_resumes_at_the_unread_rows() {
     let rows = |start, end| Interval::new(row(start), End::Key(row(end).into())).unwrap();
     for (reverse, unread) in [(false, rows(5, 9)), (true, rows(1, 5))] {
         let order = Order { table: &table, index: None, reverse };
-        let cursor = order.cursor_before(&unread, true);
+        let cursor = order.cursor_before(&unread);
         assert_eq!(json!(cursor), json!({"drover:position": {"S": "05"}}));
-        let of_release_0_4 = item_from_json(&json!({"drover:position": {"L": [{"B": "BQ=="}]}})).unwrap();
-        assert_eq!(order.resume(&rows(1, 9), &of_release_0_4, "outside"), Ok(Some(unread.clone())));
-        assert_eq!(order.cursor_before(&unread, false), of_release_0_4);
         let mut namesake = example();
         namesake.key.partition[0].name = "drover:position".into();
         let other = Order { table: &namesake, ..order };
         assert!(other.resume(&rows(1, 9), &cursor, "outside").is_err());
-        assert_eq!(other.resume(&rows(1, 9), &other.cursor_before(&unread, true), "outside"), Ok(Some(unread.clone())));
+        assert_eq!(other.resume(&rows(1, 9), &other.cursor_before(&unread), "outside"), Ok(Some(unread.clone())));
         assert_eq!(order.resume(&rows(1, 9), &cursor, "outside"), Ok(Some(unread)));
         assert_eq!(order.resume(&rows(6, 9), &cursor, "outside").unwrap_err().message(), "outside");
     }
@@ -208,7 +204,7 @@ fn invalid_queries_say_what_is_wrong() {
         (json!({"ExclusiveStartKey": key(1, 0)}), "outside query boundaries"),
         (json!({"ExclusiveStartKey": red(0, 0, "")}), "starting key is invalid"),
         (json!({"ExclusiveStartKey": {}}), "starting key is invalid"),
-        (json!({"ExclusiveStartKey": {"drover:position": {"L": [{"B": "A".repeat(8000)}]}}}), "key is invalid"),
+        (json!({"ExclusiveStartKey": {"drover:position": {"S": "00".repeat(8000)}}}), "key is invalid"),
         (json!({"FilterExpression": "sk = :v"}), "Primary key attribute: sk"),
         (json!({"ExpressionAttributeValues": {":v": {"N": "0"}}}), "does not match schema type"),
         (json!({"IndexName": "absent"}), "does not have the specified index"),

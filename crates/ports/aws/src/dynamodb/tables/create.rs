@@ -16,8 +16,7 @@ use crate::{Call, Echo, Error, Params, Reply, Result};
 
 pub(crate) async fn create_table(db: &Database, call: &Call) -> Result<Reply> {
     let name = writable(db, call, "TableName").await?;
-    let echo = echo(db, call).await?;
-    let table = Table { name: name.into(), generation: rand::random(), ..define(call.params(), echo)? };
+    let table = Table { name: name.into(), generation: rand::random(), ..define(call.params(), echo(call))? };
     let job = Job::from_fn(Vec::new(), vec![rows::definition_key(name)], move |txn| {
         let table = Table { created_ms: txn.now().physical().unix_ms(), ..table.clone() };
         Box::pin(async move {
@@ -45,7 +44,7 @@ pub(super) fn define(params: Params<'_>, echo: Echo) -> Result<Table> {
             return Err(invalid(format_args!("List of {parameter} is empty")));
         }
         for (index, number) in indexes.into_iter().zip(1..) {
-            keys::add_index(&mut table, index, &format!("{path}.{number}.member"), is_global, &types, echo)?;
+            keys::add_index(&mut table, index, &format!("{path}.{number}.member"), is_global, &types)?;
         }
     }
     check_all_used(&table, &types)?;

@@ -6,7 +6,7 @@ use super::settings::{capacity, one_of};
 use crate::dynamodb::errors::invalid;
 use crate::dynamodb::names::{check_length, check_name};
 use crate::dynamodb::table::{Index, KeyAttribute, KeySchema, Pricing, Table};
-use crate::{Echo, Error, Params, Result};
+use crate::{Error, Params, Result};
 
 const MAX_GLOBAL_INDEXES: usize = 20;
 const MAX_LOCAL_INDEXES: usize = 5;
@@ -92,7 +92,6 @@ pub(super) fn add_index<'a>(
     path: &str,
     is_global: bool,
     types: &Types<'_>,
-    echo: Echo,
 ) -> Result<&'a mut Index> {
     let max_per_part = if is_global { MAX_GLOBAL_KEY_ATTRIBUTES } else { 1 };
     table.last_section += 1;
@@ -106,7 +105,7 @@ pub(super) fn add_index<'a>(
         capacity: capacity(params)?,
         pricing: Pricing::default(),
     };
-    index.pricing.update(params, echo);
+    index.pricing.update(params);
     check_fit(table, &index).map_err(invalid)?;
     table.indexes.push(index);
     Ok(table.indexes.last_mut().expect("an index was added"))

@@ -32,8 +32,8 @@ use crate::dynamodb::lease::Lease;
 use crate::dynamodb::{errors, names, rows};
 use crate::{Call, Echo, Result};
 
-async fn echo(db: &Database, call: &Call) -> Result<Echo> {
-    Ok(Echo::new(call.echoes_protections, db.store.attachment().has_version(Echo::SINCE).await?))
+fn echo(call: &Call) -> Echo {
+    Echo { has_protections: call.echoes_protections }
 }
 
 /// The name of the table in `parameter`, which the caller may change.

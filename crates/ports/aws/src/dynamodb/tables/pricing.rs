@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
+use crate::Params;
 use crate::dynamodb::table::Pricing;
-use crate::{Echo, Params};
 
 const CLASS: &str = "TableClass";
 /// A parameter, and its members for reads and writes.
@@ -12,12 +12,8 @@ const WARM: (&str, [&str; 2]) = ("WarmThroughput", ["ReadUnitsPerSecond", "Write
 pub(super) const PARAMETERS: [&str; 3] = [CLASS, ON_DEMAND.0, WARM.0];
 
 impl Pricing {
-    /// Stores the request's settings. An invalid value is ignored instead of refused, because release 0.4 accepted any
-    /// value.
-    pub(super) fn update(&mut self, params: Params<'_>, echo: Echo) {
-        if !echo.is_storable {
-            return;
-        }
+    /// Stores the request's settings. They have no effect, so an invalid value is ignored instead of refused.
+    pub(super) fn update(&mut self, params: Params<'_>) {
         if let Ok(Some(class @ ("STANDARD" | "STANDARD_INFREQUENT_ACCESS"))) = params.string(CLASS) {
             self.class = Some(class.into());
         }

@@ -60,7 +60,7 @@ pub(crate) async fn update_continuous_backups(db: &Database, call: &Call) -> Res
     let enables = specification.boolean(SWITCH)?.ok_or_else(|| Error::missing(SWITCH))?;
     let days = specification.integer("RecoveryPeriodInDays")?.unwrap_or(MAX_RECOVERY_DAYS);
     if enables {
-        let admitted = echo(db, call).await?.admit("DynamoDB's point-in-time recovery, only `drover backup`");
+        let admitted = echo(call).admit("DynamoDB's point-in-time recovery, only `drover backup`");
         admitted.map_err(|error| refusal(call, &error, TAINT_ADVICE))?;
         if !(1..=MAX_RECOVERY_DAYS).contains(&days) {
             let path = "pointInTimeRecoverySpecification.recoveryPeriodInDays";
@@ -112,7 +112,7 @@ pub(crate) async fn get_resource_policy(db: &Database, call: &Call) -> Result<Re
 
 pub(crate) async fn put_resource_policy(db: &Database, call: &Call) -> Result<Reply> {
     let (name, policy) = (writable(db, call, "ResourceArn").await?, call.params().required_string("Policy")?);
-    echo(db, call).await?.admit_policy(policy).map_err(|error| refusal(call, &error, ""))?;
+    echo(call).admit_policy(policy).map_err(|error| refusal(call, &error, ""))?;
     replace_policy(db, call, name, Some(policy.into())).await?;
     Ok(json!({"RevisionId": revision(policy)}).into())
 }

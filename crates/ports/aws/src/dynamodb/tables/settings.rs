@@ -44,7 +44,7 @@ pub(super) fn apply(table: &mut Table, params: Params<'_>, is_provisioned: bool,
         table.pricing.on_demand = [None; 2];
         table.indexes.iter_mut().for_each(|index| index.pricing.on_demand = [None; 2]);
     }
-    table.pricing.update(params, echo);
+    table.pricing.update(params);
     Ok(())
 }
 

@@ -6,7 +6,7 @@ use super::*;
 use crate::Params;
 use crate::dynamodb::table::Table;
 
-const DEFAULT: Echo = Echo::new(false, true);
+const DEFAULT: Echo = Echo { has_protections: false };
 
 fn key(partition: &str, sort: &str) -> Value {
     json!([{"AttributeName": partition, "KeyType": "HASH"}, {"AttributeName": sort, "KeyType": "RANGE"}])

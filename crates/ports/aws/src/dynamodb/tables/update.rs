@@ -29,7 +29,7 @@ pub(crate) async fn update_table(db: &Database, call: &Call) -> Result<Reply> {
     if serde_json::to_writer(vec![0u8; MAX_REQUEST_BYTES].as_mut_slice(), &call.body).is_err() {
         return Err(Error::validation(format!("An UpdateTable request can have at most {MAX_REQUEST_BYTES} bytes")));
     }
-    let (body, echo) = (call.body.clone(), echo(db, call).await?);
+    let (body, echo) = (call.body.clone(), echo(call));
     let table = alter(db, call, name, move |table| update(table, Params::new(&body), echo)).await?;
     let sizes = size::measure(db, call, &table, None).await;
     Ok(json!({"TableDescription": description(&table, &sizes, call)}).into())
@@ -70,13 +70,13 @@ pub(super) fn update(table: &mut Table, params: Params<'_>, echo: Echo) -> Resul
                     return Err(Error::validation("Attempting to create an index which already exists"));
                 }
                 let path = format!("globalSecondaryIndexUpdates.{number}.member.create");
-                keys::add_index(table, create, &path, true, &keys::types(params)?, echo)?.is_backfilling = true;
+                keys::add_index(table, create, &path, true, &keys::types(params)?)?.is_backfilling = true;
                 effect = Effect::Schema;
             }
             (None, Some(update), None) => {
                 let place = global_index(table, update)?;
                 table.indexes[place].capacity = settings::capacity(update)?.or(table.indexes[place].capacity);
-                table.indexes[place].pricing.update(update, echo);
+                table.indexes[place].pricing.update(update);
             }
             (None, None, Some(delete)) => {
                 table.indexes.remove(global_index(table, delete)?);

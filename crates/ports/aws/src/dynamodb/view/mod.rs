@@ -4,9 +4,9 @@
 mod revert;
 
 use bytes::Bytes;
-use drover_kit::adapter::{Row, Txn, object_scan};
+use drover_kit::adapter::{Row, Txn};
 use drover_kit::objects::{
-    Object, ObjectEntry, PAGE_BYTES, Page, Result, Revert, RevertedObject, Snapshot, View, attribute, bad_cursor,
+    Object, ObjectEntry, PAGE_BYTES, Page, Result, Revert, RevertedObject, Snapshot, View, attribute, resume, scan,
 };
 use drover_types::{Error, Interval, Reason};
 use futures::future::BoxFuture;
@@ -31,10 +31,10 @@ struct Tables;
 impl View for Tables {
     fn list<'a>(&'a self, snapshot: &'a Snapshot, rows: Interval, limit: usize) -> BoxFuture<'a, Result<Page<Object>>> {
         Box::pin(async move {
-            let (mut txn, mut rest, mut objects) = (past(snapshot), Some(rows), Vec::new());
+            let (mut txn, mut rest, mut objects) = (snapshot.txn(), Some(rows), Vec::new());
             for _ in 0..limit.min(PAGE_NAMES) {
                 let Some(range) = rest.take() else { break };
-                let (name, later) = object_scan::first_name(&mut [&mut txn], range).await?;
+                let (name, later) = scan::first_name(&mut [&mut txn], range).await?;
                 objects.extend(find(&mut txn, &name.unwrap_or_default()).await?.as_ref().map(describe));
                 rest = later;
             }
@@ -51,7 +51,7 @@ impl View for Tables {
         limit: usize,
     ) -> BoxFuture<'a, Result<Option<(Object, Page<ObjectEntry>)>>> {
         Box::pin(async move {
-            let mut txn = past(snapshot);
+            let mut txn = snapshot.txn();
             let Some(table) = find(&mut txn, &name).await? else { return Ok(None) };
             let Some(item) = item else {
                 return Ok(Some((describe(&table), items(&mut txn, &table, cursor, limit).await?)));
@@ -71,7 +71,7 @@ impl View for Tables {
     ) -> BoxFuture<'a, Result<Bytes>> {
         Box::pin(async move {
             let valid = valid_name(&name)?;
-            match (find(&mut past(snapshot), &name).await?, item) {
+            match (find(&mut snapshot.txn(), &name).await?, item) {
                 (_, None) => Ok(rows::definition_key(valid)),
                 (Some(table), Some(item)) => item_row(&table, &item),
                 (None, Some(_)) => Err(invalid(format!(
@@ -88,10 +88,6 @@ impl View for Tables {
     fn has_items(&self) -> bool {
         true
     }
-}
-
-fn past(snapshot: &Snapshot) -> Txn {
-    Txn::past(&snapshot.attachment, &snapshot.session, snapshot.at)
 }
 
 fn invalid(message: String) -> Error {
@@ -126,9 +122,7 @@ fn describe(table: &Table) -> Object {
 }
 
 async fn items(txn: &mut Txn, table: &Table, cursor: Option<Bytes>, limit: usize) -> Result<Page<ObjectEntry>> {
-    let all = Interval::prefix(table.prefix(None));
-    let start = Some(cursor.unwrap_or_else(|| all.start().clone())).filter(|start| all.contains(start));
-    let range = start.and_then(|start| object_scan::starting_at(&all, start)).ok_or_else(bad_cursor)?;
+    let range = resume(&Interval::prefix(table.prefix(None)), cursor)?;
     let (rows, rest) = txn.page(range, false, limit).await?;
     let (mut entries, mut bytes) = (Vec::new(), 0);
     for (key, row) in rows {

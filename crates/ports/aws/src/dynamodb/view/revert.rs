@@ -5,13 +5,15 @@
 //! cutoff, and the retry skips it.
 
 use bytes::Bytes;
-use drover_kit::adapter::object_scan::{self, Pairs, Position};
-use drover_kit::adapter::{Command, Job, Row, Store, Txn};
-use drover_kit::objects::{Difference, PAGE_BYTES, Page, Result, Revert, RevertOutcome, RevertedObject};
+use drover_kit::adapter::{Command, Job, Row, Txn};
+use drover_kit::objects::scan::{self, Position};
+use drover_kit::objects::{
+    self as objects, Difference, PAGE_BYTES, Page, Pairs, Result, Revert, RevertOutcome, RevertedObject,
+};
 use drover_types::protocols::DYNAMODB;
 use futures::future::BoxFuture;
 
-use super::{find, item_row, key_of, past, valid_name};
+use super::{find, item_row, key_of, valid_name};
 use crate::dynamodb::lease::read_table;
 use crate::dynamodb::rows;
 use crate::dynamodb::table::{Index, Table};
@@ -21,13 +23,9 @@ use crate::dynamodb::write::item_of;
 const CHUNK_ITEMS: usize = 16;
 
 pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<RevertedObject>> {
-    // Choose the snapshot to compare the old one with. A copy under a new name compares nothing, so the old snapshot
-    // stands in.
-    let mut later = if revert.rename.is_some() { revert.old.clone() } else { revert.target.clone() };
-    if revert.rename.is_none() && !revert.is_in_place() {
-        later.at = Box::pin(later.session.next_timestamp(None)).await?;
-    }
-    let (mut old, mut later) = (past(&revert.old), past(&later));
+    // A copy under a new name has no later snapshot, so only the old one supplies the tables' names.
+    let mut later = revert.later().await?.as_ref().unwrap_or(&revert.old).txn();
+    let mut old = revert.old.txn();
     let position = Position::find(&mut [&mut old, &mut later], &DYNAMODB.rows(&revert.names), cursor).await?;
     let name = position.name.clone().unwrap_or_default();
     let compared = find(&mut later, &name).await?.filter(|_| revert.rename.is_none());
@@ -39,7 +37,7 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
 
     let [prefix, later_prefix] = [Some(&table), compared.as_ref()].map(|table| Some(Bytes::from(table?.prefix(None))));
     let (mut pairs, next) = match &revert.item {
-        None => object_scan::compare([(&mut old, prefix), (&mut later, later_prefix)], &position.start).await?,
+        None => scan::compare([(&mut old, prefix), (&mut later, later_prefix)], &position.start).await?,
         Some(item) => {
             let row = item_row(&table, item)?;
             let suffix = row.slice(table.prefix(None).len()..);
@@ -53,9 +51,7 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
     let (definition_key, at_cutoff) = (rows::definition_key(&name), compared.filter(|_| revert.is_in_place()));
     let (items, is_first) = (pairs.into_iter().collect(), position.start.is_empty());
     let batch = Batch { revert: revert.clone(), old: table, at_cutoff, name, items, is_first, next };
-    let store = Store::new(revert.target.attachment.clone());
-    let (reports, next) =
-        store.run_one(&revert.target.session, Job::new(vec![definition_key], Vec::new(), batch)).await?.output;
+    let (reports, next) = revert.commit(Job::new(vec![definition_key], Vec::new(), batch)).await?;
     Ok((reports, position.cursor(next)))
 }
 
@@ -202,5 +198,5 @@ fn value(row: &Option<Row>) -> Option<&Bytes> {
 }
 
 fn report(table: &Table, outcome: RevertOutcome, note: &str) -> RevertedObject {
-    RevertedObject { name: table.name.clone().into(), item: Bytes::new(), outcome: outcome.into(), note: note.into() }
+    objects::report(table.name.as_bytes(), outcome, note)
 }

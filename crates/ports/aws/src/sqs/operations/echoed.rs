@@ -27,7 +27,7 @@ pub(super) struct Echoed {
 
 impl Echoed {
     pub async fn read(txn: &mut Txn, request: &Request, queue: &Queue) -> Result<Self> {
-        let echo = Echo::new(request.environment.echoes_protections, txn.has_version(Echo::SINCE).await?);
+        let echo = Echo { has_protections: request.environment.echoes_protections };
         let values: Option<Tags> = rows::read(txn, &rows::echoed_key(&queue.name)).await?;
         Ok(Self { values: values.into_iter().flatten().collect(), echo })
     }
@@ -44,7 +44,7 @@ impl Echoed {
     }
 
     /// Fails if a repeated `CreateQueue` has other values than the queue. The reuse period is not compared, because
-    /// release 0.4 accepted any there.
+    /// older releases did not store it, and their queues must still match.
     pub fn check_same(mut self, attributes: &[(&str, &str)]) -> Result<()> {
         let before = self.show();
         for (name, text) in attributes.iter().filter(|(name, _)| *name != REUSE) {
@@ -77,8 +77,8 @@ impl Echoed {
                 self.values.remove(if name == KEY { MANAGED } else { KEY });
                 Some(if name == KEY { text } else { "true" }.into())
             }
-            // Release 0.4 accepted any text, so none is refused.
-            REUSE if self.echo.is_storable => text.parse().ok().map(|seconds: u32| seconds.to_string()),
+            // The period has no effect, so an invalid one is ignored instead of refused.
+            REUSE => text.parse().ok().map(|seconds: u32| seconds.to_string()),
             _ => return Ok(()),
         };
         match value {

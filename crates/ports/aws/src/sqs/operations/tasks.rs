@@ -1,8 +1,7 @@
 //! Starts, lists and cancels message move tasks.
 
 use bytes::Bytes;
-use drover_kit::adapter::{Txn, Version};
-use drover_types::Reason;
+use drover_kit::adapter::Txn;
 use serde_json::{Value, json};
 
 use super::listing::{Listing, is_source};
@@ -14,17 +13,12 @@ use crate::sqs::rows::{self, Status, Task, now_ms};
 use crate::sqs::{digest, error};
 use crate::{Error, Result};
 
-const TASKS_SINCE: Version = Version::new(0, 5);
 const KEPT_TASKS: usize = 10;
 const MAX_RATE: u64 = 500;
 
 /// Starts a task. That takes several steps: it finds the queues that send dead letters to the source, counts the
 /// source's messages, and then stores the task.
 pub(super) async fn start(txn: &mut Txn, request: &Request, progress: &Progress) -> Result<Step> {
-    if !txn.has_version(TASKS_SINCE).await? {
-        let message = format!("move tasks need cluster version {TASKS_SINCE}; nothing was changed; finish the upgrade");
-        return Err(drover_types::Error::definite(Reason::FailedPrecondition, message).into());
-    }
     let rate = bounded(request.params(), "MaxNumberOfMessagesPerSecond", 1..=MAX_RATE)?;
     let queue = source(txn, request).await?;
     let destination = destination(txn, request, &queue.name).await?;

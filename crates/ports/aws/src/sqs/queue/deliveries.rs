@@ -32,7 +32,7 @@ impl Queue {
             return Ok(txn.delete(self.keys.due(Due { at_ms: delivery.until_ms, sequence }))?);
         };
         let group = self.group(txn, id).await?;
-        self.leave_group(txn, group, sequence).await
+        self.leave_group(txn, group, sequence)
     }
 
     /// Deletes the rows that a message has in both kinds of queue.
@@ -62,7 +62,7 @@ impl Queue {
             // the group.
             let held = group.held.iter_mut().find(|(held, _)| *held == sequence);
             held.ok_or_else(|| error::stale_receipt(&receipt.handle(&self.name)))?.1 = until_ms.min(delivery.expiry_ms);
-            self.reschedule_group(txn, group, now_ms(txn)).await?;
+            self.reschedule_group(txn, group, now_ms(txn))?;
         } else {
             txn.delete(self.keys.due(Due { at_ms: delivery.until_ms, sequence }))?;
             self.schedule(txn, Due { at_ms: until_ms, sequence }, &true, delivery.expiry_ms)?;

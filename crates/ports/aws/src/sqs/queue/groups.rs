@@ -3,16 +3,12 @@
 //! A group is due when its first message is visible. A blocked group is thus outside the scan of a receive, however
 //! many messages it has.
 
-use drover_kit::adapter::{Txn, Version};
+use drover_kit::adapter::Txn;
 
 use super::Queue;
 use crate::Result;
 use crate::sqs::error;
 use crate::sqs::rows::{self, Due, Group, Sequence, now_ms};
-
-/// From this cluster version, a group is due as soon as its first message is visible. Before, it waits for all its
-/// messages in flight, because an older node would deliver those again too.
-const EARLY_REDELIVERY_SINCE: Version = Version::new(0, 5);
 
 impl Queue {
     pub(super) async fn group(&self, txn: &mut Txn, id: &str) -> Result<Group> {
@@ -41,21 +37,20 @@ impl Queue {
         self.write_group(txn, &group)
     }
 
-    pub(super) async fn leave_group(&mut self, txn: &mut Txn, mut group: Group, sequence: Sequence) -> Result<()> {
+    pub(super) fn leave_group(&mut self, txn: &mut Txn, mut group: Group, sequence: Sequence) -> Result<()> {
         txn.delete(self.keys.member(&group.id, sequence))?;
         group.count = group.count.saturating_sub(1);
         group.held.retain(|(held, _)| *held != sequence);
-        self.reschedule_group(txn, group, now_ms(txn)).await
+        self.reschedule_group(txn, group, now_ms(txn))
     }
 
     /// Makes a group due when its first delivery times out, or at `earliest_ms` if that is later. Deletes an empty group.
-    pub(super) async fn reschedule_group(&mut self, txn: &mut Txn, mut group: Group, earliest_ms: u64) -> Result<()> {
+    pub(super) fn reschedule_group(&mut self, txn: &mut Txn, mut group: Group, earliest_ms: u64) -> Result<()> {
         txn.delete(self.keys.due(group.due))?;
         if group.count == 0 {
             return Ok(txn.delete(self.keys.group(&group.id))?);
         }
-        let blocking = if txn.has_version(EARLY_REDELIVERY_SINCE).await? { 1 } else { group.held.len() };
-        group.due.at_ms = group.held.iter().take(blocking).map(|(_, until_ms)| *until_ms).fold(earliest_ms, u64::max);
+        group.due.at_ms = group.held.first().map_or(earliest_ms, |(_, until_ms)| earliest_ms.max(*until_ms));
         self.write_group(txn, &group)
     }
 

@@ -144,7 +144,7 @@ impl Move<'_> {
             Some(id) => {
                 // All earlier messages have left, so a receive need not scan their tombstones.
                 let group = Group { first: sequence, ..self.source.group(txn, id).await? };
-                self.source.leave_group(txn, group, sequence).await?;
+                self.source.leave_group(txn, group, sequence)?;
             }
             None => txn.delete(found.clone())?,
         }

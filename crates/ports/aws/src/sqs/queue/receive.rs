@@ -1,7 +1,7 @@
 //! Takes the due rows of a queue, and delivers their messages or moves them to the dead-letter queue.
 
 use bytes::Bytes;
-use drover_kit::adapter::{Row, Txn, Version};
+use drover_kit::adapter::{Row, Txn};
 
 use super::Queue;
 use crate::Result;
@@ -21,8 +21,6 @@ const READ_AHEAD: u64 = 256;
 /// A receive that finds nothing saves the raised floor only if the stored one lags by this much, which limits the
 /// writes of idle polling.
 const FLOOR_LAG_MS: u64 = 1000;
-/// Older nodes cannot read a message that has earlier receives.
-const EARLIER_RECEIVES_SINCE: Version = Version::new(0, 6);
 
 pub(crate) struct Received {
     pub receipt: Receipt,
@@ -131,7 +129,7 @@ impl<'a> Receive<'a> {
             Some(first) => (group.first, earliest_ms) = first,
             None => group.count = 0,
         }
-        self.queue.reschedule_group(txn, group, earliest_ms).await
+        self.queue.reschedule_group(txn, group, earliest_ms)
     }
 
     /// Delivers or postpones a message, and returns when it is due again. Returns `None` if it was moved as a dead letter.
@@ -176,9 +174,7 @@ impl<'a> Receive<'a> {
     /// Appends a dead letter to `target`. It bypasses deduplication, which could drop the message.
     async fn move_to(&mut self, txn: &mut Txn, mut target: Queue, mut message: Message, receives: u64) -> Result<()> {
         self.dead_letters += 1;
-        if txn.has_version(EARLIER_RECEIVES_SINCE).await? {
-            message.earlier.0 += receives;
-        }
+        message.earlier.0 += receives;
         message.source = Some(self.queue.name.as_str().into());
         if target.name.is_fifo() {
             (message.sent_ms, message.deduplication_id) = (now_ms(txn), Some(digest::uuid(message.id)));

@@ -5,7 +5,7 @@
 //! so it is safe to repeat.
 
 use bytes::Bytes;
-use drover_kit::adapter::{Row, Txn, Version};
+use drover_kit::adapter::{Row, Txn};
 use drover_types::{End, Interval};
 
 use super::Queue;
@@ -13,16 +13,12 @@ use crate::Result;
 use crate::sqs::error;
 use crate::sqs::rows::{self, Delivery, Due, Message, Ranges, Sequence, now_ms};
 
-const RETENTION_CHANGES_SINCE: Version = Version::new(0, 5);
 pub(super) const STEP_MESSAGES: usize = 256;
 pub(super) const STEP_BYTES: usize = 1 << 20;
 
 impl Queue {
     /// Starts to apply the queue's retention period to its messages. This replaces any such change in progress.
     pub async fn start_retention_change(&mut self, txn: &mut Txn) -> Result<()> {
-        if !txn.has_version(RETENTION_CHANGES_SINCE).await? {
-            return Ok(());
-        }
         // A standard queue is scanned by its due rows, since their keys cannot be derived from the bodies. A consumer
         // can move a due row out of the scan's way, but the message then has a delivery row, so those are scanned next.
         let ranges = match self.name.is_fifo() {
@@ -122,7 +118,7 @@ impl Queue {
             held.1 = until_ms.min(expiry_ms);
         }
         let earliest_ms = group.due.at_ms.min(expiry_ms.max(now_ms(txn)));
-        self.reschedule_group(txn, group, earliest_ms).await
+        self.reschedule_group(txn, group, earliest_ms)
     }
 }
 

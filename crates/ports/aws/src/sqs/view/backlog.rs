@@ -1,7 +1,8 @@
 //! Samples the depth of queues for the metrics.
 
 use drover_front::{Attachment, BacklogReporter, Backlogs, PerAttachment, ServedKeyspace};
-use drover_kit::adapter::{Txn, object_scan};
+use drover_kit::adapter::Txn;
+use drover_kit::objects::scan;
 use drover_types::Interval;
 use drover_types::protocols::SQS;
 use futures::future::BoxFuture;
@@ -29,7 +30,7 @@ async fn sample(attachment: &Attachment, limit: usize, per_queue: bool) -> Resul
     let (at, mut rest) = (session.next_timestamp(None).await?, Some(SQS.rows(&Interval::all())));
     while let Some(range) = rest {
         let mut txn = Txn::past(attachment, &session, at);
-        let (name, later) = object_scan::first_name(&mut [&mut txn], range).await?;
+        let (name, later) = scan::first_name(&mut [&mut txn], range).await?;
         rest = later;
         let Some(name) = name else { continue };
         if backlogs.queues.len() >= limit {

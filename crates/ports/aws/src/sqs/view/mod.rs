@@ -6,8 +6,8 @@ mod revert;
 
 pub use backlog::report_backlogs;
 use bytes::Bytes;
-use drover_kit::adapter::{Txn, object_scan};
-use drover_kit::objects::{Object, ObjectEntry, Page, Revert, RevertedObject, Snapshot, View, attribute, bad_cursor};
+use drover_kit::adapter::Txn;
+use drover_kit::objects::{Object, ObjectEntry, Page, Revert, RevertedObject, Snapshot, View, attribute, resume, scan};
 use drover_types::{Interval, Reason};
 use futures::future::BoxFuture;
 use serde_json::Value;
@@ -37,8 +37,8 @@ impl View for Queues {
             let (mut rest, mut objects, mut messages) = (Some(rows), Vec::new(), 0);
             for _ in 0..limit.min(PAGE_NAMES) {
                 let Some(range) = rest.take_if(|_| messages < PAGE_MESSAGES) else { break };
-                let mut txn = past(snapshot);
-                let (name, later) = object_scan::first_name(&mut [&mut txn], range).await?;
+                let mut txn = snapshot.txn();
+                let (name, later) = scan::first_name(&mut [&mut txn], range).await?;
                 if let Some(queue) = find(&mut txn, &name.unwrap_or_default()).await? {
                     let depth = queue.depth(&mut txn).await?;
                     messages += depth.total();
@@ -59,13 +59,12 @@ impl View for Queues {
         limit: usize,
     ) -> Call<'a, Option<(Object, Page<ObjectEntry>)>> {
         call(async move {
-            let mut txn = past(snapshot);
+            let mut txn = snapshot.txn();
             let Some(queue) = find(&mut txn, &name).await? else { return Ok(None) };
             let (depth, all) = (queue.depth(&mut txn).await?, Interval::prefix(queue.keys.body_prefix()));
             // An exact count has found the first message, so start there and skip the tombstones before it.
             let first = queue.keys.body(if depth.is_exact { depth.first } else { Sequence(0) });
-            let start = Some(cursor.unwrap_or(first)).filter(|start| all.contains(start));
-            let range = start.and_then(|start| object_scan::starting_at(&all, start)).ok_or_else(bad_cursor)?;
+            let range = resume(&all, cursor.or(Some(first)))?;
             Ok(Some((describe(&queue, &depth), messages(&mut txn, &queue, range, limit).await?)))
         })
     }
@@ -73,7 +72,7 @@ impl View for Queues {
     fn history_row<'a>(&'a self, snapshot: &'a Snapshot, name: Bytes, _: Option<Bytes>) -> Call<'a, Bytes> {
         call(async move {
             let name = valid_name(&name)?;
-            past(snapshot).check(&[rows::queue_range(&name)], &[]).await?;
+            snapshot.txn().check(&[rows::queue_range(&name)], &[]).await?;
             Ok(rows::meta_key(&name))
         })
     }
@@ -89,10 +88,6 @@ fn call<'a, T>(future: impl Future<Output = Result<T>> + Send + 'a) -> Call<'a, 
     Box::pin(
         async move { future.await.map_err(|error| error.cause().cloned().unwrap_or_else(|| invalid(error.message()))) },
     )
-}
-
-fn past(snapshot: &Snapshot) -> Txn {
-    Txn::past(&snapshot.attachment, &snapshot.session, snapshot.at)
 }
 
 fn valid_name(name: &[u8]) -> Result<Name> {

@@ -5,13 +5,13 @@
 //! after which no revert returns the message anyway.
 
 use bytes::Bytes;
-use drover_kit::adapter::object_scan::{self, Pairs, Position};
-use drover_kit::adapter::{Command, Job, Store, Txn};
-use drover_kit::objects::{Page, Revert, RevertOutcome, RevertedObject, Snapshot};
+use drover_kit::adapter::{Command, Job, Row, Txn};
+use drover_kit::objects::scan::{self, Position};
+use drover_kit::objects::{self as objects, Page, Pairs, Revert, RevertOutcome, RevertedObject, Snapshot};
 use drover_types::protocols::SQS;
 use drover_types::{Reason, Timestamp};
 
-use super::{Call, call, find, past, valid_name};
+use super::{Call, call, find, valid_name};
 use crate::Result;
 use crate::sqs::digest;
 use crate::sqs::name::Name;
@@ -27,7 +27,7 @@ const CONSUMED: &str = "the message was deleted by a consumer, moved or expired;
 
 pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<RevertedObject>> {
     let mut later = if revert.is_in_place() { revert.target.clone() } else { revert.old.clone() };
-    let (mut old, mut txn) = (past(&revert.old), past(&later));
+    let (mut old, mut txn) = (revert.old.txn(), later.txn());
     let position = Position::find(&mut [&mut old, &mut txn], &SQS.rows(&revert.names), cursor).await?;
     let name = position.name.clone().unwrap_or_default();
     let Some(queue) = find(&mut old, &name).await? else {
@@ -45,8 +45,8 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
         later.at = before_purge(revert, &queue).await?;
     }
     let prefix = Some(queue.keys.body_prefix());
-    let (mut messages, next) = object_scan::compare(
-        [(&mut old, prefix.clone().filter(|_| revert.is_in_place())), (&mut past(&later), prefix)],
+    let (mut messages, next) = scan::compare(
+        [(&mut old, prefix.clone().filter(|_| revert.is_in_place())), (&mut later.txn(), prefix)],
         &position.start,
     )
     .await?;
@@ -54,8 +54,7 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
 
     let (meta, is_first) = (rows::meta_key(&target), position.start.is_empty());
     let batch = Batch { revert: revert.clone(), old: queue, target, at_cutoff, messages, is_first, next };
-    let store = Store::new(revert.target.attachment.clone());
-    let (reports, next) = store.run_one(&revert.target.session, Job::new(Vec::new(), vec![meta], batch)).await?.output;
+    let (reports, next) = revert.commit(Job::new(Vec::new(), vec![meta], batch)).await?;
     Ok((reports, position.cursor(next)))
 }
 
@@ -87,7 +86,7 @@ struct Batch {
     at_cutoff: Option<Generation>,
     /// Each message's body in the old snapshot and in the later one. A message that the later one lacks had left the
     /// queue before any purge.
-    messages: Pairs,
+    messages: Pairs<Row>,
     is_first: bool,
     next: Option<Bytes>,
 }
@@ -157,6 +156,5 @@ impl Batch {
 }
 
 fn report(queue: &Queue, outcome: RevertOutcome, note: &str) -> RevertedObject {
-    let name = queue.name.as_str().to_owned().into();
-    RevertedObject { name, item: Bytes::new(), outcome: outcome.into(), note: note.into() }
+    objects::report(queue.name.as_str().as_bytes(), outcome, note)
 }

@@ -116,8 +116,7 @@ async fn send(call: &Call, node: NodeId, id: TxnId, since: Timestamp, txn: &pb::
 /// Resolves an unknown outcome: rolls the transaction back, unless it has committed.
 ///
 /// A transaction's outcome record is stored under its primary key, the lowest one that it writes. That depends
-/// on the compares, so this tries every candidate. The order must be ascending: below cluster version 0.6, a rollback
-/// under a higher key could remove a lock of a transaction that can still commit.
+/// on the compares, so this tries every candidate.
 async fn settle(call: &Call, id: TxnId, since: Timestamp, access: &Access) -> Result<Outcome> {
     for key in access.written_keys() {
         let why = match call.session.abort_txn(call.store.attachment.id(), id, key.clone(), since, call.timeout()).await

@@ -4,12 +4,14 @@
 //! lease. A busy key therefore delays no other. Each event also gets its own revision, which matters because
 //! Kubernetes' clients may resume a watch after any event, and would miss the rest of a shared revision.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use drover_etcdtypes::row::{Lease, index_key, lease_key, stored_key};
 use drover_front::{Answer, Request};
-use drover_kit::objects::{Difference, PAGE_BYTES, Page, Revert, RevertOutcome, RevertedObject, bad_cursor};
+use drover_kit::objects::{
+    self as objects, Difference, PAGE_BYTES, Page, Revert, RevertOutcome, RevertedObject, Snapshot, resume,
+};
 use drover_types::protocols::ETCD;
 use drover_types::{ChangesCursor, ChangesQuery, Interval, Mutation, ReadSet, Timestamp};
 use futures::future::{join_all, try_join_all};
@@ -40,7 +42,7 @@ impl Unit {
     }
 
     fn report(&self, outcome: RevertOutcome, note: &str) -> RevertedObject {
-        RevertedObject { name: self.name.clone(), outcome: outcome.into(), note: note.into(), ..Default::default() }
+        objects::report(&self.name, outcome, note)
     }
 }
 
@@ -50,9 +52,7 @@ fn content(kv: Option<&pb::KeyValue>) -> Option<(&Bytes, i64)> {
 
 pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<RevertedObject>> {
     let all = ETCD.object_rows(&revert.names).ok_or(Error::EMPTY_KEY)?;
-    let rest = Interval::new(cursor.unwrap_or_else(|| all.start().clone()), all.end().clone());
-    let rest = rest.ok().filter(|rest| all.covers(rest)).ok_or_else(bad_cursor)?;
-    let (mut units, cursor) = select(revert, &rest).await?;
+    let (mut units, cursor) = select(revert, &resume(&all, cursor)?).await?;
 
     let limit = revert.target.attachment.limits().key_bytes;
     let too_long = |unit: &mut Unit| unit.lease().map_or(unit.row.len(), |id| index_key(id, &unit.row).len()) > limit;
@@ -72,26 +72,14 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
 
 /// The first page of keys in `rows` that may need a write, in key order.
 async fn select(revert: &Revert, rows: &Interval) -> Result<Page<Unit>> {
-    let (old, old_end) = page(&revert.old, rows, Values::Whole, STEP_KEYS).await?;
-    let (later, later_end) = match &revert.rename {
-        Some(_) => Default::default(),
-        None if revert.is_in_place() => page(&revert.target, rows, Values::Whole, STEP_KEYS).await?,
-        None => {
-            let mut present = revert.target.clone();
-            present.at = call(&present)?.now().await?.at;
-            page(&present, rows, Values::Omitted, STEP_KEYS).await?
-        }
+    let read = |snapshot: Snapshot, needs_values: bool| async move {
+        let values = if needs_values { Values::Whole } else { Values::Omitted };
+        let (found, end) = page(&snapshot, rows, values, STEP_KEYS).await?;
+        Result::Ok((Vec::from_iter(found.into_iter().map(|row| (stored_key(&row.kv.key), row.kv))), end))
     };
-    let end = old_end.into_iter().chain(later_end).min();
-    let mut pairs = BTreeMap::<Bytes, [Option<pb::KeyValue>; 2]>::new();
-    for (side, page) in [old, later].into_iter().enumerate() {
-        for found in page.into_iter().filter(|found| end.as_ref().is_none_or(|end| stored_key(&found.kv.key) < end)) {
-            let pair = pairs.entry(found.kv.key.clone()).or_default();
-            pair[side] = Some(found.kv);
-        }
-    }
-    pairs.retain(|_, [old, later]| !revert.is_in_place() || content(old.as_ref()) != content(later.as_ref()));
-    let units = pairs.into_iter().map(|(name, [mut old, _])| {
+    let (pairs, end) = revert.select(read, |old, later| content(Some(old)) == content(Some(later))).await?;
+    let units = pairs.into_values().map(|[mut old, later]| {
+        let name = old.as_ref().or(later.as_ref()).expect("one snapshot has the key").key.clone();
         // A copy under a new name drops its lease. A lock's key without a lease would block the lock forever, so it
         // keeps the lease here, and `obstacle` then recognizes and skips it.
         if let Some(old) = old.as_mut().filter(|old| revert.rename.is_some() && !is_lock(old)) {

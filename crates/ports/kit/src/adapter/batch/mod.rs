@@ -16,7 +16,7 @@ use crate::adapter::cost::Stopwatch;
 use crate::adapter::job::{Committed, Pipeline};
 use crate::adapter::large::MAX_LARGE_TIME;
 use crate::adapter::queue::{Keys, Ready};
-use crate::adapter::rewrite::{RESERVED_REWRITES_SINCE, Rewrite};
+use crate::adapter::rewrite::Rewrite;
 use crate::adapter::wait::Woken;
 use crate::adapter::{Result, Store, Txn};
 
@@ -96,10 +96,6 @@ impl Batch {
             }
             let id = TxnId(rand::random());
             let reservation = self.reservation(id);
-            if self.rewrite.is_some() && self.store.attachment().has_version(RESERVED_REWRITES_SINCE).await != Ok(true)
-            {
-                Box::pin(self.rewrite_expiries(id, None)).await;
-            }
             if let Some(reservation) = &reservation {
                 self.reserve(reservation.clone()).await;
             }

@@ -18,9 +18,8 @@ use super::reply_record::Ticket;
 use super::{Forwardable, malformed};
 use crate::adapter::batch::MAX_JOBS;
 use crate::adapter::job::Committed;
-use crate::adapter::{Command, Job, Purpose, Result, Store, Txn, Version};
+use crate::adapter::{Command, Job, Purpose, Result, Store, Txn};
 
-const FORWARDING_SINCE: Version = Version::new(0, 5);
 /// A larger command runs on its origin.
 const MAX_REQUEST_BYTES: usize = 2 << 20;
 /// How long the origin waits for a response, in default timeouts. The executor may need one each to wait for a batch,
@@ -149,12 +148,6 @@ impl Store {
 
     async fn ticket(&self, node: NodeId, anchor: &Bytes, lifetime: Duration) -> Option<Ticket> {
         if !self.origin.lock().has_clock() {
-            let version =
-                tokio::time::timeout(self.forwarding_timeout(), self.attachment().has_version(FORWARDING_SINCE));
-            if version.await != Ok(Ok(true)) {
-                self.origin.lock().pause(node, Instant::now());
-                return None;
-            }
             let fresh = Box::pin(self.background.next_timestamp(Some(self.forwarding_timeout()))).await.ok()?;
             self.origin.lock().observe(fresh, Instant::now());
         }

@@ -25,10 +25,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Layout, PARALLEL, RETRY_PAUSE, Sweeper, TURN_INTERVAL, paced};
 use crate::adapter::store::BLIND_SNAPSHOT_AGE;
-use crate::adapter::{Result, Row, Store, Version};
+use crate::adapter::{Result, Row, Store};
 
 const PREFIX: &[u8] = b"\0\0e";
-const SINCE: Version = Version::new(0, 7);
 /// Timers are rounded to multiples of these periods, in seconds. Each period divides the one before it.
 const GRIDS: [u64; 3] = [4_096, 256, 16];
 /// Limits the timers that wait to be written.
@@ -148,9 +147,6 @@ impl Store {
     async fn write_timers(&self, mut rows: Vec<Bytes>) -> Result<()> {
         let (session, limits) = (self.background.freeing(), self.attachment().limits());
         rows.retain(|row| row.len() <= limits.key_bytes);
-        if rows.is_empty() || !self.attachment().has_version(SINCE).await? {
-            return Ok(());
-        }
         let update = drover_wire::checked_put(Bytes::new(), None, None)?;
         for rows in rows.chunks(limits.txn_mutations.min(PAGE_TIMERS as usize)) {
             let put = |key: &Bytes| Mutation { key: key.clone(), update: update.clone() };

@@ -34,12 +34,12 @@ use drover_types::{Error, Interval, KeyspaceId, Limits, Reason, Timestamp, Versi
 use expiring::Expiring;
 use neighbours::Neighbours;
 pub(crate) use postponed::{DELAY_MS, Expiry};
-pub use ranges::{Page, remainder};
+pub use ranges::{Page, remainder, starting_at};
 use snapshot::Snapshot;
 pub use space::Purpose;
 use writes::Writes;
 
-use crate::adapter::{Result, Version};
+use crate::adapter::Result;
 
 /// The memory of a row besides its key and value.
 const ROW_BYTES: usize = 96;
@@ -210,13 +210,6 @@ impl Txn {
     /// The keyspace, if it exists.
     pub fn keyspace(&self) -> Option<KeyspaceId> {
         self.snapshot.as_ref().map(|snapshot| snapshot.store.attachment().id())
-    }
-
-    /// Whether the cluster version is at least `version`, so that its row formats may be written. Always true for an
-    /// [empty](Txn::empty) transaction.
-    pub async fn has_version(&self, version: Version) -> Result<bool> {
-        let Some(snapshot) = &self.snapshot else { return Ok(true) };
-        snapshot.store.attachment().has_version(version).await
     }
 
     /// Whether any job has written a row.

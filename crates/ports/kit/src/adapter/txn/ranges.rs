@@ -184,6 +184,11 @@ impl Txn {
     }
 }
 
+/// The part of `range` from `start` on.
+pub fn starting_at(range: &Interval, start: impl Into<Bytes>) -> Option<Interval> {
+    range.intersection(&Interval::new(start, End::Unbounded).ok()?)
+}
+
 /// What is left of `range` after a scan has read `part`.
 pub fn remainder(range: &Interval, part: &Interval, reverse: bool) -> Option<Interval> {
     match reverse {

@@ -1,7 +1,7 @@
 //! A list, stored in a [`Map`].
 //!
 //! An element is a [`position`]. A list starts with consecutive integers, so any index costs one read, and a change in
-//! the middle rewrites the shorter side. From cluster version 0.6, a change that would rewrite more than [`MAX_MOVED`]
+//! the middle rewrites the shorter side. A change that would rewrite more than [`MAX_MOVED`]
 //! values gives the list *gaps* instead: it deletes a row, or inserts one at a fraction. An index is then a rank in the
 //! map.
 //!
@@ -174,7 +174,7 @@ impl List {
     ) -> Result<()> {
         let (index, cut) = if side.is_back() { (index + 1, successor(&pivot)) } else { (index, pivot) };
         let shorter = index.min(self.len() - index);
-        if self.opens_gaps(db, shorter).await? && Box::pin(self.insert_at(db, cut, &value, shorter as usize)).await? {
+        if self.opens_gaps(db, shorter) && Box::pin(self.insert_at(db, cut, &value, shorter as usize)).await? {
             return Ok(());
         }
         let end = End::nearer(&(index..index), self.len());
@@ -217,7 +217,7 @@ impl List {
     pub(super) async fn remove(&mut self, db: &mut Db<'_>, found: &[Found]) -> Result<()> {
         let (len, indexes) = (self.len(), Vec::from_iter(found.iter().map(|(index, _)| *index)));
         let run = longest_run(&indexes, len);
-        if self.opens_gaps(db, len - (run.end - run.start) - found.len() as u64).await? {
+        if self.opens_gaps(db, len - (run.end - run.start) - found.len() as u64) {
             for (_, element) in found {
                 self.0.delete(db, element).await?;
             }
@@ -236,7 +236,7 @@ impl List {
     /// Keeps only the values at `indexes`.
     pub async fn trim(&mut self, db: &mut Db<'_>, indexes: Range<u64>) -> Result<()> {
         let kept = indexes.end - indexes.start;
-        if self.0.should_narrow(db, self.len() - kept).await? {
+        if self.0.should_narrow(db, self.len() - kept) {
             let (first, last) = (self.position(db, indexes.start).await?, self.position(db, indexes.end - 1).await?);
             self.end_with(End::Front, &first)?;
             self.end_with(End::Back, &last)?;
@@ -278,11 +278,11 @@ impl List {
     }
 
     /// Decides whether a change leaves gaps instead of moving `moved` values, and marks the list if so.
-    async fn opens_gaps(&mut self, db: &Db<'_>, moved: u64) -> Result<bool> {
-        if !self.has_gaps() && moved > MAX_MOVED && self.0.allows_gaps(db).await? {
+    fn opens_gaps(&mut self, db: &Db<'_>, moved: u64) -> bool {
+        if !self.has_gaps() && moved > MAX_MOVED && self.0.allows_gaps(db) {
             (self.0.type_state[BACK], self.0.type_state[HAS_GAPS]) = (self.back(), 1);
         }
-        Ok(self.has_gaps() && moved > 0)
+        self.has_gaps() && moved > 0
     }
 
     fn back(&self) -> u64 {

@@ -65,7 +65,7 @@ impl Trim {
         match removed {
             0 => {}
             _ if removed == map.len() => map.clear(db),
-            _ if map.should_narrow(db, removed).await? => {
+            _ if map.should_narrow(db, removed) => {
                 let first = map.nth(db, removed).await?;
                 map.narrow(db, &first, &last.encode(), map.len() - removed).await?;
             }

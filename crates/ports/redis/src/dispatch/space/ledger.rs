@@ -16,8 +16,8 @@ use bytes::Bytes;
 use drover_kit::adapter::{Job, Purpose, Result, Store, Txn};
 use prost::Message;
 
+use super::shared;
 use super::taken::{Claim, Credit};
-use super::{CLAIMS_SINCE, shared};
 use crate::Node;
 
 const TTL_MS: u64 = 3_600_000;
@@ -40,9 +40,9 @@ fn write(txn: &mut Txn, (id, credit): (u64, Option<Credit>)) -> Result<()> {
 }
 
 /// Stores the credit of the jobs that a unit has taken, unless that would fail the unit. Returns whether it has.
-pub(super) async fn grant(node: &Node, txn: &mut Txn, ids: &[u64], purpose: Purpose) -> Result<bool> {
-    if ids.is_empty() || ids.len() > BATCH_ROWS || !txn.has_version(CLAIMS_SINCE).await? {
-        return Ok(false);
+pub(super) fn grant(node: &Node, txn: &mut Txn, ids: &[u64], purpose: Purpose) -> bool {
+    if ids.is_empty() || ids.len() > BATCH_ROWS {
+        return false;
     }
     let (savepoint, taken) = (txn.savepoint(), node.space.taken.lock());
     let fits = ids.iter().all(|id| write(txn, (*id, taken.credit(*id))).is_ok()) && txn.has_space(purpose);
@@ -51,7 +51,7 @@ pub(super) async fn grant(node: &Node, txn: &mut Txn, ids: &[u64], purpose: Purp
     } else {
         txn.rollback(savepoint)
     }
-    Ok(fits)
+    fits
 }
 
 /// Returns how much of a claim the rows have paid.
@@ -87,7 +87,7 @@ pub(crate) async fn keep_credit(node: &Node) {
 /// `jobs` has this node's ids, the latest first, and whether the row of each is stored.
 async fn update(node: &Node, database: u8, store: &Arc<Store>, jobs: &mut Vec<(u64, bool)>) -> Result<()> {
     let (attachment, session) = (store.attachment(), store.attachment().background());
-    if !shared::is_full(&session, attachment.id()) || !attachment.has_version(CLAIMS_SINCE).await? {
+    if !shared::is_full(&session, attachment.id()) {
         return Ok(());
     }
     let quota = session.exceeded_quota(attachment.id()).map_or(usize::MAX, |(quota, _)| quota.bytes as usize);

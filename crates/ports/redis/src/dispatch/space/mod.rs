@@ -40,7 +40,7 @@ use allowance::{Growth, Pool};
 use balance::Balance;
 use bytes::Bytes;
 use drover_front::Session;
-use drover_kit::adapter::{Purpose, Result, Txn, Version};
+use drover_kit::adapter::{Purpose, Result, Txn};
 use drover_types::KeyspaceId;
 pub(crate) use ledger::keep_credit;
 pub(super) use libraries::is_retry;
@@ -54,8 +54,6 @@ pub(crate) use wait::Wait;
 use crate::forward::Changes;
 use crate::{Client, Context, Node, Reply};
 
-/// The version from which nodes answer a [`Claim`], and store credit.
-const CLAIMS_SINCE: Version = Version::new(0, 6);
 /// A unit that removes something and adds more than this is taken to move jobs in bulk. Refusing it loses no job.
 const BULK_BYTES: usize = 4 << 20;
 /// An update up to this size is free if it only overwrites. A larger one is not, because old versions fill a disk too.
@@ -169,7 +167,7 @@ impl Admission {
         } else {
             return Ok(());
         };
-        let is_stored = is_full && Box::pin(ledger::grant(node, txn, &ids, purpose)).await?;
+        let is_stored = is_full && ledger::grant(node, txn, &ids, purpose);
         node.space.taken.lock().add_latest(context.database, &ids, is_stored);
         Ok(())
     }
@@ -243,7 +241,6 @@ impl Unit<'_> {
         let mut claim = Claim::new(keyspace.0, &tally.words, bytes, tally.only_stores());
         claim.database = session.exceeded_quota(keyspace).and(database).map(u32::from);
         claim.is_runaway = growth == Growth::Runaway;
-        let has_id = !claim.ids.is_empty();
         let unnamed = tally.elements.iter().map(|element| taken::fingerprint(element));
         claim.ids.extend(unnamed.filter(|id| Some(*id) != balance.refused));
         self.claim.lock().clone_from(&claim);
@@ -255,15 +252,10 @@ impl Unit<'_> {
             return Ok(true);
         }
         let library = tally.library_pool(bytes);
-        let is_likely_retry = matches!(library, Some(Pool::Returns | Pool::Excess));
         if !claim.ids.is_empty() {
             claim.bytes = owed as u64;
-            if txn.has_version(CLAIMS_SINCE).await? {
-                owed -= shared::claim_elsewhere(node, &claim, is_likely_retry).await;
-            } else if is_likely_retry && has_id {
-                // Until the upgrade ends, the node that has the job's credit cannot be asked.
-                return Ok(true);
-            }
+            let is_likely_retry = matches!(library, Some(Pool::Returns | Pool::Excess));
+            owed -= shared::claim_elsewhere(node, &claim, is_likely_retry).await;
         }
         owed = owed.min(bytes - stored_bytes);
         // A small push grows the rows by more than its size when it makes a list outgrow its metadata row.

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::node::{Entry, START_BYTES, cut};
 use super::{Index, LONG_SCAN, Leaf, Target, log_key};
 use crate::Result;
-use crate::rows::{Map, SINCE_0_6};
+use crate::rows::Map;
 use crate::view::native;
 
 /// What one step reads. The key's writers wait for it.
@@ -31,7 +31,7 @@ pub(in crate::rows) async fn build(store: &Arc<Store>) {
 
 /// Cuts the whole leaf that covers `element`, at a duty cycle of 50%.
 async fn cut_leaf(store: &Arc<Store>, meta_key: Bytes, element: Bytes) -> drover_kit::adapter::Result<()> {
-    let mut next = store.attachment().has_version(SINCE_0_6).await?.then_some(element);
+    let mut next = Some(element);
     while let Some(element) = next {
         let (started, key) = (Instant::now(), meta_key.clone());
         let job = Job::from_fn(vec![], vec![meta_key.clone()], move |txn| {

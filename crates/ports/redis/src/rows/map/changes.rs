@@ -11,7 +11,7 @@ use crate::rows::index::Index;
 use crate::rows::meta::Elements;
 use crate::rows::nested::FAMILY;
 use crate::rows::tree::{self, MIN_WIDTH, Tree};
-use crate::rows::{KeyMeta, Kind, SINCE_0_5, Span, damaged};
+use crate::rows::{KeyMeta, Kind, Span, damaged};
 use crate::{Db, Error, Result};
 
 /// A map is *compacted*, or copied to a new generation without its tombstones, once it has this many deletions in all,
@@ -56,10 +56,10 @@ impl Map {
     }
 
     /// Whether to remove this many elements of a list or stream by [`Map::narrow`], which costs the sweeper a scan.
-    pub async fn should_narrow(&self, db: &Db<'_>, removed: u64) -> Result<bool> {
+    pub fn should_narrow(&self, db: &Db<'_>, removed: u64) -> bool {
         let bytes = (removed as usize).saturating_mul(self.prefix_bytes() + ELEMENT_BYTES);
         let is_large = self.generation().is_some() && !db.txn.can_spare(removed as usize, bytes);
-        Ok(is_large && removed < self.len() && db.txn.has_version(SINCE_0_5).await?)
+        is_large && removed < self.len()
     }
 
     /// Shrinks the map to the `kept` elements from `first` to `last` in constant time, and leaves the other rows to the
@@ -125,9 +125,6 @@ impl Map {
         }
         if let Elements::Rows(tree) = &mut self.elements {
             tree.shrink(db.txn, &self.location.key).await?;
-            if tree.deletions > 0 && !db.txn.has_version(SINCE_0_5).await? {
-                tree.deletions = 0;
-            }
             let rows = tree.extents.len();
             if rows <= COMPACTION_ROWS && tree.deletions >= COMPACTION_DELETIONS.max(COMPACTION_RATIO * rows) {
                 tree.deletions = 0;
@@ -175,7 +172,7 @@ impl Map {
     /// Adds or changes an element. The caller must know whether it `is_new`.
     pub async fn write(&mut self, db: &mut Db<'_>, element: Bytes, value: Bytes, is_new: bool) -> Result<()> {
         // Check inline elements too. One that does not fit a row would keep the map from ever moving to rows.
-        self.check_length(db, element.len()).await?;
+        self.check_length(db, element.len())?;
         self.is_changed = true;
         let pairs = match &mut self.elements {
             Elements::Inline(pairs) => pairs,
@@ -202,19 +199,14 @@ impl Map {
         Ok(())
     }
 
-    async fn check_length(&self, db: &Db<'_>, element_bytes: usize) -> Result<()> {
+    fn check_length(&self, db: &Db<'_>, element_bytes: usize) -> Result<()> {
         let (bytes, limit) = (self.prefix_bytes() + element_bytes, db.txn.limits().key_bytes);
-        let advice = if bytes <= limit {
+        if bytes <= limit || self.prefix_bytes() + MIN_WIDTH <= limit {
             return Ok(());
-        } else if self.prefix_bytes() + MIN_WIDTH > limit {
-            "shorten the key, or raise limits.key_bytes".to_owned()
-        } else if db.txn.has_version(SINCE_0_5).await? {
-            return Ok(());
-        } else {
-            format!("shorten them, or finish the upgrade to cluster version {SINCE_0_5}")
-        };
+        }
         Err(Error::fatal(format!(
-            "the key and its field or member take {bytes} bytes, the limit is {limit}; nothing was changed; {advice}"
+            "the key and its field or member take {bytes} bytes, the limit is {limit}; nothing was changed; shorten \
+             the key, or raise limits.key_bytes"
         )))
     }
 }

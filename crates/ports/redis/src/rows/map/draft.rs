@@ -1,8 +1,7 @@
 //! Replaces a key atomically, with content that may take many transactions to write.
 //!
 //! Until the last [`Chunk`], the new metadata row is a *draft*. Clients do not see it, and the sweeper keeps the
-//! generation and the family that it names. An abandoned draft expires, and the sweeper then deletes its rows. Drafts
-//! need cluster version 0.5.
+//! generation and the family that it names. An abandoned draft expires, and the sweeper then deletes its rows.
 //!
 //! ```text
 //! key      the metadata row's key | "\0draft"

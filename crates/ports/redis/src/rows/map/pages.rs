@@ -1,7 +1,7 @@
 //! A string whose parts are read and written separately.
 //!
-//! Each version of a row is replicated and kept, so changing a bit must not rewrite a whole bitmap. From cluster
-//! version 0.5, [`StoredString::write`] therefore moves a string of more than a page from its metadata row to a map:
+//! Each version of a row is replicated and kept, so changing a bit must not rewrite a whole bitmap.
+//! [`StoredString::write`] therefore moves a string of more than a page from its metadata row to a map:
 //!
 //! ```text
 //! state      the length in bytes
@@ -19,10 +19,9 @@ use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use drover_kit::adapter::Purpose;
-use drover_types::Reason;
 
 use super::{INLINE_BYTES, Map};
-use crate::rows::{Generation, KeyMeta, Kind, SINCE_0_5, Span, damaged};
+use crate::rows::{Generation, KeyMeta, Kind, Span, damaged};
 use crate::{Db, Result};
 
 pub(crate) const PAGE_BYTES: usize = 4096;
@@ -98,8 +97,7 @@ impl<'a> StoredString<'a> {
         }
         let key_bytes = db.locate(self.name).await?.key.len() + size_of::<Generation>() + size_of::<u32>();
         let rows = len.div_ceil(PAGE_BYTES);
-        let fits = key_bytes <= db.txn.limits().key_bytes && db.txn.can_spare(rows, rows * (key_bytes + PAGE_BYTES));
-        Ok(fits && db.txn.has_version(SINCE_0_5).await?)
+        Ok(key_bytes <= db.txn.limits().key_bytes && db.txn.can_spare(rows, rows * (key_bytes + PAGE_BYTES)))
     }
 
     /// The whole string, if the key exists.
@@ -186,9 +184,7 @@ impl<'a> StoredString<'a> {
         let len = len.max(self.len());
         let mut map = match self.form {
             Form::Rows(map) => *map,
-            _ if len <= PAGE_BYTES || !db.txn.has_version(SINCE_0_5).await? => {
-                return self.write_whole(db, pages, len).await;
-            }
+            _ if len <= PAGE_BYTES => return self.write_whole(db, pages, len).await,
             _ => {
                 db.txn.hold(self.len())?;
                 for (index, page) in self.inline().chunks(PAGE_BYTES).enumerate() {
@@ -208,14 +204,6 @@ impl<'a> StoredString<'a> {
     }
 
     async fn write_whole(&self, db: &mut Db<'_>, pages: Pages, len: usize) -> Result<()> {
-        let limit = db.txn.limits().value_bytes;
-        if len >= limit.max(PAGE_BYTES + 1) {
-            let message = format!(
-                "the bitmap would have {len} bytes, and limits.value_bytes is {limit}; nothing was changed; finish the \
-                 upgrade to cluster version {SINCE_0_5}"
-            );
-            return Err(drover_types::Error::definite(Reason::ValueTooLarge, message).into());
-        }
         db.txn.hold(len)?;
         let mut string = self.inline().to_vec();
         string.resize(len.next_multiple_of(PAGE_BYTES), 0);

@@ -7,7 +7,7 @@ use super::Map;
 use crate::rows::index::{Index, LONG_SCAN, Leaf, MIN_ELEMENTS, Target};
 use crate::rows::meta::{Elements, TypeState};
 use crate::rows::tree::{MIN_WIDTH, Tree};
-use crate::rows::{Kind, SINCE_0_6, Span, damaged, keys, nested};
+use crate::rows::{Kind, Span, damaged, keys, nested};
 use crate::{Db, Result};
 
 /// The index of a flag in a list's type state. Without gaps, an element's position gives its rank.
@@ -33,9 +33,8 @@ impl Map {
     }
 
     /// Whether a list may get gaps. Its rows must have space for long positions.
-    pub async fn allows_gaps(&self, db: &Db<'_>) -> Result<bool> {
-        let fits = self.prefix_bytes() + MIN_WIDTH <= db.txn.limits().key_bytes;
-        Ok(self.generation().is_some() && fits && db.txn.has_version(SINCE_0_6).await?)
+    pub fn allows_gaps(&self, db: &Db<'_>) -> bool {
+        self.generation().is_some() && self.prefix_bytes() + MIN_WIDTH <= db.txn.limits().key_bytes
     }
 
     /// Whether the index finds a random rank without a long scan. If not, this asks the builder for that.

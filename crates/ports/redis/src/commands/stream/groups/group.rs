@@ -5,8 +5,8 @@ use bytes::Bytes;
 use super::pending::{BY_ID, BY_TIME, INDEX};
 use super::records::{new_number, take_integer};
 use super::{Consumer, Id, Stream};
-use crate::rows::{Kind, Map, SINCE_0_5, Span, damaged};
-use crate::{Db, Error, Result};
+use crate::rows::{Kind, Map, Span, damaged};
+use crate::{Db, Result};
 
 /// The kind of a group's map. Only a stream's map exists while it is empty, as a group without consumers must.
 const GROUP: Kind = Kind::Stream;
@@ -54,11 +54,6 @@ impl Group {
 
     /// Creates a group. The caller saves both the group and the stream.
     pub async fn create(db: &mut Db<'_>, stream: &mut Stream, name: &Bytes) -> Result<Self> {
-        if !db.txn.has_version(SINCE_0_5).await? {
-            return Err(Error::fatal(format!(
-                "consumer groups need cluster version {SINCE_0_5}; nothing was changed; finish the upgrade"
-            )));
-        }
         let (Directory(mut names), number) = (Directory::open(db, &mut stream.map).await?, new_number());
         names.insert(db, name.clone(), number.to_be_bytes().to_vec().into()).await?;
         names.save(db).await?;

@@ -3,23 +3,14 @@
 //! The key of an object's first row, its *metadata row*, is its memcomparable name. All of its other rows start with
 //! that key.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
-use drover_types::{End, Error, Interval, Reason, memcomparable};
+use drover_types::{Error, Interval, Reason, memcomparable};
 
-use crate::adapter::{Result, Row, Txn};
+use super::step::{Pairs, pair};
+use crate::adapter::{Result, Row, Txn, starting_at};
 
 /// The rows of each snapshot that one comparison reads.
 const PAGE_ROWS: usize = 256;
-
-/// The rows of two snapshots side by side, keyed by the suffix after each side's prefix.
-pub type Pairs = BTreeMap<Bytes, [Option<Row>; 2]>;
-
-/// The part of `range` from `start` on.
-pub fn starting_at(range: &Interval, start: impl Into<Bytes>) -> Option<Interval> {
-    range.intersection(&Interval::new(start, End::Unbounded).ok()?)
-}
 
 /// Finds the first object name in `range` in any of the snapshots, with one request to each. Returns the name, unless
 /// the requests ended before they reached one, and the range in which to continue. The object need not exist.
@@ -41,23 +32,18 @@ fn after(range: &Interval, meta_key: Bytes) -> Option<Interval> {
 }
 
 /// Reads one page of the rows under a prefix of each snapshot, from the suffix `start`. Returns the next `start` too.
-pub async fn compare(sides: [(&mut Txn, Option<Bytes>); 2], start: &[u8]) -> Result<(Pairs, Option<Bytes>)> {
-    let (mut pairs, mut ends) = (Pairs::new(), Vec::new());
+pub async fn compare(sides: [(&mut Txn, Option<Bytes>); 2], start: &[u8]) -> Result<(Pairs<Row>, Option<Bytes>)> {
+    let mut pages = [(Vec::new(), None), (Vec::new(), None)];
     for (side, (txn, prefix)) in sides.into_iter().enumerate() {
         let Some(prefix) = prefix else { continue };
         let Some(range) = starting_at(&Interval::prefix(prefix.clone()), [&prefix[..], start].concat()) else {
             continue;
         };
         let (rows, rest) = txn.page(range, false, PAGE_ROWS).await?;
-        ends.extend(rest.map(|rest| rest.start().slice(prefix.len()..)));
-        for (key, row) in rows {
-            pairs.entry(key.slice(prefix.len()..)).or_default()[side] = Some(row);
-        }
+        let rows = Vec::from_iter(rows.into_iter().map(|(key, row)| (key.slice(prefix.len()..), row)));
+        pages[side] = (rows, rest.map(|rest| rest.start().slice(prefix.len()..)));
     }
-    // Stop at the end of the shorter page. Beyond it, a row that seems missing on that side has just not been read.
-    let next = ends.into_iter().min();
-    pairs.retain(|suffix, _| next.as_ref().is_none_or(|next| suffix < next));
-    Ok((pairs, next))
+    Ok(pair(pages))
 }
 
 /// The position of a resumable scan over objects. Its cursor is either the key of a metadata row followed by a suffix,
