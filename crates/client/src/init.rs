@@ -10,7 +10,6 @@ use tokio::time::Instant;
 use crate::ClientBuilder;
 use crate::cluster::{node_error, timeout_error};
 use crate::diagnosis::port_advice;
-use crate::node::Node;
 use crate::retry::sticky;
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);

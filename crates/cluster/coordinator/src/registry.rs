@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use drover_catalog::keyspace::{KEYSPACES_SINCE, KeyspaceCommand, KeyspaceRecord, Registry};
-use drover_catalog::{CatalogCommandKind, CatalogReply, CatalogRow, HISTORY_SINCE, RequestId};
+use drover_catalog::keyspace::{KEYSPACES_SINCE, KeyspaceRecord, Registry};
+use drover_catalog::{CatalogRow, HISTORY_SINCE};
 use drover_types::Error;
 use drover_wire::CatalogPart;
 
@@ -29,20 +29,5 @@ impl Coordinator {
             }
         }
         Ok((registry, records))
-    }
-
-    /// Runs a keyspace command. It never reaches a leader that may be too old to decode it.
-    ///
-    /// # Errors
-    /// As for [`Coordinator::change_catalog`].
-    pub async fn change_keyspace(
-        &self,
-        request_id: RequestId,
-        actor: String,
-        command: KeyspaceCommand,
-        deadline: Instant,
-    ) -> Result<CatalogReply, Error> {
-        self.require_history(deadline).await?;
-        self.change_catalog(request_id, actor, CatalogCommandKind::Keyspace(command), deadline).await
     }
 }

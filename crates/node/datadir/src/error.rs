@@ -78,17 +78,6 @@ pub enum DataDirError {
         /// The cause.
         what: &'static str,
     },
-    /// The Raft log is missing.
-    #[error(
-        "the Raft log of this node is missing from {} (or its DURABLE file is), but its replicas may have voted and \
-         acknowledged writes; restore the directory unchanged, or replace the node; nothing was changed. \
-         {REPLACE_NODE}",
-        path.display()
-    )]
-    LogLost {
-        /// The log directory.
-        path: PathBuf,
-    },
     /// A file system operation failed.
     #[error("cannot {doing} {}: {source}", path.display())]
     Io {

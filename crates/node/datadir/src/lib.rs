@@ -254,22 +254,6 @@ impl DataDir {
         self.root().join(SNAPSHOTS)
     }
 
-    /// Checks that the Raft log has not been lost. A replica without its log could vote twice, and would count toward
-    /// the quorum of entries it no longer has. The node records its replicas after it first opens the log, so the
-    /// records imply that a log existed.
-    ///
-    /// # Errors
-    /// [`DataDirError::LogLost`].
-    pub fn expect_log(&self, log: LogDir) -> Result<(), DataDirError> {
-        let recorded = self.has(REPLICAS)?;
-        match log {
-            LogDir::Nothing if recorded || self.is_initialized()? => {
-                Err(DataDirError::LogLost { path: self.raftlog() })
-            }
-            LogDir::Nothing | LogDir::Unused | LogDir::Used => Ok(()),
-        }
-    }
-
     /// Loads the replica records, or initializes them from `founding` in a new directory. `log` is the state of the log
     /// directory before the log was opened.
     ///
@@ -627,15 +611,13 @@ mod tests {
     }
 
     #[test]
-    fn records_require_a_log_and_a_used_log_requires_records() {
+    fn a_used_log_requires_records() {
         let temp = tempfile::tempdir().unwrap();
         let dir = open(temp.path()).unwrap();
         let all = [LogDir::Nothing, LogDir::Unused, LogDir::Used];
-        assert_eq!(all.map(|log| dir.expect_log(log).is_ok()), [true; 3], "no replicas are recorded yet");
         assert!(dir.replicas([], LogDir::Used).is_err());
         // The first start exited after creating the log and before recording the replicas.
         dir.replicas([], LogDir::Unused).unwrap();
-        assert_eq!(all.map(|log| dir.expect_log(log).is_ok()), [false, true, true]);
         assert_eq!(all.map(|log| dir.replicas([], log).is_ok()), [true; 3]);
     }
 
@@ -664,7 +646,6 @@ mod tests {
         drop(first);
         fs::remove_file(temp.path().join(REPLICAS)).unwrap();
         let again = open(temp.path()).unwrap();
-        assert!(matches!(again.expect_log(LogDir::Nothing), Err(DataDirError::LogLost { .. })));
         assert!(matches!(again.replicas(founding, LogDir::Unused), Err(DataDirError::Replicas { .. })));
         assert!(!temp.path().join(REPLICAS).exists());
     }

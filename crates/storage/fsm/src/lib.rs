@@ -83,7 +83,6 @@ pub use codec::lock::Lock;
 pub use codec::marker::Marker;
 pub use codec::moving::{decode_move_command, encode_move_command};
 pub use crash::{MoveCrash, TxnCrash};
-pub use drover_mvcc::RecordPosition;
 pub use due::{DueRecords, RecordClass};
 pub use error::{ApplyError, ReadError, Severity};
 pub use fingerprint::txn_fingerprint;
@@ -94,9 +93,9 @@ pub use join::{JoinRefusal, join_intervals};
 pub use machine::{FlushReporter, FsmStateMachine};
 pub use ownership::OwnershipChange;
 pub use read::{
-    At, Bounded, DeleteBounds, ExpiredRecords, ExpiredTxnRecords, MoveView, PAGE_BYTES, RangeLocks, ReadOutcome,
-    SCAN_BUDGET_BYTES, SCAN_BUDGET_ROWS, SpanOutcome, UnfinishedTxn, VERSION_BYTES, ValidationLimits, Walk, WatchRead,
-    admit, may_become_visible, recheck_snapshot,
+    At, Bounded, DeleteBounds, MoveView, PAGE_BYTES, RangeLocks, ReadOutcome, SCAN_BUDGET_BYTES, SCAN_BUDGET_ROWS,
+    SpanOutcome, UnfinishedTxn, VERSION_BYTES, ValidationLimits, Walk, WatchRead, admit, may_become_visible,
+    recheck_snapshot,
 };
 pub use remote_locks::RemoteLocks;
 pub use state::{GroupState, InvalidState, OracleCeiling, OwnedInterval};

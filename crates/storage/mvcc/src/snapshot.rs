@@ -126,24 +126,6 @@ impl StoreSnapshot {
         })
     }
 
-    /// Like [`StoreSnapshot::scan_keys`], but copies no values. Each version has an empty value, and comes with the
-    /// length of the real one.
-    pub fn scan_headers(
-        &self,
-        shard: ShardId,
-        interval: &Interval,
-        at: Timestamp,
-        reverse: bool,
-        visit: &mut VisitKey<'_, (Stored, usize)>,
-    ) -> Result<(), StoreError> {
-        self.scan_heads(shard, interval, at, reverse, &mut |key, version, _| {
-            visit(
-                key.into(),
-                version.map(|(commit_ts, head)| (commit_ts, (head.with_value(Bytes::new()), head.value_bytes()))),
-            )
-        })
-    }
-
     /// Like [`StoreSnapshot::scan_keys`], with the head of each version. The store caches the heads of large values, so
     /// later scans read only the keys that were written after `at`. Newer keys may appear, with `None`.
     pub fn scan_heads(

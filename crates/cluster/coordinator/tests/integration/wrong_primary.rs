@@ -1,6 +1,7 @@
 //! Callers that name "z", a secondary key of a transaction whose primary is "a".
 
 use drover_catalog::Version;
+use drover_fsm::{Command, DueRecords, RecordClass};
 use drover_types::{Attempt, Reason, Timestamp, TxnId, TxnPrepare, TxnRef, TxnStatus, TxnWrite, WriteKind};
 use drover_wire::CommitRequest;
 
@@ -99,8 +100,10 @@ async fn a_record_that_has_decided_a_lock_outlasts_the_holders_snapshot() {
         write(&fixture.group("z"), WriteKind::Txn(Box::new(TxnWrite::Prepare(lock)))).await.unwrap();
         assert_eq!(fixture.coordinator_value("z", fixture.now().await).await, None);
         let is_collected = |horizon| {
-            let expired = fixture.group("a").fsm().expired_txn_records(None, horizon, 10).unwrap();
-            expired.names.iter().any(|name| !name.marker)
+            let (group, mut due) = (fixture.group("a"), DueRecords::new(RecordClass::Finished));
+            assert!(due.has_page(group.fsm(), horizon), "a new list starts with a scan");
+            let removal = due.next_removal(group.fsm(), horizon).unwrap();
+            matches!(removal, Some(Command::RemoveTxnRecords(names)) if names.iter().any(|name| !name.marker))
         };
         assert_eq!([between, start_ts].map(is_collected), [false, true], "committed: {has_committed}");
     }

@@ -149,3 +149,11 @@ pub(super) fn unproven() -> Error {
                    was changed; retry, use another node, or use root's certificate and run `drover status`";
     Error::definite(Reason::Unavailable, message).with_detail(Detail::RightsUnconfirmed)
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn unconfirmed_rights_keep_the_phrase_that_the_rust_client_of_0_7_looks_for() {
+        assert!(super::unproven().message.contains("majority may be lost"));
+    }
+}

@@ -15,13 +15,6 @@ pub(super) fn check_cluster(cluster: ClusterId, requested: &str) -> Result<(), E
     Err(Error::definite(Reason::WrongCluster, message))
 }
 
-/// An interceptor that refuses any request whose metadata names another cluster, before its body is read.
-pub fn require_cluster(
-    cluster: ClusterId,
-) -> impl Fn(tonic::Request<()>) -> Result<tonic::Request<()>, Status> + Clone {
-    move |request| check_cluster_header(cluster, request.metadata().as_ref()).map(|()| request)
-}
-
 /// Refuses a request whose metadata names another cluster.
 pub(crate) fn check_cluster_header(cluster: ClusterId, headers: &HeaderMap) -> Result<(), Status> {
     static NAME: HeaderName = HeaderName::from_static(drover_wire::CLUSTER_HEADER);

@@ -53,7 +53,6 @@ pub(crate) mod watch;
 pub(crate) use call::{Call, Reply, respond};
 pub use cluster::ClusterService;
 pub(crate) use cluster::membership::{groups as read_groups, read_audit};
-pub use cluster_id::require_cluster;
 pub(crate) use command::invalid;
 pub use compat::CompatService;
 pub(crate) use compat::software_version;

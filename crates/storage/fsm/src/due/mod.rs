@@ -165,7 +165,7 @@ impl DueRecords {
             *list = self.class.new_list();
         }
         let (from, mut page) = (self.resume.clone(), Vec::new());
-        self.resume = fsm.each_record(from.as_ref(), PAGE_RECORDS as u64, &mut |row, _| {
+        self.resume = fsm.each_record(from.as_ref(), PAGE_RECORDS as u64, &mut |row| {
             self.reads += 1;
             match classify(&row)? {
                 (class, _) if class != self.class => {}
@@ -178,7 +178,7 @@ impl DueRecords {
     }
 }
 
-pub(crate) fn txn_id(name: &[u8]) -> Result<TxnId, ApplyError> {
+fn txn_id(name: &[u8]) -> Result<TxnId, ApplyError> {
     name.try_into().map(TxnId).map_err(|_| ApplyError::Corrupt {
         what: "name of a transaction record",
         why: format!("it has {} bytes", name.len()),

@@ -1,20 +1,15 @@
-//! Lookups that a leader makes before proposing: range delete bounds, fences, locks and expired records.
+//! Lookups that a leader makes before proposing: range delete bounds, fences, locks and records.
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use drover_guards::{self as guards, Guard};
 use drover_mvcc::{RecordKind, RecordPosition, RecordRow};
 use drover_types::{CatalogVersion, End, Interval, LogicalKey, Mutation, Timestamp, TxnCommit, TxnRef, WriteKind};
 
 use super::page::value_bytes;
 use super::{Admitted, MAX_LISTED_KEY_BYTES};
 use crate::ApplyError;
-use crate::codec::entry::{RecordName, TxnRecordName};
 use crate::codec::lock::Lock;
-use crate::codec::outcome::OutcomeRecord;
-use crate::codec::txn::{TxnMarker, TxnRecord, TxnState};
-use crate::due::txn_id;
 use crate::error::ReadError;
 use crate::gate::conditions::{self, live};
 use crate::gate::fence::{self, Class};
@@ -41,15 +36,6 @@ pub struct Bounded {
     pub resume: Option<Bytes>,
 }
 
-/// A page of idempotency records that may be removed.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ExpiredRecords {
-    /// The record names, in key order.
-    pub names: Vec<RecordName>,
-    /// The position to resume from, or `None` if the scan is complete.
-    pub resume: Option<RecordPosition>,
-}
-
 /// A committed transaction that may have unresolved locks in other groups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnfinishedTxn {
@@ -63,17 +49,6 @@ pub struct UnfinishedTxn {
     pub primary: Bytes,
     /// Keys whose locks may still be unresolved.
     pub remote: Vec<Bytes>,
-}
-
-/// A page of expired transaction records.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ExpiredTxnRecords {
-    /// The records and markers that may be removed, in key order.
-    pub names: Vec<TxnRecordName>,
-    /// Transactions whose locks must be resolved before their records can be removed.
-    pub unsettled: Vec<UnfinishedTxn>,
-    /// The position to resume from, or `None` if the scan is complete.
-    pub resume: Option<RecordPosition>,
 }
 
 impl FsmHandle {
@@ -190,87 +165,14 @@ impl FsmHandle {
         Ok(())
     }
 
-    /// Scans up to `max_scanned` records (at least 1), starting at `from` or at the first record. Returns the
-    /// idempotency records whose `not_after` is at or below `horizon`.
-    ///
-    /// # Errors
-    /// If the store fails or a record cannot be read.
-    pub fn expired_records(
-        &self,
-        from: Option<&RecordPosition>,
-        horizon: Timestamp,
-        max_scanned: u64,
-    ) -> Result<ExpiredRecords, ReadError> {
-        // Apply removes only the records named here, so disabling the guard must disable this filter too.
-        let horizon = if guards::on(Guard::RecordsKept) { horizon } else { Timestamp::MAX };
-        let mut names = Vec::new();
-        let resume = self.each_record(from, max_scanned, &mut |row, pinned| {
-            if row.kind == RecordKind::Idempotency && !pinned && OutcomeRecord::decode(row.value)?.not_after <= horizon
-            {
-                names.push(RecordName { route_key: row.route_key, idempotency_key: row.name });
-            }
-            Ok(())
-        })?;
-        Ok(ExpiredRecords { names, resume })
-    }
-
-    /// Like [`FsmHandle::expired_records`], for the records and markers of transactions that started at or below
-    /// `horizon`.
-    ///
-    /// # Errors
-    /// If the store fails or a record cannot be read.
-    pub fn expired_txn_records(
-        &self,
-        from: Option<&RecordPosition>,
-        horizon: Timestamp,
-        max_scanned: u64,
-    ) -> Result<ExpiredTxnRecords, ReadError> {
-        // This filter is part of the guard, as in `expired_records`.
-        let are_kept = guards::on(Guard::TxnRecordsKept);
-        let horizon = if are_kept { horizon } else { Timestamp::MAX };
-        let mut found = ExpiredTxnRecords::default();
-        let resume = self.each_record(from, max_scanned, &mut |row, pinned| {
-            let id = || txn_id(&row.name);
-            let marker = row.kind == RecordKind::TxnMarker;
-            match row.kind {
-                RecordKind::Idempotency => {}
-                RecordKind::TxnMarker => {
-                    if !pinned && TxnMarker::decode(row.value.clone())?.start_ts <= horizon {
-                        found.names.push(TxnRecordName { id: id()?, route_key: row.route_key, marker });
-                    }
-                }
-                RecordKind::TxnOutcome => match TxnRecord::decode_kept(row.value.clone())? {
-                    (record, _) if record.start_ts > horizon => {}
-                    (TxnRecord { start_ts, state: TxnState::Committed { attempt, commit_ts, remote, .. } }, _)
-                        if !remote.is_empty() && are_kept =>
-                    {
-                        let txn = TxnRef { id: id()?, attempt };
-                        found.unsettled.push(UnfinishedTxn {
-                            txn,
-                            start_ts,
-                            commit_ts,
-                            primary: row.route_key,
-                            remote,
-                        });
-                    }
-                    (_, kept_until) if pinned || kept_until > horizon => {}
-                    _ => found.names.push(TxnRecordName { id: id()?, route_key: row.route_key, marker }),
-                },
-            }
-            Ok(())
-        })?;
-        Ok(ExpiredTxnRecords { resume, ..found })
-    }
-
     /// Visits records starting at `from` or at the first record, and returns the position to resume from if more
     /// remain. Stops after `max_scanned` records (at least 1) or once their names reach [`MAX_LISTED_KEY_BYTES`], even
-    /// within one route key. `visit` also receives whether a move has pinned the record, in which case it must not be
-    /// removed.
+    /// within one route key.
     pub(crate) fn each_record(
         &self,
         from: Option<&RecordPosition>,
         max_scanned: u64,
-        visit: &mut dyn FnMut(RecordRow, bool) -> Result<(), ApplyError>,
+        visit: &mut dyn FnMut(RecordRow) -> Result<(), ApplyError>,
     ) -> Result<Option<RecordPosition>, ReadError> {
         let view = self.view();
         let rest = match from {
@@ -282,7 +184,6 @@ impl FsmHandle {
         let (mut resume, mut result, mut scanned, mut key_bytes) = (None, Ok(()), 0, 0);
         for owned in &view.state.owned {
             let Some(part) = owned.interval.intersection(&rest) else { continue };
-            let pinned = view.state.moves.is_pinned(&owned.interval);
             let from = from.filter(|from| part.contains(&from.route_key));
             view.snapshot.scan_records(owned.shard, &part, from, &mut |row| {
                 if scanned >= max_scanned.max(1) || key_bytes >= MAX_LISTED_KEY_BYTES {
@@ -295,7 +196,7 @@ impl FsmHandle {
                     // An outcome may list all the keys of its transaction.
                     key_bytes += row.value.len();
                 }
-                result = visit(row, pinned);
+                result = visit(row);
                 if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             })?;
             result.map_err(ReadError::from)?;

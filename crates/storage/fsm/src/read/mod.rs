@@ -29,7 +29,7 @@ use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_mvcc::Stored;
 use drover_types::{CatalogVersion, Error, Interval, LogicalKey, Reason, Timestamp, Versioned};
-pub use maintenance::{Bounded, DeleteBounds, ExpiredRecords, ExpiredTxnRecords, UnfinishedTxn};
+pub use maintenance::{Bounded, DeleteBounds, UnfinishedTxn};
 pub use moving::{MoveView, RangeLocks};
 pub use page::{PAGE_BYTES, SCAN_BUDGET_BYTES, SCAN_BUDGET_ROWS};
 pub use point::{At, ReadOutcome, VERSION_BYTES};

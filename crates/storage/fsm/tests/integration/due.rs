@@ -51,6 +51,23 @@ async fn under_steady_writes_each_record_is_named_when_it_is_due_and_none_is_rea
     assert_eq!(next.reads(), 2 * 59);
 }
 
+/// One log entry removes all records of a page, and that entry must fit in one message.
+#[tokio::test(flavor = "multi_thread")]
+async fn records_under_one_long_key_are_removed_in_small_pages() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+    let long = "k".repeat(60_000);
+    let writes = (0..40).map(|n| once(10 + n, put(&long, ""), &format!("id{n}"), 50));
+    machine.command(Command::Write(writes.collect())).await;
+    let (mut due, mut listed) = (DueRecords::new(RecordClass::Idempotency), 0);
+    while due.has_page(&machine.handle, ts(100)) {
+        let Some(Command::RemoveRecords(names)) = due.next_removal(&machine.handle, ts(100)).unwrap() else { continue };
+        assert!(names.len() * long.len() < 2 << 20, "{} names in one page", names.len());
+        listed += names.len();
+    }
+    assert_eq!(listed, 40);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_record_that_falls_due_during_a_move_is_named_when_the_move_is_abandoned() {
     let dir = tempfile::tempdir().unwrap();

@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 use drover_fsm::{
-    At, Bounded, Command, DeleteBounds, ReadError, ReadOutcome, RecordName, RecordPosition, SCAN_BUDGET_ROWS,
-    VERSION_BYTES, ValidationLimits,
+    At, Bounded, Command, DeleteBounds, ReadError, ReadOutcome, SCAN_BUDGET_ROWS, VERSION_BYTES, ValidationLimits,
 };
 use drover_types::{
     CatalogVersion, End, Interval, Limits, Reason, RefreshRequest, Refusal, ScanCursor, ScanLimits, ScanPage,
@@ -302,54 +301,6 @@ async fn a_range_delete_is_truncated_at_its_bounds() {
     for (got, expect) in table {
         assert_eq!(got, expect);
     }
-}
-
-#[tokio::test]
-async fn expired_records_are_listed_up_to_a_limit() {
-    let (_dir, machine) = filled(vec![
-        once(10, put("k", ""), "b", 100),
-        once(11, put("k", ""), "a", 101),
-        once(12, put("n", ""), "c", 50),
-        once(13, settle("n"), "d", 100),
-    ])
-    .await;
-    let list = |from: Option<&RecordPosition>, horizon, scanned| {
-        machine.handle.expired_records(from, ts(horizon), scanned).unwrap()
-    };
-    let name = |route, id| RecordName { route_key: key(route), idempotency_key: key(id) };
-    let all = list(None, 100, 9);
-    assert_eq!((all.names, all.resume), (vec![name("k", "b"), name("n", "c"), name("n", "d")], None));
-    // A truncated scan returns a resume position, even in the middle of a route key.
-    let (mut seen, mut from, mut pages) = (Vec::new(), None, 0);
-    loop {
-        let part = list(from.as_ref(), 100, 1);
-        seen.extend(part.names);
-        (from, pages) = (part.resume, pages + 1);
-        if from.is_none() {
-            break;
-        }
-    }
-    assert_eq!((seen, pages), (vec![name("k", "b"), name("n", "c"), name("n", "d")], 4));
-    assert_eq!(list(None, 49, 9).names, []);
-}
-
-/// One log entry removes all records of a page, and that entry must fit in one message.
-#[tokio::test]
-async fn records_with_long_keys_are_listed_in_small_pages() {
-    const KEY_BYTES: usize = 60_000;
-    let long = |n: usize| format!("k{n:0KEY_BYTES$}");
-    let (_dir, machine) = filled((0..40).map(|n| once(10 + n as u64, put(&long(n), ""), "id", 50)).collect()).await;
-    let (mut names, mut from) = (0, None);
-    loop {
-        let part = machine.handle.expired_records(from.as_ref(), ts(100), 1_000).unwrap();
-        assert!(part.names.len() * KEY_BYTES < 2 << 20, "{} names in one page", part.names.len());
-        names += part.names.len();
-        from = part.resume;
-        if from.is_none() {
-            break;
-        }
-    }
-    assert_eq!(names, 40);
 }
 
 proptest! {

@@ -1,7 +1,5 @@
 //! Tests the replies and effects of transaction steps on a real store.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use drover_fsm::{Command, TxnRecordName, txn_fingerprint};
 use drover_mvcc::Stored;
@@ -362,35 +360,6 @@ fn a_step_that_was_admitted_in_another_term_does_nothing() {
         }
     }
     assert_eq!((locks(&replica), newest(&replica, "b"), newest(&replica, "k")), (1, None, None));
-}
-
-#[test]
-fn records_under_one_key_are_removed_in_bounded_batches() {
-    let dir = tempfile::tempdir().unwrap();
-    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let mut machine = runtime.block_on(Machine::bootstrapped(&env(), &dir.path().join("group")));
-    // Every transaction writes the same key first, so all outcome records are stored under it.
-    let commits = (0..25u8).map(|id| {
-        let (at, mutations) = (20 + u64::from(id), puts(&[("hot", "1")]));
-        step(at, commit(txn(id, 1), 10 + u64::from(id), mutations, reads(&[], &[])))
-    });
-    runtime.block_on(machine.command(Command::Write(commits.collect())));
-    runtime.block_on(machine.command(Command::AdvanceTxnHorizon(ts(50))));
-    let (mut from, mut sizes, mut gone) = (None, Vec::new(), BTreeSet::new());
-    loop {
-        let found = machine.handle.expired_txn_records(from.as_ref(), ts(50), 10).unwrap();
-        sizes.push(found.names.len());
-        gone.extend(found.names.iter().map(|name| name.id));
-        // Remove each page before scanning the next.
-        runtime.block_on(machine.command(Command::RemoveTxnRecords(found.names)));
-        from = found.resume;
-        if from.is_none() {
-            break;
-        }
-    }
-    assert_eq!((sizes, gone.len()), (vec![10, 10, 5], 25));
-    let left = machine.handle.expired_txn_records(None, ts(50), 10).unwrap();
-    assert_eq!((left.names, left.resume), (vec![], None));
 }
 
 /// Hazard H41.
