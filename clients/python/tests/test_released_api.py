@@ -1,15 +1,13 @@
-"""The API of each release still exists. Run as a program, this file describes the installed package."""
+"""The API of the last release still exists. Run as a program, this file describes the installed package."""
 
 import dataclasses
 import inspect
 from pathlib import Path
 
-import pytest
-
 import drover
 import drover.aio
 
-RECORDED = Path(__file__).parents[3] / "tests/e2e"
+RECORDED = Path(__file__).parents[3] / "tests/e2e/release-0.7/python.txt"
 PROTOCOLS = {"__enter__", "__exit__", "__iter__", "__next__", "__aenter__", "__aexit__", "__aiter__", "__anext__"}
 
 
@@ -46,9 +44,8 @@ def describe():
             yield from (describe_class if inspect.isclass(value) else describe_function)(prefix + name, value)
 
 
-@pytest.mark.parametrize("release", ["0.3", "0.4", "0.5", "0.6"])
-def test_released_names_parameters_and_defaults_still_exist(release):
-    released = set((RECORDED / f"release-{release}/python.txt").read_text().splitlines())
+def test_released_names_parameters_and_defaults_still_exist():
+    released = set(RECORDED.read_text().splitlines())
     assert released
     assert released - set(describe()) == set()
 

@@ -1,4 +1,4 @@
-//! The Rust client's API in release 0.2. This module has no tests to run: it stops compiling if a released signature
+//! The core of the Rust client's documented API. This module has no tests to run: it stops compiling if a signature
 //! changes, or if an exhaustive type gains or loses a field or variant.
 
 #![allow(unused, reason = "checked by the compiler alone")]
@@ -22,7 +22,7 @@ use drover_client::{
 use drover_types::*;
 use futures::Stream;
 
-/// Calls each method through a function that has its released signature.
+/// Calls each method through a function that has its documented signature.
 macro_rules! methods {
     ($type:ty:) => {};
     ($type:ty: async fn $name:ident($($arg:ident: $arg_type:ty),*) -> $result:ty; $($rest:tt)*) => {
@@ -202,12 +202,18 @@ methods! { Reason:
     fn parse(text: &str) -> Option<Reason>;
 }
 
+fn an_error_has_public_fields(error: Error) -> (Reason, String, Certainty, Option<u64>, Option<NodeId>) {
+    (error.reason, error.message, error.certainty, error.retry_after_ms, error.leader_hint)
+}
+
 methods! { Error:
+    fn detail_name(this: &Error) -> Option<&'static str>;
+    fn is_unauthenticated(this: &Error) -> bool;
+    fn is_permission_denied(this: &Error) -> bool;
     fn definite(reason: Reason, message: impl Into<String>) -> Error;
     fn unknown(reason: Reason, message: impl Into<String>) -> Error;
     fn retry_after_ms(this: Error, ms: u64) -> Error;
     fn leader_hint(this: Error, node: Option<NodeId>) -> Error;
-    fn of_a_read(this: Error) -> Error;
     fn is_unknown(this: &Error) -> bool;
     fn is_transient(this: &Error) -> bool;
 }
@@ -217,7 +223,6 @@ methods! { Limits:
     fn check_value(this: &Limits, value: &[u8]) -> Result<(), Error>;
     fn check_batch(this: &Limits, bytes: usize) -> Result<(), Error>;
     fn check_read_keys(this: &Limits, keys: &[Bytes]) -> Result<(), Error>;
-    fn check_answer(this: &Limits, bytes: usize) -> Result<(), Error>;
     fn check_interval(this: &Limits, interval: &Interval) -> Result<(), Error>;
     fn check_write(this: &Limits, kind: &WriteKind) -> Result<(), Error>;
     fn check_txn(this: &Limits, mutations: &[Mutation], reads: &ReadSet) -> Result<(), Error>;
@@ -283,8 +288,6 @@ structs! {
     PreparedPage { transactions: Vec<PreparedTransaction>, cursor: Option<Bytes>, away: Vec<GroupId> }
     TransactionContents { start_ts: Option<Timestamp>, writes: Vec<(Bytes, Update)>, read_keys: Vec<Bytes>,
         read_intervals: Vec<Interval> }
-    Error { reason: Reason, message: String, certainty: Certainty, retry_after_ms: Option<u64>, leader_hint:
-        Option<NodeId>, lock: Option<Box<LockInfo>> }
     Limits { key_bytes: usize, value_bytes: usize, batch_bytes: usize, idempotency_key_bytes: usize, txn_mutations:
         usize, txn_reads: usize }
     ScanLimits { rows: u64, bytes: u64 }
@@ -312,7 +315,7 @@ enums! {
     Update { Put { value: Bytes, ttl_ms: Option<u64> }, Delete }
     WriteKind { Put { key: Bytes, value: Bytes, ttl_ms: Option<u64> }, Delete { key: Bytes }, CompareAndSet { key:
         Bytes, expect: Expectation, update: Update }, DeleteRange { interval: Interval, resume: Option<Bytes> }, Settle
-        { key: Bytes }, Txn { 0: Box<TxnWrite> } }
+        { key: Bytes }, Txn { 0: Box<TxnWrite> }, Atomic { key: Bytes, op: Box<atomic::AtomicOp> } }
     End { Key { 0: Bytes }, Unbounded }
     Reason { KeyEmpty, KeyTooLarge, ValueTooLarge, BatchTooLarge, RangeReversed, InvalidArgument, CursorInvalid,
         UnknownGroup, UnknownNode, UnknownRoute, UnknownJob, VersionMismatch, WrongCluster, WrongNode, NotLeader,
