@@ -96,7 +96,7 @@ pub(super) fn route_delta_seeds() -> Vec<Vec<u8>> {
     vec![drover_wire::encode_route_delta(&sample_delta()).encode_to_vec()]
 }
 
-pub(super) fn sample_delta() -> RouteDelta {
+fn sample_delta() -> RouteDelta {
     RouteDelta { version: CatalogVersion(2), removed: vec![RouteId(9)], upserted: vec![sample_route()] }
 }
 

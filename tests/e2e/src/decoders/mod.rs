@@ -2,6 +2,7 @@
 
 mod catalog;
 mod etcd;
+mod golden;
 mod link;
 mod moving;
 mod scrub;
@@ -550,12 +551,6 @@ fn cursor_seeds() -> Vec<Vec<u8>> {
     vec![cursor("k").encode().to_vec(), cursor("key\0").encode().to_vec()]
 }
 
-/// Returns an error in its wire form: a google.rpc.Status with an ErrorInfo.
-fn error_bytes() -> Bytes {
-    let error = drover_wire::status_bytes_to_error(&Bytes::new());
-    drover_wire::error_to_status_bytes(&error)
-}
-
 fn session_request(bytes: &[u8]) -> bool {
     let Ok(request) = v1::SessionRequest::decode(bytes) else { return false };
     request.calls.into_iter().all(|call| match Request::try_from(call) {
@@ -572,48 +567,8 @@ fn session_request(bytes: &[u8]) -> bool {
 }
 
 fn session_request_seeds() -> Vec<Vec<u8>> {
-    use v1::session_call::Call;
-    let options = Some(v1::Options { idempotency_key: "id".into(), not_after: 1 << 40, ..v1::Options::default() });
-    let range = Some(v1::KeyRange { start: "a".into(), end: Some("b".into()) });
-    let mutation = |key: &'static str, update| v1::Mutation { key: key.into(), update: Some(update) };
-    let put = mutation("k", v1::mutation::Update::Put(v1::PutUpdate { value: "v".into(), ttl_ms: 6 }));
-    let delete = mutation("l", v1::mutation::Update::Delete(v1::DeleteUpdate {}));
-    let calls = [
-        Call::Get(v1::GetRequest { key: "k".into(), options: None }),
-        Call::BatchGet(v1::BatchGetRequest { keys: vec!["a".into(), "b".into()], options: None }),
-        Call::Put(v1::PutRequest { key: "k".into(), value: "v".into(), ttl_ms: 3, options: options.clone() }),
-        Call::Delete(v1::DeleteRequest { key: "k".into(), options: options.clone() }),
-        Call::CompareAndSet(v1::CompareAndSetRequest {
-            key: "k".into(),
-            expect: Some(v1::Expectation { expect: Some(v1::expectation::Expect::CommitTs(4)) }),
-            update: Some(v1::compare_and_set_request::Update::Delete(v1::DeleteUpdate {})),
-            options: options.clone(),
-        }),
-        Call::Increment(v1::IncrementRequest { key: "k".into(), options: options.clone(), ..Default::default() }),
-        Call::Append(v1::AppendValueRequest { key: "k".into(), options: options.clone(), ..Default::default() }),
-        Call::Swap(v1::SwapRequest { key: "k".into(), options: options.clone(), ..Default::default() }),
-        Call::Scan(v1::ScanRequest { range: range.clone(), cursor: "c".into(), ..v1::ScanRequest::default() }),
-        Call::DeleteRange(v1::DeleteRangeRequest {
-            range: range.clone(),
-            cursor: Bytes::new(),
-            options: options.clone(),
-        }),
-        Call::LatestCommitTs(v1::LatestCommitTsRequest { key: "k".into(), options: None }),
-        Call::Commit(v1::TxnCommitRequest {
-            txn_id: txn_id(),
-            attempt: 1,
-            start_ts: 5,
-            mutations: vec![put, delete],
-            read_keys: vec!["r".into()],
-            read_ranges: range.into_iter().collect(),
-            timeout_ms: 50,
-            keyspace_id: 0,
-        }),
-        Call::Settle(v1::SettleRequest { key: "k".into(), options, ..Default::default() }),
-    ];
-    let requests =
-        calls.into_iter().map(|call| v1::SessionRequest { calls: vec![v1::SessionCall { id: 1, call: Some(call) }] });
-    requests.map(|request| request.encode_to_vec()).collect()
+    let requests = golden::messages("SessionCall").map(|call| v1::SessionRequest { calls: vec![call] });
+    golden::accepted(requests.chain(golden::messages("SessionRequest")), session_request)
 }
 
 /// Decodes a session response as a client does.
@@ -642,23 +597,8 @@ fn round_trips(version: v1::Version) -> bool {
 }
 
 fn session_response_seeds() -> Vec<Vec<u8>> {
-    use v1::session_answer::Answer;
-    let version = Some(v1::Version { value: "v".into(), commit_ts: 300, expire_at: 400 });
-    let entry = v1::KeyValue { key: "k".into(), version: version.clone() };
-    let answers = [
-        Answer::Error(error_bytes()),
-        Answer::Get(v1::GetResponse { version: version.clone(), read_ts: 7 }),
-        Answer::BatchGet(v1::BatchGetResponse {
-            versions: vec![v1::MaybeVersion { version: version.clone() }],
-            read_ts: 7,
-        }),
-        Answer::Put(v1::PutResponse { commit_ts: 300 }),
-        Answer::CompareAndSet(v1::CompareAndSetResponse { succeeded: false, commit_ts: 0, current: version }),
-        Answer::Scan(v1::ScanResponse { entries: vec![entry], count: 1, cursor: "c".into(), read_ts: 7 }),
-    ];
-    let wrap = |answer| v1::SessionAnswer { id: 1, leader_hint: 2, answer: Some(answer) };
-    let responses = answers.map(|answer| v1::SessionResponse { answers: vec![wrap(answer)] });
-    responses.iter().map(Message::encode_to_vec).collect()
+    let responses = golden::messages("SessionAnswer").map(|answer| v1::SessionResponse { answers: vec![answer] });
+    golden::accepted(responses.chain(golden::messages("SessionResponse")), session_response)
 }
 
 fn identity(bytes: &[u8]) -> bool {

@@ -1,55 +1,85 @@
-//! Golden bytes for every message that clients and nodes of different versions exchange.
+//! Golden bytes of the messages that clients and nodes of different versions exchange.
 //!
 //! `golden.txt` has one `Message/variant: bytes` line per case. Never change a line. Remove one only when no supported
-//! version sends that message.
+//! version sends that message. A new line is needed only for what a hand-written codec encodes, because
+//! `last_release.rs` checks the generated types.
 
 use std::collections::BTreeMap;
 
+use drover_wire::proto::v1;
+use prost::Message;
+
 use crate::cases::{Case, all};
 
-/// The names and bytes in `golden.txt`, in file order.
-fn golden() -> Vec<(String, Vec<u8>)> {
-    let lines = include_str!("golden.txt").lines();
-    lines
-        .map(|line| {
-            let (name, digits) = line.split_once(": ").unwrap_or((line.trim_end_matches(':'), ""));
-            let pairs = digits.as_bytes().chunks(2).map(|pair| std::str::from_utf8(pair).unwrap());
-            (name.to_owned(), pairs.map(|pair| u8::from_str_radix(pair, 16).unwrap()).collect())
-        })
-        .collect()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+fn golden() -> BTreeMap<&'static str, Vec<u8>> {
+    let lines = include_str!("golden.txt").lines().map(|line| line.split_once(':').unwrap());
+    lines.map(|(name, digits)| (name, hex::decode(digits.trim()).unwrap())).collect()
 }
 
 #[test]
-fn every_message_encodes_to_its_golden_bytes() {
-    let golden: BTreeMap<String, Vec<u8>> = golden().into_iter().collect();
-    let mut wrong = String::new();
-    for Case { name, bytes, .. } in all() {
+fn the_codecs_write_and_read_their_golden_bytes() {
+    let (golden, mut wrong) = (golden(), String::new());
+    for Case { name, bytes, read } in all() {
         if golden.get(name) != Some(&bytes) {
-            wrong += &format!("{name}: {}\n", hex(&bytes));
+            wrong += &format!("{name}: {}\n", hex::encode(&bytes));
         }
+        read(&bytes);
     }
     assert!(wrong.is_empty(), "these encodings differ from golden.txt:\n{wrong}");
 }
 
+/// Decoding drops unknown fields, so a field that was removed or renumbered changes the bytes.
 #[test]
-fn golden_bytes_decode_to_the_expected_messages() {
-    let cases: BTreeMap<&str, Case> = all().into_iter().map(|case| (case.name, case)).collect();
+fn every_golden_message_decodes_and_encodes_to_the_same_bytes() {
     for (name, bytes) in golden() {
-        let case = cases.get(name.as_str()).unwrap_or_else(|| panic!("{name} is in golden.txt and has no case"));
-        (case.read)(&bytes);
+        assert_eq!(encode_again(name.split('/').next().unwrap(), &bytes), bytes, "{name}");
     }
 }
 
-#[test]
-fn golden_bytes_cover_every_field_and_enum_value() {
-    let mut seen = crate::coverage::Seen::default();
-    for (name, bytes) in golden() {
-        seen.walk(name.split('/').next().unwrap(), &bytes);
-    }
-    let missing = seen.missing();
-    assert!(missing.is_empty(), "no golden case covers {missing:#?}");
+macro_rules! messages {
+    ($($message:ident)*) => {
+        fn encode_again(message: &str, bytes: &[u8]) -> Vec<u8> {
+            match message {
+                $(stringify!($message) => v1::$message::decode(bytes).unwrap().encode_to_vec(),)*
+                _ => panic!("add {message} to the list in golden.rs"),
+            }
+        }
+    };
+}
+
+messages! {
+    AccessChanged AddReplicaRequest AddReplicaResponse AdjustSplitJobRequest AdoptKeyspaceRequest AdvanceMergeRequest
+    AdvanceMergeResponse AskPortRequest AskPortResponse AttachKeyspaceRequest BackupSecret BackupsChanged BalanceChange
+    BalancePlan BalancePolicy ChangeGroupRequest ChangeRoleRequest ChangeSplitJobRequest ChangeSplitJobResponse
+    ChangeStandbyRequest ChangeUserRequest ChangesRequest ChangesResponse ClusterHistory CollectDiagnosticsRequest
+    CollectDiagnosticsResponse CompareDigestsRequest CompareDigestsResponse CompatRequest CompatResponse
+    CreateAccessKeyResponse CreateGroupRequest CreateGroupResponse CreateKeyspaceRequest CreateServedKeyspaceRequest
+    CreateTokenRequest CreateTokenResponse DecommissionNodeRequest DetachKeyspaceRequest DrainNodeRequest
+    DrainNodeResponse DropKeyspaceRequest ExplainRequest Explanation ExportRangeVersionsRequest
+    ExportRangeVersionsResponse ExtendTokenRequest GetHistoryRequest GetIntersectingRoutesRequest
+    GetIntersectingRoutesResponse GetKeyspaceRequest GetKeyspacesStatusRequest GetNodeStatusRequest
+    GetNodeStatusResponse GetPlanRequest GetPolicyRequest GetRouteOwnershipRequest GetRouteOwnershipResponse
+    GetSplitJobRequest GetStartStateRequest GetStartStateResponse GetStatusRequest GetStatusResponse Grant GroupInfo
+    GroupRequest GroupResponse HandshakeRequest HandshakeResponse Hold IdentifyRequest ImportRangeVersionsRequest
+    ImportRangeVersionsResponse ImportTokensRequest InitClusterRequest InitClusterResponse InstallSnapshotRequest
+    InstallSnapshotResponse Keyspace KeyspaceBootstrap KeyspacesStatus LastBackup LeaveResponse LinkFrame
+    ListAccessRequest ListAccessResponse ListAuditEventsRequest ListAuditEventsResponse ListClientsRequest
+    ListClientsResponse ListGroupsRequest ListGroupsResponse ListHoldsRequest ListHoldsResponse ListLastBackupsRequest
+    ListLastBackupsResponse ListNodesRequest ListNodesResponse ListObjectsRequest ListObjectsResponse
+    ListPreparedRequest ListPreparedResponse ListRoutesRequest ListRoutesResponse ListSlowRequest ListSlowResponse
+    ListSplitJobsRequest ListSplitJobsResponse ListTokensRequest ListTokensResponse MergeMove MergePlan MoveFacts
+    MovePlan Mutation NodeResources NodeRoom NodeStatus ObjectHistoryRequest ObjectHistoryResponse OfferSnapshotRequest
+    OfferSnapshotResponse Options PlanMergeRequest PreparedTxn ReadObjectRequest ReadObjectResponse ReadTableRequest
+    ReadTableResponse RecordBackupRequest RecordDescentRequest RegisterNodeRequest RegisterNodeResponse RegisteredNode
+    ReleaseHoldRequest ReleaseHoldResponse RemoveNodeRequest RemoveNodeResponse RemoveReplicasRequest
+    RemoveReplicasResponse RenewHoldRequest RenewHoldResponse ReplicaStatus ReserveRequest ReserveResponse
+    RetireRepositoryRequest RevertObjectsRequest RevertObjectsResponse RevokeTokenRequest Route RouteDelta RouteEvent
+    RouteSnapshotPart RouteStatistics SendSnapshotResponse Served SessionAnswer SessionCall SessionRequest
+    SessionResponse SetHoldRequest SetKeyspaceHistoryRequest SetKeyspaceLegacyRequest SetKeyspacePolicyRequest
+    SetKeyspaceQuotaRequest SetPolicyRequest SetWritesRequest SettleRequest SnapshotChunk SplitJob SplitJobStatus
+    SplitRangeRequest SplitRangeResponse Standby StandbyProgress StartSplitMigrationRequest StartSplitMigrationResponse
+    Topology TrafficSample TransferLeaderRequest TransferLeaderResponse TxnAbortRequest TxnBeginRequest TxnBeginResponse
+    TxnCommitRequest TxnCommitResponse TxnHeartbeatRequest TxnResolveRequest TxnState TxnStatusRequest WatchCreate
+    WatchRequest WatchResponse WatchRoutesRequest WatchSplitJobRequest WatchTopologyRequest WhoAmIResponse
+    WriteTableRequest WriteTableResponse
 }

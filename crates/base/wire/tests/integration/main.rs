@@ -3,5 +3,5 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "test helpers may panic and print")]
 
 mod cases;
-mod coverage;
 mod golden;
+mod last_release;

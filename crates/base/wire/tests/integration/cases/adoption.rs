@@ -6,7 +6,7 @@ use drover_types::{
     ScanLimits, ScanRequest, Summary, Timestamp,
 };
 use drover_wire::proto::v1::RouteSnapshotPart;
-use drover_wire::{CatalogPart, GroupOp, GroupReply, Released, decode_keyspaces, encode_keyspaces};
+use drover_wire::{CatalogPart, GroupOp, GroupReply, decode_keyspaces, encode_keyspaces};
 
 use super::group::{answer, call};
 use super::{Case, case};
@@ -24,14 +24,11 @@ pub fn cases() -> Vec<Case> {
         read_ts: ts(5),
         reverse: true,
         keys_only: true,
+        prefixes_only: false,
         count_only: false,
         limits: ScanLimits::default(),
     };
-    let prefixes = drover_types::ScanRequest { keys_only: false, prefixes_only: true, ..scan.clone().into_node() };
-    let mut scan_prefixes = read(ReadOp::Scan(scan.clone())).into_node();
-    if let drover_wire::GroupOp::Read { op, .. } = &mut scan_prefixes {
-        *op = drover_types::ReadOp::Scan(prefixes);
-    }
+    let prefixes = ScanRequest { keys_only: false, prefixes_only: true, ..scan.clone() };
     let idempotency = Idempotency { key: "i".into(), not_after: ts(9) };
     let summary = ReadReply::Summary { value: 3, cursor: Some(ChangesCursor::new("k", ts(4))) };
 
@@ -51,7 +48,7 @@ pub fn cases() -> Vec<Case> {
         call("GroupRequest/purge", step(KeyspaceStep::Purge(range()))),
         call("GroupRequest/primary_get", read(ReadOp::PrimaryGet { keys: vec!["k".into()], read_ts: ts(5) })),
         call("GroupRequest/primary_scan", read(ReadOp::PrimaryScan(scan))),
-        super::key_roles::call("GroupRequest/scan_heads", scan_prefixes),
+        call("GroupRequest/scan_heads", read(ReadOp::Scan(prefixes))),
         call("GroupRequest/has_outcome", read(ReadOp::HasOutcome { key: "k".into(), idempotency })),
         call("GroupRequest/export", read(ReadOp::Export(query()))),
         call("GroupRequest/checksum", summarize(Summary::Checksum { prefix_bytes: 0 })),

@@ -8,13 +8,12 @@ use drover_types::{
 };
 use drover_wire::proto::v1;
 use drover_wire::{
-    CatalogPart, DryRunCatalog, DryRunReply, GroupCall, GroupDigest, GroupOp, GroupReply, OwnershipFacts, RangeFacts,
-    decode_group_request, decode_group_response, encode_group_request, encode_group_response,
+    CatalogPart, GroupCall, GroupDigest, GroupOp, GroupReply, OwnershipFacts, RangeFacts, decode_group_request,
+    decode_group_response, encode_group_request, encode_group_response,
 };
 use prost::Message;
 
-use super::distribution::delta;
-use super::{Case, case};
+use super::Case;
 
 fn ts(raw: u64) -> Timestamp {
     Timestamp::from_raw(raw)
@@ -47,7 +46,7 @@ pub fn answer(name: &'static str, answer: Result<GroupReply, Error>) -> Case {
 }
 
 pub fn cases() -> Vec<Case> {
-    [writes(), reads(), others(), written(), read(), other_replies(), framed()].into_iter().flatten().collect()
+    [writes(), reads(), others(), written(), read(), other_replies()].into_iter().flatten().collect()
 }
 
 fn write(kind: WriteKind) -> GroupOp {
@@ -92,6 +91,7 @@ fn reads() -> Vec<Case> {
         read_ts: ts(7),
         reverse: true,
         keys_only: true,
+        prefixes_only: false,
         count_only: true,
         limits: ScanLimits { rows: 3, bytes: 4 },
     };
@@ -126,7 +126,7 @@ fn others() -> Vec<Case> {
             GroupOp::SlowWriters { job, epoch, bytes_per_second: 300, duration_ms: 301 }
         }),
         call("GroupRequest/catalog_jobs", rows(CatalogPart::Jobs { newest: JobId(300) })),
-        call("GroupRequest/judge_catalog", DryRunCatalog { command: "c".into() }),
+        call("GroupRequest/judge_catalog", GroupOp::DryRunCatalog { command: "c".into() }),
         call("GroupRequest/job_progress", GroupOp::JobProgress { jobs: vec![JobId(5), JobId(300)] }),
     ]
 }
@@ -200,33 +200,7 @@ fn other_replies() -> Vec<Case> {
             "GroupResponse/range_sum",
             Ok(GroupReply::RangeSum(BaseChecksum { armed_at: 300, hash: 1 << 64 | 2, rows: 3 })),
         ),
-        answer("GroupResponse/judged", Ok(DryRunReply { reply: "r".into(), changes: true })),
+        answer("GroupResponse/judged", Ok(GroupReply::DryRun { reply: "r".into(), changes: true })),
         answer("GroupResponse/job_progress", Ok(GroupReply::JobProgress(vec![progress]))),
-    ]
-}
-
-/// Group requests and responses inside link frames.
-fn framed() -> Vec<Case> {
-    use v1::link_message::Body;
-    let link = |body| v1::LinkFrame { messages: vec![v1::LinkMessage { id: 300, body: Some(body) }] };
-    let digest = v1::group_request::Body::Digest(v1::GroupDigest { index: 300 });
-    let request = v1::GroupRequest {
-        group_id: 2,
-        timeout_ms: 8,
-        observed_version: 3,
-        pass_on: false,
-        reserve: None,
-        sender: None,
-        body: Some(digest),
-    };
-    let body = Some(v1::group_response::Body::LatestCommitTs(300));
-    let response = v1::GroupResponse { body, newer_routes: vec![delta()], lock: None, error_key: None };
-    vec![
-        case("LinkFrame/group_request", link(Body::GroupRequest(request))),
-        case("LinkFrame/group_response", link(Body::GroupResponse(response))),
-        case(
-            "GroupResponse/error_key",
-            v1::GroupResponse { error_key: Some(v1::ErrorKey { start: 1, end: 2 }), ..Default::default() },
-        ),
     ]
 }

@@ -1,26 +1,9 @@
-//! One value for each case of `golden.txt`.
+//! The messages that hand-written codecs encode, each with the value that its line in `golden.txt` stands for.
 
-mod activity;
 mod adoption;
 mod atomic;
-mod auth;
-mod balance;
-mod cluster;
-mod compat;
-mod diagnostics;
-mod distribution;
 mod group;
 mod history;
-mod init;
-mod internal;
-mod jobs;
-mod key_roles;
-mod keyspace_service;
-mod kv;
-mod merge;
-mod moving;
-mod objects;
-mod topology;
 mod txn;
 mod watch;
 
@@ -43,31 +26,7 @@ pub struct Case {
 
 /// Every case.
 pub fn all() -> Vec<Case> {
-    let files = [
-        activity::cases(),
-        adoption::cases(),
-        atomic::cases(),
-        auth::cases(),
-        balance::cases(),
-        keyspace_service::cases(),
-        kv::cases(),
-        history::cases(),
-        init::cases(),
-        internal::cases(),
-        group::cases(),
-        moving::cases(),
-        objects::cases(),
-        diagnostics::cases(),
-        distribution::cases(),
-        jobs::cases(),
-        key_roles::cases(),
-        merge::cases(),
-        topology::cases(),
-        cluster::cases(),
-        compat::cases(),
-        txn::cases(),
-        watch::cases(),
-    ];
+    let files = [adoption::cases(), atomic::cases(), group::cases(), history::cases(), txn::cases(), watch::cases()];
     files.into_iter().flatten().collect()
 }
 

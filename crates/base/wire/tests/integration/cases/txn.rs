@@ -1,10 +1,10 @@
-//! Transaction messages: node-to-node steps, using the production codecs, and the client API.
+//! Transaction messages: the steps that nodes send each other, and reservations.
 
 use bytes::Bytes;
 use drover_types::{
-    Attempt, CatalogVersion, End, Error, Interval, LockInfo, Mutation, Outcome, ReadOp, ReadReply, ReadSet, Reason,
-    RefreshRequest, RollbackCause, Timestamp, TxnCommit, TxnDecide, TxnFinish, TxnHeartbeat, TxnId, TxnPrepare, TxnRef,
-    TxnResolve, TxnRollback, TxnStatus, TxnWrite, Update, Verdict, WriteKind, WriteOp,
+    Attempt, CatalogVersion, End, Error, Interval, KeyRole, LockInfo, Mutation, Outcome, ReadOp, ReadReply, ReadSet,
+    Reason, RefreshRequest, RollbackCause, Timestamp, TxnCommit, TxnDecide, TxnFinish, TxnHeartbeat, TxnId, TxnPrepare,
+    TxnRef, TxnResolve, TxnRollback, TxnStatus, TxnWrite, Update, Verdict, WriteKind, WriteOp,
 };
 use drover_wire::proto::v1;
 use drover_wire::{GroupOp, GroupReply};
@@ -46,7 +46,9 @@ pub fn lock() -> LockInfo {
 }
 
 pub fn cases() -> Vec<Case> {
-    [steps(), read_requests(), answers(), public(), status_and_admin()].into_iter().flatten().collect()
+    let reserve = v1::ReserveRequest { reservation: Some(reservation()), timeout_ms: 8, keyspace_id: 0 };
+    let reservations = vec![case("ReserveRequest/plain", reserve)];
+    [steps(), read_requests(), answers(), key_roles(), reservations].into_iter().flatten().collect()
 }
 
 fn steps() -> Vec<Case> {
@@ -66,8 +68,10 @@ fn steps() -> Vec<Case> {
     };
     let decide =
         TxnDecide { txn: TXN, start_ts, commit_ts: ts(6), fingerprint: 8, keys: keys(), remote: vec!["z".into()] };
-    let resolve = |verdict| TxnWrite::Resolve(TxnResolve { txn: TXN, start_ts, verdict, keys: keys() });
-    let rollback = |cause| TxnWrite::Rollback(TxnRollback { txn: TXN, start_ts, primary: "p".into(), cause });
+    let resolve = |verdict| TxnWrite::Resolve(TxnResolve { txn: TXN, start_ts, verdict, keys: keys(), primary: None });
+    let rollback = |cause| {
+        TxnWrite::Rollback(TxnRollback { txn: TXN, start_ts, primary: "p".into(), cause, role: KeyRole::Unchecked })
+    };
     let commit = TxnCommit { txn: TXN, start_ts, mutations: mutations(), reads: reads() };
     let heartbeat = TxnHeartbeat { txn: TXN, primary: "p".into(), ttl_ms: 9 };
     vec![
@@ -88,8 +92,8 @@ fn read_requests() -> Vec<Case> {
     let refresh = RefreshRequest { id: ID, start_ts: ts(5), commit_ts: ts(6), reads: reads() };
     let interval = Interval::new("a", End::Key("m".into())).unwrap();
     vec![
-        read("GroupRequest/txn_refresh", ReadOp::Refresh(refresh)),
-        read("GroupRequest/txn_status", ReadOp::TxnStatus { id: ID, primary: "p".into() }),
+        read("GroupRequest/txn_refresh", ReadOp::Refresh { request: refresh, primary: None }),
+        read("GroupRequest/txn_status", ReadOp::TxnStatus { id: ID, primary: "p".into(), role: KeyRole::Unchecked }),
         read("GroupRequest/locks", ReadOp::Locks { interval, limit: 9 }),
     ]
 }
@@ -117,104 +121,31 @@ fn answers() -> Vec<Case> {
     ]
 }
 
-fn id() -> Bytes {
-    Bytes::copy_from_slice(&ID.0)
-}
-
-/// A client's commit request.
-pub fn commit() -> v1::TxnCommitRequest {
-    use v1::mutation::Update;
-    let put = Update::Put(v1::PutUpdate { value: "v".into(), ttl_ms: 6 });
-    v1::TxnCommitRequest {
-        txn_id: id(),
-        attempt: 2,
-        start_ts: 300,
-        mutations: vec![
-            v1::Mutation { key: "k".into(), update: Some(put) },
-            v1::Mutation { key: "l".into(), update: Some(Update::Delete(v1::DeleteUpdate {})) },
-        ],
-        read_keys: vec!["r".into()],
-        read_ranges: vec![v1::KeyRange { start: "a".into(), end: Some("m".into()) }],
-        timeout_ms: 8,
-        keyspace_id: 0,
-    }
-}
-
-fn public() -> Vec<Case> {
-    use v1::session_answer::Answer;
-    use v1::session_call::Call;
-    let committed = || v1::TxnCommitResponse { commit_ts: 300 };
-    let session = |call| v1::SessionRequest { calls: vec![v1::SessionCall { id: 1, call: Some(call) }] };
-    let answered = |answer| {
-        let answer = v1::SessionAnswer { id: 1, leader_hint: 2, answer: Some(answer) };
-        v1::SessionResponse { answers: vec![answer] }
+/// The steps and replies that tell a primary from another key.
+fn key_roles() -> Vec<Case> {
+    let (txn, start_ts) = (TXN, ts(5));
+    let write = |step| {
+        GroupOp::Write(WriteOp { kind: WriteKind::Txn(Box::new(step)), observed_version: None, idempotency: None })
     };
+    let resolve =
+        TxnResolve { txn, start_ts, verdict: Verdict::RolledBack, keys: vec!["k".into()], primary: Some("p".into()) };
+    let rollback =
+        TxnRollback { txn, start_ts, primary: "p".into(), cause: RollbackCause::Asked, role: KeyRole::Primary };
+    let status = ReadOp::TxnStatus { id: txn.id, primary: "k".into(), role: KeyRole::Claimed };
+    let request = RefreshRequest { id: txn.id, start_ts, commit_ts: ts(6), reads: Default::default() };
+    let refresh = ReadOp::Refresh { request, primary: Some("p".into()) };
     vec![
-        case(
-            "ReserveRequest/plain",
-            v1::ReserveRequest { reservation: Some(reservation()), timeout_ms: 8, keyspace_id: 0 },
+        call("GroupRequest/txn_refresh with primary", GroupOp::Read { op: refresh, observed_version: None }),
+        call("GroupRequest/txn_resolve with primary", write(TxnWrite::Resolve(resolve))),
+        call("GroupRequest/txn_rollback of primary", write(TxnWrite::Rollback(rollback))),
+        call("GroupRequest/txn_status of claimed key", GroupOp::Read { op: status, observed_version: None }),
+        answer(
+            "GroupResponse/txn_other_primary written",
+            Ok(GroupReply::Written(Outcome::TxnOtherPrimary { primary: "p".into() })),
         ),
-        case("ReserveResponse/granted", v1::ReserveResponse { granted: true }),
-        case("GroupRequest/reserve", v1::GroupRequest { reserve: Some(reservation()), ..Default::default() }),
-        case("TxnBeginRequest/plain", v1::TxnBeginRequest { timeout_ms: 8 }),
-        case("TxnBeginResponse/plain", v1::TxnBeginResponse { txn_id: id(), start_ts: 300 }),
-        case("TxnCommitRequest/plain", commit()),
-        case("TxnCommitResponse/plain", committed()),
-        case("SessionRequest/commit", session(Call::Commit(commit()))),
-        case("SessionResponse/commit", answered(Answer::Commit(committed()))),
-    ]
-}
-
-fn status_and_admin() -> Vec<Case> {
-    use v1::txn_state::Kind;
-    let primary = || "p".into();
-    let state = |kind: Kind, commit_ts, expire_at| v1::TxnState {
-        kind: kind.into(),
-        commit_ts,
-        expire_at,
-        settled: matches!(kind, Kind::Committed | Kind::RolledBack),
-    };
-    let prepared = v1::PreparedTxn {
-        txn_id: id(),
-        start_ts: 300,
-        primary: primary(),
-        keys: keys(),
-        state: Some(state(Kind::Prepared, 0, 301)),
-        keyspace_id: 0,
-    };
-    vec![
-        case(
-            "TxnAbortRequest/plain",
-            v1::TxnAbortRequest { txn_id: id(), primary: primary(), start_ts: 300, timeout_ms: 8, keyspace_id: 0 },
+        answer(
+            "GroupResponse/txn_other_primary read",
+            Ok(GroupReply::Read(ReadReply::TxnOtherPrimary { primary: "p".into() })),
         ),
-        case(
-            "TxnHeartbeatRequest/plain",
-            v1::TxnHeartbeatRequest { txn_id: id(), primary: primary(), timeout_ms: 8, keyspace_id: 0 },
-        ),
-        case(
-            "TxnStatusRequest/plain",
-            v1::TxnStatusRequest { txn_id: id(), primary: primary(), timeout_ms: 8, keyspace_id: 0 },
-        ),
-        case("Options/keyspace", v1::Options { keyspace_id: 7, ..Default::default() }),
-        case("TxnCommitRequest/keyspace", v1::TxnCommitRequest { keyspace_id: 7, ..Default::default() }),
-        case("ChangesRequest/keyspace", v1::ChangesRequest { keyspace_id: 7, ..Default::default() }),
-        case("ReserveRequest/keyspace", v1::ReserveRequest { keyspace_id: 7, ..Default::default() }),
-        case("TxnAbortRequest/keyspace", v1::TxnAbortRequest { keyspace_id: 7, ..Default::default() }),
-        case("TxnHeartbeatRequest/keyspace", v1::TxnHeartbeatRequest { keyspace_id: 7, ..Default::default() }),
-        case("TxnStatusRequest/keyspace", v1::TxnStatusRequest { keyspace_id: 7, ..Default::default() }),
-        case("PreparedTxn/keyspace", v1::PreparedTxn { keyspace_id: 7, ..Default::default() }),
-        case("TxnState/nothing", state(Kind::Nothing, 0, 0)),
-        case("TxnState/prepared", state(Kind::Prepared, 0, 301)),
-        case("TxnState/committed", state(Kind::Committed, 300, 0)),
-        case("TxnState/rolled back", state(Kind::RolledBack, 0, 0)),
-        case(
-            "ListPreparedRequest/plain",
-            v1::ListPreparedRequest { limit_locks: 9, cursor: "c".into(), timeout_ms: 8 },
-        ),
-        case(
-            "ListPreparedResponse/plain",
-            v1::ListPreparedResponse { transactions: vec![prepared], cursor: "c".into(), away: vec![3, 300] },
-        ),
-        case("TxnResolveRequest/plain", v1::TxnResolveRequest { txn_id: id(), force: true, timeout_ms: 8 }),
     ]
 }
