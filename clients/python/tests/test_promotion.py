@@ -5,7 +5,7 @@ import json
 import pytest
 
 from cluster import TIMEOUT, Cluster, wait_for
-from drover import DefiniteError, LockLostError, UnknownOutcomeError
+from drover import DefiniteError, LockLostError, SnapshotTooOldError, UnknownOutcomeError
 from drover.v1.kv_pb2 import Options, SettleRequest
 from relay import Relay
 
@@ -16,14 +16,17 @@ def site(stack, directory, name):
 
 
 def switch(old, new, repository, balancer):
-    old.cli("standby", "stop-writes")
     old.cli("backup", "create", repository)
+    old.cli("standby", "stop-writes", repository)
     with new.spawn("standby", "follow", repository) as follower:
         assert "applied backup" in follower.stdout.readline()
         follower.kill()
     old.kill(0)
     new.cli("standby", "promote", repository, "--yes")
+    with new.connect() as direct:
+        promoted_at = direct.put("marker", "1")
     balancer.target = new.endpoints[0]
+    return promoted_at
 
 
 @pytest.mark.deep
@@ -63,8 +66,11 @@ def test_a_client_follows_two_promotions_and_ends_what_it_had_begun(api, stack, 
     with pytest.raises(DefiniteError):
         strict.with_timeout(2).get("k0")
 
-    switch(second, third, tmp_path / "back", balancer)
+    before_following = switch(second, third, tmp_path / "back", balancer)
     assert db.get("k0") == idle.get("k0") == b"2"
+    # The client cannot tell this timestamp from one that the old cluster issued after the promotion.
+    with pytest.raises(SnapshotTooOldError):
+        db.watch("k0", after=before_following)
     with pytest.raises(UnknownOutcomeError, match=r"^WRONG_CLUSTER"):
         db.settle(unknown)
 

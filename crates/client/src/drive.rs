@@ -23,7 +23,7 @@ use crate::connection::Epoch;
 use crate::diagnosis::{MajorityReport, is_unavailable};
 use crate::failover::{Successor, Tag};
 use crate::node::{Caller, LARGE_CALL_BYTES, Node};
-use crate::request::{millis, set_attempt, set_timeout};
+use crate::request::{millis, set_attempt, set_timeout, snapshot_of};
 use crate::retry::final_error;
 use crate::session::NoResponse;
 use crate::topology::Topology;
@@ -54,6 +54,8 @@ pub(crate) struct Inner {
     /// Set once another cluster has replaced this one.
     pub(crate) successor: OnceLock<Successor>,
     pub(crate) tag: Tag,
+    /// This cluster's time when the client followed it from another.
+    pub(crate) followed_at: OnceLock<Timestamp>,
     /// The keyspaces that were opened, by name.
     pub(crate) keyspace_ids: Mutex<HashMap<String, u32>>,
     in_flight: Semaphore,
@@ -103,6 +105,7 @@ impl PendingCall {
 impl Inner {
     pub(crate) fn new(settings: ClientBuilder, topology: Topology, caller: Caller) -> Self {
         let in_flight = Semaphore::new(settings.max_in_flight);
+        let tag = caller.history_id().and_then(|id| id.0.first_chunk().copied()).unwrap_or_else(rand::random);
         let (topology, refresh) = (ArcSwap::from_pointee(topology), Arc::new(Notify::new()));
         let (hedge_permits, began, cluster_origin_ms) =
             (Semaphore::new(MAX_HEDGED_CALLS), Instant::now(), AtomicU64::new(0));
@@ -112,7 +115,8 @@ impl Inner {
             caller,
             refresh,
             successor: OnceLock::new(),
-            tag: rand::random(),
+            tag,
+            followed_at: OnceLock::new(),
             keyspace_ids: Mutex::default(),
             in_flight,
             hedge_permits,
@@ -182,6 +186,7 @@ impl Inner {
                     format!("the call is {bytes} bytes, the limit is {MAX_CALL_BYTES}; nothing was sent or changed");
                 return Err(not_sent(Error::definite(Reason::BatchTooLarge, message)));
             }
+            self.check_snapshot(snapshot_of(&mut call)).map_err(not_sent)?;
             let _permit = self.admit(deadline).await.map_err(not_sent)?;
             let mut history = History { foreign_key, unknown, ..History::default() };
             let mut failed: Option<Arc<Node>> = None;

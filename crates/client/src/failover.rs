@@ -8,13 +8,15 @@
 //! - An `Inner` talks to one cluster for life, and sends nothing once it has a successor.
 //! - Work of several calls runs on a [pinned](Client::pinned) client, so it never spans two clusters.
 //! - A successor has no record of its predecessor's writes. Idempotency keys and transaction ids therefore end with a
-//!   [`Tag`] of the `Inner` that made them, and no later one sends them.
+//!   [`Tag`] of the history that they were made for, and no later `Inner` sends them.
+//! - The old cluster may have run on after it was replaced, and its successor cannot recognize the timestamps from
+//!   then. So the client sends it no timestamp from before it followed.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use drover_types::{Error, Reason};
+use drover_types::{Error, Reason, Timestamp};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tonic::Status;
@@ -25,6 +27,7 @@ use crate::refresh::identity;
 use crate::retry::is_temporary;
 use crate::{Client, Keyspace};
 
+/// The start of a history id, or random if the cluster had none when the client connected.
 pub(crate) type Tag = [u8; 4];
 
 /// Placeholder id for a keyspace that the successor lacks. No cluster assigns this id, so requests fail as they do for
@@ -83,6 +86,16 @@ impl Inner {
         Err(Error::definite(Reason::WrongCluster, message))
     }
 
+    /// Refuses a timestamp that may be of the cluster that the client has left.
+    pub(crate) fn check_snapshot(&self, at: Option<Timestamp>) -> Result<(), Error> {
+        let Some((at, since)) = at.zip(self.followed_at.get()).filter(|(at, since)| at < *since) else { return Ok(()) };
+        let message = format!(
+            "the timestamp {at} may be of the cluster that this client left at {since}; nothing was sent; start again \
+             without a timestamp"
+        );
+        Err(Error::definite(Reason::SnapshotTooOld, message))
+    }
+
     /// A new idempotency key or transaction id.
     pub(crate) fn new_id(&self) -> [u8; 16] {
         let mut id: [u8; 16] = rand::random();
@@ -90,7 +103,7 @@ impl Inner {
         id
     }
 
-    /// Whether this client made the id for its present cluster.
+    /// Whether the id was made for the present cluster, by any process.
     pub(crate) fn has_made(&self, id: &[u8]) -> bool {
         id.len() == 16 && id.ends_with(&self.tag)
     }
@@ -148,6 +161,8 @@ async fn follow(old: &Inner, found: &Node, cluster: &str, history: &str) -> Resu
         nodes.push(Node::new(found.address(), found.id(), settings.connect_timeout, &caller)?);
     }
     let (client, opened) = (settings.connect_to(nodes, caller).await?, old.keyspace_ids.lock().clone());
+    let now = client.now().await?;
+    client.inner.followed_at.get_or_init(|| now);
     let mut keyspaces = HashMap::new();
     for (name, id) in &opened {
         match client.keyspace(name).await {

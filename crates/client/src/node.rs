@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use drover_tls::Dialer;
-use drover_types::{Error, NodeId, Reason};
+use drover_types::{Error, HistoryId, NodeId, Reason};
 use drover_wire::proto::v1::SessionAnswer;
 use drover_wire::proto::v1::activity_client::ActivityClient;
 use drover_wire::proto::v1::auth_client::AuthClient;
@@ -116,6 +116,10 @@ impl Caller {
 
     pub(crate) fn knows_history(&self) -> bool {
         self.history.load().is_some()
+    }
+
+    pub(crate) fn history_id(&self) -> Option<HistoryId> {
+        self.history.load().as_deref()?.to_str().ok()?.parse().ok()
     }
 
     /// Takes the `history` that a node of `cluster` has reported, unless the client has a history id already.

@@ -120,6 +120,15 @@ fn options_of(call: &mut Call) -> &mut Option<v1::Options> {
     }
 }
 
+/// The snapshot that a call names, if any.
+pub(crate) fn snapshot_of(call: &mut Call) -> Option<Timestamp> {
+    let raw = match call {
+        Call::Commit(request) => request.start_ts,
+        _ => options_of(call).as_ref()?.read_ts,
+    };
+    (raw != 0).then_some(Timestamp::from_raw(raw))
+}
+
 /// Sets the call's server-side timeout.
 pub(crate) fn set_timeout(call: &mut Call, timeout_ms: u32) {
     match call {

@@ -8,7 +8,8 @@ use drover_wire::proto::v1;
 use crate::{Client, ClientBuilder};
 
 impl Client {
-    /// Stops or resumes all writes, and all changes to what a backup carries. Once a stop returns, no write can commit.
+    /// Stops or resumes all writes, and all changes to what a backup carries. Once a stop returns, no write can commit,
+    /// and only reads at a given timestamp work. Unlike `drover standby stop-writes`, this takes no backup.
     ///
     /// # Errors
     /// `FAILED_PRECONDITION` on a standby, and below cluster version 0.8. Unknown if earlier writes may still commit; the

@@ -192,6 +192,7 @@ switch() {
     succeeds schedule
     at "$SOURCE" run '2. On the source, stop the writes'
     at "$SOURCE" refused FAILED_PRECONDITION drover put orders/1 paid
+    at "$SOURCE" refused FAILED_PRECONDITION drover get orders/1
     stop_nodes "$SOURCE"
     promote "switched-to-$STANDBY"
 }

@@ -20,6 +20,7 @@ from weakref import WeakSet
 from google.protobuf.message import Message
 
 from ._credentials import Credentials, Secrets
+from ._errors import SnapshotTooOldError
 from ._node import Node
 from ._retry import Failure, Retry
 from ._routes import Routes
@@ -27,6 +28,7 @@ from ._runtime import Call, M, Runtime, T
 from ._status import RpcStatus, to_failure
 from .v1.cluster_pb2 import GetNodeStatusRequest, GetNodeStatusResponse
 from .v1.keyspaces_pb2 import GetKeyspaceRequest, Keyspace
+from .v1.txn_pb2 import TxnBeginRequest, TxnBeginResponse
 
 CLOSED = Failure("FAILED_PRECONDITION", "the client is closed")
 REPLACED = Failure("WRONG_CLUSTER", "another cluster has replaced the one on which this began; start again")
@@ -64,8 +66,10 @@ class Pool:
         # The keyspaces that were opened, by name.
         self.keyspace_ids: dict[str, int] = {}
         self._expected = headers.get("drover-cluster")
-        # Idempotency keys and transaction ids end with the tag of the pool that made them.
-        self._tag = os.urandom(4)
+        # Idempotency keys and transaction ids end with the last tag: the start of the history id, once that is known.
+        self._tags = [os.urandom(4)]
+        # This cluster's time when the client followed it from another.
+        self._followed_at = 0
         self._earlier_tags: tuple[bytes, ...] = ()
         # This client's pools for all clusters, by `CLUSTER/HISTORY`.
         self._family = {"": self}
@@ -79,15 +83,21 @@ class Pool:
         return [node for node in self.nodes if node.is_endpoint or node.has_responded]
 
     def new_id(self) -> bytes:
-        return os.urandom(12) + self._tag
+        return os.urandom(12) + self._tags[-1]
 
     def has_made(self, write_id: bytes) -> bool:
-        """Whether this client made the id for its present cluster."""
-        return write_id.endswith(self._tag)
+        """Whether the id was made for the present cluster, by any process."""
+        return write_id.endswith(tuple(self._tags))
 
     def is_of_predecessor(self, write_id: bytes) -> bool:
         """Whether the id was made for a replaced cluster. This one has no record of its write."""
         return write_id.endswith(self._earlier_tags)
+
+    def check_snapshot(self, at: int) -> None:
+        """The old cluster may have run on, and its successor cannot recognize the timestamps from then."""
+        if 0 < at < self._followed_at:
+            message = f"the timestamp {at} may be of the cluster that this client has left; nothing was sent"
+            raise SnapshotTooOldError("SNAPSHOT_TOO_OLD", f"{message}; start again without a timestamp")
 
     def to_call(self, method: str, request: Message, secrets: Secrets) -> Call:
         bearer = {"authorization": f"Bearer {secrets.token}"} if secrets.token else {}
@@ -171,10 +181,13 @@ class Pool:
                 headers = {"drover-cluster": cluster, "drover-history": history}
                 pool = self._family[name] = Pool(self.runtime, list(addresses), self.credentials, headers)
                 pool.on_close, pool._family, pool._lock = self.on_close, self._family, self._lock
-                pool._expected, pool._earlier_tags = self._expected, (*self._earlier_tags, self._tag)
+                pool._expected, pool._earlier_tags = self._expected, (*self._earlier_tags, *self._tags)
         pool, opened, ids = self._family[name], self.keyspace_ids.copy(), {0: 0}
         source = next((node for node in pool.nodes if node.address == found.address), pool.nodes[0])
         if await pool.probe(source, deadline - time.monotonic()):
+            return
+        now = await pool.send(source, "Txn/Begin", TxnBeginRequest(), TxnBeginResponse, deadline - time.monotonic())
+        if isinstance(now, Failure):
             return
         for keyspace, old_id in opened.items():
             request = GetKeyspaceRequest(name=keyspace)
@@ -186,6 +199,7 @@ class Pool:
         with self._lock:
             if self.successor or self.keyspace_ids != opened:
                 return
+            pool._followed_at = max(pool._followed_at, now.start_ts)
             self.successor = Successor(pool, ids)
         _log.warning("cluster %s has replaced this client's, which now follows it", cluster)
         for node in self.nodes:
@@ -209,6 +223,8 @@ class Pool:
         # An upgrade gives a cluster its history id.
         if is_own and history and self._headers.get("drover-history", "none") == "none":
             self._headers["drover-history"] = history
+        if is_own and history not in ("", "none") and len(self._tags) == 1:
+            self._tags.append(bytes.fromhex(history[:8]))
         node.mark_responsive(status.node.node_id)
         node.direct |= status.node.grpc_address == node.address
         return None

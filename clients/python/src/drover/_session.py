@@ -68,6 +68,8 @@ class Session:
         if (size := request.ByteSize()) > _MAX_BYTES:
             message = f"the request is {size} bytes, the limit is {_MAX_BYTES}; nothing was sent"
             raise DefiniteError("BATCH_TOO_LARGE", message)
+        if isinstance(request, (_Read, ChangesRequest)):
+            self.pool.check_snapshot(request.options.read_ts if isinstance(request, _Read) else request.after_ts)
 
         async def attempt(node: Node, timeout: float) -> M | Failure:
             options = request.options if isinstance(request, _WithOptions) else request

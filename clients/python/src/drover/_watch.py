@@ -186,6 +186,7 @@ class Watch:
 
 async def open_watch(session: Session, request: WatchCreate) -> Watch:
     """Returns once a node has accepted the watch."""
+    session.pool.check_snapshot(request.after_ts)
     watch = Watch(session, request)
     watch._stream = await session.pool.run(watch._start, session.timeout)
     return watch

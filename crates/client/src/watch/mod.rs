@@ -70,7 +70,9 @@ impl Client {
             let message = "there is no history at timestamp zero; nothing was changed; omit the timestamp";
             return Err(Error::definite(Reason::SnapshotTooOld, message));
         }
-        let mut watch = Watch::new(self.pinned(), query);
+        let this = self.pinned();
+        this.inner.check_snapshot(query.after)?;
+        let mut watch = Watch::new(this, query);
         match timeout_at(self.due(), watch.step()).await {
             Ok(started) => started.map(|_| watch),
             Err(_) => Err(watch.interruption().cloned().unwrap_or_else(|| {

@@ -266,7 +266,13 @@ impl Cluster for Connection {
     }
 
     async fn now(&self) -> Result<Timestamp, Error> {
-        retry!(self.client.now())
+        let now = retry!(self.client.now());
+        // A cluster whose writes are stopped gives its clients no snapshot, but the list of holds still has its time.
+        let is_refused = now.as_ref().is_err_and(|error| error.reason == Reason::FailedPrecondition);
+        if is_refused && retry!(self.client.keyspaces(false))?.writes_stopped {
+            return Ok(self.holds().await?.now);
+        }
+        now
     }
 
     async fn route_starts(&self) -> Result<Vec<Bytes>, Error> {
@@ -360,7 +366,7 @@ impl Cluster for Connection {
     }
 
     async fn probe(&self, interval: &Interval) -> Result<(), Error> {
-        let mut scan = self.client.scan(ScanQuery::new(interval.clone()).page(1, 0));
+        let mut scan = self.client.scan(ScanQuery::new(interval.clone()).at(self.now().await?).page(1, 0));
         retry!(scan.next_page()).map(drop)
     }
 

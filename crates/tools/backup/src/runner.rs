@@ -30,6 +30,7 @@ pub struct Runner {
     pub(crate) fit: Option<Arc<Fit>>,
     pub(crate) with_tokens: bool,
     pub(crate) every: Option<Duration>,
+    pub(crate) precedes_stop: bool,
     bytes_per_second: u64,
     /// When the bytes so far are paid for.
     paced_until: Arc<Mutex<Instant>>,
@@ -52,6 +53,7 @@ impl Runner {
             fit: None,
             with_tokens: false,
             every: None,
+            precedes_stop: false,
             bytes_per_second: 0,
             paced_until: Arc::new(Mutex::new(Instant::now())),
         }
@@ -85,6 +87,12 @@ impl Runner {
     #[must_use]
     pub fn every(self, period: Duration) -> Self {
         Self { every: Some(period), ..self }
+    }
+
+    /// Marks its backups as taken just before a stop of writes. A promotion refuses such a backup.
+    #[must_use]
+    pub fn preceding_stop(self) -> Self {
+        Self { precedes_stop: true, ..self }
     }
 
     /// Lets a restore write into a range that is in use. With `None`, the target must be empty.

@@ -2,15 +2,16 @@
 
 use std::time::{Duration, Instant};
 
-use drover_backup::{Access, Applied, Connection, Follower, Identities, Promoted, Runner, Step};
+use drover_backup::{Access, Applied, Connection, CreateOptions, Follower, Identities, Promoted, Runner, Step};
 use drover_client::{Reason, Timestamp};
 use drover_report::json::Standby;
 use serde_json::json;
 
-use super::args::{RepositoryArgs, SpeedArgs};
+use super::args::{RepositoryArgs, SpeedArgs, TakeArgs};
 use super::job::{Unit, with_bar};
-use super::keys::IdentityArgs;
-use super::{classify, moment};
+use super::keys::{IdentityArgs, RecipientArgs};
+use super::status::announce;
+use super::{classify, close, moment};
 use crate::cli::exit::{Exit, UsageError};
 use crate::cli::interrupt::until_signal;
 use crate::cli::output::Output;
@@ -57,11 +58,11 @@ pub enum Command {
         #[command(flatten)]
         options: Options,
     },
-    /// Refuse writes, so that a last backup loses nothing
+    /// Refuse writes, and take the last backup for a switch of sites
     ///
-    /// Returns when no write can commit any more. Native reads and backups still work. The ports refuse everything, and
-    /// users, tokens, keyspaces and policies cannot change.
-    StopWrites,
+    /// The cluster then refuses writes and reads of its present data, and users, tokens, keyspaces and policies cannot
+    /// change. Backups still work.
+    StopWrites(StopArgs),
     /// Undo stop-writes, unless another cluster has taken over
     ResumeWrites,
 }
@@ -79,6 +80,16 @@ pub struct Options {
     speed: SpeedArgs,
 }
 
+#[derive(Debug, clap::Args)]
+pub struct StopArgs {
+    #[command(flatten)]
+    repository: RepositoryArgs,
+    #[command(flatten)]
+    recipients: RecipientArgs,
+    #[command(flatten)]
+    speed: SpeedArgs,
+}
+
 pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
     match command {
         Command::Follow { repository, options } => {
@@ -89,11 +100,10 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             });
         }
         Command::Status => return status(global, output).await,
-        Command::StopWrites | Command::ResumeWrites => {
-            let stopped = matches!(command, Command::StopWrites);
-            global.connect_cluster().await?.set_writes_stopped(stopped, &global.actor()).await?;
-            let text = if stopped { "writes are stopped; a new backup has them all" } else { "writes are accepted" };
-            global.print(output, text, json!({ "writes_stopped": stopped }))?;
+        Command::StopWrites(args) => stop_writes(global, args, output).await?,
+        Command::ResumeWrites => {
+            global.connect_cluster().await?.set_writes_stopped(false, &global.actor()).await?;
+            global.print(output, "writes are accepted", json!({ "writes_stopped": false }))?;
         }
         Command::Promote { yes: false, .. } => {
             let why =
@@ -215,6 +225,27 @@ fn print_applied(global: &Global, applied: &Applied, output: &mut Output) -> std
     let object = json!({ "source": source, "backup": id, "backup_time": at, "rows": rows, "compared": compared });
     global.print(output, &text, object)?;
     output.flush()
+}
+
+/// Takes a backup before the stop, and one after it. The first finds most mistakes while clients still write, and keeps
+/// a promotion from using the repository until the second is complete.
+async fn stop_writes(global: &Global, args: StopArgs, output: &mut Output) -> anyhow::Result<()> {
+    let recipients = args.recipients.load()?;
+    let (repository, cluster) = args.repository.connect(global, Access::Write).await?;
+    let runner = args.speed.runner(&repository, &cluster).encrypt_to(recipients);
+    let mut options = CreateOptions { incremental: true, ..CreateOptions::default() };
+    runner.inherit_hold(&mut options).await.map_err(classify)?;
+    let first = runner.clone().preceding_stop();
+    with_bar(first.progress(), Unit::Spans, first.create(&options)).await.map_err(classify)?;
+    global.connect_cluster().await?.set_writes_stopped(true, &global.actor()).await?;
+    let last = with_bar(runner.progress(), Unit::Spans, runner.create(&options)).await.map_err(|error| {
+        classify(error).context("writes are stopped, but the last backup has failed; repeat the command")
+    })?;
+    announce(&runner, &last, &TakeArgs { with_tokens: false, label: None }, None).await;
+    close(repository).await;
+    let (id, at) = (&last.backup.job.id, last.backup.job.at);
+    let text = format!("writes are stopped, and backup {id} has them all, as of {}", moment(at));
+    Ok(global.print(output, &text, json!({ "writes_stopped": true, "backup": id, "backup_time": at.to_string() }))?)
 }
 
 async fn promote(global: &Global, repository: Option<RepositoryArgs>, options: &Options) -> anyhow::Result<Promoted> {

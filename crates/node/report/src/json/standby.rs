@@ -10,7 +10,7 @@ use super::variant;
 /// The state of a standby.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 pub struct Standby {
-    /// `restoring`, `following`, `promoting` or `promoted`.
+    /// `restoring`, `following`, `failing`, `promoting` or `promoted`.
     pub state: String,
     /// The id of the cluster that it follows.
     pub source: Option<String>,
@@ -34,8 +34,9 @@ impl From<v1::Standby> for Standby {
         let (state, progress) = (standby.state(), standby.progress.unwrap_or_default());
         let text = |raw| Timestamp::from_raw(raw).to_string();
         let has_lag = progress.backup.is_some() && state != v1::standby::State::Promoted;
+        let is_failing = !standby.failure.is_empty() && state != v1::standby::State::Promoting;
         Self {
-            state: variant(state.as_str_name()),
+            state: if is_failing { "failing".to_owned() } else { variant(state.as_str_name()) },
             source: Some(progress.source).filter(|id| !id.is_empty()),
             backup_time: progress.backup.as_ref().map(|_| text(progress.backup_at)),
             backup: progress.backup,

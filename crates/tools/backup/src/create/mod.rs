@@ -67,7 +67,7 @@ impl Runner {
     /// Takes a new backup. An incremental one includes the tokens if its parent does.
     pub async fn create(&self, options: &CreateOptions) -> Result<Created> {
         self.progress.update(|status| *status = Status::default());
-        self.check_not_standby().await?;
+        let is_stopped = self.check_not_standby().await?;
         self.check_token_backup(options).await?;
         // In this order, a backup that completes meanwhile does not seem to have left no hold.
         let (holds, catalog) = (self.cluster.holds().await?, self.repository.catalog().await?);
@@ -90,7 +90,8 @@ impl Runner {
         // A standby would otherwise keep the old tokens. The repository may ask for them, because only the caller's
         // recipients can read them.
         job.tokens |= parent.is_some_and(|parent| parent.tokens);
-        let (id, from) = (job.id.clone(), parent.map(|parent| parent.at).or(options.at));
+        // A cluster whose writes are stopped chooses no snapshot, not even for a hold.
+        let (id, from) = (job.id.clone(), parent.map(|parent| parent.at).or(options.at).or(is_stopped.then_some(now)));
         let held = match &job.keyspace {
             Some(keyspace) => self.cluster.set_hold_in(keyspace, &id.hold(), from, MIN_LEASE).await?,
             None => self.cluster.set_hold(&id.hold(), from, MIN_LEASE).await?,
@@ -110,6 +111,7 @@ impl Runner {
         let mut job = plan::draft(catalog, Id::new(now, rand::random()), self.cluster.history().await?, now, options);
         (job.recipients, job.tokens) = (self.recipients.names(), self.with_tokens);
         job.every_ms = self.every.filter(|_| job.history.is_some()).map(|period| period.as_millis() as u64);
+        job.precedes_stop = self.precedes_stop && job.history.is_some();
         if job.range != Interval::all() && hides_keys(&job) {
             job.range_digest = Some(self.bounds_key().await?.digest(&job.range));
         }

@@ -68,6 +68,9 @@ pub struct BackupJob {
     /// The period of the schedule that took it. Recorded only with a history.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) every_ms: Option<u64>,
+    /// Whether a stop of writes was about to follow, so that a later backup is due. Recorded only with a history.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) precedes_stop: bool,
     /// Identifies a bounded range that `bounds` hides.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) range_digest: Option<String>,
@@ -93,6 +96,7 @@ impl BackupJob {
             tokens: false,
             history: None,
             every_ms: None,
+            precedes_stop: false,
             range_digest: None,
             bounds: None,
         }

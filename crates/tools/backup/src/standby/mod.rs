@@ -163,13 +163,14 @@ impl Follower {
 
 impl Runner {
     /// Refuses to back up a standby. Its snapshot may hold a half-applied backup, and the keyspaces of its protocol
-    /// ports could not be restored.
-    pub(crate) async fn check_not_standby(&self) -> Result<()> {
-        let Some(connection) = self.cluster.connection() else { return Ok(()) };
-        if !matches!(connection.standby().await?.state(), StandbyState::Unspecified | StandbyState::Promoted) {
+    /// ports could not be restored. Returns whether the cluster's writes are stopped.
+    pub(crate) async fn check_not_standby(&self) -> Result<bool> {
+        let Some(connection) = self.cluster.connection() else { return Ok(false) };
+        let found = retry!(connection.client.keyspaces(false))?;
+        if !matches!(found.standby.unwrap_or_default().state(), StandbyState::Unspecified | StandbyState::Promoted) {
             refuse!("the cluster is a standby; nothing was changed; back it up after its promotion");
         }
-        Ok(())
+        Ok(found.writes_stopped)
     }
 
     /// Refuses a restore up front if the cluster accepts no writes. Otherwise the restore would fail at its first

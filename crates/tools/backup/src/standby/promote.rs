@@ -40,8 +40,16 @@ impl Follower {
     pub async fn promote(&self) -> Result<Promoted> {
         let read = async |progress: Option<&StandbyProgress>| {
             let catalog = self.runner.repository.catalog().await?;
-            if let (_, Some(warning)) = self.target(&catalog, progress)? {
+            let (target, warning) = self.target(&catalog, progress)?;
+            if let Some(warning) = warning {
                 refuse!("{warning}; nothing was changed");
+            }
+            if target.job.precedes_stop {
+                refuse!(
+                    "the repository lacks the source's last writes, because `drover standby stop-writes` has not \
+                     finished; nothing was changed; repeat that command on the source, or if the source is lost, pass \
+                     --last-applied in place of the repository"
+                );
             }
             Ok(catalog)
         };

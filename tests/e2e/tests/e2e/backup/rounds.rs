@@ -1,10 +1,44 @@
 //! A standby shows, and is promoted to, only whole backups.
 
-use drover_client::{Reason, WatchQuery};
+use std::num::NonZeroU64;
+
+use drover_client::{NodeId, Reason, WatchQuery};
+use drover_guards::Place;
+use drover_wire::proto::v1::ChangeStandbyRequest;
+use drover_wire::proto::v1::change_standby_request::Step;
 use rustix::process::Signal;
 
 use super::standby::{signal, two_sites};
 use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_missed_the_claim_shows_nothing_of_a_round() {
+    let standby = Site::start(one_node()).await;
+    let stale = standby.cluster.join().await.unwrap();
+    let reader = standby.cluster.client_of(stale).await.unwrap().with_deadline(TIMEOUT);
+    let mut watch = reader.watch(WatchQuery::new(Interval::all())).await.unwrap();
+    standby.cluster.node(stale).arm(None, Some(Place::RoutesHeard.into())).unwrap();
+
+    let current = standby.cluster.client_of(NodeId(1)).await.unwrap().with_deadline(TIMEOUT);
+    let follower = current.as_follower(NonZeroU64::MIN).await.unwrap();
+    let claim = ChangeStandbyRequest { step: Step::Follow.into(), epoch: 1, ..Default::default() };
+    follower.change_standby(&claim).await.unwrap();
+    follower.put("half", "1").await.unwrap();
+
+    let mut begin = std::pin::pin!(reader.now());
+    assert!(tokio::time::timeout(Duration::from_millis(500), &mut begin).await.is_err(), "it waits for the routes");
+    standby.cluster.node(stale).arm(None, None).unwrap();
+    assert_eq!(begin.await.unwrap_err().reason, Reason::FailedPrecondition);
+    let ended = async {
+        loop {
+            match watch.next().await {
+                Ok(batch) => assert!(batch.events.is_empty(), "{:?}", batch.events),
+                Err(error) => break error.reason,
+            }
+        }
+    };
+    assert_eq!(tokio::time::timeout(TIMEOUT, ended).await, Ok(Reason::FailedPrecondition));
+}
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]

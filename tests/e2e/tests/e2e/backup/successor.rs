@@ -26,6 +26,7 @@ async fn a_site_that_is_founded_again_from_its_files_erases_nothing_and_is_follo
         if output.status.code() == Some(1) && status.contains("stopped following") { Ok(()) } else { Err(status) }
     };
     wait_until("the standby to say why it has stopped", TIMEOUT, has_stopped).await.unwrap();
+    standby.wait_status(1, "state          failing").await;
     assert_eq!(standby.rows(None).await, expected);
     assert_eq!(site.json("backup show REPO").await["cluster"], old["cluster"]);
 

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use drover_client::{ClientBuilder, Error, LockOptions, Reason, Settled, WriteKind, WriteOptions};
+use drover_client::{ClientBuilder, Error, LockOptions, Reason, Settled, WatchQuery, WriteKind, WriteOptions};
 use drover_resp::Reply;
 
 use super::standby::two_sites;
@@ -69,10 +69,11 @@ async fn a_running_client_follows_a_planned_switch_and_what_it_had_begun_ends() 
     scan.next_page().await.unwrap();
     txn.put("lost", txn.get("k").await.unwrap().unwrap());
 
-    source.expect("standby stop-writes", 0, "writes are stopped").await;
+    source.run(&["backup create REPO"]).await;
+    source.expect("standby stop-writes REPO", 0, "writes are stopped").await;
     assert_eq!(client.put("k", "2").await.unwrap_err().reason, Reason::FailedPrecondition);
     hand_over(&source, &standby).await;
-    standby.expect("standby stop-writes", 4, "is a standby").await;
+    standby.expect("standby stop-writes REPO", 4, "is a standby").await;
     standby.run(&["standby promote REPO --yes"]).await;
 
     wait_value(&client, "k", "1").await;
@@ -99,9 +100,65 @@ async fn a_running_client_follows_a_planned_switch_and_what_it_had_begun_ends() 
     let options = WriteOptions { idempotency: Some(applied.clone()), ..WriteOptions::default() };
     client.write(WriteKind::Delete { key: "k".into() }, options).await.unwrap();
     assert!(matches!(other.settle("k", &applied).await.unwrap(), Settled::Applied { .. }));
-    for settler in [&client, &other] {
+    for settler in [&other, &client] {
         assert_eq!(settler.settle("k", &unsent).await.unwrap(), Settled::Never);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_switch_is_refused_until_the_last_backup_is_complete_and_the_source_then_issues_no_snapshot() {
+    let (source, standby) = two_sites(|| one_node().with_tls()).await;
+    source.run(&["role create backups --backup --read= --all-keyspaces", "user create nightly --role backups"]).await;
+    source.run(&["backup create REPO"]).await;
+    let _follower = standby.follow("");
+    standby.wait_applied(&source).await;
+
+    // This user may take the first of the command's two backups, but not stop the writes.
+    let token = source.cluster.dir().join("nightly.token");
+    std::fs::write(&token, source.command("token create nightly --ttl 1d").output().await.unwrap().stdout).unwrap();
+    let refused = source.command("standby stop-writes REPO --token-file").arg(token).output().await.unwrap();
+    assert!(!refused.status.success());
+    source.run(&["put late 1"]).await;
+    standby.expect("standby promote REPO --yes", 4, "lacks the source's last writes").await;
+
+    let mut watch = source.client.watch(Interval::point("k")).await.unwrap();
+    source.run(&["standby stop-writes REPO"]).await;
+    standby.run(&["standby promote REPO --yes"]).await;
+    standby.expect("get late", 0, "1").await;
+
+    let ended = async {
+        loop {
+            if let Err(error) = watch.next().await {
+                break error.reason;
+            }
+        }
+    };
+    assert_eq!(tokio::time::timeout(TIMEOUT, ended).await, Ok(Reason::FailedPrecondition));
+    assert_eq!(source.client.now().await.unwrap_err().reason, Reason::FailedPrecondition);
+    for line in ["get late", "scan", "dump", "watch late"] {
+        source.expect(line, 4, "resume-writes").await;
+    }
+    source.run(&["standby resume-writes", "get late"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_has_followed_sends_no_timestamp_that_the_source_issued_after_the_promotion() {
+    let (source, standby) = two_sites(one_node).await;
+    source.run(&["backup create REPO"]).await;
+    let _follower = standby.follow("");
+    standby.wait_applied(&source).await;
+    let client = balanced(&[&source, &standby]).await.connect().await.unwrap();
+    standby.run(&["standby promote REPO --yes", "put k new"]).await;
+    source.wait_past(standby.client.now().await.unwrap()).await;
+    let saved = client.put("k", "lost").await.unwrap();
+    standby.wait_past(saved).await;
+    source.cluster.kill_all().unwrap();
+
+    wait_value(&client, "k", "new").await;
+    assert_eq!(client.get_at("k", saved).await.unwrap_err().reason, Reason::SnapshotTooOld);
+    let resumed = client.watch(WatchQuery::new(Interval::all()).after(saved)).await;
+    assert_eq!(resumed.err().map(|error| error.reason), Some(Reason::SnapshotTooOld));
+    assert!(client.get_at("k", client.now().await.unwrap()).await.unwrap().is_some());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -129,7 +186,7 @@ async fn a_client_follows_from_the_last_release_there_and_back_but_never_returns
     client.put("k", "2").await.unwrap();
 
     let second = Site { repository: back.repository.clone(), ..second };
-    second.run(&["standby stop-writes"]).await;
+    second.run(&["backup create REPO", "standby stop-writes REPO"]).await;
     hand_over(&second, &back).await;
     assert_refused(&strict, "another founding").await;
     back.run(&["standby promote REPO --yes"]).await;
@@ -193,14 +250,15 @@ async fn nothing_commits_after_a_stop_of_writes_until_they_are_resumed() {
             Ok(_) => {}
         }
     };
+    let rows = async || source.rows(Some(source.client.holds().await.unwrap().now)).await;
     let stop = async {
         let is_busy = async || if commits.load(Ordering::Relaxed) > 40 { Ok(()) } else { Err("too few") };
         wait_until("some commits", TIMEOUT, is_busy).await.unwrap();
         source.client.set_writes_stopped(true, "test").await.unwrap();
-        source.rows(None).await
+        rows().await
     };
     let (_, last) = tokio::join!(futures::future::join_all((0..8).map(write)), stop);
-    assert_eq!(source.rows(None).await, last);
+    assert_eq!(rows().await, last);
 
     source.cluster.kill_all().unwrap();
     source.cluster.start_all(TIMEOUT).await.unwrap();
@@ -212,7 +270,7 @@ async fn nothing_commits_after_a_stop_of_writes_until_they_are_resumed() {
     source.expect("audit --limit 1000", 0, "stop-writes").await;
     let health = source.command("health").output().await.unwrap();
     assert!(String::from_utf8(health.stdout).unwrap().contains("writes are stopped"));
-    source.run(&["standby stop-writes", "backup create REPO"]).await;
+    source.run(&["backup create REPO", "standby stop-writes REPO"]).await;
     target.run(&["restore REPO --with-settings"]).await;
     assert_eq!(target.rows(None).await, last);
     target.run(&["put k v"]).await;
@@ -221,7 +279,7 @@ async fn nothing_commits_after_a_stop_of_writes_until_they_are_resumed() {
     wait_all_serving(&source.cluster).await;
     assert_eq!(redis("INCR n").await, Reply::Integer(2));
 
-    source.run(&["standby stop-writes"]).await;
+    source.run(&["standby stop-writes REPO"]).await;
     source.cluster.kill_all().unwrap();
     apply_and_start(&source.cluster, &plan(&source.cluster, &[1, 2, 3]).await).await;
     source.expect("put k v", 4, "resume-writes").await;
