@@ -19,7 +19,13 @@ use crate::support::*;
 
 fn command(n: u8, kind: CatalogCommandKind) -> Command {
     let now = PhysicalMs::new(u64::from(n)).unwrap();
-    Command::Catalog(Box::new(CatalogCommand { request_id: RequestId([n; 16]), actor: "test".to_owned(), now, kind }))
+    Command::Catalog(Box::new(CatalogCommand {
+        request_id: RequestId([n; 16]),
+        actor: "test".to_owned(),
+        now,
+        follower: None,
+        kind,
+    }))
 }
 
 fn create() -> CatalogCommandKind {

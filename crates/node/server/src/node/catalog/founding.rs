@@ -108,6 +108,7 @@ pub fn creation(config: &Config, version: Option<Version>) -> Result<CatalogComm
         request_id: RequestId(config.cluster.id.0),
         actor: "bootstrap".to_owned(),
         now: PhysicalMs::default(),
+        follower: None,
         kind: match version {
             Some(version) => CatalogCommandKind::Found { bootstrap, version },
             None => CatalogCommandKind::Bootstrap(bootstrap),
