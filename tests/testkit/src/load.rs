@@ -20,6 +20,13 @@ pub fn random_value(bytes: usize) -> Vec<u8> {
     value
 }
 
+/// Returns rows without end. Their first letters spread them over all groups, and `infix` follows the letter.
+pub fn lettered_rows(infix: &'static str) -> impl Iterator<Item = (Bytes, Bytes)> + Send {
+    (0u64..).zip((b'a'..=b'z').cycle().step_by(7)).map(move |(n, letter)| {
+        (format!("{}{infix}{n:08}", char::from(letter)).into(), format!("value {n}").repeat(8).into())
+    })
+}
+
 /// A callback that receives the key and outcome of each write.
 pub type OnRow = Arc<dyn Fn(&Bytes, Outcome) + Send + Sync>;
 

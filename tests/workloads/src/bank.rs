@@ -9,7 +9,7 @@ use drover_types::{Error, Reason};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::{OnConflict, Snapshot, WorkloadClient, parse_number};
+use crate::{OnConflict, Snapshot, WorkloadClient, number};
 
 /// Distinguishes account keys from other keys.
 const KEY_INFIX: &str = "/bank/";
@@ -83,7 +83,7 @@ impl Bank {
 
     fn check(&self, read: &str, Snapshot { read_ts, mut rows }: Snapshot) {
         rows.retain(|(key, _)| key.get(1..).is_some_and(|rest| rest.starts_with(KEY_INFIX.as_bytes())));
-        let balances: Vec<i64> = rows.iter().map(|(_, value)| number(value)).collect();
+        let balances: Vec<i64> = rows.iter().map(|(_, value)| number(value).cast_signed()).collect();
         let total = self.initial_balance * self.accounts as i64;
         assert_eq!(check_snapshot(&balances, self.accounts, total), Ok(()), "{read} at {read_ts:?}");
     }
@@ -129,8 +129,4 @@ impl Bank {
         }
         super::join(tasks).await;
     }
-}
-
-fn number(value: &[u8]) -> i64 {
-    parse_number(value).expect("accounts hold numbers").cast_signed()
 }

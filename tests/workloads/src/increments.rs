@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::check::Increment;
+use crate::number;
 
 /// The counter keys, in three different groups.
 const COUNTERS: [&str; 3] = ["d/counter", "m/counter", "w/counter"];
@@ -267,9 +268,4 @@ impl Worker {
         }
         outcome
     }
-}
-
-fn number(value: &[u8]) -> u64 {
-    let text = std::str::from_utf8(value).ok();
-    text.and_then(|text| text.parse().ok()).expect("counters hold numbers")
 }

@@ -62,6 +62,11 @@ pub fn parse_number(value: &[u8]) -> Result<u64, drover_types::Error> {
     std::str::from_utf8(value).ok().and_then(|text| text.parse().ok()).ok_or_else(|| unexpected_value(value))
 }
 
+/// Like [`parse_number`], for the workloads that record no history.
+fn number(value: &[u8]) -> u64 {
+    parse_number(value).expect("only numbers are written to these keys")
+}
+
 /// The error for a value that no workload wrote.
 pub fn unexpected_value(value: &[u8]) -> drover_types::Error {
     let message = format!("{UNEXPECTED_VALUE} {:?}", bytes::Bytes::copy_from_slice(value));

@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::check::SessionEvent;
+use crate::number;
 
 /// Concurrent sessions, each with its own keys.
 #[derive(Debug, Clone)]
@@ -163,9 +164,4 @@ impl Session {
         };
         Ok(values.into_iter().map(|value| value.map(|value| number(&value))).collect())
     }
-}
-
-fn number(value: &[u8]) -> u64 {
-    let text = std::str::from_utf8(value).ok();
-    text.and_then(|text| text.parse().ok()).expect("only numbers are written to these keys")
 }

@@ -86,8 +86,7 @@ async fn crash(cluster: &Cluster, point: CrashPoint, next: Option<&CrashPoint>) 
     let victim = &cluster.nodes()[at];
     victim.kill().unwrap();
     hold(cluster, next);
-    victim.start().unwrap();
-    victim.wait_ready(TIMEOUT).await.unwrap();
+    victim.start_and_wait().await.unwrap();
 }
 
 async fn wait_done(client: &Client) -> KeyspacesStatus {

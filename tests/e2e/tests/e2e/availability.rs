@@ -11,12 +11,6 @@ use futures::future::join_all;
 
 const FAULTY: NodeId = NodeId(1);
 
-async fn lead_all(cluster: &Cluster, node: NodeId) {
-    for group in cluster.groups() {
-        cluster.lead(group, node, TIMEOUT).await.unwrap();
-    }
-}
-
 async fn wait_deposed(cluster: &Cluster, node: NodeId) {
     for group in cluster.groups() {
         cluster.leader_after(node, group, TIMEOUT).await.unwrap();
@@ -38,7 +32,7 @@ async fn assert_serves(cluster: &Cluster, nodes: &[u64]) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_reaches_only_a_minority_yields() {
     let cluster = Cluster::builder().nodes(5).data_groups(2).with_proxies().start().await.unwrap();
-    lead_all(&cluster, FAULTY).await;
+    cluster.lead_all(FAULTY).await.unwrap();
     cluster.node(NodeId(5)).kill().unwrap();
     cluster.cut_link(FAULTY, NodeId(3));
     cluster.cut_link(FAULTY, NodeId(4));
@@ -48,7 +42,7 @@ async fn a_leader_that_reaches_only_a_minority_yields() {
 #[tokio::test(flavor = "multi_thread")]
 async fn default_settings_serve_and_fail_over_at_a_round_trip_of_200_ms() {
     let cluster = Cluster::builder().data_groups(2).with_proxies().start().await.unwrap();
-    lead_all(&cluster, FAULTY).await;
+    cluster.lead_all(FAULTY).await.unwrap();
     cluster.slow_links(&cluster.node_ids(), Duration::from_millis(200));
     // Outlast the lease, so that it depends on heartbeats alone.
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -69,7 +63,7 @@ async fn the_regions_preset_serves_at_a_round_trip_of_500_ms() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_behind_too_slow_a_link_yields() {
     let cluster = Cluster::builder().data_groups(2).with_proxies().start().await.unwrap();
-    lead_all(&cluster, FAULTY).await;
+    cluster.lead_all(FAULTY).await.unwrap();
     cluster.slow_links(&[FAULTY], Duration::from_millis(700));
     wait_deposed(&cluster, FAULTY).await;
     assert_serves(&cluster, &[2, 3]).await;
@@ -79,7 +73,7 @@ async fn a_leader_behind_too_slow_a_link_yields() {
 async fn a_leader_serves_only_with_a_quorum_and_without_rounds_of_heartbeats() {
     let builder = Cluster::builder().data_groups(2).with_proxies().set("raft.election_min_ms", 1_500);
     let cluster = builder.set("raft.election_max_ms", 3_000).start().await.unwrap();
-    lead_all(&cluster, FAULTY).await;
+    cluster.lead_all(FAULTY).await.unwrap();
     let heartbeat_proofs = async || {
         let metrics = http_get(&cluster.node(FAULTY).admin_address(), "/metrics").await.unwrap().body;
         let lines = metrics.lines().filter(|line| line.starts_with("drover_replica_heartbeat_proofs_total{"));
@@ -117,7 +111,7 @@ async fn a_node_with_a_stalled_disk_gives_up_its_groups_and_recovers() {
     let builder = Cluster::builder().data_groups(2).with_preload().set_on(FAULTY, "disk.stall_timeout_ms", 2_000);
     let builder = builder.set("limits.batch_bytes", 1 << 20).set("limits.value_bytes", 512 << 10);
     let cluster = builder.set("storage.raftlog_queue_bytes", 1 << 20).start().await.unwrap();
-    lead_all(&cluster, FAULTY).await;
+    cluster.lead_all(FAULTY).await.unwrap();
     // Without idempotency keys no node retries, so only the stalled leader can end these writes early.
     let builder = Client::builder().endpoints([cluster.node(NodeId(2)).grpc_address()]).only_these_endpoints();
     let client = builder.retry(RetryPolicy::never()).deadline(2 * TIMEOUT).connect().await.unwrap();

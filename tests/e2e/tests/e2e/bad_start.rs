@@ -44,8 +44,7 @@ async fn a_port_in_use_is_reported_with_its_setting() {
         assert_refuses_to_start(node, &[&address, setting]).await;
         drop(taken);
     }
-    node.start().unwrap();
-    node.wait_ready(TIMEOUT).await.unwrap();
+    node.start_and_wait().await.unwrap();
 }
 
 #[tokio::test]
@@ -64,8 +63,7 @@ async fn all_invalid_settings_are_reported_together() {
 async fn a_data_directory_of_a_newer_format_is_refused_unchanged() {
     let cluster = single();
     let node = cluster.node(NodeId(1));
-    node.start().unwrap();
-    node.wait_ready(TIMEOUT).await.unwrap();
+    node.start_and_wait().await.unwrap();
     cluster.client().await.unwrap().put("k", "v").await.unwrap();
     node.terminate(TIMEOUT).await.unwrap();
 
@@ -86,8 +84,7 @@ async fn a_data_directory_of_a_newer_format_is_refused_unchanged() {
     assert_eq!(contents(node.data_dir()), files, "a refused directory must not change");
 
     std::fs::write(&identity, known).unwrap();
-    node.start().unwrap();
-    node.wait_ready(TIMEOUT).await.unwrap();
+    node.start_and_wait().await.unwrap();
     assert!(cluster.client().await.unwrap().get("k").await.unwrap().is_some());
 }
 
@@ -95,8 +92,7 @@ async fn a_data_directory_of_a_newer_format_is_refused_unchanged() {
 async fn a_node_that_has_lost_everything_but_its_identity_does_not_vote_again() {
     let cluster = single();
     let node = cluster.node(NodeId(1));
-    node.start().unwrap();
-    node.wait_ready(TIMEOUT).await.unwrap();
+    node.start_and_wait().await.unwrap();
     node.terminate(TIMEOUT).await.unwrap();
     for path in files_below(node.data_dir()).into_iter().filter(|path| !path.ends_with("identity")) {
         std::fs::remove_file(path).unwrap();
@@ -120,14 +116,12 @@ fn contents(dir: &Path) -> std::collections::BTreeMap<std::path::PathBuf, Vec<u8
 async fn bootstrap_changes_after_the_first_start_are_ignored() {
     let cluster = single();
     let node = cluster.node(NodeId(1));
-    node.start().unwrap();
-    node.wait_ready(TIMEOUT).await.unwrap();
+    node.start_and_wait().await.unwrap();
     cluster.client().await.unwrap().put("z", "before").await.unwrap();
     node.terminate(TIMEOUT).await.unwrap();
 
     add_group_nine(node, 1);
-    node.start().unwrap();
-    node.wait_ready(TIMEOUT).await.unwrap();
+    node.start_and_wait().await.unwrap();
     let replicas = cluster.node_status(node.id()).await.unwrap().replicas;
     assert_eq!(replicas.iter().map(|replica| replica.group_id).collect::<Vec<_>>(), [1, 2]);
     group_two_owns_everything(&cluster).await;
@@ -176,8 +170,7 @@ async fn group_two_owns_everything(cluster: &Cluster) {
 async fn a_data_directory_in_use_is_refused() {
     let cluster = single();
     let node = cluster.node(NodeId(1));
-    node.start().unwrap();
-    node.wait_ready(TIMEOUT).await.unwrap();
+    node.start_and_wait().await.unwrap();
     let intruder = single();
     let second = intruder.node(NodeId(1));
     let cluster_id =
@@ -194,8 +187,7 @@ async fn a_data_directory_in_use_is_refused() {
 async fn a_data_directory_of_another_cluster_or_node_is_refused_unchanged() {
     let cluster = single();
     let node = cluster.node(NodeId(1));
-    node.start().unwrap();
-    node.wait_ready(TIMEOUT).await.unwrap();
+    node.start_and_wait().await.unwrap();
     cluster.client().await.unwrap().put("k", "v").await.unwrap();
     node.terminate(TIMEOUT).await.unwrap();
     let good = std::fs::read_to_string(node.config_path()).unwrap();
@@ -214,8 +206,7 @@ async fn a_data_directory_of_another_cluster_or_node_is_refused_unchanged() {
     assert_refuses_to_start(node, &["belongs to node 1"]).await;
 
     std::fs::write(node.config_path(), good).unwrap();
-    node.start().unwrap();
-    node.wait_ready(TIMEOUT).await.unwrap();
+    node.start_and_wait().await.unwrap();
     assert_eq!(cluster.client().await.unwrap().get("k").await.unwrap().unwrap().value, "v");
 }
 
@@ -263,8 +254,7 @@ async fn a_node_with_an_unmounted_disk_does_not_found_a_second_cluster() {
     node.set_found(false);
     assert_refuses_to_start(node, &["--found", "mount its disk"]).await;
     node.set_found(true);
-    node.start().unwrap();
-    node.wait_ready(TIMEOUT).await.unwrap();
+    node.start_and_wait().await.unwrap();
     node.kill().unwrap();
     node.set_found(false);
     let elsewhere = node.data_dir().with_extension("elsewhere");
@@ -272,8 +262,7 @@ async fn a_node_with_an_unmounted_disk_does_not_found_a_second_cluster() {
     assert_refuses_to_start(node, &["--found", "mount its disk"]).await;
     std::fs::remove_dir_all(node.data_dir()).unwrap();
     std::fs::rename(&elsewhere, node.data_dir()).unwrap();
-    node.start().unwrap();
-    node.wait_ready(TIMEOUT).await.unwrap();
+    node.start_and_wait().await.unwrap();
 }
 
 #[tokio::test]
@@ -295,8 +284,7 @@ async fn a_wiped_node_is_detected_and_cannot_vote() {
     cluster.node(NodeId(2)).kill().unwrap();
     let short_deadline = client.with_deadline(std::time::Duration::from_secs(3));
     assert!(short_deadline.put("k", "x").await.is_err());
-    cluster.node(NodeId(2)).start().unwrap();
-    cluster.node(NodeId(2)).wait_ready(TIMEOUT).await.unwrap();
+    cluster.node(NodeId(2)).start_and_wait().await.unwrap();
     client.put("k", "y").await.unwrap();
 }
 

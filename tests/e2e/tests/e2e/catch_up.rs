@@ -49,8 +49,7 @@ async fn a_lagging_replica_catches_up_by_snapshot() {
     let last = status.replicas.iter().find(|r| r.group_id == group.0).unwrap().last_log_index;
     lagging.kill().unwrap();
     write_past(&cluster, &client, last).await;
-    lagging.start().unwrap();
-    lagging.wait_ready(TIMEOUT).await.unwrap();
+    lagging.start_and_wait().await.unwrap();
     cluster.assert_replicas_equal().await.unwrap();
 }
 
@@ -117,8 +116,7 @@ async fn a_replica_killed_while_it_receives_a_snapshot_still_catches_up() {
         tokio::time::sleep(std::time::Duration::from_millis(pause_ms)).await;
         late.kill().unwrap();
     }
-    late.start().unwrap();
-    late.wait_ready(TIMEOUT).await.unwrap();
+    late.start_and_wait().await.unwrap();
     cluster.assert_replicas_equal().await.unwrap();
 }
 

@@ -14,9 +14,7 @@ const SHORT: Duration = Duration::from_millis(900);
 async fn a_hung_node_does_not_delay_new_clients() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     // Node 1 leads no group, so clients must ask it for the address of node 2.
-    for group in cluster.groups() {
-        cluster.lead(group, NodeId(2), TIMEOUT).await.unwrap();
-    }
+    cluster.lead_all(NodeId(2)).await.unwrap();
     cluster.client_of(NodeId(1)).await.unwrap().put("k", "v").await.unwrap();
     cluster.node(NodeId(3)).stop().unwrap();
     let of = |nodes: &[u64]| nodes.iter().map(|node| cluster.node(NodeId(*node)).grpc_address()).collect::<Vec<_>>();

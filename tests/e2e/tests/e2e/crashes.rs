@@ -4,22 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use drover_client::{Client, IdempotencyKeys, RetryPolicy};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::ledger::Ledger;
-use drover_testkit::load::Load;
+use drover_testkit::load::{Load, lettered_rows};
 use drover_testkit::nemesis::{Fault, inject_faults};
 use tokio_util::sync::CancellationToken;
-
-/// Returns an infinite sequence of rows, spread over all groups.
-fn rows() -> impl Iterator<Item = (Bytes, Bytes)> + Send {
-    (0u64..).map(|n| {
-        let letter = char::from(b'a' + u8::try_from(n * 7 % 26).unwrap());
-        (format!("{letter}{n:08}").into(), format!("value {n}").repeat(8).into())
-    })
-}
 
 /// Returns clients that produce every kind of outcome. Some retry with idempotency keys, and some have no keys and a
 /// short deadline. One client is pinned to each node, so its writes are definitely refused while that node is down.
@@ -40,7 +31,7 @@ async fn clients(cluster: &Cluster, each: usize) -> Vec<Client> {
 async fn load_while(cluster: &Cluster, faults: &[Fault], seed: u64) -> Arc<Ledger> {
     let ledger = Arc::new(Ledger::new());
     let stop = CancellationToken::new();
-    let load = Load { rows: rows(), on_row: Arc::new(|_, _| {}) };
+    let load = Load { rows: lettered_rows(""), on_row: Arc::new(|_, _| {}) };
     let clients = clients(cluster, 8).await;
     let groups = cluster.groups();
     let nemesis = async {
@@ -58,10 +49,7 @@ async fn audit(cluster: &Cluster, ledger: &Ledger) {
     eprintln!("{acknowledged} acknowledged, {refused} refused, {unknown} unknown");
     assert!(acknowledged > 1000, "only {acknowledged} writes were acknowledged");
     assert!(refused > 0, "the test needs at least one refused write");
-    for node in cluster.node_ids() {
-        ledger.audit(&cluster.all_rows(node).await.unwrap()).assert_clean();
-    }
-    cluster.assert_replicas_equal().await.unwrap();
+    cluster.audit(ledger).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

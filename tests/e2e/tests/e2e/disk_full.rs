@@ -87,8 +87,7 @@ async fn a_full_disk_refuses_writes_serves_reads_and_recovers_as_root() {
     let cluster = builder.set("storage.raftlog_max_bytes", 16 << 20).prepare().unwrap();
     let node = cluster.node(NodeId(1));
     let disk = SmallDisk::mount(node.data_dir(), 256);
-    node.start().unwrap();
-    node.wait_ready(TIMEOUT).await.unwrap();
+    node.start_and_wait().await.unwrap();
     let client = Client::builder().endpoints(cluster.endpoints()).retry(RetryPolicy::never()).connect().await.unwrap();
     client.put("before", "full").await.unwrap();
 
@@ -359,10 +358,7 @@ async fn completely_full_disks_stop_replicas_without_data_loss_as_root() {
         node.restart().unwrap();
     }
     cluster.wait_ready(TIMEOUT).await.unwrap();
-    for node in cluster.node_ids() {
-        ledger.audit(&cluster.all_rows(node).await.unwrap()).assert_clean();
-    }
-    cluster.assert_replicas_equal().await.unwrap();
+    cluster.audit(&ledger).await.unwrap();
     // Stop the nodes before unmounting their disks.
     drop(cluster);
     drop(disks);

@@ -45,9 +45,7 @@ async fn write(cluster: &Cluster, through: u64, prefix: &str, count: usize) {
 /// Gives all groups to each of `nodes` in turn.
 async fn lead(cluster: &Cluster, nodes: &[u64]) {
     for node in nodes {
-        for group in cluster.groups() {
-            cluster.lead(group, NodeId(*node), TIMEOUT).await.unwrap();
-        }
+        cluster.lead_all(NodeId(*node)).await.unwrap();
     }
 }
 
@@ -62,8 +60,7 @@ async fn fork(cluster: Cluster, old_leaders: &[u64], kind: Image) -> Cluster {
     absent.kill().unwrap();
     restored.kill().unwrap();
     copy(restored.data_dir(), &image);
-    restored.start().unwrap();
-    restored.wait_ready(TIMEOUT).await.unwrap();
+    restored.start_and_wait().await.unwrap();
     lead(&cluster, old_leaders).await;
     wait_stamp(first, restored.id()).await;
     write(&cluster, 1, "lost", LOST).await;

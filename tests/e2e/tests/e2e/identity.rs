@@ -42,11 +42,8 @@ async fn restore_while_the_leader_is_down(volume: &str) {
     let (volume, image) = (restored.data_dir().join(volume), cluster.dir().join("image"));
     restored.kill().unwrap();
     copy(&volume, &image);
-    restored.start().unwrap();
-    restored.wait_ready(TIMEOUT).await.unwrap();
-    for group in cluster.groups() {
-        cluster.lead(group, leader.id(), TIMEOUT).await.unwrap();
-    }
+    restored.start_and_wait().await.unwrap();
+    cluster.lead_all(leader.id()).await.unwrap();
     wait_stamp(lagging, restored.id()).await;
     // A node saves what it has heard together with its next stamp.
     wait_stamp(leader, lagging.id()).await;
@@ -69,8 +66,7 @@ async fn restore_while_the_leader_is_down(volume: &str) {
     .await
     .unwrap();
 
-    leader.start().unwrap();
-    leader.wait_ready(TIMEOUT).await.unwrap();
+    leader.start_and_wait().await.unwrap();
     assert_eq!(client.get("k").await.unwrap().unwrap().value, "acknowledged");
     restored.wait_log("gave up its replicas", TIMEOUT).await.unwrap();
     tokio::join!(wait_stamp(leader, restored.id()), wait_stamp(lagging, restored.id()));
@@ -121,8 +117,7 @@ async fn a_copy_starts_only_once_its_original_has_stopped() {
     let client = cluster.client_of(peer.id()).await.unwrap().with_deadline(TIMEOUT);
     let registered = async || client.nodes().await.unwrap().remove(2).grpc_address;
     let assert_refused = async |second: &Node, first: &Node| {
-        first.start().unwrap();
-        first.wait_ready(TIMEOUT).await.unwrap();
+        first.start_and_wait().await.unwrap();
         wait_stamp(peer, id).await;
         second.start().unwrap();
         assert!(!second.wait_exit(TIMEOUT).await.unwrap().success());

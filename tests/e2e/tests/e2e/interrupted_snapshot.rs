@@ -176,8 +176,7 @@ async fn an_interrupted_snapshot_resumes_without_resending_data() {
     assert!(arrived < VALUES * VALUE_BYTES, "the transfer was not interrupted in the middle: {arrived} bytes");
 
     proxy.open();
-    late.start().unwrap();
-    late.wait_ready(TIMEOUT).await.unwrap();
+    late.start_and_wait().await.unwrap();
     cluster.assert_replicas_equal().await.unwrap();
     // The snapshot is slightly larger than the values, and other traffic is small.
     let again = proxy.passed();

@@ -315,8 +315,7 @@ async fn starting_or_retrying_a_move_is_refused_without_space_on_the_target_as_r
     let cluster = builder.set("migration.catch_up_ms", 1_000).prepare().unwrap();
     let node = cluster.node(NodeId(1));
     let disk = SmallDisk::mount(node.data_dir(), 512);
-    node.start().unwrap();
-    node.wait_ready(TIMEOUT).await.unwrap();
+    node.start_and_wait().await.unwrap();
     let mut this = Fixture::over(cluster).await;
     for n in 0..64 {
         this.client.put(format!("d{n:02}"), noise(1 << 20)).await.unwrap();

@@ -14,9 +14,7 @@ const LEADER: NodeId = NodeId(1);
 
 async fn start() -> Cluster {
     let cluster = Cluster::builder().data_groups(1).with_proxies().start().await.unwrap();
-    for group in cluster.groups() {
-        cluster.lead(group, LEADER, TIMEOUT).await.unwrap();
-    }
+    cluster.lead_all(LEADER).await.unwrap();
     cluster
 }
 

@@ -62,7 +62,6 @@ mod move_scenarios;
 mod move_shapes;
 mod move_tables;
 mod moves;
-mod moves_serializable;
 mod names;
 mod passing_faults;
 mod paused;

@@ -8,19 +8,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_client::{
-    Client, End, Expectation, GroupId, Interval, JobPhase, NodeId, Reason, ReplicaState, ScanQuery, Timestamp, Update,
+    Client, End, Expectation, GroupId, Interval, JobPhase, NodeId, Reason, ScanQuery, Timestamp, Update,
 };
 use drover_guards::{CrashPoint, Place};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
 use drover_testkit::ledger::Ledger;
-use drover_testkit::load::Load;
+use drover_testkit::load::{Load, lettered_rows};
 use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::wait::wait_until;
 use futures::StreamExt;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio_util::sync::CancellationToken;
+
+use crate::replicas::stable_voters;
 
 const ACTOR: &str = "test";
 /// Slow enough for other operations to overlap the move.
@@ -92,11 +94,7 @@ impl Fixture {
 /// Runs `work` under write load, then checks that every acknowledged write is present.
 async fn under_writes<T>(fixture: &Fixture, work: impl AsyncFnOnce() -> T) -> T {
     let (ledger, stop) = (Arc::new(Ledger::new()), CancellationToken::new());
-    let rows = (0u64..).map(|n| {
-        let letter = char::from(b'a' + u8::try_from(n * 7 % 26).unwrap());
-        (format!("{letter}/written/{n:08}").into(), Bytes::from_static(b"value"))
-    });
-    let load = Load { rows, on_row: Arc::new(|_, _| {}) };
+    let load = Load { rows: lettered_rows("/written/"), on_row: Arc::new(|_, _| {}) };
     let working = async {
         let done = work().await;
         stop.cancel();
@@ -167,20 +165,6 @@ async fn a_range_moves_in_parallel_streams_without_a_checksum_mismatch() {
     .await;
     fixture.assert_no_leftovers().await;
     assert_eq!(fixture.client.count(interval("d/much/", "d/much0"), None).await.unwrap(), 200);
-}
-
-/// Waits until the group has no membership change in progress, and returns its voters.
-async fn stable_voters(client: &Client, group: GroupId) -> Vec<u64> {
-    wait_until(&format!("the change of group {group} to end"), TIMEOUT, async || {
-        let groups = client.groups().await.map_err(|error| error.to_string())?;
-        let info = groups.into_iter().find(|info| info.group_id == group.0).ok_or("it is not listed")?;
-        match info.replicas.iter().all(|replica| replica.state() == ReplicaState::Active && replica.votes) {
-            true => Ok(info.replicas.iter().map(|replica| replica.node_id).collect()),
-            false => Err(format!("{info:?}")),
-        }
-    })
-    .await
-    .unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]

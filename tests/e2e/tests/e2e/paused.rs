@@ -192,9 +192,7 @@ async fn a_resumed_leader_runs_no_write_that_a_peer_gave_up_on() {
     // The leader outlasts the pause.
     let builder = Cluster::builder().data_groups(1).set("raft.election_min_ms", 3000).set("raft.election_max_ms", 4000);
     let cluster = builder.start().await.unwrap();
-    for group in cluster.groups() {
-        cluster.lead(group, NodeId(1), TIMEOUT).await.unwrap();
-    }
+    cluster.lead_all(NodeId(1)).await.unwrap();
     let (leader, origin) = (cluster.node(NodeId(1)), &cluster.node(NodeId(2)).admin_address());
     let [late, patient] = ["late", "patient"].map(|key| http(&format!("PUT /v1/kv?key={key}"), "value"));
     assert_eq!(status(&cluster, origin, &patient).await, 200);
@@ -248,9 +246,7 @@ async fn repeat_until(redis: &Redis, is_done: &AtomicBool, commands: &str, repli
 async fn commands_in_flight_outlast_a_pause_and_take_effect_once() {
     let redis = Redis::start(Cluster::builder().data_groups(1).with_proxies()).await;
     let (cluster, node) = (&redis.cluster, redis.cluster.node(NodeId(3)));
-    for group in cluster.groups() {
-        cluster.lead(group, NodeId(1), TIMEOUT).await.unwrap();
-    }
+    cluster.lead_all(NodeId(1)).await.unwrap();
     let (mut subscriber, mut leaving) = (redis.client(3).await, redis.client(3).await);
     assert_eq!(text(&mut subscriber, "SUBSCRIBE news").await, "[subscribe, news, 1]");
     let is_done = AtomicBool::new(false);

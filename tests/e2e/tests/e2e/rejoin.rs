@@ -65,8 +65,7 @@ async fn a_client_follows_a_rolling_address_change() {
     for (at, node) in moved.nodes().iter().enumerate() {
         client.put("k", node.id().to_string()).await.unwrap();
         assert!(cluster.node(node.id()).terminate(TIMEOUT).await.unwrap().success());
-        node.start().unwrap();
-        node.wait_ready(TIMEOUT).await.unwrap();
+        node.start_and_wait().await.unwrap();
         addresses[at] = node.grpc_address();
         wait_addresses(&client, &addresses).await;
     }
@@ -79,9 +78,7 @@ async fn a_client_follows_a_rolling_address_change() {
 async fn a_client_ignores_another_cluster_at_a_reused_address() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     let (client, gone) = (cluster.client().await.unwrap().with_deadline(TIMEOUT), cluster.node(NodeId(1)));
-    for group in cluster.groups() {
-        cluster.lead(group, gone.id(), TIMEOUT).await.unwrap();
-    }
+    cluster.lead_all(gone.id()).await.unwrap();
     client.put("k", "v").await.unwrap();
     gone.kill().unwrap();
 
@@ -90,8 +87,7 @@ async fn a_client_ignores_another_cluster_at_a_reused_address() {
     let foreign = &other.nodes()[0];
     let text = std::fs::read_to_string(foreign.config_path()).unwrap();
     std::fs::write(foreign.config_path(), text.replace(&foreign.grpc_address(), &address)).unwrap();
-    foreign.start().unwrap();
-    foreign.wait_ready(TIMEOUT).await.unwrap();
+    foreign.start_and_wait().await.unwrap();
 
     for n in 0..20 {
         assert_eq!(client.get("k").await.unwrap().unwrap().value, "v");
@@ -144,8 +140,7 @@ async fn a_node_rejoins_after_its_disk_is_remounted_despite_a_new_peer() {
 
     std::fs::remove_dir_all(&data_dir).unwrap();
     std::fs::rename(&unmounted, &data_dir).unwrap();
-    cluster.node(away).start().unwrap();
-    cluster.node(away).wait_ready(TIMEOUT).await.unwrap();
+    cluster.node(away).start_and_wait().await.unwrap();
     let link = format!("drover_link_connected{{peer=\"{away}\"}} 1");
     wait_until("the newcomer to be connected with the node", TIMEOUT, async || {
         let response = http_get(&cluster.node(newcomer).admin_address(), "/metrics").await;

@@ -8,7 +8,7 @@ use drover_guards::CrashPoint;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::ledger::Ledger;
-use drover_testkit::load::Load;
+use drover_testkit::load::{Load, lettered_rows};
 use drover_testkit::nemesis::{Fault, inject_faults};
 use drover_testkit::wait::wait_until;
 use drover_wire::proto::v1::WatchTopologyRequest;
@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 const ACTOR: &str = "test";
 
 /// Waits until the group has no membership change in progress, and returns its voters.
-async fn stable_voters(client: &Client, group: GroupId) -> Vec<u64> {
+pub async fn stable_voters(client: &Client, group: GroupId) -> Vec<u64> {
     wait_until(&format!("the change of group {group} to end"), TIMEOUT, || async {
         let groups = client.groups().await.map_err(|error| error.to_string())?;
         let info = groups.into_iter().find(|info| info.group_id == group.0).ok_or("it is not listed")?;
@@ -43,13 +43,6 @@ async fn remove(client: &Client, group: GroupId, nodes: &[NodeId]) {
     assert!(nodes.iter().all(|node| !left.contains(&node.0)), "{left:?}");
 }
 
-fn rows() -> impl Iterator<Item = (bytes::Bytes, bytes::Bytes)> + Send {
-    (0u64..).map(|n| {
-        let letter = char::from(b'a' + u8::try_from(n * 7 % 26).unwrap());
-        (format!("{letter}{n:08}").into(), "value".into())
-    })
-}
-
 /// Waits until a node has deleted its data for the group.
 async fn wait_data_deleted(cluster: &Cluster, node: NodeId, group: GroupId) {
     let path = cluster.node(node).data_dir().join("groups").join(group.to_string());
@@ -67,7 +60,7 @@ async fn a_cluster_grows_from_three_nodes_to_five_and_back_under_traffic() {
     let client = Client::connect(cluster.endpoints()).await.unwrap();
     let ledger = Arc::new(Ledger::new());
     let stop = CancellationToken::new();
-    let load = Load { rows: rows(), on_row: Arc::new(|_, _| {}) };
+    let load = Load { rows: lettered_rows(""), on_row: Arc::new(|_, _| {}) };
     let written = Arc::clone(&ledger);
     let ended = stop.clone();
     let loading = tokio::spawn(async move { load.run(vec![client; 8], &written, &ended).await });
@@ -127,7 +120,7 @@ async fn a_wiped_node_is_replaced_without_data_loss() {
     let mut cluster = Cluster::builder().data_groups(2).start().await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
     let ledger = Arc::new(Ledger::new());
-    let load = Load { rows: rows().take(300), on_row: Arc::new(|_, _| {}) };
+    let load = Load { rows: lettered_rows("").take(300), on_row: Arc::new(|_, _| {}) };
     load.run(vec![client.clone(); 4], &ledger, &CancellationToken::new()).await;
     cluster.node(NodeId(3)).kill().unwrap();
     std::fs::remove_dir_all(cluster.node(NodeId(3)).data_dir()).unwrap();
@@ -291,7 +284,7 @@ async fn membership_changes_under_node_kills_lose_no_data() {
     cluster.join().await.unwrap();
     let ledger = Arc::new(Ledger::new());
     let (stop, admin) = (CancellationToken::new(), cluster.client().await.unwrap());
-    let load = Load { rows: rows(), on_row: Arc::new(|_, _| {}) };
+    let load = Load { rows: lettered_rows(""), on_row: Arc::new(|_, _| {}) };
     let clients = vec![cluster.client().await.unwrap(); 8];
     let groups = cluster.groups();
     let faults =
@@ -308,10 +301,7 @@ async fn membership_changes_under_node_kills_lose_no_data() {
     for group in cluster.groups() {
         stable_voters(&admin, group).await;
     }
-    for node in cluster.node_ids() {
-        ledger.audit(&cluster.all_rows(node).await.unwrap()).assert_clean();
-    }
-    cluster.assert_replicas_equal().await.unwrap();
+    cluster.audit(&ledger).await.unwrap();
 }
 
 /// A node hangs while its replica is removed and added again. When it resumes, it still has the old replica with a
@@ -427,8 +417,7 @@ async fn replica_changes_survive_a_crash_at_each_step() {
         let node = cluster.node(new);
         node.wait_crash(point.parse().unwrap(), TIMEOUT).await.unwrap();
         node.crash_at(None);
-        node.start().unwrap();
-        node.wait_ready(TIMEOUT).await.unwrap();
+        node.start_and_wait().await.unwrap();
     };
     let adding = ["replica.clear.store", "replica.add.cleared", "replica.add.recorded", "replica.add.opened"];
     let removing =

@@ -11,15 +11,12 @@ async fn a_follower_restored_from_an_old_image_gives_up_its_replicas() {
     // Only the leader that received the acknowledgements knows of them, so avoid spurious elections.
     let cluster = Cluster::builder().data_groups(1).set("raft.election_max_ms", 2_000).start().await.unwrap();
     let (leader, follower) = (NodeId(1), cluster.node(NodeId(3)));
-    for group in cluster.groups() {
-        cluster.lead(group, leader, TIMEOUT).await.unwrap();
-    }
+    cluster.lead_all(leader).await.unwrap();
     let client = cluster.client_of(leader).await.unwrap().with_deadline(TIMEOUT);
     let image = cluster.dir().join("image");
     follower.kill().unwrap();
     assert!(Command::new("cp").arg("-a").args([follower.data_dir(), &image]).status().unwrap().success());
-    follower.start().unwrap();
-    follower.wait_ready(TIMEOUT).await.unwrap();
+    follower.start_and_wait().await.unwrap();
     client.put("k", "acknowledged").await.unwrap();
     cluster.assert_replicas_equal().await.unwrap();
 

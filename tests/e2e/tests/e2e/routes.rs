@@ -8,16 +8,11 @@ use drover_testkit::Cluster;
 use drover_testkit::cluster::{Split, TIMEOUT};
 use drover_testkit::ledger::Ledger;
 use drover_testkit::load::Load;
+use drover_testkit::moves::route_of;
 use drover_testkit::wait::wait_until;
 use tokio_util::sync::CancellationToken;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
-
-/// Returns the route that contains `key`.
-fn route_of<'a>(routes: &'a Routes, key: &[u8]) -> &'a drover_client::Route {
-    let after = routes.routes.partition_point(|route| route.start.as_ref() <= key);
-    &routes.routes[after - 1]
-}
 
 fn assert_tiled(routes: &Routes) {
     assert!(routes.routes[0].start.is_empty());
@@ -31,7 +26,7 @@ fn assert_tiled(routes: &Routes) {
 async fn split(client: &Client, key: &str) -> drover_client::SplitRangeResponse {
     loop {
         let routes = client.routes().await.unwrap();
-        let route = RouteId(route_of(&routes, key.as_bytes()).route_id);
+        let route = RouteId(route_of(&routes, key.as_bytes()).unwrap().route_id);
         match client.split_route(routes.version, route, key.to_owned(), "test").await {
             Err(error) if error.reason == Reason::VersionMismatch => {}
             done => return done.unwrap(),
@@ -79,10 +74,7 @@ async fn many_splits_under_heavy_writes_cause_no_errors_or_loss() {
     assert_eq!(routes.version.0, before.version.0 + SPLITS);
     assert_eq!(routes.routes.len(), before.routes.len() + SPLITS as usize);
     assert_tiled(&routes);
-    for node in cluster.node_ids() {
-        ledger.audit(&cluster.all_rows(node).await.unwrap()).assert_clean();
-    }
-    cluster.assert_replicas_equal().await.unwrap();
+    cluster.audit(&ledger).await.unwrap();
 }
 
 /// The map exceeds one response, and changes faster than a client could page through it.
@@ -443,7 +435,7 @@ async fn invalid_splits_are_refused_and_change_nothing() {
     let client = Client::connect(cluster.endpoints()).await.unwrap();
     split(&client, "b").await;
     let before = client.routes().await.unwrap();
-    let at = |key: &str| RouteId(route_of(&before, key.as_bytes()).route_id);
+    let at = |key: &str| RouteId(route_of(&before, key.as_bytes()).unwrap().route_id);
     let long = "k".repeat(5_000);
     let stale = CatalogVersion(before.version.0 - 1);
     let table = [

@@ -37,8 +37,7 @@ async fn write(cluster: &Cluster, keys: std::ops::Range<u32>, value_bytes: usize
 /// A clean stop flushes the stores.
 async fn restart(node: &Node) {
     node.terminate(TIMEOUT).await.unwrap();
-    node.start().unwrap();
-    node.wait_ready(TIMEOUT).await.unwrap();
+    node.start_and_wait().await.unwrap();
 }
 
 async fn cluster_with_tables(rows: u32) -> Cluster {

@@ -1,4 +1,5 @@
-//! Transactions are strictly serializable while leaders and coordinators are killed, crash or are paused.
+//! Transactions are strictly serializable while leaders and coordinators are killed, crash or are paused, and
+//! while ranges move.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,13 +10,17 @@ use drover_checkers::isolation::Datatype;
 use drover_client::{Client, End, Error, Interval, JobPhase, Reason};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::moves::{Pace, Shuttle};
+use drover_testkit::moves::{Mover, Pace, Shuttle};
 use drover_testkit::nemesis::{Fault, inject_faults};
 use drover_testkit::wait::wait_until;
 use drover_workloads::{Bank, BankReport, Transactions};
 use tokio_util::sync::CancellationToken;
 
-const FAULTS: [Fault; 7] = [
+const KEYS: [&str; 4] = ["b", "k", "t", "y"];
+/// The minimum number of completed moves for a meaningful history.
+const MOVES: usize = 10;
+
+pub const FAULTS: [Fault; 7] = [
     Fault::KillLeader,
     Fault::CrashCoordinator,
     Fault::StopLeader,
@@ -29,24 +34,46 @@ const FAULTS: [Fault; 7] = [
 async fn clients(cluster: &Cluster) -> Vec<Client> {
     let mut clients = Vec::new();
     for node in cluster.node_ids() {
-        let only = Client::builder().endpoints([cluster.node(node).grpc_address()]).only_these_endpoints();
-        clients.push(only.deadline(Duration::from_secs(2)).connect().await.unwrap());
+        clients.push(cluster.client_of(node).await.unwrap().with_deadline(Duration::from_secs(2)));
         let short_deadline = Client::builder().endpoints(cluster.endpoints()).deadline(Duration::from_millis(500));
         clients.push(short_deadline.connect().await.unwrap());
     }
     clients
 }
 
-async fn histories(kind: Datatype, seed: u64) {
-    let cluster = Cluster::builder().data_groups(3).set("txn.lock_ttl_ms", 1_000).start().await.unwrap();
-    let keys = ["b", "k", "t", "y"].map(str::to_owned).to_vec();
-    let workload = Transactions { keys, kind, txns_per_key_set: 100, seed };
-    let (recorder, stop) = (Arc::new(Recorder::default()), CancellationToken::new());
-    let nemesis = async {
-        let injected = inject_faults(&cluster, &cluster.groups(), &FAULTS, seed, 60, || recorder.acknowledged()).await;
-        stop.cancel();
-        injected.unwrap();
+pub async fn cluster() -> Cluster {
+    Cluster::builder().data_groups(3).set("txn.lock_ttl_ms", 1_000).start().await.unwrap()
+}
+
+/// Whether ranges move during the faults.
+#[derive(PartialEq)]
+enum Ranges {
+    Stay,
+    Move,
+}
+
+/// Injects the faults, and then cancels `stop`. Ranges that move continue until [`MOVES`] moves have completed.
+async fn disturb(cluster: &Cluster, ranges: Ranges, seed: u64, stop: &CancellationToken, done: impl Fn() -> usize) {
+    let mover = Mover { client: cluster.client().await.unwrap(), groups: cluster.groups(), keys: &KEYS };
+    let faults_done = CancellationToken::new();
+    let injecting = async {
+        inject_faults(cluster, &cluster.groups(), &FAULTS, seed, 60, &done).await.unwrap();
+        faults_done.cancel();
     };
+    let moving = async {
+        if ranges == Ranges::Move {
+            eprintln!("{:?}", mover.run(seed, MOVES, &faults_done).await.unwrap());
+        }
+    };
+    tokio::join!(injecting, moving);
+    stop.cancel();
+}
+
+async fn histories(kind: Datatype, ranges: Ranges, seed: u64) {
+    let cluster = cluster().await;
+    let workload = Transactions { keys: KEYS.map(str::to_owned).to_vec(), kind, txns_per_key_set: 100, seed };
+    let (recorder, stop) = (Arc::new(Recorder::default()), CancellationToken::new());
+    let nemesis = disturb(&cluster, ranges, seed, &stop, || recorder.acknowledged());
     tokio::join!(workload.run(clients(&cluster).await, &recorder, &stop), nemesis);
     cluster.wait_ready(TIMEOUT).await.unwrap();
     workload.check(&cluster.client().await.unwrap(), &recorder, cluster.dir()).await;
@@ -56,37 +83,55 @@ async fn histories(kind: Datatype, seed: u64) {
     cluster.assert_replicas_equal().await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn list_appends_are_strictly_serializable() {
-    histories(Datatype::List, 5).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn register_transactions_are_strictly_serializable() {
-    histories(Datatype::Register, 6).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn the_bank_total_is_constant_in_every_snapshot() {
-    let cluster = Cluster::builder().data_groups(3).set("txn.lock_ttl_ms", 1_000).start().await.unwrap();
+async fn transfers(ranges: Ranges, seed: u64) {
+    let cluster = cluster().await;
     let client = cluster.client().await.unwrap();
     let bank = Bank { accounts: 12, initial_balance: 100 };
     bank.fill(&client).await.unwrap();
     let (report, stop) = (Arc::new(BankReport::default()), CancellationToken::new());
-    let nemesis = async {
-        let injected = inject_faults(&cluster, &cluster.groups(), &FAULTS, 9, 60, || report.transfers()).await;
-        stop.cancel();
-        injected.unwrap();
-    };
+    let nemesis = disturb(&cluster, ranges, seed, &stop, || report.transfers());
     let writers = clients(&cluster).await;
     tokio::join!(bank.run(writers, vec![client.clone(); 2], &report, &stop), nemesis);
     cluster.wait_ready(TIMEOUT).await.unwrap();
     bank.audit(&client).await.unwrap();
     assert!(report.audits() > 20, "only {} checks of the total", report.audits());
     cluster.assert_replicas_equal().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn list_appends_are_strictly_serializable() {
+    histories(Datatype::List, Ranges::Stay, 5).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn register_transactions_are_strictly_serializable() {
+    histories(Datatype::Register, Ranges::Stay, 6).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_bank_total_is_constant_in_every_snapshot() {
+    transfers(Ranges::Stay, 9).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn lists_are_strictly_serializable_while_their_ranges_move() {
+    histories(Datatype::List, Ranges::Move, 21).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn registers_are_strictly_serializable_while_their_ranges_move() {
+    histories(Datatype::Register, Ranges::Move, 22).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_bank_total_is_constant_while_accounts_move() {
+    transfers(Ranges::Move, 23).await;
 }
 
 /// Writes `own` if `other` is absent, which it checks with a get or a scan. Returns whether it wrote.
@@ -139,7 +184,7 @@ async fn write_skew_and_phantoms_are_prevented_while_ranges_move() {
 /// Races pairs of transactions that each write only if the other's key is absent, and asserts that at most one of a
 /// pair commits. `disturb` runs concurrently and receives the commit count.
 async fn assert_at_most_one_commits(disturb: impl AsyncFnOnce(&Cluster, &AtomicUsize)) {
-    let cluster = Cluster::builder().data_groups(3).set("txn.lock_ttl_ms", 1_000).start().await.unwrap();
+    let cluster = cluster().await;
     let clients = clients(&cluster).await;
     let (commits, stop) = (AtomicUsize::new(0), CancellationToken::new());
     let nemesis = async {

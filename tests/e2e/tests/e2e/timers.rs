@@ -14,9 +14,7 @@ async fn a_leader_with_longer_timers_than_its_voters_serves_no_stale_read() {
     let (old, other) = (NodeId(3), NodeId(2));
     let builder = Cluster::builder().data_groups(1).with_proxies().set_on(old, "raft.election_max_ms", 60_000);
     let cluster = builder.set("raft.read_mode", "lease").start().await.unwrap();
-    for group in cluster.groups() {
-        cluster.lead(group, old, TIMEOUT).await.unwrap();
-    }
+    cluster.lead_all(old).await.unwrap();
     let client = cluster.client_of(old).await.unwrap().with_deadline(TIMEOUT);
     client.put("k", "old").await.unwrap();
     assert_eq!(client.get("k").await.unwrap().unwrap().value, "old");
@@ -39,8 +37,7 @@ async fn one_rolling_restart_changes_any_preset_to_any_other() {
             let value = format!("{preset} {}", node.id());
             cluster.client().await.unwrap().with_deadline(TIMEOUT).put("k", value.clone()).await.unwrap();
             node.set_flags(&["--raft-preset", preset]);
-            node.start().unwrap();
-            node.wait_ready(TIMEOUT).await.unwrap();
+            node.start_and_wait().await.unwrap();
             let client = cluster.client_of(node.id()).await.unwrap().with_deadline(TIMEOUT);
             assert_eq!(client.get("k").await.unwrap().unwrap().value, value);
         }

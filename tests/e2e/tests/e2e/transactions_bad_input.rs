@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
-use drover_client::{Client, NodeId, PreparedPage};
+use drover_client::{Client, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
@@ -74,13 +74,7 @@ impl Fixture {
 
     /// Waits until no lock remains. A failed commit removes its locks after it responds.
     async fn wait_unlocked(&self) {
-        wait_until("all locks to be gone", TIMEOUT, || async {
-            let left = self.client.prepared_transactions(None).await.and_then(PreparedPage::whole);
-            let left = left.map_err(|error| error.to_string())?;
-            if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
-        })
-        .await
-        .unwrap();
+        self.cluster.wait_unlocked(TIMEOUT).await.unwrap();
     }
 }
 

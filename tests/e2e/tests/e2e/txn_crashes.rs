@@ -144,8 +144,7 @@ impl Fixture {
             // The other nodes make progress despite the locks that the victim left.
             load.advance(5).await;
             victim.crash_at(None);
-            victim.start().unwrap();
-            victim.wait_ready(TIMEOUT).await.unwrap();
+            victim.start_and_wait().await.unwrap();
             load.advance(15).await;
             stop.cancel();
         };

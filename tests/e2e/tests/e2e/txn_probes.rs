@@ -9,26 +9,15 @@ use drover_client::{Client, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::ledger::Outcome;
-use drover_testkit::nemesis::{Fault, inject_faults};
+use drover_testkit::nemesis::inject_faults;
 use drover_workloads::check::{counted_once, no_long_fork, own_writes_are_read};
 use drover_workloads::{Gateway, IncrementReport, Increments, PairCount, Pairs, Sessions};
 use tokio_util::sync::CancellationToken;
 
-const FAULTS: [Fault; 6] = [
-    Fault::KillLeader,
-    Fault::CrashCoordinator,
-    Fault::StopLeader,
-    Fault::KillAny,
-    Fault::StopAny,
-    Fault::CrashCoordinator,
-];
+use crate::serializable::{FAULTS, cluster};
 
 /// How long a client waits for a response.
 const DEADLINE: Duration = Duration::from_secs(2);
-
-async fn cluster() -> Cluster {
-    Cluster::builder().data_groups(3).set("txn.lock_ttl_ms", 1_000).start().await.unwrap()
-}
 
 /// Returns one client pinned to each node.
 async fn clients(cluster: &Cluster, deadline: Duration) -> Vec<(NodeId, Client)> {

@@ -37,6 +37,7 @@ pub use node::{Node, NodeState};
 pub use ports::{Port, PortError};
 pub use spawn::spawn;
 
+use crate::ledger::Ledger;
 use crate::net::{Faults, Proxies, halves};
 use crate::wait::{WaitError, wait_until};
 
@@ -393,6 +394,17 @@ impl Cluster {
         Ok(())
     }
 
+    /// Fails the test unless every node returns the rows that `ledger` expects, and all replicas are equal.
+    ///
+    /// # Errors
+    /// If a node does not respond.
+    pub async fn audit(&self, ledger: &Ledger) -> Result<(), ClusterError> {
+        for node in self.node_ids() {
+            ledger.audit(&self.all_rows(node).await?).assert_clean();
+        }
+        self.assert_replicas_equal().await
+    }
+
     /// Waits until every running node is ready.
     ///
     /// # Errors
@@ -511,6 +523,17 @@ impl Cluster {
             Err(seen) => Err(seen),
         })
         .await?)
+    }
+
+    /// Makes a running node the leader of every group.
+    ///
+    /// # Errors
+    /// If it does not lead one within [`TIMEOUT`].
+    pub async fn lead_all(&self, node: NodeId) -> Result<(), ClusterError> {
+        for group in self.groups() {
+            self.lead(group, node, TIMEOUT).await?;
+        }
+        Ok(())
     }
 
     /// Gives each group a leader on a different node, and returns the leaders. The first group keeps its leader.

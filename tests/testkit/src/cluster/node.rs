@@ -433,6 +433,15 @@ impl Node {
         self.start()
     }
 
+    /// Starts the process, and waits until it is ready.
+    ///
+    /// # Errors
+    /// If a process already exists, or the new one is not ready within [`TIMEOUT`](super::TIMEOUT).
+    pub async fn start_and_wait(&self) -> Result<(), ClusterError> {
+        self.start()?;
+        self.wait_ready(super::TIMEOUT).await
+    }
+
     /// Waits until the node is ready.
     ///
     /// # Errors

@@ -115,10 +115,7 @@ async fn a_request_that_does_not_fit_is_refused_definitely() {
 
 fn assert_bounded(cluster: &Cluster, after: &str) {
     for node in cluster.nodes() {
-        let pid = std::fs::read_to_string(node.data_dir().join("LOCK")).unwrap();
-        let status = std::fs::read_to_string(format!("/proc/{}/status", pid.trim())).unwrap();
-        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-        let mib = peak.trim_end_matches("kB").trim().parse::<u64>().unwrap() >> 10;
+        let mib = node.peak_resident_bytes().unwrap() >> 20;
         eprintln!("node {} peaked at {mib} MiB after {after}", node.id());
         assert!(mib < 768);
     }

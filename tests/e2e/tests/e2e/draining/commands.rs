@@ -104,9 +104,7 @@ async fn each_port_refuses_producers_and_admits_consumers_as_root() {
 #[ignore = "deep tier"]
 async fn every_node_refuses_producers_once_a_majority_is_full_as_root() {
     let small = Small::start(Cluster::builder().data_groups(1)).await;
-    for group in small.cluster.groups() {
-        small.cluster.lead(group, NodeId(1), TIMEOUT).await.unwrap();
-    }
+    small.cluster.lead_all(NodeId(1)).await.unwrap();
     let wait_alarms = async |node, expected: &[u64]| {
         let etcd = etcd::dial(&small.cluster.dialer(), &small.cluster.node(NodeId(node)).etcd_address());
         let poll = async || {

@@ -96,8 +96,7 @@ async fn a_founder_resumes_after_a_crash_at_each_step_and_its_group_is_removed_i
     assert_eq!(crash_at(Place::MembersDiffer).await, GroupId(7));
     set_policy(&client, &[("dead_after", "2s")]).await;
     converged(&client, "the unfounded group to be removed", |groups| groups.len() == 6).await;
-    founder.start().unwrap();
-    founder.wait_ready(TIMEOUT).await.unwrap();
+    founder.start_and_wait().await.unwrap();
     let deleted = async || (!founder.data_dir().join("groups/7").exists()).then_some(()).ok_or("it exists");
     wait_until("the founder to delete its replica", TIMEOUT, deleted).await.unwrap();
 }

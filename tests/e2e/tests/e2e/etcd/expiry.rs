@@ -200,9 +200,7 @@ async fn a_full_node_forwards_the_writes_of_its_clients_as_root() {
     let (etcd, disk) = with_small_disk(NodeId(1)).await;
     disk.leave_free(17);
     wait_metric(&etcd.cluster.node(NodeId(1)).admin_address(), "drover_disk_full", |full| full == 1).await;
-    for group in etcd.cluster.groups() {
-        etcd.cluster.lead(group, NodeId(2), TIMEOUT).await.unwrap();
-    }
+    etcd.cluster.lead_all(NodeId(2)).await.unwrap();
     let (client, id) = (etcd.client(1), grant(&etcd.client(1), LONG_TTL).await);
     client.call(attach("key", id)).await.unwrap();
     assert_eq!(renew(&client, &[id]).await.unwrap(), [LONG_TTL]);
@@ -216,9 +214,7 @@ async fn a_lease_expires_whichever_nodes_lead_or_fail() {
     let (_, renewed) = start_lease(&etcd).await;
     let rotate = async {
         for node in (1..=3).cycle() {
-            for group in cluster.groups() {
-                cluster.lead(group, NodeId(node), TIMEOUT).await.unwrap();
-            }
+            cluster.lead_all(NodeId(node)).await.unwrap();
             sleep(TTL / 8).await;
         }
     };

@@ -223,9 +223,7 @@ async fn an_export_reads_from_the_last_release_and_notices_a_write_whichever_rel
     target.assert_exported().await;
     assert_eq!(attached_keys(&target.client, 1).await, attached_keys(&source, 1).await);
     for leader in [OLD, NEW] {
-        for group in drover.cluster.groups() {
-            drover.cluster.lead(group, leader, TIMEOUT).await.unwrap();
-        }
+        drover.cluster.lead_all(leader).await.unwrap();
         let export = target.start_export("4s").await;
         signal(&export, Signal::STOP);
         source.call(put("late", "")).await.unwrap();

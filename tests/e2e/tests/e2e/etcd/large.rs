@@ -4,7 +4,6 @@ use drover_etcdtypes::pb::range_request::{SortOrder, SortTarget};
 use drover_etcdtypes::pb::response_op::Response;
 use drover_etcdtypes::{Client, pb};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::TIMEOUT;
 use drover_tls::Dialer;
 use drover_types::NodeId;
 use futures::future::join_all;
@@ -89,9 +88,7 @@ async fn responses_of_every_shape_may_exceed_the_memory_for_requests() {
 async fn a_long_response_keeps_its_revision_through_a_delete_and_a_kill() {
     let etcd = Etcd::start(Cluster::builder().data_groups(1)).await;
     let rows = fill(&etcd.client(1), 100, 900_000, 1).await;
-    for group in etcd.cluster.groups() {
-        etcd.cluster.lead(group, NodeId(3), TIMEOUT).await.unwrap();
-    }
+    etcd.cluster.lead_all(NodeId(3)).await.unwrap();
     let mut raw = Raw::http2(&Dialer::default(), &etcd.address(1)).await;
     let unread = raw.open("/etcdserverpb.KV/Range", framed(&range_all().encode_to_vec())).await;
     assert_eq!(etcd.client(2).call(delete_all(false)).await.unwrap().deleted, 100);

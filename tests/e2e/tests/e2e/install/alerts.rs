@@ -108,9 +108,7 @@ async fn a_leader_that_loses_both_followers_alerts_even_after_its_policy_is_stal
     let cluster = Cluster::builder().data_groups(1).with_tls().start().await.unwrap();
     let prometheus = Prometheus::start(&[&cluster]).await;
     let client = cluster.client_of(FIRST).await.unwrap().with_deadline(Duration::from_secs(2));
-    for group in cluster.groups() {
-        cluster.lead(group, FIRST, TIMEOUT).await.unwrap();
-    }
+    cluster.lead_all(FIRST).await.unwrap();
     cluster.nodes()[1..].iter().for_each(|node| node.kill().unwrap());
     tokio::select! {
         () = prometheus.fires("DroverRequestsFailing", "") => {}

@@ -56,8 +56,7 @@ async fn a_node_that_founded_a_cluster_on_its_mount_point_gives_way_to_its_volum
     let before = client.groups().await.unwrap();
     node.kill().unwrap();
     let volume = Away::unmounted(&cluster, node.data_dir());
-    node.start().unwrap();
-    node.wait_ready(TIMEOUT).await.unwrap();
+    node.start_and_wait().await.unwrap();
     volume.restore();
     node.wait_log("now holds the files of a node", TIMEOUT).await.unwrap();
     wait_until("the old cluster", TIMEOUT, async || client.get("k").await).await.unwrap();

@@ -86,8 +86,7 @@ async fn a_leader_that_meets_a_damaged_entry_keeps_its_log() {
     // The entries leave the cache.
     for node in [leader, other] {
         node.terminate(TIMEOUT).await.unwrap();
-        node.start().unwrap();
-        node.wait_ready(TIMEOUT).await.unwrap();
+        node.start_and_wait().await.unwrap();
     }
     flip(leader);
     flip(other);

@@ -26,9 +26,7 @@ async fn lagging(builder: ClusterBuilder) -> (Cluster, Client) {
     // A clean stop flushes the stores.
     cluster.node(NodeId(2)).terminate(TIMEOUT).await.unwrap();
     cluster.node(NodeId(2)).start().unwrap();
-    for group in cluster.groups() {
-        cluster.lead(group, NodeId(1), TIMEOUT).await.unwrap();
-    }
+    cluster.lead_all(NodeId(1)).await.unwrap();
     (cluster, client)
 }
 

@@ -74,9 +74,7 @@ enum Outage {
 
 impl Outage {
     async fn run(self, cluster: &Cluster, victim: NodeId, length: Duration) {
-        for group in cluster.groups() {
-            cluster.lead(group, victim, TIMEOUT).await.unwrap();
-        }
+        cluster.lead_all(victim).await.unwrap();
         let others = || cluster.nodes().iter().filter(|node| node.id() != victim);
         match self {
             Self::LostMajority => others().for_each(|node| node.kill().unwrap()),

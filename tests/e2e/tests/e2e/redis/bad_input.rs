@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::connection::wait_blocked;
+use super::blocking::wait_blocked;
 use super::{Redis, show, text};
 use crate::admission::wait_metric;
 

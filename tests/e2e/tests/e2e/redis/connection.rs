@@ -11,6 +11,7 @@ use drover_tls::Dialer;
 use drover_types::NodeId;
 
 use super::bad_input::exchange;
+use super::blocking::wait_blocked;
 use super::{Redis, Resp, call, dial, show, text};
 use crate::admission::wait_metric;
 use crate::port::Protocol;
@@ -21,14 +22,6 @@ async fn expect(client: &mut Client, script: &str) {
         let reply = text(client, command).await;
         assert!(reply.contains(part), "{command}: {reply}");
     }
-}
-
-pub(super) async fn wait_blocked(client: &mut Client, count: usize) {
-    let poll = async || {
-        let info = text(client, "INFO clients").await;
-        if info.contains(&format!("blocked_clients:{count}\r")) { Ok(()) } else { Err(info) }
-    };
-    wait_until("the blocked clients", TIMEOUT, poll).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -228,9 +228,7 @@ async fn an_export_reads_from_the_last_release_and_notices_a_write_whichever_rel
     let drover = Redis::of(mixed::start(with_all_ports(Cluster::builder()).data_groups(1)).await.0);
     let mut setup = export_every_type(drover, ReferenceValkey::start(&[]).await.unwrap()).await;
     for leader in [OLD, NEW] {
-        for group in setup.drover.cluster.groups() {
-            setup.drover.cluster.lead(group, leader, TIMEOUT).await.unwrap();
-        }
+        setup.drover.cluster.lead_all(leader).await.unwrap();
         let export = setup.start_export("60s").await;
         text(&mut setup.source, "INCR late").await;
         assert_ends(export, 1, "a client wrote to keyspace redis").await;

@@ -262,9 +262,7 @@ async fn writes_through_the_last_release_invalidate_whichever_release_leads() {
         assert_eq!(next(target).await, "[message, __redis__:invalidate, [redirected]]");
     }
     for leader in [OLD, NEW] {
-        for group in redis.cluster.groups() {
-            redis.cluster.lead(group, leader, TIMEOUT).await.unwrap();
-        }
+        redis.cluster.lead_all(leader).await.unwrap();
         let [client, broadcast] = &mut [tracker(&redis, NEW.0, "").await, tracker(&redis, NEW.0, "BCAST").await];
         for write in ["SET k 1", "INCR k", "DEL k", "HSET k field 1", "PEXPIRE k 3000"] {
             text(client, "EXISTS k").await;

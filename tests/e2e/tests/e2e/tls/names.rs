@@ -1,7 +1,7 @@
 //! Advertised names that the node's certificate lacks.
 
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{Certs, TIMEOUT};
+use drover_testkit::cluster::Certs;
 use drover_tls::Protocol;
 use drover_types::NodeId;
 
@@ -17,8 +17,7 @@ async fn check_and_health_warn_of_a_ports_name_and_their_advice_makes_it_usable(
     cluster.certs().authority().issue(&holder, drover_ca::valid_for(super::DAY), drover_ca::Existing::Replace).unwrap();
     let etcd = node.etcd_address().replace("127.0.0.1", "localhost");
     node.add_flags(&["--etcd-advertise", &etcd]);
-    node.start().unwrap();
-    node.wait_ready(TIMEOUT).await.unwrap();
+    node.start_and_wait().await.unwrap();
     let dialer = cluster.dialer();
     assert!(dialer.open(&etcd, Protocol::Grpc).await.is_err());
 

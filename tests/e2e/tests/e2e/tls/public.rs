@@ -55,8 +55,7 @@ async fn every_port_presents_the_companys_certificate_by_name_and_it_grants_noth
     let advertised = node.redis_address().replace("127.0.0.1", HOST);
     let flags = format!("{} --tls-min-version 1.3 --redis-advertise {advertised}", public_flags(dir, "public"));
     node.add_flags(&Vec::from_iter(flags.split(' ')));
-    node.start().unwrap();
-    node.wait_ready(TIMEOUT).await.unwrap();
+    node.start_and_wait().await.unwrap();
     wait_all_serving(&cluster).await;
     health_omits(&cli, "cert").await;
 

@@ -164,9 +164,7 @@ async fn peers_cut_off_a_revoked_leader_until_it_has_a_new_certificate_and_healt
     node.add_flags(&["--certs-dir", own.to_str().unwrap()]);
     node.restart().unwrap();
     node.wait_ready(TIMEOUT).await.unwrap();
-    for group in cluster.groups() {
-        cluster.lead(group, node.id(), TIMEOUT).await.unwrap();
-    }
+    cluster.lead_all(node.id()).await.unwrap();
     // The open connections between the other two nodes still have the old certificate.
     cluster.certs().renew();
     cli.text(&format!("cert revoke {}/node.crt", own.display())).await;

@@ -41,8 +41,7 @@ async fn three_rolling_stages_cause_no_client_errors() {
                 // While the second node is down, the majority consists of two different stages.
                 writes().await;
                 node.set_flags(&["--certs-dir", dir, "--tls-stage", stage]);
-                node.start().unwrap();
-                node.wait_ready(TIMEOUT).await.unwrap();
+                node.start_and_wait().await.unwrap();
             }
             stop.cancel();
         };

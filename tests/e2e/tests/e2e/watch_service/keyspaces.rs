@@ -56,9 +56,7 @@ async fn previous_values_reach_many_watches_over_slow_links_during_a_copy() {
     let is_copying = async || (client.keyspace_status("app", false).await.unwrap().rows > 0).then_some(()).ok_or("no");
     wait_until("the copy", TIMEOUT, is_copying).await.unwrap();
     let end = write_all("new").await;
-    for group in cluster.groups() {
-        cluster.lead(group, NodeId(2), TIMEOUT).await.unwrap();
-    }
+    cluster.lead_all(NodeId(2)).await.unwrap();
     cluster.slow_links(&cluster.node_ids(), Duration::from_millis(100));
 
     let watch = async |n| {

@@ -49,9 +49,7 @@ fn sidekiq_loses_no_job_when_its_own_node_dies_as_root() {
         let (clients, local) =
             (text(&mut redis.client(1).await, "CLIENT LIST").await, format!("laddr={} ", redis.address(victim)));
         assert!(clients.lines().any(|line| line.contains(&local) && line.contains("cmd=brpop")), "{clients}");
-        for group in cluster.groups() {
-            cluster.lead(group, NodeId(victim), TIMEOUT).await.unwrap();
-        }
+        cluster.lead_all(NodeId(victim)).await.unwrap();
         cluster.node(NodeId(victim)).kill().unwrap();
         std::fs::write(cluster.dir().join("open"), "").unwrap();
         agreed(&redis, &survivors).await;

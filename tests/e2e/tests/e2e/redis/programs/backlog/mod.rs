@@ -46,12 +46,6 @@ fn rq() -> Command {
     python
 }
 
-async fn lead_all(cluster: &Cluster, node: NodeId) {
-    for group in cluster.groups() {
-        cluster.lead(group, node, TIMEOUT).await.unwrap();
-    }
-}
-
 /// Runs the backlog while its range moves and the leader of every group is killed. Returns the number of repeated runs.
 ///
 /// The first of `splits` precedes the queue's keys, and the second divides them.
@@ -65,14 +59,14 @@ async fn run_with_faults(library: Library, nodes: &[u64], splits: [&str; 2]) -> 
     backlog.allow(jobs / 3).await;
     let churning = redis.churn().await.start(&splits);
     churning.wait_moves(1).await;
-    lead_all(cluster, VICTIM).await;
+    cluster.lead_all(VICTIM).await.unwrap();
     backlog.allow(2 * jobs / 3).await;
     cluster.node(VICTIM).kill().unwrap();
     churning.wait_moves(1).await;
     churning.finish().await;
     cluster.start_all(TIMEOUT).await.unwrap();
     // The rest is cheapest if no request is forwarded.
-    lead_all(cluster, NodeId(1)).await;
+    cluster.lead_all(NodeId(1)).await.unwrap();
     eprintln!("the faults took {:.1?}", began.elapsed());
     let repeated = backlog.finish().await;
     eprintln!("{jobs} jobs took {:.1?}, and {repeated} ran again", began.elapsed());
@@ -114,7 +108,7 @@ fn rq_runs_every_job_once_as_root() {
 fn rq_discards_every_job_through_a_node_that_leads_nothing_as_root() {
     confined(async {
         let redis = Redis::start(Cluster::builder().nodes(2).data_groups(1)).await;
-        lead_all(&redis.cluster, NodeId(2)).await;
+        redis.cluster.lead_all(NodeId(2)).await.unwrap();
         Backlog::new(&redis, &[1], RQ, 100_000).await.clean().await;
         let requests = metric(&redis.cluster, r#"drover_request_seconds_count{method="BatchGet"}"#).await;
         assert!((1.0..10_000.0).contains(&requests), "{requests}");
