@@ -1,7 +1,8 @@
 //! Holds, changes and absolute expiry.
 
+use drover_types::atomic::{AtomicOp, Change};
 use drover_types::{self as kv, Interval, ReadOp, ReadReply, Timestamp};
-use drover_wire::{CatalogPart, GroupOp, GroupReply, atomic};
+use drover_wire::{CatalogPart, GroupOp, GroupReply};
 
 use super::Case;
 use super::group::{answer, call};
@@ -27,11 +28,11 @@ pub fn cases() -> Vec<Case> {
             idempotency: None,
         })
     };
-    let increment = atomic::AtomicOp { change: Some(atomic::Change::Increment(1)), ..Default::default() };
+    let increment = AtomicOp::new(Change::Increment(1), "".into());
     vec![
         call("GroupRequest/catalog_last_backups", GroupOp::ReadCatalog { part: CatalogPart::LastBackups, limit: 2 }),
-        call("GroupRequest/put_until", commit(kv::Update::until("v".into(), ts(9)).unwrap())),
-        call("GroupRequest/commit_atomic", commit(increment.into_update())),
+        call("GroupRequest/put_until", commit(kv::TxnUpdate::PutUntil { value: "v".into(), expire_at: ts(9) })),
+        call("GroupRequest/commit_atomic", commit(kv::TxnUpdate::Atomic(Box::new(increment)))),
         call("GroupRequest/catalog_holds", GroupOp::ReadCatalog { part: CatalogPart::Holds, limit: 2 }),
         call("GroupRequest/changes", GroupOp::Read { op: ReadOp::Changes(query), observed_version: None }),
         answer("GroupResponse/changes", Ok(GroupReply::Read(ReadReply::Changes(page)))),

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use drover_types::{
     Attempt, CatalogVersion, End, Error, Interval, KeyRole, LockInfo, Mutation, Outcome, ReadOp, ReadReply, ReadSet,
     Reason, RefreshRequest, RollbackCause, Timestamp, TxnCommit, TxnDecide, TxnFinish, TxnHeartbeat, TxnId, TxnPrepare,
-    TxnRef, TxnResolve, TxnRollback, TxnStatus, TxnWrite, Update, Verdict, WriteKind, WriteOp,
+    TxnRef, TxnResolve, TxnRollback, TxnStatus, TxnUpdate, TxnWrite, Verdict, WriteKind, WriteOp,
 };
 use drover_wire::proto::v1;
 use drover_wire::{GroupOp, GroupReply};
@@ -31,8 +31,8 @@ fn keys() -> Vec<Bytes> {
 
 fn mutations() -> Vec<Mutation> {
     vec![
-        Mutation { key: "k".into(), update: Update::Put { value: "v".into(), ttl_ms: Some(6) } },
-        Mutation { key: "l".into(), update: Update::Delete },
+        Mutation { key: "k".into(), update: TxnUpdate::Put { value: "v".into(), ttl_ms: Some(6) } },
+        Mutation { key: "l".into(), update: TxnUpdate::Delete },
     ]
 }
 
@@ -41,8 +41,14 @@ fn reads() -> ReadSet {
     ReadSet { keys: vec!["r".into()], intervals: vec![interval, Interval::new("n", End::Unbounded).unwrap()] }
 }
 
-pub fn lock() -> LockInfo {
+fn lock() -> LockInfo {
     LockInfo { key: "k".into(), txn: TXN, primary: "p".into(), start_ts: ts(5), expire_at: ts(6) }
+}
+
+pub fn locked(message: &str) -> Error {
+    let mut error = Error::definite(Reason::Locked, message);
+    error.lock = Some(Box::new(lock()));
+    error
 }
 
 pub fn cases() -> Vec<Case> {
@@ -104,7 +110,6 @@ fn answers() -> Vec<Case> {
     let status = |name, status| read(name, ReadReply::TxnStatus(status));
     let committed = TxnStatus::Committed { attempt: ATTEMPT, commit_ts: ts(6) };
     let prepared = TxnStatus::Prepared { attempt: ATTEMPT, start_ts: ts(5), expire_at: ts(6) };
-    let locked = Error { lock: Some(Box::new(lock())), ..Error::definite(Reason::Locked, "no") };
     vec![
         written("GroupResponse/txn_committed", Outcome::TxnCommitted { commit_ts: ts(6) }),
         written("GroupResponse/txn_locked", Outcome::TxnLocked { expire_at: ts(6), changes_at: None }),
@@ -117,7 +122,7 @@ fn answers() -> Vec<Case> {
         status("GroupResponse/txn_status committed", committed),
         status("GroupResponse/txn_status rolled back", TxnStatus::RolledBack { through: ATTEMPT }),
         read("GroupResponse/locks", ReadReply::Locks { locks: vec![lock()], resume: Some("n".into()) }),
-        answer("GroupResponse/locked", Err(locked)),
+        answer("GroupResponse/locked", Err(locked("no"))),
     ]
 }
 

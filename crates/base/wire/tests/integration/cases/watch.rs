@@ -1,7 +1,7 @@
 //! Watches.
 
 use drover_types::watch::{Event, Position, SpanPage, SpanRead, Topic, WatchOp};
-use drover_types::{CatalogVersion, Error, Interval, NodeId, ReadOp, ReadReply, Reason, Timestamp, Versioned};
+use drover_types::{CatalogVersion, Interval, NodeId, ReadOp, ReadReply, Timestamp, Versioned};
 use drover_wire::proto::v1::WatchResponse;
 use drover_wire::{GroupOp, GroupReply, encode_watch_event, watch_event_cost};
 
@@ -18,7 +18,7 @@ pub fn cases() -> Vec<Case> {
     let (interval, observed) = (Interval::point("k"), CatalogVersion(2));
     let span = SpanRead { interval, observed, topic, from: position(), through: ts(6), previous: true, max_bytes: 7 };
     let page = SpanPage { events: vec![event()], next: position(), next_bytes: 8, newest: ts(9) };
-    let locked = Error { lock: Some(Box::new(super::txn::lock())), ..Error::definite(Reason::Locked, "m") };
+    let locked = super::txn::locked("m");
     let op = |op| GroupOp::Read { op: ReadOp::Watch(op), observed_version: None };
     let hints = |pages| Ok(GroupReply::Read(ReadReply::WatchHints { term: 2, hints: vec![(topic, ts(5))], pages }));
     let poll_ahead = GroupOp::Read { op: ReadOp::WatchAhead { node, term: 2 }, observed_version: None };
