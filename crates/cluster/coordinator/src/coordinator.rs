@@ -57,7 +57,7 @@ const MAX_CONCURRENT_SETTLES: usize = 256;
 
 impl Coordinator {
     /// Creates a coordinator that uses `dispatcher` and its route cache.
-    pub fn with(dispatcher: Arc<Dispatcher>, timestamps: SharedTimestamps, options: CoordinatorOptions) -> Self {
+    pub fn new(dispatcher: Arc<Dispatcher>, timestamps: SharedTimestamps, options: CoordinatorOptions) -> Self {
         let settling = Arc::new(Semaphore::new(MAX_CONCURRENT_SETTLES));
         let parking = Parking::new(options.parking);
         let (backlog, peers_reserve) = (Backlog::new(options.txn_cleanup_bytes), AtomicBool::new(false));

@@ -96,12 +96,6 @@ impl From<Error> for CallError {
     }
 }
 
-impl From<Error> for CallError {
-    fn from(error: Error) -> Self {
-        Error::from(error).into()
-    }
-}
-
 /// A leader hint and the node that gave it.
 #[derive(Debug, Clone, Copy)]
 struct Hint {

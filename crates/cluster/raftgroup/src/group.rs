@@ -151,7 +151,6 @@ impl Group {
         let proposer = Proposer::start(ProposerParts {
             contact: Arc::clone(&contact),
             raft: raft.clone(),
-            fsm: parts.fsm.clone(),
             leadership: Arc::clone(&leadership),
             timestamps: Arc::clone(&parts.timestamps),
             options: Arc::clone(&options),

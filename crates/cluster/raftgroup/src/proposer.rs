@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
-use drover_fsm::{Command, FsmHandle, TimedWrite, TxnCrash};
+use drover_fsm::{Command, TimedWrite, TxnCrash};
 use drover_guards::{self as guards, Guard, Moment, Place};
 use drover_rafttypes::ApplyReply;
 use drover_types::{Error, Issued, Outcome, Reason, Step, Timestamp, TxnWrite, WriteKind, WriteOp};
@@ -59,7 +59,6 @@ pub struct Proposer {
 /// The pipeline's dependencies.
 pub struct ProposerParts {
     pub raft: GroupRaft,
-    pub fsm: FsmHandle,
     pub contact: Arc<Contact>,
     pub leadership: LeadershipCell,
     pub timestamps: SharedTimestamps,

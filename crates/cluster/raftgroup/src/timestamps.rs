@@ -4,6 +4,7 @@ use std::time::Instant;
 use drover_catalog::RouteMap;
 use drover_types::{Error, Issued, Timestamp};
 use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
 
 /// A group's source of timestamps. The only implementation outside tests calls the cluster's oracle.
 pub trait TimestampSource: Send + Sync + 'static {
@@ -18,11 +19,15 @@ pub trait TimestampSource: Send + Sync + 'static {
     ///
     /// # Errors
     /// As [`TimestampSource::timestamps`].
-    fn issue(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>>;
+    fn issue(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
+        self.timestamps(count.max(1), deadline).map_ok(Issued::consecutive).boxed()
+    }
 
     /// The map that tells which writes need a multiple of the step. It may be stale. Without one, as below cluster
     /// version 0.5, every operation gets its own multiple.
-    fn routes(&self) -> Option<Arc<RouteMap>>;
+    fn routes(&self) -> Option<Arc<RouteMap>> {
+        None
+    }
 
     /// Whether the response that began with this timestamp, or a later one, was [fenced](Issued::is_fenced).
     fn was_fenced(&self, _first: Timestamp) -> bool {

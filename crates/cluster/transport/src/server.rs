@@ -56,7 +56,7 @@ pub fn server_builder(tuning: &Tuning) -> tonic::transport::Server {
 
 impl InternalServer {
     /// The service of the node that `pool` belongs to.
-    pub fn serving(pool: Arc<PeerPool>, service: Arc<dyn NodeService>) -> TonicInternalServer<Self> {
+    pub fn new(pool: Arc<PeerPool>, service: Arc<dyn NodeService>) -> TonicInternalServer<Self> {
         let limit = pool.options().tuning.max_message_bytes;
         let keep = Duration::from_millis(pool.options().tuning.snapshot_keep_ms);
         let snapshots = Arc::new(Receiver::new(Arc::clone(&service), keep));

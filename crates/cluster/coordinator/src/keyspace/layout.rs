@@ -147,7 +147,7 @@ impl<'a> Layout<'a> {
     /// Like [`Layout::check_freed`], for the snapshot of a transaction.
     pub(crate) fn check_start(&self, at: Timestamp, touches: impl Fn(&Interval) -> bool) -> Result<(), Error> {
         self.check_freed(at, touches).map_err(|error| match error.reason {
-            Reason::SnapshotTooOld => Error { reason: Reason::TxnTooOld, ..error },
+            Reason::SnapshotTooOld => error.with_reason(Reason::TxnTooOld),
             _ => error,
         })
     }

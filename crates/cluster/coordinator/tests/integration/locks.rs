@@ -363,13 +363,7 @@ async fn a_request_future_is_smaller_than_a_commit_future() {
     };
     let start_ts = fixture.now().await;
     let commit = fixture.coordinator.commit(request(1, start_ts, vec![set("a", "1")], &[]), soon());
-    let put = fixture.coordinator.execute(
-        drover_coordinator::keyspace::Sender::Native,
-        drover_wire::Released::into_node(put),
-        None,
-        soon(),
-        &|_| Ok(()),
-    );
+    let put = fixture.coordinator.execute(drover_coordinator::keyspace::Sender::Native, put, None, soon(), &|_| Ok(()));
     let (put, commit) = (size_of_val(&*put), size_of_val(&commit));
     assert!(put < commit, "{put} bytes, {commit} for a commit");
 }

@@ -70,7 +70,7 @@ pub struct Cluster {
 
 impl Cluster {
     /// Creates the client.
-    pub fn with(parts: ClusterParts) -> Arc<Self> {
+    pub fn new(parts: ClusterParts) -> Arc<Self> {
         Arc::new(Self { parts })
     }
 

@@ -51,7 +51,8 @@ async fn a_refresh_waits_for_a_write_that_may_come_below_the_commit_timestamp() 
     // The write is registered and has no timestamp yet: it may get one below that of the transaction.
     let commit_ts = Timestamp::from_raw(start_ts.raw() + 100);
     let refresh = RefreshRequest { id: TxnId([1; 16]), start_ts, commit_ts, reads: reads(&["a"]) };
-    let mut refreshed = Box::pin(fixture.group.read(ReadOp::Refresh(refresh), observed(), soon()));
+    let mut refreshed =
+        Box::pin(fixture.group.read(ReadOp::Refresh { request: refresh, primary: None }, observed(), soon()));
     assert!(waits(&fixture, &mut refreshed, "b").await);
     fixture.script.release();
     let (written, refreshed): (_, Result<ReadReply, Error>) = tokio::join!(write, refreshed);
@@ -217,7 +218,8 @@ async fn deleted_keys_in_a_range_that_was_read_do_not_count_as_rows() {
             let reads = ReadSet { keys: Vec::new(), intervals: vec![queue] };
             let commit_ts = fixture.put("other", "asks what time it is").await.unwrap();
             let refresh = RefreshRequest { id: TxnId([id; 16]), start_ts, commit_ts, reads: reads.clone() };
-            let refreshed = fixture.group.read(ReadOp::Refresh(refresh), observed(), soon()).await;
+            let refreshed =
+                fixture.group.read(ReadOp::Refresh { request: refresh, primary: None }, observed(), soon()).await;
             let WriteKind::Txn(mut step) = commit(id, start_ts, &["i"], &[]) else { unreachable!() };
             let TxnWrite::Commit(one_entry) = step.as_mut() else { unreachable!() };
             one_entry.reads = reads;

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use drover_raftgroup::{Group, GroupOptions};
-use drover_types::watch::{Position, SpanRead, Topic, WatchOp, WatchReply};
+use drover_types::watch::{Position, SpanRead, Topic, WatchOp};
 use drover_types::{Error, Interval, NodeId, ReadOp, ReadReply, Timestamp};
 use futures::FutureExt;
 
@@ -16,7 +16,7 @@ async fn events(group: &Group, after: Timestamp, deadline: Instant) -> Result<Ve
     let observed = observed().unwrap();
     let spans = vec![SpanRead { interval, observed, topic: Topic(0), from, through, previous: false, max_bytes: 999 }];
     let reply = group.read(ReadOp::Watch(WatchOp::Read { node: NodeId(1), spans }), None, deadline).await?;
-    let ReadReply::Watch(WatchReply::Pages(mut pages)) = reply else { panic!("{reply:?}") };
+    let ReadReply::WatchPages(mut pages) = reply else { panic!("{reply:?}") };
     Ok(pages.remove(0)?.events.iter().map(|event| event.position.ts).collect())
 }
 
@@ -50,7 +50,7 @@ async fn a_leader_that_is_cut_off_stops_answering_polls() {
     let error = loop {
         assert!(Instant::now() < deadline, "the polls keep reporting that nothing has changed");
         match cluster.group(old).read(ReadOp::Watch(WatchOp::Poll { node: NodeId(9), term }), None, soon()).await {
-            Ok(ReadReply::Watch(WatchReply::Hints { term: current, .. })) => term = current,
+            Ok(ReadReply::WatchHints { term: current, .. }) => term = current,
             other => break other.unwrap_err(),
         }
     };

@@ -78,8 +78,9 @@ async fn timestamps_and_the_errors_of_the_oracle_come_through() {
     let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
     a.pool.set_address(b.id, &b.address);
     let deadline = Instant::now() + Duration::from_secs(30);
-    assert_eq!(a.pool.timestamps(b.id, 5, false, deadline).await.unwrap().raw(), 1_005);
-    let error = a.pool.timestamps(b.id, 0, false, deadline).await.unwrap_err();
+    let ask = |count| a.pool.ask_oracle(b.id, v1::TimestampRequest { count, ..Default::default() }, deadline);
+    assert_eq!(ask(5).await.unwrap().first.raw(), 1_005);
+    let error = ask(0).await.unwrap_err();
     assert_eq!(error, Error::definite(Reason::NotLeader, "no oracle here").leader_hint(Some(NodeId(9))));
 }
 

@@ -10,7 +10,7 @@ use drover_transport::{
     InternalServer, LeaseTerms, NodeService, PeerIdentities, PeerOptions, PeerPool, RaftEndpoint, Stamps, Tuning,
     server_builder,
 };
-use drover_types::{ClusterId, Error, GroupId, NodeId, Reason, ReplicaId, StoreId, Timestamp};
+use drover_types::{ClusterId, Error, GroupId, Issued, NodeId, Reason, ReplicaId, StoreId, Timestamp};
 use drover_wire::proto::storage::v1 as stored;
 use drover_wire::proto::v1;
 use futures::StreamExt;
@@ -60,10 +60,22 @@ impl NodeService for Service {
         if has_space { Ok(()) } else { Err(Error::definite(Reason::DiskFull, "no free space")) }
     }
 
-    async fn timestamps(&self, count: u32, _pass_on: bool) -> Result<Timestamp, Error> {
-        match count {
+    async fn held_group_call(&self, request: v1::GroupRequest) -> (v1::GroupResponse, Option<drover_transport::Held>) {
+        (self.group_call(request).await, None)
+    }
+
+    async fn write_table(&self, _: v1::WriteTableRequest) -> Result<v1::WriteTableResponse, Error> {
+        unreachable!("no test sends tables")
+    }
+
+    async fn read_table(&self, _: v1::ReadTableRequest) -> Result<v1::ReadTableResponse, Error> {
+        unreachable!("no test sends tables")
+    }
+
+    async fn issue(&self, request: v1::TimestampRequest) -> Result<Issued, Error> {
+        match request.count {
             0 => Err(Error::definite(Reason::NotLeader, "no oracle here").leader_hint(Some(NodeId(9)))),
-            count => Ok(Timestamp::from_raw(1_000 + u64::from(count))),
+            count => Ok(Issued::consecutive(Timestamp::from_raw(1_000 + u64::from(count)))),
         }
     }
 

@@ -69,8 +69,8 @@ impl Api {
             Arc::new(Services {
                 cluster_id: config.cluster.id,
                 nodes: nodes(),
-                cluster: ClusterService::with(config.cluster.id, nodes(), front(), Arc::clone(peers)),
-                distribution: DistributionService::with(config.cluster.id, front(), nodes(), config.job_options()),
+                cluster: ClusterService::new(config.cluster.id, nodes(), front(), Arc::clone(peers)),
+                distribution: DistributionService::new(config.cluster.id, front(), nodes(), config.job_options()),
                 balance: BalanceService { nodes: nodes(), planner: Arc::clone(planner) },
                 compat: CompatService::new(front()),
                 keyspaces: KeyspacesService(front()),

@@ -221,7 +221,7 @@ pub(crate) async fn run_node(
     let dispatcher = Dispatcher::new(config.node.id, Arc::clone(&directory), Arc::clone(&peers), Arc::clone(&routes));
     let source = NodeTimestamps::new(Arc::clone(&oracle), Arc::clone(&routes), Arc::clone(&clock));
     let timestamps: SharedTimestamps = source.clone();
-    let coordinator = Coordinator::with(Arc::new(dispatcher), Arc::clone(&timestamps), coordinator_options(&config));
+    let coordinator = Coordinator::new(Arc::new(dispatcher), Arc::clone(&timestamps), coordinator_options(&config));
     let parking = Arc::clone(&metrics);
     coordinator.parking().observe(Arc::new(move |event| parking.parking.record(event)));
     let front = Front::new(FrontParts {

@@ -56,11 +56,11 @@ where
 {
     let session = session_of(&request)?;
     let (metadata, mut extensions, message) = request.into_parts();
-    let answer = execute(session, message.try_into(), grpc_timeout(&metadata), extensions.remove()).await;
+    let answer = run(session, message.try_into(), grpc_timeout(&metadata), extensions.remove()).await;
     respond(answer.and_then(encode))
 }
 
-async fn execute(
+async fn run(
     session: Session,
     request: Result<drover_front::Request, WireError>,
     timeout: Option<Duration>,

@@ -19,7 +19,7 @@ pub struct KvService {
 }
 
 impl KvService {
-    pub(crate) fn with(front: Arc<Front>) -> Self {
+    pub(crate) fn new(front: Arc<Front>) -> Self {
         Self { front }
     }
 }

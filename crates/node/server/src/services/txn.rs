@@ -27,7 +27,7 @@ pub struct TxnService {
 }
 
 impl TxnService {
-    pub(crate) fn with(front: Arc<Front>) -> Self {
+    pub(crate) fn new(front: Arc<Front>) -> Self {
         Self { front }
     }
 

@@ -5,7 +5,6 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_mvcc::{Batch, RecordKind, StoreError, Stored};
-use drover_rafttypes::ApplyReply;
 use drover_types::atomic::{AtomicOp, Change, Evaluation};
 use drover_types::{
     Expectation, Idempotency, Interval, LockInfo, LogicalKey, OpResult, Outcome, Refusal, ShardId, Timestamp,
@@ -30,14 +29,14 @@ const MAX_COMPARED_BYTES: usize = 4 << 10;
 /// The reason an operation ends without an effect.
 pub(super) enum Stop {
     /// The proposer receives this result.
-    ApplyReply(OpResult),
+    Reply(OpResult),
     /// The replica must stop.
     Fatal(ApplyError),
 }
 
 impl From<Refusal> for Stop {
     fn from(refusal: Refusal) -> Self {
-        Stop::ApplyReply(Err(refusal))
+        Stop::Reply(Err(refusal))
     }
 }
 
@@ -81,7 +80,7 @@ impl Prepared<'_> {
                 state.locks = state.locks.saturating_add_signed(delta.locks);
                 Ok(Ok(outcome))
             }
-            Err(Stop::ApplyReply(result)) => Ok(result),
+            Err(Stop::Reply(result)) => Ok(result),
             Err(Stop::Fatal(error)) => Err(error),
         }
     }
@@ -206,7 +205,7 @@ impl Point<'_> {
             Ok(written) => written,
             // The operation comes again under the same idempotency key, so this is not recorded.
             Err(needs @ Evaluation::NeedsBytes(_)) => {
-                return Err(Stop::ApplyReply(Ok(Outcome::Atomic { commit_ts: None, evaluation: needs })));
+                return Err(Stop::Reply(Ok(Outcome::Atomic { commit_ts: None, evaluation: needs })));
             }
             Err(failure) => {
                 let read = guards::on(Guard::FailedCompareIsRead);
@@ -315,7 +314,7 @@ impl<'a> Recorder<'a> {
         };
         match idempotency::known_result(attempt, self.idempotency, recorded.as_ref(), state.record_horizon) {
             None => Ok(()),
-            Some(result) => Err(Stop::ApplyReply(result.map(|outcome| atomic::replay(outcome, self.kind)))),
+            Some(result) => Err(Stop::Reply(result.map(|outcome| atomic::replay(outcome, self.kind)))),
         }
     }
 

@@ -17,7 +17,7 @@ use crate::support::*;
 const KEYS: [&str; 7] = ["a", "a\0", "ab", "l", "m", "m\0", "z"];
 
 fn until(name: &str, expire_at: u64) -> Vec<Mutation> {
-    vec![Mutation { key: key(name), update: Update::until(key("v"), ts(expire_at)).unwrap() }]
+    vec![Mutation { key: key(name), update: TxnUpdate::PutUntil { value: key("v"), expire_at: ts(expire_at) } }]
 }
 
 impl Machine {

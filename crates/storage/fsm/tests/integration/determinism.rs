@@ -60,9 +60,9 @@ fn kind() -> impl Strategy<Value = WriteKind> {
             let bounds = ["a", "k", "n", "", ""];
             delete_range(bounds[from], bounds[from + len])
         }),
-        1 => name().prop_map(|n| increment(&n).pack()),
-        1 => name().prop_map(|n| append(&n, "12").pack()),
-        1 => name().prop_map(|n| swap(&n, "7").pack()),
+        1 => name().prop_map(|n| increment(&n)),
+        1 => name().prop_map(|n| append(&n, "12")),
+        1 => name().prop_map(|n| swap(&n, "7")),
         1 => name().prop_map(|n| settle(&n)),
         8 => txn_step().prop_map(|step| WriteKind::Txn(Box::new(step))),
     ]

@@ -5,7 +5,6 @@ use drover_fsm::{At, Command, MoveCommand, ReadError, ReadOutcome};
 use drover_mvcc::{CopyMarks, Digest, ExportBudget, KeptHistory, RowKind};
 use drover_rafttypes::{Entry, Payload};
 use drover_types::{CatalogVersion, ChangesQuery, GroupId, JobEpoch, JobId, LogicalKey, Reason, RouteId, ShardId};
-use drover_wire::Released;
 use openraft::storage::RaftStateMachine;
 use tempfile::{TempDir, tempdir};
 
@@ -29,7 +28,7 @@ impl Machine {
     /// Applies a command that keeps the keys from one on.
     async fn keeping(&mut self, command: Command, kept: Option<(&str, u64)>) {
         let kept = KeptHistory::from_iter(kept.map(|(start, from)| (interval(start, ""), ts(from))));
-        let payload = Payload::Normal(command.into_node().encode_keeping(1, Some(&kept)).unwrap());
+        let payload = Payload::Normal(command.encode_keeping(1, Some(&kept)).unwrap());
         self.apply(vec![Entry { log_id: log_id(1, self.next_index()), payload }]).await.unwrap();
     }
 

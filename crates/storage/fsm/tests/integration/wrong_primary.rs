@@ -8,7 +8,6 @@ use drover_types::{
     Attempt, KeyRole, OpResult, Outcome, Refusal, RollbackCause, ShardId, TxnRef, TxnResolve, TxnRollback, TxnWrite,
     Verdict, WriteKind, WriteOp,
 };
-use drover_wire::Released;
 
 use crate::support::{Replica, V1, log_id, prepare, puts, ts, txn};
 
@@ -27,7 +26,7 @@ fn run(replica: &mut Replica, step: TxnWrite) -> OpResult {
 }
 
 fn lock(primary: &str, rows: &[(&str, &str)]) -> TxnWrite {
-    prepare(txn(1, 1), START, primary, puts(rows)).into_node()
+    prepare(txn(1, 1), START, primary, puts(rows))
 }
 
 fn abort(role: KeyRole) -> TxnWrite {
@@ -118,7 +117,7 @@ fn an_older_transaction_with_the_same_id_does_not_shorten_the_life_of_a_record()
     let (cause, role) = (RollbackCause::Asked, KeyRole::Primary);
     let rollback = TxnRollback { txn: txn(1, 1), start_ts: ts(START), primary: "a".into(), cause, role };
     run(replica, TxnWrite::Rollback(rollback)).unwrap();
-    run(replica, prepare(txn(1, 2), START - 1, "a", puts(&[("a", "v")])).into_node()).unwrap();
+    run(replica, prepare(txn(1, 2), START - 1, "a", puts(&[("a", "v")]))).unwrap();
     for (horizon, reply) in [(START - 1, ControlReply::AlreadyDone), (START, ControlReply::Done)] {
         replica.control(drover_fsm::Command::AdvanceTxnHorizon(ts(horizon)));
         let name = TxnRecordName { route_key: "a".into(), id: txn(1, 1).id, marker: false };

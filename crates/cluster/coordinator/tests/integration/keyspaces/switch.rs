@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_coordinator::Answer;
+use drover_types::atomic::{AtomicOp, Change};
 use drover_types::{
     Attempt, Expectation, Interval, Mutation, Outcome, Reason, RollbackCause, Timestamp, TxnId, TxnRef, TxnRollback,
     TxnStatus, TxnWrite, Update, WriteKind, WriteOp,
 };
-use drover_wire::atomic::{AtomicOp, Change};
 use drover_wire::proto::v1::IncrementResponse;
 use drover_wire::{CommitRequest, ReadOptions, Request};
 use futures::FutureExt;
@@ -200,7 +200,10 @@ async fn a_key_that_is_replaced_before_its_fallback_value_expires_is_never_absen
 async fn an_increment_counts_once_on_either_side_of_the_switch() {
     let adoption = Adoption::new("app/").await;
     let count = async |options| {
-        let kind = AtomicOp { key: "n".into(), change: Some(Change::Increment(1)), ..Default::default() }.pack();
+        let kind = drover_types::WriteKind::Atomic {
+            key: "n".into(),
+            op: AtomicOp::new(Change::Increment(1), "".into()).into(),
+        };
         let Answer::Written(outcome) = adoption.run(APP, Request::Write { kind, options }).await.unwrap() else {
             panic!()
         };

@@ -163,7 +163,7 @@ pub async fn open(
 
 /// Waits until `group` leads and owns `grants`, then registers it.
 async fn start(group: &Arc<Group>, grants: Vec<Grant>, directory: &GroupDirectory, stop: &CancellationToken) {
-    tokio::spawn(Arc::clone(group).run_duties(drover_raftgroup::granted(grants), stop.clone()));
+    tokio::spawn(Arc::clone(group).run_duties(granted(grants), stop.clone()));
     let mut applied = group.fsm().applied_log_id();
     while !group.fsm().state().bootstrapped || !group.is_leader() {
         let _ = tokio::time::timeout(Duration::from_millis(20), applied.changed()).await;

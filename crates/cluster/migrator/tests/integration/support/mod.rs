@@ -251,7 +251,7 @@ impl Fixture {
                 shard: route.shard,
                 acquired_version: CatalogVersion::FIRST,
             });
-            let grants = drover_raftgroup::granted(grants.collect());
+            let grants = granted(grants.collect());
             tokio::spawn(Arc::clone(&group).run_duties(grants, stop.clone()));
             let mut applied = group.fsm().applied_log_id();
             while !group.fsm().state().bootstrapped || !group.is_leader() {

@@ -253,7 +253,11 @@ impl Cluster {
             acquired_version: CatalogVersion::FIRST,
         };
         let stop = CancellationToken::new();
-        let duties = tokio::spawn(Arc::clone(&group).run_duties(drover_raftgroup::granted(vec![grant]), stop.clone()));
+        let duties = tokio::spawn(Arc::clone(&group).perform_duties(
+            super::granted(vec![grant]),
+            super::no_floor(),
+            stop.clone(),
+        ));
         self.replicas.insert(id, Replica { group, log, acknowledgements, disk, duties, stop });
     }
 

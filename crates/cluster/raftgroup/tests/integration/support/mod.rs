@@ -214,7 +214,7 @@ impl Fixture {
         let floor = Arc::new(Mutex::new(Timestamp::MAX));
         let shared = Arc::clone(&floor);
         let source: FloorSource = Arc::new(move |_, _| std::future::ready(Ok(*shared.lock())).boxed());
-        let grants = drover_raftgroup::granted(vec![grant]);
+        let grants = granted(vec![grant]);
         let duties = tokio::spawn(Arc::clone(&group).run_duties_with_floor(grants, source, stop.clone()));
         let mut applied = group.fsm().applied_log_id();
         while !group.fsm().state().bootstrapped || !group.is_leader() {
@@ -285,4 +285,13 @@ pub fn put(key: &str, value: &str) -> WriteKind {
 
 pub fn reason(error: &Error) -> (Reason, bool) {
     (error.reason, error.is_unknown())
+}
+
+pub fn granted(grants: Vec<drover_fsm::Grant>) -> drover_raftgroup::GrantSource {
+    Arc::new(move || Box::pin(std::future::ready(Ok(Some(grants.clone())))))
+}
+
+/// Lets the safe point advance as far as the group wants.
+pub fn no_floor() -> drover_raftgroup::FloorSource {
+    Arc::new(|wanted, _| Box::pin(std::future::ready(Ok(wanted))))
 }

@@ -161,7 +161,7 @@ impl Replicas {
             self.parts.service.set_oracle(Some(Arc::clone(&oracle)));
             self.parts.time.oracle.attach(&oracle);
             tasks.spawn(oracle.run(stop.clone()));
-            let cluster = Cluster::with(ClusterParts {
+            let cluster = Cluster::new(ClusterParts {
                 node: self.node,
                 coordinator: Arc::clone(&self.parts.coordinator),
                 peers: Arc::clone(&self.parts.peers),

@@ -54,7 +54,7 @@ pub struct ClusterService {
 }
 
 impl ClusterService {
-    pub(crate) fn with(cluster: ClusterId, nodes: Arc<Nodes>, front: Arc<Front>, peers: Arc<PeerPool>) -> Self {
+    pub(crate) fn new(cluster: ClusterId, nodes: Arc<Nodes>, front: Arc<Front>, peers: Arc<PeerPool>) -> Self {
         let directory = Arc::clone(&nodes.view().directory);
         Self { cluster, nodes, front, directory, peers }
     }

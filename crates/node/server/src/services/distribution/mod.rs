@@ -46,7 +46,7 @@ pub struct DistributionService {
 
 impl DistributionService {
     /// Creates the service. `defaults` supplies the move options that a request omits.
-    pub(crate) fn with(cluster: ClusterId, front: Arc<Front>, nodes: Arc<Nodes>, defaults: JobOptions) -> Self {
+    pub(crate) fn new(cluster: ClusterId, front: Arc<Front>, nodes: Arc<Nodes>, defaults: JobOptions) -> Self {
         let jobs = Jobs::new(Arc::clone(&front), nodes, defaults);
         Self { cluster, front, jobs }
     }
