@@ -109,7 +109,7 @@ impl Group {
     ///
     /// # Errors
     /// If the log or the state machine cannot be read or contradict each other.
-    pub fn open_sharing(parts: GroupParts, sharing: Arc<Sharing>) -> BoxFuture<'static, Result<Arc<Self>, OpenError>> {
+    pub fn open(parts: GroupParts, sharing: Arc<Sharing>) -> BoxFuture<'static, Result<Arc<Self>, OpenError>> {
         Self::open_now(parts, sharing).boxed()
     }
 

@@ -143,7 +143,7 @@ pub async fn open(
 ) -> Arc<Group> {
     let env = StoreEnv::new(StoreEnvOptions::default()).unwrap();
     let (state_machine, fsm) = FsmStateMachine::open(env, &dir.join(id.to_string()), id).unwrap();
-    let group = Group::open(GroupParts {
+    let parts = GroupParts {
         group: id,
         node: NodeId(1),
         log: log.group(id),
@@ -153,9 +153,9 @@ pub async fn open(
         timestamps: Arc::new(ForGroups(Arc::clone(clock))),
         clock_lead: drover_raftgroup::clock_lead(),
         options: GroupOptions { housekeeping_interval: Duration::from_secs(3_600), ..options },
-    })
-    .await
-    .unwrap();
+    };
+    let sharing = Arc::new(drover_raftgroup::Sharing::new(&parts.options));
+    let group = Group::open(parts, sharing).await.unwrap();
     group.run().await;
     group.initialize(BTreeMap::from([(1, Node::new("127.0.0.1:1", ReplicaId(1)))])).await.unwrap();
     group

@@ -204,7 +204,7 @@ fn routes() -> Vec<Route> {
 async fn open(dir: &Path, id: GroupId, log: &NodeLog, clock: &Arc<Clock>, peers: &Arc<PeerPool>) -> Arc<Group> {
     let env = StoreEnv::new(StoreEnvOptions::default()).unwrap();
     let (state_machine, fsm) = FsmStateMachine::open(env, &dir.join(id.to_string()), id).unwrap();
-    let group = Group::open(GroupParts {
+    let parts = GroupParts {
         group: id,
         node: ME,
         log: log.group(id),
@@ -214,9 +214,9 @@ async fn open(dir: &Path, id: GroupId, log: &NodeLog, clock: &Arc<Clock>, peers:
         timestamps: Arc::clone(clock) as Arc<dyn TimestampSource>,
         clock_lead: drover_raftgroup::clock_lead(),
         options: GroupOptions { housekeeping_interval: Duration::from_secs(3_600), ..GroupOptions::default() },
-    })
-    .await
-    .unwrap();
+    };
+    let sharing = Arc::new(drover_raftgroup::Sharing::new(&parts.options));
+    let group = Group::open(parts, sharing).await.unwrap();
     group.run().await;
     group.initialize(BTreeMap::from([(ME.0, Node::new("127.0.0.1:1", ReplicaId(1)))])).await.unwrap();
     group

@@ -143,7 +143,7 @@ async fn open_state(dir: &Path, group: GroupId) -> (FsmStateMachine, FsmHandle) 
 /// Opens a replica as the only one of its node.
 fn open_group(parts: GroupParts) -> BoxFuture<'static, Result<Arc<Group>, OpenError>> {
     let sharing = Arc::new(Sharing::new(&parts.options));
-    Group::open_sharing(parts, sharing)
+    Group::open(parts, sharing)
 }
 
 pub fn observed() -> Option<CatalogVersion> {

@@ -104,7 +104,7 @@ impl Replicas {
             clock_lead: Arc::clone(&self.parts.time.clock_lead),
             options: self.options.clone(),
         };
-        let opened = Group::open_sharing(parts, Arc::clone(&self.sharing)).await;
+        let opened = Group::open(parts, Arc::clone(&self.sharing)).await;
         let group = opened.map_err(|error| failed(severity(&fsm), &error))?;
         if fsm.failure().borrow().is_none() {
             self.faults().clear(id, replica);
