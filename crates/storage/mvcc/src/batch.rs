@@ -518,12 +518,12 @@ impl<'a> Batch<'a> {
 
     /// Returns a control row.
     pub fn meta(&self, key: MetaKey) -> Result<Option<Bytes>, StoreError> {
-        self.get(Family::Meta, &self.meta, key.as_bytes())
+        self.get(Family::Meta, &self.meta, &key.to_bytes())
     }
 
     /// Replaces a control row.
     pub fn put_meta(&mut self, key: MetaKey, value: Bytes) {
-        self.meta.insert(key.as_bytes().to_vec(), Some(value));
+        self.meta.insert(key.to_bytes(), Some(value));
     }
 
     /// Replaces the encoded `Comparison`.

@@ -121,8 +121,8 @@ pub(crate) fn compute(
 /// The ranges that hold replicated rows, each with its tag.
 fn parts(meta: &[MetaKey]) -> impl Iterator<Item = (Family, u8, PhysicalRange)> {
     let whole = [(Family::Data, DATA), (Family::Locks, LOCKS), (Family::Records, RECORDS), (Family::Tracker, TRACKER)];
-    let only = |key: &[u8]| PhysicalRange { lower: key.to_vec(), upper: Some([key, &[0]].concat()) };
-    let control = meta.iter().map(|key| key.as_bytes()).chain([KEPT_KEY]).map(only);
+    let only = |key: Vec<u8>| PhysicalRange { upper: Some([&key[..], &[0]].concat()), lower: key };
+    let control = meta.iter().map(|key| key.to_bytes()).chain([KEPT_KEY.to_vec()]).map(only);
     let in_meta = [PhysicalRange::catalog()].into_iter().chain(control).map(|range| (Family::Meta, META, range));
     whole.into_iter().map(|(family, tag)| (family, tag, PhysicalRange::ALL)).chain(in_meta)
 }

@@ -6,7 +6,7 @@
 //! 0x06 kept history, if there is any
 //! 0x07 header of the spans        0x08 | lower bound      one span (see `spans::stored`)
 //! 0x09 progress of the comparison of replicas
-//! 0x0a landmarks of the log
+//! 0x0a newest landmarks of the log    0x0a | index: u64, BE    the landmarks before that index
 //! ```
 //!
 //! Retired tags are never reused.
@@ -38,13 +38,16 @@ pub enum MetaKey {
     GroupState,
     /// The encoded `drover.storage.v1.Landmarks`.
     Landmarks,
+    /// The same for the landmarks just before the one at this log index.
+    LandmarksBefore(u64),
 }
 
 impl MetaKey {
-    pub(crate) fn as_bytes(self) -> &'static [u8] {
+    pub(crate) fn to_bytes(self) -> Vec<u8> {
         match self {
-            MetaKey::GroupState => &[0x03],
-            MetaKey::Landmarks => &[0x0a],
+            MetaKey::GroupState => vec![0x03],
+            MetaKey::Landmarks => vec![0x0a],
+            MetaKey::LandmarksBefore(index) => [&[0x0a][..], &index.to_be_bytes()].concat(),
         }
     }
 }
@@ -57,7 +60,8 @@ mod tests {
     fn meta_tags_match_golden_bytes() {
         assert_eq!(catalog_key(b"n"), [4, b'n']);
         assert_eq!([KEPT_KEY, SPANS_KEY, &[SPAN_TAG], COMPARISON_KEY].concat(), [6, 7, 8, 9]);
-        assert_eq!(MetaKey::Landmarks.as_bytes(), [10]);
-        assert_eq!((FORMAT_KEY, APPLIED_KEY, MetaKey::GroupState.as_bytes()), (&[1u8][..], &[2u8][..], &[3u8][..]));
+        assert_eq!(MetaKey::Landmarks.to_bytes(), [10]);
+        assert_eq!(MetaKey::LandmarksBefore(258).to_bytes(), [10, 0, 0, 0, 0, 0, 0, 1, 2]);
+        assert_eq!((FORMAT_KEY, APPLIED_KEY, &MetaKey::GroupState.to_bytes()[..]), (&[1u8][..], &[2u8][..], &[3u8][..]));
     }
 }

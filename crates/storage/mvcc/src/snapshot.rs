@@ -387,7 +387,7 @@ impl StoreSnapshot {
 
     /// Returns a control row.
     pub fn meta(&self, key: MetaKey) -> Result<Option<Bytes>, StoreError> {
-        self.view(|view| view.get(Family::Meta, key.as_bytes()))
+        self.view(|view| view.get(Family::Meta, &key.to_bytes()))
     }
 
     /// The encoded `AppliedState`; `None` if nothing was applied.

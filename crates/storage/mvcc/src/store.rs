@@ -158,7 +158,7 @@ impl GroupStore {
     /// # Errors
     /// If the read from disk fails.
     pub fn meta(&self, key: MetaKey) -> Result<Option<Bytes>, StoreError> {
-        self.meta_row(key.as_bytes())
+        self.meta_row(&key.to_bytes())
     }
 
     /// Returns the encoded `Comparison`, or a disk error.

@@ -19,7 +19,7 @@ async fn lead(machine: &mut Machine, terms: std::ops::Range<u64>, is_marked: boo
 }
 
 #[tokio::test]
-async fn the_list_starts_with_the_first_id_and_keeps_the_newest_leaderships() {
+async fn the_list_starts_with_the_first_id_and_keeps_every_leadership() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
     let stored = |machine: &Machine| machine.handle.store().meta(MetaKey::Landmarks).unwrap();
@@ -33,9 +33,13 @@ async fn the_list_starts_with_the_first_id_and_keeps_the_newest_leaderships() {
     assert_eq!(stored(&machine).unwrap(), golden);
 
     lead(&mut machine, 6..1_010, true).await;
-    let (landmarks, through) = machine.handle.landmarks().await.unwrap();
-    assert_eq!((landmarks.len(), landmarks[0].term, landmarks[0].id), (2_000, 10, None));
-    assert_eq!((landmarks[1_999].index, landmarks[1_999].id), (through, Some(1_009)));
+    let (all, through) = machine.handle.landmarks(0).await.unwrap();
+    assert_eq!((all.len(), all[0].id), (2_010, Some(4)));
+    assert!(all.iter().map(|one| one.index).eq(u64::from(blank) + 1..=through));
+    for since in [300, 1_000, through] {
+        let (newest, _) = machine.handle.landmarks(since).await.unwrap();
+        assert!(all.ends_with(&newest) && (since.saturating_sub(512)..=since).contains(&newest[0].index), "{since}");
+    }
 }
 
 #[test]

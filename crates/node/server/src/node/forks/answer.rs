@@ -98,7 +98,7 @@ pub async fn read(log: &NodeLog, group: &Group, committed: Option<Fingerprint>, 
         excerpt.entries.extend(entries.iter().map(Fingerprint::of_entry));
     }
     if guards::on(Guard::PurgedHistoryCompared)
-        && let Ok((landmarks, applied)) = group.fsm().landmarks().await
+        && let Ok((landmarks, applied)) = group.fsm().landmarks(shared).await
     {
         excerpt.set_landmarks(&landmarks, applied, shared);
     }

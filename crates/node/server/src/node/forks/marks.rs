@@ -15,7 +15,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 pub async fn mark_leaderships(group: Arc<Group>, mut version: watch::Receiver<Version>) {
     // Skip waiting for the cluster version if a landmark exists, which proves that the version is high enough. A node
     // that has just started may accept writes before it has read the version.
-    let is_marked = group.fsm().landmarks().await.is_ok_and(|(landmarks, _)| !landmarks.is_empty());
+    let is_marked = group.fsm().landmarks(u64::MAX).await.is_ok_and(|(landmarks, _)| !landmarks.is_empty());
     if !is_marked && version.wait_for(|version| *version >= features::LEADERSHIP_MARKS).await.is_err() {
         return;
     }
