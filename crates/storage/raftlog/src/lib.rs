@@ -11,8 +11,9 @@
 //!   cache holds the newest entries, including all that are not durable yet.
 //! - The queue is bounded in bytes. `append` waits while it is full.
 //! - Votes and entries share the queue, so they are never reordered. `save_vote` returns once the vote is durable.
-//! - `save_committed` only updates memory. The writer stores the committed id with the next append, provided the
-//!   written log then contains it. After a crash, the committed id therefore never refers to a missing entry.
+//! - `save_committed` only updates memory. The writer stores the committed id with the group's next append, or once a
+//!   second with any batch, provided the written log then contains it. After a crash, the committed id therefore never
+//!   refers to a missing entry.
 //! - A failed write stops the store permanently: it writes nothing more, and every later call returns the cause. Writes
 //!   that were acknowledged as durable are recovered when the node restarts.
 //! - [`NodeLog::rewrite`] replaces all files of an open log, which removes damage to entries that have been purged.

@@ -20,6 +20,9 @@ use crate::queue::{Done, Request, Work};
 use crate::record::Window;
 use crate::stats::add;
 
+/// How often a batch also carries the committed ids of groups that have stopped appending.
+const COMMITTED_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The action that completes a request once its batch is durable.
 enum Completion {
     Flushed { write: u64, flushed: IOFlushed<TypeConfig>, entries: usize, bytes: usize, _permit: OwnedSemaphorePermit },
@@ -69,9 +72,14 @@ impl Writer {
 
     /// Writes until the queue is closed and empty, or a write fails.
     pub fn run(mut self) {
+        let mut committed_at = Instant::now();
         while let Some(requests) = self.shared.queue.take(self.shared.options.batch_bytes) {
             reached(Place::LogTaken);
             let mut batch = self.build_batch(requests);
+            if committed_at.elapsed() >= COMMITTED_INTERVAL {
+                committed_at = Instant::now();
+                self.add_committed(&mut batch);
+            }
             self.shared.counters.set_writing(true);
             let Ok(written_bytes) = self.store(&mut batch) else { return };
             self.shared.counters.set_writing(false);
@@ -230,16 +238,22 @@ impl Writer {
         }
     }
 
-    /// On a clean shutdown, writes the committed ids that no append has persisted yet.
-    fn write_committed(&mut self) {
-        let mut batch = Batch::default();
+    /// Adds the committed ids that no append has persisted yet. Raft does not need them, but after a crash they show
+    /// that a leader without those entries belongs to another history.
+    fn add_committed(&mut self, batch: &mut Batch) {
         for group in self.shared.cells() {
             let committed = group.state.lock().committed;
             let window = self.windows.get(&group.id).copied().unwrap_or_default();
             if committed != window.committed && reaches(window.last, committed) {
-                self.add_window(&mut batch, &group);
+                self.add_window(batch, &group);
             }
         }
+    }
+
+    /// Writes the remaining committed ids on a clean shutdown.
+    fn write_committed(&mut self) {
+        let mut batch = Batch::default();
+        self.add_committed(&mut batch);
         if !batch.changes.is_empty()
             && let Err(error) = self.shared.with_engine(|engine| engine.write(&batch.changes))
         {

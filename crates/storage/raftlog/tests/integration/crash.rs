@@ -25,6 +25,19 @@ fn killed(dir: &tempfile::TempDir, node: NodeLog) -> (tempfile::TempDir, NodeLog
 }
 
 #[tokio::test]
+async fn the_committed_id_of_an_idle_group_is_saved_with_the_writes_of_others() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = open(dir.path(), &small()).unwrap();
+    let mut log = node.group(G);
+    append(&mut log, entries(1, 0..3)).await;
+    log.save_committed(Some(log_id(1, 2))).await.unwrap();
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    append(&mut node.group(GroupId(4)), entries(1, 0..1)).await;
+    let (_dir, node) = killed(&dir, node);
+    assert_eq!(node.group(G).read_committed().await.unwrap(), Some(log_id(1, 2)));
+}
+
+#[tokio::test]
 async fn truncation_survives_a_crash() {
     let dir = tempfile::tempdir().unwrap();
     let node = open(dir.path(), &small()).unwrap();
