@@ -132,6 +132,19 @@ impl Peer {
         let _ = self.shared.state.subscribe().wait_for(|state| !matches!(state, State::Up(_))).await;
     }
 
+    /// Completes when a connection is made after this call.
+    pub(crate) fn next_connection(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut state = self.shared.state.subscribe();
+        async move {
+            while state.changed().await.is_ok() {
+                if matches!(*state.borrow(), State::Up(_)) {
+                    return;
+                }
+            }
+            std::future::pending().await
+        }
+    }
+
     /// Returns the connection, waiting for any attempt in progress.
     ///
     /// # Errors

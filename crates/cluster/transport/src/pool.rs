@@ -232,6 +232,11 @@ impl PeerPool {
         }
     }
 
+    /// Returns a future that completes when a connection to `node` is made after this call, or `None` if it is no peer.
+    pub fn next_connection(&self, node: NodeId) -> Option<impl Future<Output = ()> + Send + use<>> {
+        self.peers.read().get(&node).map(|peer| peer.next_connection())
+    }
+
     /// Returns the traffic counters of each peer.
     pub fn stats(&self) -> Vec<(NodeId, PeerStatsSnapshot)> {
         self.stats.lock().iter().map(|(node, stats)| (*node, stats.snapshot())).collect()

@@ -191,7 +191,7 @@ impl Replicas {
         let plan = CatalogPlan::new(id, self.node, Arc::clone(&self.parts.coordinator), &self.parts.caches.topology);
         let plan: Arc<dyn ReplicaPlan> = Arc::new(plan);
         tasks.spawn(Arc::clone(&group).follow_plan(plan, stop.clone()));
-        let marking = mark_leaderships(Arc::clone(&group), self.version.subscribe());
+        let marking = mark_leaderships(Arc::clone(&group), Arc::clone(&self.parts.peers), self.version.subscribe());
         tasks.spawn(stop.clone().run_until_cancelled_owned(marking).map(drop));
         let containing = Arc::clone(&self).contain_damage(Arc::clone(&group), record.id);
         tasks.spawn(stop.clone().run_until_cancelled_owned(containing).map(drop));
