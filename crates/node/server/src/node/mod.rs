@@ -383,7 +383,11 @@ pub(crate) async fn run_node(
     let (coordinator, newest) = (Arc::clone(front.coordinator()), caches.topology.subscribe());
     tokio::spawn(stop.clone().run_until_cancelled_owned(identities::learn(coordinator, Arc::clone(&pool), newest)));
     let following = catalog::follow_nodes(me, seeds(&config, &data), caches, Arc::clone(front.coordinator()));
-    tokio::spawn(stop.clone().run_until_cancelled_owned(following));
+    let local = Arc::clone(&replicas);
+    tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
+        following.await;
+        local.drop_cached_catalog().await;
+    }));
     let following = crate::services::succession::follow(Arc::clone(&front), config.cluster.id);
     tokio::spawn(stop.clone().run_until_cancelled_owned(following));
     ports::report::save(&config, &data);

@@ -20,12 +20,19 @@ pub struct TopologyCache {
     peers: Arc<PeerPool>,
     /// The peers known from the configuration before the first topology arrives.
     configured: Vec<NodeId>,
+    is_withheld: watch::Sender<bool>,
 }
 
 impl TopologyCache {
     /// Creates an empty cache. `peers` already holds the addresses of the `configured` nodes.
     pub fn new(directory: Arc<GroupDirectory>, peers: Arc<PeerPool>, configured: Vec<NodeId>) -> Arc<Self> {
-        Arc::new(Self { newest: watch::Sender::default(), directory, peers, configured })
+        Arc::new(Self {
+            newest: watch::Sender::default(),
+            directory,
+            peers,
+            configured,
+            is_withheld: watch::Sender::default(),
+        })
     }
 
     /// The newest topology.
@@ -36,6 +43,17 @@ impl TopologyCache {
     /// Subscribes to topology changes.
     pub fn subscribe(&self) -> watch::Receiver<Arc<Topology>> {
         self.newest.subscribe()
+    }
+
+    /// Holds back new watches of the topology and the routes while both may be of a lost history.
+    pub fn withhold(&self, is_withheld: bool) {
+        self.is_withheld.send_replace(is_withheld);
+    }
+
+    /// Completes when a new watch may begin.
+    pub async fn released(&self) {
+        // `self` keeps the channel open.
+        let _ = self.is_withheld.subscribe().wait_for(|is_withheld| !is_withheld).await;
     }
 
     /// Installs `next` if it is newer than the cached topology. Must be called inside a tokio runtime.

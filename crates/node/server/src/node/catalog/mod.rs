@@ -14,12 +14,14 @@
 //!
 //! # Invariants
 //!
-//! - The caches only move forward, so any number of sources may feed them at once and a stale one does no harm.
+//! - The caches only move forward, so any number of sources may feed them at once and a stale one does no harm. A source
+//!   from before a fork does, and `lost` detects it.
 //! - A node that can reach a current node at a known address is current within a few seconds.
 //!
 //! Users and grants do not pass through here. Each node reads them from the leader.
 
 mod founding;
+mod lost;
 mod peer;
 mod sources;
 
@@ -27,13 +29,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_catalog::CatalogRow;
+use drover_catalog::{CatalogRow, Meta};
 use drover_coordinator::{Coordinator, RouteCache};
 use drover_raftgroup::Group;
 use drover_tls::Dialer;
 use drover_types::{ClusterId, NodeId};
 use drover_wire::CatalogPart;
 pub use founding::{create, creation, exists_elsewhere, founding_grants};
+use lost::HistoryCheck;
 use sources::{Position, Scope, is_current};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -82,7 +85,7 @@ pub async fn follow_replica(group: Arc<Group>, node: NodeId, caches: CatalogCach
 }
 
 /// Updates the caches from other nodes whenever the local replica is absent or stale. Uses `seeds` to discover the
-/// cluster. Runs until it is dropped.
+/// cluster. Returns only if the caches are of a lost history, and the node must restart.
 pub async fn follow_nodes(me: String, seeds: Vec<String>, caches: CatalogCaches, coordinator: Arc<Coordinator>) {
     let confirmed = watch::Sender::new(false);
     tokio::select! {
@@ -91,22 +94,33 @@ pub async fn follow_nodes(me: String, seeds: Vec<String>, caches: CatalogCaches,
     }
 }
 
-/// Publishes whether the caches keep up with the catalog's leader. Runs until it is dropped.
+/// Publishes whether the caches keep up with the catalog's leader. Returns if they are of a lost history.
 async fn check_caches(coordinator: &Coordinator, caches: &CatalogCaches, confirmed: &watch::Sender<bool>) {
+    let position =
+        || Position { revision: caches.topology.current().revision, routes: caches.routes.current().version() };
+    let mut history = HistoryCheck::default();
     loop {
-        let rows = coordinator.catalog_rows(CatalogPart::Meta, 1, Instant::now() + CHECK_TIMEOUT).await;
-        let leader = match rows.as_deref() {
-            Ok([CatalogRow::Meta(meta), ..]) => Some(Position { revision: meta.revision, routes: meta.version }),
-            _ => None,
-        };
+        let (before, meta) = (position(), read_meta(coordinator).await);
+        if history.is_lost(coordinator, caches, before, meta.as_deref()).await {
+            return;
+        }
+        let leader = meta.as_deref().map(Position::of);
         // Compare only after the pause, so that a change that is on its way does not count as missing.
         tokio::time::sleep(POLL_INTERVAL).await;
-        let cached =
-            Position { revision: caches.topology.current().revision, routes: caches.routes.current().version() };
+        let cached = position();
         let passed = cached.has_reached(leader);
         if confirmed.send_if_modified(|flag| std::mem::replace(flag, passed) != passed) && !passed {
-            tracing::debug!(?cached, ?leader, error = ?rows.err(), "the cached catalog may be stale; watching all nodes");
+            tracing::debug!(?cached, ?leader, "the cached catalog may be stale; watching all nodes");
         }
+    }
+}
+
+/// Reads the leader's counters. Returns `None` if no leader responds, or the catalog does not exist yet.
+async fn read_meta(coordinator: &Coordinator) -> Option<Box<Meta>> {
+    let rows = coordinator.catalog_rows(CatalogPart::Meta, 1, Instant::now() + CHECK_TIMEOUT).await;
+    match rows.inspect_err(|error| tracing::debug!(%error, "cannot read the catalog")).ok()?.into_iter().next() {
+        Some(CatalogRow::Meta(meta)) => Some(meta),
+        _ => None,
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use drover_catalog::{Catalog, ReplicaState, Topology};
+use drover_catalog::{Catalog, Meta, ReplicaState, Topology};
 use drover_types::{CatalogVersion, GroupId, NodeId};
 
 /// How long a silence counts as the local replica's loss of contact with its group.
@@ -20,6 +20,10 @@ pub(super) struct Position {
 }
 
 impl Position {
+    pub fn of(meta: &Meta) -> Self {
+        Self { revision: meta.revision, routes: meta.version }
+    }
+
     /// Whether this copy is known to have all that the leader had. `leader` is `None` if no leader responded.
     pub fn has_reached(self, leader: Option<Position>) -> bool {
         leader.is_some_and(|leader| self.revision >= leader.revision && self.routes >= leader.routes)

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use drover_coordinator::Replica;
 use drover_guards::{self as guards, Guard};
 use drover_raftgroup::Group;
 use drover_raftlog::NodeLog;
 use drover_rafttypes::{LogId, TypeConfig, Vote};
 use drover_transport::{EndpointError, PeerPool};
-use drover_types::NodeId;
+use drover_types::{GroupId, NodeId};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use parking_lot::Mutex;
@@ -19,6 +20,9 @@ use tokio::sync::watch;
 use super::answer::{self, Answer, PORT, Question};
 use super::excerpt::{Finding, Fingerprint};
 use crate::status::Nodes;
+
+/// Starts the reason for which a forked replica has stopped.
+pub const FORKED: &str = "its history has forked from the majority's: ";
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a refusal holds before the node is asked again.
@@ -68,6 +72,48 @@ impl ForkCheck {
     pub async fn forked(&self) -> String {
         let found = self.forked.subscribe().wait_for(Option::is_some).await.ok().and_then(|found| found.clone());
         found.expect("`self` keeps the channel open")
+    }
+
+    /// Makes the replica stop as forked.
+    pub fn stop(&self, evidence: String) {
+        self.forked.send_replace(Some(evidence));
+    }
+
+    /// Whether a replica on this node has stopped as forked, and has not been replaced yet.
+    pub fn has_forked_sibling(&self) -> bool {
+        let replicas = self.nodes.view().directory.replicas();
+        replicas.iter().any(|(_, replica)| matches!(replica, Replica::Stopped(why) if why.starts_with(FORKED)))
+    }
+
+    /// Compares the log with that of the group's leader, unless a leader has just been admitted. Returns `None` if the
+    /// caller must ask again: no leader has answered, or the replica has forked and is stopping.
+    pub async fn compare_with_leader(&self, group_exists: bool) -> Option<Finding> {
+        if self.forked.borrow().is_some() {
+            return None;
+        }
+        let committed = answer::committed(&self.group);
+        let needs_check = !is_in_contact(&self.group) && guards::on(Guard::ForkRefused);
+        let Some(Fingerprint { index, .. }) = committed.filter(|_| needs_check) else { return Some(Finding::Agrees) };
+        if !group_exists {
+            return Some(Finding::Unproven);
+        }
+        // Ask every peer, because the members that this node knows may be those of a lost history.
+        let connected = self.peers.nodes().into_iter().filter(|node| self.peers.is_connected(*node));
+        let asked = Vec::from_iter(connected.map(|node| async move { (node, self.ask(node, index, true).await) }));
+        let answers = futures::future::join_all(asked).await;
+        let has_old_peer = answers.iter().any(|(_, answer)| matches!(answer, Ok(None)));
+        let leader = answers.into_iter().find_map(|(node, answer)| {
+            let Answer { log, proven_term, .. } = answer.ok()??;
+            Some((Sender { node, term: proven_term?, leads: true }, log))
+        });
+        let Some((leader, theirs)) = leader else { return has_old_peer.then_some(Finding::Unproven) };
+        match answer::read(&self.log, &self.group, committed, theirs.commit_index(), index).await.compare(&theirs) {
+            Finding::Contradicts(at) => self.stop(differs(leader.node, at)),
+            Finding::Lacks(at) if self.must_have_committed(leader) => self.stop(lacks(leader.node, at)),
+            Finding::Lacks(_) => {}
+            finding @ (Finding::Agrees | Finding::Unproven) => return Some(finding),
+        }
+        None
     }
 
     pub async fn admit_append(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), EndpointError> {
@@ -173,17 +219,17 @@ impl ForkCheck {
             None => Finding::Agrees,
         };
         let proof = evidence.or(match finding {
-            Finding::Contradicts(at) => Some(format!("its log and that of node {node} differ at or before entry {at}")),
+            Finding::Contradicts(at) => Some(differs(node, at)),
             Finding::Lacks(at) if must_have_committed => Some(lacks(node, at)),
             // Such a candidate cannot win in a correct history, so a refusal delays no election.
             Finding::Lacks(at) if !sender.leads => return Ok(Err(lacks(node, at))),
             Finding::Agrees | Finding::Unproven | Finding::Lacks(_) => None,
         });
         let is_in_doubt = proof.is_none() && finding == Finding::Unproven && must_have_committed;
-        let doubt = if is_in_doubt { self.doubt(node, index).await } else { None };
+        let doubt = if is_in_doubt { self.doubt(node, index).await? } else { None };
         let Some(why) = proof.clone().or(doubt) else { return Ok(Ok(())) };
         if sender.leads && self.ask(node, index, true).await?.is_some_and(|it| it.proven_term == Some(sender.term)) {
-            self.forked.send_replace(Some(why.clone()));
+            self.stop(why.clone());
         } else if proof.is_some() {
             self.nodes.repairs.forks.dispute(group, &why);
         } else {
@@ -194,15 +240,34 @@ impl ForkCheck {
         Ok(Err(why))
     }
 
-    /// Returns a reason to suspect a fork if a connected voter was restored from an old disk image. Its vote may have
-    /// elected a leader that lacks acknowledged entries.
-    async fn doubt(&self, leader: NodeId, committed: u64) -> Option<String> {
+    /// Returns a reason to suspect a fork: a connected voter was restored from an old disk image, or another replica on
+    /// this node has forked. The restored node's vote may have elected a leader that lacks acknowledged entries.
+    ///
+    /// # Errors
+    /// While the local replica of the catalog awaits its own comparison. Its log grows all the time, so it shows a fork
+    /// that an idle group's cannot.
+    async fn doubt(&self, leader: NodeId, committed: u64) -> Result<Option<String>, String> {
+        let is_catalog_unchecked = match self.nodes.view().directory.replica(GroupId::DEFAULT) {
+            Some(Replica::Starting) => true,
+            Some(Replica::Running(catalog)) => !is_in_contact(&catalog),
+            Some(Replica::Stopped(_)) | None => false,
+        };
+        if self.has_forked_sibling() {
+            return Ok(Some(format!("another replica on this node has forked, and node {leader} may lack entries")));
+        }
         let voters = Vec::from_iter(self.group.raft().voter_ids().map(NodeId));
         let asked = voters.into_iter().filter(|node| self.peers.is_connected(*node)).map(|node| async move {
             self.ask(node, committed, false).await.ok()?.filter(|answer| answer.is_outdated).map(|_| node)
         });
-        let restored = futures::future::join_all(asked).await.into_iter().flatten().next()?;
-        Some(format!("node {restored} has voted from an older copy of its disk, and node {leader} may lack entries"))
+        match futures::future::join_all(asked).await.into_iter().flatten().next() {
+            Some(restored) => Ok(Some(format!(
+                "node {restored} has voted from an older copy of its disk, and node {leader} may lack entries"
+            ))),
+            None if is_catalog_unchecked && self.group.id() != GroupId::DEFAULT => {
+                Err("this node's replica of group 1 has not been compared".to_owned())
+            }
+            None => Ok(None),
+        }
     }
 
     /// Returns `None` if the node runs a release before 0.8.
@@ -215,6 +280,15 @@ impl ForkCheck {
 
 fn sender(vote: Vote, leads: bool) -> Sender {
     Sender { node: NodeId(vote.leader_id.voted_for), term: vote.leader_id.term, leads }
+}
+
+/// Whether the replica has just heard from an admitted leader, or from a majority.
+fn is_in_contact(group: &Group) -> bool {
+    group.last_contact().is_some_and(|silence| silence < SETTLED)
+}
+
+fn differs(node: NodeId, index: u64) -> String {
+    format!("its log and that of node {node} differ at or before entry {index}")
 }
 
 fn lacks(node: NodeId, index: u64) -> String {

@@ -31,7 +31,8 @@ pub async fn mark_leaderships(group: Arc<Group>, peers: Arc<PeerPool>, mut versi
         let leadership = group.led().await;
         let mut members = group.raft().server_metrics();
         let voters = Vec::from_iter(members.borrow_and_update().membership_config.voter_ids().map(NodeId));
-        let mut connections = FuturesUnordered::from_iter(voters.iter().filter_map(|node| peers.next_connection(*node)));
+        let mut connections =
+            FuturesUnordered::from_iter(voters.iter().filter_map(|node| peers.next_connection(*node)));
         let command = Command::MarkLeadership(rand::random()).encode(leadership.term);
         let command = command.expect("only writes and catalog commands can be invalid");
         // After an unknown outcome the entry is in this leader's log, and commits before any later one.

@@ -8,7 +8,7 @@
 //!
 //! # Invariants
 //!
-//! - A replica stops only for a leader that has just proven a majority without it. Any other node is only refused.
+//! - A member of a group stops only for a leader that has just proven a majority without it. Any other node is only refused.
 //! - A healthy cluster pays one exchange for each replica after a start or a new connection, and none in a failover.
 
 mod answer;
@@ -18,6 +18,7 @@ mod marks;
 mod outdated;
 
 pub use answer::serve;
-pub use check::ForkCheck;
+pub use check::{FORKED, ForkCheck};
+pub use excerpt::Finding;
 pub use marks::mark_leaderships;
 pub use outdated::Outdated;

@@ -2,8 +2,11 @@
 //!
 //! The node applies the whole log to the store first, because the log is deleted when the replica is replaced. The
 //! store lacks unflushed writes, and the replica may not know that its last entries were committed.
+//!
+//! No leader contacts a replica that has left its group, so the node asks for the comparison before it deletes one.
 
 use std::io;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_coordinator::Replica;
@@ -15,14 +18,15 @@ use drover_types::{GroupId, ReplicaId};
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
 
 use super::Replicas;
+use crate::node::forks::{FORKED, Finding, ForkCheck};
 use crate::node::{aside, reversion};
 
-/// The pause between two attempts to set the files aside.
+/// The pause between two attempts to set the files aside, or to reach the leader.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 impl Replicas {
     pub(super) async fn stop_forked(&self, group: &Group, replica: ReplicaId, evidence: &str) {
-        let (id, why) = (group.id(), format!("its history has forked from the majority's: {evidence}"));
+        let (id, why) = (group.id(), format!("{FORKED}{evidence}"));
         self.mark(id, replica, Cause::Forked, &why);
         tracing::error!(group = %id, %why, "the replica has stopped; `drover health` says how to export its writes");
         self.parts.service.withdraw(id);
@@ -33,9 +37,58 @@ impl Replicas {
         // Restart the node if the catalog group has forked. Catalog caches accept only newer versions, and those from
         // the losing history may be ahead of the cluster's.
         if id == GroupId::DEFAULT && !self.parts.untrusted.has_unsaved() {
-            let why = format!("its copy of the catalog is wrong, because {why}");
-            self.parts.reversion.restart(why, reversion::Cause::CatalogForked);
+            self.restart_for_catalog(&why);
         }
+    }
+
+    fn restart_for_catalog(&self, why: &str) {
+        let why = format!("its copy of the catalog is wrong, because {why}");
+        self.parts.reversion.restart(why, reversion::Cause::CatalogForked);
+    }
+
+    /// Restarts a node that has cached the catalog of a lost history. A local replica of that history must stop first, or
+    /// it would fill the caches again.
+    pub async fn drop_cached_catalog(&self) {
+        while self.compare(GroupId::DEFAULT).await.is_none() {
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        self.restart_for_catalog("it comes from a history that the cluster has lost");
+    }
+
+    /// Whether the replica that has left `group` may be removed now. If it may have the only copy of acknowledged writes,
+    /// it first stops as forked, so that its removal keeps the files.
+    pub(super) async fn may_delete(&self, group: GroupId) -> bool {
+        let finding = self.compare(group).await;
+        if finding != Some(Finding::Unproven) {
+            return finding.is_some();
+        }
+        // The logs cannot decide, which is normal. Look for other signs of a restored node. The catalog's log grows all the
+        // time, so it is the most likely to show a fork.
+        if self.compare(GroupId::DEFAULT).await.is_none() {
+            return false;
+        }
+        let (Some(check), untrusted) = (self.fork_check(group), Arc::clone(&self.parts.untrusted)) else { return true };
+        let is_suspect = check.has_forked_sibling()
+            || aside(move || !untrusted.forks().is_empty()).await
+            || self.parts.nodes.all().await.iter().any(|node| node.is_outdated || !node.forks.is_empty());
+        if is_suspect {
+            check.stop("it has left its group, and a restored node may have made the group lose entries".to_owned());
+        }
+        !is_suspect
+    }
+
+    /// See [`ForkCheck::compare_with_leader`]. A replica that is absent or stopped has no log to compare, and agrees.
+    async fn compare(&self, group: GroupId) -> Option<Finding> {
+        let exists = self.parts.caches.topology.current().groups.get(&group).is_some_and(|one| !one.is_tombstone());
+        match (self.fork_check(group), self.parts.directory.replica(group)) {
+            (Some(check), Some(Replica::Running(_))) => check.compare_with_leader(exists).await,
+            (Some(_), Some(Replica::Starting)) => None,
+            _ => Some(Finding::Agrees),
+        }
+    }
+
+    fn fork_check(&self, group: GroupId) -> Option<Arc<ForkCheck>> {
+        self.opened.lock().get(&group)?.forks.upgrade()
     }
 
     /// Sets the closed store of `replica` aside with its whole log applied, if it has forked. Safe to repeat.

@@ -19,7 +19,7 @@ mod transfer;
 mod unreachable;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 pub use bootstrap::founding;
 use bootstrap::voters;
@@ -47,6 +47,7 @@ pub use transfer::Successors;
 
 use super::catalog::CatalogCaches;
 use super::endpoint::RpcTracker;
+use super::forks::ForkCheck;
 use super::peers::PeerService;
 use super::reversion::Reversion;
 use super::{NodeError, VersionFloor, catalog, millis};
@@ -106,6 +107,8 @@ pub struct TimeParts {
 struct Opened {
     stop: CancellationToken,
     rpcs: RpcTracker,
+    /// Weak, because it would keep the store of a stopped replica open.
+    forks: Weak<ForkCheck>,
     tasks: JoinHandle<()>,
 }
 

@@ -57,7 +57,10 @@ impl Replicas {
             HostingStep::Destroy { group, .. } => Some(*group),
             HostingStep::Open { .. } | HostingStep::Found { .. } | HostingStep::Lost { .. } => None,
         };
-        let needed = self.unable_to_commit(topology, &Vec::from_iter(steps.iter().filter_map(destroyed))).await;
+        let removed = Vec::from_iter(steps.iter().filter_map(destroyed));
+        let compared = futures::future::join_all(removed.iter().map(|group| self.may_delete(*group))).await;
+        let mut needed = self.unable_to_commit(topology, &removed).await;
+        needed.extend(removed.into_iter().zip(compared).filter(|(_, may_delete)| !may_delete).map(|(group, _)| group));
         steps.retain(|step| destroyed(step).is_none_or(|group| !needed.contains(&group)));
         let results = futures::future::join_all(steps.into_iter().map(|step| self.run_step(step, stop))).await;
         self.report_stopped(topology);

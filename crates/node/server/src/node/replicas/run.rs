@@ -46,8 +46,12 @@ impl Replicas {
             Ok(running) => {
                 self.parts.directory.set(group, Replica::Starting);
                 let rpcs = RpcTracker::new(stop.clone());
-                let tasks = tokio::spawn(Arc::clone(self).run_replica(running, record, stop.clone(), rpcs.clone()));
-                self.opened.lock().insert(group, Opened { stop, rpcs, tasks });
+                let (log, peers) = (Arc::clone(&self.parts.log), Arc::clone(&self.parts.peers));
+                let check = Arc::new(ForkCheck::new(Arc::clone(&running), log, peers, Arc::clone(&self.parts.nodes)));
+                let forks = Arc::downgrade(&check);
+                let tasks =
+                    tokio::spawn(Arc::clone(self).run_replica(running, check, record, stop.clone(), rpcs.clone()));
+                self.opened.lock().insert(group, Opened { stop, rpcs, forks, tasks });
                 Ok(())
             }
             Err(why) => {
@@ -129,6 +133,7 @@ impl Replicas {
     async fn run_replica(
         self: Arc<Self>,
         group: Arc<Group>,
+        forks: Arc<ForkCheck>,
         record: ReplicaRecord,
         stop: CancellationToken,
         rpcs: RpcTracker,
@@ -144,13 +149,11 @@ impl Replicas {
         group.run().await;
         if stop.is_cancelled() {
             group.shutdown().await;
-            drop(group);
+            drop((group, forks));
             while tasks.join_next().await.is_some() {}
             return;
         }
         let (peers, reversion) = (Arc::clone(&self.parts.peers), self.parts.reversion.clone());
-        let (log, nodes) = (Arc::clone(&self.parts.log), Arc::clone(&self.parts.nodes));
-        let forks = Arc::new(ForkCheck::new(Arc::clone(&group), log, Arc::clone(&peers), nodes));
         let endpoint =
             GuardedRaft::new(Arc::clone(&group), Arc::clone(&forks), peers, self.disk.clone(), rpcs, reversion);
         self.parts.service.deliver(id, record.id, Arc::new(endpoint));

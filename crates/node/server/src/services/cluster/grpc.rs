@@ -55,6 +55,7 @@ impl Cluster for ClusterService {
     }
 
     async fn watch_topology(&self, request: Request<v1::WatchTopologyRequest>) -> Reply<Self::WatchTopologyStream> {
+        self.nodes.view().topology.released().await;
         respond_stream(self.watch(request.into_inner()))
     }
 

@@ -31,6 +31,7 @@ use crate::services::keyspaces::routes::{locations, mapping, mapping_in};
 use crate::services::mask::{Mask, reveal};
 use crate::services::ranges::{describe, facts, route_message, version_mismatch};
 use crate::status::Nodes;
+use crate::status::topology::TopologyCache;
 
 /// Maximum routes per response or snapshot part.
 const PAGE: usize = 1_000;
@@ -41,14 +42,16 @@ const ROUTES_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct DistributionService {
     cluster: ClusterId,
     front: Arc<Front>,
+    topology: Arc<TopologyCache>,
     pub(crate) jobs: Jobs,
 }
 
 impl DistributionService {
     /// Creates the service. `defaults` supplies the move options that a request omits.
     pub(crate) fn new(cluster: ClusterId, front: Arc<Front>, nodes: Arc<Nodes>, defaults: JobOptions) -> Self {
+        let topology = Arc::clone(&nodes.view().topology);
         let jobs = Jobs::new(Arc::clone(&front), nodes, defaults);
-        Self { cluster, front, jobs }
+        Self { cluster, front, topology, jobs }
     }
 
     fn routes(&self) -> &Arc<RouteCache> {

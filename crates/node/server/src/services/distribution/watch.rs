@@ -27,6 +27,7 @@ impl DistributionService {
     ) -> Result<impl Stream<Item = Result<v1::RouteEvent, Error>> + use<>, Error> {
         let is_clipped = !caller.refreshed_permissions().await?.sees_all_keys();
         check_cluster(self.cluster, &request.cluster_id)?;
+        self.topology.released().await;
         let (front, known) = (Arc::clone(&self.front), CatalogVersion(request.known_version));
         let watch = Watch { front, caller, known, queue: VecDeque::new(), is_clipped };
         Ok(futures::stream::unfold(watch, |mut watch| async { Some((watch.next().await?, watch)) }))
