@@ -39,6 +39,7 @@ const RESUME_VARIABLE: &str = "RESUME_DROVER_STORE";
 const CHECK: &str = "check";
 const CONFIG: &str = "config";
 const FOUND: &str = "found";
+const RAISE_VERSION: &str = "raise-version";
 const INSECURE: &str = "insecure";
 const EXIT_WITH_PARENT: &str = "exit-with-parent";
 const SHIFT_CLOCK: &str = "shift-clock-ms";
@@ -49,6 +50,8 @@ pub struct ServerArgs {
     file: Option<PathBuf>,
     /// Whether the node is a founding member of a new cluster.
     found: bool,
+    /// Whether to lift a freeze at a cluster version that this release does not serve.
+    raise_version: bool,
     /// Whether only to validate the start.
     check: bool,
     /// The node exits when this process does.
@@ -79,6 +82,10 @@ impl Args for ServerArgs {
             .long(FOUND)
             .action(ArgAction::SetTrue)
             .help("Create the cluster that [bootstrap] describes; use on the first start only");
+        let raise_version = Arg::new(RAISE_VERSION)
+            .long(RAISE_VERSION)
+            .action(ArgAction::SetTrue)
+            .help("Unfreeze a cluster version below 0.7, which this release cannot serve; rules out a rollback");
         let check = Arg::new(CHECK)
             .long(CHECK)
             .action(ArgAction::SetTrue)
@@ -106,7 +113,7 @@ impl Args for ServerArgs {
                  docs/reference/configuration.md.",
             )
             .args(SHORT_FLAGS.iter().map(short_arg))
-            .args([insecure, file, check, found, parent, shift])
+            .args([insecure, file, check, found, raise_version, parent, shift])
             .args(drover_config::all().map(setting_arg))
     }
 
@@ -125,6 +132,7 @@ impl FromArgMatches for ServerArgs {
         Ok(Self {
             file: matches.get_one::<PathBuf>(CONFIG).cloned(),
             found: matches.get_flag(FOUND),
+            raise_version: matches.get_flag(RAISE_VERSION),
             check: matches.get_flag(CHECK),
             parent: matches.get_one::<u32>(EXIT_WITH_PARENT).copied(),
             shift_clock: matches.get_one::<i64>(SHIFT_CLOCK).copied(),
@@ -201,6 +209,7 @@ fn serve(args: ServerArgs, expect_cluster: Option<ClusterId>) -> anyhow::Result<
     };
     let mut options = StartOptions::default();
     (options.found, options.expect_cluster) = (args.found, expect_cluster);
+    options.raise_version = args.raise_version;
     options.enters_directory = true;
     options.resume =
         std::env::var(RESUME_VARIABLE).ok().map(|id| id.parse().map_or(Resume::AnyIdentity, Resume::Store));

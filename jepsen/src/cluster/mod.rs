@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use drover_client::{Client, ClientBuilder, GroupId, IdempotencyKeys, RetryPolicy};
 use drover_guards::{CRASH_FILE, CrashPoint, HOLD};
-use drover_testkit::cluster::{Certs, copy_with_version, http_get, http_get_with, spawn};
+use drover_testkit::cluster::{Certs, http_get, http_get_with, spawn};
 use drover_testkit::preload::{CONTROL_VAR, ControlPage, DIR_VAR, NORMAL_RATE};
 pub use exit::Exit;
 use rustix::process::{Pid, Signal, kill_process};
@@ -148,17 +148,6 @@ impl Cluster {
         }
         cluster.wait_ready(READY_TIMEOUT).await?;
         Ok(cluster)
-    }
-
-    /// Starts a single-node cluster in a subdirectory, with a binary patched to report `version`.
-    ///
-    /// # Errors
-    /// If its node does not become ready.
-    pub async fn another(&self, version: &'static str) -> Result<Cluster> {
-        let plan = self.plan_within(version, 1)?;
-        let (binary, directory) = (plan.binary.clone(), plan.dir.clone());
-        let binary = tokio::task::spawn_blocking(move || copy_with_version(&binary, version, &directory)).await??;
-        Cluster::start(Plan { binary, ..plan }, Net::new(1, Some("loopback"))?).await
     }
 
     /// Starts a disposable three-node cluster of this build in a subdirectory.

@@ -297,7 +297,6 @@ pub const MUTANTS: &[Mutant] = &[
     },
     Mutant { guards: "VotersNotReopened", probes: &["lost-replica"], ..PROBED },
     Mutant { guards: "CaughtUpBeforeVote", probes: &["early-vote"], time_s: 25, ..PROBED },
-    Mutant { guards: "ClusterVersionReached", probes: &["old-cluster"], time_s: 25, ..PROBED },
     Mutant { guards: "TxnSnapshotKept", probes: &["old-snapshot"], settings: COLLECTING, time_s: 25, ..PROBED },
     Mutant { guards: "MovingIsPinned", probes: &["collected"], settings: COLLECTING, time_s: 25, ..PROBED },
     Mutant { guards: "TombstonesStay", probes: &["buried"], settings: COLLECTING, time_s: 25, ..PROBED },

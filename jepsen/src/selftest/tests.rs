@@ -46,6 +46,7 @@ const WITHOUT_MUTANT: &[Guard] = &[
     Guard::StampRisesWhenConnected,
     Guard::CopyRefused,
     // No mutant uses an old release, a revert, or more of a port than S3's conditions.
+    Guard::ClusterVersionReached,
     Guard::PeerVersionChecked,
     Guard::BodyVerified,
     Guard::ObjectKeysVerbatim,
@@ -60,7 +61,6 @@ const WITHOUT_MUTANT: &[Guard] = &[
     Guard::TxnPrimaryFollowed,
     Guard::TxnAbortMarker,
     Guard::TxnRollbackKept,
-    Guard::TxnRolesWaitForVersion,
     Guard::FailedJobRolledBack,
     Guard::JobWritesAuthorized,
     Guard::LostCommitSettled,
@@ -139,9 +139,8 @@ const WITHOUT_MUTANT: &[Guard] = &[
     Guard::CommitHasRevision,
     // A lock that expires early or late only aborts or delays transactions.
     Guard::LockTimeIsFresh,
-    // No mutant uses large values, an older release or an adoption.
+    // No mutant uses large values or an adoption.
     Guard::AtomicBytesReserved,
-    Guard::AtomicWaitsForVersion,
     Guard::WriteReadsBothSides,
     // No mutant moves a range that is large enough for table files.
     Guard::TableBeforeEntry,

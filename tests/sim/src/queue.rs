@@ -49,7 +49,8 @@ impl Queue {
     /// Runs one node's clients. Never returns.
     pub async fn serve(self: Arc<Self>, node: String, front: Arc<Front>) {
         let ingress = Ingress::new(Arc::default(), Authority::new(false), 64 << 20);
-        ingress.open(Arc::clone(&front), WatchLimits::new(10, 64 << 20, Duration::from_secs(30)), front.drained());
+        ingress.start(&front, front.drained());
+        ingress.open(Arc::clone(&front), WatchLimits::new(10, 64 << 20, Duration::from_secs(30)));
         let clients = async |store: Arc<Store>| {
             tokio::join!(join_all((0..PRODUCERS).map(|_| self.produce(&node, &store))), self.consume(&node, &store));
         };

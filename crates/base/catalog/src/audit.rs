@@ -1,7 +1,5 @@
 //! Audit events that a node reports, for what a client does outside the catalog.
 
-use crate::Version;
-
 /// The text of an audit event that a node reports. `details` must be unique, because equal text counts as a retry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Audit {
@@ -11,9 +9,6 @@ pub struct Audit {
 }
 
 impl Audit {
-    /// The cluster version that introduced the command.
-    pub const SINCE: Version = Version::new(0, 6);
-
     /// The actions that the catalog's own commands and a recovery record. Apply decides by this list, so a new one must
     /// differ from every action that a node has ever reported.
     #[rustfmt::skip]

@@ -11,12 +11,12 @@ use drover_types::{
 use crate::access::AccessCommand;
 use crate::history::HistoryCommand;
 use crate::job::{JobEvent, JobOptions, MAX_FAILURE_REASON_BYTES};
-use crate::keyspace::{KEYSPACES_SINCE, KeyspaceCommand, QUOTAS_SINCE, SERVED_SINCE, STEP_SINCE, ServedCommand};
+use crate::keyspace::KeyspaceCommand;
 use crate::node_entry::{check_addresses, check_capabilities};
-use crate::standby::{STANDBY_SINCE, StandbyCommand};
+use crate::standby::StandbyCommand;
 use crate::{
-    Audit, CatalogRefusal, CatalogSettings, HISTORY_SINCE, HoldCommand, KEYSPACE_HOLDS_SINCE, LAST_BACKUPS_SINCE,
-    LEADER_ZONES_SINCE, MAX_PLAN_REASON_BYTES, PLACEMENT_SINCE, PlacementCommand, Planned, Route, Version, features,
+    Audit, CatalogRefusal, CatalogSettings, HoldCommand, MAX_PLAN_REASON_BYTES, PlacementCommand, Planned, Route,
+    Version, features, legacy,
 };
 
 /// Maximum length of an actor name.
@@ -27,8 +27,6 @@ pub const CHANGES_REPLICAS: &str = "replicas";
 
 /// The capability required to move ranges: the node understands all move entries and can take part in a move.
 pub const MOVES_RANGES: &str = "moves";
-/// The version that added job entries to the default group's log and move steps to every group's log.
-pub const MOVES_SINCE: Version = Version::new(0, 2);
 
 /// A random request id chosen by the caller. A retry after an unknown outcome reuses it.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -280,15 +278,15 @@ impl CatalogCommand {
 
     /// The minimum cluster version for logging this command.
     pub(crate) fn required_version(&self) -> Option<Version> {
-        self.kind.required_version().max(self.follower.map(|_| STANDBY_SINCE))
+        self.kind.required_version().max(self.follower.map(|_| legacy::STANDBYS))
     }
 }
 
 impl CatalogCommandKind {
     pub(crate) fn check(&self) -> Result<(), CatalogRefusal> {
         match self {
-            Self::Found { version, .. } if *version < PLACEMENT_SINCE => {
-                Err(CatalogRefusal::ClusterVersionTooLow { required: PLACEMENT_SINCE, have: Some(*version) })
+            Self::Found { version, .. } if *version < legacy::KEYSPACES => {
+                Err(CatalogRefusal::ClusterVersionTooLow { required: legacy::KEYSPACES, have: Some(*version) })
             }
             Self::Bootstrap(bootstrap) | Self::Found { bootstrap, .. } => bootstrap.check(),
             Self::Planned(planned) if planned.reason.len() > MAX_PLAN_REASON_BYTES => {
@@ -373,7 +371,12 @@ impl CatalogCommandKind {
     /// is frozen, nodes may roll back to builds that lack later commands. `None` for commands that have always existed.
     pub fn required_version(&self) -> Option<Version> {
         match self {
+            Self::Hold(HoldCommand::RecordBackup(last)) if last.scope.is_some() => Some(features::BACKUP_SCOPES),
+            Self::History(_) => Some(features::HISTORY_IDS),
+            Self::Standby(command) => Some(command.since()),
+            Self::StopWrites(_) => Some(features::STOP_WRITES),
             Self::Bootstrap(_)
+            | Self::Found { .. }
             | Self::SplitRange { .. }
             | Self::RegisterNode(_)
             | Self::Heartbeat(_)
@@ -385,28 +388,18 @@ impl CatalogCommandKind {
             | Self::DropReplica { .. }
             | Self::Freeze
             | Self::Unfreeze
-            | Self::ReadCompat => None,
-            Self::StartJob(_) => Some(MOVES_SINCE),
-            Self::Keyspace(KeyspaceCommand::SetTimestampStep(_)) => Some(STEP_SINCE),
-            Self::Access(command) => Some(command.required_version()),
-            Self::Hold(HoldCommand::RecordBackup(last)) if last.scope.is_some() => Some(features::BACKUP_SCOPES),
-            Self::Hold(HoldCommand::RecordBackup(_) | HoldCommand::RetireRepository(_)) => Some(LAST_BACKUPS_SINCE),
-            Self::Hold(command) if !command.keyspaces().is_empty() => Some(KEYSPACE_HOLDS_SINCE),
-            Self::Hold(_) => Some(HISTORY_SINCE),
-            Self::Audit(_) => Some(Audit::SINCE),
-            Self::History(_) => Some(features::HISTORY_IDS),
-            Self::Standby(command) => Some(command.since()),
-            Self::LeaderZones(_) => Some(LEADER_ZONES_SINCE),
-            Self::StopWrites(_) => Some(features::STOP_WRITES),
-            Self::Keyspace(KeyspaceCommand::Served(
-                ServedCommand::SetQuota { .. } | ServedCommand::Measured { .. },
-            )) => Some(QUOTAS_SINCE),
-            Self::Keyspace(KeyspaceCommand::Served(_)) => Some(SERVED_SINCE),
-            Self::Keyspace(_) => Some(KEYSPACES_SINCE),
-            Self::StartMerge { .. } | Self::MergeRoutes { .. } => Some(PLACEMENT_SINCE),
-            Self::Found { .. } | Self::Placement(_) | Self::Planned(_) => Some(PLACEMENT_SINCE),
-            // Starting the job already required the version, and the cluster version never decreases.
-            Self::JobEvent { .. } => None,
+            | Self::ReadCompat
+            | Self::StartJob(_)
+            | Self::JobEvent { .. }
+            | Self::StartMerge { .. }
+            | Self::MergeRoutes { .. }
+            | Self::Placement(_)
+            | Self::Planned(_)
+            | Self::LeaderZones(_)
+            | Self::Keyspace(_)
+            | Self::Access(_)
+            | Self::Hold(_)
+            | Self::Audit(_) => legacy::required_version(self),
         }
     }
 }

@@ -19,6 +19,8 @@ pub const BACKUP_SCOPES: Version = V0_8;
 pub const STOP_WRITES: Version = V0_8;
 /// A standby's follower reports its failures and its period, and records what a round has left to do.
 pub const STANDBY_REPORTS: Version = V0_8;
+/// The oracle tells a node that a standby has a fence, which that node's routes may not show yet.
+pub const FENCED_TIMESTAMPS: Version = V0_8;
 /// A leader logs a random id at the start of its term, by which replicas detect a fork.
 pub const LEADERSHIP_MARKS: Version = V0_8;
 /// Nodes exchange counts of their votes, so that one message confirms the leaders of all groups.

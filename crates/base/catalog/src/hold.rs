@@ -10,12 +10,8 @@ use std::sync::Arc;
 use drover_types::{PhysicalMs, Timestamp};
 
 use crate::access::check_name;
-use crate::{Catalog, CatalogRefusal, CatalogRow, LastBackup, Version, keyspace};
+use crate::{Catalog, CatalogRefusal, CatalogRow, LastBackup, keyspace};
 
-/// The version that added holds, reads of changes, and absolute expiry.
-pub const HISTORY_SINCE: Version = Version::new(0, 3);
-/// The version that added holds that name keyspaces.
-pub const KEYSPACE_HOLDS_SINCE: Version = Version::new(0, 7);
 /// Maximum number of unexpired holds.
 pub const MAX_HOLDS: usize = 1_024;
 /// Enough for all databases of two Redis ports.

@@ -2,10 +2,7 @@
 
 use drover_types::Timestamp;
 
-use crate::{Catalog, Version};
-
-/// The cluster version that added [`LastBackup`].
-pub const LAST_BACKUPS_SINCE: Version = Version::new(0, 5);
+use crate::Catalog;
 
 /// The newest complete backup in a repository. The record outlasts the backup's hold.
 #[derive(Debug, Clone, PartialEq, Eq)]

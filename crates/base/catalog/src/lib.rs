@@ -45,6 +45,7 @@ mod hold;
 pub mod job;
 pub mod keyspace;
 mod last_backup;
+pub mod legacy;
 mod load;
 mod membership;
 mod node_entry;
@@ -64,19 +65,17 @@ pub use audit::Audit;
 pub use catalog::Catalog;
 pub use command::{
     Bootstrap, BootstrapNode, CHANGES_REPLICAS, CatalogCommand, CatalogCommandKind, Heartbeat, MAX_ACTOR_BYTES,
-    MOVES_RANGES, MOVES_SINCE, RegisterNode, RequestId, StartJob,
+    MOVES_RANGES, RegisterNode, RequestId, StartJob,
 };
 pub use group::{GroupDescriptor, Replica, ReplicaRole, ReplicaState};
-pub use hold::{HISTORY_SINCE, Hold, HoldCommand, KEYSPACE_HOLDS_SINCE, MAX_HOLDS};
-pub use last_backup::{LAST_BACKUPS_SINCE, LastBackup};
+pub use hold::{Hold, HoldCommand, MAX_HOLDS};
+pub use last_backup::LastBackup;
 pub use load::InvalidCatalog;
 pub use membership::{MembershipStep, RaftMembership, next_membership_step};
 pub use node_entry::{MAX_ADDRESS_BYTES, MAX_CAPABILITIES, MAX_CAPABILITY_BYTES, NodeEntry, Presence, RemovedNode};
-pub use placement::{
-    GroupPlacement, GroupState, MAX_PLAN_REASON_BYTES, PLACEMENT_SINCE, PLANNER_ACTOR, PlacementCommand, Planned,
-};
-pub use policy::{BalanceMode, LEADER_ZONES, LEADER_ZONES_SINCE, Policy, PolicySetting, PolicyUnit};
-pub use ports::{AdvertisedPort, PORTS_SINCE};
+pub use placement::{GroupPlacement, GroupState, MAX_PLAN_REASON_BYTES, PLANNER_ACTOR, PlacementCommand, Planned};
+pub use policy::{BalanceMode, LEADER_ZONES, Policy, PolicySetting, PolicyUnit};
+pub use ports::AdvertisedPort;
 pub use refusal::CatalogRefusal;
 pub use reply::{CatalogReply, CompatNode, CompatOutcome, CompatState, Freeze, Split};
 pub use routes::{DeltaError, Route, RouteDelta, RouteMap, RouteMapError, RouteState};

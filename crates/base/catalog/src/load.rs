@@ -11,7 +11,7 @@ use crate::keyspace::KeyspaceRows;
 use crate::node_entry::{check_addresses, check_capabilities};
 use crate::placement::Placement;
 use crate::row::CatalogRow;
-use crate::{Audit, RouteMap, RouteMapError, RouteState, Version};
+use crate::{RouteMap, RouteMapError, RouteState, Version, legacy};
 
 /// A violated catalog invariant, caused by corrupt rows or a bug.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -214,7 +214,8 @@ impl Contents {
         let audit: VecDeque<u64> = self.audit.iter().map(|event| event.seq).collect();
         let (end, bound) = (meta.next_audit.saturating_sub(1), meta.settings.audit_log);
         // Once clients' events fill half of the log, they displace each other and leave holes.
-        let may_have_holes = self.at_least(Audit::SINCE) && (bound / 2..=bound).contains(&(audit.len() as u32));
+        let may_have_holes =
+            self.at_least(legacy::REPORTED_EVENTS) && (bound / 2..=bound).contains(&(audit.len() as u32));
         if !may_have_holes || audit.back() != Some(&end) {
             check_log("audit events", &audit, 0, end, bound)?;
         }

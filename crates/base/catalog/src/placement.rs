@@ -7,10 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use drover_types::{GroupId, NodeId};
 
-use crate::{Catalog, CatalogCommandKind, CatalogRow, GroupDescriptor, Policy, PolicySetting, Version};
+use crate::{Catalog, CatalogCommandKind, CatalogRow, GroupDescriptor, Policy, PolicySetting};
 
-/// The version that added the balance policy, groups that come and go, and merges.
-pub const PLACEMENT_SINCE: Version = Version::new(0, 3);
 /// The actor of the planner's commands and jobs.
 pub const PLANNER_ACTOR: &str = "drover-planner";
 /// Maximum length of [`Planned::reason`].

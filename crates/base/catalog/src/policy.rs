@@ -8,12 +8,10 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::{CatalogRefusal, Version};
+use crate::CatalogRefusal;
 
 /// The name of [`Policy::leader_zones`] for operators. It is no [`PolicySetting`], because those are numbers.
 pub const LEADER_ZONES: &str = "leader_zones";
-/// The cluster version that introduced [`Policy::leader_zones`].
-pub const LEADER_ZONES_SINCE: Version = Version::new(0, 7);
 const MAX_LEADER_ZONES: usize = 16;
 
 /// Accepts a short list of distinct names that `node.zone` accepts too.

@@ -3,10 +3,8 @@
 //! Each is a capability of the form `port:PROTOCOL:KEYSPACE:URL`, which only a heartbeat carries. A registration or a
 //! heartbeat replaces all capabilities, so a port disappears when its node starts without it.
 
-use crate::{Presence, Version};
+use crate::Presence;
 
-/// A node must have seen this cluster version before it advertises a port. Older releases refuse so long a capability.
-pub const PORTS_SINCE: Version = Version::new(0, 5);
 pub(crate) const MAX_PORT_BYTES: usize = 512;
 
 /// Where a node serves one protocol.

@@ -17,10 +17,8 @@ use bytes::Bytes;
 use drover_types::{PhysicalMs, Timestamp};
 
 use crate::access::check_name;
-use crate::{Catalog, CatalogRefusal, Version, features};
+use crate::{Catalog, CatalogRefusal, Version, features, legacy};
 
-/// The cluster version that added standbys.
-pub const STANDBY_SINCE: Version = Version::new(0, 7);
 /// The maximum size of [`Progress::position`].
 pub const MAX_POSITION_BYTES: usize = 512 << 10;
 /// The maximum size of [`Standby::failure`].
@@ -121,7 +119,7 @@ impl StandbyCommand {
     pub fn since(&self) -> Version {
         match &self.step {
             StandbyStep::Report(_) | StandbyStep::Record(Progress { period_ms: 1.., .. }) => features::STANDBY_REPORTS,
-            _ => STANDBY_SINCE,
+            _ => legacy::STANDBYS,
         }
     }
 

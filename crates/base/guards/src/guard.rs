@@ -115,9 +115,6 @@ guards! {
     /// H15: one small entry of appends or swaps would make every replica copy hundreds of large values.
     AtomicBytesReserved:
         "drover-fsm::integration" "atomic::a_value_is_copied_only_within_the_reserved_bytes";
-    /// H23: a replica of release 0.3 would stop at an atomic operation in its log.
-    AtomicWaitsForVersion:
-        "drover-coordinator::integration" "atomic::a_cluster_below_version_0_4_refuses_atomic_operations";
     /// H70: an increment or a comparison would take a key that an adoption has not copied yet for absent.
     WriteReadsBothSides:
         "drover-coordinator::integration" "keyspaces::switch::an_increment_counts_once_on_either_side_of_the_switch";
@@ -490,9 +487,6 @@ guards! {
     TxnRollbackKept:
         "drover-coordinator::integration" "wrong_primary::a_record_that_has_decided_a_lock_outlasts_the_holders_snapshot",
         "drover-model::integration" "callers::no_wrong_key_id_or_attempt_tears_a_commit_or_gets_a_false_answer";
-    /// H98: a replica of release 0.5 would ignore the role of a rollback's key, and diverge.
-    TxnRolesWaitForVersion:
-        "drover-coordinator::integration" "wrong_primary::nothing_new_is_stored_below_cluster_version_0_6";
     /// H42: a prepare that arrives after the rollback would lock the key again.
     TxnRollbackMarker:
         "drover-fsm::integration" "txn::a_prepare_that_comes_after_the_resolution_locks_nothing";

@@ -14,7 +14,7 @@ const DETAIL: &str = "detail";
 const MAJORITY_FIELDS: [&str; 4] = ["node", "reached", "replicas", "group"];
 
 /// The details that travel as a name alone.
-const NAMED: [Detail; 3] = [Detail::RightsUnconfirmed, Detail::OverQuota, Detail::AtomicsUnsupported];
+const NAMED: [Detail; 2] = [Detail::RightsUnconfirmed, Detail::OverQuota];
 
 pub(crate) fn encode(error: &Error, metadata: &mut HashMap<String, String>) {
     if let Some(Detail::NoMajority(lost)) = error.detail() {

@@ -1,20 +1,16 @@
 //! Atomic operations: sets their limits, reserves bytes for the value that they copy, and reports their failures.
 
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use bytes::Bytes;
-use drover_catalog::Version;
-use drover_guards::{self as guards, Guard};
 use drover_types::atomic::{AtomicOp, Change, Evaluation};
-use drover_types::{Detail, Error, Idempotency, KeyspaceId, Outcome, Reason, WriteKind};
+use drover_types::{Error, Idempotency, KeyspaceId, Outcome, Reason, WriteKind};
 
 use crate::answer::Hold;
 use crate::coordinator::{Coordinator, unexpected_response};
 use crate::dispatch::Attempts;
 use crate::keyspace::{Scope, Sender};
 
-const ATOMICS_SINCE: Version = Version::new(0, 4);
 /// An append to a larger value, or a swap of one, takes a second log entry.
 const FIRST_RESERVED_BYTES: u32 = 4 << 10;
 
@@ -33,9 +29,6 @@ impl Coordinator {
         self.limits().check_value(&op.value)?;
         self.limits().check_batch(key.len() + op.value.len())?;
         self.check_ttl_ms(op.ttl_ms)?;
-        if !self.has_atomics.load(Ordering::Relaxed) && guards::on(Guard::AtomicWaitsForVersion) {
-            Box::pin(self.check_atomics(deadline)).await?;
-        }
         op.max_value_bytes = self.limits().value_bytes as u64;
         op.reserved_bytes = if op.copies_value() { FIRST_RESERVED_BYTES } else { 0 };
         let (scope, mut attempts) = (Scope::Keyspace(keyspace), Attempts::default());
@@ -54,16 +47,6 @@ impl Coordinator {
             // Doubling bounds the attempts while other clients append.
             op.reserved_bytes = bytes.saturating_mul(2);
         }
-    }
-
-    async fn check_atomics(&self, deadline: Instant) -> Result<(), Error> {
-        if self.read_meta(deadline).await?.and_then(|meta| meta.cluster_version) < Some(ATOMICS_SINCE) {
-            let advice = "nothing was changed; use compare-and-set, or finish the upgrade";
-            let message = format!("atomic operations need cluster version {ATOMICS_SINCE}; {advice}");
-            return Err(Error::definite(Reason::FailedPrecondition, message).with_detail(Detail::AtomicsUnsupported));
-        }
-        self.has_atomics.store(true, Ordering::Relaxed);
-        Ok(())
     }
 }
 

@@ -1,14 +1,12 @@
 //! The entry point for client requests and catalog commands.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
 use drover_catalog::job::JobProgress;
-use drover_catalog::{
-    CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow, Meta, RequestId, Version,
-};
+use drover_catalog::{CatalogCommand, CatalogCommandKind, CatalogReply, CatalogRow, Meta, RequestId};
 use drover_fsm::{decode_catalog_reply, decode_catalog_row, encode_catalog_command};
 use drover_guards::{self as guards, Guard};
 use drover_raftgroup::SharedTimestamps;
@@ -41,14 +39,6 @@ pub struct Coordinator {
     settling: Arc<Semaphore>,
     parking: Parking,
     pub(crate) backlog: Arc<Backlog>,
-    /// Whether the cluster version is known to allow reservations. The version never falls.
-    pub(crate) peers_reserve: AtomicBool,
-    /// Likewise for atomic operations.
-    pub(crate) has_atomics: AtomicBool,
-    /// Likewise for holds, changes and absolute expiry.
-    pub(crate) has_history: AtomicBool,
-    /// The highest cluster version that this node has seen, if it has seen any.
-    pub(crate) cluster_version: parking_lot::Mutex<Option<Version>>,
 }
 
 /// Maximum number of transactions that a node settles concurrently after their deadlines. A group without a quorum can
@@ -60,20 +50,8 @@ impl Coordinator {
     pub fn new(dispatcher: Arc<Dispatcher>, timestamps: SharedTimestamps, options: CoordinatorOptions) -> Self {
         let settling = Arc::new(Semaphore::new(MAX_CONCURRENT_SETTLES));
         let parking = Parking::new(options.parking);
-        let (backlog, peers_reserve) = (Backlog::new(options.txn_cleanup_bytes), AtomicBool::new(false));
-        Self {
-            dispatcher,
-            timestamps,
-            options,
-            issued: AtomicU64::new(0),
-            settling,
-            parking,
-            backlog,
-            peers_reserve,
-            has_atomics: AtomicBool::new(false),
-            has_history: AtomicBool::new(false),
-            cluster_version: parking_lot::Mutex::new(None),
-        }
+        let backlog = Backlog::new(options.txn_cleanup_bytes);
+        Self { dispatcher, timestamps, options, issued: AtomicU64::new(0), settling, parking, backlog }
     }
 
     /// This node's route cache.
@@ -379,13 +357,6 @@ impl Coordinator {
         })?;
         Ok(Some(Idempotency { key, not_after }))
     }
-}
-
-/// Returns `meta` if its cluster version is at least `required`.
-pub(crate) fn require_version(meta: Option<Box<Meta>>, required: Version) -> Result<Box<Meta>, CatalogRefusal> {
-    let meta = meta.ok_or(CatalogRefusal::NotBootstrapped)?;
-    let have = meta.cluster_version;
-    if have >= Some(required) { Ok(meta) } else { Err(CatalogRefusal::ClusterVersionTooLow { required, have }) }
 }
 
 pub(crate) fn unexpected_response<T: std::fmt::Debug>(answer: &T) -> Error {

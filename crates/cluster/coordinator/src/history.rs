@@ -1,55 +1,28 @@
 //! Old versions: pages of changes, and access to the catalog's holds.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use drover_catalog::{CatalogRefusal, CatalogRow, HISTORY_SINCE, Hold};
+use drover_catalog::{CatalogRow, Hold};
 use drover_types::{
     ChangesCursor, ChangesPage, ChangesQuery, Error, Interval, KeyspaceId, ReadOp, ReadReply, Reason, Timestamp,
 };
-use drover_wire::{CatalogPart, catalog_refusal_to_error};
+use drover_wire::CatalogPart;
 
-use crate::coordinator::{Coordinator, require_version, unexpected_response};
+use crate::coordinator::{Coordinator, unexpected_response};
 use crate::dispatch::{Attempts, CallError};
 use crate::keyspace::{Layout, Scope, Span, merge, to_user_keys, within_one_route};
+use crate::revert_markers;
 use crate::routing::{Backoff, Reader, unexpected};
 use crate::scan::within;
 
 impl Coordinator {
-    /// Checks that the cluster version allows holds, changes and absolute expiry.
-    ///
-    /// # Errors
-    /// If it does not, or the catalog cannot be read; definite.
-    pub async fn require_history(&self, deadline: Instant) -> Result<(), Error> {
-        self.history_version_refusal(deadline)
-            .await?
-            .map_or(Ok(()), |refusal| Err(catalog_refusal_to_error(&refusal).into()))
-    }
-
-    /// Like [`Coordinator::require_history`], but separates the refusal from a failure. A refusal is never cached: it was
-    /// true at some time during the call.
-    ///
-    /// # Errors
-    /// If the catalog cannot be read; definite.
-    pub async fn history_version_refusal(&self, deadline: Instant) -> Result<Option<CatalogRefusal>, Error> {
-        if self.has_history.load(Ordering::Relaxed) {
-            return Ok(None);
-        }
-        let refusal = require_version(self.read_meta(deadline).await?, HISTORY_SINCE).err();
-        if refusal.is_none() {
-            self.has_history.store(true, Ordering::Relaxed);
-        }
-        Ok(refusal)
-    }
-
     /// Returns the garbage collection floor, or zero if there is none yet, and the first `limit` holds. Those of all
     /// keyspaces come first, and then older ones.
     ///
     /// # Errors
-    /// As for [`Coordinator::require_history`].
+    /// If the catalog cannot be read; definite.
     pub async fn read_holds(&self, limit: u32, deadline: Instant) -> Result<(Timestamp, Vec<Arc<Hold>>), Error> {
-        self.require_history(deadline).await?;
         let (mut floor, mut holds) = (Timestamp::ZERO, Vec::new());
         for row in self.catalog_rows(CatalogPart::Holds, limit.saturating_add(1), deadline).await? {
             match row {
@@ -64,7 +37,7 @@ impl Coordinator {
     /// The oldest snapshot of a keyspace that the floor or a hold keeps.
     ///
     /// # Errors
-    /// As for [`Coordinator::require_history`].
+    /// If the catalog cannot be read; definite.
     pub async fn oldest_held(&self, keyspace: &str, deadline: Instant) -> Result<Timestamp, Error> {
         let (floor, holds) = self.read_holds(u32::MAX, deadline).await?;
         Ok(Hold::oldest(floor, &holds, keyspace))
@@ -83,7 +56,6 @@ impl Coordinator {
             Error::definite(Reason::CursorInvalid, "the cursor points outside of the range; nothing happened")
         })?;
         self.check_position(keyspace, rest.start())?;
-        self.require_history(deadline).await?;
         self.admit(Some(query.through), deadline).await?;
         let rows = within(query.limits.rows, self.options().scan_rows);
         let bytes = within(query.limits.bytes, self.page_row_bytes().max(1));
@@ -93,7 +65,7 @@ impl Coordinator {
             let routes =
                 self.routes_for_range(Scope::Keyspace(keyspace), &query.interval, &mut is_confirmed, deadline).await?;
             match self.reader(&routes, &mut attempts, deadline).changes(keyspace, &query, &rest).await {
-                Ok(page) => return self.filter_revert_markers(&query, page, deadline).await,
+                Ok(page) => return Ok(revert_markers::filter(&query, page)),
                 Err(error) => self.before_retry(error, routes.version(), &mut backoff, &mut attempts, deadline).await?,
             }
         }

@@ -2,11 +2,11 @@
 
 use std::time::Instant;
 
-use drover_catalog::{PLACEMENT_SINCE, Route};
+use drover_catalog::{CatalogRefusal, Route};
 use drover_types::{CatalogVersion, ChangesQuery, Error, ReadOp, Reason};
 use drover_wire::{GroupOp, GroupReply, catalog_refusal_to_error};
 
-use crate::coordinator::{Coordinator, require_version, unexpected_response};
+use crate::coordinator::{Coordinator, unexpected_response};
 use crate::dispatch::{Attempts, CallError};
 use crate::retry::Repeat;
 
@@ -28,7 +28,6 @@ impl Coordinator {
     /// If the routes are not adjacent in one shard, the cluster version is too low, or a group does not respond.
     pub async fn join_routes(&self, left: &Route, right: &Route, deadline: Instant) -> Result<JoinOutcome, Error> {
         let interval = left.merged_with(right).map_err(|refusal| catalog_refusal_to_error(&refusal))?.interval;
-        self.require_merges(deadline).await?;
         if let Some(why) = self.adoption_obstacle([left, right], deadline).await? {
             return Ok(JoinOutcome::Waiting(why));
         }
@@ -77,12 +76,12 @@ impl Coordinator {
         Ok(None)
     }
 
-    /// Checks that the cluster version allows merges, and returns the current version of the routes.
+    /// Reads the current version of the routes from the catalog's leader.
     ///
     /// # Errors
-    /// If it does not, or the catalog cannot be read; definite.
-    pub async fn require_merges(&self, deadline: Instant) -> Result<CatalogVersion, Error> {
-        let meta = require_version(self.read_meta(deadline).await?, PLACEMENT_SINCE);
-        Ok(meta.map_err(|refusal| catalog_refusal_to_error(&refusal))?.version)
+    /// If the catalog cannot be read; definite.
+    pub async fn read_routes_version(&self, deadline: Instant) -> Result<CatalogVersion, Error> {
+        let meta = self.read_meta(deadline).await?;
+        Ok(meta.ok_or_else(|| catalog_refusal_to_error(&CatalogRefusal::NotBootstrapped))?.version)
     }
 }

@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
-use drover_catalog::keyspace::{KeyspaceCommand, QUOTAS_SINCE, SERVED_SINCE, ServedCommand};
-use drover_catalog::{CatalogCommandKind, RequestId, Version};
-use drover_types::{Error, KeyspaceId, Reason};
+use drover_catalog::keyspace::{KeyspaceCommand, ServedCommand};
+use drover_catalog::{CatalogCommandKind, RequestId};
+use drover_types::{Error, KeyspaceId};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
@@ -20,8 +20,8 @@ impl Coordinator {
         sender.check(&self.routes().peek(), keyspace)
     }
 
-    /// Checks that the cluster version allows a command, and fills in its timestamp. A keyspace with revisions also sets
-    /// the oracle's step, which is permanent, unless the catalog would refuse the command.
+    /// Fills in a command's timestamp. A keyspace with revisions also sets the oracle's step,
+    /// which is permanent, unless the catalog would refuse the command.
     ///
     /// # Errors
     /// The catalog's refusal, or if it or the oracle is unavailable. The command has not been proposed.
@@ -34,20 +34,6 @@ impl Coordinator {
     ) -> BoxFuture<'_, Result<CatalogCommandKind, Error>> {
         let kind = |command| CatalogCommandKind::Keyspace(KeyspaceCommand::Served(command));
         async move {
-            // A leader of an earlier release could not decode the command, and so could not explain its refusal.
-            let (features, since) = match command {
-                ServedCommand::SetQuota { .. } => ("quotas", QUOTAS_SINCE),
-                ServedCommand::Create { ref protocol, .. } => {
-                    match drover_types::protocols::Protocol::named(protocol).since {
-                        (major, minor) if Version::new(major, minor) > SERVED_SINCE => {
-                            ("this protocol's keyspaces", Version::new(major, minor))
-                        }
-                        _ => ("served keyspaces", SERVED_SINCE),
-                    }
-                }
-                _ => ("served keyspaces", SERVED_SINCE),
-            };
-            self.check_features(features, since, deadline).await?;
             let unprepared = kind(command.clone());
             match &mut command {
                 ServedCommand::Create { clock: Some(clock), .. } => {
@@ -65,23 +51,5 @@ impl Coordinator {
             Ok(kind(command))
         }
         .boxed()
-    }
-
-    /// Checks that the cluster version is at least `since`. The error names the `features` that need it.
-    pub(crate) async fn check_features(&self, features: &str, since: Version, deadline: Instant) -> Result<(), Error> {
-        match self.read_meta(deadline).await?.and_then(|meta| meta.cluster_version) {
-            Some(version) if version >= since => Ok(()),
-            Some(version) => {
-                let message = format!(
-                    "{features} need cluster version {since}, but it is {version}; nothing was changed; \
-                     upgrade all nodes, and run `drover compat unfreeze` if the version is frozen"
-                );
-                Err(Error::definite(Reason::FailedPrecondition, message))
-            }
-            None => {
-                let message = "the cluster version is not known yet; nothing was changed; retry";
-                Err(Error::definite(Reason::Unavailable, message))
-            }
-        }
     }
 }

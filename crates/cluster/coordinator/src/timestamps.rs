@@ -2,27 +2,23 @@
 
 use std::time::Instant;
 
-use drover_catalog::keyspace::{KeyspaceCommand, STEP_SINCE};
+use drover_catalog::keyspace::KeyspaceCommand;
 use drover_catalog::{CatalogCommandKind, RequestId};
 use drover_types::{Error, GroupId, Issued, Mutation, Reason, Step, Timestamp};
-use drover_wire::catalog_refusal_to_error;
 
-use crate::coordinator::{Coordinator, require_version};
+use crate::coordinator::Coordinator;
 
 impl Coordinator {
     /// Sets the cluster's timestamp step, unless it has one. Returns the step in force and a fresh multiple of it.
     ///
     /// # Errors
-    /// If `step` is invalid or the cluster version is too low, or as [`Coordinator::change_catalog`]. A retry is safe.
+    /// If `step` is invalid, or as [`Coordinator::change_catalog`]. A retry is safe.
     pub async fn require_step(&self, step: u64, deadline: Instant) -> Result<(u64, Timestamp), Error> {
         let step = Step::new(step).ok_or_else(|| {
             let max = Step::MAX.get();
             let message = format!("the timestamp step {step} is not a power of two up to {max}; nothing was changed");
             Error::definite(Reason::InvalidArgument, message)
         })?;
-        // An older leader could not decode the command.
-        let meta = self.read_meta(deadline).await?;
-        require_version(meta, STEP_SINCE).map_err(|refusal| catalog_refusal_to_error(&refusal))?;
         let command = CatalogCommandKind::Keyspace(KeyspaceCommand::SetTimestampStep(step));
         // Replies to this command are not recorded, so it needs no id.
         self.change_catalog(RequestId::default(), "oracle".to_owned(), command, deadline).await?;

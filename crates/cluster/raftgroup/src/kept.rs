@@ -13,7 +13,7 @@ use crate::duties::before;
 use crate::group::Group;
 use crate::leadership::Leadership;
 
-/// Reads, within a deadline, the history that the group should keep. It is empty below cluster version 0.5.
+/// Reads, within a deadline, the history that the group should keep.
 pub type HistorySource = Arc<dyn Fn(Instant) -> BoxFuture<'static, Result<KeptHistory, Error>> + Send + Sync>;
 
 impl Group {

@@ -23,8 +23,8 @@ pub trait TimestampSource: Send + Sync + 'static {
         self.timestamps(count.max(1), deadline).map_ok(Issued::consecutive).boxed()
     }
 
-    /// The map that tells which writes need a multiple of the step. It may be stale. Without one, as below cluster
-    /// version 0.5, every operation gets its own multiple.
+    /// The map that tells which writes need a multiple of the step. It may be stale. Without one, every operation gets
+    /// its own multiple.
     fn routes(&self) -> Option<Arc<RouteMap>> {
         None
     }

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use drover_seams::blocking;
-use drover_types::{Error, Outcome, Reason, Timestamp, TxnWrite, WriteKind, WriteOp};
+use drover_types::{Error, Outcome, Reason, TxnWrite, WriteKind, WriteOp};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
@@ -51,10 +51,7 @@ impl Group {
         self.fail_fast(&op, deadline).await?;
         if let WriteKind::DeleteRange { interval, resume } = &op.kind {
             // The keys that are dead by now do not count, so they cannot multiply the batches.
-            let now = match self.fsm.store().do_all_replicas_skip() {
-                true => self.timestamps.timestamps(1, deadline).await?,
-                false => Timestamp::ZERO,
-            };
+            let now = self.timestamps.timestamps(1, deadline).await?;
             // Bound the delete on the leader, because apply has no row limit. Then check fences and locks on the
             // bounded part only, so that those further along the range do not block this batch.
             let bounded = blocking::here(|| {

@@ -30,7 +30,7 @@ pub(crate) struct Connection {
     session: Bytes,
     /// The peer's release.
     pub(crate) version: drover_catalog::Version,
-    /// The id of the peer's process, from release 0.6 on.
+    /// The id of the peer's process.
     pub(crate) process: Option<u64>,
     /// Votes, heartbeats, timestamps.
     pub(crate) control: Link,

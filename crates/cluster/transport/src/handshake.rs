@@ -1,6 +1,8 @@
 //! Builds and validates the handshake messages with which two nodes identify each other.
 
 use bytes::Bytes;
+use drover_catalog::Version;
+use drover_catalog::features::BASELINE;
 use drover_guards::{self as guards, Guard};
 use drover_types::advice::REPLACE_NODE;
 use drover_types::{ClusterId, Error, NodeId, Reason, StoreId};
@@ -65,7 +67,7 @@ pub(crate) fn response(me: &PeerOptions, session: Bytes) -> v1::HandshakeRespons
 /// Validates a handshake request. [`validate_store`] checks the peer's store id afterwards.
 ///
 /// # Errors
-/// `WRONG_CLUSTER`, `WRONG_NODE`, `INVALID_ARGUMENT`; definite.
+/// `WRONG_CLUSTER`, `WRONG_NODE`, `FAILED_PRECONDITION`, `INVALID_ARGUMENT`; definite.
 pub(crate) fn validate_request(me: &PeerOptions, request: &v1::HandshakeRequest) -> Result<PeerName, Error> {
     same_cluster(me, &request.cluster_id)?;
     if request.to_node != me.node_id.0 {
@@ -77,6 +79,7 @@ pub(crate) fn validate_request(me: &PeerOptions, request: &v1::HandshakeRequest)
     if request.node_id == me.node_id.0 {
         return Err(wrong_node(format!("two nodes have the id {}; give one of them another id", me.node_id)));
     }
+    supported_release(request.node_id, &request.version)?;
     let store = store_id(&request.store_id)?;
     lease_terms(me, request.node_id, request.lease_promise_ms, request.lease_trust_ms)?;
     Ok(PeerName { node: NodeId(request.node_id), store })
@@ -85,7 +88,7 @@ pub(crate) fn validate_request(me: &PeerOptions, request: &v1::HandshakeRequest)
 /// Validates a handshake response.
 ///
 /// # Errors
-/// `WRONG_CLUSTER`, `WRONG_NODE`, `INVALID_ARGUMENT`; definite.
+/// `WRONG_CLUSTER`, `WRONG_NODE`, `FAILED_PRECONDITION`, `INVALID_ARGUMENT`; definite.
 pub(crate) fn validate_response(
     me: &PeerOptions,
     to: NodeId,
@@ -98,6 +101,7 @@ pub(crate) fn validate_response(
             response.node_id
         )));
     }
+    supported_release(to.0, &response.version)?;
     let store = store_id(&response.store_id)?;
     lease_terms(me, to.0, response.lease_promise_ms, response.lease_trust_ms)?;
     Ok(PeerName { node: to, store })
@@ -137,6 +141,20 @@ fn same_cluster(me: &PeerOptions, theirs: &[u8]) -> Result<(), Error> {
     ))
 }
 
+/// Refuses a peer below the baseline. This build does not hold back what such a node cannot read.
+fn supported_release(node: u64, stated: &str) -> Result<(), Error> {
+    let release = crate::version::of_handshake(stated);
+    // Every release states its version. A peer that states none gets no entries, because it is below every floor.
+    if release >= BASELINE || release == Version::default() {
+        return Ok(());
+    }
+    let message = format!(
+        "node {node} runs release {release}, and its peer connects only to {BASELINE} or later; nothing was changed. \
+         Stop all nodes and start them with the newer release, or roll out one release at a time"
+    );
+    Err(Error::definite(Reason::FailedPrecondition, message))
+}
+
 fn lease_terms(me: &PeerOptions, node: u64, promise_ms: u64, trust_ms: u64) -> Result<(), Error> {
     let (ours, theirs) = (me.lease, LeaseTerms { promise_ms, trust_ms });
     if ours.fit(theirs) || !guards::on(Guard::LeaseTermsFit) {
@@ -145,8 +163,7 @@ fn lease_terms(me: &PeerOptions, node: u64, promise_ms: u64, trust_ms: u64) -> R
     let message = format!(
         "nodes {} and {node} have incompatible lease settings: leaders trust a lease for {} and {trust_ms} ms, and \
          voters promise {} and {promise_ms} ms; nothing was changed. The lease is raft.election_max_ms minus \
-         raft.lease_margin_ms, and the promise is raft.election_max_ms. Until all nodes run release 0.4 or later, \
-         change them one node at a time so that every lease stays shorter than every promise",
+         raft.lease_margin_ms, and the promise is raft.election_max_ms.",
         me.node_id, ours.trust_ms, ours.promise_ms
     );
     Err(Error::definite(Reason::FailedPrecondition, message))
@@ -198,6 +215,16 @@ mod tests {
             assert_eq!((request_result.is_ok(), response_result.is_ok()), (fits, fits), "{lease:?}");
             assert!(fits || request_result == Err(Reason::FailedPrecondition), "{request_result:?}");
             assert!(LEASE.fit(lease) == lease.fit(LEASE));
+        }
+    }
+
+    #[test]
+    fn a_peer_below_the_baseline_is_refused_in_both_directions() {
+        for (version, expected) in [("0.6.0", Err(Reason::FailedPrecondition)), ("0.7.0", Ok(())), ("1.0.2", Ok(()))] {
+            let peer = PeerOptions { version: version.to_owned(), ..me(2, 9) };
+            let inbound = validate_request(&me(1, 9), &request(&peer, NodeId(1), None));
+            let outbound = validate_response(&me(1, 9), NodeId(2), &response(&peer, Bytes::new()));
+            assert_eq!([inbound, outbound].map(|it| it.map(drop).map_err(|e| e.reason)), [expected; 2], "{version}");
         }
     }
 

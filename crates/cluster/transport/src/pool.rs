@@ -205,7 +205,7 @@ impl PeerPool {
                     None
                 }
                 Ok(_) => Some(peer.node),
-                Err(status) => (status.code() == tonic::Code::Unimplemented).then_some(peer.node),
+                Err(_) => None,
             }
         });
         let staying: BTreeSet<NodeId> = futures::future::join_all(announcements).await.into_iter().flatten().collect();

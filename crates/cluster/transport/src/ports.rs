@@ -50,7 +50,7 @@ impl PeerPool {
     }
 
     /// Asks `port` of another node, through a third one if the direct link is down. Returns `None` if the node does not
-    /// serve the port. The cluster version must be 0.5.
+    /// serve the port.
     ///
     /// # Errors
     /// The port's error, or that no response arrived. A question may arrive more than once.

@@ -40,15 +40,10 @@ impl RangeDeletes {
 }
 
 impl Ingress {
-    /// Adds `event` to the audit log, or only to this node's audit file if the cluster version is too low. Its details
-    /// must be unique.
+    /// Adds `event` to the audit log. Its details must be unique.
     pub(crate) async fn audit(&self, mut event: LocalEvent, deadline: Instant) -> Result<(), Error> {
         event.subject.truncate(event.subject.floor_char_boundary(MAX_SUBJECT_BYTES));
         let front = self.front()?;
-        if !front.has_version(Audit::SINCE).await? {
-            self.events().record(event);
-            return Ok(());
-        }
         let LocalEvent { action, actor, subject, details, .. } = event;
         debug_assert!(Audit::is_reported(action), "{action} is an action of the catalog");
         let audit = CatalogCommandKind::Audit(Audit { action: action.to_owned(), subject, details });

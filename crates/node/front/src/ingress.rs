@@ -55,12 +55,9 @@ impl Ingress {
         Port::new(Arc::clone(self), name, Slots::new(None, connections, self.metrics.admission.port(name)))
     }
 
-    /// Connects all ports to the running node, and keeps the policy current until `stop`.
-    ///
-    /// # Panics
-    /// If it is called twice.
-    pub fn open(&self, front: Arc<Front>, limits: WatchLimits, stop: CancellationToken) {
-        tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&self.activity).serve(&front)));
+    /// Keeps the policy current until `stop`, so that the ports can identify their callers.
+    pub fn start(&self, front: &Arc<Front>, stop: CancellationToken) {
+        tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&self.activity).serve(front)));
         self.authority.start(Arc::clone(front.coordinator()), &self.metrics, stop);
         let budget = Arc::clone(&self.budget);
         self.metrics.on_scrape(move |metrics| {
@@ -68,6 +65,14 @@ impl Ingress {
                 metrics.admission.observe_pool(name, pool.used_bytes(), pool.waiting(), pool.refused());
             }
         });
+    }
+
+    /// Connects all ports to the running node. Call it after [`Ingress::start`], once the cluster version has reached
+    /// [the baseline](drover_catalog::features::BASELINE): sessions and protocols rely on that.
+    ///
+    /// # Panics
+    /// If it is called twice.
+    pub fn open(&self, front: Arc<Front>, limits: WatchLimits) {
         self.watches.get_or_init(|| Watches::new(Arc::clone(&front), limits));
         assert!(self.front.set(front).is_ok(), "an ingress opens once");
     }
@@ -97,6 +102,7 @@ impl Ingress {
 }
 
 fn starting() -> Error {
-    let message = "this node is starting, or waits for `drover init`; nothing was changed; /readyz shows which";
+    let message =
+        "this node is starting, or waits for `drover init` or an upgrade; nothing was changed; /readyz shows which";
     Error::definite(Reason::Unavailable, message)
 }

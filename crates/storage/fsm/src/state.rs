@@ -1,6 +1,6 @@
 //! The replicated control state of a group.
 
-use drover_catalog::{Catalog, Version};
+use drover_catalog::Catalog;
 use drover_types::{CatalogVersion, End, Interval, PhysicalMs, RouteId, ShardId, Timestamp};
 
 use crate::moving::{Fence, Moves};
@@ -46,7 +46,7 @@ pub struct OracleCeiling {
 impl OracleCeiling {
     /// Whether the cluster version lets a term lower its own ceiling.
     pub fn can_fall(catalog: &Catalog) -> bool {
-        catalog.meta().is_some_and(|meta| meta.cluster_version >= Some(Version::new(0, 4)))
+        catalog.at_least(drover_catalog::legacy::SERVED)
     }
 }
 

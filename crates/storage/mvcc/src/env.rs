@@ -59,8 +59,6 @@ pub(crate) struct EnvResources {
     pub rows: Arc<RowTable>,
     /// See [`StoreEnv::persist_spans`].
     pub persists_spans: AtomicBool,
-    /// See [`StoreEnv::set_all_replicas_skip`].
-    pub do_all_replicas_skip: AtomicBool,
     /// See [`StoreEnv::defer_small_flushes`].
     pub defers_small_flushes: AtomicBool,
     /// See [`StoreEnv::pause_compactions`].
@@ -109,7 +107,6 @@ impl EnvResources {
             block_cache,
             derived: Pools::new(options.block_cache_bytes),
             persists_spans: AtomicBool::new(false),
-            do_all_replicas_skip: AtomicBool::new(false),
             defers_small_flushes: AtomicBool::new(false),
             paused: Mutex::default(),
             env: Env::new()?,
@@ -178,12 +175,6 @@ impl StoreEnv {
     /// store that is opened is read whole by its first sweep, and until then by every read of changes.
     pub fn persist_spans(&self) {
         self.resources.persists_spans.store(true, Ordering::Relaxed);
-    }
-
-    /// Declares that the scans of every replica skip dead keys, which those of release 0.6 do not. Until then, a leader
-    /// must count those keys when it bounds the work of apply.
-    pub fn set_all_replicas_skip(&self) {
-        self.resources.do_all_replicas_skip.store(true, Ordering::Relaxed);
     }
 
     /// Enables [`GroupStore::can_defer_flush`].

@@ -443,11 +443,6 @@ impl GroupStore {
         self.scanned_keys.load(Ordering::Relaxed)
     }
 
-    /// See [`crate::StoreEnv::set_all_replicas_skip`].
-    pub fn do_all_replicas_skip(&self) -> bool {
-        self.resources.do_all_replicas_skip.load(Ordering::Relaxed)
-    }
-
     pub(crate) fn count_scanned(&self, keys: u64) {
         self.scanned_keys.fetch_add(keys, Ordering::Relaxed);
     }

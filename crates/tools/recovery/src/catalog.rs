@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use drover_catalog::access::AccessRow;
-use drover_catalog::keyspace::{KEYSPACES_SINCE, SERVED_SINCE};
-use drover_catalog::standby::STANDBY_SINCE;
+use drover_catalog::legacy;
 use drover_catalog::{
     AuditEvent, Catalog, CatalogRow, CatalogSettings, GroupDescriptor, GroupState, InvalidCatalog, Meta, NodeEntry,
     RemovedNode, Replica, ReplicaRole, ReplicaState, Route, RouteDelta, RouteState, Version, features,
@@ -89,10 +88,10 @@ fn carry_over(mut row: CatalogRow, old: &Catalog, plan: &Plan, meta: &Meta) -> O
 /// Without a surviving catalog, the cluster version is unknown until all nodes have registered.
 fn meta(old: Option<&Meta>, plan: &Plan) -> Meta {
     // Keyspaces prove a version that an old catalog may not have reached.
-    let served = plan.keyspace_map.iter().any(|keyspace| keyspace.served.is_some()).then_some(SERVED_SINCE);
-    let proven = (plan.keyspace_map.version().0 > 0).then_some(KEYSPACES_SINCE).max(served);
+    let served = plan.keyspace_map.iter().any(|keyspace| keyspace.served.is_some()).then_some(legacy::SERVED);
+    let proven = (plan.keyspace_map.version().0 > 0).then_some(legacy::KEYSPACES).max(served);
     let proven = proven.max(
-        plan.keyspace_map.standby().map(|fence| if fence.is_stop { features::STOP_WRITES } else { STANDBY_SINCE }),
+        plan.keyspace_map.standby().map(|fence| if fence.is_stop { features::STOP_WRITES } else { legacy::STANDBYS }),
     );
     Meta {
         settings: old.map_or_else(CatalogSettings::default, |old| old.settings),

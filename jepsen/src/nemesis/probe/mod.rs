@@ -149,8 +149,6 @@ probes! {
     LostReplica: "lost-replica";
     /// A replica added on a stopped node must not become a voter.
     EarlyVote: "early-vote";
-    /// A move must be rejected while the cluster can still roll back to a version without moves.
-    OldCluster: "old-cluster";
     /// A deposed leader whose lease is longer than its voters' promise must not issue stale timestamps.
     ShortPromise: "short-promise";
     /// A transaction must not commit after its read key was deleted and the tombstone collected.
@@ -433,7 +431,6 @@ impl Nemesis {
                 Probe::LostLog => self.lost_log().await,
                 Probe::LostReplica => self.lost_replica().await,
                 Probe::EarlyVote => self.with_members(self.early_vote(rng)).await,
-                Probe::OldCluster => self.old_cluster(rng).await,
                 Probe::ShortPromise => self.short_promise().await,
                 Probe::LastMajority => self.last_majority(rng, stop).await,
                 Probe::OldSnapshot => self.old_snapshot(rng).await,

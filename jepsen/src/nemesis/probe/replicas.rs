@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
-use drover_client::{Client, CompatAction, GroupId, Reason};
+use drover_client::{Client, CompatAction, GroupId};
 use drover_testkit::preload::{Clock, NORMAL_RATE};
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -343,21 +343,6 @@ impl Nemesis {
         let found = required(self.client.batch_get(keys.clone(), None).await)?.versions;
         let mut wrong = keys.iter().zip(found).filter(|(_, found)| found.as_ref().is_none_or(|is| is.value != value));
         Ok(wrong.next().map(|(key, found)| format!("{key:?} was put, but holds {found:?}")))
-    }
-
-    pub(super) async fn old_cluster(&self, rng: &mut StdRng) -> ProbeResult {
-        let there = self.of(Arc::new(self.cluster.another("0.1").await?), 1).await?;
-        let until = Instant::now() + WAIT_TIMEOUT;
-        while let Err(error) = there.client.get(PREFIXES[0]).await {
-            ensure!(Instant::now() < until, "the other cluster does not serve: {error}");
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        let fixture = there.fixture(rng).await?;
-        match there.client.start_move(&fixture.move_request, ACTOR).await {
-            Ok(job) => Ok(Some(format!("job {} began in a cluster that may go back to version 0.1", job.job_id))),
-            Err(error) if error.reason == Reason::FailedPrecondition => Ok(None),
-            Err(error) => bail!("{error}"),
-        }
     }
 }
 

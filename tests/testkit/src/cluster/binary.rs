@@ -39,17 +39,10 @@ pub fn built_program(name: &str) -> Result<PathBuf, ClusterError> {
 /// # Errors
 /// If the binary is missing, does not contain exactly one stamp, or cannot be copied.
 pub fn build_with_version(version: &str, dir: &Path) -> Result<PathBuf, ClusterError> {
-    copy_with_version(&drover_binary()?, version, dir)
-}
-
-/// Like [`build_with_version`], for the binary at `original`.
-///
-/// # Errors
-/// If the binary does not contain exactly one stamp, or cannot be copied.
-pub fn copy_with_version(original: &Path, version: &str, dir: &Path) -> Result<PathBuf, ClusterError> {
     const LABEL: &[u8] = b"drover compatibility version: ";
     const VERSION_BYTES: usize = 16;
-    let mut bytes = std::fs::read(original).map_err(ClusterError::io(format!("reading {}", original.display())))?;
+    let original = drover_binary()?;
+    let mut bytes = std::fs::read(&original).map_err(ClusterError::io(format!("reading {}", original.display())))?;
     let found: Vec<usize> = bytes
         .windows(LABEL.len() + 1)
         .enumerate()

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-pub use binary::{build_with_version, built_program, copy_with_version, drover_binary};
+pub use binary::{build_with_version, built_program, drover_binary};
 pub use builder::{ClusterBuilder, Split};
 use bytes::Bytes;
 pub use certs::Certs;

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::{
-    ACCESS_SINCE, BUILT_IN_ROLES, Grant, LASTING_TOKENS_SINCE, MAX_GRANTS_PER_ROLE, MAX_IMPORTED_TOKENS,
-    MAX_NAME_BYTES, MAX_PREFIX_BYTES, MAX_ROLES_PER_USER, NEVER_UNIX_MS, NODE, ROOT, Token, TokenId,
+    BUILT_IN_ROLES, Grant, MAX_GRANTS_PER_ROLE, MAX_IMPORTED_TOKENS, MAX_NAME_BYTES, MAX_PREFIX_BYTES,
+    MAX_ROLES_PER_USER, NEVER_UNIX_MS, NODE, ROOT, Token, TokenId,
 };
-use crate::{PLANNER_ACTOR, Version, keyspace};
+use crate::{PLANNER_ACTOR, keyspace};
 
 const MIN_TOKEN_TTL_MS: u64 = 1_000;
 const MAX_TOKEN_TTL_MS: u64 = 366 * 24 * 3_600_000;
@@ -73,15 +73,6 @@ pub enum AccessCommand {
 }
 
 impl AccessCommand {
-    /// The cluster version that introduced the command.
-    pub fn required_version(&self) -> Version {
-        match self {
-            Self::CreateToken(token) if token.expires.unix_ms() == NEVER_UNIX_MS => LASTING_TOKENS_SINCE,
-            Self::ExtendToken { .. } | Self::ImportTokens(_) => LASTING_TOKENS_SINCE,
-            Self::User(..) | Self::Role(..) | Self::CreateToken(_) | Self::RevokeToken(_) => ACCESS_SINCE,
-        }
-    }
-
     pub(crate) fn check(&self) -> Result<(), String> {
         match self {
             AccessCommand::User(name, edit) => {

@@ -15,12 +15,8 @@ pub use command::{AccessCommand, Edit, check_user_name};
 use drover_types::PhysicalMs;
 pub use grant::{ALL_KEYSPACES, Grant};
 
-use crate::{Catalog, Version};
+use crate::Catalog;
 
-/// The cluster version that added users, roles and tokens.
-pub const ACCESS_SINCE: Version = Version::new(0, 3);
-/// The cluster version that added tokens without an expiry, and extending and importing tokens.
-pub const LASTING_TOKENS_SINCE: Version = Version::new(0, 5);
 /// The expiry that stands for "never": the start of the year 2200, which fits even in 64-bit nanoseconds.
 pub const NEVER_UNIX_MS: u64 = 7_258_118_400_000;
 /// The most tokens in one [`AccessCommand::ImportTokens`].

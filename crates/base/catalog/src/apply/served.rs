@@ -5,10 +5,7 @@ use drover_types::Timestamp;
 use super::Evaluator;
 use super::keyspaces::{Evaluated, check_not_dropping, note, refuse, stale};
 use crate::keyspace::{KeyspaceRecord, Quota, Registry, Revisions, Served, ServedCommand};
-use crate::{CatalogRefusal, Version};
-
-/// From this version on, a new keyspace with revisions keeps its own history.
-const OWN_HISTORY_SINCE: Version = Version::new(0, 5);
+use crate::{CatalogRefusal, legacy};
 
 impl Evaluator<'_> {
     pub(super) fn served(&self, registry: Registry, command: &ServedCommand) -> Evaluated {
@@ -56,7 +53,7 @@ impl Evaluator<'_> {
     }
 
     fn create_served(&self, mut registry: Registry, name: &str, mut wanted: Served) -> Evaluated {
-        wanted.has_own_history = wanted.revisions.is_some() && self.contents.at_least(OWN_HISTORY_SINCE);
+        wanted.has_own_history = wanted.revisions.is_some() && self.contents.at_least(legacy::QUOTAS);
         if self.named_keyspace(name).is_err() {
             let record = self.new_keyspace(&mut registry, name, None)?;
             return self.put_served(registry, record, wanted, "create-keyspace");

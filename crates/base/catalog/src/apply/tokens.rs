@@ -6,8 +6,8 @@ use drover_types::PhysicalMs;
 
 use super::access::{Outcome, delete, put, unknown};
 use super::{AuditNote, Evaluator};
-use crate::CatalogChange;
-use crate::access::{AccessKey, AccessRow, LASTING_TOKENS_SINCE, MAX_TOKENS, NEVER_UNIX_MS, Token, TokenId, expiry};
+use crate::access::{AccessKey, AccessRow, MAX_TOKENS, NEVER_UNIX_MS, Token, TokenId, expiry};
+use crate::{CatalogChange, legacy};
 
 /// How long an expired token is kept if there is space, so that nodes can report the clients that still present it.
 const KEEP_EXPIRED_MS: u64 = 24 * 3_600_000;
@@ -57,7 +57,7 @@ impl Evaluator<'_> {
     fn add_tokens(&self, new: &[&Token], now: PhysicalMs) -> Result<Vec<CatalogChange>, String> {
         let old = &self.contents.access.tokens;
         let total = old.len() + new.len();
-        let keeps_expired = total <= MAX_TOKENS && self.contents.at_least(LASTING_TOKENS_SINCE);
+        let keeps_expired = total <= MAX_TOKENS && self.contents.at_least(legacy::QUOTAS);
         let cutoff = if keeps_expired { now.saturating_sub_ms(KEEP_EXPIRED_MS) } else { now };
         let expired = old.values().filter(|token| token.expires <= cutoff);
         let mut rows: Vec<_> = expired.map(|token| delete(AccessKey::Token(token.id))).collect();

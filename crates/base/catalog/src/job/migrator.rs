@@ -7,6 +7,8 @@ use std::time::Duration;
 pub struct MigratorOptions {
     /// Maximum row bytes in one chunk, and therefore in one entry of the target's log.
     pub chunk_bytes: usize,
+    /// Whether a large range may travel in table files. Without them, every chunk is an entry of the target's log.
+    pub uses_tables: bool,
     /// Number of chunks that one copy sends concurrently; at least one.
     pub streams: usize,
     /// Maximum row bytes that a source replica scans for one chunk.
@@ -29,6 +31,7 @@ impl Default for MigratorOptions {
     fn default() -> Self {
         Self {
             chunk_bytes: 1 << 20,
+            uses_tables: true,
             streams: 1,
             scanned_bytes: 8 << 20,
             share_percent: 50,

@@ -33,22 +33,18 @@ use drover_types::{CatalogVersion, Step, Timestamp};
 pub use self::command::{KeyspaceCommand, KeyspaceEvent, MAX_ERROR_BYTES, check_name};
 pub use self::freed::FreedPrefix;
 pub use self::map::{Keyspace, KeyspaceState, Keyspaces};
-pub use self::quota::{QUOTAS_SINCE, Quota};
+pub use self::quota::Quota;
 pub use self::record::{CopyCursor, DriverStep, KeyspaceRecord, Tries};
 pub use self::revisions::Revisions;
-pub use self::served::{SERVED_SINCE, Served, ServedCommand};
+pub use self::served::{Served, ServedCommand};
 use crate::history::Lineage;
 use crate::standby::{Fence, Standby};
-use crate::{Catalog, CatalogRow, Version};
+use crate::{Catalog, CatalogRow};
 
-/// The version that added keyspaces.
-pub const KEYSPACES_SINCE: Version = Version::new(0, 3);
 /// Maximum number of named keyspaces.
 pub const MAX_KEYSPACES: usize = 1_024;
 pub(crate) const DEFAULT: &str = "default";
 const MAX_FREED: usize = 256;
-/// The version that added [`Registry::timestamp_step`].
-pub const STEP_SINCE: Version = Version::new(0, 4);
 
 /// The state that all keyspaces share.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -1,9 +1,5 @@
 //! A limit on a keyspace's live data (`docs/internals/design/0035-quotas.md`).
 
-use crate::Version;
-
-/// The version that added quotas.
-pub const QUOTAS_SINCE: Version = Version::new(0, 5);
 /// Consumers may add an eighth of the quota once it is exceeded, and at least this much.
 const MIN_MARGIN_BYTES: u64 = 4 << 20;
 

@@ -3,10 +3,7 @@
 use drover_types::Timestamp;
 
 use super::{Revisions, check_name};
-use crate::Version;
 
-/// The version that added served keyspaces.
-pub const SERVED_SINCE: Version = Version::new(0, 4);
 const MAX_PROTOCOL_BYTES: usize = 32;
 const MAX_HISTORY_MS: u64 = 366 * 24 * 3_600_000;
 /// Leaves half of all revisions for the future.
@@ -45,7 +42,7 @@ impl Served {
     }
 }
 
-/// Changes a served keyspace. The sender must have seen the cluster version reach [`SERVED_SINCE`].
+/// Changes a served keyspace.
 ///
 /// The commands on quotas apply to any named keyspace. They are here because the log encodes them with the others.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,9 +61,9 @@ pub enum ServedCommand {
     SetHistory { name: String, history_ms: u64 },
     /// Records that the protocol reads no snapshot below `before`.
     Compacted { id: u32, before: Timestamp },
-    /// Sets or removes a quota. Needs [`super::QUOTAS_SINCE`].
+    /// Sets or removes a quota.
     SetQuota { name: String, bytes: Option<u64> },
-    /// Compares a count of the keyspace's live data with its quota. Needs [`super::QUOTAS_SINCE`].
+    /// Compares a count of the keyspace's live data with its quota.
     Measured { id: u32, used_bytes: u64 },
 }
 

@@ -4,8 +4,7 @@
 /// How to replace a node whose data directory is lost or unusable.
 pub const REPLACE_NODE: &str = "To replace the node, start it on an empty directory with `drover server --data DIR \
     --listen ADDR --join ADDR` (no node.id, no --found), then run `drover node decommission OLD` with its old id \
-    (automatic in balance modes repair and full). Below cluster version 0.3, use `drover group add-replica`, \
-    `drover group remove-replica` and `drover node remove` instead of decommissioning";
+    (automatic in balance modes repair and full)";
 
 /// How to replace one replica whose store is lost or damaged.
 pub const REPLACE_REPLICA: &str = "if its group has a majority without it, replace this replica with `drover group \

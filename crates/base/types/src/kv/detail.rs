@@ -15,8 +15,6 @@ pub enum Detail {
     RightsUnconfirmed,
     /// The keyspace is over its quota, so every other node would refuse the write too.
     OverQuota,
-    /// The cluster version is too low for atomic operations. Clients then use compare-and-set.
-    AtomicsUnsupported,
     /// A protocol's rows are missing or cannot be decoded.
     DamagedRows,
     /// A client reached none of its endpoints.
@@ -33,7 +31,6 @@ impl Detail {
         match self {
             Self::RightsUnconfirmed => Some("RIGHTS_UNCONFIRMED"),
             Self::OverQuota => Some("OVER_QUOTA"),
-            Self::AtomicsUnsupported => Some("ATOMICS_UNSUPPORTED"),
             Self::NoMajority(_) => Some("NO_MAJORITY"),
             Self::Unauthenticated
             | Self::PermissionDenied

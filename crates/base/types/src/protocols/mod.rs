@@ -30,8 +30,6 @@ pub const RESTORE_MARK: &[u8] = b"\0\0r";
 pub struct Protocol {
     /// Its name in the catalog, in the settings and in metrics.
     pub name: &'static str,
-    /// The cluster version from which a keyspace may serve it.
-    pub since: (u16, u16),
     /// How many keyspaces it serves: `NAME`, `NAME-1` and so on.
     pub databases: u8,
     /// What its users put between the parts of a name.

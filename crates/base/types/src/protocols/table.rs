@@ -12,7 +12,6 @@ macro_rules! protocols {
 protocols! {
     ETCD = Protocol {
         name: "etcd",
-        since: (0, 4),
         databases: 1,
         separator: "/",
         names: Names::LeadingZeroEscaped,
@@ -23,7 +22,6 @@ protocols! {
     };
     REDIS = Protocol {
         name: "redis",
-        since: (0, 4),
         databases: 16,
         separator: ":",
         names: Names::Encoded {
@@ -39,7 +37,6 @@ protocols! {
     };
     DYNAMODB = Protocol {
         name: "dynamodb",
-        since: (0, 4),
         databases: 1,
         separator: "/",
         names: Names::Encoded {
@@ -55,7 +52,6 @@ protocols! {
     };
     SQS = Protocol {
         name: "sqs",
-        since: (0, 4),
         databases: 1,
         separator: "/",
         names: Names::Encoded {
@@ -71,7 +67,6 @@ protocols! {
     };
     S3 = Protocol {
         name: "s3",
-        since: (0, 5),
         databases: 1,
         separator: "/",
         // No bucket's name starts with a zero byte, but a grant that does must not cover the chunks.
@@ -91,7 +86,6 @@ protocols! {
 /// A keyspace that no port serves. Its rows are independent, and all belong to its clients.
 pub(crate) static NATIVE: Protocol = Protocol {
     name: "native",
-    since: (0, 4),
     databases: 1,
     separator: "/",
     names: Names::Plain,
@@ -103,7 +97,6 @@ pub(crate) static NATIVE: Protocol = Protocol {
 /// A protocol of a later release, or of a program that embeds a node.
 pub(crate) static UNKNOWN: Protocol = Protocol {
     name: "unknown",
-    since: (0, 4),
     databases: 1,
     separator: "/",
     names: Names::Plain,

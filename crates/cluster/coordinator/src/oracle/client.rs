@@ -1,4 +1,4 @@
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -117,8 +117,7 @@ impl OracleClient {
         *self.local.write() = Weak::new();
     }
 
-    /// Calls [`Oracle::issue_spaced`] wherever the oracle is, and retries until `deadline`. [`Spacing::Consecutive`]
-    /// needs cluster version 0.5.
+    /// Calls [`Oracle::issue_spaced`] wherever the oracle is, and retries until `deadline`.
     pub fn request(
         &self,
         count: u32,
@@ -168,7 +167,6 @@ async fn gather(
     let in_flight = Arc::new(Semaphore::new(REQUESTS_IN_FLIGHT));
     // The last node that responded: a hint for nodes that do not know the default group's leader.
     let last_responder = Arc::new(Mutex::new(None));
-    let can_share = Arc::new(AtomicBool::new(spacing == Spacing::Consecutive));
     while let Some(first) = incoming.recv().await {
         let Ok(permit) = Arc::clone(&in_flight).acquire_owned().await else { return };
         let mut count = first.count;
@@ -179,9 +177,7 @@ async fn gather(
             callers.push(next);
         }
         let (network, local, last_responder) = (Arc::clone(&network), Arc::clone(&local), Arc::clone(&last_responder));
-        let (prefetched, can_share) = (Arc::clone(&prefetched), Arc::clone(&can_share));
-        // Older releases refuse a count of zero. A step or a consecutive request proves that none is left.
-        let count = if can_share.load(Ordering::Relaxed) { count } else { count.max(1) };
+        let prefetched = Arc::clone(&prefetched);
         tokio::spawn(async move {
             let deadline = callers.iter().map(|caller| caller.deadline).max().expect("there is a caller");
             let response =
@@ -189,7 +185,6 @@ async fn gather(
                     .await;
             drop(permit);
             if let Ok(issued) = &response {
-                can_share.fetch_or(issued.step != Step::ONE, Ordering::Relaxed);
                 prefetched.put(issued.skip(count), Prefetched::more());
             }
             distribute(callers, &response);

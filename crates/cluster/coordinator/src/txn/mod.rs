@@ -20,7 +20,6 @@ mod plan;
 mod reserve;
 mod resolve;
 mod spans;
-mod version;
 
 pub(crate) use backlog::Backlog;
 pub use commit::OtherKeyspaces;

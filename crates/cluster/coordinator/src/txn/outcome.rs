@@ -39,14 +39,6 @@ impl Coordinator {
         primary: &Bytes,
         deadline: Instant,
     ) -> Result<TxnStatus, Error> {
-        // Only a lock depends on the key's role. A commit can thus be resolved without the default group.
-        if self.known_key_roles().is_none() {
-            let (status, _) =
-                Box::pin(self.find_txn_as(Scope::RouteKeys, id, primary, KeyRole::Unchecked, deadline)).await?;
-            if !matches!(status, TxnStatus::Prepared { .. }) {
-                return Ok(status);
-            }
-        }
         Ok(self.find_txn(Scope::RouteKeys, id, primary, deadline).await?.0)
     }
 
@@ -67,11 +59,9 @@ impl Coordinator {
         self.admit(Some(start_ts), deadline).await?;
         let txn = TxnRef { id, attempt: Attempt::MAX };
         let rollback = |primary, role| TxnRollback { txn, start_ts, primary, cause: RollbackCause::Asked, role };
-        let outcome = match Box::pin(self.primary_before_abort(keyspace, id, &primary, deadline)).await? {
-            Some(primary) => Outcome::TxnOtherPrimary { primary },
-            None => self.roll_back(keyspace, rollback(primary.clone(), KeyRole::Claimed), deadline).await?,
-        };
-        match outcome {
+        // This read checks the map's version, which apply skips when it answers from a record.
+        Box::pin(self.find_txn(Scope::Keyspace(keyspace), id, &primary, deadline)).await?;
+        match self.roll_back(keyspace, rollback(primary.clone(), KeyRole::Claimed), deadline).await? {
             Outcome::TxnOtherPrimary { primary } => {
                 self.txn_step(TxnWrite::Rollback(rollback(primary.clone(), KeyRole::Primary)), deadline).await?;
                 self.stored_status(id, &primary, deadline).await
@@ -108,27 +98,6 @@ impl Coordinator {
         }
     }
 
-    /// Returns the route key of the transaction's primary, if it has locked `key` and that is not its primary.
-    /// This protects only locks that already exist. From cluster version 0.6 it is left to apply, which protects all.
-    async fn primary_before_abort(
-        &self,
-        keyspace: KeyspaceId,
-        id: TxnId,
-        key: &Bytes,
-        deadline: Instant,
-    ) -> Result<Option<Bytes>, Error> {
-        // This read also checks the map's version, which apply skips when it answers from a record.
-        let (status, key) = self.find_txn(Scope::Keyspace(keyspace), id, key, deadline).await?;
-        if self.has_key_roles(deadline).await? || !matches!(status, TxnStatus::Prepared { .. }) {
-            return Ok(None);
-        }
-        let (locks, _) = self.locks(key.clone(), 1, deadline).await?;
-        Ok(locks
-            .into_iter()
-            .find(|lock| lock.txn.id == id && lock.key == key && lock.primary != key)
-            .map(|lock| lock.primary))
-    }
-
     /// Returns a transaction's status, and the route key that has it. A user key comes from a client, and a route key
     /// from a lock or a commit.
     async fn find_txn(
@@ -139,21 +108,9 @@ impl Coordinator {
         deadline: Instant,
     ) -> Result<(TxnStatus, Bytes), Error> {
         let role = match scope {
-            _ if !self.has_key_roles(deadline).await? => KeyRole::Unchecked,
             Scope::Keyspace(_) => KeyRole::Claimed,
             Scope::RouteKeys => KeyRole::Primary,
         };
-        self.find_txn_as(scope, id, primary, role, deadline).await
-    }
-
-    async fn find_txn_as(
-        &self,
-        scope: Scope,
-        id: TxnId,
-        primary: &Bytes,
-        role: KeyRole,
-        deadline: Instant,
-    ) -> Result<(TxnStatus, Bytes), Error> {
         let (mut attempts, mut backoff) = (Attempts::default(), Backoff::default());
         loop {
             let routes = self.routes().current();

@@ -1,9 +1,8 @@
 //! Sends a starved transaction's reservation to the leaders of its keys.
 
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use drover_catalog::{RouteMap, Version};
+use drover_catalog::RouteMap;
 use drover_types::{CatalogVersion, Error, GroupId, Interval, KeyspaceId, ReadSet, Reason, Reservation};
 use drover_wire::proto::v1;
 use drover_wire::{decode_group_response, encode_reservation};
@@ -13,9 +12,6 @@ use futures::future::{BoxFuture, join_all};
 use crate::coordinator::Coordinator;
 use crate::keyspace::Layout;
 use crate::txn::plan::partition_reads;
-
-/// The cluster version from which peers understand reservations.
-const RESERVATIONS_SINCE: Version = Version::new(0, 3);
 
 impl Coordinator {
     /// Takes a reservation in every group that owns some of its keys, or releases it if the lease is zero. Returns
@@ -70,7 +66,6 @@ impl Coordinator {
         if let Some(local) = dispatcher.directory().running(group).filter(|local| local.is_leader()) {
             return local.serve_reservation(reservation, Some(version), deadline).await;
         }
-        self.check_peers_reserve(deadline).await?;
         let request = v1::GroupRequest {
             group_id: group.0,
             observed_version: version.0,
@@ -90,18 +85,6 @@ impl Coordinator {
             }
         }
         Err(Error::definite(Reason::Unavailable, format!("group {group} has no reachable leader")))
-    }
-
-    async fn check_peers_reserve(&self, deadline: Instant) -> Result<(), Error> {
-        if self.peers_reserve.load(Ordering::Relaxed) {
-            return Ok(());
-        }
-        if self.read_meta(deadline).await?.and_then(|meta| meta.cluster_version) < Some(RESERVATIONS_SINCE) {
-            let message = format!("reservations on other nodes require cluster version {RESERVATIONS_SINCE}");
-            return Err(Error::definite(Reason::FailedPrecondition, message));
-        }
-        self.peers_reserve.store(true, Ordering::Relaxed);
-        Ok(())
     }
 }
 

@@ -91,9 +91,7 @@ impl Coordinator {
             let cause = match lock_step(lock, &status) {
                 // The status may be that of an older transaction with this id, whose record is about to be collected.
                 // A rollback keeps the record for as long as this attempt could prepare, and need not wait for expiry.
-                LockStep::Resolve(Verdict::RolledBack) if self.has_key_roles(deadline).await? => {
-                    RollbackCause::Expired { seen: lock.start_ts }
-                }
+                LockStep::Resolve(Verdict::RolledBack) => RollbackCause::Expired { seen: lock.start_ts },
                 LockStep::Resolve(verdict) => return Ok(Resolution::Resolved(verdict)),
                 // Prefer `Expired`: it needs no explicit request, and works however old the transaction is.
                 LockStep::RollBackAfter(at) => match self.next_timestamp(deadline).await? >= at {
@@ -192,8 +190,7 @@ impl Coordinator {
         self.txn_step_in(Scope::Keyspace(keyspace), TxnWrite::Rollback(rollback), deadline).await
     }
 
-    async fn txn_step_in(&self, scope: Scope, mut step: TxnWrite, deadline: Instant) -> Result<Outcome, Error> {
-        self.fit_to_cluster(&mut step, deadline).await?;
+    async fn txn_step_in(&self, scope: Scope, step: TxnWrite, deadline: Instant) -> Result<Outcome, Error> {
         let crash = TxnCrash::of_step(&step);
         reached(crash.point(Moment::Unsent)).await;
         let kind = drover_types::WriteKind::Txn(Box::new(step));

@@ -94,7 +94,7 @@ impl Hub {
     }
 
     /// Starts a watch above `after`, or from now. It needs no round trip if the caller has just read the timestamp
-    /// `now`. The caller must have passed [`Coordinator::require_history`].
+    /// `now`.
     ///
     /// # Errors
     /// If `after` has not been issued, or the range cannot be read in this keyspace; definite.

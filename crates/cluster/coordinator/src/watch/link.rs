@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drover_catalog::Version;
 use drover_raftgroup::{WATCH_LEASE, WATCH_POLL_WAIT};
 use drover_types::watch::{SpanPage, SpanRead, WatchOp};
 use drover_types::{Error, GroupId, NodeId, ReadOp, ReadReply};
@@ -19,7 +18,6 @@ use crate::coordinator::unexpected_response;
 use crate::retry::Repeat;
 use crate::routing::Backoff;
 
-const READ_AHEAD_SINCE: Version = Version::new(0, 6);
 /// How long one attempt of a round may take.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(8);
 /// Batches in flight. Further reads queue, so batches grow with the load.
@@ -136,8 +134,7 @@ impl Calls {
     fn poll(&self, term: u64) -> ReadOp {
         let (coordinator, node) = (&self.hub.coordinator, self.node);
         let is_remote = coordinator.dispatcher().believed_leader(self.group) != Some(node);
-        let reads_ahead = is_remote && *coordinator.cluster_version.lock() >= Some(READ_AHEAD_SINCE);
-        if reads_ahead { ReadOp::WatchAhead { node, term } } else { ReadOp::Watch(WatchOp::Poll { node, term }) }
+        if is_remote { ReadOp::WatchAhead { node, term } } else { ReadOp::Watch(WatchOp::Poll { node, term }) }
     }
 
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets the deadline of a call")]

@@ -1,6 +1,5 @@
 //! Atomic operations that the coordinator must hold back.
 
-use drover_catalog::Version;
 use drover_coordinator::Answer;
 use drover_types::{Error, Reason};
 use drover_wire::Request;
@@ -10,15 +9,6 @@ use crate::support::{Fixture, soon};
 
 fn swap(bytes: usize) -> Request {
     v1::SwapRequest { key: "k".into(), value: vec![0; bytes].into(), ..Default::default() }.try_into().unwrap()
-}
-
-/// Hazard H23.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_below_version_0_4_refuses_atomic_operations() {
-    let fixture = Fixture::new().await.with_catalog_at(Version::new(0, 3)).await;
-    let error = fixture.coordinator.handle(swap(1), soon()).await.unwrap_err();
-    assert_eq!((error.reason, error.is_unknown()), (Reason::FailedPrecondition, false));
-    assert!(error.message.starts_with("atomic operations need"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use drover_catalog::Version;
 use drover_coordinator::keyspace::Sender;
 use drover_coordinator::{Answer, CoordinatorOptions};
 use drover_raftgroup::GroupOptions;
@@ -54,11 +53,4 @@ async fn only_the_snapshot_counts_without_writes() {
     for (not_after, expected) in [(start_ts, Ok(start_ts)), (before, Err(Reason::TxnConflict))] {
         assert_eq!(commit_by(&fixture, request(1, start_ts, vec![], &["a"]), not_after).await, expected);
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_that_may_roll_back_refuses_the_bound() {
-    let fixture = Fixture::new().await.with_catalog_at(Version::new(0, 3)).await;
-    let commit = request(1, fixture.now().await, vec![set("a", "v")], &[]);
-    assert_eq!(commit_by(&fixture, commit, Timestamp::MAX).await, Err(Reason::FailedPrecondition));
 }

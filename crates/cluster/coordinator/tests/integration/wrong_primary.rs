@@ -1,6 +1,5 @@
 //! Callers that name "z", a secondary key of a transaction whose primary is "a".
 
-use drover_catalog::Version;
 use drover_fsm::{Command, DueRecords, RecordClass};
 use drover_types::{Attempt, Reason, Timestamp, TxnId, TxnPrepare, TxnRef, TxnStatus, TxnWrite, WriteKind};
 use drover_wire::CommitRequest;
@@ -11,7 +10,7 @@ const ID: TxnId = TxnId([7; 16]);
 const ABORTED: TxnStatus = TxnStatus::RolledBack { through: Attempt::MAX };
 
 async fn begin() -> (Fixture, Timestamp) {
-    let fixture = Fixture::new().await.with_catalog_at(Version::new(0, 6)).await;
+    let fixture = Fixture::new().await.with_catalog().await;
     let start_ts = fixture.now().await;
     (fixture, start_ts)
 }
@@ -135,19 +134,4 @@ async fn a_refused_retry_is_acknowledged_only_if_its_own_mutations_committed() {
         let commit_ts = fixture.commit(first).await.unwrap();
         assert_eq!(retry.await.map_err(|error| error.reason), expected.map(|()| commit_ts));
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn nothing_new_is_stored_below_cluster_version_0_6() {
-    let fixture = Fixture::new().await.with_catalog_at(Version::new(0, 5)).await;
-    let start_ts = fixture.now().await;
-    let marker = || fixture.group("z").fsm().txn_rows(ID, &"z".into(), V1).unwrap().marker;
-    abort(&fixture, start_ts).await;
-    assert_eq!(marker(), None);
-    fixture.commit(both(start_ts)).await.unwrap();
-    fixture.unlocked().await;
-    assert_eq!(marker().unwrap().primary, None);
-    assert_eq!(fixture.status(7, "z").await, ABORTED);
-    fixture.coordinator.note_cluster_version(Version::new(0, 6));
-    assert!(matches!(fixture.status(7, "z").await, TxnStatus::Committed { .. }));
 }

@@ -117,14 +117,14 @@ impl Driver {
         let prefer = if close.is_some() || !state.lag.is_empty() { Prefer::Leader } else { Prefer::Followers };
         let limit = Some(job.options.max_bytes_per_second).filter(|rate| *rate > 0);
         let choice = CarrierChoice {
-            cluster_version: catalog.borrow().meta().and_then(|meta| meta.cluster_version),
             chunk_bytes: self.options.chunk_bytes as u64,
             max_bytes_per_second: limit,
             estimated: size,
             imported: import.bytes,
             has_failed: std::mem::take(&mut state.tables_failed),
         };
-        let carrier = if kind == Some(RowKind::Version) { choice.carrier() } else { Carrier::Log { until: None } };
+        let may_use_tables = self.options.uses_tables && kind == Some(RowKind::Version);
+        let carrier = if may_use_tables { choice.carrier() } else { Carrier::Log { until: None } };
         let (is_backfill, known_size) = (kind == Some(RowKind::Version), state.size);
         let DriverState {
             measures,

@@ -1,8 +1,5 @@
 //! Decides whether versions travel in table files or in the log. Does no I/O.
 
-use drover_catalog::Version;
-
-const TABLES_SINCE: Version = Version::new(0, 4);
 /// A copy that is limited to fewer chunks per second would leave many small files.
 const MIN_CHUNKS_PER_SECOND: u64 = 4;
 /// After a failure, this many chunks go through the log, which needs no direct connection to the target's replicas.
@@ -21,7 +18,6 @@ pub(crate) enum Carrier {
 /// The inputs of the choice. Sizes are in row bytes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CarrierChoice {
-    pub cluster_version: Option<Version>,
     pub chunk_bytes: u64,
     pub max_bytes_per_second: Option<u64>,
     /// The range's estimated size, which omits unflushed rows.
@@ -34,7 +30,7 @@ pub(crate) struct CarrierChoice {
 impl CarrierChoice {
     pub(crate) fn carrier(self) -> Carrier {
         let is_slow = self.max_bytes_per_second.is_some_and(|rate| rate < MIN_CHUNKS_PER_SECOND * self.chunk_bytes);
-        if self.cluster_version < Some(TABLES_SINCE) || is_slow {
+        if is_slow {
             Carrier::Log { until: None }
         } else if self.has_failed {
             Carrier::Log { until: Some(self.imported + CHUNKS_AFTER_FAILURE * self.chunk_bytes) }
@@ -51,9 +47,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_large_and_fast_copy_in_an_upgraded_cluster_uses_tables() {
+    fn only_a_large_and_fast_copy_uses_tables() {
         let usual = CarrierChoice {
-            cluster_version: Some(TABLES_SINCE),
             chunk_bytes: 10,
             max_bytes_per_second: Some(40),
             estimated: 10,
@@ -65,8 +60,6 @@ mod tests {
             (usual, Carrier::Tables),
             (CarrierChoice { max_bytes_per_second: None, ..usual }, Carrier::Tables),
             (CarrierChoice { max_bytes_per_second: Some(39), ..usual }, log(None)),
-            (CarrierChoice { cluster_version: Some(Version::new(0, 3)), ..usual }, log(None)),
-            (CarrierChoice { cluster_version: None, ..usual }, log(None)),
             (CarrierChoice { estimated: 9, ..usual }, log(Some(10))),
             (CarrierChoice { estimated: 0, imported: 10, ..usual }, Carrier::Tables),
             (CarrierChoice { has_failed: true, ..usual }, log(Some(43))),

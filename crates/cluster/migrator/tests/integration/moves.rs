@@ -410,14 +410,9 @@ async fn a_running_copy_adopts_a_new_rate_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_uses_the_log_in_an_older_cluster_and_if_its_files_do_not_arrive() {
-    for (is_upgraded, held, has_files) in
-        [(true, Held::Nothing, true), (true, Held::Lost, false), (false, Held::Nothing, false)]
-    {
-        let fixture = match is_upgraded {
-            true => Fixture::new(Duration::ZERO).await,
-            false => Fixture::without_tables(Duration::ZERO).await,
-        };
+async fn a_copy_uses_the_log_if_its_files_do_not_arrive() {
+    for (held, has_files) in [(Held::Nothing, true), (Held::Lost, false)] {
+        let fixture = Fixture::new(Duration::ZERO).await;
         for n in 0..10 {
             fixture.put(format!("x{n}"), vec![b'v'; 1 << 10]).await.unwrap();
         }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drover_catalog::Version;
 use drover_types::protocols::Protocol;
 use drover_types::{Error, KeyspaceId, NodeId, Reason};
 use drover_wire::proto::v1::{
@@ -25,7 +24,6 @@ use crate::{Front, Operation, Privilege, Session};
 const OBSERVE: Operation = Operation::new("a method that lists all users' commands", &[Privilege::Monitor]);
 const SLOW_PORT: &str = "activity/slow";
 const CLIENTS_PORT: &str = "activity/clients";
-const QUESTIONS_SINCE: Version = Version::new(0, 5);
 /// A stalled node must not hold up the others' records for long.
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 const DEFAULT_LIMIT: u32 = 100;
@@ -182,14 +180,8 @@ async fn ask_all<A: Message + Default>(
 ) -> (NodeId, Vec<A>, Vec<UnansweredNode>) {
     let dispatcher = front.coordinator().dispatcher();
     let deadline = tokio::time::Instant::now() + PEER_TIMEOUT.min(front.allowed(0, timeout) / 2);
-    let may_ask = match tokio::time::timeout_at(deadline, front.has_version(QUESTIONS_SINCE)).await {
-        Ok(Ok(true)) => Ok(()),
-        Ok(Ok(false)) => Err("the cluster version is below 0.5; ask that node itself"),
-        _ => Err("the cluster version cannot be read; ask that node itself"),
-    };
     let (nodes, question) = (dispatcher.peers().nodes(), &question);
     let asking = nodes.iter().copied().map(|node| async move {
-        may_ask?;
         let answer = dispatcher.peers().ask_port(node, port, question.clone(), deadline).await;
         decode(answer.map_err(|error| error.message)?.ok_or("it is starting")?).map_err(|error| error.message)
     });

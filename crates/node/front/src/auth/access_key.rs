@@ -12,7 +12,6 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use drover_catalog::Version;
 use drover_catalog::access::{TokenHash, TokenId};
 use drover_tls::{Certificates, ClusterKey};
 use drover_types::{Error, Reason};
@@ -26,8 +25,6 @@ use crate::{Connection, Session};
 
 /// The start of every access key's id.
 pub const PREFIX: &str = "DRVK";
-/// The cluster version that added access keys.
-pub const SINCE: Version = Version::new(0, 5);
 const MARK: &[u8; 16] = b"drover-accesskey";
 
 /// What a token's row stands for, as its hash tells.

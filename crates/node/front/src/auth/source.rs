@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_catalog::access::{ACCESS_SINCE, Access};
+use drover_catalog::access::Access;
 use drover_catalog::keyspace::{KeyspaceState, Keyspaces, Registry};
 use drover_catalog::{CatalogRow, Version};
 use drover_coordinator::Coordinator;
@@ -26,28 +26,12 @@ pub(super) struct Reading {
 pub(super) async fn poll(coordinator: Arc<Coordinator>, known: Option<u64>) -> Result<Reading, Error> {
     let deadline = Instant::now() + POLL_TIMEOUT;
     let cluster_time = coordinator.next_timestamp(deadline).await?.physical();
-    // Any change proves the cluster version, which never falls.
-    let (first_row, _) = match known {
-        Some(1..) => rows(&coordinator, 1, deadline).await?,
-        Some(0) | None => read_access(&coordinator, 1, deadline).await?,
-    };
+    let (first_row, _) = read_access(&coordinator, 1, deadline).await?;
     let access = match known == Some(first_row.revision) {
         true => None,
         false => Some(read_access(&coordinator, u32::MAX, Instant::now() + FETCH_TIMEOUT).await?),
     };
     Ok(Reading { access, cluster_time })
-}
-
-/// Reads up to `limit` rows. Below [`ACCESS_SINCE`] there are none, and the leader may not know the request.
-pub async fn read_access(
-    coordinator: &Coordinator,
-    limit: u32,
-    deadline: Instant,
-) -> Result<(Access, Keyspaces), Error> {
-    match read_version(coordinator, deadline).await? >= Some(ACCESS_SINCE) {
-        true => rows(coordinator, limit, deadline).await,
-        false => Ok(Default::default()),
-    }
 }
 
 /// Reads the cluster version.
@@ -58,7 +42,12 @@ pub async fn read_version(coordinator: &Coordinator, deadline: Instant) -> Resul
     })
 }
 
-async fn rows(coordinator: &Coordinator, limit: u32, deadline: Instant) -> Result<(Access, Keyspaces), Error> {
+/// Reads up to `limit` rows.
+pub async fn read_access(
+    coordinator: &Coordinator,
+    limit: u32,
+    deadline: Instant,
+) -> Result<(Access, Keyspaces), Error> {
     let (mut access, mut registry, mut keyspaces) = (Vec::new(), Registry::default(), Vec::new());
     for row in coordinator.catalog_rows(CatalogPart::Access, limit, deadline).await? {
         match row {

@@ -4,7 +4,6 @@ use std::future::pending;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_catalog::Version;
 use drover_types::{Error, GroupId, NodeId};
 use futures::future::BoxFuture;
 use prost::Message;
@@ -15,8 +14,6 @@ use crate::Session;
 use crate::auth::Delegation;
 use crate::budget::Charge;
 use crate::trace::{self, Phase};
-
-const FORWARDS_SINCE: Version = Version::new(0, 5);
 
 #[derive(Clone, PartialEq, Message)]
 struct Envelope {
@@ -44,7 +41,7 @@ impl Attachment {
     }
 
     /// Delivers `request` at most once to [`Attachment::accept_forwarded`] on `node`. Returns `None` if it certainly was
-    /// not delivered: the cluster version is below 0.5, or the node is down, lacks the port or declines the callers.
+    /// not delivered: the node is down, lacks the port or declines the callers.
     /// Dropping the future cancels the handler's.
     ///
     /// # Errors
@@ -60,9 +57,6 @@ impl Attachment {
         let (question, deadline) = (Envelope { delegation, request }.encode_to_vec().into(), Instant::now() + timeout);
         Box::pin(async move {
             let _span = trace::span(Phase::Forwarded);
-            if self.has_version(FORWARDS_SINCE).await != Ok(true) {
-                return Ok(None);
-            }
             self.front().coordinator().dispatcher().peers().ask_port_once(node, &self.port(), question, deadline).await
         })
     }

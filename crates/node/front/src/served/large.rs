@@ -5,7 +5,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_catalog::Version;
 use drover_coordinator::OtherKeyspaces;
 use drover_datadir::disk::DiskUse;
 use drover_types::{Error, Limits, Reservation, Timestamp};
@@ -16,8 +15,6 @@ use tokio::task::JoinSet;
 use super::Attachment;
 use crate::trace::{self, Phase};
 
-/// The release whose nodes can finish a transaction that commits in chunks.
-const CHUNKS_SINCE: Version = Version::new(0, 5);
 /// The limits, as multiples of those of a request.
 const ROWS_FACTOR: usize = 10;
 const BYTES_FACTOR: usize = 8;
@@ -38,15 +35,12 @@ impl Attachment {
     /// Waits until the node has no other large transaction.
     ///
     /// # Errors
-    /// `OVERLOADED` if unread responses fill the node's memory. Also if the cluster version must be read, and the catalog
-    /// is unavailable.
+    /// `OVERLOADED` if unread responses fill the node's memory.
     pub async fn large(&self) -> Result<Large, Error> {
         let mut limits = *self.limits();
-        if self.has_version(CHUNKS_SINCE).await? {
-            limits.txn_mutations *= ROWS_FACTOR;
-            limits.txn_reads *= ROWS_FACTOR;
-            limits.batch_bytes *= BYTES_FACTOR;
-        }
+        limits.txn_mutations *= ROWS_FACTOR;
+        limits.txn_reads *= ROWS_FACTOR;
+        limits.batch_bytes *= BYTES_FACTOR;
         let _span = trace::span(Phase::Queue);
         let memory = self.background().memory().clone();
         let turn = Arc::clone(&memory.ingress().budget().large).acquire_owned();
@@ -58,14 +52,9 @@ impl Attachment {
 }
 
 impl Large {
-    /// The size limits. Below cluster version 0.5, they are those of a request.
+    /// The size limits.
     pub fn limits(&self) -> &Limits {
         &self.limits
-    }
-
-    /// Whether the cluster version is at least 0.5, so that all nodes can wait for a long transaction.
-    pub fn may_delay_others(&self) -> bool {
-        self.limits != *self.attachment.limits()
     }
 
     /// The memory that the transaction may hold.
@@ -77,7 +66,7 @@ impl Large {
     pub async fn run<T>(&self, reservation: Option<Reservation>, transaction: impl Future<Output = T>) -> T {
         // A task of its own, because one step of the transaction can outlast a lease.
         let mut renewals = JoinSet::new();
-        if let Some(reservation) = reservation.filter(|_| self.may_delay_others()) {
+        if let Some(reservation) = reservation {
             renewals.spawn(renew(self.attachment.clone(), reservation));
         }
         // Such a step must not hold up the thread's other tasks, which include Raft's.

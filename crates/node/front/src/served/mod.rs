@@ -74,7 +74,7 @@ impl ServedKeyspace {
     /// Returns the current attachment, without I/O if there is one. Creates the keyspace if the name is free.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` below cluster version 0.4, or if the keyspace is detached or not this protocol's. Other
+    /// `FAILED_PRECONDITION` if the keyspace is detached or not this protocol's. Other
     /// errors are temporary. All are definite.
     pub async fn get_or_create(&self, timeout: Option<Duration>) -> Result<Attachment, Error> {
         match self.cached() {

@@ -28,8 +28,7 @@ impl Session {
         })
     }
 
-    /// Changes a user or a role, under the caller's name in the audit log. `id` must be random, and the cluster version
-    /// at least 0.3, as it is wherever a keyspace is served.
+    /// Changes a user or a role, under the caller's name in the audit log. `id` must be random.
     ///
     /// # Errors
     /// A denial unless the caller has role `admin`, the catalog's refusal, or any error of a write.

@@ -83,7 +83,7 @@ impl Session {
     /// Executes a commit that takes no timestamp above `not_after`, if given. A resent commit needs the same value.
     ///
     /// # Errors
-    /// As [`Session::run`], and `TXN_CONFLICT` if it is too late. A `not_after` needs cluster version 0.4.
+    /// As [`Session::run`], and `TXN_CONFLICT` if it is too late.
     pub async fn commit(
         &self,
         keyspace: KeyspaceId,

@@ -97,6 +97,14 @@ impl Session {
         self.memory.ingress().front.wait().await.drained().cancelled().await;
     }
 
+    /// Checks that the node serves clients.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` before [`Ingress::open`](crate::Ingress::open); definite.
+    pub fn check_open(&self) -> Result<(), Error> {
+        self.front().map(drop)
+    }
+
     fn front(&self) -> Result<&Arc<Front>, Error> {
         self.memory.ingress().front()
     }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_catalog::Version;
 use drover_coordinator::cursor::Cursor;
 use drover_types::{Entry, Error, Interval, KeyspaceId, Reason, Timestamp, Versioned, value_prefix};
 use drover_wire::{ReadOptions, ScanPageRequest};
@@ -14,8 +13,6 @@ use crate::{Answer, Request, Session};
 
 /// The most keys that one request of [`Reader::get_many`] names.
 const BATCH_KEYS: usize = 4096;
-/// The release whose leaders can cut the values of a scan.
-const PREFIXES_SINCE: Version = Version::new(0, 5);
 
 /// One item for each key, and the snapshot.
 type Versions = (Vec<Option<Versioned>>, Timestamp);
@@ -112,12 +109,10 @@ impl<'a> Reader<'a> {
     /// Like [`Reader::page`], but may cut each value to no fewer than 64 bytes. Also returns the values' full lengths.
     /// The byte limit applies to the values as they are returned, and `keys_only` has no effect.
     pub async fn prefixes(&self, scan: &mut ScanPageRequest) -> Result<(Page, Vec<usize>), Error> {
-        let is_cut = self.session.front()?.has_version(PREFIXES_SINCE).await.map_err(Error::for_read)?;
-        let mut request = ScanPageRequest { keys_only: false, prefixes_only: is_cut, ..scan.clone() };
+        let mut request = ScanPageRequest { keys_only: false, prefixes_only: true, ..scan.clone() };
         let mut page = self.page(&mut request).await?;
         let values = page.entries.iter_mut().map(|entry| &mut entry.version.value);
-        let lengths = values.map(|value| if is_cut { value_prefix::take_length(value) } else { Some(value.len()) });
-        let lengths = lengths.collect::<Option<_>>().ok_or_else(unexpected)?;
+        let lengths = values.map(value_prefix::take_length).collect::<Option<_>>().ok_or_else(unexpected)?;
         scan.cursor = request.cursor;
         Ok((page, lengths))
     }

@@ -166,7 +166,6 @@ impl Stream {
         let Watches { front, hub, .. } = &*self.watches;
         let deadline = front.deadline(0, timeout).min(front.deadline(0, None));
         self.caller.authorize(footprint(&spec), deadline).await?;
-        front.coordinator().require_history(deadline).await?;
         hub.open_watch_at(spec, after, now, deadline).await
     }
 

@@ -71,7 +71,7 @@ impl<'a> Cluster<'a> {
         Some(Timestamp::from_raw(newest).physical().unix_ms())
     }
 
-    /// The clock that most nodes agree with. Cluster time breaks a tie. Nodes of release 0.2 report no clock.
+    /// The clock that most nodes agree with. Cluster time breaks a tie.
     pub fn clock(&self) -> Option<u64> {
         let clocks = || self.up.values().map(|node| node.clock_unix_ms).filter(|clock| *clock != 0);
         let agreeing = |clock: u64| clocks().filter(|other| other.abs_diff(clock) <= MAX_CLOCK_OFFSET_MS).count();

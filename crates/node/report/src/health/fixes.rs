@@ -6,9 +6,9 @@ use drover_wire::proto::v1::{BalancePolicy, NodeStatus};
 use super::WAITING_TO_JOIN;
 use super::cluster::{Cluster, Group};
 
-/// The policy, if the cluster is known to have a planner. The manual commands work without one.
+/// The policy, if the catalog has responded.
 fn planner<'a>(cluster: &Cluster<'a>) -> Option<&'a BalancePolicy> {
-    cluster.observed.policy.as_ref().filter(|policy| policy.available)
+    cluster.observed.policy.as_ref()
 }
 
 pub fn lost_majority(nodes: &str) -> String {
@@ -66,20 +66,11 @@ fn replace_node(cluster: &Cluster, node: u64) -> Option<String> {
     if !groups.iter().copied().chain(cluster.groups.first()).all(|group| cluster.can_change(group)) {
         return None;
     }
-    let mut commands = Vec::new();
-    if let Some(policy) = planner(cluster).filter(|_| !groups.is_empty()) {
-        commands.extend(policy.paused.then(|| "`drover balance resume`".to_owned()));
-        commands.push(format!("`drover node decommission {node}`"));
-    } else {
-        for group in &groups {
-            let new = cluster.spare(group).map_or("NEW".to_owned(), |spare| spare.to_string());
-            commands
-                .extend(group.voters.contains(&node).then(|| format!("`drover group add-replica {} {new}`", group.id)));
-            commands.push(format!("`drover group remove-replica {} {node}`", group.id));
-        }
-        commands.push(format!("`drover node remove {node}`"));
-    }
-    let run = format!("run {}", commands.join(", then "));
+    let run = match (groups.is_empty(), planner(cluster).is_some_and(|policy| policy.paused)) {
+        (true, _) => format!("run `drover node remove {node}`"),
+        (false, true) => format!("run `drover balance resume`, then `drover node decommission {node}`"),
+        (false, false) => format!("run `drover node decommission {node}`"),
+    };
     if groups.iter().all(|group| !group.voters.contains(&node) || cluster.spare(group).is_some()) {
         return Some(run);
     }

@@ -162,7 +162,7 @@ fn not_started(cluster: &Cluster, group: &Group, lost: &[u64]) -> (RepairState, 
     let lacks_spare = down().count() == lost.len() && cluster.spare(group).is_none();
     match (&cluster.observed.policy, due, obstacle) {
         (Some(policy), ..) if policy.paused => (Blocked, "the planner is paused".to_owned()),
-        (Some(policy), None, _) if !policy.available || policy.mode == "off" => (Blocked, "repair is off".to_owned()),
+        (Some(policy), None, _) if policy.mode == "off" => (Blocked, "repair is off".to_owned()),
         (_, _, Some(_)) if lacks_spare => (Blocked, "the repair needs a spare node, or the lost one back".to_owned()),
         (_, _, Some(obstacle)) => (Blocked, obstacle.clone()),
         (_, Some((ms @ 1.., node)), _) => {

@@ -251,9 +251,6 @@ fn grouped<T, K: PartialEq>(items: impl IntoIterator<Item = T>, key_of: impl Fn(
 /// What the planner does under `policy`, and how to make it do more.
 pub fn balance_summary(policy: &BalancePolicy) -> &'static str {
     match policy.mode.as_str() {
-        _ if !policy.available => {
-            "repair and balancing are off; `drover balance set mode full` turns them on once the cluster version is 0.3"
-        }
         _ if policy.paused => PAUSED,
         "off" => "repair and balancing are off; turn them on with `drover balance set mode full`",
         "repair" => "repair is on and balancing is off; turn it on with `drover balance set mode full`",

@@ -237,7 +237,7 @@ pub fn warnings(cluster: &Cluster) -> Vec<String> {
     warnings.extend(tokens::warnings(cluster));
     warnings.extend(super::verification::warnings(cluster));
     match &observed.policy {
-        Some(policy) if policy.available && !policy.paused && policy.mode == "full" => {}
+        Some(policy) if !policy.paused && policy.mode == "full" => {}
         Some(policy) => warnings.push(balance_summary(policy).to_owned()),
         None => warnings.push("the balance policy is unknown; run `drover balance show`".to_owned()),
     }
@@ -270,7 +270,7 @@ pub fn warnings(cluster: &Cluster) -> Vec<String> {
     }
     warnings.extend(ports::warnings(cluster));
     warnings.extend(observed.keyspaces.iter().flatten().filter_map(near_quota));
-    if observed.keyspaces.is_none() && observed.policy.as_ref().is_none_or(|policy| policy.available) {
+    if observed.keyspaces.is_none() {
         warnings.push("adoptions were not checked; run `drover keyspace status`".to_owned());
     }
     if let Some(offset) = cluster.clock().and_then(|clock| offset(observed.clock_unix_ms, clock, MAX_TIME_OFFSET_MS)) {

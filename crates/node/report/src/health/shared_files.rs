@@ -17,14 +17,13 @@ pub fn warnings(cluster: &Cluster) -> Vec<String> {
         let nodes = if nodes.is_empty() { "some nodes".to_owned() } else { list("node", nodes) };
         format!(
             "ca.crl differs ({lists}), so a revoked certificate still works on {nodes}; give all nodes one file with \
-             every revocation, and upgrade any node below release 0.6"
+             every revocation"
         )
     });
     keys.into_iter().chain(lists).collect()
 }
 
-/// Whether `node` certainly lacks a revocation, because a node with other ones has at least as many. Release 0.6 does
-/// not report how many it has.
+/// Whether `node` certainly lacks a revocation, because a node with other ones has at least as many.
 fn lacks_revocation(cluster: &Cluster, node: &NodeStatus) -> bool {
     let mut others = cluster.up.values().filter(|other| other.revocations_id != node.revocations_id);
     others.any(|other| node.revocations_id.is_empty() || (1..=other.revocations).contains(&node.revocations))

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
-use drover_front::{Connection, Operation, Session};
+use drover_front::{Connection, Operation, Privilege, Session};
 use drover_types::Error;
 use drover_wire::error_to_status;
 use drover_wire::proto::DESCRIPTORS;
@@ -74,6 +74,24 @@ pub fn command_name(path: &str) -> Option<&'static str> {
         unary.filter_map(|(path, _)| Some((*path, path.rsplit_once('/')?.1))).collect()
     });
     COMMANDS.iter().find(|(known, _)| *known == path).map(|(_, name)| *name)
+}
+
+/// Refuses the method at `path` while the node waits for its cluster version, unless it is needed to end the wait.
+pub fn check_open(session: &Session, path: &str) -> Result<(), Error> {
+    session.check_open().or_else(|closed| if is_served_early(path) { Ok(()) } else { Err(closed) })
+}
+
+/// Whether a method serves peers, only observes the cluster, or lets an operator remove dead nodes or freeze the version.
+fn is_served_early(path: &str) -> bool {
+    let services = ["/drover.v1.Cluster/", "/drover.v1.Compat/", "/drover.v1.Init/"];
+    match METHODS.get(path).map(|method| method.rule) {
+        Some(Rule::Public | Rule::User) => true,
+        Some(Rule::AnyOf(privileges)) => {
+            privileges.iter().any(|privilege| matches!(privilege, Privilege::Monitor | Privilege::Node))
+                || services.iter().any(|service| path.starts_with(service))
+        }
+        Some(Rule::Keys) | None => false,
+    }
 }
 
 /// A call that may go to its service.

@@ -19,7 +19,7 @@ use super::attempts::Attempt;
 use super::call::{Call, IDEMPOTENCY_KEY, actor_of};
 use super::error::{ApiError, Failed};
 use super::origin::check_same_origin;
-use crate::access::{credentials, operation_of};
+use crate::access::{check_open, credentials, operation_of};
 use crate::tls::ConnectionInfo;
 
 /// The RPC whose rule also covers routes that have no RPC of their own. It needs the `monitor` role.
@@ -110,6 +110,7 @@ async fn admit(
                 attempt.actor = Some(actor_of(&session));
             }
             session.caller().authorize_operation(operation_of(method)?).await?;
+            check_open(&session, method)?;
             let may_reach_keys = api.origins.check_may_reach_keys(info, headers).is_ok();
             return Ok(Some(Call::new(api.services()?, session, headers, may_reach_keys)));
         }

@@ -21,7 +21,7 @@ use super::connection::{Connection, Slot};
 use super::direct::DirectCall;
 use super::inbound::{Messages, RequestBody};
 use super::outbound;
-use crate::access::{admit, command_name};
+use crate::access::{admit, check_open, command_name};
 use crate::services::{Call, kv, succession, unread};
 
 pub(super) async fn serve(
@@ -67,6 +67,9 @@ async fn route(
 ) -> Result<Response<Outbound>, Status> {
     let (mut head, body) = request.into_parts();
     let (mut admitted, follower) = (admit(slot, &head).await?, follower_epoch(&head.headers)?);
+    if let Some(session) = &admitted.session {
+        check_open(session, head.uri.path()).map_err(|error| error_to_status(&error))?;
+    }
     if let Some(epoch) = follower {
         admitted.session = admitted.session.map(|session| session.following(epoch));
     }

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_catalog::Version;
 use drover_coordinator::{Coordinator, Dispatcher};
 use drover_fsm::Command;
 use drover_planner::comparison::Round;
@@ -15,14 +14,11 @@ use drover_types::{NodeId, WallClock};
 use drover_wire::proto::storage::v1::Comparison;
 use drover_wire::{GroupOp, GroupReply};
 use openraft::async_runtime::WatchReceiver;
-use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::millis;
 use crate::status::leads_majority;
 
-/// An older replica stops at the commands.
-const SINCE: Version = Version::new(0, 6);
 /// The most spans that a node starts in one interval, for each core. With two cores and a day, that is one in 1.7 s.
 const SPANS_PER_CORE: u32 = 25_000;
 /// More cores do not make the disk faster.
@@ -31,13 +27,8 @@ const SPAN_TIMEOUT: Duration = Duration::from_secs(30);
 /// A voter that has been silent for longer counts as down.
 const MAX_SILENCE: Duration = Duration::from_secs(5);
 
-/// Compares each group once per `interval`, if that is not zero and the cluster `version` allows it.
-pub async fn run(
-    interval: Duration,
-    coordinator: Arc<Coordinator>,
-    wall: Arc<dyn WallClock>,
-    version: watch::Receiver<Version>,
-) {
+/// Compares each group once per `interval`, if that is not zero.
+pub async fn run(interval: Duration, coordinator: Arc<Coordinator>, wall: Arc<dyn WallClock>) {
     let (dispatcher, started) = (coordinator.dispatcher(), Instant::now());
     let cores = std::thread::available_parallelism().ok().filter(|_| !drover_seams::is_simulated());
     let per_span = interval / (SPANS_PER_CORE * cores.map_or(1, |cores| cores.get().min(MAX_CORES) as u32));
@@ -57,7 +48,6 @@ pub async fn run(
             };
             if is_due
                 && !rests_until.contains_key(&id)
-                && *version.borrow() >= SINCE
                 && let Ok(leadership) = group.require_leader()
             {
                 let deadline = began + interval.clamp(MAX_SILENCE, SPAN_TIMEOUT);

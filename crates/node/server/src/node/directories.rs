@@ -8,19 +8,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_catalog::Version;
 use drover_datadir::{DataDir, Identity, identity_at};
 use drover_seams::files::{Anchor, Displaced};
 use drover_types::healing::{Action, Finding, Grade, Subject, decide};
-use tokio::sync::watch;
 
 use super::reversion::{Cause, Reversion};
 use crate::status::Nodes;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The cluster version from which nodes write `OWNER` files. Release 0.6 treats an unknown file among the stores as an
-/// error.
-const OWNERS_SINCE: Version = Version::new(0, 7);
 
 /// Watches one node's directories.
 pub struct DirectoryMonitor {
@@ -28,7 +23,6 @@ pub struct DirectoryMonitor {
     pub stores: Arc<Anchor>,
     pub nodes: Arc<Nodes>,
     pub reversion: Reversion,
-    pub cluster_version: watch::Receiver<Version>,
 }
 
 impl DirectoryMonitor {
@@ -41,7 +35,8 @@ impl DirectoryMonitor {
             (stores, has_owner) = super::aside(move || {
                 this.check_root();
                 this.check_stores(&mut stores, started.elapsed());
-                let may_record = stores.grade().is_none() && *this.cluster_version.borrow() >= OWNERS_SINCE;
+                // Below the baseline, an older release may return, which takes an unknown file among the stores for an error.
+                let may_record = stores.grade().is_none() && this.nodes.view().gate.is_open();
                 // Ignore a failed write; the next poll retries. The log and the stores report an unwritable disk
                 // themselves.
                 (stores, has_owner || (may_record && this.data.record_ownership().is_ok()))

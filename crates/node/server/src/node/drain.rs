@@ -66,7 +66,7 @@ impl Node {
             return Vec::new();
         }
         let read = read_policy(&self.front, Instant::now() + CATALOG_TIMEOUT).await;
-        let zones = read.map(|(policy, _)| policy.leader_zones).unwrap_or_default();
+        let zones = read.map(|policy| policy.leader_zones).unwrap_or_default();
         let statuses = if zones.is_empty() { Vec::new() } else { self.nodes.all().await };
         let is_fit = |node: &&v1::NodeStatus| !node.disk_full && !node.disk_stalled && !node.disk_failing;
         let in_zone = |zone: &String| {

@@ -83,11 +83,14 @@ impl NodeError {
     }
 }
 
-/// Completes on a fatal error: the server exited, the log failed or lost entries, or the cluster rejected this node.
+/// Completes on a fatal error: the server exited, the log failed or lost entries, or the cluster rejected this node or is
+/// frozen at too old a version.
+#[expect(clippy::too_many_arguments, reason = "one for each source of a fatal error")]
 pub(super) async fn fail(
     server: tokio::task::JoinHandle<()>,
     log: &NodeLog,
     announced: tokio::task::JoinHandle<Option<drover_types::Error>>,
+    opening: tokio::task::JoinHandle<Option<NodeError>>,
     mut replaced: tokio::sync::watch::Receiver<Option<drover_types::Error>>,
     reversion: Reversion,
     data: &DataDir,
@@ -99,6 +102,13 @@ pub(super) async fn fail(
             // The node is being stopped.
             Ok(None) => std::future::pending().await,
             Err(error) => NodeError::Failed(format!("the node's heartbeat task failed: {error}")),
+        }
+    };
+    let frozen = async {
+        match opening.await {
+            Ok(Some(error)) => error,
+            Ok(None) => std::future::pending().await,
+            Err(error) => NodeError::Failed(format!("opening the node's ports failed: {error}")),
         }
     };
     let replaced = async {
@@ -122,6 +132,7 @@ pub(super) async fn fail(
         },
         error = log_failed => error,
         error = refused => error,
+        error = frozen => error,
         error = replaced => error,
         error = reversion.failure(data, peers) => error,
     }

@@ -6,27 +6,28 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_catalog::{CatalogCommandKind, CatalogReply, HISTORY_SINCE, HoldCommand, RequestId};
+use drover_catalog::{CatalogCommandKind, CatalogReply, HoldCommand, RequestId, features};
 use drover_coordinator::Coordinator;
 use drover_raftgroup::{FloorSource, Group, GroupOptions};
 use drover_types::{Error, Reason, Timestamp};
 use futures::FutureExt;
 
 use super::millis;
+use crate::status::VersionGate;
 
 /// Timeout for one attempt to store the first floor, and the delay before the next.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The floor for a group with these options.
-pub fn source(coordinator: Arc<Coordinator>, options: &GroupOptions) -> FloorSource {
+pub fn source(coordinator: Arc<Coordinator>, gate: VersionGate, options: &GroupOptions) -> FloorSource {
     let slack = options.housekeeping_interval.min(options.retention / 10);
     Arc::new(move |wanted, deadline| {
-        let coordinator = Arc::clone(&coordinator);
+        let (coordinator, gate) = (Arc::clone(&coordinator), gate.clone());
         async move {
-            // `wanted` was chosen before this read, so the first floor will not be below it.
-            if coordinator.history_version_refusal(deadline).await?.is_some() {
-                return Ok(wanted);
+            // The catalog of an old cluster may have no floor, and refuses to store one until its version has risen.
+            if tokio::time::timeout_at(deadline.into(), gate.opened()).await.is_err() {
+                return Ok(Timestamp::ZERO);
             }
             let (floor, oldest) = coordinator.read_holds(1, deadline).await?;
             let oldest = oldest.first().filter(|hold| hold.keyspaces.is_empty());
@@ -49,7 +50,7 @@ fn should_advance(floor: Timestamp, oldest_hold: Option<Timestamp>, wanted: Time
 /// the default group.
 pub async fn initialize(group: Arc<Group>, coordinator: Arc<Coordinator>) {
     let mut catalog = group.fsm().catalog();
-    while catalog.wait_for(|seen| seen.at_least(HISTORY_SINCE)).await.is_ok_and(|seen| seen.gc_floor().is_none()) {
+    while catalog.wait_for(|seen| seen.at_least(features::BASELINE)).await.is_ok_and(|seen| seen.gc_floor().is_none()) {
         if group.is_leader()
             && let Err(error) = advance(&coordinator, Timestamp::ZERO, Instant::now() + ATTEMPT_TIMEOUT).await
         {

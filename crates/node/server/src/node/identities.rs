@@ -10,13 +10,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_catalog::{CatalogRow, Topology, Version};
+use drover_catalog::{CatalogRow, Topology};
 use drover_coordinator::Coordinator;
 use drover_seams::blocking;
 use drover_transport::{IdentityError, PeerIdentities, PeerPool};
 use drover_types::{NodeId, StoreId};
 use drover_wire::CatalogPart;
 use tokio::sync::watch;
+
+use crate::status::VersionGate;
 
 /// Timeout for one catalog read.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,11 +39,10 @@ pub fn open(path: &Path) -> Result<PeerIdentities, IdentityError> {
     }
 }
 
-/// Completes once the node may send its first stamp: the catalog has accepted its directory, and no rollback is possible.
-pub async fn may_stamp(mut registered: watch::Receiver<bool>, mut cluster: watch::Receiver<Version>) {
-    let is_registered = registered.wait_for(|is| *is).await.is_ok();
-    let is_active = cluster.wait_for(|version| *version >= Version::new(0, 6)).await.is_ok();
-    if !(is_registered && is_active) {
+/// Completes once the node may send its first stamp: the catalog has accepted its directory, and its version is reached.
+pub async fn may_stamp(mut registered: watch::Receiver<bool>, gate: VersionGate) {
+    gate.opened().await;
+    if registered.wait_for(|is| *is).await.is_err() {
         std::future::pending::<()>().await;
     }
 }

@@ -56,9 +56,6 @@ impl Source {
     async fn wanted(self: Arc<Self>, deadline: Instant) -> Result<KeptHistory, Error> {
         let coordinator =
             self.coordinator.upgrade().ok_or_else(|| Error::definite(Reason::ShuttingDown, "this node is stopping"))?;
-        if coordinator.history_version_refusal(deadline).await?.is_some() {
-            return Ok(KeptHistory::default());
-        }
         let (registry, records) = coordinator.read_keyspaces(deadline).await?;
         if records.is_empty() {
             return Ok(KeptHistory::default());

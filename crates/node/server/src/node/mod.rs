@@ -8,6 +8,7 @@
 //! # Invariants
 //!
 //! - Startup binds the ports first, so a port conflict fails before any store opens.
+//! - Clients, the ports' tasks and all duties that use the cluster's features start once `upgrade` opens the version gate.
 //! - A replica receives messages only once it may participate in its group.
 //! - Shutdown transfers leadership, finishes admitted requests, stops the replicas and closes the log, in that order.
 
@@ -51,6 +52,7 @@ mod strays;
 mod succession;
 mod tables;
 mod timestamps;
+mod upgrade;
 mod version_floor;
 
 use std::sync::Arc;
@@ -97,9 +99,9 @@ use version_floor::VersionFloor;
 use crate::lifecycle::{Ended, Shutdown};
 use crate::planner::PlannerDriver;
 pub use crate::status::NodeView;
-use crate::status::Nodes;
 pub use crate::status::clock::{NodeClock, SystemClock, shift_clock};
 use crate::status::topology::{self, TopologyCache};
+use crate::status::{Nodes, VersionGate};
 use crate::tls::NodeTls;
 
 /// The outcome of a requested shutdown.
@@ -123,7 +125,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 ///
 /// # Errors
 /// If the node cannot start or hits a fatal error.
-pub(crate) fn open_and_run(
+pub fn run_in(
     config: Config,
     data: DataDir,
     shutdown: Shutdown,
@@ -131,17 +133,19 @@ pub(crate) fn open_and_run(
 ) -> BoxFuture<'static, Result<Stopped, NodeError>> {
     async move {
         let ports = Ports::open(&config, NodeTls::new(&config, data.root()).map_err(NodeError::Failed)?).await?;
-        run_node(config, data, None, ports, shutdown, environment).await
+        run_node(config, data, None, ports, false, shutdown, environment).await
     }
     .boxed()
 }
 
-/// Runs a node on open ports. It has a `record` if its configuration was completed from one.
+/// Runs a node on open ports. It has a `record` if its configuration was completed from one. With `raise_version`,
+/// it lifts a freeze at a cluster version that it cannot serve.
 pub(crate) async fn run_node(
     config: Config,
     data: DataDir,
     record: Option<StartRecord>,
     mut ports: Ports,
+    raise_version: bool,
     shutdown: Shutdown,
     environment: Environment,
 ) -> Result<Stopped, NodeError> {
@@ -219,8 +223,8 @@ pub(crate) async fn run_node(
     let network = OraclePeers { node: config.node.id, directory: Arc::clone(&directory), peers: Arc::clone(&peers) };
     let oracle = OracleClient::spawn(Arc::new(network));
     let dispatcher = Dispatcher::new(config.node.id, Arc::clone(&directory), Arc::clone(&peers), Arc::clone(&routes));
-    let source = NodeTimestamps::new(Arc::clone(&oracle), Arc::clone(&routes), Arc::clone(&clock));
-    let timestamps: SharedTimestamps = source.clone();
+    let timestamps: SharedTimestamps =
+        NodeTimestamps::new(Arc::clone(&oracle), Arc::clone(&routes), Arc::clone(&clock));
     let coordinator = Coordinator::new(Arc::new(dispatcher), Arc::clone(&timestamps), coordinator_options(&config));
     let parking = Arc::clone(&metrics);
     coordinator.parking().observe(Arc::new(move |event| parking.parking.record(event)));
@@ -249,7 +253,8 @@ pub(crate) async fn run_node(
     drover_front::pause::detect().map_err(|source| NodeError::Io { what: "cannot start a thread", source })?;
     let watches = WatchLimits::new(config.watch.max_watchers, config.watch.buffer_bytes.0, config.watch.stall_timeout)
         .with_retention(config.storage.gc_retention);
-    ingress.open(Arc::clone(&front), watches, stop.clone());
+    ingress.start(&front, stop.clone());
+    let gate = VersionGate::closed(upgrade::UNKNOWN);
     let view = NodeView {
         authority: Arc::clone(ingress.authority()),
         node: config.node.id,
@@ -265,6 +270,7 @@ pub(crate) async fn run_node(
         disk_reserve_bytes: config.disk.reserve_bytes.0,
         raftlog_max_bytes: config.storage.raftlog_max_bytes.0,
         front: Arc::clone(&front),
+        gate: gate.clone(),
         clock: Arc::clone(&clock),
         tls: Arc::clone(&tls),
     };
@@ -299,7 +305,7 @@ pub(crate) async fn run_node(
     let replica_limit = crate::status::resources::sizing::replica_limit(&config);
     let measuring = crate::status::resources::monitor(Arc::clone(&nodes), config.statistics.window, replica_limit);
     tokio::spawn(stop.clone().run_until_cancelled_owned(measuring));
-    let listeners = optional.into_iter().map(|port| port.join(&config, &nodes, &peers)).collect();
+    let listeners = optional.iter().map(ports::Started::listener).collect();
     let leaving = CancellationToken::new();
     ports::report::start(&config, &data, &nodes, &readiness, leaving.clone());
     let planner = PlannerDriver::new(Arc::clone(&nodes), config.job_options(), config.migrator_options().jobs_at_once);
@@ -316,14 +322,12 @@ pub(crate) async fn run_node(
         stop.clone(),
     )?;
 
-    let cluster_version = tokio::sync::watch::Sender::default();
-    let sleeping = sleep::start(&config, Arc::clone(&directory), Arc::clone(&peers), cluster_version.subscribe());
-    tokio::spawn(stop.clone().run_until_cancelled_owned(sleeping));
+    let sleeping = sleep::start(&config, Arc::clone(&directory), Arc::clone(&peers));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(gate.clone().then(sleeping)));
     let (interval, coordinator) = (config.storage.scrub_interval, Arc::clone(front.coordinator()));
-    let comparing = comparison::run(interval, coordinator, Arc::clone(&wall), cluster_version.subscribe());
-    tokio::spawn(stop.clone().run_until_cancelled_owned(comparing));
-    let (allowed, exposed) =
-        (identities::may_stamp(registered.clone(), cluster_version.subscribe()), reversion.clone());
+    let comparing = comparison::run(interval, coordinator, Arc::clone(&wall));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(gate.clone().then(comparing)));
+    let (allowed, exposed) = (identities::may_stamp(registered.clone(), gate.clone()), reversion.clone());
     let distrust = move |why: String| exposed.distrust(format!("{OUTDATED}{why}"));
     let stamping = tokio::spawn(Arc::clone(&peers).exchange_stamps(allowed, distrust, stop.clone()));
     let directories = DirectoryMonitor {
@@ -331,7 +335,6 @@ pub(crate) async fn run_node(
         stores: Arc::clone(&stores),
         nodes: Arc::clone(&nodes),
         reversion: reversion.clone(),
-        cluster_version: cluster_version.subscribe(),
     };
     let log_monitor = Arc::new(LogMonitor {
         log: Arc::clone(&log),
@@ -369,13 +372,23 @@ pub(crate) async fn run_node(
     };
     let (replaced, pool) = (parts.peers.replaced(), Arc::clone(&parts.peers));
     let replicas = Arc::new(Replicas::new(&config, seeds(&config, &data), parts)?);
-    let inform_stores = replicas.on_cluster_version();
-    let following = version_floor.follow(Arc::clone(front.coordinator()), move |read| {
-        source.set_cluster_version(read);
-        cluster_version.send_replace(read);
-        inform_stores(read);
-    });
+    let following = version_floor.follow(Arc::clone(front.coordinator()), replicas.on_cluster_version());
     tokio::spawn(stop.clone().run_until_cancelled_owned(following));
+    let opening = {
+        let (config, nodes, peers) = (config.clone(), Arc::clone(&nodes), Arc::clone(&pool));
+        let (ingress, replicas) = (Arc::clone(&ingress), Arc::clone(&replicas));
+        async move {
+            upgrade::wait(nodes.view(), raise_version).await?;
+            replicas.persist_spans();
+            ingress.open(Arc::clone(&nodes.view().front), watches);
+            optional.into_iter().for_each(|port| port.join(&config, &nodes, &peers));
+            nodes.view().gate.open();
+            Ok::<_, NodeError>(())
+        }
+    };
+    // A node that has begun to stop opens no port.
+    let opening = stop.clone().run_until_cancelled_owned(leaving.clone().run_until_cancelled_owned(opening));
+    let opening = tokio::spawn(opening.map(|ended| ended.flatten().and_then(Result::err)));
     let me = config.advertised_grpc().as_str().to_owned();
     let saving = saved_keyspaces::persist(Arc::clone(&caches.routes), Arc::clone(&data));
     tokio::spawn(stop.clone().run_until_cancelled_owned(saving));
@@ -395,8 +408,10 @@ pub(crate) async fn run_node(
     tokio::spawn(stop.clone().run_until_cancelled_owned(retiring));
     replicas.start(&stop).await;
     tokio::spawn(Arc::clone(&replicas).reconcile_loop(stop.clone()));
-    tokio::spawn(locks::sweep_loop(Arc::clone(front.coordinator()), config.txn.lock_ttl, stop.clone()));
-    tokio::spawn(stop.clone().run_until_cancelled_owned(quotas::run(Arc::clone(&front), Arc::clone(&pool))));
+    let sweeping = locks::sweep_loop(Arc::clone(front.coordinator()), config.txn.lock_ttl, stop.clone());
+    tokio::spawn(stop.clone().run_until_cancelled_owned(gate.clone().then(sweeping)));
+    let measuring = quotas::run(Arc::clone(&front), Arc::clone(&pool));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(gate.then(measuring)));
     let scrubber = scrub::Scrubber {
         interval_ms: millis(config.storage.scrub_interval),
         view: nodes.view().clone(),
@@ -412,7 +427,7 @@ pub(crate) async fn run_node(
     tokio::spawn(stop.clone().run_until_cancelled_owned(relieving));
     tokio::spawn(report_health(health.clone(), readiness_view, leaving.clone()));
     let node = Node { front, nodes, service, replicas: Arc::clone(&replicas), peers: pool, health, leaving, listeners };
-    let failure = fail(server, &log, tokio::spawn(announced), replaced, reversion, &data, &node.peers);
+    let failure = fail(server, &log, tokio::spawn(announced), opening, replaced, reversion, &data, &node.peers);
     let ended = shutdown.run(&node, failure).await;
 
     // Flushing or closing a store writes and deletes files by name, and those would now be another directory's.

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use drover_catalog::features::BASELINE;
 use drover_catalog::{
-    CHANGES_REPLICAS, CatalogCommandKind, CatalogReply, Heartbeat, MOVES_RANGES, PORTS_SINCE, RegisterNode, RequestId,
-    Version,
+    CHANGES_REPLICAS, CatalogCommandKind, CatalogReply, Heartbeat, MOVES_RANGES, RegisterNode, RequestId, Version,
 };
+use drover_coordinator::Replica;
 use drover_types::{ClusterId, Error, Reason, StoreId};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
@@ -24,6 +25,8 @@ pub const CAPABILITIES: &[&str] = &["catalog", "split", CHANGES_REPLICAS, MOVES_
 
 /// The heartbeat interval: a tenth of the liveness timeout.
 const INTERVAL: Duration = Duration::from_secs(3);
+/// The interval while the node waits for the cluster version, which rises only when a command is applied.
+const RISING_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout for one registration or heartbeat.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for registering through one seed.
@@ -116,8 +119,18 @@ impl Announcement {
         }
     }
 
-    fn heartbeat(&self, serving: bool, with_ports: bool) -> CatalogCommandKind {
-        let ports = self.ports.iter().filter(|_| with_ports).cloned();
+    /// `is_rising` says that the cluster version is below the baseline.
+    fn heartbeat(&self, is_rising: bool) -> CatalogCommandKind {
+        // The version rises only if all live nodes serve, and a node is unready until it has risen. A replica that has
+        // stopped or lost its group must not prevent that either, because its repair waits for the version too.
+        let serving = match is_rising {
+            true => {
+                self.view.directory.replicas().into_iter().all(|(_, replica)| !matches!(replica, Replica::Starting))
+            }
+            false => self.view.checks().iter().all(|check| check.ok),
+        };
+        // An older release, which may yet return, refuses so long a capability.
+        let ports = self.ports.iter().filter(|_| !is_rising).cloned();
         CatalogCommandKind::Heartbeat(Heartbeat {
             node: self.view.node,
             store: self.store,
@@ -177,21 +190,21 @@ fn next_action(registered: bool, error: Option<&Error>) -> Next {
 /// Registers the node, sets `known` on success, and sends heartbeats. Returns only if the cluster rejects the node
 /// permanently.
 pub async fn announce(me: Announcement, known: watch::Sender<bool>) -> Error {
-    let (mut registered, mut with_ports) = (false, false);
+    let (mut registered, mut is_rising) = (false, true);
     let actor = format!("node {}", me.view.node);
     loop {
         let kind = match registered {
-            true => me.heartbeat(me.view.checks().iter().all(|check| check.ok), with_ports),
+            true => me.heartbeat(is_rising),
             false => me.register(),
         };
         let id = RequestId(rand::rng().random());
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
         let result = me.view.front.coordinator().change_catalog(id, actor.clone(), kind, deadline).await;
-        let had_ports = with_ports;
+        let was_rising = is_rising;
         if let Ok(CatalogReply::Registered { cluster_version, .. } | CatalogReply::Heard { cluster_version, .. }) =
             &result
         {
-            with_ports = !me.ports.is_empty() && *cluster_version >= Some(PORTS_SINCE);
+            is_rising = *cluster_version < Some(BASELINE);
         }
         let result = result.map(drop);
         let result = match next_action(registered, result.as_ref().err()) {
@@ -202,7 +215,12 @@ pub async fn announce(me: Announcement, known: watch::Sender<bool>) -> Error {
             Next::Renew => {
                 registered = true;
                 known.send_if_modified(|known| !std::mem::replace(known, true));
-                if with_ports == had_ports { INTERVAL } else { Duration::ZERO }
+                match is_rising {
+                    true => RISING_INTERVAL,
+                    // Advertise the ports at once.
+                    false if was_rising && !me.ports.is_empty() => Duration::ZERO,
+                    false => INTERVAL,
+                }
             }
             Next::Retry => RETRY_DELAY,
             Next::Register => {

@@ -5,20 +5,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drover_catalog::Version;
 use drover_config::Config;
 use drover_coordinator::{GroupDirectory, Replica};
 use drover_transport::PeerPool;
 use drover_types::{GroupId, NodeId};
 use prost::Message;
-use tokio::sync::watch;
 
 use super::millis;
 
 /// The name under which nodes answer [`Notices`].
 const PORT: &str = "sleep";
-/// An older node ignores notices, and would start elections.
-const SINCE: Version = Version::new(0, 6);
 
 /// The positions of a node's sleeping leaders. The answer has those of the running replicas among their followers.
 #[derive(Message)]
@@ -38,12 +34,11 @@ struct Position {
     applied: u64,
 }
 
-/// Answers notices from now on. The returned task puts idle leaders to sleep once the cluster `version` allows it.
+/// Answers notices from now on. The returned task puts idle leaders to sleep.
 pub fn start(
     config: &Config,
     directory: Arc<GroupDirectory>,
     peers: Arc<PeerPool>,
-    mut version: watch::Receiver<Version>,
 ) -> impl Future<Output = ()> + use<> {
     // The directory's groups keep the pool.
     let asked = Arc::downgrade(&directory);
@@ -54,7 +49,7 @@ pub fn start(
     // Health and repair expect a follower to respond every few seconds, however long the election timeout is.
     let interval = timeout.min(heartbeat.max(Duration::from_secs(1)));
     async move {
-        if idle_after.is_zero() || version.wait_for(|version| *version >= SINCE).await.is_err() {
+        if idle_after.is_zero() {
             return;
         }
         loop {

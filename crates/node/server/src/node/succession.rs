@@ -39,7 +39,7 @@ impl<R> Succession<R> {
         while topology.wait_for(|known| inherited(known, &self.view).next().is_some()).await.is_ok() {
             // If the catalog is unavailable, leave `is_stuck` unchanged: the cluster cannot afford to lose another node
             // anyway.
-            if let Ok((policy, _)) = read_policy(&self.view.front, Instant::now() + CATALOG_TIMEOUT).await {
+            if let Ok(policy) = read_policy(&self.view.front, Instant::now() + CATALOG_TIMEOUT).await {
                 // A change in any group counts as progress, because it may hold the concurrency slot that this repair
                 // waits for.
                 let known = self.view.topology.current();

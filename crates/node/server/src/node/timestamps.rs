@@ -1,10 +1,10 @@
-//! Reports this node's timestamps to its clock, and exempts them from the step once the cluster version allows it.
+//! Reports this node's timestamps to its clock, and exempts them from the step where the caller allows it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use drover_catalog::{RouteMap, Version};
+use drover_catalog::RouteMap;
 use drover_coordinator::RouteCache;
 use drover_coordinator::oracle::{OracleClient, Spacing};
 use drover_raftgroup::TimestampSource;
@@ -14,25 +14,17 @@ use futures::{FutureExt, TryFutureExt};
 
 use super::NodeClock;
 
-const EXEMPTIONS_SINCE: Version = Version::new(0, 5);
-
-/// A multiple of the step suits every caller, so nodes need not switch at the same time.
 pub struct NodeTimestamps {
     oracle: Arc<OracleClient>,
     routes: Arc<RouteCache>,
     clock: Arc<NodeClock>,
-    exempts: AtomicBool,
     /// Raw form of the highest timestamp that came in a fenced response.
     last_fenced: Arc<AtomicU64>,
 }
 
 impl NodeTimestamps {
     pub fn new(oracle: Arc<OracleClient>, routes: Arc<RouteCache>, clock: Arc<NodeClock>) -> Arc<Self> {
-        Arc::new(Self { oracle, routes, clock, exempts: AtomicBool::new(false), last_fenced: Arc::default() })
-    }
-
-    pub fn set_cluster_version(&self, version: Version) {
-        self.exempts.store(version >= EXEMPTIONS_SINCE, Ordering::Relaxed);
+        Arc::new(Self { oracle, routes, clock, last_fenced: Arc::default() })
     }
 
     fn request(
@@ -49,24 +41,19 @@ impl NodeTimestamps {
             }
         })
     }
-
-    /// The spacing for a caller that needs no multiple of the step.
-    fn exempt(&self) -> Spacing {
-        if self.exempts.load(Ordering::Relaxed) { Spacing::Consecutive } else { Spacing::Multiples }
-    }
 }
 
 impl TimestampSource for NodeTimestamps {
     fn timestamps(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Timestamp, Error>> {
-        self.request(count, self.exempt(), deadline).map_ok(|issued| issued.first).boxed()
+        self.request(count, Spacing::Consecutive, deadline).map_ok(|issued| issued.first).boxed()
     }
 
     fn issue(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
-        self.request(count, if count == 0 { self.exempt() } else { Spacing::Multiples }, deadline).boxed()
+        self.request(count, if count == 0 { Spacing::Consecutive } else { Spacing::Multiples }, deadline).boxed()
     }
 
     fn routes(&self) -> Option<Arc<RouteMap>> {
-        self.exempts.load(Ordering::Relaxed).then(|| self.routes.current())
+        Some(self.routes.current())
     }
 
     fn was_fenced(&self, first: Timestamp) -> bool {

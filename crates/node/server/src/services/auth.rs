@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use drover_catalog::access::{Access, AccessCommand, LASTING_TOKENS_SINCE, Token, TokenHash, TokenId, expiry};
+use drover_catalog::access::{Access, AccessCommand, Token, TokenHash, TokenId, expiry};
 use drover_catalog::{CatalogCommandKind, CatalogReply, RequestId};
 use drover_front::access_key::{self, CredentialKind};
 use drover_front::token::{self, Bearer};
@@ -16,7 +16,7 @@ use drover_wire::{WireError, decode_role_change, decode_user_change, encode_gran
 use tonic::Request;
 
 use super::call::{self, Reply, respond};
-use super::command::{actor, deadline, request_id, require_version, unexpected_reply};
+use super::command::{actor, deadline, request_id, unexpected_reply};
 
 pub(crate) struct AuthService(pub(crate) Arc<Front>, pub(crate) Arc<Authority>);
 
@@ -38,7 +38,6 @@ impl AuthService {
         id: RequestId,
         deadline: Instant,
     ) -> Result<v1::AccessChanged, Error> {
-        require_version(&self.0, command.required_version(), deadline).await?;
         let actor = actor(caller.name().unwrap_or_default().to_owned());
         match self.0.run_catalog(id, actor, CatalogCommandKind::Access(command), deadline).await? {
             CatalogReply::Done { changed } => Ok(v1::AccessChanged { changed }),
@@ -53,7 +52,6 @@ impl AuthService {
 
     /// Reads once, so that the user of every token is listed.
     async fn export(&self, deadline: Instant) -> Result<v1::ListAccessResponse, Error> {
-        require_version(&self.0, LASTING_TOKENS_SINCE, deadline).await?;
         let access = self.unexpired(deadline).await?;
         let export =
             |token: &Token| v1::ExportedToken { info: Some(token_info(token)), hash: token.hash.0.to_vec().into() };
@@ -195,7 +193,6 @@ impl Auth for AuthService {
     async fn create_access_key(&self, request: Request<v1::CreateTokenRequest>) -> Reply<v1::CreateAccessKeyResponse> {
         let (caller, request) = (call::caller_of(&request)?, request.into_inner());
         let issuing = async {
-            require_version(&self.0, access_key::SINCE, deadline(request.timeout_ms)).await?;
             let (bearer, secret) = self.1.generate_access_key(&request.user)?;
             Ok(v1::CreateAccessKeyResponse { secret, info: Some(self.issue(caller, &request, bearer).await?) })
         };

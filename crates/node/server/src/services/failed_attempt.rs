@@ -1,13 +1,13 @@
 //! The stored form of a failed attempt to read, freeze or unfreeze the cluster version.
 //!
-//! These calls matter most during an upgrade, when the log may hold only commands that release 0.2 knows. So a failure
+//! These calls matter most during an upgrade, when the log may hold only commands that every release knows. So a failure
 //! is logged as `ReadCompat`, which changes nothing, with the facts in the actor's name:
 //!
 //! ```text
 //! failed freeze (PERMISSION_DENIED, 3 times) by ada
 //! ```
 //!
-//! Release 0.2 lists that text. Later releases list the actor `ada` and the action `freeze-failed`. A user's name has no
+//! The audit log lists the actor `ada` and the action `freeze-failed`. A user's name has no
 //! spaces, so no authenticated caller can forge the form.
 
 use drover_catalog::MAX_ACTOR_BYTES;

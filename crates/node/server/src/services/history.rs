@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use drover_catalog::{CatalogCommandKind as Kind, CatalogReply, Hold, HoldCommand, KEYSPACE_HOLDS_SINCE, RequestId};
+use drover_catalog::{CatalogCommandKind as Kind, CatalogReply, Hold, HoldCommand, RequestId};
 use drover_coordinator::Answer;
 use drover_front::Front;
 use drover_types::{ClusterId, Error, Reason, Timestamp};
@@ -22,13 +22,8 @@ impl HistoryService {
     async fn set(&self, request: v1::SetHoldRequest, deadline: Instant) -> Result<v1::Hold, Error> {
         let id = request_id(&request.request_id)?;
         let mut command = set_command(&request, self.0.coordinator().next_timestamp(deadline).await?)?;
-        if let HoldCommand::Set { at, or_later, keyspaces, .. } = &mut command {
-            if *or_later {
-                *at = self.0.coordinator().standby_snapshot(deadline).await?.unwrap_or(*at);
-            }
-            if !keyspaces.is_empty() && !self.0.has_version(KEYSPACE_HOLDS_SINCE).await? {
-                keyspaces.clear();
-            }
+        if let HoldCommand::Set { at, or_later: true, .. } = &mut command {
+            *at = self.0.coordinator().standby_snapshot(deadline).await?.unwrap_or(*at);
         }
         match self.propose(id, request.actor, command, deadline).await? {
             CatalogReply::Hold(hold) => Ok(encode(&hold)),
@@ -73,7 +68,6 @@ impl HistoryService {
         command: HoldCommand,
         deadline: Instant,
     ) -> Result<CatalogReply, Error> {
-        self.0.coordinator().require_history(deadline).await?;
         self.0.run_catalog(id, actor(named), Kind::Hold(command), deadline).await
     }
 }

@@ -2,15 +2,13 @@
 
 use std::time::Instant;
 
-use drover_catalog::{
-    CatalogCommandKind, CatalogReply, CatalogRow, HoldCommand, LAST_BACKUPS_SINCE, LastBackup, RequestId, features,
-};
+use drover_catalog::{CatalogCommandKind, CatalogReply, CatalogRow, HoldCommand, LastBackup, RequestId, features};
 use drover_front::{Front, source};
 use drover_types::{Error, GroupId, Reason, Timestamp};
 use drover_wire::proto::v1;
 use drover_wire::{CatalogPart, WireError};
 
-use super::command::{actor, deadline, request_id, require_version, unexpected_reply};
+use super::command::{actor, deadline, request_id, unexpected_reply};
 use crate::status::NodeView;
 
 pub(super) async fn record(front: &Front, mut request: v1::RecordBackupRequest) -> Result<v1::BackupsChanged, Error> {
@@ -42,7 +40,6 @@ pub(super) async fn retire(front: &Front, request: v1::RetireRepositoryRequest) 
 
 pub(crate) async fn list(front: &Front, timeout_ms: u32) -> Result<v1::ListLastBackupsResponse, Error> {
     let deadline = deadline(timeout_ms);
-    require_version(front, LAST_BACKUPS_SINCE, deadline).await?;
     let mut backups = Vec::new();
     for row in front.coordinator().catalog_rows(CatalogPart::LastBackups, u32::MAX, deadline).await? {
         if let CatalogRow::LastBackup(last) = row {
@@ -70,7 +67,6 @@ async fn propose(
     command: HoldCommand,
     deadline: Instant,
 ) -> Result<v1::BackupsChanged, Error> {
-    require_version(front, LAST_BACKUPS_SINCE, deadline).await?;
     match front.run_catalog(id, actor(named), CatalogCommandKind::Hold(command), deadline).await? {
         CatalogReply::Done { changed } => Ok(v1::BackupsChanged { changed }),
         other => Err(unexpected_reply(&other)),

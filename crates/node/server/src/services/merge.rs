@@ -125,7 +125,7 @@ impl MergeService {
     /// Returns a map that includes every earlier change. A stale one could lack a boundary that exists.
     async fn current_map(&self, deadline: Instant) -> Result<Arc<RouteMap>, Error> {
         let coordinator = self.front.coordinator();
-        let version = coordinator.require_merges(deadline).await?;
+        let version = coordinator.read_routes_version(deadline).await?;
         if !coordinator.routes().newer_than(CatalogVersion(version.0.saturating_sub(1)), deadline).await {
             let message = "this node has not received the current routes; nothing was changed, use another node";
             return Err(Error::definite(Reason::Unavailable, message));

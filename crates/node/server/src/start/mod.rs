@@ -52,6 +52,8 @@ const FIRST_DATA_GROUP: GroupId = GroupId(2);
 pub struct StartOptions {
     /// Whether a node that `[bootstrap]` lists as a founder may use an empty directory.
     pub found: bool,
+    /// Whether to lift a freeze at a cluster version that this release does not serve.
+    pub raise_version: bool,
     /// The only cluster that the node may serve or join.
     pub expect_cluster: Option<ClusterId>,
     /// Whether to make the data directory the working directory, so that no mount or rename can redirect the node's
@@ -97,7 +99,9 @@ async fn with_ids(mut config: Config, options: StartOptions, shutdown: Shutdown)
         blocking::here(|| data.enter())?;
     }
     log_start(&config, &data);
-    Ok(node::open_and_run(config, data, shutdown, Environment::machine()).await?)
+    let tls = NodeTls::new(&config, data.root()).map_err(NodeError::Failed)?;
+    let ports = Ports::open(&config, tls).await?;
+    Ok(node::run_node(config, data, None, ports, options.raise_version, shutdown, Environment::machine()).await?)
 }
 
 async fn without_ids(
@@ -144,7 +148,7 @@ async fn without_ids(
         set_initial_layout(&mut config);
     }
     log_start(&config, &data);
-    Ok(node::run_node(config, data, record, ports, shutdown, Environment::machine()).await?)
+    Ok(node::run_node(config, data, record, ports, options.raise_version, shutdown, Environment::machine()).await?)
 }
 
 /// Completes a configuration from the directory's record, and checks the result. Writes nothing.

@@ -7,10 +7,8 @@ use drover_config::Address;
 use drover_tls::Dialer;
 use drover_types::StoreId;
 use drover_wire::proto::v1;
-use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::proto::v1::init_client::InitClient;
 use futures::future::join_all;
-use tonic::{Code, Status};
 
 use super::decide::{Candidate, Probe, State, relevant};
 use crate::dial::{connect_to_peer, each_address};
@@ -37,15 +35,8 @@ async fn one(dialer: Dialer, address: &Address) -> Probe {
 
 async fn state(dialer: &Dialer, address: &Address) -> Result<State, String> {
     let channel = connect_to_peer(dialer, address.as_str()).await.map_err(|error| root_cause(&error))?;
-    let message = |status: Status| status.message().to_owned();
-    let response = match InitClient::new(channel.clone()).get_start_state(v1::GetStartStateRequest {}).await {
-        // Release 0.2 lacks the service, and its nodes always belong to a cluster.
-        Err(status) if status.code() == Code::Unimplemented => {
-            let status = ClusterClient::new(channel).get_node_status(v1::GetNodeStatusRequest::default()).await;
-            return status.map_err(message)?.get_ref().cluster_id.parse().map(State::Member);
-        }
-        response => response.map_err(message)?.into_inner(),
-    };
+    let response = InitClient::new(channel).get_start_state(v1::GetStartStateRequest {}).await;
+    let response = response.map_err(|status| status.message().to_owned())?.into_inner();
     if !response.cluster_id.is_empty() {
         return response.cluster_id.parse().map(State::Member);
     }

@@ -21,6 +21,7 @@ mod repairs;
 pub(crate) mod resources;
 mod statistics;
 pub mod topology;
+mod version_gate;
 mod view;
 
 use clock::NodeClock;
@@ -29,5 +30,6 @@ pub use nodes::Nodes;
 pub(crate) use readiness::REPAIR_CHECK;
 pub use readiness::{Check, Readiness, ReadinessReport, ReadinessSlot};
 pub(crate) use statistics::busiest_range;
+pub use version_gate::VersionGate;
 pub use view::{NodeView, sample};
 pub(crate) use view::{index, leads_majority};

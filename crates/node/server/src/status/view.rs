@@ -51,6 +51,8 @@ pub struct NodeView {
     pub raftlog_max_bytes: u64,
     /// The entry point for client requests.
     pub front: Arc<Front>,
+    /// Whether the cluster version lets the node serve.
+    pub gate: super::VersionGate,
     /// The node's hybrid logical clock.
     pub clock: Arc<NodeClock>,
     /// The node's certificates.
@@ -113,6 +115,7 @@ impl Readiness for NodeView {
                 false => Check::new("routes", false, "the catalog is not known yet"),
             },
         ];
+        checks.extend(self.gate.check());
         if self.front.is_disputed() {
             checks.push(Check::new("start", false, DISPUTED));
         }

@@ -35,8 +35,6 @@ pub(super) struct ValidationBudget {
     /// The number of ranges begun, and the key at which the scan exceeded `max_keys`.
     ranges: usize,
     exceeded_at: Option<Bytes>,
-    /// Whether the scan that the limits protect can skip dead keys too.
-    may_skip: bool,
 }
 
 impl ValidationBudget {
@@ -48,7 +46,7 @@ impl ValidationBudget {
     ) -> Result<(), ReadError> {
         let mut furthest = None;
         loop {
-            let mut budget = Self { limits, rows: 0, keys: 0, ranges: 0, exceeded_at: None, may_skip: true };
+            let mut budget = Self { limits, rows: 0, keys: 0, ranges: 0, exceeded_at: None };
             let result = validate(&mut budget);
             let reached = budget.exceeded_at.map(|key| (budget.ranges, key));
             if reached <= furthest {
@@ -93,7 +91,6 @@ pub(super) fn first_change(
     budget: &mut ValidationBudget,
 ) -> Result<Option<(Bytes, Timestamp)>, ReadError> {
     let (mut conflict, mut counted) = (None, Ok(()));
-    let dead_by = if budget.may_skip { start_ts } else { Timestamp::ZERO };
     budget.ranges += 1;
     for (owned, part) in admitted.parts() {
         let mut visit = |key: Bytes, version: Option<(Timestamp, Stored)>| {
@@ -104,7 +101,7 @@ pub(super) fn first_change(
             }
             if conflict.is_none() && counted.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
-        admitted.view.snapshot.scan_live(owned.shard, &part, (dead_by, written_by), false, &mut visit)?;
+        admitted.view.snapshot.scan_live(owned.shard, &part, (start_ts, written_by), false, &mut visit)?;
         std::mem::replace(&mut counted, Ok(())).map_err(ReadError::Failed)?;
         if conflict.is_some() {
             break;
@@ -141,7 +138,6 @@ impl FsmHandle {
         ValidationBudget::run(limits, |budget| {
             // An old view may be unable to use what the last attempt has learned.
             let view = self.view();
-            budget.may_skip = self.store().do_all_replicas_skip();
             for interval in &commit.reads.intervals {
                 let admitted = Admitted::check(&view, interval, observed, None)?;
                 // New versions only add changes, so apply stops at the same key or an earlier one. The commit timestamp is

@@ -6,8 +6,7 @@ use bytes::Bytes;
 use drover_catalog::job::JobOptions;
 use drover_catalog::{
     Audit, Bootstrap, BootstrapNode, CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow,
-    CatalogSettings, MOVES_RANGES, MOVES_SINCE, PLACEMENT_SINCE, Planned, RegisterNode, RequestId, Route, RouteState,
-    StartJob,
+    CatalogSettings, MOVES_RANGES, Planned, RegisterNode, RequestId, Route, RouteState, StartJob, features,
 };
 use drover_fsm::{Command, catalog_rows, decode_catalog_command, decode_catalog_row, encode_catalog_command};
 use drover_rafttypes::{ApplyReply, ControlReply, Entry};
@@ -123,7 +122,7 @@ fn a_planned_command_of_an_earlier_term_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let mut replica = Replica::open_group(&env(), &dir.path().join("store"), GroupId::DEFAULT);
     let CatalogCommandKind::Bootstrap(bootstrap) = create() else { unreachable!() };
-    let found = CatalogCommandKind::Found { bootstrap, version: PLACEMENT_SINCE };
+    let found = CatalogCommandKind::Found { bootstrap, version: features::BASELINE };
     catalog_reply(replica.command(command(1, found))).unwrap();
     let planned = |term| CatalogCommandKind::Planned(Box::new(Planned::new(term, 0, String::new(), split(1, 1, 10))));
     let late = catalog_reply(replica.command(command(2, planned(0))));
@@ -160,7 +159,7 @@ fn jobs_are_listed_newest_first_from_a_given_id() {
         store: StoreId([1; 16]),
         address: "a:1".to_owned(),
         admin_address: "a:2".to_owned(),
-        version: MOVES_SINCE,
+        version: features::BASELINE,
         capabilities: BTreeSet::from([MOVES_RANGES.to_owned()]),
     };
     catalog_reply(replica.command(command(2, CatalogCommandKind::RegisterNode(register)))).unwrap();

@@ -164,7 +164,7 @@ fn resolve(replica: &mut Replayed, locks: LockTable, plan: &Plan, log_id: LogId)
         let Some((first, keys)) = locks.get(&decided.txn) else { continue };
         let verdict = decided.commit_ts.map_or(Verdict::RolledBack, |commit_ts| Verdict::Committed { commit_ts });
         for keys in keys.chunks(LOCKS_PER_BATCH) {
-            // The marker omits the primary, because the cluster version may be below 0.6.
+            // The marker omits the primary, which the rewritten cluster's version may not allow yet.
             let step =
                 TxnResolve { txn: first.txn, start_ts: first.start_ts, verdict, keys: keys.to_vec(), primary: None };
             let kind = WriteKind::Txn(TxnWrite::Resolve(step).into());

@@ -3,7 +3,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::apply::backups::MAX_REPOSITORIES;
-use crate::{HISTORY_SINCE, Hold, HoldCommand, LastBackup, MAX_HOLDS, MOVES_SINCE, features};
+use crate::{Hold, HoldCommand, LastBackup, MAX_HOLDS, features, legacy};
 
 const ABSENT: Result<CatalogReply, CatalogRefusal> = Ok(CatalogReply::Done { changed: false });
 
@@ -163,11 +163,11 @@ fn names_leases_and_the_number_of_holds_are_limited() {
 #[test]
 fn a_cluster_frozen_at_0_2_logs_no_hold_command() {
     let mut world = World::new();
-    (1..=3).for_each(|n| drop(world.run(register(n, MOVES_SINCE)).unwrap()));
+    (1..=3).for_each(|n| drop(world.run(register(n, legacy::MOVES)).unwrap()));
     world.run(Kind::Freeze).unwrap();
-    (1..=3).for_each(|n| drop(world.run(register(n, HISTORY_SINCE)).unwrap()));
+    (1..=3).for_each(|n| drop(world.run(register(n, legacy::KEYSPACES)).unwrap()));
     world.stabilize();
-    let refusal = CatalogRefusal::ClusterVersionTooLow { required: HISTORY_SINCE, have: Some(MOVES_SINCE) };
+    let refusal = CatalogRefusal::ClusterVersionTooLow { required: legacy::KEYSPACES, have: Some(legacy::MOVES) };
     for command in [set("a", 20, 5), renew("a", None, 5), release("a"), advance(5)] {
         assert_eq!(world.catalog.check_loggable(&unsent(Kind::Hold(command.clone()))), Err(refusal.clone()));
         assert_eq!(world.hold(20, command), Err(refusal.clone()));

@@ -8,7 +8,7 @@ use crate::job::{
     MAX_LIVE_JOBS, SplitJob,
 };
 use crate::routes::strategies::interval;
-use crate::{MOVES_SINCE, Meta, RouteState, StartJob};
+use crate::{Meta, RouteState, StartJob, legacy};
 
 /// A command that starts a job with the default options.
 pub(super) fn start(version: u64, route: u64, interval: Interval, target: u64) -> Kind {
@@ -236,14 +236,14 @@ fn a_move_requires_live_quorums_and_capable_nodes() {
 fn a_move_requires_a_cluster_version_with_moves() {
     let before = Version::new(0, 1);
     let begin = || start(1, 1, interval("c", Some(b"f")), 1);
-    let too_low = |have| Err(CatalogRefusal::ClusterVersionTooLow { required: MOVES_SINCE, have });
+    let too_low = |have| Err(CatalogRefusal::ClusterVersionTooLow { required: legacy::MOVES, have });
     let mut world = World::new();
     (1..=2).for_each(|n| drop(world.run(register(n, before)).unwrap()));
     assert_eq!(world.run(begin()), too_low(None), "node 3 has not registered");
     world.run(register(3, before)).unwrap();
     assert_eq!(world.run(begin()), too_low(Some(before)));
     world.run(Kind::Freeze).unwrap();
-    (1..=3).for_each(|n| drop(world.run(register(n, MOVES_SINCE)).unwrap()));
+    (1..=3).for_each(|n| drop(world.run(register(n, legacy::MOVES)).unwrap()));
     world.stabilize();
     assert_eq!(world.run(begin()), too_low(Some(before)), "all nodes understand it, and may be rolled back");
     world.run(Kind::Unfreeze).unwrap();

@@ -6,7 +6,7 @@ use crate::PlacementCommand::*;
 use crate::job::JobEvent;
 use crate::routes::strategies::interval;
 use crate::{
-    BalanceMode, GroupState, Holding, HostingStep, MOVES_SINCE, PlacementCommand, Planned, PolicySetting, hosting_steps,
+    BalanceMode, GroupState, Holding, HostingStep, PlacementCommand, Planned, PolicySetting, hosting_steps, legacy,
 };
 
 const DATA: GroupId = GroupId(2);
@@ -54,13 +54,13 @@ fn only_a_cluster_founded_the_new_way_balances_by_default() {
     let mut world = World::default();
     world.run(Kind::Found { bootstrap: Box::new(bootstrap()), version: V1 }).unwrap();
     assert_eq!(world.catalog.policy().mode(), BalanceMode::Full);
-    assert!(matches!(world.run(register(1, MOVES_SINCE)), Err(CatalogRefusal::VersionTooLow { .. })));
+    assert!(matches!(world.run(register(1, legacy::MOVES)), Err(CatalogRefusal::VersionTooLow { .. })));
 }
 
 #[test]
 fn nothing_new_is_logged_or_stored_at_version_0_2() {
     let mut world = World::new();
-    (1..=4).for_each(|n| drop(world.run(register(n, MOVES_SINCE)).unwrap()));
+    (1..=4).for_each(|n| drop(world.run(register(n, legacy::MOVES)).unwrap()));
     for kind in [Kind::Placement(FULL), Kind::Placement(create()), Kind::Planned(Box::new(world.planned(ADD)))] {
         assert_eq!(Catalog::default().check_loggable(&unsent(kind.clone())), Err(CatalogRefusal::NotBootstrapped));
         assert!(matches!(

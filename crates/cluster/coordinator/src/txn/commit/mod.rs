@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_catalog::RouteMap;
-use drover_catalog::keyspace::{Keyspaces, SERVED_SINCE};
+use drover_catalog::keyspace::Keyspaces;
 use drover_fsm::txn_fingerprint;
 use drover_guards::{self as guards, Guard};
 use drover_types::{
@@ -130,8 +130,8 @@ struct CommitAttempt<'a> {
 }
 
 impl Coordinator {
-    /// Commits a protocol's transaction within `limits`. These may exceed a request's from cluster version 0.5, which
-    /// the caller checks. It also accounts for the memory.
+    /// Commits a protocol's transaction within `limits`. These may exceed a request's, and the caller accounts for
+    /// the memory.
     ///
     /// Each part of `others` is within `limits` too. `request` has the primary.
     ///
@@ -209,12 +209,11 @@ impl Coordinator {
         for mutation in others.parts.iter().flat_map(|(_, part)| &part.mutations).chain(&request.mutations) {
             match mutation.update {
                 TxnUpdate::Put { ttl_ms, .. } => self.check_ttl_ms(ttl_ms)?,
-                TxnUpdate::PutUntil { .. } => self.require_history(deadline).await?,
                 TxnUpdate::Atomic(_) if !matches!(sender, Sender::Protocol { .. }) => {
                     let message = "only a protocol may commit an atomic operation; nothing was changed";
                     return Err(Error::definite(Reason::InvalidArgument, message));
                 }
-                TxnUpdate::Atomic(_) | TxnUpdate::Delete => {}
+                TxnUpdate::PutUntil { .. } | TxnUpdate::Atomic(_) | TxnUpdate::Delete => {}
             }
         }
         // Refuse a snapshot that the oracle has not issued. No version would be newer than it, so validation would miss
@@ -223,11 +222,6 @@ impl Coordinator {
         check_not_after(not_after, request.start_ts)?;
         if request.mutations.is_empty() {
             return self.routes_for(keyspace, deadline).await.map(|_| request.start_ts);
-        }
-        // A protocol's keyspace already implies the cluster version.
-        if not_after.is_some() && sender == Sender::Native {
-            let allowed = self.check_features("transactions with a not_after", SERVED_SINCE, deadline).await;
-            allowed.map_err(|error| Attempts::after(request.number > 1).failed_before_sending(error))?;
         }
         self.commit_with_retries((sender, keyspace), &request, others, not_after, is_chunked, deadline).await
     }

@@ -31,7 +31,6 @@ impl CommitAttempt<'_> {
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     async fn refresh_reads(&self, mut open: ReadSet, commit_ts: Timestamp) -> Result<(), Ended> {
         let (mut backoff, mut attempts) = (Backoff::default(), Attempts::default());
-        let has_key_roles = !open.is_empty() && self.coordinator.has_key_roles(self.deadline).await?;
         while !open.is_empty() {
             let routes = self.coordinator.routes().current();
             // The route keys may be outdated, and the newer version would hide that from the groups.
@@ -48,7 +47,7 @@ impl CommitAttempt<'_> {
                     commit_ts,
                     reads: reads.clone(),
                 };
-                let primary = has_key_roles.then(|| self.primary().clone());
+                let primary = Some(self.primary().clone());
                 let op = GroupOp::Read { op: ReadOp::Refresh { request, primary }, observed_version: Some(version) };
                 let mut tried = Attempts::default();
                 let dispatcher = self.coordinator.dispatcher();

@@ -1,16 +1,12 @@
 //! The default group, and coordinators whose maps lag behind it.
 
-use drover_catalog::{Bootstrap, BootstrapNode, CatalogCommandKind, CatalogSettings, RequestId, Version};
+use drover_catalog::{Bootstrap, BootstrapNode, CatalogCommandKind, CatalogSettings, RequestId, features};
 
 use super::*;
 
 impl Fixture {
     /// Adds the default group, whose catalog has the fixture's routes.
-    pub async fn with_catalog(self) -> Self {
-        self.with_catalog_at(Version::new(0, 4)).await
-    }
-
-    pub async fn with_catalog_at(mut self, version: Version) -> Self {
+    pub async fn with_catalog(mut self) -> Self {
         let (id, directory) = (GroupId::DEFAULT, self.coordinator.dispatcher().directory());
         let group = open(self.dir.path(), id, &self.log, &self.clock, &self.peers, GroupOptions::default()).await;
         start(&group, Vec::new(), directory, &self.stop).await;
@@ -22,7 +18,7 @@ impl Fixture {
             groups: self.groups.keys().map(|id| (*id, [NodeId(1)].into())).collect(),
             nodes: [(NodeId(1), node)].into(),
         });
-        self.change_catalog(CatalogCommandKind::Found { bootstrap, version }).await;
+        self.change_catalog(CatalogCommandKind::Found { bootstrap, version: features::BASELINE }).await;
         self
     }
 

@@ -9,10 +9,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_catalog::job::{JobEvent, JobOptions, SplitJob};
-use drover_catalog::keyspace::SERVED_SINCE;
 use drover_catalog::{
     Bootstrap, BootstrapNode, CatalogCommandKind, CatalogReply, CatalogSettings, MOVES_RANGES, RegisterNode, RequestId,
-    Route, RouteMap, RouteState, StartJob, Version,
+    Route, RouteMap, RouteState, StartJob, features,
 };
 use drover_coordinator::{Answer, Coordinator, CoordinatorOptions, Dispatcher, GroupDirectory, Replica, RouteCache};
 use drover_fsm::codec::table::decode_id;
@@ -178,7 +177,7 @@ pub struct Fixture {
     pub here: Arc<LocalService>,
     /// Who sends the catalog commands.
     pub actor: &'static str,
-    version: Version,
+    uses_tables: bool,
     clock: Arc<Clock>,
     cluster: Arc<Cluster>,
     _stop: DropGuard,
@@ -225,15 +224,15 @@ async fn open(dir: &Path, id: GroupId, log: &NodeLog, clock: &Arc<Clock>, peers:
 impl Fixture {
     /// Starts a node that delays each import by `import_latency`.
     pub async fn new(import_latency: Duration) -> Self {
-        Self::at(SERVED_SINCE, import_latency).await
+        Self::with(true, import_latency).await
     }
 
-    /// Like [`Fixture::new`], at a cluster version that copies every chunk through the log.
+    /// Like [`Fixture::new`], but copies every chunk through the log.
     pub async fn without_tables(import_latency: Duration) -> Self {
-        Self::at(Version::new(0, 3), import_latency).await
+        Self::with(false, import_latency).await
     }
 
-    async fn at(version: Version, import_latency: Duration) -> Self {
+    async fn with(uses_tables: bool, import_latency: Duration) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let log = NodeLog::open(&dir.path().join("log"), LogOptions::default()).unwrap();
         let peer_options = PeerOptions::new(ClusterId([1; 16]), ME, StoreId([1; 16]));
@@ -282,8 +281,19 @@ impl Fixture {
             here: Arc::clone(&here) as Arc<dyn NodeService>,
         });
         let (_stop, _log, _dir) = (stop.drop_guard(), log, dir);
-        let fixture =
-            Self { coordinator, groups, directory, here, actor: "test", version, clock, cluster, _stop, _log, _dir };
+        let fixture = Self {
+            coordinator,
+            groups,
+            directory,
+            here,
+            actor: "test",
+            uses_tables,
+            clock,
+            cluster,
+            _stop,
+            _log,
+            _dir,
+        };
         fixture.found().await;
         fixture
     }
@@ -308,7 +318,7 @@ impl Fixture {
             store: StoreId([1; 16]),
             address: "a:1".to_owned(),
             admin_address: "a:2".to_owned(),
-            version: self.version,
+            version: features::BASELINE,
             capabilities: capabilities.iter().map(|name| (*name).to_owned()).collect(),
         };
         self.catalog(CatalogCommandKind::RegisterNode(register)).await;
@@ -317,6 +327,7 @@ impl Fixture {
     /// Drives jobs until the guard is dropped.
     pub fn drive(&self, options: MigratorOptions) -> DropGuard {
         let stop = CancellationToken::new();
+        let options = MigratorOptions { uses_tables: self.uses_tables, ..options };
         let migrator = Migrator::new(Arc::clone(&self.cluster), options);
         tokio::spawn(migrator.run(Arc::clone(self.default_group()), stop.clone()));
         stop.drop_guard()

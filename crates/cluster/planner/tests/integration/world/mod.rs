@@ -13,8 +13,7 @@ pub use cpu::Costs;
 use drover_catalog::job::JobOptions;
 use drover_catalog::{
     Bootstrap, BootstrapNode, CHANGES_REPLICAS, Catalog, CatalogCommand, CatalogCommandKind as Kind, CatalogSettings,
-    MOVES_RANGES, PLACEMENT_SINCE, PLANNER_ACTOR, PlacementCommand, PolicySetting, RegisterNode, RequestId, Route,
-    RouteState,
+    MOVES_RANGES, PLANNER_ACTOR, PlacementCommand, PolicySetting, RegisterNode, RequestId, Route, RouteState, features,
 };
 use drover_planner::{Action, Observations, Plan, Step, plan};
 use drover_types::{End, GroupId, Interval, NodeId, ReplicaId, RouteId, ShardId, StoreId};
@@ -165,7 +164,7 @@ impl World {
             store: StoreId(u128::from(node).to_be_bytes()),
             address: format!("node-{address}"),
             admin_address: String::new(),
-            version: PLACEMENT_SINCE,
+            version: features::BASELINE,
             capabilities: [CHANGES_REPLICAS, MOVES_RANGES].map(str::to_owned).into(),
         };
         self.apply_as("node", after_ms, Kind::RegisterNode(request));

@@ -170,7 +170,6 @@ fn a_fault_that_leaves_a_majority_degrades_and_has_a_fix_for_the_balance_mode() 
             (nodes(4).down(3), &[NodeDown], "replaces its replicas after 5m"),
             (nodes(4).down(3).off(), &[NodeDown], "!planner"),
             (nodes(4).down(3).paused(), &[NodeDown], "resume`, then `drover node decommission 3`"),
-            (nodes(4).down(3).policy(|one| one.available = false), &[NodeDown], "add-replica 2 4`, then"),
             (nodes(4).down(3).node(4, |one| one.grpc_address = "n3:1".into()), &[NodeDown], "!start it again"),
             (nodes(3).down(3), &[NodeDown], "what it is waiting for"),
             (nodes(3).down(3).node(3, |one| one.error = super::WAITING_TO_JOIN.into()), &[NodeDown], "within 30 s"),

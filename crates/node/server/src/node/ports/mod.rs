@@ -32,7 +32,7 @@ const STARTS: [(&str, Start); PORTS.len()] = [
 ];
 
 type Start = fn(&Config, Bound) -> Started;
-/// Runs once the node has joined its cluster, with a configuration that has the ids.
+/// Runs once the node serves clients, with a configuration that has the ids.
 type OnJoin = Box<dyn FnOnce(&Config, &Arc<Nodes>, &Arc<PeerPool>) + Send + Sync>;
 
 /// An optional port that accepts connections.
@@ -42,10 +42,13 @@ pub(crate) struct Started {
 }
 
 impl Started {
+    pub fn listener(&self) -> Listener {
+        self.listener.clone()
+    }
+
     /// Connects the port to the running node.
-    pub fn join(self, config: &Config, nodes: &Arc<Nodes>, peers: &Arc<PeerPool>) -> Listener {
+    pub fn join(self, config: &Config, nodes: &Arc<Nodes>, peers: &Arc<PeerPool>) {
         (self.on_join)(config, nodes, peers);
-        self.listener
     }
 }
 

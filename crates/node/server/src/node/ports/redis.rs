@@ -1,13 +1,10 @@
 //! Tells the Redis port about the cluster.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
-use drover_catalog::Version;
 use drover_config::{Config, KeyspaceName};
-use drover_front::source::read_version;
 use drover_kit::socket::Bound;
 use drover_redis::{Host, PROTOCOL, Server};
 use drover_transport::PeerPool;
@@ -19,8 +16,6 @@ use super::Started;
 use super::directory::Directory;
 use crate::connections::ConnectionLimits;
 use crate::status::{NodeView, Readiness, busiest_range};
-
-const QUESTIONS_SINCE: Version = Version::new(0, 5);
 
 pub(super) fn start(
     config: &Config,
@@ -36,7 +31,6 @@ pub(super) fn start(
                 keyspace: config.redis.keyspace.as_ref().map_or(PROTOCOL, KeyspaceName::as_str).to_owned(),
                 directory: Directory::default(),
                 peers: Arc::clone(peers),
-                may_ask: AtomicBool::new(false),
             };
             server.serve(config, keyspaces.remove(0), Box::new(host));
             // The server keeps the pool.
@@ -55,8 +49,6 @@ struct ThisNode {
     keyspace: String,
     directory: Directory,
     peers: Arc<PeerPool>,
-    /// Set for good once the cluster version is high enough.
-    may_ask: AtomicBool,
 }
 
 impl Host for ThisNode {
@@ -74,17 +66,9 @@ impl Host for ThisNode {
         self.peers.nodes()
     }
 
-    /// Returns `None` if the node does not serve the port, or the cluster version is too low to ask.
+    /// Returns `None` if the node does not serve the port.
     fn ask(&self, node: NodeId, question: Bytes, deadline: Instant) -> BoxFuture<'_, Result<Option<Bytes>, Error>> {
-        Box::pin(async move {
-            if !self.may_ask.load(Ordering::Relaxed) {
-                if read_version(self.view.front.coordinator(), deadline).await? < Some(QUESTIONS_SINCE) {
-                    return Ok(None);
-                }
-                self.may_ask.store(true, Ordering::Relaxed);
-            }
-            self.peers.ask_port(node, PROTOCOL, question, deadline.into()).await
-        })
+        Box::pin(self.peers.ask_port(node, PROTOCOL, question, deadline.into()))
     }
 
     fn advertised(&self) -> BoxFuture<'_, Result<Vec<(NodeId, String)>, Error>> {

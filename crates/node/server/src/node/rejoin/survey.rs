@@ -76,7 +76,7 @@ fn evaluate(me: NodeId, groups: &[v1::GroupInfo], nodes: &[v1::NodeStatus]) -> R
                 survey.listed.push(id);
                 mine.replica_id
             }
-            None => group.next_replica_id.checked_sub(1).ok_or("the other nodes must be upgraded to release 0.6")?,
+            None => group.next_replica_id.checked_sub(1).ok_or("a group has no replica ids")?,
         };
         survey.fences.insert(id, ReplicaId(fence));
     }

@@ -183,20 +183,17 @@ impl Replicas {
         &self.parts.nodes.repairs.faults
     }
 
-    /// Returns a function that lets the stores write, and the peers send, what a cluster version allows.
+    /// Lets the stores keep their spans on disk. Below the baseline, a release that lacks them may return.
+    pub(super) fn persist_spans(&self) {
+        self.env.persist_spans();
+    }
+
+    /// Returns a function that lets the leaders log, and the peers send, what a cluster version allows.
     pub(super) fn on_cluster_version(&self) -> impl Fn(Version) + use<> {
-        const SPANS_SINCE: Version = Version::new(0, 6);
-        const RUNS_SINCE: Version = Version::new(0, 7);
-        let (env, peers, votes) = (self.env.clone(), Arc::clone(&self.parts.peers), self.parts.log.votes());
+        let (peers, votes) = (Arc::clone(&self.parts.peers), self.parts.log.votes());
         let (known, wall) = (self.version.clone(), Arc::clone(&self.parts.time.wall));
         move |version| {
             known.send_replace(version);
-            if version >= SPANS_SINCE {
-                env.persist_spans();
-            }
-            if version >= RUNS_SINCE {
-                env.set_all_replicas_skip();
-            }
             if version >= features::VOTE_COUNTS {
                 peers.share_votes(&votes, &wall);
             }

@@ -28,6 +28,7 @@ use crate::node::endpoint::{GuardedRaft, RpcTracker};
 use crate::node::forks::{ForkCheck, mark_leaderships};
 use crate::node::membership::CatalogPlan;
 use crate::node::{aside, catalog, gc_floor, kept_history};
+use crate::status::VersionGate;
 
 impl Replicas {
     pub(super) async fn open(
@@ -139,7 +140,7 @@ impl Replicas {
         rpcs: RpcTracker,
     ) {
         let id = group.id();
-        let mut tasks = tokio::task::JoinSet::new();
+        let (mut tasks, gate) = (tokio::task::JoinSet::new(), self.parts.nodes.view().gate.clone());
         if id == GroupId::DEFAULT {
             let caches = self.parts.caches.clone();
             tasks.spawn(catalog::follow_replica(Arc::clone(&group), self.node, caches, stop.clone()));
@@ -171,8 +172,9 @@ impl Replicas {
                 here: Arc::clone(&self.parts.service) as Arc<dyn NodeService>,
             });
             let migrator = Migrator::new(cluster, self.migrator.clone());
-            tasks.spawn(migrator.run(Arc::clone(&group), stop.clone()));
-            tasks.spawn(Arc::clone(&self.parts.planner).run(Arc::clone(&group), stop.clone()));
+            tasks.spawn(once_open(gate.clone(), stop.clone(), migrator.run(Arc::clone(&group), stop.clone())));
+            let planning = Arc::clone(&self.parts.planner).run(Arc::clone(&group), stop.clone());
+            tasks.spawn(once_open(gate.clone(), stop.clone(), planning));
             let first_floor = gc_floor::initialize(Arc::clone(&group), Arc::clone(&self.parts.coordinator));
             tasks.spawn(stop.clone().run_until_cancelled_owned(first_floor).map(drop));
             if let Some(creation) = &self.creation {
@@ -189,7 +191,7 @@ impl Replicas {
             tasks.spawn(Arc::clone(&self).found_if_asked(Arc::clone(&group), record.id, stop.clone()));
         }
         let grants = catalog::founding_grants(id, Arc::clone(&self.parts.coordinator));
-        let floor = gc_floor::source(Arc::clone(&self.parts.coordinator), &self.options);
+        let floor = gc_floor::source(Arc::clone(&self.parts.coordinator), gate, &self.options);
         tasks.spawn(Arc::clone(&group).perform_duties(grants, floor, stop.clone()));
         let plan = CatalogPlan::new(id, self.node, Arc::clone(&self.parts.coordinator), &self.parts.caches.topology);
         let plan: Arc<dyn ReplicaPlan> = Arc::new(plan);
@@ -271,6 +273,13 @@ impl Replicas {
             }
             return;
         }
+    }
+}
+
+/// Runs `work`, which ends by itself after `stop`, unless that comes before the gate opens.
+async fn once_open(gate: VersionGate, stop: CancellationToken, work: impl Future<Output = ()>) {
+    if stop.run_until_cancelled(gate.opened()).await.is_some() {
+        work.await;
     }
 }
 

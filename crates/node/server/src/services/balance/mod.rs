@@ -20,7 +20,7 @@ use std::time::Instant;
 
 use drover_catalog::{
     Catalog, CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow, LEADER_ZONES,
-    LEADER_ZONES_SINCE, PLACEMENT_SINCE, PlacementCommand, Policy, PolicySetting, RequestId, Version,
+    PlacementCommand, Policy, PolicySetting, RequestId,
 };
 use drover_front::Front;
 use drover_planner::{Subject, check_decommission, check_retire, explain, place_group, plan};
@@ -31,7 +31,7 @@ use drover_wire::{CatalogPart, WireError, catalog_refusal_to_error};
 pub(crate) use forward::Sender;
 
 use crate::planner::{Inputs, PlannerDriver};
-use crate::services::command::{actor, deadline, invalid, request_id, require_version, unexpected_reply};
+use crate::services::command::{actor, deadline, invalid, request_id, unexpected_reply};
 use crate::status::Nodes;
 
 pub(crate) struct BalanceService {
@@ -41,7 +41,7 @@ pub(crate) struct BalanceService {
 
 impl BalanceService {
     pub async fn policy(&self, request: v1::GetPolicyRequest) -> Result<v1::BalancePolicy, Error> {
-        let (policy, cluster_version) = read_policy(&self.nodes.view().front, deadline(request.timeout_ms)).await?;
+        let policy = read_policy(&self.nodes.view().front, deadline(request.timeout_ms)).await?;
         let setting = |&setting: &PolicySetting| v1::BalanceSetting {
             name: setting.name().to_owned(),
             value: policy_text::format(setting, policy.get(setting)),
@@ -54,13 +54,11 @@ impl BalanceService {
             number: policy.leader_zones.len() as u64,
             description: "zones that should hold the leaders, best first".to_owned(),
         };
-        // An older backup command copies every listed setting, and its cluster would refuse this one after a rollback.
-        let leader_zones = (cluster_version >= Some(LEADER_ZONES_SINCE)).then_some(leader_zones);
         Ok(v1::BalancePolicy {
             mode: policy.mode().to_string(),
             paused: policy.is_paused(),
-            settings: PolicySetting::ALL.iter().map(setting).chain(leader_zones).collect(),
-            available: cluster_version >= Some(PLACEMENT_SINCE),
+            settings: PolicySetting::ALL.iter().map(setting).chain([leader_zones]).collect(),
+            available: true,
         })
     }
 
@@ -77,7 +75,6 @@ impl BalanceService {
         let (id, deadline) = (request_id(&request.request_id)?, deadline(request.timeout_ms));
         let zones = request.value.split_terminator(',').map(|zone| zone.trim().to_owned()).collect();
         let front = &self.nodes.view().front;
-        require_version(front, LEADER_ZONES_SINCE, deadline).await?;
         changed(front.run_catalog(id, actor(request.actor), CatalogCommandKind::LeaderZones(zones), deadline).await?)
     }
 
@@ -186,22 +183,18 @@ impl BalanceService {
         command: PlacementCommand,
         deadline: Instant,
     ) -> Result<CatalogReply, Error> {
-        require_version(&self.nodes.view().front, PLACEMENT_SINCE, deadline).await?;
         self.nodes.view().front.run_catalog(id, actor(named), CatalogCommandKind::Placement(command), deadline).await
     }
 }
 
-/// Reads the balance policy and the cluster version.
-pub(crate) async fn read_policy(front: &Front, deadline: Instant) -> Result<(Policy, Option<Version>), Error> {
-    let (mut policy, mut cluster_version) = (Policy::default(), None);
-    for row in front.coordinator().catalog_rows(CatalogPart::Meta, u32::MAX, deadline).await? {
-        match row {
-            CatalogRow::Meta(meta) => cluster_version = meta.cluster_version,
-            CatalogRow::Policy(row) => policy = row,
-            _ => {}
-        }
-    }
-    Ok((policy, cluster_version))
+/// Reads the balance policy.
+pub(crate) async fn read_policy(front: &Front, deadline: Instant) -> Result<Policy, Error> {
+    let rows = front.coordinator().catalog_rows(CatalogPart::Meta, u32::MAX, deadline).await?;
+    let policy = rows.into_iter().find_map(|row| match row {
+        CatalogRow::Policy(policy) => Some(policy),
+        _ => None,
+    });
+    Ok(policy.unwrap_or_default())
 }
 
 /// Returns the catalog's refusal of `command`, or else whether it is a new change that the planner should check too.

@@ -41,8 +41,6 @@ const TOPOLOGY_TIMEOUT: Duration = Duration::from_secs(2);
 /// A comparison starts again if garbage collection overtakes a replica's digest.
 const DIGEST_ATTEMPTS: u32 = 3;
 
-const PACKED_SINCE: drover_catalog::Version = drover_catalog::Version::new(0, 7);
-
 /// `drover.v1.Cluster`.
 pub struct ClusterService {
     cluster: ClusterId,
@@ -102,8 +100,9 @@ impl ClusterService {
         check_cluster(self.cluster, &request.cluster_id)?;
         let (known, only_nodes) = (request.known_revision, request.only_nodes);
         let (newest, front) = (self.nodes.view().topology.subscribe(), Arc::clone(&self.front));
+        let gate = self.nodes.view().gate.clone();
         let updates = futures::stream::unfold((newest, known, None), move |(mut newest, known, last_sent)| {
-            let (front, drained) = (Arc::clone(&front), front.drained());
+            let (gate, drained) = (gate.clone(), front.drained());
             async move {
                 let is_update = |topology: &Arc<Topology>| {
                     let same = |last_sent: &Arc<Topology>| only_nodes && last_sent.nodes == topology.nodes;
@@ -119,7 +118,8 @@ impl ClusterService {
                 }
                 let mut packed = message.clone();
                 pack_topology(&mut packed);
-                if !packed.removed_runs.is_empty() && front.has_version(PACKED_SINCE).await == Ok(true) {
+                // Below the baseline, the watcher may be a node that cannot unpack it.
+                if !packed.removed_runs.is_empty() && gate.is_open() {
                     message = packed;
                 }
                 Some((Ok(message), (newest, next.revision, Some(next))))

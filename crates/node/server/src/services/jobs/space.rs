@@ -7,9 +7,6 @@ use drover_catalog::job::JobProgress;
 use drover_types::{Error, GroupId, NodeId, Reason};
 use drover_wire::proto::v1::{NodeRoom, NodeStatus};
 
-/// The default of `storage.raftlog_max_bytes`, assumed for nodes of release 0.2, which do not report theirs.
-const DEFAULT_LOG_BYTES: u64 = 1 << 30;
-
 /// Extracts the disk space from a node's status.
 pub fn space_of(status: &NodeStatus) -> NodeRoom {
     NodeRoom {
@@ -37,10 +34,7 @@ pub fn set_pending(spaces: &mut [NodeRoom], moves: &[(Arc<[NodeId]>, u64)]) {
 /// # Errors
 /// [`Reason::FailedPrecondition`], definite. The message names the node with the least space.
 pub fn check_space(target: GroupId, copy: RangeSize, spaces: &[NodeRoom]) -> Result<(), Error> {
-    let in_log = |space: &NodeRoom| match space.raftlog_max_bytes {
-        0 => copy.rows.min(DEFAULT_LOG_BYTES),
-        limit => copy.rows.min(limit),
-    };
+    let in_log = |space: &NodeRoom| copy.rows.min(space.raftlog_max_bytes);
     let above = |space: &NodeRoom| {
         i128::from(space.free_bytes)
             - i128::from(space.reserve_bytes)

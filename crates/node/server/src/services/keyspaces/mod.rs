@@ -42,8 +42,7 @@ impl KeyspacesService {
                 self.0.check_serving()?;
                 coordinator.served_command(id, actor.clone(), command, deadline).await?
             }
-            // A leader of release 0.2 could not decode the command.
-            command => coordinator.require_history(deadline).await.map(|()| CatalogCommandKind::Keyspace(command))?,
+            command => CatalogCommandKind::Keyspace(command),
         };
         self.0.run_catalog(id, actor, kind, deadline).await
     }
@@ -178,11 +177,7 @@ impl KeyspacesService {
 
     async fn all(&self, with_sizes: bool, deadline: Instant) -> Result<v1::KeyspacesStatus, Error> {
         let coordinator = self.0.coordinator();
-        let (registry, records) = match coordinator.history_version_refusal(deadline).await? {
-            None => coordinator.read_keyspaces(deadline).await?,
-            // Below cluster version 0.3 there is only `default`.
-            Some(_) => Default::default(),
-        };
+        let (registry, records) = coordinator.read_keyspaces(deadline).await?;
         let mut status = status::all(
             &registry,
             &records,

@@ -1,6 +1,6 @@
 //! Checks what a [`Revert`] promises to a view. Each step checks again, because a name can pass to another keyspace.
 
-use drover_catalog::{CatalogRow, Version};
+use drover_catalog::CatalogRow;
 use drover_front::Session;
 use drover_kit::objects::{Result, Revert, Snapshot};
 use drover_types::protocols::RESTORE_MARK;
@@ -12,7 +12,6 @@ use super::request::{optional, reverted_names, source};
 use super::{ObjectsService, refuse};
 use crate::services::versions::Row;
 
-const WRITES_SINCE: Version = Version::new(0, 5);
 /// How many of the newest audit events are searched for the creation of a keyspace. Deletions can take 5,000.
 const AUDIT_EVENTS: u32 = 6_000;
 
@@ -35,10 +34,6 @@ impl ObjectsService {
             }
             false => error,
         })?;
-        if !request.dry_run && !target.snapshot.attachment.has_version(WRITES_SINCE).await? {
-            let why = format!("reverting a served keyspace needs cluster version {WRITES_SINCE}");
-            return Err(refuse(why, "upgrade all nodes, and run `drover compat unfreeze`"));
-        }
         if let Some(why) = self.why_incomplete(&old.snapshot, from, request.new_is_empty).await? {
             let advice = "choose a later --to, as `drover history` shows one, or restore a backup under another name and pass --from-keyspace";
             return Err(refuse(format!("keyspace {from} {why} after {}", old.snapshot.at), advice));

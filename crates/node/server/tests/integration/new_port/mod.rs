@@ -64,7 +64,8 @@ impl Node {
         environment.observe = Box::new(|view| drop(sender.send(Arc::clone(&view.front))));
         let running = tokio::spawn(node::run_in(config, data, shutdown, environment));
         let node = Self { front: front.await.unwrap(), ingress: ingress(), stop, running, _dir: dir };
-        node.ingress.open(Arc::clone(&node.front), WatchLimits::new(10, 64 << 20, TIMEOUT), node.front.drained());
+        node.ingress.start(&node.front, node.front.drained());
+        node.ingress.open(Arc::clone(&node.front), WatchLimits::new(10, 64 << 20, TIMEOUT));
 
         let deadline = Instant::now() + TIMEOUT;
         while let Err(error) = node.front.coordinator().check_history(deadline).await {

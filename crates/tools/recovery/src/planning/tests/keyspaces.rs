@@ -1,6 +1,7 @@
 use drover_catalog::access::{AccessRow, Grant};
 use drover_catalog::keyspace::KeyspaceState::{self, Alias, Complete, Copying, Dropping, Paused, Switching};
-use drover_catalog::keyspace::{FreedPrefix, KEYSPACES_SINCE, Keyspace, Keyspaces, Revisions, Served};
+use drover_catalog::keyspace::{FreedPrefix, Keyspace, Keyspaces, Revisions, Served};
+use drover_catalog::legacy;
 use drover_catalog::{Catalog, CatalogRow, features};
 use drover_types::{End, Interval, KeyspaceId, Marker};
 
@@ -67,7 +68,7 @@ fn the_rows_correct_the_known_state_and_every_doubt_is_reported() {
         words.extend(record.holds_gc.then_some("holds"));
         assert_eq!(words.join(" "), expected, "{state:?} {groups}");
         assert_eq!(catalog.gc_floor(), record.holds_gc.then_some(record.keyspace.history_start));
-        assert!(catalog.at_least(KEYSPACES_SINCE) && plan.catalog_version.0 > 9);
+        assert!(catalog.at_least(legacy::KEYSPACES) && plan.catalog_version.0 > 9);
         assert_eq!(Plan::decode(&plan.encode()).unwrap(), plan);
     }
 }
@@ -79,7 +80,7 @@ fn the_timestamp_step_outlives_the_catalog() {
     let map = Keyspaces::new(CatalogVersion(9), Some(marker().as_bytes().to_vec().into()), true, [keyspace]);
     let catalog = rebuild(&Catalog::default(), &plan(&[survivor(map, "liI")], OPTIONS).unwrap()).unwrap();
     assert_eq!(catalog.keyspace_registry().unwrap().timestamp_step, drover_types::Step::new(16));
-    assert!(catalog.at_least(drover_catalog::keyspace::STEP_SINCE));
+    assert!(catalog.at_least(legacy::SERVED));
 }
 
 #[test]
