@@ -6,7 +6,7 @@ use drover_client::{End, GroupId, Interval, NodeId};
 use drover_fsm::FsmStateMachine;
 use drover_mvcc::{StoreEnv, StoreEnvOptions, Stored};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{Node, TIMEOUT, build_with_version};
+use drover_testkit::cluster::{Node, TIMEOUT};
 use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::wait::wait_until;
 use drover_types::{LogicalKey, ShardId, Timestamp};
@@ -102,20 +102,6 @@ async fn without_a_majority_no_replica_stops_and_an_operator_decides() {
     assert!(cluster.nodes().iter().all(|node| !node.log().contains(OUTVOTED)));
     cli.text("group remove-replica 2 2").await;
     shows(&cli, "health", 0, "healthy\n", "").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn comparisons_wait_for_the_cluster_version() {
-    let cluster = Cluster::builder().data_groups(1).set(INTERVAL, 200).prepare().unwrap();
-    let old = cluster.node(NodeId(3));
-    old.set_binary(Some(build_with_version("0.5", cluster.dir()).unwrap()));
-    cluster.start_all(TIMEOUT).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(2)).await;
-    assert!(cluster.node_status(NodeId(1)).await.unwrap().replicas.iter().all(|one| one.compared_unix_ms == 0));
-    old.set_binary(None);
-    old.restart().unwrap();
-    wait_for_a_pass(&cluster).await;
 }
 
 /// Hazard H101.

@@ -4,17 +4,16 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use drover_client::{
-    Change, ChangesCursor, ChangesQuery, Client, CompatAction, Error, GroupId, Interval, NodeId, Reason, ScanQuery,
-    Timestamp,
+    Change, ChangesCursor, ChangesQuery, Client, Error, GroupId, Interval, NodeId, Reason, ScanQuery, Timestamp,
 };
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, build_with_version, http_get};
+use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, http_get};
 use drover_testkit::wait::wait_until;
 use futures::TryStreamExt;
 
 use crate::cli::Cli;
-use crate::upgrade::{OWN_VERSION, cluster_version, replace};
-use crate::watch_service::{self, One};
+use crate::upgrade::{OWN_VERSION, cluster_version};
+use crate::watch_service::{self};
 
 const ACTOR: &str = "test";
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -61,23 +60,6 @@ async fn put_until(client: &Client, keys: &[&'static str], expire_at: Timestamp)
     let txn = client.begin();
     keys.iter().for_each(|key| txn.put_until(*key, "v", expire_at));
     txn.commit().await
-}
-
-/// Asserts that everything that needs cluster version 0.3 is refused for `cause`.
-async fn assert_unavailable(client: &Client, cause: &str) {
-    let now = client.delete("until").await.unwrap();
-    let errors = [
-        client.set_hold("h", None, HOUR, ACTOR).await.unwrap_err(),
-        client.renew_hold("h", HOUR).await.unwrap_err(),
-        client.release_hold("h", ACTOR).await.unwrap_err(),
-        client.holds().await.unwrap_err(),
-        client.create_keyspace("app", Default::default(), ACTOR).await.unwrap_err(),
-        client.keyspace("app").await.unwrap_err(),
-        read(client, ChangesQuery::new(Interval::all(), now, now)).await.unwrap_err(),
-        put_until(client, &["until"], Timestamp::from_raw(1 << 61)).await.unwrap_err(),
-    ];
-    assert!(errors.iter().all(|error| error.message.contains(cause)), "{errors:#?}");
-    assert_eq!(client.get("until").await.unwrap(), None);
 }
 
 /// Hazard H57.
@@ -185,30 +167,6 @@ async fn holds_are_managed_from_the_command_line_and_bad_input_is_refused() {
     txn.put("k", "replaced");
     txn.commit().await.unwrap();
     assert_eq!(client.get("k").await.unwrap().unwrap().expire_at, None);
-}
-
-/// Hazard H23.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn a_frozen_cluster_collects_without_holds_and_grants_none_on_that_time_later() {
-    let (cluster, builds) = (forgetful().nodes(1).prepare().unwrap(), tempfile::tempdir().unwrap());
-    cluster.node(NodeId(1)).set_binary(Some(build_with_version("0.2", builds.path()).unwrap()));
-    cluster.start_all(TIMEOUT).await.unwrap();
-    let (client, _) = connect(&cluster, "0.2").await;
-    client.compat(CompatAction::Freeze, ACTOR).await.unwrap();
-    let old = client.put("k", "v").await.unwrap();
-    replace(&cluster, NodeId(1), &None).await;
-    let (client, cli) = connect(&cluster, "0.2").await;
-    assert_unavailable(&client, "requires version 0.3").await;
-    let watch = One::open(watch_service::connect(&cluster, NodeId(1)), watch_service::prefix("")).await;
-    assert!(watch.unwrap_err().message.contains("requires version 0.3"));
-    let safe_point = collect(&cluster, &client, "k", old.next().unwrap()).await;
-    let dump = cli.run("dump").await;
-    assert!(dump.out == "k\tv\n" && dump.err.starts_with("warning: the dump has no hold"), "{}", dump.err);
-    client.compat(CompatAction::Unfreeze, ACTOR).await.unwrap();
-    cluster_version(&client, OWN_VERSION).await;
-    assert_eq!(client.set_hold("h", safe_point.prev(), HOUR, ACTOR).await.unwrap_err().reason, Reason::SnapshotTooOld);
-    client.set_hold("h", None, HOUR, ACTOR).await.unwrap();
 }
 
 /// Hazard H57.

@@ -1,9 +1,9 @@
 //! Invalid, stale and impossible moves are refused as `docs/reference/errors.md` describes, before anything changes. A
 //! dry run reports the same refusal.
 
-use drover_client::{CompatAction, GroupId, NodeId};
+use drover_client::{GroupId, NodeId};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{TIMEOUT, build_with_version, drover_binary};
+use drover_testkit::cluster::{TIMEOUT, drover_binary};
 use drover_testkit::wait::wait_until;
 use drover_types::{Certainty, Reason};
 use drover_wire::proto::v1;
@@ -16,7 +16,6 @@ use tokio::process::Command;
 use crate::disk_full::SmallDisk;
 use crate::job_requests::{Fixture, LEFT, RIGHT, key_range, noise, options};
 use crate::registered::all_can_move;
-use crate::upgrade::{OWN_VERSION, cluster_version, replace};
 
 #[tokio::test]
 async fn invalid_moves_are_refused_and_change_nothing() {
@@ -261,37 +260,6 @@ async fn a_move_to_a_group_with_stopped_replicas_is_refused() {
     let good = v1::StartSplitMigrationRequest { timeout_ms: 8_000, ..this.good().await };
     let message = this.refused(good, Reason::FailedPrecondition, "a target that has stopped").await;
     assert!(message.contains("the leader of group 3, the move's target, does not respond"), "{message}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn a_move_is_refused_while_the_cluster_version_is_too_old() {
-    let builds = tempfile::tempdir().unwrap();
-    let old = Some(build_with_version("0.1", builds.path()).unwrap());
-    let cluster = Cluster::builder().nodes(2).data_groups(2).prepare().unwrap();
-    for node in cluster.nodes() {
-        node.set_binary(old.clone());
-        node.start().unwrap();
-    }
-    cluster.wait_ready(TIMEOUT).await.unwrap();
-    let mut this = Fixture::over(cluster).await;
-    cluster_version(&this.client, "0.1").await;
-    let too_low = async |this: &mut Fixture, case: &str| {
-        let good = this.good().await;
-        let message = this.refused(good, Reason::FailedPrecondition, case).await;
-        assert!(message.contains("0.2") && message.contains("0.1"), "{case}: {message}");
-    };
-    too_low(&mut this, "too old").await;
-    this.client.compat(CompatAction::Freeze, "test").await.unwrap();
-    for id in this.cluster.node_ids() {
-        replace(&this.cluster, id, &None).await;
-    }
-    this.reconnect().await;
-    too_low(&mut this, "frozen below").await;
-    this.client.compat(CompatAction::Unfreeze, "test").await.unwrap();
-    cluster_version(&this.client, OWN_VERSION).await;
-    let good = this.good().await;
-    assert_eq!(this.plan(good).await.refusal, None);
 }
 
 /// Waits until `is` accepts the status of node 1 and its free bytes above the reserve.

@@ -2,11 +2,9 @@
 
 use std::sync::Arc;
 
-use drover_client::{
-    Client, CompatAction, JobAction, JobId, MergeOptions, MergeProgress, NodeId, Reason, RouteEventKind, RouteId,
-};
+use drover_client::{Client, JobAction, JobId, MergeOptions, MergeProgress, NodeId, Reason, RouteEventKind, RouteId};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{TIMEOUT, build_with_version};
+use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::moves::wait_ended;
 use drover_testkit::wait::wait_until;
 use drover_workloads::{Bank, BankReport};
@@ -16,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::cli::Cli;
 use crate::disk_full::SmallDisk;
 use crate::job_requests::{Fixture, noise};
-use crate::upgrade::{OWN_VERSION, cluster_version, replace};
+use crate::upgrade::{OWN_VERSION, cluster_version};
 
 /// Lets a move fence however slow the machine is.
 const RELAXED: &str = "--max-pause 60s";
@@ -152,19 +150,6 @@ async fn impossible_merges_are_refused_with_their_cause() {
     let no_boundary = client.advance_merge(&Default::default(), MergeOptions::default(), "test").await;
     assert_eq!(no_boundary.unwrap_err().reason, Reason::InvalidArgument);
     assert_eq!(client.routes().await.unwrap().routes.len(), 3);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn a_cluster_frozen_at_version_0_2_refuses_merges() {
-    let builds = tempfile::tempdir().unwrap();
-    let cluster = Cluster::builder().nodes(1).prepare().unwrap();
-    cluster.node(NodeId(1)).set_binary(Some(build_with_version("0.2", builds.path()).unwrap()));
-    cluster.start_all(TIMEOUT).await.unwrap();
-    let (cluster, client, cli) = connect(cluster, "0.2").await;
-    client.compat(CompatAction::Freeze, "test").await.unwrap();
-    replace(&cluster, NodeId(1), &None).await;
-    refused(&cli, "1 2", "FAILED_PRECONDITION", "0.3").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,14 +1,12 @@
 //! Each commit to a keyspace with revisions has its own multiple of the timestamp step. Other operations need none.
 
-use drover_client::{AttachOptions, Client, CompatAction, ServedOptions, Timestamp};
+use drover_client::{AttachOptions, Client, ServedOptions, Timestamp};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{TIMEOUT, build_with_version};
+use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::moves::Churn;
 use drover_testkit::wait::wait_until;
 use drover_types::{GroupId, NodeId};
 use futures::future::try_join_all;
-
-use crate::upgrade::{cluster_version, replace};
 
 const STEP: u64 = 4_096;
 
@@ -100,22 +98,4 @@ async fn a_commit_in_two_groups_takes_four_timestamps() {
         if taken == 4 { Ok(()) } else { Err(format!("it took {taken}")) }
     });
     counted.await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn an_existing_cluster_is_exempt_from_its_step_only_from_cluster_version_0_5() {
-    let cluster = Cluster::builder().nodes(1).data_groups(2).prepare().unwrap();
-    cluster.nodes()[0].set_binary(Some(build_with_version("0.4", cluster.dir()).unwrap()));
-    cluster.start_all(TIMEOUT).await.unwrap();
-    let native = cluster.client().await.unwrap().with_deadline(TIMEOUT);
-    cluster_version(&native, "0.4").await;
-    native.compat(CompatAction::Freeze, "").await.unwrap();
-    let etcd = create_keyspace(&native).await;
-    replace(&cluster, NodeId(1), &None).await;
-    assert!(commit(&native).await.iter().all(is_multiple));
-
-    native.compat(CompatAction::Unfreeze, "").await.unwrap();
-    wait_exempt(&native).await;
-    commit_above(&native, &etcd, Timestamp::ZERO).await;
 }

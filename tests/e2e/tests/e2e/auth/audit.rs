@@ -6,7 +6,7 @@ use std::path::Path;
 
 use drover_aws::client::Client as AwsClient;
 use drover_etcdtypes::pb;
-use drover_testkit::cluster::{ClusterBuilder, build_with_version};
+use drover_testkit::cluster::ClusterBuilder;
 use drover_tls::Dialer;
 use serde_json::{Value, json};
 
@@ -318,20 +318,6 @@ async fn deletions_make_no_space_for_failed_http_calls() {
     let failures =
         root.audit_events(1000).await.unwrap().iter().filter(|event| event.action == "freeze-failed").count();
     assert!((1..=20).contains(&failures), "{failures}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn below_cluster_version_0_6_a_deletion_reaches_only_the_file() {
-    let cluster = with_all_ports(logging_to(Path::new("-"))).prepare().unwrap();
-    let node = cluster.node(NodeId(1));
-    node.set_binary(Some(build_with_version("0.5", cluster.dir()).unwrap()));
-    cluster.start_all(TIMEOUT).await.unwrap();
-    wait_all_serving(&cluster).await;
-    assert_eq!(text(&mut dial(&cluster.dialer(), &node.redis_address()).await, "FLUSHDB").await, "OK");
-    wait_line(node.log_path(), json!({"action": "flush", "actor": "unnamed", "seq": null, "count": 1})).await;
-    let events = cluster.client().await.unwrap().audit_events(1000).await.unwrap();
-    assert!(events.iter().all(|event| event.action != "flush"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,8 +2,7 @@
 
 use std::time::Instant;
 
-use drover_client::{CompatAction, GroupId, RetryPolicy};
-use drover_testkit::cluster::build_with_version;
+use drover_client::{GroupId, RetryPolicy};
 use serde_json::json;
 
 use super::*;
@@ -137,19 +136,4 @@ async fn a_cut_off_leader_of_the_catalog_fails_closed_and_then_learns_the_revoca
     assert_eq!(outcome(as_user(&cluster, 1, "root").await.routes().await), "OK");
     cluster.heal();
     until_get_is(&ada, "UNAUTHENTICATED", TIMEOUT).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn a_cluster_frozen_at_0_2_serves_root_and_has_no_users() {
-    let cluster = Cluster::builder().with_tls().nodes(1).data_groups(1).prepare().unwrap();
-    cluster.node(NodeId(1)).set_binary(Some(build_with_version("0.2", cluster.dir()).unwrap()));
-    cluster.start_all(TIMEOUT).await.unwrap();
-    let root = as_user(&cluster, 1, "root").await;
-    cluster_version(&root, "0.2").await;
-    root.compat(CompatAction::Freeze, "").await.unwrap();
-    root.put("k", "v").await.unwrap();
-    assert!(root.create_user("ada", &[]).await.unwrap_err().message.contains("requires version 0.3"));
-    assert!(root.export_access().await.unwrap().is_empty());
-    assert_eq!(outcome(connect(&cluster, 1, cluster.certs().builder(Some("ada"))).await), "UNAUTHENTICATED");
 }

@@ -1,14 +1,12 @@
 //! What an operator does with the commands.
 
 use drover_backup::{Cluster as _, Connection};
-use drover_client::{CompatAction, Descent, Grant, NodeId, Reason};
-use drover_testkit::cluster::build_with_version;
+use drover_client::{Descent, Grant, Reason};
 use drover_testkit::terminal::Terminal;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::*;
-use crate::upgrade::{cluster_version, replace};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mistaken_range_delete_is_undone_by_a_restore_to_just_before_it() {
@@ -142,7 +140,7 @@ async fn a_late_batch_conflicts_with_a_key_that_was_written_and_deleted() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn bad_arguments_and_a_frozen_cluster_are_refused() {
+async fn bad_arguments_are_refused() {
     let source = Site::start(one_node()).await;
     source.client.put_ttl("k", "v", HOUR).await.unwrap();
     source.json("backup create REPO").await;
@@ -163,16 +161,4 @@ async fn bad_arguments_and_a_frozen_cluster_are_refused() {
     ] {
         source.expect(line, code, part).await;
     }
-
-    let cluster = one_node().prepare().unwrap();
-    cluster.node(NodeId(1)).set_binary(Some(build_with_version("0.2", cluster.dir()).unwrap()));
-    cluster.start_all(TIMEOUT).await.unwrap();
-    let frozen = Site { repository: source.repository.clone(), ..Site::of(cluster).await };
-    cluster_version(&frozen.client, "0.2").await;
-    frozen.client.compat(CompatAction::Freeze, "test").await.unwrap();
-    replace(&frozen.cluster, NodeId(1), &None).await;
-    let listed = source.json("backup list REPO").await;
-    frozen.expect("backup create REPO", 4, "version 0.3").await;
-    frozen.expect("restore REPO", 4, "version 0.3").await;
-    assert_eq!((frozen.rows(None).await, source.json("backup list REPO").await), (vec![], listed));
 }

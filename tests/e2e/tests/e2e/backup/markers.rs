@@ -1,13 +1,10 @@
 //! Who sees the markers of a revert, and which release can continue whose revert.
 
 use drover_client::ChangesQuery;
-use drover_testkit::cluster::build_with_version;
-use drover_types::NodeId;
 use drover_types::revert_marker::{Form, RevertMarker};
 
 use super::*;
 use crate::compat::released_binary;
-use crate::upgrade::{OWN_VERSION, cluster_version, replace};
 
 /// Three keys that were overwritten, and the id of their revert.
 struct Mistake<'a> {
@@ -105,29 +102,4 @@ async fn each_release_resumes_and_undoes_a_revert_that_the_other_began() {
         run(!released_begins, "undo", "").await;
         assert_eq!(mistake.values().await, ["bad"; 3]);
     }
-}
-
-/// Release 0.5 can undo only a revert whose markers are all listed.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn a_revert_that_began_below_cluster_version_0_6_lists_all_its_markers() {
-    let cluster = one_node().prepare().unwrap();
-    cluster.node(NodeId(1)).set_binary(Some(build_with_version("0.5", cluster.dir()).unwrap()));
-    cluster.start_all(TIMEOUT).await.unwrap();
-    let site = Site::of(cluster).await;
-    cluster_version(&site.client, "0.5").await;
-    site.run(&["compat freeze"]).await;
-    let mistake = Mistake::make(&site, "k").await;
-    mistake.run("resume", "1").await;
-    replace(&site.cluster, NodeId(1), &None).await;
-    mistake.run("resume", "2").await;
-    site.run(&["compat unfreeze"]).await;
-    cluster_version(&site.client, OWN_VERSION).await;
-    mistake.run("resume", "").await;
-    assert_eq!(mistake.values().await, ["old"; 3]);
-    let changes = mistake.changes().await;
-    let marked = changes.iter().filter_map(|key| RevertMarker::parse(key)).map(|marker| marker.start);
-    assert_eq!(Vec::from_iter(marked), [b"k1", b"k2", b"k3"]);
-    mistake.run_released("undo", "").await;
-    assert_eq!(mistake.values().await, ["bad"; 3]);
 }

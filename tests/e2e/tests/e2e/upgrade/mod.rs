@@ -97,7 +97,7 @@ async fn the_last_release_upgrades_under_load_and_rolls_back_while_frozen() {
     upgrade_and_roll_back((Some(released_binary()), LAST_RELEASE), (None, OWN_VERSION)).await;
 }
 
-/// Uses what requires a cluster version from 0.3 to 0.7, which a frozen cluster must still offer.
+/// Uses the features of the last release, which a frozen cluster must still offer.
 async fn use_released_features(cluster: &Cluster, name: &str) {
     for line in [
         "put NAME/count 1 --ttl 1h",

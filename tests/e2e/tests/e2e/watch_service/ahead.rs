@@ -1,11 +1,7 @@
 //! A remote leader sends events with its hints.
 
-use drover_client::CompatAction;
-use drover_testkit::cluster::build_with_version;
-
 use super::*;
 use crate::compat::{LAST_RELEASE, released_binary};
-use crate::upgrade::replace;
 
 async fn put_until_read_ahead(cluster: &Cluster, client: &Client, watch: &mut One) {
     // Some events coincide with a refresh, which does call the leader.
@@ -64,44 +60,4 @@ async fn each_release_reads_ahead_for_a_watch_on_the_other() {
         let mut history = One::open(connect(&cluster, NodeId(2)), replay).await.unwrap();
         assert_eq!(watch.until(end).await.unwrap(), history.until(end).await.unwrap());
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn watches_get_hints_below_cluster_version_0_6_and_read_ahead_once_the_upgrade_ends() {
-    let (cluster, old, group) = (builder(3).prepare().unwrap(), NodeId(2), GroupId(2));
-    cluster.node(old).set_binary(Some(build_with_version("0.5", cluster.dir()).unwrap()));
-    cluster.start_all(TIMEOUT).await.unwrap();
-    let client = cluster.client_of(FIRST).await.unwrap().with_deadline(TIMEOUT);
-    cluster_version(&client, "0.5").await;
-    client.compat(CompatAction::Freeze, "test").await.unwrap();
-    let create = v1::WatchCreate { previous: true, ..prefix("a") };
-    let open = async |node, after_ts| {
-        One::open(connect(&cluster, node), v1::WatchCreate { after_ts, ..create.clone() }).await.unwrap()
-    };
-    let mut watches = [open(FIRST, 0).await, open(old, 0).await];
-    let (after_ts, mut events) = (watches[0].resolved_ts, 0_usize);
-    for leader in cluster.node_ids() {
-        cluster.lead(group, leader, TIMEOUT).await.unwrap();
-        for watch in &mut watches {
-            // A hint resolves the watch exactly to its commit. A refresh goes beyond it.
-            let is_hinted = async || {
-                let at = commit(&client, &["a0", "a1", "z"], &events.to_string()).await;
-                events += 2;
-                assert_eq!(watch.until(at).await.unwrap().len(), events);
-                (watch.resolved_ts == at.raw()).then_some(()).ok_or("a refresh found the events")
-            };
-            wait_until("a hint", TIMEOUT, is_hinted).await.unwrap();
-        }
-    }
-
-    let [mut watch, earlier] = watches;
-    replace(&cluster, old, &None).await;
-    client.compat(CompatAction::Unfreeze, "test").await.unwrap();
-    cluster_version(&client, OWN_VERSION).await;
-    cluster.lead(group, old, TIMEOUT).await.unwrap();
-    put_until_read_ahead(&cluster, &client, &mut watch).await;
-    let end = client.put("a", "end").await.unwrap();
-    assert_eq!(watch.until(end).await.unwrap(), open(old, after_ts).await.until(end).await.unwrap());
-    assert!(watch.events.starts_with(&earlier.events));
 }

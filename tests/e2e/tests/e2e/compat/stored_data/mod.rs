@@ -5,6 +5,7 @@
 
 mod keyspaces;
 mod nodes;
+mod old_version;
 mod ports;
 mod transactions;
 

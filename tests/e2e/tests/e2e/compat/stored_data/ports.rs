@@ -2,18 +2,16 @@
 //!
 //! Each release's `record.sh` wrote them, with the output of the functions in its `clients.sh`. The tests run those functions again.
 
-use drover_client::Interval;
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, build_with_version};
-use drover_testkit::wait::wait_until;
+use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
 use tokio::process::Command;
 
 use super::{finish_move, resume_at, start_at, unpack};
 use crate::cli::Cli;
 use crate::compat::{port_variables, recorded};
 use crate::port::{wait_all_serving, with_all_ports, with_ports_of_0_4};
+use crate::redis;
 use crate::upgrade::{OWN_VERSION, cluster_version, replace};
-use crate::{redis, s3};
 
 const CLIENTS_OF_0_4: &[&str] = &["read_rows", "use_rows"];
 const CLIENTS_OF_0_5: &[&str] = &["read_rows", "read_additions", "use_rows", "use_additions", "use_credentials"];
@@ -51,17 +49,6 @@ impl Site {
     async fn start(&self, archive: &str) {
         start_at(&self.cluster, unpack(&recorded(self.release, archive), &self.cluster)).await;
         wait_all_serving(&self.cluster).await;
-    }
-
-    /// Starts this build at the release's cluster version.
-    async fn start_frozen(&self) {
-        let (cluster, node) = (&self.cluster, &self.cluster.nodes()[0]);
-        // Otherwise the cluster version could rise before the freeze.
-        node.set_binary(Some(build_with_version(self.release, cluster.dir()).unwrap()));
-        self.start("cluster.tar.gz").await;
-        self.run("compat freeze").await;
-        replace(cluster, node.id(), &None).await;
-        wait_all_serving(cluster).await;
     }
 
     async fn stdout(&self, mut command: Command) -> String {
@@ -125,38 +112,6 @@ async fn the_encrypted_backup_of_release_0_4_restores_every_port() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn the_data_directory_of_release_0_4_takes_no_format_of_0_5_while_frozen() {
-    let site = Site::new("0.4", with_ports_of_0_4(Cluster::builder()));
-    let (cluster, node) = (&site.cluster, &site.cluster.nodes()[0]);
-    site.start_frozen().await;
-    site.assert_same_answers(CLIENTS_OF_0_4).await;
-
-    let native = cluster.client().await.unwrap().with_deadline(TIMEOUT);
-    let set_quota = async || native.set_keyspace_quota("redis", Some(1 << 30), "test").await;
-    for refusal in [native.create_access_key("app", None).await.unwrap_err(), set_quota().await.unwrap_err()] {
-        assert!(refusal.message.contains("0.5"), "{refusal}");
-    }
-    let client = &mut redis::dial(&cluster.dialer(), &node.redis_address()).await;
-    let commands = format!("SADD set300 {}; SETBIT bits 100000000 1; XGROUP CREATE stream g 0", "m".repeat(5_000));
-    for command in commands.split(';') {
-        let reply = redis::text(client, command).await;
-        assert!(reply.starts_with("ERR"), "{command:.30}: {reply}");
-    }
-
-    site.run("compat unfreeze").await;
-    cluster_version(&native, OWN_VERSION).await;
-    set_quota().await.unwrap();
-    // A port remembers the former version for a moment.
-    let has_groups = async || {
-        let reply = redis::text(client, "XGROUP CREATE stream first 0").await;
-        (reply == "OK").then_some(()).ok_or(reply)
-    };
-    wait_until("the port to learn the version", TIMEOUT, has_groups).await.unwrap();
-    assert_eq!(redis::pipeline(client, &commands).await, "1; 0; OK");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn the_data_directory_of_release_0_5_opens_whole_and_its_revert_can_be_undone() {
     let site = Site::new("0.5", with_all_ports(Cluster::builder()).with_tls());
     site.start("cluster.tar.gz").await;
@@ -168,57 +123,11 @@ async fn the_data_directory_of_release_0_5_opens_whole_and_its_revert_can_be_und
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn the_data_directory_of_release_0_5_gives_the_same_answers_at_this_cluster_version() {
-    let site = Site::new("0.5", with_all_ports(Cluster::builder()).with_tls());
-    site.start("cluster.tar.gz").await;
-    site.assert_same_answers(&["read_interrupted_transactions"]).await;
-    cluster_version(&site.cluster.client().await.unwrap(), OWN_VERSION).await;
-    site.assert_same_answers(&[CLIENTS_OF_0_5, &["read_kept_history", "use_quotas", "use_revert"]].concat()).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
 async fn the_encrypted_backup_of_release_0_5_restores_every_port_and_the_access_keys() {
     let site = Site::new("0.5", with_all_ports(Cluster::builder()).with_tls());
     site.start("backups.tar.gz").await;
     site.restore("--with-tokens").await;
     site.assert_same_answers(CLIENTS_OF_0_5).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn the_data_directory_of_release_0_5_takes_no_format_of_0_6_while_frozen() {
-    let site = Site::new("0.5", with_all_ports(Cluster::builder()).with_tls().set("redis.redeliver", "jobs"));
-    let (cluster, node) = (&site.cluster, &site.cluster.nodes()[0]);
-    site.start_frozen().await;
-    site.assert_same_answers(&[CLIENTS_OF_0_5, &["use_revert"]].concat()).await;
-
-    let native = cluster.client().await.unwrap().with_deadline(TIMEOUT);
-    let objects = s3::Client::new(cluster.dialer(), &node.s3_address());
-    let tags = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
-    let refusal = objects.send("PUT", "/shop?tagging", &[], tags).await;
-    assert!(refusal.text().contains("drover compat unfreeze"), "{refusal:?}");
-    let client = &mut redis::dial(&cluster.dialer(), &node.redis_address()).await;
-    let notify = "CONFIG SET notify-keyspace-events Ex";
-    assert!(redis::text(client, notify).await.contains("need cluster version 0.6"));
-    // The pop is not confirmed, so it would leave a record.
-    assert_eq!(redis::pipeline(client, "RPUSH jobs a; LPOP jobs").await, "1; a");
-    let rows = native.keyspace("redis").await.unwrap();
-    assert_eq!(rows.count(Interval::prefix(redis::head_key("jobs")), None).await.unwrap(), 0);
-
-    site.run("compat unfreeze").await;
-    cluster_version(&native, OWN_VERSION).await;
-    // A port remembers the former version for a moment.
-    let notifies = async || {
-        let reply = redis::text(client, notify).await;
-        (reply == "OK").then_some(()).ok_or(reply)
-    };
-    wait_until("the port to learn the version", TIMEOUT, notifies).await.unwrap();
-    let is_tagged = async || match objects.send("PUT", "/shop?tagging", &[], tags).await {
-        reply if reply.status < 300 => Ok(()),
-        reply => Err(reply.text().to_owned()),
-    };
-    wait_until("the bucket to take tags", TIMEOUT, is_tagged).await.unwrap();
 }
 
 fn site_of_0_6() -> Site {
@@ -229,18 +138,9 @@ fn site_of_0_6() -> Site {
 async fn the_data_directory_of_release_0_6_opens_whole_and_its_popped_jobs_return() {
     let site = site_of_0_6();
     site.start("cluster.tar.gz").await;
-    site.assert_same_answers(&[&["read_audit_log", "use_revert", "use_spans", "use_timers"], CLIENTS_OF_0_6].concat())
-        .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn the_data_directory_of_release_0_6_gives_the_same_answers_at_this_cluster_version() {
-    let site = site_of_0_6();
-    site.start("cluster.tar.gz").await;
-    cluster_version(&site.cluster.client().await.unwrap(), OWN_VERSION).await;
     site.assert_same_answers(
-        &[&["use_timers", "read_rows", "read_additions", "use_revert", "use_spans"], CLIENTS_OF_0_6].concat(),
+        &[&["read_audit_log", "use_timers", "read_rows", "read_additions", "use_revert", "use_spans"], CLIENTS_OF_0_6]
+            .concat(),
     )
     .await;
 }

@@ -33,7 +33,7 @@ struct Expected {
 }
 
 /// Two data groups, which split the keys at `n`. Locks do not expire during the test.
-fn builder() -> ClusterBuilder {
+pub(super) fn builder() -> ClusterBuilder {
     let builder = Cluster::builder().data_groups(2).set("cluster.id", ClusterId([2; 16]).to_string());
     builder.set("txn.lock_ttl_ms", 600_000).set("migration.chunk_bytes", 16 << 10)
 }
