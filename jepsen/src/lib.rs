@@ -28,6 +28,7 @@ pub mod cluster;
 pub mod disk;
 pub mod edn;
 pub mod matrix;
+mod named;
 pub mod nemesis;
 pub mod net;
 pub mod ownership;

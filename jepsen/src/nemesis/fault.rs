@@ -3,133 +3,116 @@
 use anyhow::{Result, bail};
 use serde::{Deserialize, Serialize};
 
+use crate::named::named;
 use crate::workload::Kind;
 
-/// Defines [`Fault`] from a list of documented variants and names.
-macro_rules! faults {
-    ($($(#[doc = $doc:literal])+ $fault:ident: $name:literal;)+) => {
-        /// A fault that a nemesis injects. Those that use crash points need a debug build with the feature
-        /// `drover-guards/fault-injection`.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-        pub enum Fault {
-            $($(#[doc = $doc])+ #[serde(rename = $name)] $fault,)+
-        }
-
-        impl Fault {
-            /// All faults.
-            pub const ALL: &[Fault] = &[$(Fault::$fault),+];
-
-            /// Returns the command-line name.
-            pub fn name(self) -> &'static str {
-                match self {
-                    $(Fault::$fault => $name,)+
-                }
-            }
-        }
-    };
-}
-
-faults! {
-    /// Sends SIGKILL, then restarts the node.
-    Kill: "kill";
-    /// Sends SIGSTOP, then SIGCONT.
-    Pause: "pause";
-    /// Pauses nodes together with all their clocks, as a hypervisor does.
-    PauseClocks: "pause-clocks";
-    /// Any of the partitions below.
-    Partition: "partition";
-    /// Isolates one node.
-    PartitionOne: "partition-one";
-    /// Splits the nodes into two halves.
-    PartitionHalves: "partition-halves";
-    /// Lets each node reach a different majority.
-    PartitionRing: "partition-ring";
-    /// Splits the nodes into two halves joined by one node.
-    PartitionBridge: "partition-bridge";
-    /// Drops either the inbound or the outbound traffic of one node.
-    PartitionOneway: "partition-oneway";
-    /// Isolates a group's leader.
-    PartitionLeader: "partition-leader";
-    /// Cuts the link between the source and target leaders of a move.
-    PartitionMigration: "partition-migration";
-    /// Cuts the link between two leaders. All other nodes reach both, so neither is replaced.
-    PartitionLink: "partition-link";
-    /// Cuts a node off from the default group's replicas.
-    PartitionDefault: "partition-default";
-    /// Drops packets.
-    Loss: "loss";
-    /// Resets connections.
-    Reset: "reset";
-    /// Delays and reorders packets.
-    Delay: "delay";
-    /// Adds a constant delay to a leader's traffic in both directions.
-    Lag: "lag";
-    /// Transfers leadership.
-    Leader: "leader";
-    /// Runs the cluster with TLS, and rotates the CA and all certificates.
-    Certificates: "certificates";
-    /// Moves a range.
-    Move: "move";
-    /// Abandons a move and starts it again.
-    Abandon: "abandon";
-    /// Pauses and resumes a move.
-    JobPause: "job-pause";
-    /// Withholds route updates from a node while ranges move. Uses crash points.
-    StaleRoutes: "stale-routes";
-    /// Splits a route at a hot key.
-    Split: "split";
-    /// Merges two adjacent routes.
-    Merge: "merge";
-    /// Adopts the workloads' prefix into a keyspace, which half of the clients use. Uses crash points.
-    Adopt: "adopt";
-    /// Offsets, strobes or speeds up wall clocks.
-    Clock: "clock";
-    /// Adds and removes replicas.
-    Membership: "membership";
-    /// Makes the planner repair, rebalance, split and merge continually.
-    Planner: "planner";
-    /// Keeps a node down until the log is purged and it needs a snapshot.
-    Snapshot: "snapshot";
-    /// Crashes a node at a transaction step. Uses crash points.
-    CrashTxn: "crash-txn";
-    /// Crashes a node at a move step. Uses crash points.
-    CrashMove: "crash-move";
-    /// Stalls requests between two steps. Uses crash points.
-    LateRequest: "late-request";
-    /// Stalls transactions and their lock heartbeats. Uses crash points.
-    LateTxn: "late-txn";
-    /// Stalls a move's driver until another takes over. Uses crash points.
-    LateMove: "late-move";
-    /// Runs scripted scenarios that have one correct result. Uses crash points.
-    Probe: "probe";
-    /// Cuts power to nodes and their disks, which loses unsynced data.
-    Power: "power";
-    /// Fills a disk.
-    DiskFull: "disk-full";
-    /// Delays writes, syncs or all file I/O.
-    SlowDisk: "slow-disk";
-    /// Fails a preallocation, or a write halfway. After a failed write, the node or replica must stop.
-    WriteError: "write-error";
-    /// Fails a sync, then cuts power after the node stops, which loses unsynced data.
-    SyncError: "sync-error";
-    /// Fails a read. The request fails, or the node or replica stops.
-    ReadError: "read-error";
-    /// Drifts monotonic clocks within the bound that leases tolerate.
-    LeaseClock: "lease-clock";
-    /// Drifts and advances monotonic clocks beyond that bound, where no guarantee applies.
-    LeaseClockBeyond: "lease-clock-beyond";
-    /// Wipes a node's disk and replaces the node.
-    Replace: "replace";
-    /// Corrupts or truncates a stopped node's file, and replaces the node after it detects that.
-    Damage: "damage";
-    /// Flips bits, truncates and deletes files, and restores old images. The cluster must heal by itself.
-    BadDisk: "bad-disk";
-    /// Gives all links, or the leader's, a round trip of 200 ms. Checks liveness.
-    SlowLinks: "slow-links";
-    /// Cuts some of the leader's links, and leaves a connected majority. Checks liveness.
-    PartialPartition: "partial-partition";
-    /// Hangs the leader's syncs. Checks liveness.
-    StalledDisk: "stalled-disk";
+named! {
+    /// A fault that a nemesis injects. Those that use crash points need a debug build with the feature
+    /// `drover-guards/fault-injection`.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum Fault {
+        /// Sends SIGKILL, then restarts the node.
+        Kill: "kill";
+        /// Sends SIGSTOP, then SIGCONT.
+        Pause: "pause";
+        /// Pauses nodes together with all their clocks, as a hypervisor does.
+        PauseClocks: "pause-clocks";
+        /// Any of the partitions below.
+        Partition: "partition";
+        /// Isolates one node.
+        PartitionOne: "partition-one";
+        /// Splits the nodes into two halves.
+        PartitionHalves: "partition-halves";
+        /// Lets each node reach a different majority.
+        PartitionRing: "partition-ring";
+        /// Splits the nodes into two halves joined by one node.
+        PartitionBridge: "partition-bridge";
+        /// Drops either the inbound or the outbound traffic of one node.
+        PartitionOneway: "partition-oneway";
+        /// Isolates a group's leader.
+        PartitionLeader: "partition-leader";
+        /// Cuts the link between the source and target leaders of a move.
+        PartitionMigration: "partition-migration";
+        /// Cuts the link between two leaders. All other nodes reach both, so neither is replaced.
+        PartitionLink: "partition-link";
+        /// Cuts a node off from the default group's replicas.
+        PartitionDefault: "partition-default";
+        /// Drops packets.
+        Loss: "loss";
+        /// Resets connections.
+        Reset: "reset";
+        /// Delays and reorders packets.
+        Delay: "delay";
+        /// Adds a constant delay to a leader's traffic in both directions.
+        Lag: "lag";
+        /// Transfers leadership.
+        Leader: "leader";
+        /// Runs the cluster with TLS, and rotates the CA and all certificates.
+        Certificates: "certificates";
+        /// Moves a range.
+        Move: "move";
+        /// Abandons a move and starts it again.
+        Abandon: "abandon";
+        /// Pauses and resumes a move.
+        JobPause: "job-pause";
+        /// Withholds route updates from a node while ranges move. Uses crash points.
+        StaleRoutes: "stale-routes";
+        /// Splits a route at a hot key.
+        Split: "split";
+        /// Merges two adjacent routes.
+        Merge: "merge";
+        /// Adopts the workloads' prefix into a keyspace, which half of the clients use. Uses crash points.
+        Adopt: "adopt";
+        /// Offsets, strobes or speeds up wall clocks.
+        Clock: "clock";
+        /// Adds and removes replicas.
+        Membership: "membership";
+        /// Makes the planner repair, rebalance, split and merge continually.
+        Planner: "planner";
+        /// Keeps a node down until the log is purged and it needs a snapshot.
+        Snapshot: "snapshot";
+        /// Crashes a node at a transaction step. Uses crash points.
+        CrashTxn: "crash-txn";
+        /// Crashes a node at a move step. Uses crash points.
+        CrashMove: "crash-move";
+        /// Stalls requests between two steps. Uses crash points.
+        LateRequest: "late-request";
+        /// Stalls transactions and their lock heartbeats. Uses crash points.
+        LateTxn: "late-txn";
+        /// Stalls a move's driver until another takes over. Uses crash points.
+        LateMove: "late-move";
+        /// Runs scripted scenarios that have one correct result. Uses crash points.
+        Probe: "probe";
+        /// Cuts power to nodes and their disks, which loses unsynced data.
+        Power: "power";
+        /// Fills a disk.
+        DiskFull: "disk-full";
+        /// Delays writes, syncs or all file I/O.
+        SlowDisk: "slow-disk";
+        /// Fails a preallocation, or a write halfway. After a failed write, the node or replica must stop.
+        WriteError: "write-error";
+        /// Fails a sync, then cuts power after the node stops, which loses unsynced data.
+        SyncError: "sync-error";
+        /// Fails a read. The request fails, or the node or replica stops.
+        ReadError: "read-error";
+        /// Drifts monotonic clocks within the bound that leases tolerate.
+        LeaseClock: "lease-clock";
+        /// Drifts and advances monotonic clocks beyond that bound, where no guarantee applies.
+        LeaseClockBeyond: "lease-clock-beyond";
+        /// Wipes a node's disk and replaces the node.
+        Replace: "replace";
+        /// Corrupts or truncates a stopped node's file, and replaces the node after it detects that.
+        Damage: "damage";
+        /// Flips bits, truncates and deletes files, and restores old images. The cluster must heal by itself.
+        BadDisk: "bad-disk";
+        /// Gives all links, or the leader's, a round trip of 200 ms. Checks liveness.
+        SlowLinks: "slow-links";
+        /// Cuts some of the leader's links, and leaves a connected majority. Checks liveness.
+        PartialPartition: "partial-partition";
+        /// Hangs the leader's syncs. Checks liveness.
+        StalledDisk: "stalled-disk";
+    }
 }
 
 impl Fault {
@@ -140,8 +123,8 @@ impl Fault {
     pub fn parse_all(text: &str) -> Result<Vec<Fault>> {
         let mut faults = Vec::new();
         for name in text.split(',').map(str::trim).filter(|name| !name.is_empty() && *name != "none") {
-            match Fault::ALL.iter().find(|fault| fault.name() == name) {
-                Some(fault) => faults.push(*fault),
+            match Fault::by_name(name) {
+                Some(fault) => faults.push(fault),
                 None => {
                     let known: Vec<&str> = Fault::ALL.iter().map(|fault| fault.name()).collect();
                     bail!("unknown nemesis {name}; valid names: none, {}", known.join(", "))

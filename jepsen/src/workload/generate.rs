@@ -406,7 +406,7 @@ mod tests {
 
     #[test]
     fn operations_depend_on_the_seed_and_client() {
-        for kind in Kind::ALL {
+        for &kind in Kind::ALL {
             assert_eq!(draw(kind, 7, 1, 200), draw(kind, 7, 1, 200), "{}", kind.name());
             assert_ne!(draw(kind, 7, 1, 200), draw(kind, 8, 1, 200), "{}", kind.name());
             assert_ne!(draw(kind, 7, 1, 200), draw(kind, 7, 2, 200), "{}", kind.name());

@@ -29,6 +29,8 @@ pub use aws::AwsClient;
 pub(crate) use clear::CLEARED;
 pub use clients::Clients;
 use drover_client::Client;
+
+use crate::named::named;
 pub use etcd::{ETCD_KEYSPACE, EtcdClient};
 pub use generate::{Generator, Request};
 pub use lifecycle::{final_reads, set_up};
@@ -40,90 +42,64 @@ pub use s3::S3Client;
 pub(crate) use s3::{BUCKET, CHUNKS};
 pub use watch::Watchers;
 
-/// A workload.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
-    /// Transactions that append to lists and read them.
-    Append,
-    /// Transactions that write and read registers.
-    Wr,
-    /// Reads, writes, deletes and compare-and-sets of single keys, by value and by version.
-    Register,
-    /// Transfers; all accounts are read by a multi-get and by a scan.
-    Bank,
-    /// Keys that are put once; a scan reads all of them.
-    Set,
-    /// Counter increments, each sent through several nodes with one idempotency key.
-    Counter,
-    /// Writes and snapshots whose timestamps are compared with real time.
-    Monotonic,
-    /// Mostly deletes and overwrites; old versions are collected after three seconds.
-    Delete,
-    /// Two writes that all readers must see in the same order.
-    LongFork,
-    /// Transactions that insert a row only if two ranges are empty.
-    Predicate,
-    /// Registers accessed through nodes without a catalog replica, whose routes may be stale.
-    Stale,
-    /// Puts with a TTL, deletes, and reads at current, past and future timestamps.
-    Expiry,
-    /// Puts that the client abandons and then settles.
-    Settle,
-    /// Keys that are put once, and range deletes over some of them.
-    Clear,
-    /// Put-if-absent on private keys, without client retries.
-    Once,
-    /// etcd leases that are granted, given keys, renewed, and revoked or left to expire.
-    Lease,
-    /// Pushes to Redis lists, and pops from their other end, with and without blocking.
-    Queue,
-    /// Writes to a DynamoDB table, and snapshots of it with its indexes.
-    Index,
-    /// Sends, receives and deletes on an SQS FIFO queue.
-    Fifo,
-    /// Adds to Redis streams, whose consumer groups read, claim and acknowledge the entries.
-    Stream,
-    /// Reads of S3 objects, and puts and deletes with `If-Match` on what was read.
-    Swap,
-    /// Racing puts of a new S3 object with `If-None-Match: *`, and reads of it.
-    Create,
-    /// Puts and reads of an S3 object of several chunks.
-    Overwrite,
-    /// Registers in 96 more groups, which are idle nearly all the time.
-    Sparse,
-    /// Reads and writes of more Redis keys than an ordinary transaction may write.
-    Large,
+named! {
+    /// A workload.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum Kind {
+        /// Transactions that append to lists and read them.
+        Append: "append";
+        /// Transactions that write and read registers.
+        Wr: "wr";
+        /// Reads, writes, deletes and compare-and-sets of single keys, by value and by version.
+        Register: "register";
+        /// Transfers; all accounts are read by a multi-get and by a scan.
+        Bank: "bank";
+        /// Keys that are put once; a scan reads all of them.
+        Set: "set";
+        /// Counter increments, each sent through several nodes with one idempotency key.
+        Counter: "counter";
+        /// Writes and snapshots whose timestamps are compared with real time.
+        Monotonic: "monotonic";
+        /// Mostly deletes and overwrites; old versions are collected after three seconds.
+        Delete: "delete";
+        /// Two writes that all readers must see in the same order.
+        LongFork: "long-fork";
+        /// Transactions that insert a row only if two ranges are empty.
+        Predicate: "predicate";
+        /// Registers accessed through nodes without a catalog replica, whose routes may be stale.
+        Stale: "stale";
+        /// Puts with a TTL, deletes, and reads at current, past and future timestamps.
+        Expiry: "expiry";
+        /// Puts that the client abandons and then settles.
+        Settle: "settle";
+        /// Keys that are put once, and range deletes over some of them.
+        Clear: "clear";
+        /// Put-if-absent on private keys, without client retries.
+        Once: "once";
+        /// etcd leases that are granted, given keys, renewed, and revoked or left to expire.
+        Lease: "lease";
+        /// Pushes to Redis lists, and pops from their other end, with and without blocking.
+        Queue: "queue";
+        /// Writes to a DynamoDB table, and snapshots of it with its indexes.
+        Index: "index";
+        /// Sends, receives and deletes on an SQS FIFO queue.
+        Fifo: "fifo";
+        /// Adds to Redis streams, whose consumer groups read, claim and acknowledge the entries.
+        Stream: "stream";
+        /// Reads of S3 objects, and puts and deletes with `If-Match` on what was read.
+        Swap: "swap";
+        /// Racing puts of a new S3 object with `If-None-Match: *`, and reads of it.
+        Create: "create";
+        /// Puts and reads of an S3 object of several chunks.
+        Overwrite: "overwrite";
+        /// Registers in 96 more groups, which are idle nearly all the time.
+        Sparse: "sparse";
+        /// Reads and writes of more Redis keys than an ordinary transaction may write.
+        Large: "large";
+    }
 }
 
 impl Kind {
-    /// All workloads.
-    pub const ALL: [Kind; 25] = [
-        Kind::Append,
-        Kind::Wr,
-        Kind::Register,
-        Kind::Bank,
-        Kind::Set,
-        Kind::Counter,
-        Kind::Monotonic,
-        Kind::Delete,
-        Kind::LongFork,
-        Kind::Predicate,
-        Kind::Stale,
-        Kind::Expiry,
-        Kind::Settle,
-        Kind::Clear,
-        Kind::Once,
-        Kind::Lease,
-        Kind::Queue,
-        Kind::Index,
-        Kind::Fifo,
-        Kind::Stream,
-        Kind::Swap,
-        Kind::Create,
-        Kind::Overwrite,
-        Kind::Sparse,
-        Kind::Large,
-    ];
     /// The workloads that run through the native client, on the usual groups.
     pub const NATIVE: &[Kind] = Kind::ALL.split_at(Kind::ALL.len() - 10).0;
     /// The workloads that run through the etcd port.
@@ -135,42 +111,6 @@ impl Kind {
     pub const AWS: &[Kind] = &[Kind::Append, Kind::Index, Kind::Fifo];
     /// The workloads that run through the S3 port.
     pub const S3: &[Kind] = &[Kind::Swap, Kind::Create, Kind::Overwrite];
-
-    /// Returns the command-line name.
-    pub fn name(self) -> &'static str {
-        match self {
-            Kind::Append => "append",
-            Kind::Wr => "wr",
-            Kind::Register => "register",
-            Kind::Bank => "bank",
-            Kind::Set => "set",
-            Kind::Counter => "counter",
-            Kind::Monotonic => "monotonic",
-            Kind::Delete => "delete",
-            Kind::LongFork => "long-fork",
-            Kind::Predicate => "predicate",
-            Kind::Stale => "stale",
-            Kind::Expiry => "expiry",
-            Kind::Settle => "settle",
-            Kind::Clear => "clear",
-            Kind::Once => "once",
-            Kind::Lease => "lease",
-            Kind::Queue => "queue",
-            Kind::Index => "index",
-            Kind::Fifo => "fifo",
-            Kind::Stream => "stream",
-            Kind::Swap => "swap",
-            Kind::Create => "create",
-            Kind::Overwrite => "overwrite",
-            Kind::Sparse => "sparse",
-            Kind::Large => "large",
-        }
-    }
-
-    /// Looks up a workload by name.
-    pub fn by_name(name: &str) -> Option<Kind> {
-        Kind::ALL.into_iter().find(|kind| kind.name() == name)
-    }
 
     /// Whether its clients commit transactions.
     pub fn has_transactions(self) -> bool {
@@ -233,7 +173,7 @@ mod tests {
 
     #[test]
     fn names_round_trip_and_operations_per_key_are_bounded() {
-        for kind in Kind::ALL {
+        for &kind in Kind::ALL {
             assert_eq!(Kind::by_name(kind.name()), Some(kind));
             for clients in [1, 3, 10].into_iter().filter(|_| kind != Kind::Set) {
                 assert!(kind.operations_per_keys(clients).is_none_or(|each| each * clients <= 200));

@@ -15,6 +15,7 @@ mod moves;
 mod reads;
 mod replicas;
 mod requests;
+mod table;
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use drover_client::{End, Error, GroupId, Interval, JobId, MoveRequest, MoveWhat, NodeId, RouteId, Timestamp};
-use drover_guards::{CrashPoint, HOLD_MESSAGE, InjectedBug};
+use drover_guards::{CrashPoint, HOLD_MESSAGE};
 use drover_testkit::moves::route_of;
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -30,7 +31,7 @@ use rand::seq::IndexedRandom;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use self::disks::Swapped;
+pub use self::table::Probe;
 use super::act::{ACTOR, other_voters};
 use super::{Attempt, Nemesis, Outcome, Undo};
 use crate::cluster::{Cluster, DATA_GROUPS};
@@ -49,210 +50,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Key prefixes reserved for probes. Each starts in a different group.
 const PREFIXES: [&str; 3] = ["c~", "k~", "p~"];
 
-/// Defines [`Probe`] from a list of documented variants and names.
-macro_rules! probes {
-    ($($(#[doc = $doc:literal])+ $probe:ident: $name:literal;)+) => {
-        /// A scripted scenario with one correct result.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        pub enum Probe {
-            $($(#[doc = $doc])+ $probe,)+
-        }
-
-        impl Probe {
-            /// All probes.
-            pub const ALL: &[Probe] = &[$(Probe::$probe),+];
-
-            /// Returns the command-line name.
-            pub fn name(self) -> &'static str {
-                match self {
-                    $(Probe::$probe => $name,)+
-                }
-            }
-        }
-    };
-}
-
-probes! {
-    /// A transaction routed by a stale map must not commit after its read key was written on the new owner.
-    ReadElsewhere: "read-elsewhere";
-    /// Settling a put whose record has expired must not report "never", before or after a move.
-    Forgotten: "forgotten";
-    /// A late step of an abandoned move must have no effect.
-    LateStep: "late-step";
-    /// A move must not be abandoned after its cutover.
-    NoWayBack: "no-way-back";
-    /// A range delete must cover a route that its group owns in two pieces.
-    TwoPieces: "two-pieces";
-    /// An acknowledged put, resent through a node with a stale map, must return its original result.
-    SentAgain: "sent-again";
-    /// A copy must get past more dead versions than one chunk scans.
-    DeadRows: "dead-rows";
-    /// A multi-stream copy must have no gap when its first chunk is lost with the driver and later ones arrive.
-    LostChunk: "lost-chunk";
-    /// A move must copy a large backlog before fencing, even if it would fit in the write pause.
-    LeftBehind: "left-behind";
-    /// A move beyond the limit on running jobs must be rejected.
-    TooMany: "too-many";
-    /// A scan cursor with a future snapshot must be rejected.
-    Cursor: "cursor";
-    /// Resending an old, overwritten transaction must not apply it again.
-    LateCommit: "late-commit";
-    /// Two concurrent attempts of one transaction must leave all of its writes or none.
-    TwoAttempts: "two-attempts";
-    /// Resending an overwritten put with a valid idempotency key must not apply it again.
-    LatePut: "late-put";
-    /// An earlier attempt must not get a lock after its transaction was rolled back.
-    LateLock: "late-lock";
-    /// An expired lock that is renewed just before a rollback must survive.
-    KeptAlive: "kept-alive";
-    /// A transaction that reuses a committed one's ID, with one of its keys as primary, must be rejected.
-    Reused: "reused";
-    /// A transaction must release its locks when it waits for a fence.
-    LockAtFence: "lock-at-fence";
-    /// A transaction must keep its snapshot while it holds locks beyond the retention period.
-    LongLock: "long-lock";
-    /// A range must not cut over with a lock acquired between the drain and the seal.
-    LockAtSeal: "lock-at-seal";
-    /// A stalled put must not commit below the safe point.
-    UnderSafePoint: "under-safe-point";
-    /// A put that stalls while its range moves away and back must not change what was read meanwhile.
-    UnderOwner: "under-owner";
-    /// A new leader with longer retention must not serve an expired snapshot.
-    LongerRetention: "longer-retention";
-    /// A node that restarts with an older catalog must keep the replica that it just opened.
-    JustAdded: "just-added";
-    /// A node that restarts with an older catalog must not restore the replica that it just removed.
-    JustRemoved: "just-removed";
-    /// Binary keys must survive a restart.
-    OddKeys: "odd-keys";
-    /// A move must be rejected while a node lacks the capability.
-    Unable: "unable";
-    /// A node whose build is older than the log contents must not join.
-    OldBuild: "old-build";
-    /// A group with a dead replica must not remove one that it needs for a quorum.
-    LastMajority: "last-majority";
-    /// An isolated leader must not issue stale timestamps after its voters restart and forget their promises.
-    OldLeader: "old-leader";
-    /// A deposed leader must not extend its lease with delayed responses.
-    LateAnswers: "late-answers";
-    /// A deposed leader with a slow clock must not issue stale timestamps. Needs a long `raft.lease_margin_ms`.
-    DriftingClocks: "drifting-clocks";
-    /// A deposed leader must not trust its lease after a suspend stopped its monotonic clock.
-    Suspended: "suspended";
-    /// A leader must not issue timestamps above its committed ceiling, which its successor could issue again.
-    Ceiling: "ceiling";
-    /// A node must not start with a log that lost its durable tail.
-    CutLog: "cut-log";
-    /// A node must not start after losing its log and votes.
-    LostLog: "lost-log";
-    /// A node that lost the record of a voting replica must not recreate it empty.
-    LostReplica: "lost-replica";
-    /// A replica added on a stopped node must not become a voter.
-    EarlyVote: "early-vote";
-    /// A deposed leader whose lease is longer than its voters' promise must not issue stale timestamps.
-    ShortPromise: "short-promise";
-    /// A transaction must not commit after its read key was deleted and the tombstone collected.
-    OldSnapshot: "old-snapshot";
-    /// Garbage collection must not change a range during its copy.
-    Collected: "collected";
-    /// Deleted keys must stay deleted after garbage collection.
-    Buried: "buried";
-    /// A stalled write must not commit below a comparison that found its key absent.
-    FailedCompare: "failed-compare";
-    /// A write timestamped in an earlier term must not commit below a read that found its key absent.
-    LateWrite: "late-write";
-    /// A copy must include all versions of a key that spans chunks.
-    CutKey: "cut-key";
-    /// A move's source must not serve a read after the target has accepted writes.
-    OldOwner: "old-owner";
-    /// A put routed by a map from before its range moved away and back must not apply (Composed-1).
-    OldMap: "old-map";
-    /// A put whose response was lost must not fail definitely when its retry cannot be parked.
-    RejectedRetry: "rejected-retry";
-    /// A late request to lift a fence must not lift a newer fence.
-    LateLift: "late-lift";
-    /// A lagging replica must compute its digest at the requested entry.
-    LateDigest: "late-digest";
-    /// Writers that outrun a copy must be throttled.
-    Outrun: "outrun";
-    /// The job history must stay bounded.
-    LongHistory: "long-history";
-    /// A client whose gateway dies must not report an applied write as rejected.
-    LostAnswer: "lost-answer";
-    /// A client whose gateway restarts must not resend a write without an idempotency key.
-    LostUnnamed: "lost-unnamed";
-    /// A latest read that waited for a put must report its read timestamp.
-    Waited: "waited";
-    /// A read on a deposed leader must not skip a committed put whose outcome that leader does not know.
-    UnknownPut: "unknown-put";
-    /// A re-elected leader that missed the term in between must not issue its old timestamps.
-    LedAgain: "led-again";
-    /// A deposed leader that reaches the oracle must not reuse a proof for a later snapshot. Needs five nodes.
-    OldProof: "old-proof";
-    /// A stalled scan must not miss versions that were collected before its range moved away.
-    SlowScan: "slow-scan";
-    /// A stalled scan must not miss versions that were collected meanwhile.
-    Outlived: "outlived";
-    /// A put must be rejected after its idempotency key expires.
-    TooLate: "too-late";
-    /// A read must not find a range owned but empty on a replica that applies a whole move in one batch.
-    Emptied: "emptied";
-    /// The final delta must not come from a replica that knows only an older epoch's seal.
-    OldSeal: "old-seal";
-    /// One chunk must not scan an unbounded number of dead versions.
-    DeadVersions: "dead-versions";
-    /// A new leader with a stale topology must not add a removed replica back.
-    OldMembers: "old-members";
-    /// A deposed leader must not confirm the removal of a voter that it never knew. Needs five nodes.
-    Deposed: "deposed";
-    /// Truncated log entries must not reappear after a crash.
-    Truncated: "truncated";
-    /// A log must reopen after a crash while the commit index was ahead of its entries.
-    CommittedAhead: "committed-ahead";
-    /// A vote must not become durable before the entries queued ahead of it.
-    VotedAhead: "voted-ahead";
-    /// A restart must not replay a batch and apply a put that was rejected.
-    Replayed: "replayed";
-    /// Garbage collection must not use an unflushed safe point.
-    SweptUnflushed: "swept-unflushed";
-    /// Garbage collection must respect a move's pin before it is flushed.
-    SweptPinned: "swept-pinned";
-    /// A replica must not install a store other than the announced snapshot.
-    OtherSnapshot: "other-snapshot";
-    /// A replica must not install a snapshot older than its state.
-    OlderSnapshot: "older-snapshot";
-    /// Peers must reject connections from a wiped node.
-    Wiped: "wiped";
-    /// Injects [`InjectedBug::NoVersion`].
-    NoVersion: "no-version";
-    /// Injects [`InjectedBug::EarlierAttempt`].
-    EarlierAttempt: "earlier-attempt";
-    /// Injects [`InjectedBug::MapCut`].
-    MapCut: "map-cut";
-    /// Injects [`InjectedBug::ChangeCut`].
-    ChangeCut: "change-cut";
-    /// Injects [`InjectedBug::GrantAgain`].
-    GrantAgain: "grant-again";
-    /// Injects [`InjectedBug::PurgeUnflushed`].
-    PurgeUnflushed: "purge-unflushed";
-    /// Injects [`InjectedBug::ShardInUse`].
-    ShardInUse: "shard-in-use";
-    /// Injects [`InjectedBug::ActivateEarly`].
-    ActivateEarly: "activate-early";
-    /// Injects [`InjectedBug::ReleaseEarly`].
-    ReleaseEarly: "release-early";
-    /// Injects [`InjectedBug::OldEpoch`].
-    OldEpoch: "old-epoch";
-    /// Injects [`InjectedBug::LateChunk`].
-    LateChunk: "late-chunk";
-}
-
 impl Probe {
-    /// Looks up a probe by name.
-    pub fn by_name(name: &str) -> Option<Probe> {
-        Probe::ALL.iter().copied().find(|probe| probe.name() == name)
-    }
-
     /// Whether the probe needs the preload library.
     pub fn needs_preload(self) -> bool {
         matches!(self, Probe::DriftingClocks | Probe::Suspended | Probe::Ceiling | Probe::LedAgain)
@@ -392,93 +190,7 @@ impl Nemesis {
     pub(super) async fn run_probe(&self, rng: &mut StdRng, stop: &CancellationToken) -> Result<Attempt> {
         let probe = self.next_of(&self.probes).or_else(|| QUICK.choose(rng).copied());
         let probe = probe.context("no probe to run")?;
-        let running = async {
-            match probe {
-                Probe::ReadElsewhere => self.read_elsewhere(rng, stop).await,
-                Probe::Forgotten => self.forgotten(rng, stop).await,
-                Probe::LateStep => self.late_step(rng, stop).await,
-                Probe::NoWayBack => self.no_way_back(rng, stop).await,
-                Probe::TwoPieces => self.two_pieces(rng, stop).await,
-                Probe::SentAgain => self.sent_again(rng, stop).await,
-                Probe::DeadRows => self.dead_rows(rng, stop).await,
-                Probe::LostChunk => self.lost_chunk(rng, stop).await,
-                Probe::LeftBehind => self.left_behind(rng, stop).await,
-                Probe::TooMany => self.too_many(rng, stop).await,
-                Probe::Cursor => self.cursor(rng).await,
-                Probe::LateCommit => self.late_commit(rng).await,
-                Probe::TwoAttempts => self.two_attempts(rng).await,
-                Probe::LatePut => self.late_put(rng).await,
-                Probe::LateLock => self.late_lock(rng).await,
-                Probe::KeptAlive => self.kept_alive(rng).await,
-                Probe::Reused => self.reused(rng).await,
-                Probe::LockAtFence => self.lock_at_fence(rng, stop).await,
-                Probe::LongLock => self.long_lock(rng).await,
-                Probe::LockAtSeal => self.lock_at_seal(rng, stop).await,
-                Probe::UnderSafePoint => self.under_safe_point(rng, stop).await,
-                Probe::UnderOwner => self.under_owner(rng, stop).await,
-                Probe::LongerRetention => self.longer_retention(rng, stop).await,
-                Probe::JustAdded => self.with_members(self.just_added(rng)).await,
-                Probe::JustRemoved => self.with_members(self.just_removed(rng)).await,
-                Probe::OddKeys => self.odd_keys(rng).await,
-                Probe::Unable => self.unable(rng).await,
-                Probe::OldBuild => self.old_build(rng).await,
-                Probe::OldLeader => self.old_leader().await,
-                Probe::LateAnswers => self.late_answers().await,
-                Probe::DriftingClocks => self.drifting_clocks().await,
-                Probe::Suspended => self.suspended().await,
-                Probe::Ceiling => self.ceiling().await,
-                Probe::CutLog => self.cut_log().await,
-                Probe::LostLog => self.lost_log().await,
-                Probe::LostReplica => self.lost_replica().await,
-                Probe::EarlyVote => self.with_members(self.early_vote(rng)).await,
-                Probe::ShortPromise => self.short_promise().await,
-                Probe::LastMajority => self.last_majority(rng, stop).await,
-                Probe::OldSnapshot => self.old_snapshot(rng).await,
-                Probe::Collected => self.collected(rng, stop).await,
-                Probe::Buried => self.buried(rng).await,
-                Probe::FailedCompare | Probe::LateWrite => self.late_write(probe, rng).await,
-                Probe::OldOwner => self.old_owner(rng, stop).await,
-                Probe::OldMap => self.old_map(rng, stop).await,
-                Probe::CutKey => self.cut_key(rng, stop).await,
-                Probe::RejectedRetry => self.rejected_retry(rng, stop).await,
-                Probe::LateLift => self.late_lift(rng, stop).await,
-                Probe::LateDigest => self.late_digest(rng).await,
-                Probe::Outrun => self.outrun(rng, stop).await,
-                Probe::LongHistory => self.long_history(rng, stop).await,
-                Probe::LostAnswer | Probe::LostUnnamed => self.lost_answer(probe, rng).await,
-                Probe::Waited => self.waited(rng).await,
-                Probe::UnknownPut => self.unknown_put(rng).await,
-                Probe::OldProof => self.old_proof(rng).await,
-                Probe::LedAgain => self.led_again().await,
-                Probe::SlowScan | Probe::Outlived => self.slow_scan(probe, rng, stop).await,
-                Probe::TooLate => self.too_late(rng).await,
-                Probe::Emptied => self.emptied(rng, stop).await,
-                Probe::OldSeal => self.old_seal(rng, stop).await,
-                Probe::DeadVersions => self.dead_versions(rng, stop).await,
-                Probe::OldMembers => self.with_members(self.old_members(rng)).await,
-                Probe::Deposed => self.with_members(self.deposed(stop)).await,
-                Probe::Truncated => self.truncated(rng, stop).await,
-                Probe::CommittedAhead => self.committed_ahead(rng).await,
-                Probe::VotedAhead => self.voted_ahead(rng).await,
-                Probe::Replayed => self.replayed(rng, stop).await,
-                Probe::SweptUnflushed => self.swept_unflushed(rng, stop).await,
-                Probe::SweptPinned => self.swept_pinned(rng, stop).await,
-                Probe::OtherSnapshot => self.swapped(Swapped::Same).await,
-                Probe::OlderSnapshot => self.swapped(Swapped::Older).await,
-                Probe::Wiped => self.wiped().await,
-                Probe::NoVersion => self.no_version(rng).await,
-                Probe::EarlierAttempt => self.earlier_attempt(rng).await,
-                Probe::MapCut => self.routes_cut(InjectedBug::MapCut, rng).await,
-                Probe::ChangeCut => self.routes_cut(InjectedBug::ChangeCut, rng).await,
-                Probe::GrantAgain => self.grant_again(rng, stop).await,
-                Probe::PurgeUnflushed => self.purge_unflushed(rng).await,
-                Probe::ShardInUse => self.buggy_driver(InjectedBug::ShardInUse, rng).await,
-                Probe::ActivateEarly => self.buggy_driver(InjectedBug::ActivateEarly, rng).await,
-                Probe::ReleaseEarly => self.buggy_driver(InjectedBug::ReleaseEarly, rng).await,
-                Probe::OldEpoch => self.buggy_driver(InjectedBug::OldEpoch, rng).await,
-                Probe::LateChunk => self.buggy_driver(InjectedBug::LateChunk, rng).await,
-            }
-        };
+        let running = probe.run(self, rng, stop);
         let result =
             tokio::time::timeout(PROBE_TIMEOUT, running).await.context("the probe timed out").and_then(|result| result);
         if !QUICK.contains(&probe) {

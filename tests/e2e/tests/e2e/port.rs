@@ -1,13 +1,14 @@
 //! What the tests of the etcd, Redis, AWS and S3 ports share.
 
 use std::marker::PhantomData;
+use std::time::Duration;
 
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, Node, NodeState, TIMEOUT};
 use drover_testkit::moves::Churn;
 use drover_testkit::wait::wait_until;
 use drover_tls::Dialer;
-use drover_types::NodeId;
+use drover_types::{Interval, NodeId};
 
 pub trait Protocol {
     const KEYSPACE: &str;
@@ -92,4 +93,13 @@ pub async fn wait_all_serving(cluster: &Cluster) {
     wait_serving::<crate::redis::Resp>(cluster).await;
     wait_serving::<crate::aws::AwsJson>(cluster).await;
     wait_serving::<crate::s3::S3Api>(cluster).await;
+}
+
+/// Waits until `range` has exactly `rows` rows, as it does once a sweeper has caught up.
+pub async fn wait_rows(client: &drover_client::Client, range: Interval, rows: u64, timeout: Duration) {
+    let count = async || match client.count(range.clone(), None).await {
+        Ok(found) if found == rows => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    wait_until(&format!("{rows} rows in {range:?}"), timeout, count).await.unwrap();
 }

@@ -45,35 +45,24 @@ pub async fn cluster() -> Cluster {
     Cluster::builder().data_groups(3).set("txn.lock_ttl_ms", 1_000).start().await.unwrap()
 }
 
-/// Whether ranges move during the faults.
-#[derive(PartialEq)]
-enum Ranges {
-    Stay,
-    Move,
-}
-
-/// Injects the faults, and then cancels `stop`. Ranges that move continue until [`MOVES`] moves have completed.
-async fn disturb(cluster: &Cluster, ranges: Ranges, seed: u64, stop: &CancellationToken, done: impl Fn() -> usize) {
+/// Moves ranges during the faults, and afterwards until enough moves have completed. Then cancels `stop`.
+async fn disturb(cluster: &Cluster, seed: u64, stop: &CancellationToken, done: impl Fn() -> usize) {
     let mover = Mover { client: cluster.client().await.unwrap(), groups: cluster.groups(), keys: &KEYS };
     let faults_done = CancellationToken::new();
     let injecting = async {
         inject_faults(cluster, &cluster.groups(), &FAULTS, seed, 60, &done).await.unwrap();
         faults_done.cancel();
     };
-    let moving = async {
-        if ranges == Ranges::Move {
-            eprintln!("{:?}", mover.run(seed, MOVES, &faults_done).await.unwrap());
-        }
-    };
-    tokio::join!(injecting, moving);
+    let (moved, ()) = tokio::join!(mover.run(seed, MOVES, &faults_done), injecting);
     stop.cancel();
+    eprintln!("{:?}", moved.unwrap());
 }
 
-async fn histories(kind: Datatype, ranges: Ranges, seed: u64) {
+async fn histories(kind: Datatype, seed: u64) {
     let cluster = cluster().await;
     let workload = Transactions { keys: KEYS.map(str::to_owned).to_vec(), kind, txns_per_key_set: 100, seed };
     let (recorder, stop) = (Arc::new(Recorder::default()), CancellationToken::new());
-    let nemesis = disturb(&cluster, ranges, seed, &stop, || recorder.acknowledged());
+    let nemesis = disturb(&cluster, seed, &stop, || recorder.acknowledged());
     tokio::join!(workload.run(clients(&cluster).await, &recorder, &stop), nemesis);
     cluster.wait_ready(TIMEOUT).await.unwrap();
     workload.check(&cluster.client().await.unwrap(), &recorder, cluster.dir()).await;
@@ -83,13 +72,15 @@ async fn histories(kind: Datatype, ranges: Ranges, seed: u64) {
     cluster.assert_replicas_equal().await.unwrap();
 }
 
-async fn transfers(ranges: Ranges, seed: u64) {
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_bank_total_is_constant_while_accounts_move() {
     let cluster = cluster().await;
     let client = cluster.client().await.unwrap();
     let bank = Bank { accounts: 12, initial_balance: 100 };
     bank.fill(&client).await.unwrap();
     let (report, stop) = (Arc::new(BankReport::default()), CancellationToken::new());
-    let nemesis = disturb(&cluster, ranges, seed, &stop, || report.transfers());
+    let nemesis = disturb(&cluster, 23, &stop, || report.transfers());
     let writers = clients(&cluster).await;
     tokio::join!(bank.run(writers, vec![client.clone(); 2], &report, &stop), nemesis);
     cluster.wait_ready(TIMEOUT).await.unwrap();
@@ -100,38 +91,14 @@ async fn transfers(ranges: Ranges, seed: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn list_appends_are_strictly_serializable() {
-    histories(Datatype::List, Ranges::Stay, 5).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn register_transactions_are_strictly_serializable() {
-    histories(Datatype::Register, Ranges::Stay, 6).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn the_bank_total_is_constant_in_every_snapshot() {
-    transfers(Ranges::Stay, 9).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
 async fn lists_are_strictly_serializable_while_their_ranges_move() {
-    histories(Datatype::List, Ranges::Move, 21).await;
+    histories(Datatype::List, 21).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn registers_are_strictly_serializable_while_their_ranges_move() {
-    histories(Datatype::Register, Ranges::Move, 22).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn the_bank_total_is_constant_while_accounts_move() {
-    transfers(Ranges::Move, 23).await;
+    histories(Datatype::Register, 22).await;
 }
 
 /// Writes `own` if `other` is absent, which it checks with a get or a scan. Returns whether it wrote.

@@ -6,17 +6,10 @@ use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::wait::wait_until;
 
+use crate::port::wait_rows;
 use crate::redis::{Redis, head_key, pipeline, text};
 use crate::s3::{S3, content};
 use crate::upgrade::{OWN_VERSION, cluster_version};
-
-async fn wait_rows(client: &drover_client::Client, range: Interval, rows: u64) {
-    let count = async || match client.count(range.clone(), None).await {
-        Ok(found) if found == rows => Ok(()),
-        other => Err(format!("{other:?}")),
-    };
-    wait_until(&format!("{rows} rows"), 3 * TIMEOUT, count).await.unwrap();
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_string_that_is_set_again_and_again_leaves_no_pages() {
@@ -34,7 +27,7 @@ async fn a_string_that_is_set_again_and_again_leaves_no_pages() {
         assert!(native.count(rows.clone(), None).await.unwrap() < 20 * 25);
     }
     pipeline(&mut client, &format!("APPEND k x; {set}")).await;
-    wait_rows(&native, rows.clone(), 1).await;
+    wait_rows(&native, rows.clone(), 1, 3 * TIMEOUT).await;
 
     // A stored timer would take up to 24 s, and a turn of the walk 30 s or more.
     pipeline(&mut client, "APPEND k x; PEXPIRE k 500; PEXPIRE k 1000").await;
@@ -55,14 +48,14 @@ async fn an_expired_hash_goes_without_a_walk_even_after_a_renewal_and_a_restart(
     let fields = String::from_iter((0..200).map(|n| format!(" {n} {}", "v".repeat(1_000))));
     assert_eq!(pipeline(&mut client, &format!("HSET z{fields}; EXPIRE z 10")).await, "200; 1");
     let timers = Interval::prefix(&b"\0\0e"[..]);
-    wait_rows(&native, timers.clone(), 1).await;
+    wait_rows(&native, timers.clone(), 1, 3 * TIMEOUT).await;
     assert_eq!(text(&mut client, "EXPIRE z 30").await, "1");
     redis.cluster.node(NodeId(1)).restart().unwrap();
     redis.wait_serving().await;
-    wait_rows(&native, Interval::prefix(head_key("z")), 0).await;
+    wait_rows(&native, Interval::prefix(head_key("z")), 0, 3 * TIMEOUT).await;
     let position = native.get(&b"\0\0w"[..]).await.unwrap().unwrap().value;
     assert!(position.starts_with(b"a"), "the walk has reached {position:?}");
-    wait_rows(&native, timers, 0).await;
+    wait_rows(&native, timers, 0, 3 * TIMEOUT).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -101,14 +94,14 @@ async fn a_lifecycle_rule_aborts_the_old_uploads_of_its_prefix() {
 
     // Each upload has a row for its part, and two chunks.
     let (data, node) = (Interval::prefix(&b"\0\0d"[..]), s3.cluster.node(NodeId(1)));
-    wait_rows(&native, data.clone(), 6).await;
+    wait_rows(&native, data.clone(), 6, 3 * TIMEOUT).await;
     for hours in [17, 34, 51] {
         node.shift_clock(hours * 3_600_000);
         node.restart().unwrap();
         s3.wait_serving().await;
         client.put("/box/clock", "").await;
     }
-    wait_rows(&native, data, 3).await;
+    wait_rows(&native, data, 3, 3 * TIMEOUT).await;
     assert_eq!(client.get("/box?uploads").await.all("Key"), ["kept"]);
 }
 

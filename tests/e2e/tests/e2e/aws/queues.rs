@@ -13,6 +13,7 @@ use tokio::time::sleep;
 
 use super::*;
 use crate::cli::Cli;
+use crate::port::wait_rows;
 use crate::redis::forwarding::forwarded;
 
 /// A queue on one node.
@@ -117,11 +118,7 @@ async fn dead_letter(aws: &Aws) {
 
     dead.call("PurgeQueue", json!({})).await;
     let native = aws.native_sqs().await;
-    let swept = async || match native.count(Interval::prefix("dead\0\x01g"), None).await.unwrap() {
-        0 => Ok(()),
-        rows => Err(format!("{rows} rows")),
-    };
-    wait_until("the sweeper to delete the messages", TIMEOUT, swept).await.unwrap();
+    wait_rows(&native, Interval::prefix("dead\0\x01g"), 0, TIMEOUT).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

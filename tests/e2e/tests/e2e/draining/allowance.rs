@@ -8,6 +8,7 @@ use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
 use drover_types::{Interval, NodeId};
 
+use crate::port::wait_rows;
 use crate::redis::batches::{assert_waits, reply, send};
 use crate::redis::{Redis, dial, pipeline, text};
 use crate::upgrade::{OWN_VERSION, cluster_version};
@@ -221,11 +222,7 @@ async fn a_worker_that_grows_its_database_is_stopped_between_jobs() {
 
 async fn wait_stored_credits(redis: &Redis, expected: u64) {
     let native = redis.native().await;
-    let poll = async || match native.count(Interval::prefix("\0\0j"), None).await.unwrap() {
-        found if found == expected => Ok(()),
-        found => Err(found),
-    };
-    wait_until("the stored credit", TIMEOUT, poll).await.unwrap();
+    wait_rows(&native, Interval::prefix("\0\0j"), expected, TIMEOUT).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

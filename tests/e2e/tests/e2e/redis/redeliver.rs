@@ -14,6 +14,7 @@ use super::batches::{assert_waits, reply, send};
 use super::forwarding::{self, forwarded, make_busy};
 use super::*;
 use crate::cli::Cli;
+use crate::port::wait_rows;
 use crate::recovery::{apply_and_start, attach, layout, plan};
 use crate::watch_service::wait_metric;
 
@@ -36,11 +37,7 @@ async fn wait_reply(client: &mut Client, command: &str, expected: &str) {
 async fn wait_records(redis: &Redis, expected: u64) {
     let keyspace = redis.native().await.keyspace("redis").await.unwrap();
     let records = Interval::prefix([&head_key("jobs")[..], b"\0popped\0"].concat());
-    let poll = async || match keyspace.count(records.clone(), None).await.unwrap() {
-        found if found == expected => Ok(()),
-        found => Err(found),
-    };
-    wait_until("the records", TIMEOUT, poll).await.unwrap();
+    wait_rows(&keyspace, records, expected, TIMEOUT).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -13,6 +13,7 @@ use super::bad_http::{expect, send_head};
 use super::storage::{CHUNK, LONG, assert_data, assert_verified, open, upload, wait_chunks};
 use super::{S3, completion, content};
 use crate::disk_full::SmallDisk;
+use crate::port::wait_rows;
 use crate::recovery::{apply_and_start, layout, plan};
 
 const CREATE: (&str, &str) = ("if-none-match", "*");
@@ -195,11 +196,7 @@ async fn after_a_recovery_an_object_is_whole_or_fails_and_the_sweeper_spares_it(
         client.ok("DELETE", url, &[], "").await;
     }
     let native = s3.native().await;
-    let is_swept = async || match native.count(Interval::prefix("\0\0m"), None).await.unwrap() {
-        0 => Ok(()),
-        markers => Err(markers),
-    };
-    wait_until("the sweeper", LONG, is_swept).await.unwrap();
+    wait_rows(&native, Interval::prefix("\0\0m"), 0, LONG).await;
     for (url, data) in [("/box/late", &data[..]), ("/box/completed", &data), ("/box/old/small", &data[..4096])] {
         assert_verified(&client, url, data).await;
     }

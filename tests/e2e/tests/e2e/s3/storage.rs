@@ -15,6 +15,7 @@ use http_body_util::BodyExt;
 
 use super::{Client, S3, completion, content, settings};
 use crate::cli::Cli;
+use crate::port::wait_rows;
 use crate::upgrade::{OWN_VERSION, cluster_version};
 
 pub(super) const CHUNK: usize = 512 << 10;
@@ -35,11 +36,7 @@ async fn chunk_keys(s3: &S3) -> Vec<Bytes> {
 
 pub(super) async fn wait_chunks(s3: &S3, count: u64) {
     let native = s3.native().await;
-    let poll = async || match native.count(Interval::prefix(DATA), None).await {
-        Ok(found) if found == count => Ok(()),
-        other => Err(format!("{other:?}")),
-    };
-    wait_until(&format!("{count} chunks"), 2 * TIMEOUT, poll).await.unwrap();
+    wait_rows(&native, Interval::prefix(DATA), count, 2 * TIMEOUT).await;
 }
 
 pub(super) async fn assert_data(client: &Client, url: &str, data: impl AsRef<[u8]>) {
