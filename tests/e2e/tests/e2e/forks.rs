@@ -52,20 +52,34 @@ async fn lead(cluster: &Cluster, nodes: &[u64]) {
 /// Leaves node 1 stopped with one history, and nodes 2 and 3 running with another. Both begin in the same term, and
 /// `old_leaders` adds terms to the first.
 async fn fork(cluster: Cluster, old_leaders: &[u64], kind: Image) -> Cluster {
+    take_image(&cluster, old_leaders).await;
+    write(&cluster, 1, "lost", LOST).await;
+    restore_image(&cluster, kind).await;
+    write(&cluster, 3, "kept", KEPT).await;
+    cluster
+}
+
+/// Stops node 3, and copies the directory of node 2.
+async fn take_image(cluster: &Cluster, old_leaders: &[u64]) {
     let [first, restored, absent] = [1, 2, 3].map(|id| cluster.node(NodeId(id)));
-    let (cli, image) = (Cli::of(&cluster), cluster.dir().join("image"));
+    let (cli, image) = (Cli::of(cluster), cluster.dir().join("image"));
     wait_stamp(first, restored.id()).await;
     cli.text("balance set interval 500ms").await;
-    lead(&cluster, &[2]).await;
+    lead(cluster, &[2]).await;
     absent.kill().unwrap();
     restored.kill().unwrap();
     copy(restored.data_dir(), &image);
     restored.start_and_wait().await.unwrap();
-    lead(&cluster, old_leaders).await;
+    lead(cluster, old_leaders).await;
     wait_stamp(first, restored.id()).await;
-    write(&cluster, 1, "lost", LOST).await;
+}
 
-    cluster.kill_all().unwrap();
+/// Stops node 1, and starts nodes 2 and 3 without what has happened since the image.
+async fn restore_image(cluster: &Cluster, kind: Image) {
+    let [first, restored, absent] = [1, 2, 3].map(|id| cluster.node(NodeId(id)));
+    let image = cluster.dir().join("image");
+    first.kill().unwrap();
+    restored.kill().unwrap();
     if kind == Image::Unnoticed {
         std::fs::copy(restored.data_dir().join("raftlog/STAMPS"), image.join("raftlog/STAMPS")).unwrap();
     }
@@ -76,8 +90,6 @@ async fn fork(cluster: Cluster, old_leaders: &[u64], kind: Image) -> Cluster {
     for node in [restored, absent] {
         node.wait_ready(TIMEOUT).await.unwrap();
     }
-    write(&cluster, 3, "kept", KEPT).await;
-    cluster
 }
 
 /// Writes until the leader has purged all entries that node 1 has.
@@ -239,4 +251,122 @@ async fn two_histories_without_a_majority_refuse_each_other_and_either_can_be_ex
     shows(&Cli::of(&cluster), "health", 4, "unavailable\n", "refuses a node with another history").await;
     cluster.kill_all().unwrap();
     assert_eq!(export(&cluster).await, LOST);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_was_removed_while_its_node_was_down_keeps_its_lost_writes() {
+    let cluster = fork(purging().start().await.unwrap(), &[], Image::Unnoticed).await;
+    purge(&cluster).await;
+    let cli = Cli::of(&cluster);
+    for group in [1, 2] {
+        assert_eq!(cli.run(&format!("group remove-replica {group} 1")).await.code, 0);
+    }
+    cluster.node(NodeId(1)).start().unwrap();
+    for group in [1, 2] {
+        shows(&cli, "health", 1, "degraded\n", &format!("node 1 keeps a replica of group {group} with writes")).await;
+    }
+    assert_eq!(export(&cluster).await, LOST);
+}
+
+/// Moves the rows of group 2 to a new group on nodes 2 and 3, removes group 2, and starts node 1.
+async fn return_to_a_removed_group(cluster: &Cluster) {
+    let cli = Cli::of(cluster);
+    for line in ["group create --nodes 2,3", "route move 1 --to-group 3 --wait", "group remove 2"] {
+        let result = cli.run(line).await;
+        assert_eq!(result.code, 0, "{line}: {}", result.err);
+    }
+    cluster.node(NodeId(1)).start().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_replica_of_a_removed_group_stays_if_the_catalog_has_forked() {
+    let cluster = fork(builder().start().await.unwrap(), &[], Image::Unnoticed).await;
+    return_to_a_removed_group(&cluster).await;
+    shows(&Cli::of(&cluster), "health", 1, "degraded\n", "node 1 keeps a replica of group 2 with writes").await;
+    assert_eq!(export(&cluster).await, LOST);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_replica_of_a_removed_group_is_deleted_without_a_fork() {
+    let cluster = builder().start().await.unwrap();
+    let first = cluster.node(NodeId(1));
+    write(&cluster, 1, "kept", KEPT).await;
+    first.kill().unwrap();
+    return_to_a_removed_group(&cluster).await;
+    let exists = |name| first.data_dir().join("groups").join(name).exists();
+    let deleted = wait_until("the deletion", TIMEOUT, async || if exists("2") { Err("kept".to_owned()) } else { Ok(()) });
+    deleted.await.unwrap();
+    assert!(!exists("untrusted"));
+}
+
+/// Group 2 loses one entry, whose commit node 1 has not saved. Only the fork of group 1 shows that.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_last_write_before_a_crash_is_kept() {
+    let cluster = builder().start().await.unwrap();
+    let [first, restored, absent] = [1, 2, 3].map(|id| cluster.node(NodeId(id)));
+    lead(&cluster, &[1]).await;
+    wait_stamp(first, restored.id()).await;
+    absent.kill().unwrap();
+    // A pause, unlike a restart, adds no entry to the group.
+    restored.stop().unwrap();
+    copy(restored.data_dir(), &cluster.dir().join("image"));
+    restored.resume().unwrap();
+    for _ in 0..2 {
+        wait_stamp(first, restored.id()).await;
+    }
+    write(&cluster, 1, "lost", 1).await;
+    restore_image(&cluster, Image::Unnoticed).await;
+    write(&cluster, 3, "kept", KEPT).await;
+    return_of_node_1(&cluster, Image::Unnoticed).await;
+    assert_eq!(export(&cluster).await, 1);
+}
+
+/// That entry tells the histories apart if the leader was restored with its memory.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_logs_an_entry_when_it_connects_to_a_voter_again() {
+    let cluster = builder().start().await.unwrap();
+    lead(&cluster, &[1]).await;
+    write(&cluster, 1, "kept", 1).await;
+    let last_entry = async || {
+        let status = cluster.node_status(NodeId(1)).await.unwrap();
+        let replica = status.replicas.iter().find(|replica| replica.group_id == 2).unwrap();
+        (replica.term, replica.last_log_index)
+    };
+    cluster.node(NodeId(3)).kill().unwrap();
+    wait_stamp(cluster.node(NodeId(1)), NodeId(2)).await;
+    let before = last_entry().await;
+    cluster.node(NodeId(3)).start().unwrap();
+    let logged = wait_until("a new entry", TIMEOUT, async || match last_entry().await {
+        last if last > before => Ok(()),
+        last => Err(format!("{last:?}")),
+    });
+    logged.await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn every_node_forgets_the_keyspaces_that_one_has_cached_from_a_lost_history() {
+    let mut cluster = builder().start().await.unwrap();
+    let bystander = cluster.join().await.unwrap();
+    let wait_cached = async |node, count| {
+        let cached = wait_until("the cached keyspaces", TIMEOUT, async || {
+            let found = cluster.client_of(node).await.map_err(|error| error.to_string())?.cached_keyspaces();
+            let lost = found.iter().filter(|keyspace| keyspace.name.starts_with("lost")).count();
+            if lost == count { Ok(()) } else { Err(format!("{found:?}")) }
+        });
+        cached.await.unwrap();
+    };
+    take_image(&cluster, &[]).await;
+    for name in ["lost1", "lost2", "lost3"] {
+        Cli::of(&cluster).text(&format!("keyspace create {name}")).await;
+    }
+    wait_cached(bystander, 3).await;
+    restore_image(&cluster, Image::Unnoticed).await;
+    cluster.node(bystander).wait_log("a history that the cluster has lost", TIMEOUT).await.unwrap();
+    for node in [bystander, NodeId(2), NodeId(3)] {
+        wait_cached(node, 0).await;
+    }
 }
