@@ -4,8 +4,9 @@ Nodes that have lost all their volumes look like new ones, so only an installati
 
 - `helm template` cannot tell an installation from an upgrade. Its lookups return nothing, not even an empty list.
 - An upgrade that corrects a failed installation takes over from the unfinished Job.
-- A rollback creates the installation's Job again. It first runs that revision's hook, which leaves a mark that stops the
-  Job. In case of --no-hooks, the Job also has a deadline.
+- A rollback creates the installation's Job again. Helm has stored a record of the next revision by then, with or without
+  hooks. So the Job founds only while its own revision has a record, and the next has none.
+- After many failed upgrades, Helm may prune the next record before the Job's own. So the Job also has a deadline.
 */}}
 {{- $always := (.Values.init).always }}
 {{- $deadline := "" }}
@@ -21,17 +22,6 @@ Nodes that have lost all their volumes look like new ones, so only an installati
 {{- end }}
 {{- end }}
 {{- if and (or $always $deadline) (not .Values.clusterId) (not (.Values.recovery).enabled) -}}
-{{- /* Helm never deletes the mark, so its name must differ from that of a later installation. */}}
-{{- $mark := printf "%s-rolled-back-%s" $name $deadline }}
-{{- if $deadline -}}
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: {{ $mark }}
-  {{- include "drover.metadata" (list $ (dict "annotations" (dict "helm.sh/hook" "pre-rollback"))) }}
-data: {rolledBack: "true"}
----
-{{ end -}}
 # Founds the cluster, or does nothing if it exists.
 apiVersion: batch/v1
 kind: Job
@@ -55,14 +45,14 @@ spec:
         - name: init
           {{- include "drover.container" . | nindent 10 }}
           {{- with $deadline }}
-            - name: ROLLED_BACK
-              valueFrom: {configMapKeyRef: {name: {{ $mark }}, key: rolledBack, optional: true}}
           command:
             - sh
             - -c
             - |
-              [ -n "$ROLLED_BACK" ] || [ "$(date +%s)" -ge {{ . }} ] || exec "$0" "$@"
-              echo "The chart was rolled back, or installed over a day ago, so nothing was founded. For a new cluster, run drover init in a node's pod."
+              if [ -e /etc/drover/revisions/own ] && [ ! -e /etc/drover/revisions/next ] && [ "$(date +%s)" -lt {{ . }} ]; then
+                exec "$0" "$@"
+              fi
+              echo "This Job is not of Helm's latest revision, or over a day old, so nothing was founded. For a new cluster, run drover init in a node's pod."
             - drover
           {{- end }}
           args:
@@ -74,6 +64,20 @@ spec:
           {{- end }}
           volumeMounts:
             - {name: certs, mountPath: /etc/drover/certs, readOnly: true}
+            {{- if $deadline }}
+            - {name: revisions, mountPath: /etc/drover/revisions, readOnly: true}
+            {{- end }}
       volumes:
         {{- include "drover.certs" (list . "trust" "root") | nindent 8 }}
+        {{- if $deadline }}
+        - name: revisions
+          projected:
+            sources:
+              {{- range $path, $revision := dict "own" .Release.Revision "next" (add1 .Release.Revision) }}
+              - secret:
+                  name: sh.helm.release.v1.{{ $.Release.Name }}.v{{ $revision }}
+                  optional: true
+                  items: [{key: release, path: {{ $path }}}]
+              {{- end }}
+        {{- end }}
 {{- end }}

@@ -281,7 +281,7 @@ found_no_cluster_in_a_rollback() {
     helm upgrade "${release[@]}" --set recovery.enabled=true
     kubectl wait --for=delete pods "${NODES[@]}" --timeout 5m
     kubectl delete pvc --all
-    helm rollback drover 1
+    helm rollback drover 1 --no-hooks
     eventually prints 'nothing was founded' sh -c 'cat second.drover-init-*.log'
     eventually holds '[.items[].status.phase] == ["Running", "Running", "Running"]' pods "${NODES[@]}"
     prints '^founded' admin init

@@ -80,10 +80,13 @@ install_as_in_the_manual() {
     kubectl get podmonitor/drover prometheusrule/drover
 }
 
-# A rollback with --no-hooks would create the Job again.
 found_only_until_a_deadline() {
     local script
     script="$(kubectl get job drover-init-2 -o 'jsonpath={.spec.template.spec.containers[0].command[2]}')"
+    script="${script//\/etc\/drover\//}"
+    mkdir revisions
+    sh -c "$script" echo founded | grep 'nothing was founded'
+    touch revisions/own
     sh -c "$script" echo founded | grep -x founded
     sh -c "date() { echo $(date -d '25 hours' +%s); }; $script" echo founded | grep 'nothing was founded'
 }

@@ -96,10 +96,6 @@ class Pod:
         for source in self.container.get("envFrom", []):
             self.env |= {key: value.decode() for key, value in self.secret(source["secretRef"]["name"]).items()}
         for variable in self.container["env"]:
-            if key := variable.get("valueFrom", {}).get("configMapKeyRef"):
-                data = api(f"{self.namespace}/configmaps/{key['name']}").get("data", {})
-                self.env[variable["name"]] = data.get(key["key"], "")
-                continue
             field = variable.get("valueFrom", {}).get("fieldRef", {}).get("fieldPath")
             value = self.metadata[field.removeprefix("metadata.")] if field else self.expand(variable["value"])
             self.env[variable["name"]] = localize(self.paths, value)
