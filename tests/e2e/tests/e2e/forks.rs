@@ -296,7 +296,8 @@ async fn the_replica_of_a_removed_group_is_deleted_without_a_fork() {
     first.kill().unwrap();
     return_to_a_removed_group(&cluster).await;
     let exists = |name| first.data_dir().join("groups").join(name).exists();
-    let deleted = wait_until("the deletion", TIMEOUT, async || if exists("2") { Err("kept".to_owned()) } else { Ok(()) });
+    let deleted =
+        wait_until("the deletion", TIMEOUT, async || if exists("2") { Err("kept".to_owned()) } else { Ok(()) });
     deleted.await.unwrap();
     assert!(!exists("untrusted"));
 }
