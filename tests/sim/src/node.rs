@@ -6,10 +6,10 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
+use drover_config::{Config, Sources};
 use drover_coordinator::GroupDirectory;
+use drover_datadir::DataDir;
 use drover_raftlog::{Delay, MemoryDisk, NodeLog};
-use drover_server::config::{Config, Sources};
-use drover_server::datadir::DataDir;
 use drover_server::lifecycle::{Shutdown, ShutdownTrigger};
 use drover_server::node::{Environment, Stopped, run_in};
 use drover_types::{GroupId, NodeId, PhysicalMs, WallClock};
