@@ -1,9 +1,8 @@
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use drover_guards::{self as guards, Guard};
-use drover_types::{Error, Issued, NodeId, Reason, Step};
+use drover_types::{Error, Issued, NodeId, Reason};
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use rand::RngExt;

@@ -195,7 +195,8 @@ impl Oracle {
 
     /// Call this after issuing. If there is still no fence, the timestamps precede every write of a standby's follower.
     fn is_fenced(&self) -> bool {
-        let catalog = self.group.fsm().catalog().borrow();
+        let catalog = self.group.fsm().catalog();
+        let catalog = catalog.borrow();
         catalog.fence().is_some() && catalog.at_least(features::FENCED_TIMESTAMPS)
     }
 
