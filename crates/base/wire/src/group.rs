@@ -52,9 +52,9 @@ pub enum GroupOp {
     SumRange { job: JobId, armed_at: u64 },
     /// Drops the retirement markers of jobs below this id, which have ended in every group. Leader only.
     ForgetJobs { below: JobId },
-    /// Joins the owned intervals that cover this one. Leader only, since cluster version 0.3.
+    /// Joins the owned intervals that cover this one. Leader only.
     JoinIntervals { interval: Interval },
-    /// Logs a keyspace step, and responds with [`GroupReply::Moved`]. Leader only, since cluster version 0.3.
+    /// Logs a keyspace step, and responds with [`GroupReply::Moved`]. Leader only.
     Keyspace { step: KeyspaceStep, observed_version: CatalogVersion },
     /// Temporarily throttles writes to an outgoing range. Leader only; the throttle is kept in memory.
     SlowWriters {
@@ -82,13 +82,13 @@ pub enum CatalogPart {
     Nodes,
     /// The groups.
     Groups,
-    /// The garbage collection floor, then the holds, oldest first. Since cluster version 0.3.
+    /// The garbage collection floor, then the holds, oldest first.
     Holds,
-    /// The last backup in each repository. Needs cluster version 0.5.
+    /// The last backup in each repository.
     LastBackups,
-    /// The keyspace registry, then the keyspaces. Since cluster version 0.3.
+    /// The keyspace registry, then the keyspaces.
     Keyspaces,
-    /// The access revision, then the users, roles and tokens. Since cluster version 0.3.
+    /// The access revision, then the users, roles and tokens.
     Access,
     /// The newest audit events.
     Audit,

@@ -1,6 +1,6 @@
 //! Entries that a replica has logged without their table files.
 //!
-//! Release 0.3 acknowledges such an entry without knowing of the file, and a disk can lose one. Apply would have to stop
+//! Release 0.3 acknowledged such an entry without knowing of the file, and a disk can lose one. Apply would have to stop
 //! there. Instead, the replica *holds back*: it applies nothing and does not campaign, until it has
 //! fetched the files or a snapshot has replaced the entries. It keeps its log and votes, so it forgets no promise.
 

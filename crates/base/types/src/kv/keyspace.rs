@@ -1,4 +1,4 @@
-//! What keyspaces need from a group. A group knows only route keys and map versions. Since cluster version 0.3.
+//! What keyspaces need from a group. A group knows only route keys and map versions.
 
 use crate::{Change, Interval};
 

@@ -16,16 +16,16 @@ pub enum ReadOp {
     BatchGet { keys: Vec<Bytes>, read_ts: Timestamp },
     /// Part of an interval as of one timestamp.
     Scan(ScanRequest),
-    /// One page of the versions between two timestamps. Since cluster version 0.3.
+    /// One page of the versions between two timestamps.
     Changes(ChangesQuery),
-    /// A request of a watching node. Since cluster version 0.3.
+    /// A request of a watching node.
     Watch(WatchOp),
-    /// Like [`WatchOp::Poll`], but the leader also reads the new events. Since cluster version 0.6.
+    /// Like [`WatchOp::Poll`], but the leader also reads the new events.
     WatchAhead { node: NodeId, term: u64 },
     /// The commit timestamp of a key's newest version, including deletions.
     LatestCommitTs { key: Bytes },
-    /// Whether a transaction's reads would be the same at `commit_ts` as they were at `start_ts`. From cluster version
-    /// 0.6, `primary` tells its own locks from those of another transaction with the same id.
+    /// Whether a transaction's reads would be the same at `commit_ts` as they were at `start_ts`.
+    /// `primary` tells its own locks from those of another transaction with the same id.
     Refresh { request: RefreshRequest, primary: Option<Bytes> },
     /// A transaction's status in the group that owns its primary.
     TxnStatus { id: TxnId, primary: Bytes, role: KeyRole },
@@ -77,8 +77,7 @@ pub struct ScanRequest {
     pub reverse: bool,
     /// Omit the values.
     pub keys_only: bool,
-    /// Return only the start and the length of each value, as [`crate::kv::value_prefix`] encodes them. Since cluster
-    /// version 0.5.
+    /// Return only the start and the length of each value, as [`crate::kv::value_prefix`] encodes them.
     pub prefixes_only: bool,
     /// Only count the rows; none are returned, and `limits.rows` bounds the rows counted.
     pub count_only: bool,

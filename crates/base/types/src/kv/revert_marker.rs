@@ -15,9 +15,9 @@ pub const START_BYTES: usize = 512;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Form {
-    /// Written from cluster version 0.6.
+    /// The form that a revert writes.
     Hidden,
-    /// The only form that release 0.5 knows. Its revert cannot ask for markers, so these are always listed.
+    /// The form that release 0.5 wrote. Reads of changes always list it.
     Listed,
 }
 

@@ -99,11 +99,11 @@ pub struct Mutation {
 pub enum TxnUpdate {
     /// Put this value; it expires `ttl_ms` milliseconds after the commit timestamp, if given.
     Put { value: Bytes, ttl_ms: Option<u64> },
-    /// Put this value with an absolute expiry, which is one of [`TxnUpdate::EXPIRIES`]. Since cluster version 0.3.
+    /// Put this value with an absolute expiry, which is one of [`TxnUpdate::EXPIRIES`].
     PutUntil { value: Bytes, expire_at: Timestamp },
     /// Delete the key.
     Delete,
-    /// Derive the value from the current one. From cluster version 0.5, a protocol may commit this within one group.
+    /// Derive the value from the current one. A protocol may commit this within one group.
     /// Across groups, or if the operation fails, the transaction has a conflict.
     Atomic(Box<AtomicOp>),
 }

@@ -62,7 +62,7 @@ pub struct WriteOp {
     pub kind: WriteKind,
     /// The catalog version by which this attempt was routed; `None` is refused by the Composed-1 gate.
     pub observed_version: Option<CatalogVersion>,
-    /// Set if the client may retry. From cluster version 0.4, a [`TxnCommit`] may have one for its `not_after`. The key
+    /// Set if the client may retry. A [`TxnCommit`] may have one for its `not_after`. The key
     /// is then the transaction's id, and only the transaction's record is stored.
     pub idempotency: Option<Idempotency>,
 }
