@@ -2,7 +2,8 @@
 //! effect. An entry that a gate refuses changes nothing.
 
 use bytes::Bytes;
-use drover_fsm::codec::txn::{Lock, TxnMarker};
+use drover_fsm::codec::lock::Lock;
+use drover_fsm::codec::txn::TxnMarker;
 use drover_fsm::gate::fence::{self, Class};
 use drover_fsm::gate::txn::{LockStatus, Requester};
 use drover_fsm::gate::{composed, conditions, floor, idempotency, owner, txn};
@@ -14,7 +15,8 @@ use drover_fsm::{
 use drover_guards::{self as guards, Guard};
 use drover_mvcc::Stored;
 use drover_types::{
-    Attempt, CatalogVersion, GroupId, Idempotency, Interval, JobId, Refusal, ShardId, Timestamp, TxnId, TxnRef, Update,
+    Attempt, CatalogVersion, GroupId, Idempotency, Interval, JobId, Refusal, ShardId, Timestamp, TxnId, TxnRef,
+    TxnUpdate,
 };
 
 use crate::catalog::{ModelCatalog, key};
@@ -217,14 +219,14 @@ impl Group {
         let owned = self.route_gates(&point(), observed, Class::New)?;
         txn::check_snapshot_age(owned, start_ts)?;
         let who = Requester { txn: this, fingerprint: FINGERPRINT, supersedes: true };
-        let lock_status = txn::lock(&key(), self.rows.lock(shard, &key()), who)?;
+        let lock_status = txn::check_lock(&key(), self.rows.lock(shard, &key()), who)?;
         if let Some(changed_at) = self.newest(shard, &key()).filter(|at| *at > start_ts) {
             return Err(Refusal::Conflict { key: key(), changed_at });
         }
         if lock_status != LockStatus::Own {
             let update = match value {
-                Stored::Put { value, .. } => Update::Put { value: value.clone(), ttl_ms: None },
-                Stored::Tombstone => Update::Delete,
+                Stored::Put { value, .. } => TxnUpdate::Put { value: value.clone(), ttl_ms: None },
+                Stored::Tombstone => TxnUpdate::Delete,
             };
             let lock = Lock {
                 txn: this,
@@ -252,13 +254,14 @@ impl Group {
         committed.map_or(Ok(()), |at| floor::check_finishing(&self.state, owned, at))?;
         let (shard, _) = locate(owned, &key());
         let mut fingerprint = None;
-        if let Some(lock) = self.rows.lock(shard, &key()).filter(|lock| txn::holds(lock, this)).cloned() {
+        if let Some(lock) = self.rows.lock(shard, &key()).filter(|lock| txn::is_holder(lock, this)).cloned() {
             fingerprint = Some(lock.fingerprint);
             self.state.locks -= u64::from(self.rows.unlock(shard, &key()));
             if let Some(at) = committed {
                 let value = match lock.update {
-                    Update::Put { value, .. } => Stored::Put { value, expire_at: None },
-                    Update::Delete => Stored::Tombstone,
+                    TxnUpdate::Put { value, .. } => Stored::Put { value, expire_at: None },
+                    TxnUpdate::Delete => Stored::Tombstone,
+                    other => unreachable!("the model prepares no {other:?}"),
                 };
                 self.wrote(shard, &key(), at, &value);
             }
@@ -356,8 +359,7 @@ impl Group {
     /// Whether the group would settle a write as never applied, given its `not_after` and no idempotency record.
     pub fn settles(&self, not_after: Timestamp) -> bool {
         let settled = Idempotency { key: "k".into(), not_after };
-        let verdict = idempotency::check(idempotency::Attempt::Settle, &settled, None, self.state.record_horizon);
-        verdict == idempotency::Verdict::Proceed
+        idempotency::known_result(idempotency::Attempt::Settle, &settled, None, self.state.record_horizon).is_none()
     }
 
     /// Removes the markers of jobs below `horizon`.

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use drover_fsm::codec::txn::{Lock, TxnMarker};
+use drover_fsm::codec::lock::Lock;
+use drover_fsm::codec::txn::TxnMarker;
 use drover_fsm::moving::MovedRows;
 use drover_guards::{self as guards, Guard};
 use drover_mvcc::{ExportBudget, ExportChunk, GcRules, RawRow, RowChecksum, RowKind, Stored, Tracking};
