@@ -39,6 +39,22 @@ pub async fn wait_until<T, E: std::fmt::Display>(
     Err(WaitError { what: what.to_owned(), waited: timeout, last })
 }
 
+/// Evaluates an expression until its value matches a pattern, as in
+/// `wait_for_match!("the key to expire", TIMEOUT, client.get("k").await, Ok(None))`. It awaits.
+///
+/// # Panics
+/// With the last value, when the timeout expires.
+#[macro_export]
+macro_rules! wait_for_match {
+    ($what:expr, $timeout:expr, $value:expr, $pattern:pat $(if $guard:expr)? $(,)?) => {{
+        let poll = async || match $value {
+            $pattern $(if $guard)? => Ok(()),
+            other => Err(format!("{other:?}")),
+        };
+        $crate::wait::wait_until($what, $timeout, poll).await.unwrap()
+    }};
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

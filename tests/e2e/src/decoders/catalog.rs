@@ -11,7 +11,7 @@ use drover_types::{CatalogVersion, End, GroupId, Interval, JobId, NodeId, RouteI
 use drover_wire::proto::v1;
 use prost::Message;
 
-use super::{message, moving};
+use super::{golden, message, moving};
 
 pub(super) fn sample_route() -> Route {
     Route {
@@ -157,22 +157,5 @@ pub(super) fn topology(bytes: &[u8]) -> bool {
 }
 
 pub(super) fn topology_seeds() -> Vec<Vec<u8>> {
-    use v1::group_replica::State;
-    let replica =
-        |node_id, votes, state: State| v1::GroupReplica { node_id, replica_id: node_id, votes, state: state.into() };
-    let node = |node_id| v1::NodeAddresses { node_id, grpc_address: "a:1".into(), admin_address: "a:2".into() };
-    let group = |group_id, replicas| v1::GroupTopology { group_id, replicas, next_replica_id: 4 };
-    let growing = vec![replica(1, true, State::Active), replica(2, false, State::Joining)];
-    let shrinking =
-        vec![replica(1, true, State::Active), replica(2, true, State::Leaving), replica(3, false, State::Leaving)];
-    let groups = vec![group(1, growing), group(2, shrinking)];
-    let topology = v1::Topology {
-        revision: 5,
-        nodes: vec![node(1), node(2)],
-        groups,
-        removed_groups: vec![99],
-        removed_runs: Vec::new(),
-        founding_groups: Vec::new(),
-    };
-    vec![topology.encode_to_vec(), v1::Topology::default().encode_to_vec()]
+    golden::accepted(golden::messages::<v1::Topology>("Topology"), topology)
 }

@@ -295,93 +295,18 @@ fn operation(bytes: &[u8]) -> bool {
     message::<stored::Operation, _, _>(bytes, decode_operation, |(op, ts)| encode_operation(op, *ts))
 }
 
+/// The writes that nodes forward, with the timestamp that their leader would assign.
 fn operations() -> Vec<stored::Operation> {
-    use stored::operation::Kind;
-    let range = |end: Option<&'static str>| stored::Range { start: "a".into(), end: end.map(Into::into) };
-    let kinds = [
-        Kind::Put(stored::PutOp { key: "k".into(), value: "v".into(), ttl_ms: Some(5) }),
-        Kind::Delete(stored::DeleteOp { key: "k".into() }),
-        Kind::CompareAndSet(stored::CompareAndSetOp {
-            key: "k".into(),
-            put_value: Some("v".into()),
-            ttl_ms: None,
-            expect: Some(stored::compare_and_set_op::Expect::Version(9)),
-        }),
-        Kind::Atomic(stored::AtomicOp {
-            key: "k".into(),
-            change: Some(stored::atomic_op::Change::Increment(-1)),
-            ..Default::default()
-        }),
-        Kind::DeleteRange(stored::DeleteRangeOp { range: Some(range(Some("b"))), resume: Some("aa".into()) }),
-        Kind::DeleteRange(stored::DeleteRangeOp { range: Some(range(None)), resume: None }),
-        Kind::Settle(stored::SettleOp { key: "k".into() }),
-    ];
-    let wrap = |kind| stored::Operation {
-        commit_ts: Timestamp::new(PhysicalMs::default().saturating_add_ms(7), 1).raw(),
-        observed_version: 1,
-        idempotency_key: "id".into(),
-        not_after: 1 << 40,
-        kind: Some(kind),
-    };
-    let unnamed = |kind| stored::Operation { idempotency_key: Bytes::new(), not_after: 0, ..wrap(kind) };
-    kinds.into_iter().map(wrap).chain(txn_steps().into_iter().map(unnamed)).collect()
+    let writes = golden::messages::<v1::GroupRequest>("GroupRequest").filter_map(|request| match request.body? {
+        v1::group_request::Body::Write(write) => write.operation,
+        _ => None,
+    });
+    let commit_ts = Timestamp::new(PhysicalMs::default().saturating_add_ms(7), 1).raw();
+    writes.map(|operation| stored::Operation { commit_ts, ..operation }).collect()
 }
 
 fn txn_id() -> Bytes {
     vec![7; 16].into()
-}
-
-fn txn_ref() -> Option<stored::TxnRef> {
-    Some(stored::TxnRef { txn_id: txn_id(), number: 2, coordinator: 3 })
-}
-
-fn txn_reads() -> Option<stored::TxnReads> {
-    Some(stored::TxnReads { keys: vec!["r".into()], ranges: vec![whole_range()] })
-}
-
-fn txn_steps() -> Vec<stored::operation::Kind> {
-    use stored::operation::Kind;
-    let (txn, start_ts, primary, keys) = (txn_ref, 5, || "p".into(), || vec!["k".into(), "l".into()]);
-    let put =
-        stored::TxnMutation { key: "k".into(), put_value: Some("v".into()), ttl_ms: Some(6), ..Default::default() };
-    let until = stored::TxnMutation { key: "j".into(), put_value: None, put_until: Some("v".into()), ..put.clone() };
-    let mutations = || vec![until.clone(), put.clone(), stored::TxnMutation { key: "l".into(), ..Default::default() }];
-    vec![
-        Kind::TxnCommit(stored::TxnCommitOp { txn: txn(), start_ts, mutations: mutations(), reads: txn_reads() }),
-        Kind::TxnPrepare(stored::TxnPrepareOp {
-            txn: txn(),
-            start_ts,
-            primary: primary(),
-            fingerprint: 8,
-            ttl_ms: 9,
-            supersedes: true,
-            mutations: mutations(),
-        }),
-        Kind::TxnDecide(stored::TxnDecideOp {
-            txn: txn(),
-            start_ts,
-            commit_ts: 6,
-            fingerprint: 8,
-            keys: keys(),
-            remote: keys(),
-        }),
-        Kind::TxnResolve(stored::TxnResolveOp {
-            txn: txn(),
-            start_ts,
-            commit_ts: Some(6),
-            keys: keys(),
-            primary: Some(primary()),
-        }),
-        Kind::TxnRollback(stored::TxnRollbackOp {
-            txn: txn(),
-            start_ts,
-            primary: primary(),
-            seen_expire_at: Some(4),
-            role: 2,
-        }),
-        Kind::TxnHeartbeat(stored::TxnHeartbeatOp { txn: txn(), primary: primary(), ttl_ms: 9 }),
-        Kind::TxnFinish(stored::TxnFinishOp { txn: txn(), primary: primary() }),
-    ]
 }
 
 fn txn_rows(bytes: &[u8]) -> bool {

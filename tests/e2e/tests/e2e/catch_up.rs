@@ -1,9 +1,9 @@
 //! A replica that missed purged log entries catches up by snapshot.
 
 use drover_client::Client;
-use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, http_get};
 use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use drover_types::NodeId;
 use futures::{StreamExt, TryStreamExt};
 use rand::rngs::StdRng;
@@ -140,9 +140,6 @@ async fn a_restarted_node_is_not_ready_while_it_is_far_behind_its_leader() {
     }
     write_past(&cluster, &client, 100).await;
     lagging.start().unwrap();
-    let reports_lag = async || match http_get(&lagging.admin_address(), "/readyz").await {
-        Ok(response) if response.status == 503 && response.body.contains("entries behind") => Ok(()),
-        other => Err(format!("{other:?}")),
-    };
-    wait_until("the node to report its lag", TIMEOUT, reports_lag).await.unwrap();
+    wait_for_match!("the node to report its lag", TIMEOUT, http_get(&lagging.admin_address(), "/readyz").await,
+        Ok(response) if response.status == 503 && response.body.contains("entries behind"));
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use drover_client::{Client, NodeId, TransactionStatus, TxnId};
 use drover_guards::{CrashPoint, Place};
-use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, Split, TIMEOUT, drover_binary};
 use drover_testkit::terminal::Terminal;
 use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
@@ -450,12 +450,7 @@ async fn a_job_blocked_by_an_old_lock_fails_without_fencing_and_succeeds_on_retr
     all_can_move(&client).await;
     let now_ms = async || client.put("y", "").await.unwrap().physical().unix_ms();
     let locked_by = now_ms().await;
-    wait_until("the lock to be a second old", TIMEOUT, async || match now_ms().await - locked_by {
-        1_000.. => Ok(()),
-        ms => Err(format!("{ms} ms")),
-    })
-    .await
-    .unwrap();
+    wait_for_match!("the lock to be a second old", TIMEOUT, now_ms().await - locked_by, 1_000..);
 
     let route = cli.json("route list").await["routes"][0]["route"].as_u64().unwrap();
     let id = cli.json(&format!("route move {route} --to-group 3 --max-pause 1s")).await["job"].as_u64().unwrap();

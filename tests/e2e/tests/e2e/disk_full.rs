@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_client::{Client, Interval, RetryPolicy};
-use drover_testkit::Cluster;
 use drover_testkit::cluster::{Node, TIMEOUT, http_get};
 use drover_testkit::ledger::Ledger;
 use drover_testkit::load::Load;
 use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use drover_types::{GroupId, NodeId, Reason};
 use tokio_util::sync::CancellationToken;
 
@@ -110,11 +110,8 @@ async fn a_full_disk_refuses_writes_serves_reads_and_recovers_as_root() {
     std::fs::remove_file(&ballast).unwrap();
     // A delete needs a little space first, so it too is refused below a lower threshold.
     let ballast = disk.leave_free(20);
-    let refused = wait_until("deletes to be refused", TIMEOUT, async || match client.delete("k").await {
-        Err(error) if error.reason == Reason::DiskFull => Ok(()),
-        other => Err(format!("{other:?}")),
-    });
-    refused.await.unwrap();
+    wait_for_match!("deletes to be refused", TIMEOUT, client.delete("k").await,
+        Err(error) if error.reason == Reason::DiskFull);
     std::fs::remove_file(&ballast).unwrap();
     wait_until("writes to be accepted again", TIMEOUT, async || client.put("after", "full").await).await.unwrap();
     assert!(!cluster.node_status(node.id()).await.unwrap().disk_full);
@@ -267,11 +264,7 @@ fn logged_no_space(node: &Node) -> bool {
 /// Waits until `more` further writes are acknowledged.
 async fn wait_acknowledged(ledger: &Ledger, more: usize) {
     let before = ledger.tally().0;
-    let written = wait_until("writes to be acknowledged", TIMEOUT, async || match ledger.tally().0 - before {
-        now if now >= more => Ok(()),
-        now => Err(format!("{now} acknowledged")),
-    });
-    written.await.unwrap();
+    wait_for_match!("writes to be acknowledged", TIMEOUT, ledger.tally().0 - before, now if now >= more);
 }
 
 /// Only the stores' volume fills, so the Raft log keeps the process alive.

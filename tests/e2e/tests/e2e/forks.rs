@@ -3,9 +3,9 @@
 use std::process::Stdio;
 
 use drover_client::{CompatAction, NodeId};
-use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, Port, TIMEOUT, drover_binary};
 use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 
 use crate::admission::wait_metric;
 use crate::cli::Cli;
@@ -340,11 +340,7 @@ async fn a_leader_logs_an_entry_when_it_connects_to_a_voter_again() {
     wait_stamp(cluster.node(NodeId(1)), NodeId(2)).await;
     let before = last_entry().await;
     cluster.node(NodeId(3)).start().unwrap();
-    let logged = wait_until("a new entry", TIMEOUT, async || match last_entry().await {
-        last if last > before => Ok(()),
-        last => Err(format!("{last:?}")),
-    });
-    logged.await.unwrap();
+    wait_for_match!("a new entry", TIMEOUT, last_entry().await, last if last > before);
 }
 
 #[tokio::test(flavor = "multi_thread")]

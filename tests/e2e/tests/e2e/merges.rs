@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use drover_client::{Client, JobAction, JobId, MergeOptions, MergeProgress, NodeId, Reason, RouteEventKind, RouteId};
-use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::moves::wait_ended;
 use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use drover_workloads::{Bank, BankReport};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
@@ -31,11 +31,8 @@ async fn merge(cluster: &Cluster, right: u64) -> Value {
     let merged = Cli::of(cluster).objects(&format!("route merge 1 {right} {RELAXED}")).await.pop().unwrap();
     for node in cluster.node_ids() {
         let client = cluster.client_of(node).await.unwrap();
-        let knows = async || match client.routes().await {
-            Ok(map) if merged["version"] == map.version.0 => Ok(()),
-            other => Err(format!("{other:?}")),
-        };
-        wait_until("the node to know the merged route", TIMEOUT, knows).await.unwrap();
+        wait_for_match!("the node to know the merged route", TIMEOUT, client.routes().await,
+            Ok(map) if merged["version"] == map.version.0);
     }
     merged["routes"][0].clone()
 }
@@ -103,11 +100,8 @@ async fn an_abandoned_merge_keeps_every_row_and_an_interrupted_one_resumes() {
         other => panic!("{other:?}"),
     };
     let first = advance().await;
-    let has_rows = async || match client.job(first).await.unwrap().progress {
-        Some(progress) if progress.bytes_copied > 0 => Ok(()),
-        other => Err(format!("{other:?}")),
-    };
-    wait_until("the first rows to arrive", TIMEOUT, has_rows).await.unwrap();
+    wait_for_match!("the first rows to arrive", TIMEOUT, client.job(first).await.unwrap().progress,
+        Some(progress) if progress.bytes_copied > 0);
     client.change_job(first, JobAction::Pause, "test").await.unwrap();
     for line in ["route split 1 c", "route split 2 m", "route move 1 --to-group 4", "route move 2 --to-group 4"] {
         cli.refused(line, "FAILED_PRECONDITION").await;
@@ -123,11 +117,8 @@ async fn an_abandoned_merge_keeps_every_row_and_an_interrupted_one_resumes() {
     let mut watch = client.watch_routes(Some(client.routes().await.unwrap().version)).await.unwrap();
     cli.text(&format!("job adjust {second} --max-rate 0 {RELAXED}")).await;
     merge(&cluster, 2).await;
-    let removal = async || match watch.next().await.unwrap().unwrap().event {
-        Some(RouteEventKind::Delta(delta)) if delta.removed == [2] => Ok(()),
-        other => Err(format!("{other:?}")),
-    };
-    wait_until("the watch to report the removed route", TIMEOUT, removal).await.unwrap();
+    wait_for_match!("the watch to report the removed route", TIMEOUT, watch.next().await.unwrap().unwrap().event,
+        Some(RouteEventKind::Delta(delta)) if delta.removed == [2]);
     assert!(matches!(client.advance_merge(&plan, slow, "test").await, Ok(MergeProgress::Merged(..))));
     assert!(cluster.all_rows(NodeId(1)).await.unwrap() == rows);
 }
@@ -162,11 +153,8 @@ async fn a_merge_is_refused_without_disk_space_as_root() {
     cluster.start_all(TIMEOUT).await.unwrap();
     let (cluster, _, cli) = connect(cluster, OWN_VERSION).await;
     disk.leave_free(32);
-    let is_full = async || match cluster.node_status(NodeId(1)).await {
-        Ok(status) if status.disk_full => Ok(()),
-        other => Err(format!("{other:?}")),
-    };
-    wait_until("the node to check its disk", TIMEOUT, is_full).await.unwrap();
+    wait_for_match!("the node to check its disk", TIMEOUT, cluster.node_status(NodeId(1)).await,
+        Ok(status) if status.disk_full);
     refused(&cli, "1 2", "FAILED_PRECONDITION", "has no space for a copy").await;
 }
 

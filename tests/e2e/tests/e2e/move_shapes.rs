@@ -11,12 +11,12 @@ use drover_client::{
     Client, End, Expectation, GroupId, Interval, JobPhase, NodeId, Reason, ScanQuery, Timestamp, Update,
 };
 use drover_guards::{CrashPoint, Place};
-use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
 use drover_testkit::ledger::Ledger;
 use drover_testkit::load::{Load, lettered_rows};
 use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use futures::StreamExt;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -423,12 +423,8 @@ async fn a_node_with_stale_routes_serves_no_stale_data() {
 
     // Let the node receive routes again. Then crash it on the next update, which it must know after the restart.
     stale_node.arm(None, None).unwrap();
-    wait_until("the routes to be known", TIMEOUT, async || match left.get("c/moves").await {
-        Ok(found) if found.as_ref().is_some_and(|found| found.value == "new") => Ok(()),
-        other => Err(format!("{other:?}")),
-    })
-    .await
-    .unwrap();
+    wait_for_match!("the routes to be known", TIMEOUT, left.get("c/moves").await,
+        Ok(found) if found.as_ref().is_some_and(|found| found.value == "new"));
     stale_node.arm(Some(ROUTES_RECEIVED), None).unwrap();
     fixture.move_range(&shuttle, Pace::RELAXED).await;
     stale_node.wait_crash(ROUTES_RECEIVED, TIMEOUT).await.unwrap();

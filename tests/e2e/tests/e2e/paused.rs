@@ -4,9 +4,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, Node, TIMEOUT};
-use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use drover_tls::{Protocol, Stream};
 use drover_types::{GroupId, NodeId};
 use drover_wire::proto::v1;
@@ -67,11 +66,7 @@ async fn status(cluster: &Cluster, address: &str, request: &str) -> u16 {
 }
 
 async fn wait_reply(client: &mut drover_resp::Client, command: &str, part: &str) {
-    let poll = async || {
-        let reply = text(client, command).await;
-        if reply.contains(part) { Ok(()) } else { Err(reply) }
-    };
-    wait_until(command, TIMEOUT, poll).await.unwrap();
+    wait_for_match!(command, TIMEOUT, text(client, command).await, reply if reply.contains(part));
 }
 
 async fn check_redis(cluster: &Cluster) {
@@ -305,11 +300,8 @@ async fn get_after_a_pause_with_clocks(builder: ClusterBuilder) -> Option<bytes:
     let answer = old.with_deadline(Duration::from_secs(2)).get("k").await;
 
     cluster.heal();
-    let current = wait_until("the old leader to learn the new value", TIMEOUT, async || match old.get("k").await {
-        Ok(Some(found)) if found.value == "new" => Ok(()),
-        other => Err(format!("{other:?}")),
-    });
-    current.await.unwrap();
+    wait_for_match!("the old leader to learn the new value", TIMEOUT, old.get("k").await,
+        Ok(Some(found)) if found.value == "new");
     answer.ok().map(|found| found.unwrap().value)
 }
 

@@ -3,10 +3,10 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, Node, NodeState, TIMEOUT};
 use drover_testkit::moves::Churn;
 use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use drover_tls::Dialer;
 use drover_types::{Interval, NodeId};
 
@@ -97,9 +97,6 @@ pub async fn wait_all_serving(cluster: &Cluster) {
 
 /// Waits until `range` has exactly `rows` rows, as it does once a sweeper has caught up.
 pub async fn wait_rows(client: &drover_client::Client, range: Interval, rows: u64, timeout: Duration) {
-    let count = async || match client.count(range.clone(), None).await {
-        Ok(found) if found == rows => Ok(()),
-        other => Err(format!("{other:?}")),
-    };
-    wait_until(&format!("{rows} rows in {range:?}"), timeout, count).await.unwrap();
+    wait_for_match!(&format!("{rows} rows in {range:?}"), timeout, client.count(range.clone(), None).await,
+        Ok(found) if found == rows);
 }

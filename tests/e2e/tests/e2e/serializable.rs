@@ -8,11 +8,10 @@ use std::time::Duration;
 use drover_checkers::history::{Recorder, Type};
 use drover_checkers::isolation::Datatype;
 use drover_client::{Client, End, Error, Interval, JobPhase, Reason};
-use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::moves::{Mover, Pace, Shuttle};
 use drover_testkit::nemesis::{Fault, inject_faults};
-use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use drover_workloads::{Bank, BankReport, Transactions};
 use tokio_util::sync::CancellationToken;
 
@@ -138,11 +137,7 @@ async fn write_skew_and_phantoms_are_prevented_while_ranges_move() {
             let before = commits.load(Ordering::Relaxed);
             let job = shuttle.begin(Pace::RELAXED).await.unwrap();
             assert_eq!(shuttle.ended(job, TIMEOUT).await.unwrap(), JobPhase::Done);
-            let more = async || match commits.load(Ordering::Relaxed) - before {
-                more if more >= 10 => Ok(()),
-                more => Err(format!("{more} commits")),
-            };
-            wait_until("ten commits", TIMEOUT, more).await.unwrap();
+            wait_for_match!("ten commits", TIMEOUT, commits.load(Ordering::Relaxed) - before, more if more >= 10);
         }
     })
     .await;

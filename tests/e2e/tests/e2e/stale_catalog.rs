@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use drover_client::{GroupId, NodeId, RouteId};
-use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use drover_wire::decode_topology;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::proto::v1::distribution_client::DistributionClient;
@@ -21,12 +21,8 @@ const LEADER: NodeId = NodeId(3);
 async fn start() -> Cluster {
     let cluster = Cluster::builder().nodes(5).data_groups(1).with_proxies().start().await.unwrap();
     cluster.lead(GroupId::DEFAULT, LEADER, TIMEOUT).await.unwrap();
-    wait_until("every node to register", TIMEOUT, async || {
-        let nodes = cluster.client().await.unwrap().nodes().await.map_err(|error| error.to_string())?;
-        if nodes.iter().all(|node| !node.capabilities.is_empty()) { Ok(()) } else { Err(format!("{nodes:?}")) }
-    })
-    .await
-    .unwrap();
+    wait_for_match!("every node to register", TIMEOUT, cluster.client().await.unwrap().nodes().await,
+        Ok(nodes) if nodes.iter().all(|node| !node.capabilities.is_empty()));
     cluster
 }
 

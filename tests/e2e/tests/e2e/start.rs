@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use drover_client::{Client, ClientBuilder, ClusterId, GroupId, NodeId, Reason, ReplicaState};
 use drover_guards::Place;
-use drover_testkit::Cluster;
 use drover_testkit::cluster::{Node, NodeState, TIMEOUT, drover_binary, http_get};
 use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use serde_json::{Value, json};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
@@ -130,11 +130,8 @@ async fn a_first_put_waits_for_the_founding_or_names_its_mistake() {
     let (code, output) = drover(node, "put k v --timeout 90s").await;
     assert_eq!(code, 0, "{output}");
 
-    let names_the_port = async || match Client::connect([node.admin_address()]).await.unwrap_err() {
-        error if error.message.contains("HTTP port, use its gRPC port") => Ok(()),
-        error => Err(error),
-    };
-    wait_until("advice on the port", TIMEOUT, names_the_port).await.unwrap();
+    wait_for_match!("advice on the port", TIMEOUT, Client::connect([node.admin_address()]).await.unwrap_err(),
+        error if error.message.contains("HTTP port, use its gRPC port"));
 }
 
 #[tokio::test]

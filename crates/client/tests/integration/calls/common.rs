@@ -188,40 +188,14 @@ impl Scripted {
 
 type Responses = Pin<Box<dyn Stream<Item = Result<SessionResponse, Status>> + Send>>;
 
-/// Implements `Kv` with only the `Session` method working.
-macro_rules! serve_sessions_only {
-    ($($name:ident: $request:ty => $response:ty),* $(,)?) => {
-        #[tonic::async_trait]
-        impl Kv for Scripted {
-            type SessionStream = Responses;
+/// The client uses only sessions.
+#[tonic::async_trait]
+impl Kv for Scripted {
+    type SessionStream = Responses;
 
-            async fn session(
-                &self,
-                request: Request<Streaming<SessionRequest>>,
-            ) -> Result<Response<Responses>, Status> {
-                Ok(self.serve(request.into_inner()))
-            }
-
-            $(async fn $name(&self, _: Request<$request>) -> Result<Response<$response>, Status> {
-                Err(Status::unimplemented("the client uses sessions"))
-            })*
-        }
-    };
-}
-
-serve_sessions_only! {
-    get: GetRequest => GetResponse,
-    batch_get: BatchGetRequest => BatchGetResponse,
-    put: PutRequest => PutResponse,
-    delete: DeleteRequest => DeleteResponse,
-    compare_and_set: CompareAndSetRequest => CompareAndSetResponse,
-    increment: IncrementRequest => IncrementResponse,
-    append: AppendValueRequest => AppendValueResponse,
-    swap: SwapRequest => SwapResponse,
-    scan: ScanRequest => ScanResponse,
-    delete_range: DeleteRangeRequest => DeleteRangeResponse,
-    latest_commit_ts: LatestCommitTsRequest => LatestCommitTsResponse,
-    settle: SettleRequest => SettleResponse,
+    async fn session(&self, request: Request<Streaming<SessionRequest>>) -> Result<Response<Responses>, Status> {
+        Ok(self.serve(request.into_inner()))
+    }
 }
 
 impl Scripted {

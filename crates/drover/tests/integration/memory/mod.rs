@@ -255,46 +255,23 @@ impl Service<http::Request<Body>> for SilentCluster {
     }
 }
 
-/// Implements `Kv` with only the session RPC.
-macro_rules! serve_sessions_only {
-    ($($name:ident: $request:ty => $response:ty),* $(,)?) => {
-        #[tonic::async_trait]
-        impl Kv for Memory {
-            type SessionStream = Pin<Box<dyn Stream<Item = Result<SessionResponse, Status>> + Send>>;
+/// The client uses only sessions.
+#[tonic::async_trait]
+impl Kv for Memory {
+    type SessionStream = Pin<Box<dyn Stream<Item = Result<SessionResponse, Status>> + Send>>;
 
-            async fn session(
-                &self,
-                request: Request<Streaming<SessionRequest>>,
-            ) -> Result<Response<Self::SessionStream>, Status> {
-                let this = self.clone();
-                let answers = request.into_inner().filter_map(move |request| {
-                    let answer = match request {
-                        Ok(request) if this.is_silent(&request) => None,
-                        request => Some(request.and_then(|request| this.handle_all(request))),
-                    };
-                    std::future::ready(answer)
-                });
-                Ok(Response::new(Box::pin(answers)))
-            }
-
-            $(async fn $name(&self, _: Request<$request>) -> Result<Response<$response>, Status> {
-                Err(Status::unimplemented("the client uses sessions"))
-            })*
-        }
-    };
-}
-
-serve_sessions_only! {
-    get: GetRequest => GetResponse,
-    batch_get: BatchGetRequest => BatchGetResponse,
-    put: PutRequest => PutResponse,
-    delete: DeleteRequest => DeleteResponse,
-    compare_and_set: CompareAndSetRequest => CompareAndSetResponse,
-    increment: IncrementRequest => IncrementResponse,
-    append: AppendValueRequest => AppendValueResponse,
-    swap: SwapRequest => SwapResponse,
-    scan: ScanRequest => ScanResponse,
-    delete_range: DeleteRangeRequest => DeleteRangeResponse,
-    latest_commit_ts: LatestCommitTsRequest => LatestCommitTsResponse,
-    settle: SettleRequest => SettleResponse,
+    async fn session(
+        &self,
+        request: Request<Streaming<SessionRequest>>,
+    ) -> Result<Response<Self::SessionStream>, Status> {
+        let this = self.clone();
+        let answers = request.into_inner().filter_map(move |request| {
+            let answer = match request {
+                Ok(request) if this.is_silent(&request) => None,
+                request => Some(request.and_then(|request| this.handle_all(request))),
+            };
+            std::future::ready(answer)
+        });
+        Ok(Response::new(Box::pin(answers)))
+    }
 }

@@ -1,5 +1,6 @@
 use bytes::Bytes;
 use drover_client::{Client, CompareAndSet, Interval, RetryPolicy, ScanQuery};
+use drover_testkit::wait_for_match;
 use drover_types::{Expectation, GroupId, Reason, Update};
 use drover_wire::proto::v1::kv_client::KvClient;
 use futures::future::join_all;
@@ -106,11 +107,8 @@ async fn a_request_that_does_not_fit_is_refused_definitely() {
     wait_metric(&node.admin_address(), "drover_inflight_bytes", |bytes| bytes >= MIB as u64).await;
     let unary = drover_wire::status_to_error(&kv.put(put).await.unwrap_err());
     assert_eq!((unary.reason, unary.is_unknown()), (Reason::Overloaded, false), "{unary}");
-    let poll = async || match once.put("k", value.clone()).await.unwrap_err() {
-        error if error.reason == Reason::Overloaded && !error.is_unknown() => Ok(()),
-        error => Err(error),
-    };
-    wait_until("a refusal on a session", TIMEOUT, poll).await.unwrap();
+    wait_for_match!("a refusal on a session", TIMEOUT, once.put("k", value.clone()).await.unwrap_err(),
+        error if error.reason == Reason::Overloaded && !error.is_unknown());
 }
 
 fn assert_bounded(cluster: &Cluster, after: &str) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use drover_client::{Interval, KeyspaceOptions, Reason};
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
+use drover_testkit::wait_for_match;
 
 use crate::holds::{RELAXED, collect, connect, forgetful};
 use crate::upgrade::OWN_VERSION;
@@ -64,10 +65,7 @@ async fn a_hold_keeps_only_its_keyspaces_through_a_move_and_an_incremental_backu
     assert!(cli.text("hold set mine --lease 1h --keyspaces cache,orders").await.contains("in cache,orders"));
     assert!(cli.text("hold set mine --lease 2h").await.contains("in cache,orders"));
     cli.text("keyspace drop cache --yes").await;
-    let is_renewed = async || {
-        let renewed = cli.text("hold set mine --lease 3h").await;
-        if renewed.contains("in orders") { Ok(()) } else { Err(renewed) }
-    };
-    wait_until("the hold to forget the dropped keyspace", TIMEOUT, is_renewed).await.unwrap();
+    wait_for_match!("the hold to forget the dropped keyspace", TIMEOUT, cli.text("hold set mine --lease 3h").await,
+        renewed if renewed.contains("in orders"));
     assert_eq!(cli.json("hold set wide --lease 1h --keyspaces default").await["keyspaces"], serde_json::json!([]));
 }

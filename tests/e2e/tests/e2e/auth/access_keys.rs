@@ -6,6 +6,7 @@ use std::time::SystemTime;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use drover_testkit::cluster::ClusterBuilder;
 use drover_testkit::preload::{AHEAD, NORMAL_RATE};
+use drover_testkit::wait_for_match;
 use ring::{digest, hmac};
 use serde::Deserialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -104,11 +105,7 @@ impl Site {
     }
 
     async fn wait_health(&self, holds: impl Fn(&str) -> bool) {
-        let poll = async || {
-            let shown = self.cli.run("health").await.out;
-            if holds(&shown) { Ok(()) } else { Err(shown) }
-        };
-        wait_until("the warnings", TIMEOUT, poll).await.unwrap();
+        wait_for_match!("the warnings", TIMEOUT, self.cli.run("health").await.out, shown if holds(&shown));
     }
 }
 

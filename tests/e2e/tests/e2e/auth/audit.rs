@@ -7,6 +7,7 @@ use std::path::Path;
 use drover_aws::client::Client as AwsClient;
 use drover_etcdtypes::pb;
 use drover_testkit::cluster::ClusterBuilder;
+use drover_testkit::wait_for_match;
 use drover_tls::Dialer;
 use serde_json::{Value, json};
 
@@ -226,11 +227,8 @@ async fn range_deletes_safeguards_denials_and_new_certificate_files_leave_events
 }
 
 async fn wait_file_warning(cli: &Cli, is_expected: bool) {
-    let poll = async || {
-        let health = cli.run("health").await.out;
-        (health.contains("node 1: cannot write log.audit_file") == is_expected).then_some(()).ok_or(health)
-    };
-    wait_until("the state of the audit file", TIMEOUT, poll).await.unwrap();
+    wait_for_match!("the state of the audit file", TIMEOUT, cli.run("health").await.out,
+        health if health.contains("node 1: cannot write log.audit_file") == is_expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]

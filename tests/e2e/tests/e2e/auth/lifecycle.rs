@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use drover_client::{GroupId, RetryPolicy};
+use drover_testkit::wait_for_match;
 use serde_json::json;
 
 use super::*;
@@ -10,11 +11,7 @@ use crate::cli::Cli;
 use crate::upgrade::{OWN_VERSION, cluster_version};
 
 async fn until_get_is(client: &Client, expected: &str, timeout: Duration) {
-    let attempt = async || match outcome(client.get("app/k").await) {
-        found if found == expected => Ok(()),
-        found => Err(found),
-    };
-    wait_until(expected, timeout, attempt).await.unwrap();
+    wait_for_match!(expected, timeout, outcome(client.get("app/k").await), found if found == expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use drover_testkit::Cluster;
 use drover_testkit::cluster::http_get_with;
+use drover_testkit::{Cluster, wait_for_match};
 
 use super::undo::fill;
 use super::*;
@@ -19,11 +19,8 @@ async fn series(cluster: &Cluster, family: &str) -> BTreeMap<String, u64> {
 }
 
 async fn wait_depths(cluster: &Cluster, expected: Value) {
-    let poll = async || match json!(series(cluster, "drover_queue_depth").await) {
-        depths if depths == expected => Ok(()),
-        depths => Err(depths),
-    };
-    wait_until("the depths", 4 * TIMEOUT, poll).await.unwrap();
+    wait_for_match!("the depths", 4 * TIMEOUT, json!(series(cluster, "drover_queue_depth").await),
+        depths if depths == expected);
 }
 
 async fn backlogs_are_reported(count: usize) {

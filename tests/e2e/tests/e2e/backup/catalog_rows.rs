@@ -5,7 +5,7 @@
 use drover_catalog::RowKey::{self, *};
 use drover_catalog::access::AccessKey;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait_for_match;
 use drover_wire::proto::v1;
 
 use super::{Site, one_node};
@@ -129,11 +129,7 @@ async fn each_kind_of_row_is_kept_or_left_out_for_a_reason() {
 async fn a_quota_returns_without_refusing_the_restore() {
     let site = Site::start(one_node().with_tls()).await;
     let wait_refusals = async |expected: &str| {
-        let check = async || {
-            let health = site.json("health").await;
-            if health["refusals"][0] == expected { Ok(()) } else { Err(health) }
-        };
-        wait_until(expected, TIMEOUT, check).await.unwrap();
+        wait_for_match!(expected, TIMEOUT, site.json("health").await, health if health["refusals"][0] == expected);
     };
     // The backup needs no role that observes the cluster.
     site.run(&["role create backups --backup --read=", "user create nightly --role backups"]).await;

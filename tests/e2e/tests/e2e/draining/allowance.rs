@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use drover_resp::Client;
-use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use drover_types::{Interval, NodeId};
 
 use crate::port::wait_rows;
@@ -279,11 +279,7 @@ async fn a_retry_without_credit_waits_for_space_even_after_its_client_has_left()
     use_up_heartbeats(cluster).await;
     let (mut waiting, mut observer) = (use_up_retries(cluster).await, redis.client(1).await);
     let mut wait_for = async |command: &str, expected: &str| {
-        let poll = async || match text(&mut observer, command).await {
-            reply if reply.contains(expected) => Ok(()),
-            reply => Err(reply),
-        };
-        wait_until(command, TIMEOUT, poll).await.unwrap();
+        wait_for_match!(command, TIMEOUT, text(&mut observer, command).await, reply if reply.contains(expected));
     };
     let dramatiq = r#"EVAL redis.call('hset','d.msgs',1,ARGV[1]) 0 {"retries":1,"traceback":""}"#;
     for (unit, later) in [

@@ -1,9 +1,8 @@
 //! What each port admits, at each level of the reserve and whichever nodes are full.
 
 use drover_etcdtypes::pb;
-use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, http_get};
-use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use drover_types::NodeId;
 use futures::{TryStreamExt, stream};
 use serde_json::{Value, json};
@@ -107,11 +106,8 @@ async fn every_node_refuses_producers_once_a_majority_is_full_as_root() {
     small.cluster.lead_all(NodeId(1)).await.unwrap();
     let wait_alarms = async |node, expected: &[u64]| {
         let etcd = etcd::dial(&small.cluster.dialer(), &small.cluster.node(NodeId(node)).etcd_address());
-        let poll = async || {
-            let alarms = etcd.call(pb::AlarmRequest::default()).await.unwrap().alarms;
-            if alarms.iter().map(|alarm| &alarm.member_id).eq(expected) { Ok(()) } else { Err(format!("{alarms:?}")) }
-        };
-        wait_until("the alarms", TIMEOUT, poll).await.unwrap();
+        wait_for_match!("the alarms", TIMEOUT, etcd.call(pb::AlarmRequest::default()).await.unwrap().alarms,
+            alarms if alarms.iter().map(|alarm| &alarm.member_id).eq(expected));
     };
     small.leave_free(2, FULL_MEGABYTES).await;
     wait_alarms(2, &[]).await;

@@ -7,7 +7,7 @@ use drover_etcdtypes::pb::lock::{LockRequest, UnlockRequest};
 use drover_etcdtypes::{Client, Method, pb};
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::etcd::ReferenceEtcd;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait_for_match;
 use futures::{future, stream};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -40,11 +40,7 @@ async fn puts(client: &Client) -> i64 {
 }
 
 async fn wait_puts(client: &Client, expected: i64) {
-    let check = async || match puts(client).await {
-        found if found == expected => Ok(()),
-        found => Err(found),
-    };
-    wait_until(&format!("{expected} puts"), TIMEOUT, check).await.unwrap();
+    wait_for_match!(&format!("{expected} puts"), TIMEOUT, puts(client).await, found if found == expected);
 }
 
 /// Starts a call, and waits until it has put its key.

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use drover_client::{AttachOptions, GroupId, NodeId};
 use drover_etcdtypes::{Client, pb, row};
 use drover_guards::{CrashPoint, Place};
-use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
 use drover_testkit::preload::NORMAL_RATE;
 use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use futures::{StreamExt, stream};
 use tokio::time::sleep;
 use tonic::Code;
@@ -36,11 +36,8 @@ async fn start_lease(etcd: &Etcd) -> (i64, Instant) {
 }
 
 async fn wait_no_keys(client: &Client) {
-    let poll = async || match client.call(range_all()).await {
-        Ok(response) if response.count == 0 => Ok(()),
-        other => Err(format!("{other:?}")),
-    };
-    wait_until("the keys to be deleted", TIMEOUT, poll).await.unwrap();
+    wait_for_match!("the keys to be deleted", TIMEOUT, client.call(range_all()).await,
+        Ok(response) if response.count == 0);
 }
 
 /// Asserts that an outage longer than the TTL does not count against it, and that the lease expires afterwards.
@@ -81,11 +78,8 @@ pub async fn confine_renewals(etcd: &Etcd) {
         let remove = async || churn.client.remove_replicas(GroupId(3), &[NodeId(node)], "test").await;
         wait_until("the removal of a replica", TIMEOUT, remove).await.unwrap();
     }
-    let is_alone = async || {
-        let replicas = etcd.cluster.node_status(NodeId(3)).await.unwrap().replicas;
-        replicas.iter().any(|replica| replica.voters == [3]).then_some(()).ok_or(format!("{replicas:?}"))
-    };
-    wait_until("group 3 to have one voter", TIMEOUT, is_alone).await.unwrap();
+    wait_for_match!("group 3 to have one voter", TIMEOUT, etcd.cluster.node_status(NodeId(3)).await.unwrap().replicas,
+        replicas if replicas.iter().any(|replica| replica.voters == [3]));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, http_get};
 use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use drover_types::{GroupId, NodeId};
 
 use super::expiry::{confine_renewals, three_nodes};
@@ -84,9 +84,6 @@ async fn a_lost_data_group_shows_in_the_status_but_fails_no_probe() {
 async fn the_status_of_a_detached_keyspace_says_why_it_is_not_served() {
     let etcd = Etcd::start(Cluster::builder().nodes(1).data_groups(1)).await;
     etcd.native().await.detach_keyspace("etcd", "test").await.unwrap();
-    let is_reported = async || {
-        let errors = etcd.client(1).call(pb::StatusRequest {}).await.unwrap().errors.concat();
-        errors.contains("detached").then_some(()).ok_or(errors)
-    };
-    wait_until("the status", TIMEOUT, is_reported).await.unwrap();
+    wait_for_match!("the status", TIMEOUT, etcd.client(1).call(pb::StatusRequest {}).await.unwrap().errors.concat(),
+        errors if errors.contains("detached"));
 }

@@ -1,8 +1,8 @@
 //! Members, status and health while nodes start, stop and lose their quorum.
 
-use drover_testkit::Cluster;
 use drover_testkit::cluster::{Port, TIMEOUT, http_get};
 use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use drover_types::{GroupId, NodeId};
 use tonic::Code;
 use tonic_health::pb::HealthCheckRequest;
@@ -16,11 +16,8 @@ use super::*;
 const STREAM: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 pub async fn wait_health(address: &str, expected: u16) {
-    let poll = async || match http_get(address, "/health").await {
-        Ok(response) if response.status == expected => Ok(()),
-        other => Err(format!("{other:?}")),
-    };
-    wait_until("the etcd port's health", TIMEOUT, poll).await.unwrap();
+    wait_for_match!("the etcd port's health", TIMEOUT, http_get(address, "/health").await,
+        Ok(response) if response.status == expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,9 +2,8 @@
 
 use drover_client::Reason;
 use drover_etcdtypes::pb;
-use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use drover_types::NodeId;
 
 use super::{Etcd, put, range};
@@ -72,10 +71,7 @@ async fn history_outlasts_the_retention_until_a_compaction() {
     let first = drover_wire::decode_revisions(revisions).unwrap().timestamp(write("1").await);
     let [_, third, _] = [write("2").await, write("3").await, write("4").await];
     client.call(pb::CompactionRequest { revision: third, ..Default::default() }).await.unwrap();
-    let is_collected = async || match native.get_at("k", first).await {
-        Err(error) if error.reason == Reason::SnapshotTooOld => Ok(()),
-        other => Err(format!("{other:?}")),
-    };
-    wait_until("the compacted versions to be collected", TIMEOUT, is_collected).await.unwrap();
+    wait_for_match!("the compacted versions to be collected", TIMEOUT, native.get_at("k", first).await,
+        Err(error) if error.reason == Reason::SnapshotTooOld);
     assert_eq!(read(third).await.value, "3");
 }

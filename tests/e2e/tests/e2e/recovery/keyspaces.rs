@@ -9,10 +9,10 @@ use drover_client::{
 use drover_guards::{CrashPoint, Moment, MoveEntry};
 use drover_recovery::Condition::{self, Damaged, Intact};
 use drover_server::datadir::keyspaces;
-use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use drover_wire::proto::v1::MergePlan;
 use futures::TryStreamExt;
 
@@ -24,11 +24,8 @@ const ALL_ROWS: &str = "a=old b=old d=new";
 async fn adopt(client: &Client, name: &str, rate: u64, until: fn(&Keyspace) -> bool) {
     let limits = AdoptOptions::default().max_pause(Duration::from_secs(60)).max_bytes_per_second(rate);
     client.adopt_keyspace(name, limits, "test").await.unwrap();
-    let has_advanced = async || {
-        let keyspace = client.keyspace_status(name, false).await.unwrap();
-        until(&keyspace).then_some(()).ok_or(format!("{keyspace:?}"))
-    };
-    wait_until("the adoption", TIMEOUT, has_advanced).await.unwrap();
+    wait_for_match!("the adoption", TIMEOUT, client.keyspace_status(name, false).await.unwrap(),
+        keyspace if until(&keyspace));
 }
 
 async fn rows(client: &Client, keyspace: &str) -> String {
@@ -144,11 +141,8 @@ async fn the_report_says_that_old_keys_may_be_missing_if_the_survivor_missed_the
 #[ignore = "deep tier"]
 async fn a_keyspace_stays_dropped_if_the_survivor_missed_the_drop() {
     let wait_dropped = async |client: &Client| {
-        let is_dropped = async || {
-            let listed = client.keyspaces(false).await.unwrap().keyspaces;
-            listed.iter().all(|one| one.name == "default").then_some(()).ok_or(format!("{listed:?}"))
-        };
-        wait_until("the drop", TIMEOUT, is_dropped).await.unwrap();
+        wait_for_match!("the drop", TIMEOUT, client.keyspaces(false).await.unwrap().keyspaces,
+            listed if listed.iter().all(|one| one.name == "default"));
     };
     let (cluster, client) = adopt_without_node_1().await;
     client.set_keyspace_legacy("app", true, "test").await.unwrap();
@@ -181,11 +175,8 @@ async fn a_merge_with_a_damaged_range_waits_for_an_adoption_that_needs_older_his
     options.max_pause = Some(TIMEOUT);
     let merge = MergePlan { boundary: "n".into(), ..Default::default() };
     let advance = async || client.advance_merge(&merge, options, "test").await;
-    let waits = async || match advance().await {
-        Ok(MergeProgress::Waiting(why)) if why.contains("adoption of keyspace shop") => Ok(()),
-        other => Err(format!("{other:?}")),
-    };
-    wait_until("the merge to wait", TIMEOUT, waits).await.unwrap();
+    wait_for_match!("the merge to wait", TIMEOUT, advance().await,
+        Ok(MergeProgress::Waiting(why)) if why.contains("adoption of keyspace shop"));
     adopt(&client, "shop", 0, |shop| shop.state() == KeyspaceState::Complete && !shop.holds_gc).await;
     assert!(matches!(advance().await, Ok(MergeProgress::Merged(..))));
     assert_eq!(rows(&client, "shop").await, "a=old b=old c=old d=old");

@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use drover_guards::Place;
 use drover_resp::Client;
-use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use drover_types::{GroupId, NodeId};
 use futures::future::join_all;
 use serde_json::json;
@@ -33,11 +33,8 @@ pub async fn last(client: &mut Client, lines: &str) -> String {
 }
 
 pub async fn wait_blocked(client: &mut Client, count: usize) {
-    let poll = async || {
-        let info = text(client, "INFO clients").await;
-        info.lines().any(|line| line == format!("blocked_clients:{count}")).then_some(()).ok_or(info)
-    };
-    wait_until("the number of blocked clients", TIMEOUT, poll).await.unwrap();
+    wait_for_match!("the number of blocked clients", TIMEOUT, text(client, "INFO clients").await,
+        info if info.lines().any(|line| line == format!("blocked_clients:{count}")));
 }
 
 /// Blocks one client of node 1 after another.

@@ -1,9 +1,8 @@
 //! Subscribers and clients that are connected to different nodes.
 
 use drover_resp::Client;
-use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use drover_types::{GroupId, NodeId};
 
 use super::blocking::{last, next, send, wait_blocked};
@@ -18,11 +17,8 @@ async fn start() -> Redis {
 }
 
 async fn wait_receivers(publisher: &mut Client, channel: &str, expected: &str) {
-    let poll = async || {
-        let count = text(publisher, &format!("PUBLISH {channel} m")).await;
-        (count == expected).then_some(()).ok_or(count)
-    };
-    wait_until("the number of receivers", TIMEOUT, poll).await.unwrap();
+    wait_for_match!("the number of receivers", TIMEOUT, text(publisher, &format!("PUBLISH {channel} m")).await,
+        count if count == expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use drover_resp::Client;
-use drover_testkit::Cluster;
-use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use drover_types::{End, GroupId, Interval, NodeId};
 use futures::future::join_all;
 
@@ -206,11 +205,8 @@ async fn the_setting_is_restored_and_dropped_with_database_0() {
     native.detach_keyspace("redis", "test").await.unwrap();
     native.drop_keyspace("redis", "test").await.unwrap();
     for node in [1, 2] {
-        let is_empty = async || match text(&mut target.client(node).await, "EXISTS a").await {
-            found if found == "0" => Ok(()),
-            found => Err(found),
-        };
-        wait_until("a new database 0", TIMEOUT, is_empty).await.unwrap();
+        wait_for_match!("a new database 0", TIMEOUT, text(&mut target.client(node).await, "EXISTS a").await,
+            found if found == "0");
     }
     let (client, subscriber) = (&mut target.client(2).await, &mut subscribe(&target, 1).await);
     expect(client, subscriber, "SET a 1", "").await;

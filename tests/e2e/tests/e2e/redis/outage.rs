@@ -1,8 +1,8 @@
 //! What each kind of command gets from a node that cannot serve it.
 
-use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use drover_types::NodeId;
 use futures::future::join_all;
 
@@ -46,11 +46,7 @@ async fn without_a_majority_commands_fail_as_libraries_expect_and_change_nothing
     let redis = Redis::start(Cluster::builder().data_groups(1).set("limits.default_deadline_ms", 2_000)).await;
     let client = &mut redis.client(1).await;
     let mut wait_reply = async |line: &str, start: &str| {
-        let poll = async || {
-            let reply = text(client, line).await;
-            reply.starts_with(start).then_some(()).ok_or(reply)
-        };
-        wait_until(line, TIMEOUT, poll).await.unwrap();
+        wait_for_match!(line, TIMEOUT, text(client, line).await, reply if reply.starts_with(start));
     };
     for node in [2, 3] {
         redis.cluster.node(NodeId(node)).kill().unwrap();

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use drover_client::Grant;
 use drover_guards::{CrashPoint, Moment, TxnEntry};
-use drover_testkit::Cluster;
 use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use drover_types::{GroupId, Interval, NodeId};
 
 use super::batches::{assert_waits, reply, send};
@@ -26,11 +26,7 @@ fn builder() -> ClusterBuilder {
 }
 
 async fn wait_reply(client: &mut Client, command: &str, expected: &str) {
-    let poll = async || match text(client, command).await {
-        found if found == expected => Ok(()),
-        found => Err(found),
-    };
-    wait_until(command, TIMEOUT, poll).await.unwrap();
+    wait_for_match!(command, TIMEOUT, text(client, command).await, found if found == expected);
 }
 
 /// Waits until the list `jobs` has this many elements in flight.

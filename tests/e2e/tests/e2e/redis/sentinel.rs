@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use drover_client::Grant;
-use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use drover_types::NodeId;
 
 use super::blocking::{last, next};
@@ -32,11 +32,7 @@ pub async fn agreed(redis: &Redis, nodes: &[u64]) -> u64 {
 }
 
 async fn wait_reply(redis: &Redis, node: u64, line: &str, part: &str) {
-    let poll = async || {
-        let reply = text(&mut redis.client(node).await, line).await;
-        reply.contains(part).then_some(()).ok_or(reply)
-    };
-    wait_until(line, TIMEOUT, poll).await.unwrap();
+    wait_for_match!(line, TIMEOUT, text(&mut redis.client(node).await, line).await, reply if reply.contains(part));
 }
 
 #[tokio::test(flavor = "multi_thread")]

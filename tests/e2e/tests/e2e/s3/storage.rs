@@ -6,9 +6,9 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use crc_fast::CrcAlgorithm;
 use drover_client::{Grant, Interval, NodeId, ScanQuery};
-use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use http_body_util::BodyExt;
@@ -188,11 +188,8 @@ async fn over_a_quota_deletes_and_aborts_free_the_space() {
     let (url, _) = upload(&client, "/box/open", &data).await;
     s3.cluster.client().await.unwrap().set_keyspace_quota("s3", Some(100_000), "test").await.unwrap();
     let wait_put = async |is_refused: bool| {
-        let poll = async || match client.send("PUT", "/box/small", &[], "x").await {
-            reply if reply.text().contains("over its quota") == is_refused => Ok(()),
-            reply => Err(format!("{reply:?}")),
-        };
-        wait_until("the quota", 2 * TIMEOUT, poll).await.unwrap();
+        wait_for_match!("the quota", 2 * TIMEOUT, client.send("PUT", "/box/small", &[], "x").await,
+            reply if reply.text().contains("over its quota") == is_refused);
     };
     wait_put(true).await;
     assert_data(&client, "/box/big", &data).await;

@@ -10,9 +10,9 @@ use std::fs;
 use std::time::Duration;
 
 use drover_ca::{Existing, Holder, valid_for};
-use drover_testkit::Cluster;
 use drover_testkit::cluster::{Certs, Node, TIMEOUT, http_get, http_get_with};
 use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use drover_tls::Validity;
 use drover_types::NodeId;
 use tonic::transport::Endpoint;
@@ -103,11 +103,8 @@ async fn nodes_found_and_join_over_tls_and_name_the_cause_of_a_refusal() {
     fs::copy(other.dir().join("node.key"), cluster.certs().dir().join("node.key")).unwrap();
     stranger.wait_log("not signed by a trusted CA", TIMEOUT).await.unwrap();
     shows(&cli, "status", 0, "node.key does not match").await;
-    let failing = async || {
-        let text = metrics(&cluster, node).await.map_err(|error| error.to_string())?;
-        text.contains("drover_tls_reload_failing 1\n").then_some(()).ok_or(text)
-    };
-    wait_until("the failed reload to be exported", TIMEOUT, failing).await.unwrap();
+    wait_for_match!("the failed reload to be exported", TIMEOUT, metrics(&cluster, node).await,
+        Ok(text) if text.contains("drover_tls_reload_failing 1\n"));
     node.restart().unwrap();
     assert_eq!(node.wait_exit(TIMEOUT).await.unwrap().code(), Some(5));
 }

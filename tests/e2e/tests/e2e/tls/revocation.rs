@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use drover_client::Client;
-use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
+use drover_testkit::{Cluster, wait_for_match};
 use drover_tls::{Certificates, Dialer, Files, Protocol};
 use drover_types::NodeId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -134,11 +134,7 @@ async fn a_node_without_a_quorum_keeps_and_withdraws_a_revocation_and_refuses_a_
     let serial = revoke(&old.join("client.root.crt")).await;
     let leaked = Dialer::new(Certificates::for_client(Files::in_dir(&old, Some("root"))).unwrap());
     let connect = async || leaked.open(&node.grpc_address(), Protocol::Grpc).await.map(drop).map_err(|e| e.to_string());
-    let refused = async || match connect().await {
-        Err(error) if error.contains("has been revoked") => Ok(()),
-        other => Err(format!("{other:?}")),
-    };
-    wait_until("a refusal", TIMEOUT, refused).await.unwrap();
+    wait_for_match!("a refusal", TIMEOUT, connect().await, Err(error) if error.contains("has been revoked"));
     cli.text(&format!("cert unrevoke {serial} --data {}", node.data_dir().display())).await;
     wait_until("a connection", TIMEOUT, connect).await.unwrap();
 

@@ -7,17 +7,14 @@ mod limits;
 mod progress;
 mod protocol;
 
-use std::time::Duration;
-
-use drover_client::{Client, Error, GroupId, NodeId, Reason, Timestamp};
-use drover_testkit::Cluster;
-use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, http_get, http_get_with};
-use drover_testkit::wait::wait_until;
+use drover_client::{Client, Error, NodeId, Reason, Timestamp};
+use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, http_get_with};
+use drover_testkit::{Cluster, wait_for_match};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::watch_client::WatchClient;
 use drover_wire::proto::v1::watch_create::Keys;
 use drover_wire::proto::v1::watch_request::Op;
-use drover_wire::{status_bytes_to_error, status_to_error, watch_event_cost};
+use drover_wire::{status_bytes_to_error, status_to_error};
 use futures::channel::mpsc;
 use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
@@ -57,11 +54,7 @@ pub async fn metric(cluster: &Cluster, prefix: &str) -> f64 {
 }
 
 pub async fn wait_metric(cluster: &Cluster, prefix: &str, value: u32) {
-    let poll = async || match metric(cluster, prefix).await {
-        seen if seen == f64::from(value) => Ok(()),
-        seen => Err(seen),
-    };
-    wait_until(prefix, TIMEOUT, poll).await.unwrap();
+    wait_for_match!(prefix, TIMEOUT, metric(cluster, prefix).await, seen if seen == f64::from(value));
 }
 
 async fn next(responses: &mut Streaming<v1::WatchResponse>) -> Result<v1::WatchResponse, Error> {

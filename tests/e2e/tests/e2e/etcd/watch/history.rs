@@ -6,6 +6,7 @@ use drover_client::Reason;
 use drover_etcdtypes::row::renewal_key;
 use drover_testkit::cluster::ClusterBuilder;
 use drover_testkit::wait::wait_until;
+use drover_testkit::wait_for_match;
 use drover_types::{GroupId, NodeId};
 
 use super::*;
@@ -94,11 +95,8 @@ async fn a_new_keyspace_alone_keeps_its_history_through_moves_merges_and_restart
     let revisions = inside.keyspace_status("etcd", false).await.unwrap().served.unwrap().revisions.unwrap();
     let at = drover_wire::decode_revisions(revisions).unwrap().timestamp(last);
     for (native, key) in [(&outside, Bytes::from_static(b"\xfe")), (&inside, renewal_key(1))] {
-        let is_collected = async || match native.get_at(key.clone(), at).await {
-            Err(error) if error.reason == Reason::SnapshotTooOld => Ok(()),
-            other => Err(format!("{other:?}")),
-        };
-        wait_until("other keys to be collected", TIMEOUT * 2, is_collected).await.unwrap();
+        wait_for_match!("other keys to be collected", TIMEOUT * 2, native.get_at(key.clone(), at).await,
+            Err(error) if error.reason == Reason::SnapshotTooOld);
     }
     let assert_kept = async || {
         let client = etcd.client(1);

@@ -8,6 +8,7 @@ use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::terminal::Terminal;
 use drover_testkit::valkey::ReferenceValkey;
 use drover_testkit::wait::wait_until;
+use drover_testkit::wait_for_match;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Child;
 
@@ -72,11 +73,7 @@ async fn ended(import: Child, code: i32) -> String {
 }
 
 async fn wait_for(target: &mut Client, commands: &str, wanted: &str) {
-    let poll = async || {
-        let found = pipeline(target, commands).await;
-        if found == wanted { Ok(()) } else { Err(found) }
-    };
-    wait_until(commands, 10 * TIMEOUT, poll).await.unwrap();
+    wait_for_match!(commands, 10 * TIMEOUT, pipeline(target, commands).await, found if found == wanted);
 }
 
 /// Every collection has `size` elements, and changes until the cut-over.
