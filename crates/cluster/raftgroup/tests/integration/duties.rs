@@ -36,7 +36,7 @@ impl Fixture {
 
     async fn step(&self, job: u64, step: MoveStep) {
         let command = MoveCommand { job: JobId(job), epoch: JobEpoch(1), step };
-        self.group.move_step(command, soon()).await.unwrap();
+        self.group.propose_move_step(command, soon()).await.unwrap();
     }
 
     async fn arm(&self, job: u64, start: &'static str, end: &'static str) {

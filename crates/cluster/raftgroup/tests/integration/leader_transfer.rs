@@ -35,7 +35,7 @@ async fn a_cancelled_leadership_transfer_logs_no_error() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
     let [leader, other, _] = cluster.roles();
-    assert!(cluster.group(leader).transfer_leader(NodeId(other), soon()).now_or_never().is_none());
+    assert!(cluster.group(leader).transfer_leadership(NodeId(other), soon()).now_or_never().is_none());
     // The Raft task handles requests in order.
     cluster.group(leader).raft().with_raft_state(|_| ()).await.unwrap();
     let errors = String::from_utf8(log.0.lock().clone()).unwrap();
@@ -55,7 +55,7 @@ async fn a_transfer_to_a_silent_voter_is_refused() {
     cluster.caught_up(leader).await;
     cluster.cut(leader, silent);
     tokio::time::sleep(Duration::from_millis(long_timeouts().election_max_ms)).await;
-    let error = cluster.group(leader).transfer_leader(NodeId(silent), soon()).await.unwrap_err();
+    let error = cluster.group(leader).transfer_leadership(NodeId(silent), soon()).await.unwrap_err();
     assert!(error.message.contains("does not respond"), "{error}");
     cluster.put(leader, "k", "v").await.unwrap();
     cluster.close().await;

@@ -36,7 +36,7 @@ async fn entries_wake_no_role_watcher_and_a_transfer_wakes_both() {
     }
     assert_eq!(wake_ups.0.load(Ordering::SeqCst), 0);
 
-    cluster.group(leader).transfer_leader(NodeId(follower), soon()).await.unwrap();
+    cluster.group(leader).transfer_leadership(NodeId(follower), soon()).await.unwrap();
     let (is_running, second) = change.await;
     assert!(is_running && second.unwrap().term > first.term);
     cluster.close().await;

@@ -98,7 +98,7 @@ async fn first_term(group: &Group, before: u64) -> u64 {
 async fn a_leader_that_restarts_wins_a_new_term_before_it_leads() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::found(dir.path(), 1, GroupOptions::default()).await;
-    let before = cluster.group(1).leadership().unwrap().term;
+    let before = cluster.group(1).require_leader().unwrap().term;
     cluster.stop(1).await;
     cluster.start(1).await;
     let term = first_term(cluster.group(1), before).await;
@@ -115,7 +115,7 @@ async fn the_keys_of_a_write_whose_outcome_is_unknown_stay_pending() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Arc::new(Cluster::found(dir.path(), 3, long_timeouts()).await);
     let [leader, a, b] = cluster.roles();
-    let leadership = cluster.group(leader).leadership().unwrap();
+    let leadership = cluster.group(leader).require_leader().unwrap();
     cluster.cut(leader, a);
     cluster.cut(leader, b);
     let entries = cluster.group(leader).stats().snapshot().entries;
@@ -259,7 +259,7 @@ async fn a_backlog_of_large_and_small_entries_is_applied_whole() {
     }
     cluster.heal();
     cluster.caught_up(leader).await;
-    cluster.group(leader).transfer_leader(drover_types::NodeId(follower), soon()).await.unwrap();
+    cluster.group(leader).transfer_leadership(drover_types::NodeId(follower), soon()).await.unwrap();
     cluster.written_by_leader(&[follower], "led", "").await;
     for n in 0..100 {
         assert_eq!(cluster.get(follower, &n.to_string(), ms(5_000)).await.unwrap(), Some(value(n)));
@@ -326,14 +326,14 @@ async fn a_catalog_command_of_an_earlier_leadership_is_refused_definitely_and_ma
     let dir = tempfile::tempdir().unwrap();
     let cluster = Arc::new(Cluster::found(dir.path(), 3, long_timeouts()).await);
     let [old, a, b] = cluster.roles();
-    let first = cluster.group(old).leadership().unwrap();
+    let first = cluster.group(old).require_leader().unwrap();
     let term = first.term;
     cluster.script.hold();
     let requests = cluster.script.requests();
     let group = Arc::clone(cluster.group(old));
     let command = CatalogCommand::new(RequestId([1; 16]), "test".to_owned(), CatalogCommandKind::Freeze);
     let command = encode_catalog_command(&command).unwrap();
-    let response = tokio::spawn(async move { group.catalog(command, soon()).await });
+    let response = tokio::spawn(async move { group.change_catalog(command, soon()).await });
     cluster.script.wait_for_request(requests).await;
     cluster.cut(old, a);
     cluster.cut(old, b);
@@ -349,6 +349,6 @@ async fn a_catalog_command_of_an_earlier_leadership_is_refused_definitely_and_ma
     cluster.leads(old).await;
     cluster.script.release();
     assert_not_leader(&response.await.unwrap().unwrap_err());
-    assert!(cluster.group(old).leadership().unwrap().term > term);
+    assert!(cluster.group(old).require_leader().unwrap().term > term);
     Arc::into_inner(cluster).unwrap().close().await;
 }

@@ -24,7 +24,15 @@ async fn client_requests_count_by_their_size_and_housekeeping_does_not() {
     let (buffer, limits) = (Bytes::from(vec![b'a'; 1 << 10]), ScanLimits::default());
     let scan = |count_only| {
         let interval = Interval::all();
-        ReadOp::Scan(ScanRequest { interval, read_ts, reverse: false, keys_only: false, count_only, limits })
+        ReadOp::Scan(ScanRequest {
+            interval,
+            read_ts,
+            reverse: false,
+            keys_only: false,
+            count_only,
+            limits,
+            prefixes_only: false,
+        })
     };
     for (op, units) in [
         (ReadOp::Get { key: buffer.slice(..1), read_ts: None }, 3),
@@ -37,7 +45,7 @@ async fn client_requests_count_by_their_size_and_housekeeping_does_not() {
         (ReadOp::Locks { interval: Interval::all(), limit: 1 }, 0),
     ] {
         let before = group.stats().load();
-        group.read(op.clone(), observed(), soon()).await.unwrap();
+        group.serve_read(op.clone(), observed(), None, soon()).await.unwrap();
         assert_eq!(group.stats().load() - before, units, "{op:?}");
     }
     assert!(buffer.is_unique(), "a sample keeps the request's buffer");
@@ -46,7 +54,7 @@ async fn client_requests_count_by_their_size_and_housekeeping_does_not() {
     let commit = TxnCommit {
         txn: TxnRef { id: TxnId([1; 16]), attempt: Attempt { number: 1, coordinator: 1 } },
         start_ts: read_ts,
-        mutations: ["x", "y"].map(|key| Mutation { key: key.into(), update: update.clone() }).into(),
+        mutations: ["x", "y"].map(|key| Mutation { key: key.into(), update: update.clone().into() }).into(),
         reads: ReadSet::default(),
     };
     fixture.write(WriteKind::Txn(Box::new(TxnWrite::Commit(commit))), None).await.unwrap();

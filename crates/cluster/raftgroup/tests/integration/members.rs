@@ -113,7 +113,7 @@ fn drive(
 ) -> Vec<tokio::task::JoinHandle<()>> {
     let drive = |id: &u64| {
         let plan: Arc<dyn ReplicaPlan> = Arc::<Plan>::clone(plan);
-        tokio::spawn(Arc::clone(cluster.group(*id)).drive_membership(plan, stop.clone()))
+        tokio::spawn(Arc::clone(cluster.group(*id)).follow_plan(plan, stop.clone()))
     };
     ids.iter().map(drive).collect()
 }

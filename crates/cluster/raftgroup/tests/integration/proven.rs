@@ -21,19 +21,27 @@ fn get(at: impl Into<Option<Timestamp>>) -> ReadOp {
 
 fn reads(read_ts: Timestamp) -> [ReadOp; 3] {
     let (reverse, keys_only, count_only, limits) = Default::default();
-    let scan = ScanRequest { interval: Interval::all(), read_ts, reverse, keys_only, count_only, limits };
+    let scan = ScanRequest {
+        interval: Interval::all(),
+        read_ts,
+        reverse,
+        keys_only,
+        count_only,
+        limits,
+        prefixes_only: false,
+    };
     [get(read_ts), ReadOp::BatchGet { keys: vec!["k".into()], read_ts }, ReadOp::Scan(scan)]
 }
 
 async fn serves(group: &Group, op: ReadOp, observed: Option<CatalogVersion>) -> bool {
-    group.read(op, observed, Instant::now() + Duration::from_millis(50)).await.is_ok()
+    group.serve_read(op, observed, None, Instant::now() + Duration::from_millis(50)).await.is_ok()
 }
 
 /// Reads a new write at its timestamp, and then isolates the leader.
 async fn prove_and_isolate(cluster: &Cluster) -> (&Group, Timestamp) {
     let [leader, a, b] = cluster.roles();
     let at = cluster.put(leader, "k", "v").await.unwrap();
-    cluster.group(leader).read(get(at), observed(), soon()).await.unwrap();
+    cluster.group(leader).serve_read(get(at), observed(), None, soon()).await.unwrap();
     cluster.cut(leader, a);
     cluster.cut(leader, b);
     (cluster.group(leader), at)
@@ -53,7 +61,7 @@ async fn a_proof_covers_no_later_timestamp_or_route_map() {
         assert!(!serves(group, op, Some(CatalogVersion(CatalogVersion::FIRST.0 + 1))).await);
     }
     for op in reads(at).into_iter().chain(reads(Timestamp::from_raw(at.raw() - 1))) {
-        group.read(op, observed(), soon()).now_or_never().expect("the read needs no other task").unwrap();
+        group.serve_read(op, observed(), None, soon()).now_or_never().expect("the read needs no other task").unwrap();
     }
     cluster.close().await;
 }
@@ -75,9 +83,9 @@ async fn a_proof_ends_with_its_leadership() {
     let options = GroupOptions { transfer_catch_up: Duration::from_secs(30), ..lasting_proofs() };
     let cluster = Cluster::found(dir.path(), 3, options).await;
     let (group, at) = prove_and_isolate(&cluster).await;
-    let leadership = group.leadership().unwrap();
+    let leadership = group.require_leader().unwrap();
     cluster.heal();
-    group.transfer_leader(NodeId(cluster.roles()[1]), soon()).await.unwrap();
+    group.transfer_leadership(NodeId(cluster.roles()[1]), soon()).await.unwrap();
     leadership.over.cancelled().await;
     assert!(!serves(group, get(at), observed()).await);
     cluster.close().await;
@@ -89,7 +97,7 @@ async fn a_proven_snapshot_waits_for_a_pending_write_below_it() {
     let fixture = Fixture::with(dir.path(), lasting_proofs()).await;
     fixture.script.hold();
     let mut write = Box::pin(fixture.put("a", "new"));
-    while fixture.group.leadership().unwrap().pending.is_empty() {
+    while fixture.group.require_leader().unwrap().pending.is_empty() {
         assert!(tokio::time::timeout(Duration::from_millis(1), &mut write).await.is_err());
     }
     fixture.get("b", Some(1_000)).await.unwrap();

@@ -129,6 +129,7 @@ async fn a_scan_waits_for_pending_writes_of_its_interval_only() {
             keys_only: false,
             count_only: false,
             limits: ScanLimits::default(),
+            prefixes_only: false,
         })
     };
     fixture.script.hold();
@@ -137,9 +138,11 @@ async fn a_scan_waits_for_pending_writes_of_its_interval_only() {
     assert!(write.as_mut().now_or_never().is_none());
     fixture.script.wait_for_request(requests).await;
     let left = Interval::new("a", drover_types::End::Key("m".into())).unwrap();
-    let ReadReply::Scan(page) = fixture.group.read(scan(left), observed(), soon()).await.unwrap() else { panic!() };
+    let ReadReply::Scan(page) = fixture.group.serve_read(scan(left), observed(), None, soon()).await.unwrap() else {
+        panic!()
+    };
     assert_eq!(page.count, 1);
-    let mut whole = Box::pin(fixture.group.read(scan(Interval::all()), observed(), soon()));
+    let mut whole = Box::pin(fixture.group.serve_read(scan(Interval::all()), observed(), None, soon()));
     assert!(waits(&fixture, &mut whole, "b").await);
     fixture.script.release();
     let (written, page) = tokio::join!(write, whole);
@@ -165,7 +168,7 @@ async fn entries_are_logged_in_timestamp_order() {
 
 /// A leadership that this replica never had, and whose end it would not notice.
 fn another_leadership(fixture: &Fixture) -> std::sync::Arc<Leadership> {
-    let term = fixture.group.leadership().unwrap().term;
+    let term = fixture.group.require_leader().unwrap().term;
     Leadership::begin(LeaderId { term: term + 1, voted_for: 1 })
 }
 
@@ -176,7 +179,7 @@ async fn a_proposal_of_another_leadership_is_not_appended() {
     let fixture = Fixture::open(dir.path()).await;
     let other = another_leadership(&fixture);
     let command = Command::AdvanceRecordHorizon(Timestamp::from_raw(1)).encode(other.term).unwrap();
-    let error = fixture.group.propose(&other, command, soon()).await.unwrap_err();
+    let error = fixture.group.propose_control(&other, command, soon()).await.unwrap_err();
     assert_eq!(reason(&error), (Reason::NotLeader, false));
     fixture.close().await;
 }
@@ -186,7 +189,7 @@ async fn a_proposal_of_another_leadership_is_not_appended() {
 async fn a_proof_of_another_leadership_does_not_count() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
-    let error = fixture.group.prove_leadership(&another_leadership(&fixture), soon()).await.unwrap_err();
+    let error = fixture.group.confirm_leadership(&another_leadership(&fixture), soon()).await.unwrap_err();
     assert_eq!(reason(&error), (Reason::NotLeader, false));
     fixture.close().await;
 }
@@ -199,11 +202,11 @@ async fn a_write_that_times_out_unproposed_never_applies_or_blocks_reads() {
     fixture.put("a", "old").await.unwrap();
     fixture.script.hold();
     let op = WriteOp { kind: put("a", "new"), observed_version: observed(), idempotency: None };
-    let error = fixture.group.write(op, Instant::now() + Duration::from_millis(100)).await.unwrap_err();
+    let error = fixture.group.serve_write(op, Instant::now() + Duration::from_millis(100)).await.unwrap_err();
     assert_eq!(reason(&error), (Reason::Timeout, false));
     fixture.script.release();
     assert_eq!(fixture.get("a", None).await.unwrap().0.as_deref(), Some("old"));
-    assert_eq!(fixture.group.leadership().unwrap().pending.len(), 0);
+    assert_eq!(fixture.group.require_leader().unwrap().pending.len(), 0);
     fixture.close().await;
 }
 
@@ -218,12 +221,12 @@ async fn a_caller_that_goes_away_leaves_its_key_pending_until_the_write_is_appli
     assert!(write.as_mut().now_or_never().is_none());
     fixture.script.wait_for_request(requests).await;
     drop(write);
-    assert_eq!(fixture.group.leadership().unwrap().pending.len(), 1);
+    assert_eq!(fixture.group.require_leader().unwrap().pending.len(), 1);
     let mut read = Box::pin(fixture.get("a", None));
     assert!(futures::poll!(&mut read).is_pending());
     fixture.script.release();
     assert_eq!(read.await.unwrap().0.as_deref(), Some("new"), "a queued write is still applied");
-    assert_eq!(fixture.group.leadership().unwrap().pending.len(), 0);
+    assert_eq!(fixture.group.require_leader().unwrap().pending.len(), 0);
     fixture.close().await;
 }
 
@@ -243,8 +246,11 @@ async fn concurrent_writes_share_entries_and_get_their_own_responses() {
     unique.dedup();
     assert_eq!(unique.len(), 500);
     for (key, stamp) in keys.iter().zip(stamps) {
-        let ReadReply::LatestCommitTs(found) =
-            fixture.group.read(ReadOp::LatestCommitTs { key: key.clone().into() }, observed(), soon()).await.unwrap()
+        let ReadReply::LatestCommitTs(found) = fixture
+            .group
+            .serve_read(ReadOp::LatestCommitTs { key: key.clone().into() }, observed(), None, soon())
+            .await
+            .unwrap()
         else {
             panic!()
         };
@@ -322,10 +328,10 @@ async fn a_request_without_a_catalog_version_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     let op = WriteOp { kind: put("a", "1"), observed_version: None, idempotency: None };
-    let error = fixture.group.write(op, soon()).await.unwrap_err();
+    let error = fixture.group.serve_write(op, soon()).await.unwrap_err();
     assert_eq!(reason(&error), (Reason::StaleRoute, false));
     let read = ReadOp::Get { key: "a".into(), read_ts: None };
-    let error = fixture.group.read(read, None, soon()).await.unwrap_err();
+    let error = fixture.group.serve_read(read, None, None, soon()).await.unwrap_err();
     assert_eq!(reason(&error), (Reason::StaleRoute, false));
     fixture.close().await;
 }
@@ -391,10 +397,10 @@ async fn a_stopped_replica_is_not_a_leader() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     fixture.put("k", "v").await.unwrap();
-    let leadership = fixture.group.leadership().unwrap();
+    let leadership = fixture.group.require_leader().unwrap();
     fixture.group.shutdown().await;
     assert!(leadership.over.is_cancelled() && !fixture.group.is_leader());
-    assert_eq!(reason(&fixture.group.leadership().unwrap_err()), (Reason::NotLeader, false));
+    assert_eq!(reason(&fixture.group.require_leader().unwrap_err()), (Reason::NotLeader, false));
     fixture.close().await;
 }
 
@@ -403,7 +409,7 @@ async fn a_stopped_replica_is_not_a_leader() {
 async fn a_digest_wait_fails_when_the_replica_stops() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
-    let mut digest = Box::pin(fixture.group.digest(1_000_000, Instant::now() + Duration::from_secs(3_600)));
+    let mut digest = Box::pin(fixture.group.digest_at(1_000_000, Instant::now() + Duration::from_secs(3_600)));
     assert!(digest.as_mut().now_or_never().is_none());
     fixture.group.shutdown().await;
     assert_eq!(reason(&digest.await.unwrap_err()), (Reason::ReplicaStopped, false));

@@ -14,7 +14,7 @@ const LONG: Duration = Duration::from_secs(30);
 
 impl Fixture {
     async fn step_in_epoch(&self, epoch: JobEpoch, step: MoveStep) {
-        self.group.move_step(MoveCommand { job: JOB, epoch, step }, soon()).await.unwrap();
+        self.group.propose_move_step(MoveCommand { job: JOB, epoch, step }, soon()).await.unwrap();
     }
 
     /// Returns the number of writes throttled so far.
@@ -35,7 +35,7 @@ async fn only_writes_to_the_range_are_throttled_and_none_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = moving(dir.path()).await;
     // At one byte per second, the second of two writes always waits.
-    assert_eq!(fixture.group.slow_writers(JOB, EPOCH, 1, LONG), Ok(true));
+    assert_eq!(fixture.group.throttle_writers(JOB, EPOCH, 1, LONG), Ok(true));
     let slows_down = async |key| {
         let before = fixture.slowed();
         let (first, second) = tokio::join!(fixture.put(key, "value"), fixture.put(key, "value"));
@@ -46,7 +46,7 @@ async fn only_writes_to_the_range_are_throttled_and_none_is_refused() {
         assert_eq!(slows_down(key).await, slowed, "{key}");
     }
     assert!(fixture.group.stats().snapshot().slowed_us > 0);
-    assert_eq!(fixture.group.slow_writers(JOB, EPOCH, 0, LONG), Ok(true), "the limit is lifted");
+    assert_eq!(fixture.group.throttle_writers(JOB, EPOCH, 0, LONG), Ok(true), "the limit is lifted");
     assert!(!slows_down("n").await);
     fixture.close().await;
 }
@@ -55,7 +55,7 @@ async fn only_writes_to_the_range_are_throttled_and_none_is_refused() {
 async fn a_throttle_expires_unless_renewed() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = moving(dir.path()).await;
-    assert_eq!(fixture.group.slow_writers(JOB, EPOCH, 1, Duration::from_millis(20)), Ok(true));
+    assert_eq!(fixture.group.throttle_writers(JOB, EPOCH, 1, Duration::from_millis(20)), Ok(true));
     loop {
         // No write waits beyond the expiry of the limit, so eventually a write finds it gone.
         let before = fixture.slowed();
@@ -66,7 +66,7 @@ async fn a_throttle_expires_unless_renewed() {
             break;
         }
     }
-    assert_eq!(fixture.group.slow_writers(JOB, EPOCH, 0, LONG), Ok(false), "the limit has expired");
+    assert_eq!(fixture.group.throttle_writers(JOB, EPOCH, 0, LONG), Ok(false), "the limit has expired");
     fixture.close().await;
 }
 
@@ -74,7 +74,7 @@ async fn a_throttle_expires_unless_renewed() {
 async fn a_throttle_requires_an_unfenced_range_and_a_current_epoch() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = moving(dir.path()).await;
-    let refused = |job, epoch| reason(&fixture.group.slow_writers(job, epoch, 1, LONG).unwrap_err());
+    let refused = |job, epoch| reason(&fixture.group.throttle_writers(job, epoch, 1, LONG).unwrap_err());
     assert_eq!(refused(JobId(6), EPOCH), (Reason::FailedPrecondition, false), "an unknown job");
     assert_eq!(refused(JOB, JobEpoch(1)), (Reason::FailedPrecondition, false), "an older epoch");
     fixture.step_in_epoch(EPOCH, MoveStep::ApplyWriteFence).await;

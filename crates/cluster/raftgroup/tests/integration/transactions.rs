@@ -6,7 +6,8 @@ use drover_fsm::{Command, TimedWrite, ValidationLimits};
 use drover_raftgroup::GroupOptions;
 use drover_types::{
     Attempt, End, Error, Interval, Mutation, Outcome, PhysicalMs, ReadOp, ReadReply, ReadSet, Reason, RefreshRequest,
-    Reservation, Timestamp, TxnCommit, TxnId, TxnPrepare, TxnRef, TxnResolve, TxnWrite, Update, Verdict, WriteKind,
+    Reservation, Timestamp, TxnCommit, TxnId, TxnPrepare, TxnRef, TxnResolve, TxnUpdate, TxnWrite, Update, Verdict,
+    WriteKind,
 };
 use futures::FutureExt;
 
@@ -16,7 +17,7 @@ use crate::support::{Fixture, observed, reason, soon, waits};
 pub fn commit(id: u8, start_ts: Timestamp, keys: &[&str], read: &[&str]) -> WriteKind {
     let set = |key: &&str| Mutation {
         key: (*key).to_owned().into(),
-        update: Update::Put { value: "committed".into(), ttl_ms: None },
+        update: TxnUpdate::Put { value: "committed".into(), ttl_ms: None },
     };
     WriteKind::Txn(Box::new(TxnWrite::Commit(TxnCommit {
         txn: TxnRef { id: TxnId([id; 16]), attempt: Attempt { number: 1, coordinator: 0 } },
@@ -51,8 +52,12 @@ async fn a_refresh_waits_for_a_write_that_may_come_below_the_commit_timestamp() 
     // The write is registered and has no timestamp yet: it may get one below that of the transaction.
     let commit_ts = Timestamp::from_raw(start_ts.raw() + 100);
     let refresh = RefreshRequest { id: TxnId([1; 16]), start_ts, commit_ts, reads: reads(&["a"]) };
-    let mut refreshed =
-        Box::pin(fixture.group.read(ReadOp::Refresh { request: refresh, primary: None }, observed(), soon()));
+    let mut refreshed = Box::pin(fixture.group.serve_read(
+        ReadOp::Refresh { request: refresh, primary: None },
+        observed(),
+        None,
+        soon(),
+    ));
     assert!(waits(&fixture, &mut refreshed, "b").await);
     fixture.script.release();
     let (written, refreshed): (_, Result<ReadReply, Error>) = tokio::join!(write, refreshed);
@@ -218,8 +223,10 @@ async fn deleted_keys_in_a_range_that_was_read_do_not_count_as_rows() {
             let reads = ReadSet { keys: Vec::new(), intervals: vec![queue] };
             let commit_ts = fixture.put("other", "asks what time it is").await.unwrap();
             let refresh = RefreshRequest { id: TxnId([id; 16]), start_ts, commit_ts, reads: reads.clone() };
-            let refreshed =
-                fixture.group.read(ReadOp::Refresh { request: refresh, primary: None }, observed(), soon()).await;
+            let refreshed = fixture
+                .group
+                .serve_read(ReadOp::Refresh { request: refresh, primary: None }, observed(), None, soon())
+                .await;
             let WriteKind::Txn(mut step) = commit(id, start_ts, &["i"], &[]) else { unreachable!() };
             let TxnWrite::Commit(one_entry) = step.as_mut() else { unreachable!() };
             one_entry.reads = reads;
@@ -268,7 +275,7 @@ async fn a_write_that_waited_for_a_reservation_is_not_refused_by_the_locks_of_it
     let reserve = |lease| {
         fixture.group.serve_reservation(Reservation::new(txn.id, vec![Interval::point("a")], lease), observed(), soon())
     };
-    let (primary, mutations) = ("p".into(), vec![Mutation { key: "a".into(), update: Update::Delete }]);
+    let (primary, mutations) = ("p".into(), vec![Mutation { key: "a".into(), update: TxnUpdate::Delete }]);
     let prepare = TxnPrepare { txn, start_ts, primary, fingerprint: 0, ttl_ms: 60_000, supersedes: false, mutations };
     reserve(Reservation::MAX_LEASE).await.unwrap();
     let mut write = Box::pin(fixture.put("a", "new"));
@@ -277,7 +284,7 @@ async fn a_write_that_waited_for_a_reservation_is_not_refused_by_the_locks_of_it
 
     reserve(Duration::ZERO).await.unwrap();
     assert_eq!(write.as_mut().now_or_never(), None);
-    let resolve = TxnResolve { txn, start_ts, verdict: Verdict::RolledBack, keys: vec!["a".into()] };
+    let resolve = TxnResolve { txn, start_ts, verdict: Verdict::RolledBack, keys: vec!["a".into()], primary: None };
     step(TxnWrite::Resolve(resolve)).await.unwrap();
     write.await.unwrap();
     assert_eq!(fixture.get("a", None).await.unwrap().0.as_deref(), Some("new"));

@@ -70,7 +70,11 @@ async fn a_senders_count_covers_no_timestamp_that_the_leader_takes() {
     let dir = tempfile::tempdir().unwrap();
     let (cluster, [old, a, b]) = with_usual_followers(dir.path()).await;
     let kind = WriteKind::Put { key: "session".into(), value: "v".into(), ttl_ms: Some(1) };
-    cluster.group(old).write(WriteOp { kind, observed_version: observed(), idempotency: None }, soon()).await.unwrap();
+    cluster
+        .group(old)
+        .serve_write(WriteOp { kind, observed_version: observed(), idempotency: None }, soon())
+        .await
+        .unwrap();
     let sent = cluster.votes(a).read();
     cluster.cut(old, a);
     cluster.cut(old, b);

@@ -15,7 +15,7 @@ async fn events(group: &Group, after: Timestamp, deadline: Instant) -> Result<Ve
     let (interval, from, through) = (Interval::point("a"), Position::after(after), after.checked_add(1_000).unwrap());
     let observed = observed().unwrap();
     let spans = vec![SpanRead { interval, observed, topic: Topic(0), from, through, previous: false, max_bytes: 999 }];
-    let reply = group.read(ReadOp::Watch(WatchOp::Read { node: NodeId(1), spans }), None, deadline).await?;
+    let reply = group.serve_read(ReadOp::Watch(WatchOp::Read { node: NodeId(1), spans }), None, None, deadline).await?;
     let ReadReply::WatchPages(mut pages) = reply else { panic!("{reply:?}") };
     Ok(pages.remove(0)?.events.iter().map(|event| event.position.ts).collect())
 }
@@ -49,7 +49,11 @@ async fn a_leader_that_is_cut_off_stops_answering_polls() {
     let (mut term, deadline) = (0, soon());
     let error = loop {
         assert!(Instant::now() < deadline, "the polls keep reporting that nothing has changed");
-        match cluster.group(old).read(ReadOp::Watch(WatchOp::Poll { node: NodeId(9), term }), None, soon()).await {
+        match cluster
+            .group(old)
+            .serve_read(ReadOp::Watch(WatchOp::Poll { node: NodeId(9), term }), None, None, soon())
+            .await
+        {
             Ok(ReadReply::WatchHints { term: current, .. }) => term = current,
             other => break other.unwrap_err(),
         }

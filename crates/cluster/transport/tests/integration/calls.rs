@@ -90,7 +90,7 @@ async fn an_export_streams_chunks_until_an_error() {
     a.pool.set_address(b.id, &b.address);
     let request = v1::ExportRangeVersionsRequest { bytes: 3, ..Default::default() };
     let deadline = Instant::now() + Duration::from_secs(30);
-    let chunks = a.pool.export_range_versions(b.id, request, deadline).await.unwrap().collect::<Vec<_>>().await;
+    let chunks = a.pool.export_chunks(b.id, request, deadline).await.unwrap().collect::<Vec<_>>().await;
     let numbers = chunks.into_iter().map(|exported| exported.map(|exported| exported.chunk.unwrap().armed_at));
     let error = Error::definite(Reason::FailedPrecondition, "not armed");
     assert_eq!(numbers.collect::<Vec<_>>(), [Ok(0), Ok(1), Ok(2), Err(error)]);
@@ -103,7 +103,7 @@ async fn an_import_succeeds_is_refused_or_times_out_as_unknown() {
     let import = |job_id, deadline| {
         let command = Some(stored::MoveCommand { job_id, ..Default::default() });
         let request = v1::ImportRangeVersionsRequest { command, ..Default::default() };
-        a.pool.import_range_versions(b.id, request, deadline)
+        a.pool.import_chunk(b.id, request, deadline)
     };
     let deadline = Instant::now() + Duration::from_secs(30);
     assert_eq!(import(5, deadline).await.unwrap().import.unwrap().job_id, 5);

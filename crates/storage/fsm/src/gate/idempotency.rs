@@ -21,7 +21,7 @@ pub enum Attempt {
 /// A record outlives its `not_after` until an entry removes it, so the gate returns a recorded outcome regardless of
 /// the horizon. If there is no record and `not_after` is at or below the horizon, the outcome can no longer be
 /// determined.
-pub(crate) fn known_result(
+pub fn known_result(
     attempt: Attempt,
     idempotency: &Idempotency,
     recorded: Option<&OutcomeRecord>,

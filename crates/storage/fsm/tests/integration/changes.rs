@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use drover_fsm::{Command, ReadError, txn_fingerprint};
 use drover_types::{
-    Change, ChangesCursor, ChangesQuery, Mutation, ReadSet, Reason, Refusal, TxnWrite, Update, WriteKind,
+    Change, ChangesCursor, ChangesQuery, Mutation, ReadSet, Reason, Refusal, TxnUpdate, TxnWrite, WriteKind,
 };
 use drover_wire::{decode_txn_update, decode_update, encode_txn_update};
 use proptest::prelude::*;
@@ -140,7 +140,7 @@ async fn a_lock_blocks_changes_that_could_include_its_commit() {
 
 #[test]
 fn an_absolute_expiry_is_part_of_the_fingerprint() {
-    let ttl = vec![Mutation { key: key("k"), update: Update::Put { value: key("v"), ttl_ms: Some(9) } }];
+    let ttl = vec![Mutation { key: key("k"), update: TxnUpdate::Put { value: key("v"), ttl_ms: Some(9) } }];
     for other in [until("k", 10), ttl, puts(&[("k", "v")])] {
         assert_ne!(txn_fingerprint(ts(1), &until("k", 9)), txn_fingerprint(ts(1), &other));
     }

@@ -372,8 +372,9 @@ async fn concurrent_readers_see_the_right_version_or_a_refusal() {
                         keys_only: false,
                         count_only: false,
                         limits: ScanLimits::default(),
+                        prefixes_only: false,
                     };
-                    if let Ok(page) = handle.scan(&request, V1)
+                    if let Ok(page) = handle.scan_page(&request, V1)
                         && expect >= 10
                     {
                         assert_eq!(page.entries[0].version.commit_ts, ts(expect));

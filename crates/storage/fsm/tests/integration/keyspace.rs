@@ -76,8 +76,16 @@ async fn dead_versions_decide_a_dual_read_and_late_requests_cannot_revive_them()
     let expiries = get().unwrap().into_iter().map(|found| found?.expire_at);
     assert_eq!(expiries.collect::<Vec<_>>(), [Some(ts(20)), Some(ts(25)), None]);
     let (interval, limits) = (interval("a", ""), ScanLimits::default());
-    let scan = ScanRequest { interval, read_ts: ts(30), reverse: true, keys_only: false, count_only: false, limits };
-    let scanned = handle.primary_scan(&scan, V1).unwrap().entries.into_iter().map(|entry| entry.version);
+    let scan = ScanRequest {
+        interval,
+        read_ts: ts(30),
+        reverse: true,
+        keys_only: false,
+        count_only: false,
+        limits,
+        prefixes_only: false,
+    };
+    let scanned = handle.primary_scan_page(&scan, V1).unwrap().entries.into_iter().map(|entry| entry.version);
     assert!(scanned.rev().eq(get().unwrap().into_iter().flatten()));
 
     machine.command(routed(2, KeyspaceStep::RequireVersion(scan.interval.clone()))).await;

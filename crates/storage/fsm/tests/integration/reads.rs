@@ -37,6 +37,7 @@ fn request(interval: Interval, read_ts: u64) -> ScanRequest {
         keys_only: false,
         count_only: false,
         limits: ScanLimits::default(),
+        prefixes_only: false,
     }
 }
 
@@ -105,7 +106,9 @@ async fn every_read_checks_owner_and_route_version_on_all_its_keys() {
     assert_eq!(handle.latest_commit_ts(&key("k"), None), Err(stale.clone()));
     for reverse in [false, true] {
         let scan = |start, observed| {
-            handle.scan(&ScanRequest { reverse, ..request(interval(start, "p"), 10) }, observed).map(|page| page.count)
+            handle
+                .scan_page(&ScanRequest { reverse, ..request(interval(start, "p"), 10) }, observed)
+                .map(|page| page.count)
         };
         assert_eq!(scan("A", V1), Err(moved.clone()), "the part that is owned is not enough");
         assert_eq!(scan("a", None), Err(stale.clone()));
@@ -132,7 +135,7 @@ async fn a_snapshot_below_the_safe_point_is_refused_and_the_latest_value_is_not(
     let handle = &machine.handle;
     assert_eq!(reason(handle.get(&key("k"), At::Ts(ts(19)), V1)), Reason::SnapshotTooOld);
     assert_eq!(reason(handle.batch_get(&[key("k")], ts(19), V1, &Limits::default())), Reason::SnapshotTooOld);
-    assert_eq!(reason(handle.scan(&request(interval("a", ""), 19), V1)), Reason::SnapshotTooOld);
+    assert_eq!(reason(handle.scan_page(&request(interval("a", ""), 19), V1)), Reason::SnapshotTooOld);
     assert_eq!(handle.get(&key("k"), At::Ts(ts(20)), V1), found(version("1", 10)));
     assert_eq!(handle.get(&key("k"), At::Latest, V1), found(version("1", 10)));
 }
@@ -170,15 +173,15 @@ async fn a_scan_runs_over_adjacent_intervals_in_both_directions() {
     let writes = names.iter().zip(10..).map(|(name, commit_ts)| at(commit_ts, put(name, "v")));
     let (_dir, machine) = filled(writes.collect()).await;
     let mut scan = request(interval("k", "z"), 100);
-    assert_eq!(keys(&machine.handle.scan(&scan, V1).unwrap()), [&b"k"[..], b"l\0", b"m", b"n"]);
+    assert_eq!(keys(&machine.handle.scan_page(&scan, V1).unwrap()), [&b"k"[..], b"l\0", b"m", b"n"]);
     scan.reverse = true;
-    assert_eq!(keys(&machine.handle.scan(&scan, V1).unwrap()), [&b"n"[..], b"m", b"l\0", b"k"]);
+    assert_eq!(keys(&machine.handle.scan_page(&scan, V1).unwrap()), [&b"n"[..], b"m", b"l\0", b"k"]);
     scan.limits.rows = 2;
-    let page = machine.handle.scan(&scan, V1).unwrap();
+    let page = machine.handle.scan_page(&scan, V1).unwrap();
     assert_eq!(keys(&page), [b"n", b"m"]);
     assert!(page.cursor.is_some());
     let old = request(interval("a", ""), 12);
-    assert_eq!(keys(&machine.handle.scan(&old, V1).unwrap()), [&b"b"[..], b"k", b"l\0"]);
+    assert_eq!(keys(&machine.handle.scan_page(&old, V1).unwrap()), [&b"b"[..], b"k", b"l\0"]);
 }
 
 #[tokio::test]
@@ -193,7 +196,7 @@ async fn keys_newer_than_the_snapshot_count_against_the_page_budget() {
         (true, interval("a", "c"), key(above_first), interval("a", above_first), "a"),
     ];
     for (reverse, whole, cursor, rest, found) in table {
-        let scan = |part| machine.handle.scan(&ScanRequest { reverse, ..request(part, 10) }, V1).unwrap();
+        let scan = |part| machine.handle.scan_page(&ScanRequest { reverse, ..request(part, 10) }, V1).unwrap();
         assert_eq!(scan(whole), ScanPage { cursor: Some(ScanCursor(cursor)), ..ScanPage::default() });
         let page = scan(rest);
         assert_eq!(keys(&page), [found.as_bytes()]);
@@ -235,7 +238,7 @@ async fn validation_limits_count_visible_rows_and_scanned_keys() {
         };
         let check = |max_rows, max_keys| {
             let limits = ValidationLimits { max_rows, max_keys };
-            let bounded = machine.handle.bounded_reads(&commit, limits, V1);
+            let bounded = machine.handle.check_reads_bounded(&commit, limits, V1);
             assert_eq!(bounded, machine.handle.refresh(&request, limits, V1), "{case}: both ways count the same");
             bounded
         };
@@ -258,18 +261,18 @@ async fn validation_limits_count_visible_rows_and_scanned_keys() {
     machine.write(0x3_0000, put("b3", "new")).await;
     let (_, changed) = has_read(1, late, &all);
     let up_to_there = ValidationLimits { max_rows: 0, max_keys: 2 };
-    assert_eq!(machine.handle.bounded_reads(&changed, up_to_there, V1), Ok(()));
-    assert_eq!(reason(machine.handle.bounded_reads(&changed, none, V1)), Reason::BatchTooLarge);
+    assert_eq!(machine.handle.check_reads_bounded(&changed, up_to_there, V1), Ok(()));
+    assert_eq!(reason(machine.handle.check_reads_bounded(&changed, none, V1)), Reason::BatchTooLarge);
     let (step, committed) = has_read(2, 0x3_0000, &all);
-    assert_eq!(reason(machine.handle.bounded_reads(&committed, none, V1)), Reason::BatchTooLarge);
+    assert_eq!(reason(machine.handle.check_reads_bounded(&committed, none, V1)), Reason::BatchTooLarge);
     machine.write(0x3_0001, WriteKind::Txn(Box::new(step))).await;
-    assert_eq!(machine.handle.bounded_reads(&committed, none, V1), Ok(()));
+    assert_eq!(machine.handle.check_reads_bounded(&committed, none, V1), Ok(()));
     // The rollback record of a lower attempt does not exempt a higher attempt from the limits.
     let rolled_back = rollback(txn(3, 1), 0x3_0002, "y", Some(0));
     machine.write(0x3_0003, WriteKind::Txn(Box::new(rolled_back))).await;
     let attempted = |number| TxnCommit { txn: txn(3, number), ..committed.clone() };
-    assert_eq!(machine.handle.bounded_reads(&attempted(1), none, V1), Ok(()));
-    assert_eq!(reason(machine.handle.bounded_reads(&attempted(2), none, V1)), Reason::BatchTooLarge);
+    assert_eq!(machine.handle.check_reads_bounded(&attempted(1), none, V1), Ok(()));
+    assert_eq!(reason(machine.handle.check_reads_bounded(&attempted(2), none, V1)), Reason::BatchTooLarge);
 }
 
 #[tokio::test]
@@ -334,7 +337,7 @@ proptest! {
         scan.limits = ScanLimits { rows, bytes: page_bytes };
         let mut got: Vec<Bytes> = Vec::new();
         loop {
-            let page = machine.handle.scan(&scan, V1).unwrap();
+            let page = machine.handle.scan_page(&scan, V1).unwrap();
             prop_assert!(rows == 0 || page.count <= rows);
             got.extend(page.entries.into_iter().map(|entry| entry.key));
             let Some(cursor) = page.cursor else { break };
@@ -354,7 +357,7 @@ async fn scans_without_values_find_the_same_keys_and_timestamps() {
     let expiring = drover_types::WriteKind::Put { key: key("e"), value: key("v"), ttl_ms: Some(1) };
     writes.extend([at(10, put("d", "v")), at(11, expiring), at(12, delete("d"))]);
     let (_dir, machine) = filled(writes).await;
-    let scan = |request| machine.handle.scan(&request, V1).unwrap();
+    let scan = |request| machine.handle.scan_page(&request, V1).unwrap();
     for (read_ts, count) in [(2, 1), (8, 1), (11, 3), (12, 2), (1 << 20, 1)] {
         for reverse in [false, true] {
             let request = ScanRequest { reverse, ..request(interval("a", "p"), read_ts) };

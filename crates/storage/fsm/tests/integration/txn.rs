@@ -157,8 +157,10 @@ fn a_transaction_that_read_something_raises_the_floor_and_one_that_only_writes_d
 #[test]
 fn a_prepare_returns_the_earliest_expiry_of_its_keys() {
     let (_dir, mut replica) = replica();
-    let put =
-        |key: &str, ttl_ms| Mutation { key: key.to_owned().into(), update: Update::Put { value: "v".into(), ttl_ms } };
+    let put = |key: &str, ttl_ms| Mutation {
+        key: key.to_owned().into(),
+        update: TxnUpdate::Put { value: "v".into(), ttl_ms },
+    };
     let written = [put("a", Some(5)), put("b", Some(3)), put("c", None)];
     replica.run(5, commit(txn(9, 1), 4, written.to_vec(), ReadSet::default())).unwrap();
     let locked = |replica: &mut Replica, id, start_ts, keys: &[&str]| {

@@ -216,7 +216,7 @@ impl Cluster {
             cluster.start(id).await;
         }
         let voters = (1..=size).map(|id| (id, Node::new(format!("127.0.0.1:{id}"), ReplicaId(id)))).collect();
-        cluster.group(1).initialize(voters).await.unwrap();
+        cluster.group(1).initialize_voters(voters).await.unwrap();
         let leader = cluster.written_by_leader(&(1..=size).collect::<Vec<_>>(), "founded", "").await;
         cluster.caught_up(leader).await;
         cluster
@@ -305,7 +305,7 @@ impl Cluster {
 
     /// Whether the current vote count of `follower` confirms `leader`.
     pub fn confirms(&self, leader: u64, follower: u64) -> bool {
-        let term = self.group(leader).leadership().unwrap().term;
+        let term = self.group(leader).require_leader().unwrap().term;
         self.replicas[&leader].acknowledgements.follower(term, self.votes(follower).read()).is_some()
     }
 
@@ -401,7 +401,7 @@ impl Cluster {
 
     pub async fn put(&self, id: u64, key: &str, value: &str) -> Result<Timestamp, Error> {
         let op = WriteOp { kind: put(key, value), observed_version: observed(), idempotency: None };
-        match self.group(id).write(op, super::soon()).await? {
+        match self.group(id).serve_write(op, super::soon()).await? {
             Outcome::Written { commit_ts } => Ok(commit_ts),
             other => panic!("a put returned {other:?}"),
         }
@@ -410,7 +410,7 @@ impl Cluster {
     /// Reads the latest value of a key from a replica, within `timeout`.
     pub async fn get(&self, id: u64, key: &str, timeout: Duration) -> Result<Option<String>, Error> {
         let op = ReadOp::Get { key: key.to_owned().into(), read_ts: None };
-        match self.group(id).read(op, observed(), Instant::now() + timeout).await? {
+        match self.group(id).serve_read(op, observed(), None, Instant::now() + timeout).await? {
             ReadReply::Get { version, .. } => Ok(version.map(|v| String::from_utf8(v.value.to_vec()).unwrap())),
             other => panic!("a get returned {other:?}"),
         }

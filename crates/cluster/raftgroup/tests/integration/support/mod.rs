@@ -202,7 +202,7 @@ impl Fixture {
         .await?;
         group.run().await;
         if !group.has_history() {
-            group.initialize(BTreeMap::from([(1, Node::new("127.0.0.1:1", ReplicaId(1)))])).await.unwrap();
+            group.initialize_voters(BTreeMap::from([(1, Node::new("127.0.0.1:1", ReplicaId(1)))])).await.unwrap();
         }
         let stop = CancellationToken::new();
         let grant = Grant {
@@ -215,7 +215,7 @@ impl Fixture {
         let shared = Arc::clone(&floor);
         let source: FloorSource = Arc::new(move |_, _| std::future::ready(Ok(*shared.lock())).boxed());
         let grants = granted(vec![grant]);
-        let duties = tokio::spawn(Arc::clone(&group).run_duties_with_floor(grants, source, stop.clone()));
+        let duties = tokio::spawn(Arc::clone(&group).perform_duties(grants, source, stop.clone()));
         let mut applied = group.fsm().applied_log_id();
         while !group.fsm().state().bootstrapped || !group.is_leader() {
             // Leadership follows the entries of an election, so some entry is applied after each step.
@@ -253,12 +253,12 @@ impl Fixture {
 
     pub async fn write(&self, kind: WriteKind, key: Option<&'static str>) -> Result<Outcome, Error> {
         let idempotency = key.map(|key| Idempotency { key: key.into(), not_after: Timestamp::from_raw(1 << 40) });
-        self.group.write(WriteOp { kind, observed_version: observed(), idempotency }, soon()).await
+        self.group.serve_write(WriteOp { kind, observed_version: observed(), idempotency }, soon()).await
     }
 
     pub async fn get(&self, key: &str, at: Option<u64>) -> Result<(Option<String>, Option<Timestamp>), Error> {
         let op = ReadOp::Get { key: key.to_owned().into(), read_ts: at.map(Timestamp::from_raw) };
-        match self.group.read(op, observed(), soon()).await? {
+        match self.group.serve_read(op, observed(), None, soon()).await? {
             ReadReply::Get { version, read_ts } => {
                 Ok((version.map(|version| String::from_utf8(version.value.to_vec()).unwrap()), read_ts))
             }

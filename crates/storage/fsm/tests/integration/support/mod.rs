@@ -18,7 +18,7 @@ use drover_rafttypes::{
 use drover_types::{
     Attempt, CatalogVersion, End, Expectation, GroupId, Idempotency, Interval, Mutation, OpResult, ReadSet,
     RollbackCause, RouteId, ShardId, Timestamp, TxnCommit, TxnDecide, TxnFinish, TxnHeartbeat, TxnId, TxnPrepare,
-    TxnRef, TxnResolve, TxnRollback, TxnWrite, Update, Verdict, WriteKind, WriteOp,
+    TxnRef, TxnResolve, TxnRollback, TxnUpdate, TxnWrite, Update, Verdict, WriteKind, WriteOp,
 };
 use drover_wire::proto::storage::v1 as pb;
 use openraft::storage::RaftStateMachine;
@@ -287,7 +287,7 @@ pub fn attempt(number: u32) -> Attempt {
 pub fn puts(rows: &[(&str, &str)]) -> Vec<Mutation> {
     let put = |(name, value): &(&str, &str)| Mutation {
         key: key(name),
-        update: Update::Put { value: key(value), ttl_ms: None },
+        update: TxnUpdate::Put { value: key(value), ttl_ms: None },
     };
     rows.iter().map(put).collect()
 }
@@ -331,13 +331,19 @@ pub fn decide(txn: TxnRef, start_ts: u64, commit_ts: u64, keys: &[&str], remote:
 pub fn resolve(txn: TxnRef, start_ts: u64, commit_ts: Option<u64>, keys: &[&str]) -> TxnWrite {
     let verdict = commit_ts.map_or(Verdict::RolledBack, |raw| Verdict::Committed { commit_ts: ts(raw) });
     let keys = keys.iter().map(|name| key(name)).collect();
-    TxnWrite::Resolve(TxnResolve { txn, start_ts: ts(start_ts), verdict, keys })
+    TxnWrite::Resolve(TxnResolve { txn, start_ts: ts(start_ts), verdict, keys, primary: None })
 }
 
 /// Builds a rollback. `seen` is the expiry of the lock that the caller found, or `None` for an explicit rollback.
 pub fn rollback(txn: TxnRef, start_ts: u64, primary: &str, seen: Option<u64>) -> TxnWrite {
     let cause = seen.map_or(RollbackCause::Asked, |raw| RollbackCause::Expired { seen: ts(raw) });
-    TxnWrite::Rollback(TxnRollback { txn, start_ts: ts(start_ts), primary: key(primary), cause })
+    TxnWrite::Rollback(TxnRollback {
+        txn,
+        start_ts: ts(start_ts),
+        primary: key(primary),
+        cause,
+        role: drover_types::KeyRole::Unchecked,
+    })
 }
 
 pub fn heartbeat(txn: TxnRef, primary: &str, ttl_ms: u64) -> TxnWrite {
