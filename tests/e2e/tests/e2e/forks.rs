@@ -11,6 +11,7 @@ use crate::admission::wait_metric;
 use crate::cli::Cli;
 use crate::compat::{LAST_RELEASE, released_binary};
 use crate::health::shows;
+use crate::holds::RELAXED;
 use crate::identity::{copy, wait_stamp};
 use crate::upgrade::{cluster_version, replace};
 
@@ -259,7 +260,7 @@ async fn a_replica_that_was_removed_while_its_node_was_down_keeps_its_lost_write
     purge(&cluster).await;
     let cli = Cli::of(&cluster);
     for group in [1, 2] {
-        assert_eq!(cli.run(&format!("group remove-replica {group} 1")).await.code, 0);
+        assert_eq!(cli.run(&format!("group remove-replica {group} 1 --timeout 1m")).await.code, 0);
     }
     cluster.node(NodeId(1)).start().unwrap();
     for group in [1, 2] {
@@ -268,13 +269,20 @@ async fn a_replica_that_was_removed_while_its_node_was_down_keeps_its_lost_write
     assert_eq!(export(&cluster).await, LOST);
 }
 
-/// Moves the rows of group 2 to a new group on nodes 2 and 3, removes group 2, and starts node 1.
-async fn return_to_a_removed_group(cluster: &Cluster) {
-    let cli = Cli::of(cluster);
-    for line in ["group create --nodes 2,3", "route move 1 --to-group 3 --wait", "group remove 2"] {
-        let result = cli.run(line).await;
+/// Creates group 3 on `nodes`, and moves the rows of group 2 there.
+async fn move_to_a_new_group(cluster: &Cluster, nodes: &str) {
+    let routes = cluster.client_of(NodeId(2)).await.unwrap().routes().await.unwrap().routes;
+    let route = routes.iter().find(|route| route.group_id == 2).unwrap().route_id;
+    for line in [format!("group create --nodes {nodes}"), format!("route move {route} --to-group 3 --wait {RELAXED}")] {
+        let result = Cli::of(cluster).run(&line).await;
         assert_eq!(result.code, 0, "{line}: {}", result.err);
     }
+}
+
+async fn return_to_a_removed_group(cluster: &Cluster) {
+    move_to_a_new_group(cluster, "2,3").await;
+    let removed = Cli::of(cluster).run("group remove 2 --timeout 1m").await;
+    assert_eq!(removed.code, 0, "{}", removed.err);
     cluster.node(NodeId(1)).start().unwrap();
 }
 
@@ -300,6 +308,22 @@ async fn the_replica_of_a_removed_group_is_deleted_without_a_fork() {
         wait_until("the deletion", TIMEOUT, async || if exists("2") { Err("kept".to_owned()) } else { Ok(()) });
     deleted.await.unwrap();
     assert!(!exists("untrusted"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_group_that_the_lost_history_created_is_exported() {
+    let cluster = builder().start().await.unwrap();
+    take_image(&cluster, &[]).await;
+    move_to_a_new_group(&cluster, "1,2").await;
+    write(&cluster, 1, "lost", LOST).await;
+    restore_image(&cluster, Image::Unnoticed).await;
+    cluster.node(NodeId(1)).start().unwrap();
+    for group in [1, 2, 3] {
+        let report = format!("node 1 keeps a replica of group {group} with writes");
+        shows(&Cli::of(&cluster), "health", 1, "degraded\n", &report).await;
+    }
+    assert_eq!(export(&cluster).await, LOST);
 }
 
 /// Group 2 loses one entry, whose commit node 1 has not saved. Only the fork of group 1 shows that.

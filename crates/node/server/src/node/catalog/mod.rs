@@ -116,7 +116,7 @@ async fn check_caches(coordinator: &Coordinator, caches: &CatalogCaches, confirm
 }
 
 /// Reads the leader's counters. Returns `None` if no leader responds, or the catalog does not exist yet.
-async fn read_meta(coordinator: &Coordinator) -> Option<Box<Meta>> {
+pub async fn read_meta(coordinator: &Coordinator) -> Option<Box<Meta>> {
     let rows = coordinator.catalog_rows(CatalogPart::Meta, 1, Instant::now() + CHECK_TIMEOUT).await;
     match rows.inspect_err(|error| tracing::debug!(%error, "cannot read the catalog")).ok()?.into_iter().next() {
         Some(CatalogRow::Meta(meta)) => Some(meta),

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_coordinator::Replica;
+use drover_datadir::RecordState;
 use drover_datadir::untrusted::Cause;
 use drover_fsm::{FsmStateMachine, Severity};
 use drover_raftgroup::Group;
@@ -19,7 +20,7 @@ use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
 
 use super::Replicas;
 use crate::node::forks::{FORKED, Finding, ForkCheck};
-use crate::node::{aside, reversion};
+use crate::node::{aside, catalog, reversion};
 
 /// The pause between two attempts to set the files aside, or to reach the leader.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -53,6 +54,25 @@ impl Replicas {
             tokio::time::sleep(RETRY_DELAY).await;
         }
         self.restart_for_catalog("it comes from a history that the cluster has lost");
+    }
+
+    /// Stops the replicas of groups that only a lost history has created. A node that knew of them has restarted since.
+    pub(super) async fn stop_unknown_groups(self: Arc<Self>) {
+        let (records, mut registered) = (self.parts.records.here(), self.parts.registered.clone());
+        // A leader that has applied this node's registration has applied all that the node knew before it started.
+        if registered.wait_for(|is_registered| *is_registered).await.is_err() {
+            return;
+        }
+        let next_group = loop {
+            match catalog::read_meta(&self.parts.coordinator).await {
+                Some(meta) => break meta.next_group,
+                None => tokio::time::sleep(RETRY_DELAY).await,
+            }
+        };
+        let unknown = records.range(next_group..).filter(|(_, record)| record.state == RecordState::Held);
+        for check in unknown.filter_map(|(group, _)| self.fork_check(*group)) {
+            check.stop("the cluster has lost the creation of its group".to_owned());
+        }
     }
 
     /// Whether the replica that has left `group` may be removed now. If it may have the only copy of acknowledged writes,

@@ -217,6 +217,7 @@ impl Replicas {
         });
         futures::future::join_all(opened).await;
         tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(self).delete_replaced()));
+        tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(self).stop_unknown_groups()));
         tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(self).yield_if_unreachable()));
         let (data, options) = (Arc::clone(&self.parts.data), self.options.clone());
         if options.promised_ms > options.election_max_ms {
