@@ -199,12 +199,6 @@ fn classify(error: &drover_types::Error, dialect: Dialect) -> (u16, &'static str
 
 impl From<drover_types::Error> for Error {
     fn from(error: drover_types::Error) -> Self {
-        drover_types::Error::from(error).into()
-    }
-}
-
-impl From<drover_types::Error> for Error {
-    fn from(error: drover_types::Error) -> Self {
         let message = match error.is_unknown() {
             // Replace Drover's message, which advises a retry with the same transaction id. An AWS client cannot do
             // that.

@@ -106,12 +106,6 @@ impl Error {
 }
 
 impl From<drover_types::Error> for Error {
-    fn from(error: drover_types::Error) -> Self {
-        drover_types::Error::from(error).into()
-    }
-}
-
-impl From<drover_types::Error> for Error {
     fn from(cause: drover_types::Error) -> Self {
         let verbatim = |code| Self::new(code, format!("etcdserver: {}", cause.message));
         let error = match cause.reason {

@@ -103,12 +103,6 @@ impl Error {
 
 impl From<drover_types::Error> for Error {
     fn from(error: drover_types::Error) -> Self {
-        drover_types::Error::from(error).into()
-    }
-}
-
-impl From<drover_types::Error> for Error {
-    fn from(error: drover_types::Error) -> Self {
         Self::Cluster(error)
     }
 }

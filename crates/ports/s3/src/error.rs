@@ -120,12 +120,6 @@ impl From<store::Error> for Error {
 
 impl From<drover_types::Error> for Error {
     fn from(error: drover_types::Error) -> Self {
-        drover_types::Error::from(error).into()
-    }
-}
-
-impl From<drover_types::Error> for Error {
-    fn from(error: drover_types::Error) -> Self {
         let (status, code) = match error.reason {
             _ if error.is_unknown() => (400, UNKNOWN),
             _ if error.is_permission_denied() || error.is_unauthenticated() => (403, "AccessDenied"),

@@ -49,7 +49,7 @@ const OPERATIONS: &[(&str, Operation)] = &[
 /// Describes DynamoDB to the AWS port.
 pub fn api() -> Api {
     let names = OPERATIONS.iter().map(|&(name, _)| name).collect();
-    let mut api = Api::new(Dialect::DynamoDb, names, |store| Arc::new(Database::new(store.node())));
+    let mut api = Api::new(Dialect::DynamoDb, names, |store| Arc::new(Database::new(store)));
     api.bulky = items::BULKY;
     api
 }

@@ -41,12 +41,6 @@ pub(crate) enum Error {
 
 impl From<drover_types::Error> for Error {
     fn from(error: drover_types::Error) -> Self {
-        drover_types::Error::from(error).into()
-    }
-}
-
-impl From<drover_types::Error> for Error {
-    fn from(error: drover_types::Error) -> Self {
         Self::Cluster(error)
     }
 }

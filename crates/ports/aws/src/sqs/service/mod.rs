@@ -35,7 +35,7 @@ const RECEIVERS: Option<u8> = Some(0);
 /// Describes SQS to the AWS port.
 pub fn api() -> Api {
     Api::new(Dialect::Sqs, OPERATIONS.iter().map(|operation| operation.name).collect(), |store| {
-        Arc::new(Sqs { store: store.node(), suspended: Suspended::default(), task_started: Notify::new() })
+        Arc::new(Sqs { store: store, suspended: Suspended::default(), task_started: Notify::new() })
     })
 }
 

@@ -75,7 +75,7 @@ async fn select(revert: &Revert, rows: &Interval) -> Result<Page<Unit>> {
     let read = |snapshot: Snapshot, needs_values: bool| async move {
         let values = if needs_values { Values::Whole } else { Values::Omitted };
         let (found, end) = page(&snapshot, rows, values, STEP_KEYS).await?;
-        Result::Ok((Vec::from_iter(found.into_iter().map(|row| (stored_key(&row.kv.key), row.kv))), end))
+        Ok::<_, Error>((Vec::from_iter(found.into_iter().map(|row| (stored_key(&row.kv.key), row.kv))), end))
     };
     let (pairs, end) = revert.select(read, |old, later| content(Some(old)) == content(Some(later))).await?;
     let units = pairs.into_values().map(|[mut old, later]| {

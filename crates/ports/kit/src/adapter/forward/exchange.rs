@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_front::pause;
-use drover_types::{Error, NodeId, Reason, Timestamp};
+use drover_types::{Error, Reason, Timestamp};
 use futures::TryFutureExt;
 use futures::future::BoxFuture;
 use prost::Message;
@@ -108,7 +108,7 @@ impl Store {
         let users: Vec<_> = pipelines[..request.pipelines.len()].iter().map(|all| all[0].command.user()).collect();
         let Some(node) = self.executor_of(anchor).filter(|_| !users.is_empty()) else { return Ok(Response::default()) };
         let timeout = self.attachment().default_timeout() * RESPONSE_TIMEOUTS;
-        let Some(ticket) = self.ticket(node, anchor, timeout).await else { return Ok(Response::default()) };
+        let Some(ticket) = self.ticket(anchor, timeout).await else { return Ok(Response::default()) };
         let request = Request { ticket: ticket.clone(), ..request }.encode_to_vec().into();
         let answer = self.attachment().forward(node, &users, request, timeout).inspect_ok(|answer| {
             if answer.is_none() {
@@ -146,7 +146,7 @@ impl Store {
         }
     }
 
-    async fn ticket(&self, node: NodeId, anchor: &Bytes, lifetime: Duration) -> Option<Ticket> {
+    async fn ticket(&self, anchor: &Bytes, lifetime: Duration) -> Option<Ticket> {
         if !self.origin.lock().has_clock() {
             let fresh = Box::pin(self.background.next_timestamp(Some(self.forwarding_timeout()))).await.ok()?;
             self.origin.lock().observe(fresh, Instant::now());

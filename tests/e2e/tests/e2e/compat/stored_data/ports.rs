@@ -101,6 +101,11 @@ async fn the_data_directory_of_release_0_4_serves_every_port_and_its_move_finish
     site.run("job resume 1").await;
     finish_move(&site.cluster.client().await.unwrap(), 1).await;
     site.assert_same_answers(CLIENTS_OF_0_4).await;
+
+    // The old collections accept what only later row formats can store.
+    let client = &mut redis::dial(&site.cluster.dialer(), &site.cluster.nodes()[0].redis_address()).await;
+    let commands = format!("SADD set300 {}; SETBIT bits 100000000 1; XGROUP CREATE stream g 0", "m".repeat(5_000));
+    assert_eq!(redis::pipeline(client, &commands).await, "1; 0; OK");
 }
 
 #[tokio::test(flavor = "multi_thread")]
