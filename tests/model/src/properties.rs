@@ -4,7 +4,7 @@ use bytes::Bytes;
 use drover_catalog::RouteState;
 use drover_catalog::job::SplitJob;
 use drover_fsm::moving::{ImportPhase, MovedRows};
-use drover_types::{ShardId, Timestamp, Update};
+use drover_types::{ShardId, Timestamp, TxnUpdate};
 
 use crate::catalog::{GROUPS, beside, key};
 use crate::client::Stage;
@@ -60,7 +60,7 @@ pub fn nothing_lost(world: &World) -> bool {
     let is_locked = |at: Timestamp| {
         world.txn.stage == Stage::Committed(at)
             && group.locks(shard, world.txn.attempt)
-            && group.rows.lock(shard, &key()).is_some_and(|lock| matches!(lock.update, Update::Put { .. }))
+            && group.rows.lock(shard, &key()).is_some_and(|lock| matches!(lock.update, TxnUpdate::Put { .. }))
     };
     let stays = world.group(GROUPS[0]);
     let beside_it = stays.state.owned.iter().find(|owned| owned.interval.contains(&beside()));

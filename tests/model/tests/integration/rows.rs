@@ -4,14 +4,15 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_fsm::codec::txn::{Lock, TxnMarker};
+use drover_fsm::codec::lock::Lock;
+use drover_fsm::codec::txn::TxnMarker;
 use drover_fsm::moving::MovedRows;
 use drover_model::rows::Rows;
 use drover_mvcc::{
     Batch, CopyMarks, ExportBudget, GcRule, GcRules, GroupStore, RawRow, RecordKind, RowChecksum, RowKind, StoreEnv,
     StoreEnvOptions, Stored, Tracking,
 };
-use drover_types::{Attempt, End, Interval, JobId, LogicalKey, ShardId, Timestamp, TxnId, TxnRef, Update};
+use drover_types::{Attempt, End, Interval, JobId, LogicalKey, ShardId, Timestamp, TxnId, TxnRef, TxnUpdate};
 use proptest::prelude::*;
 
 const SHARD: ShardId = ShardId(1);
@@ -91,7 +92,7 @@ fn write(batch: &mut Batch<'_>, rows: &mut Rows, write: &Write) {
                 start_ts: Timestamp::from_raw(*start_ts),
                 expire_at: Timestamp::MAX,
                 fingerprint: 7,
-                update: Update::Delete,
+                update: TxnUpdate::Delete,
             };
             let logical = LogicalKey::plain(key.clone());
             let was_free = batch.lock(SHARD, &logical).unwrap().is_none();

@@ -14,7 +14,7 @@ pub mod catalog;
 pub(crate) mod entry;
 pub mod export;
 pub(crate) mod kept;
-pub(crate) mod lock;
+pub mod lock;
 pub(crate) mod marker;
 pub mod moving;
 pub(crate) mod outcome;
