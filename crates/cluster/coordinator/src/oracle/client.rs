@@ -265,9 +265,9 @@ async fn back_off(deadline: Instant, ms: u64, last: &str) -> Result<(), Error> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::AtomicU64;
+    use std::sync::atomic::{AtomicU64, Ordering};
 
-    use drover_types::Timestamp;
+    use drover_types::{Step, Timestamp};
 
     use super::*;
 
@@ -322,10 +322,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_an_oracle_with_a_step_is_asked_to_share() {
-        for (step, expected) in [(1, [1, 2]), (16, [16, 16])] {
-            let (_, client) = RemoteOracle::with_client(step);
-            assert_eq!([first(&client, 0).await, first(&client, 0).await], expected);
-        }
+    async fn a_request_for_no_timestamp_consumes_none() {
+        let (_, client) = RemoteOracle::with_client(16);
+        assert_eq!([first(&client, 1).await, first(&client, 0).await, first(&client, 0).await], [16; 3]);
     }
 }
