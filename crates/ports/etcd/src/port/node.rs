@@ -24,8 +24,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const LEADERLESS_AFTER: Duration = Duration::from_secs(3);
 /// The time between polls of the members.
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(5);
-/// How long the port may be unable to serve its keyspace before it logs a warning. A short failure is normal until a
-/// new cluster has set its cluster version.
+/// How long the port may be unable to serve its keyspace before it logs a warning. A short failure is normal, as
+/// during an election.
 const WARN_AFTER: Duration = Duration::from_secs(10);
 
 /// What calls need of a node that has joined its cluster.

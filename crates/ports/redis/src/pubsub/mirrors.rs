@@ -89,12 +89,6 @@ pub(crate) async fn changes(node: &Node, from: NodeId, position: u64) -> Page {
 
 /// Follows every other node. Never returns.
 pub(super) async fn run(node: &Arc<Node>) {
-    // Wait for the first database. Until then a new cluster may not have its cluster version, without which polls are
-    // refused.
-    let mut databases = node.databases.changed();
-    while node.databases.known().is_empty() {
-        let _ = databases.changed().await;
-    }
     let mut followers = BTreeMap::new();
     loop {
         let peers = node.host.peers();
