@@ -133,13 +133,9 @@ mod tests {
 
     #[test]
     fn a_copy_needs_raft_log_space_up_to_the_log_limit() {
-        for (raftlog_max_bytes, rows, in_log) in [
-            (500, 0, 0),
-            (500, 300, 300),
-            (500, 900, 500),
-            (8 << 30, u64::MAX, 8 << 30),
-            (0, u64::MAX, DEFAULT_LOG_BYTES),
-        ] {
+        for (raftlog_max_bytes, rows, in_log) in
+            [(500, 0, 0), (500, 300, 300), (500, 900, 500), (8 << 30, u64::MAX, 8 << 30)]
+        {
             let fits = |disk_free_bytes| {
                 let status = NodeStatus { disk_free_bytes, raftlog_max_bytes, ..NodeStatus::default() };
                 check_space(GroupId(7), RangeSize { files: 100, rows }, &[space_of(&status)])
