@@ -18,7 +18,7 @@ async fn fixture() -> Fixture {
 /// Writes 5,000 keys of each of `sides`, after reading the key `b`.
 async fn commit(fixture: &Fixture, id: u8, start_ts: Timestamp, sides: &[&str]) -> Result<Timestamp, Error> {
     let keys = sides.iter().flat_map(|side| (0..5_000).map(move |n| Bytes::from(format!("{side}{n:04}"))));
-    let mutations = keys.map(|key| Mutation { key, update: Update::Put { value: "large".into(), ttl_ms: None } });
+    let mutations = keys.map(|key| Mutation { key, update: TxnUpdate::Put { value: "large".into(), ttl_ms: None } });
     let (request, scope) = (request(id, start_ts, mutations.collect(), &["b"]), (Sender::Native, KeyspaceId::DEFAULT));
     Ok(fixture.coordinator.commit_large(scope, request, Default::default(), None, Limits::default(), soon()).await?)
 }
@@ -60,7 +60,7 @@ async fn the_sweep_finishes_a_large_commit_that_lost_its_coordinator() {
     let decide = TxnDecide { txn, start_ts, commit_ts, fingerprint: 0, keys: vec!["a".into()], remote };
     write(&fixture.group("a"), WriteKind::Txn(Box::new(TxnWrite::Decide(decide)))).await.unwrap();
     fixture.clock.advance(TTL * 2);
-    fixture.coordinator.sweep_locks(&fixture.group("a"), &mut LockSweep::default(), soon()).await.unwrap();
+    fixture.coordinator.run_lock_sweep(&fixture.group("a"), &mut LockSweep::default(), soon()).await.unwrap();
     assert_eq!(fixture.locks_and_entries().0, 0);
     assert_eq!(fixture.value_at("y", commit_ts).await, Ok(Some("prepared".into())));
 }

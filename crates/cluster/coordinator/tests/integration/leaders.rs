@@ -54,7 +54,7 @@ impl World {
 
     async fn forget_jobs(&self, limit: Duration) -> Result<GroupReply, Error> {
         let op = GroupOp::ForgetJobs { below: drover_types::JobId(1) };
-        self.dispatcher.call(GROUP, op, Repeat::Recognised, Instant::now() + limit).await
+        self.dispatcher.send(GROUP, op, Repeat::Recognised, Instant::now() + limit).await
     }
 }
 

@@ -25,9 +25,9 @@ async fn a_reservation_waits_for_earlier_locks() {
     let fixture = Fixture::new().await;
     let start_ts = fixture.now().await;
     let txn = fixture.prepare(1, start_ts, &["a"]).await;
-    assert_eq!(fixture.coordinator.reserve(reservation(2, "a"), shortly()).await, Ok(false));
+    assert_eq!(fixture.coordinator.reserve_ranges(KeyspaceId::DEFAULT, reservation(2, "a"), shortly()).await, Ok(false));
     fixture.decide(txn, start_ts, &["a"], fixture.now().await).await;
-    assert_eq!(fixture.coordinator.reserve(reservation(2, "a"), soon()).await, Ok(true));
+    assert_eq!(fixture.coordinator.reserve_ranges(KeyspaceId::DEFAULT, reservation(2, "a"), soon()).await, Ok(true));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -36,7 +36,7 @@ async fn a_reservation_hides_no_outcome_and_skips_no_validation() {
     let start_ts = fixture.now().await;
     let committed = request(1, start_ts, vec![set("a", "1"), set("z", "1")], &[]);
     let commit_ts = fixture.commit(committed.clone()).await.unwrap();
-    assert_eq!(fixture.coordinator.reserve(reservation(2, "a"), soon()).await, Ok(true));
+    assert_eq!(fixture.coordinator.reserve_ranges(KeyspaceId::DEFAULT, reservation(2, "a"), soon()).await, Ok(true));
     assert_eq!(fixture.commit(committed).await, Ok(commit_ts));
     let stale = request(2, start_ts, vec![set("a", "2")], &["a"]);
     assert_eq!(fixture.commit(stale).await.unwrap_err().reason, Reason::TxnConflict);

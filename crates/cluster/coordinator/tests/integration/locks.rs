@@ -38,7 +38,7 @@ async fn readers_and_writers_resolve_the_expired_locks_of_a_lost_coordinator() {
     };
     let error = fixture.coordinator.handle(put.clone(), shortly).await.unwrap_err();
     assert_eq!((error.reason, error.is_unknown()), (Reason::Timeout, false), "{error}");
-    let error = fixture.coordinator.resolve_txn(lost.id, false, soon()).await.unwrap_err();
+    let error = fixture.coordinator.resolve_by_id(lost.id, false, soon()).await.unwrap_err();
     assert_eq!(error.reason, Reason::FailedPrecondition, "{error}");
     let conflict = fixture.commit(request(8, start_ts, vec![set("b", ""), set("z", "")], &[])).await.unwrap_err();
     assert_eq!(conflict.reason, Reason::TxnConflict, "{conflict}");
@@ -55,12 +55,12 @@ async fn the_sweep_and_manual_resolution_both_roll_back_locks() {
     let fixture = Fixture::new().await;
     let start_ts = fixture.now().await;
     fixture.prepare(7, start_ts, &["a", "z"]).await;
-    let forced = fixture.coordinator.resolve_txn(TxnId([7; 16]), true, soon()).await.unwrap();
+    let forced = fixture.coordinator.resolve_by_id(TxnId([7; 16]), true, soon()).await.unwrap();
     assert!(matches!(forced, TxnStatus::RolledBack { .. }));
     fixture.prepare(8, start_ts, &["a", "z"]).await;
     fixture.clock.advance(TTL);
     for group in fixture.groups.values() {
-        fixture.coordinator.sweep_locks(group, &mut LockSweep::default(), soon()).await.unwrap();
+        fixture.coordinator.run_lock_sweep(group, &mut LockSweep::default(), soon()).await.unwrap();
     }
     fixture.unlocked().await;
     assert!(matches!(fixture.status(8, "a").await, TxnStatus::RolledBack { .. }));
@@ -73,7 +73,7 @@ async fn an_abort_under_a_secondary_key_keeps_a_committed_write() {
     let txn = fixture.prepare(7, start_ts, &["a", "z"]).await;
     let commit_ts = fixture.now().await;
     fixture.decide(txn, start_ts, &["a"], commit_ts).await;
-    let status = fixture.coordinator.abort(txn.id, "z".into(), start_ts, soon()).await;
+    let status = fixture.coordinator.abort_txn(KeyspaceId::DEFAULT, txn.id, "z".into(), start_ts, soon()).await;
     assert_eq!(status, Ok(TxnStatus::Committed { attempt: txn.attempt, commit_ts }));
     assert_eq!(fixture.coordinator_value("z", fixture.now().await).await.unwrap(), "prepared");
 }
@@ -117,7 +117,7 @@ async fn a_refresh_waits_for_the_lock_of_a_later_transaction_and_sees_what_it_co
             true => fixture.decide(holder, later, &["a"], holder_ts).await,
             false => {
                 let rollback =
-                    TxnRollback { txn: holder, start_ts: later, primary: "a".into(), cause: RollbackCause::Asked };
+                    TxnRollback { txn: holder, start_ts: later, primary: "a".into(), cause: RollbackCause::Asked, role: drover_types::KeyRole::Unchecked };
                 let kind = WriteKind::Txn(Box::new(TxnWrite::Rollback(rollback)));
                 assert_eq!(write(&fixture.groups[&LEFT], kind).await, Ok(Outcome::TxnRolledBack));
             }
@@ -170,7 +170,7 @@ async fn single_key_writes_wait_for_a_lock_without_registering_as_pending() {
         // The lock rejected the write, and the coordinator fetches a timestamp to check its expiry.
         counted.wait_for(|count| *count >= 1).await.unwrap();
         *fixture.clock.hook.lock() = None;
-        assert_eq!(fixture.group("a").leadership().unwrap().pending.len(), 0, "{kind:?}");
+        assert_eq!(fixture.group("a").require_leader().unwrap().pending.len(), 0, "{kind:?}");
         assert!(!waiting.is_finished(), "{kind:?}");
         let commit_ts = fixture.now().await;
         fixture.decide(holder, start_ts, &["a"], commit_ts).await;
@@ -227,13 +227,13 @@ async fn locks_are_resolved_after_a_move_separates_their_keys() {
     fixture.publish_route(RIGHT, false);
     // Resolve the only lock in the moving range so that it can be sealed.
     let verdict = Verdict::Committed { commit_ts };
-    let resolve = TxnResolve { txn, start_ts, verdict, keys: vec!["y".into()] };
+    let resolve = TxnResolve { txn, start_ts, verdict, keys: vec!["y".into()], primary: None };
     write(fixture.right(), WriteKind::Txn(Box::new(TxnWrite::Resolve(resolve)))).await.unwrap();
     fixture.fence(1).await;
     fixture.fence_reads(1).await;
     let remote = vec!["n".into(), "y".into()];
     let committed = UnfinishedTxn { txn, start_ts, commit_ts, primary: "a".into(), remote };
-    let mut finishing = Box::pin(fixture.coordinator.finish_txn(&committed, soon()));
+    let mut finishing = Box::pin(fixture.coordinator.finish_committed(&committed, soon()));
     assert!(finishing.as_mut().now_or_never().is_none(), "the source still holds both keys during the cutover");
     let version = fixture.publish_route(LEFT, false);
     fixture.activate(1, version).await;
@@ -255,7 +255,7 @@ async fn an_unavailable_group_does_not_block_the_lock_sweep() {
     fixture.clock.advance(TTL);
     fixture.left().shutdown().await;
     let deadline = Instant::now() + Duration::from_secs(5);
-    let swept = fixture.coordinator.sweep_locks(fixture.right(), &mut LockSweep::default(), deadline).await;
+    let swept = fixture.coordinator.run_lock_sweep(fixture.right(), &mut LockSweep::default(), deadline).await;
     assert!(swept.is_err(), "the other transactions have unknown outcomes");
     assert_eq!(fixture.right().fsm().state().locks, 16);
 }
@@ -306,10 +306,10 @@ async fn manual_resolution_works_while_a_group_is_unavailable() {
     fixture.prepare(7, fixture.now().await, &["a"]).await;
     fixture.right().shutdown().await;
     let deadline = Instant::now() + Duration::from_secs(8);
-    let settled = fixture.coordinator.resolve_txn(TxnId([7; 16]), true, deadline).await;
+    let settled = fixture.coordinator.resolve_by_id(TxnId([7; 16]), true, deadline).await;
     assert!(matches!(settled, Ok(TxnStatus::RolledBack { .. })), "{settled:?}");
     fixture.prepare(8, fixture.now().await, &["a"]).await;
-    assert!(fixture.coordinator.resolve_txn(TxnId([9; 16]), true, deadline).await.is_err(), "its locks may be there");
+    assert!(fixture.coordinator.resolve_by_id(TxnId([9; 16]), true, deadline).await.is_err(), "its locks may be there");
 }
 
 /// The response to the first decision is lost, and the primary's range moves before the retry. The newer map then
@@ -386,7 +386,7 @@ impl Fixture {
                 fingerprint: 0,
                 ttl_ms: u64::try_from(TTL.as_millis()).unwrap(),
                 supersedes: false,
-                mutations: keys_there.iter().map(|key| Mutation { key: key.clone(), update: update() }).collect(),
+                mutations: keys_there.iter().map(|key| Mutation { key: key.clone(), update: update().into() }).collect(),
             };
             write(&self.groups[&group], WriteKind::Txn(Box::new(TxnWrite::Prepare(prepare)))).await.unwrap();
         }
@@ -413,7 +413,7 @@ async fn one_sweep_clears_ten_thousand_locks_in_few_entries() {
     assert_eq!(locks, 10_000);
     fixture.clock.advance(TTL);
     for group in fixture.groups.values() {
-        fixture.coordinator.sweep_locks(group, &mut LockSweep::default(), soon()).await.unwrap();
+        fixture.coordinator.run_lock_sweep(group, &mut LockSweep::default(), soon()).await.unwrap();
     }
     let (locks, after) = fixture.locks_and_entries();
     assert_eq!(locks, 0);
@@ -440,7 +440,7 @@ async fn thousands_of_committed_locks_resolve_in_few_entries() {
     assert_eq!(locks, 2_500);
     fixture.clock.advance(TTL);
     let right = &fixture.groups[&RIGHT];
-    fixture.coordinator.sweep_locks(right, &mut LockSweep::default(), soon()).await.unwrap();
+    fixture.coordinator.run_lock_sweep(right, &mut LockSweep::default(), soon()).await.unwrap();
     let (locks, after) = fixture.locks_and_entries();
     assert_eq!((locks, after - before), (0, 3));
     assert_eq!(all_rows(&fixture).await.unwrap(), 5_000);
@@ -472,7 +472,7 @@ async fn rows_of_scan(fixture: &Fixture, reverse: bool) -> Result<u64, Error> {
         count_only: true,
         limits: drover_types::ScanLimits::default(),
         cursor: None,
-        options: drover_wire::ReadOptions::default(),
+        options: drover_wire::ReadOptions::default(), prefixes_only: false
     };
     match fixture.coordinator.handle(drover_wire::Request::Scan(scan), soon()).await? {
         drover_coordinator::Answer::Scan { count, cursor: None, .. } => Ok(count),
@@ -491,7 +491,7 @@ async fn a_commit_in_one_group_conflicts_once_the_lock_on_a_key_that_it_read_cha
     let (first, group) = (fixture.prepare(7, start_ts, &["a"]).await, fixture.group("a"));
     // The waiting commit takes a timestamp to see whether the lock has expired.
     fixture.on_timestamp(move |_| {
-        let release = TxnResolve { txn: first, start_ts, verdict: Verdict::RolledBack, keys: vec!["a".into()] };
+        let release = TxnResolve { txn: first, start_ts, verdict: Verdict::RolledBack, keys: vec!["a".into()], primary: None };
         let (txn, primary, mutations) = (TxnRef { id: TxnId([8; 16]), ..first }, "a".into(), vec![set("a", "")]);
         let lock = TxnPrepare { txn, start_ts, primary, fingerprint: 0, ttl_ms: 10_000, supersedes: false, mutations };
         let group = Arc::clone(&group);

@@ -198,7 +198,7 @@ fn scan(reverse: bool) -> Request {
         count_only: false,
         limits: ScanLimits::default(),
         cursor: None,
-        options: ReadOptions { read_ts: None, timeout_ms: None },
+        options: ReadOptions { read_ts: None, timeout_ms: None }, prefixes_only: false
     })
 }
 
@@ -285,7 +285,7 @@ async fn the_attempt_timeout_grows_for_a_slow_operation() {
 #[tokio::test]
 async fn a_slow_digest_is_requested_only_once() {
     let world = World::slow(true, SLOW).await;
-    let digest = world.coordinator.dispatcher().digest(LEFT, Instant::now() + TIMEOUT).await.unwrap();
+    let digest = world.coordinator.dispatcher().take_digest(LEFT, Instant::now() + TIMEOUT).await.unwrap();
     assert_eq!((digest.index, digest.digest, digest.rows), (5, 6, 7));
     assert_eq!(world.asked().len(), 1);
 }

@@ -180,7 +180,7 @@ fn scan(reverse: bool) -> Request {
         count_only: false,
         limits: drover_types::ScanLimits::default(),
         cursor: None,
-        options: ReadOptions::default(),
+        options: ReadOptions::default(), prefixes_only: false
     })
 }
 
@@ -365,10 +365,10 @@ async fn handed_over(hold_arriving: Duration) -> (Fixture, CatalogVersion) {
 /// Sends a read and a write of the range directly to the left group.
 fn send_to_target(fixture: &Fixture, version: CatalogVersion, deadline: Instant) -> [JoinHandle<Result<(), Error>>; 2] {
     let (left, op) = (Arc::clone(fixture.left()), ReadOp::Get { key: "z".into(), read_ts: None });
-    let read = async move { left.read(op, Some(version), deadline).await.map(|_| ()) };
+    let read = async move { left.serve_read(op, Some(version), None, deadline).await.map(|_| ()) };
     let (left, kind) = (Arc::clone(fixture.left()), WriteKind::Delete { key: "z".into() });
     let op = WriteOp { kind, observed_version: Some(version), idempotency: None };
-    let write = async move { left.write(op, deadline).await.map(|_| ()) };
+    let write = async move { left.serve_write(op, deadline).await.map(|_| ()) };
     [tokio::spawn(read), tokio::spawn(write)]
 }
 

@@ -25,7 +25,7 @@ pub async fn until(watcher: &mut Watcher, at: Timestamp) -> Vec<Event> {
     let mut events = Vec::new();
     while watcher.resolved() < at {
         let resolved = watcher.resolved();
-        tokio::time::timeout_at(soon().into(), watcher.advance()).await.expect("the watch is stalled").unwrap();
+        tokio::time::timeout_at(soon().into(), watcher.read_more()).await.expect("the watch is stalled").unwrap();
         if let Some(event) = watcher.events().first().cloned() {
             watcher.consume(1);
             assert!(event.position.ts > resolved);
@@ -69,7 +69,7 @@ async fn events_of_any_size_arrive_once_and_in_order() {
     for (id, keys, bytes) in [(1, 300, 10), (2, 1, 1_200_000), (3, 20, 9_000)] {
         let keys = ["a", "z"].into_iter().flat_map(|side| (0..keys).map(move |n| Bytes::from(format!("{side}{n:03}"))));
         let update = Update::Put { value: vec![id; bytes].into(), ttl_ms: None };
-        let mutations = keys.clone().map(|key| Mutation { key, update: update.clone() }).collect();
+        let mutations = keys.clone().map(|key| Mutation { key, update: update.clone().into() }).collect();
         let at = fixture.commit(request(id, fixture.now().await, mutations, &[])).await.unwrap();
         expect.extend(keys.map(|key| (at, key, bytes)));
     }
@@ -170,7 +170,7 @@ async fn watchers_at_one_position_share_a_round() {
     let txn = fixture.prepare(7, start_ts, &["a"]).await;
     let commit_ts = fixture.now().await;
     let mut watchers = join_all((0..100).map(|_| watch(&hub, Interval::point("a"), Some(start_ts)))).await;
-    watchers.iter_mut().for_each(|watcher| assert_eq!(watcher.advance().now_or_never(), None));
+    watchers.iter_mut().for_each(|watcher| assert_eq!(watcher.read_more().now_or_never(), None));
     fixture.decide(txn, start_ts, &["a"], commit_ts).await;
     join_all(watchers.iter_mut().map(Watcher::advance)).await;
     assert!(watchers.iter().all(|watcher| show(watcher.events()) == "a:>prepared"));

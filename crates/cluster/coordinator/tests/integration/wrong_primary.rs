@@ -16,7 +16,7 @@ async fn begin() -> (Fixture, Timestamp) {
 }
 
 async fn abort(fixture: &Fixture, start_ts: Timestamp) -> TxnStatus {
-    fixture.coordinator.abort(ID, "z".into(), start_ts, soon()).await.unwrap()
+    fixture.coordinator.abort_txn(KeyspaceId::DEFAULT, ID, "z".into(), start_ts, soon()).await.unwrap()
 }
 
 fn both(start_ts: Timestamp) -> CommitRequest {
@@ -34,7 +34,7 @@ async fn a_secondary_key_reports_a_commit_from_its_lock_and_then_its_marker() {
     for source in ["lock", "marker"] {
         assert_eq!(abort(&fixture, start_ts).await, committed, "{source}");
         assert_eq!(fixture.status(7, "z").await, committed, "{source}");
-        assert_eq!(fixture.coordinator.keep_alive(ID, "z".into(), soon()).await.unwrap(), committed, "{source}");
+        assert_eq!(fixture.coordinator.extend_txn(KeyspaceId::DEFAULT, ID, "z".into(), soon()).await.unwrap(), committed, "{source}");
         assert_eq!(fixture.coordinator_value("z", fixture.now().await).await.unwrap(), "prepared");
     }
 }
@@ -45,7 +45,7 @@ async fn a_heartbeat_and_an_abort_under_a_secondary_key_reach_the_primary() {
     fixture.prepare(7, start_ts, &["a", "z"]).await;
     let before = fixture.status(7, "a").await;
     fixture.clock.advance(TTL / 2);
-    let extended = fixture.coordinator.keep_alive(ID, "z".into(), soon()).await.unwrap();
+    let extended = fixture.coordinator.extend_txn(KeyspaceId::DEFAULT, ID, "z".into(), soon()).await.unwrap();
     assert_ne!(extended, before);
     assert_eq!(fixture.status(7, "a").await, extended);
     assert_eq!((abort(&fixture, start_ts).await, fixture.status(7, "a").await), (ABORTED, ABORTED));
@@ -55,7 +55,7 @@ async fn a_heartbeat_and_an_abort_under_a_secondary_key_reach_the_primary() {
 async fn an_abort_that_finds_a_rollback_marker_stops_later_attempts_at_the_primary() {
     let (fixture, start_ts) = begin().await;
     fixture.prepare(7, start_ts, &["a", "z"]).await;
-    fixture.coordinator.resolve_txn(ID, true, soon()).await.unwrap();
+    fixture.coordinator.resolve_by_id(ID, true, soon()).await.unwrap();
     assert_eq!((abort(&fixture, start_ts).await, fixture.status(7, "a").await), (ABORTED, ABORTED));
 }
 
@@ -90,7 +90,7 @@ async fn a_record_that_has_decided_a_lock_outlasts_the_holders_snapshot() {
         let (fixture, first_use) = begin().await;
         match has_committed {
             true => _ = fixture.commit(request(7, first_use, vec![set("a", "1")], &[])).await.unwrap(),
-            false => _ = fixture.coordinator.abort(ID, "a".into(), first_use, soon()).await.unwrap(),
+            false => _ = fixture.coordinator.abort_txn(KeyspaceId::DEFAULT, ID, "a".into(), first_use, soon()).await.unwrap(),
         }
         let (between, start_ts) = (fixture.now().await, fixture.now().await);
         let txn = TxnRef { id: ID, attempt: Attempt { number: 1, coordinator: 1 } };

@@ -78,12 +78,12 @@ impl Fixture {
         let key = rand::random::<[u8; 8]>().to_vec().into();
         let idempotency = (!matches!(kind, WriteKind::Txn(_))).then_some(Idempotency { key, not_after: not_after() });
         let group = &self.groups[&self.map().route_of(kind.record_key()).group];
-        group.write(WriteOp { kind, observed_version: Some(map), idempotency }, soon()).await
+        group.serve_write(WriteOp { kind, observed_version: Some(map), idempotency }, soon()).await
     }
 
     /// All versions under a prefix, without it.
     async fn versions(&self, prefixed: Interval) -> Vec<Change> {
-        let (map, now, mut all) = (self.map(), self.coordinator.fresh_timestamp(soon()).await.unwrap(), Vec::new());
+        let (map, now, mut all) = (self.map(), self.coordinator.next_timestamp(soon()).await.unwrap(), Vec::new());
         for route in map.intersecting(&prefixed) {
             let query = ChangesQuery::new(route.interval.intersection(&prefixed).unwrap(), Timestamp::ZERO, now);
             match self.groups[&route.group].read(ReadOp::Changes(query), Some(map.version()), soon()).await.unwrap() {
@@ -164,8 +164,8 @@ async fn a_lock_in_an_empty_prefix_delays_the_switch_and_is_copied() {
 
     // A node that has not heard of the pause prepares a transaction.
     let txn = TxnRef { id: TxnId([1; 16]), attempt: Attempt { number: 1, coordinator: 1 } };
-    let (primary, start_ts) = (Bytes::from("a/k"), fixture.coordinator.fresh_timestamp(soon()).await.unwrap());
-    let mutations = vec![Mutation { key: primary.clone(), update: Update::Put { value: "v".into(), ttl_ms: None } }];
+    let (primary, start_ts) = (Bytes::from("a/k"), fixture.coordinator.next_timestamp(soon()).await.unwrap());
+    let mutations = vec![Mutation { key: primary.clone(), update: TxnUpdate::Put { value: "v".into(), ttl_ms: None } }];
     let prepare = TxnPrepare {
         txn,
         start_ts,
@@ -182,7 +182,7 @@ async fn a_lock_in_an_empty_prefix_delays_the_switch_and_is_copied() {
     assert_eq!(resumed.keyspace.state, KeyspaceState::Switching);
     assert!(resumed.tries.last_error.contains("--max-pause"), "{resumed:?}");
 
-    let commit_ts = fixture.coordinator.fresh_timestamp(soon()).await.unwrap();
+    let commit_ts = fixture.coordinator.next_timestamp(soon()).await.unwrap();
     let decide = TxnDecide { txn, start_ts, commit_ts, fingerprint: 1, keys: vec![primary], remote: Vec::new() };
     fixture.write(WriteKind::Txn(Box::new(TxnWrite::Decide(decide))), fixture.map().version()).await.unwrap();
     fixture.adopt(60_000, 0).await;
@@ -234,8 +234,8 @@ async fn a_detach_waits_for_a_prepared_transaction_and_fences_older_maps() {
         (fixture.map().version(), |key: u8| Bytes::from([fixture.primary().start(), &[key][..]].concat()));
 
     let txn = TxnRef { id: TxnId([1; 16]), attempt: Attempt { number: 1, coordinator: 1 } };
-    let start_ts = fixture.coordinator.fresh_timestamp(soon()).await.unwrap();
-    let mutations = vec![Mutation { key: key(1), update: Update::Delete }];
+    let start_ts = fixture.coordinator.next_timestamp(soon()).await.unwrap();
+    let mutations = vec![Mutation { key: key(1), update: TxnUpdate::Delete }];
     let prepare =
         TxnPrepare { txn, start_ts, primary: key(1), fingerprint: 1, ttl_ms: 60_000, supersedes: false, mutations };
     fixture.write(WriteKind::Txn(Box::new(TxnWrite::Prepare(prepare))), attached).await.unwrap();
@@ -243,7 +243,7 @@ async fn a_detach_waits_for_a_prepared_transaction_and_fences_older_maps() {
     let early = tokio::time::timeout(Duration::from_millis(300), fixture.record(|record| !record.has_work())).await;
     assert!(early.is_err(), "the detach did not wait");
 
-    let commit_ts = fixture.coordinator.fresh_timestamp(soon()).await.unwrap();
+    let commit_ts = fixture.coordinator.next_timestamp(soon()).await.unwrap();
     let decide = TxnDecide { txn, start_ts, commit_ts, fingerprint: 1, keys: vec![key(1)], remote: Vec::new() };
     fixture.write(WriteKind::Txn(Box::new(TxnWrite::Decide(decide))), fixture.map().version()).await.unwrap();
     assert!(fixture.record(|record| !record.has_work()).await.keyspace.legacy_since > commit_ts);

@@ -88,7 +88,7 @@ async fn groups_drop_markers_of_finished_jobs_and_still_reject_their_late_steps(
                 MoveStep::ApplyWriteFence,
             ];
             for step in steps {
-                let refused = fixture.groups[&group].move_step(late(job, step), soon()).await.unwrap_err();
+                let refused = fixture.groups[&group].propose_move_step(late(job, step), soon()).await.unwrap_err();
                 assert_eq!(refused.reason, Reason::FailedPrecondition);
                 assert!(refused.message.contains("has ended"), "{refused}");
             }
@@ -158,7 +158,7 @@ async fn chunks_after_a_missing_one_are_rejected_and_the_copy_still_completes() 
 
 /// If this node leads the group, briefly simulates a different leader.
 async fn simulate_other_leader(group: &Group) {
-    let Ok(leadership) = group.leadership() else { return };
+    let Ok(leadership) = group.require_leader() else { return };
     let vote = Vote { leader_id: LeaderId { term: leadership.term + 1, voted_for: 2 }, committed: true };
     for _ in 0..20 {
         let heartbeat = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
@@ -356,7 +356,7 @@ async fn a_new_driver_lifts_the_fence_in_time_when_the_target_is_down() {
     fixture.directory.set(LEFT, Replica::Stopped("its disk is gone".to_owned()));
     // Simulate the previous driver's last step.
     let step = MoveCommand { job: id, epoch, step: MoveStep::ArmReadFence };
-    fixture.groups[&RIGHT].move_step(step, soon()).await.unwrap();
+    fixture.groups[&RIGHT].propose_move_step(step, soon()).await.unwrap();
     let event = JobEvent::CutOver;
     fixture.catalog(CatalogCommandKind::JobEvent { job: id, epoch: Some(epoch), event }).await;
     // Lower the fence's time limit to one second.

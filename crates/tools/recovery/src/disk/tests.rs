@@ -36,7 +36,7 @@ fn entries() -> Vec<Entry> {
     let (start_ts, commit_ts, version) = (at(80_000), at(90_000), CatalogVersion::FIRST);
     let txn = |id| TxnRef { id: TxnId([id; 16]), attempt: Attempt::default() };
     let prepare = |id, key: &'static str| {
-        let mutations = vec![Mutation { key: key.into(), update: Update::Put { value: "v".into(), ttl_ms: None } }];
+        let mutations = vec![Mutation { key: key.into(), update: TxnUpdate::Put { value: "v".into(), ttl_ms: None } }];
         let (txn, primary) = (txn(id), "p".into());
         TxnWrite::Prepare(TxnPrepare {
             txn,
@@ -49,7 +49,7 @@ fn entries() -> Vec<Entry> {
         })
     };
     let resolve =
-        TxnResolve { txn: txn(1), start_ts, verdict: Verdict::Committed { commit_ts }, keys: vec!["a".into()] };
+        TxnResolve { txn: txn(1), start_ts, verdict: Verdict::Committed { commit_ts }, keys: vec!["a".into()], primary: None };
     let writes = [prepare(1, "a"), prepare(1, "b"), prepare(2, "c"), TxnWrite::Resolve(resolve)].map(|step| {
         let op = WriteOp { kind: WriteKind::Txn(step.into()), observed_version: Some(version), idempotency: None };
         TimedWrite { op, commit_ts }

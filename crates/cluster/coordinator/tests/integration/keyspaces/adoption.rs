@@ -182,7 +182,7 @@ pub fn once() -> WriteOptions {
 
 pub fn scan(interval: Interval) -> ScanPageRequest {
     let (limits, options) = (ScanLimits::default(), ReadOptions::default());
-    ScanPageRequest { interval, reverse: false, keys_only: false, count_only: false, limits, cursor: None, options }
+    ScanPageRequest { interval, reverse: false, keys_only: false, count_only: false, limits, cursor: None, options, prefixes_only: false }
 }
 
 /// Runs every batch of a range delete, and returns the number of deleted keys.

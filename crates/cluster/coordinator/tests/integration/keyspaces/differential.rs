@@ -166,7 +166,7 @@ impl Workload {
     /// A commit may conflict needlessly, but must not succeed if its reads have changed.
     async fn commit(&mut self, id: KeyspaceId) {
         let start_ts = self.snapshots[self.snapshots.len().saturating_sub(self.rng.random_range(1..8))];
-        let mut mutations = Vec::from([(); 2].map(|()| Mutation { key: self.key(id), update: self.update() }));
+        let mut mutations = Vec::from([(); 2].map(|()| Mutation { key: self.key(id), update: self.update().into() }));
         mutations.dedup_by_key(|mutation| mutation.key.clone());
         let (key, interval) = (self.key(id), self.interval(id));
         let view = |model: &Model, at| (model.get(id, &key, at), model.scan(id, &interval, at));
@@ -283,7 +283,7 @@ impl Workload {
                 commit.number += 1;
                 let node = self.adoption.stale_node(self.maps.choose(&mut self.rng).unwrap());
                 let status =
-                    node.abort_in(id, commit.id, commit.mutations[0].key.clone(), commit.start_ts, soon()).await;
+                    node.abort_txn(id, commit.id, commit.mutations[0].key.clone(), commit.start_ts, soon()).await;
                 assert!(matches!(status, Ok(TxnStatus::Committed { commit_ts, .. }) if commit_ts == *at), "{status:?}");
                 None
             }

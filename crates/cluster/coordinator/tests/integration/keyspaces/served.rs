@@ -103,7 +103,7 @@ async fn a_protocol_locks_for_two_seconds_at_a_time() {
         for _ in 0..2 {
             let expected = fixture.now().await.physical().saturating_add_ms(2_000);
             loop {
-                match node.txn_status_in(SERVED, TxnId([1; 16]), &"a".into(), soon()).await.unwrap() {
+                match node.read_txn_status(SERVED, TxnId([1; 16]), &"a".into(), soon()).await.unwrap() {
                     TxnStatus::Prepared { expire_at, .. } if expire_at.physical() == expected => break,
                     _ => tokio::time::sleep(Duration::from_millis(10)).await,
                 }

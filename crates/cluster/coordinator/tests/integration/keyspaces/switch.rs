@@ -42,7 +42,7 @@ async fn a_pause_parks_writes_and_blocks_reads_of_the_prefix_alone() {
     let reasons: Vec<_> = answers.into_iter().map(|answer| answer.err().map(|error| error.reason)).collect();
     assert_eq!(reasons, [None, None, Some(Reason::TxnConflict)]);
     for (stored, rows) in [(Interval::under(b"app/"), 0), (marker().interval(), 2)] {
-        assert_eq!(adoption.coordinator.count_rows(stored, soon()).await, Ok(Some(rows)));
+        assert_eq!(adoption.coordinator.row_count(stored, soon()).await, Ok(Some(rows)));
     }
 }
 
@@ -64,9 +64,9 @@ async fn a_retry_across_the_switch_applies_once() {
     assert_eq!(delete_all(&adoption.coordinator, APP).await, 4);
     // A stale node that resent `new` has cleaned up its attempt under the former key.
     let txn = TxnRef { id: new.id, attempt: Attempt { number: 3, coordinator: 0 } };
-    let rollback = TxnRollback { txn, start_ts: new.start_ts, primary: "app/u".into(), cause: RollbackCause::Asked };
+    let rollback = TxnRollback { txn, start_ts: new.start_ts, primary: "app/u".into(), cause: RollbackCause::Asked, role: drover_types::KeyRole::Unchecked };
     let (kind, observed_version) = (WriteKind::Txn(Box::new(TxnWrite::Rollback(rollback))), Some(paused.version()));
-    adoption.left().write(WriteOp { kind, observed_version, idempotency: None }, soon()).await.unwrap();
+    adoption.left().serve_write(WriteOp { kind, observed_version, idempotency: None }, soon()).await.unwrap();
     for is_complete in [false, true] {
         if is_complete {
             adoption.complete().await;
@@ -77,9 +77,9 @@ async fn a_retry_across_the_switch_applies_once() {
             for (commit, at) in [(&old, old_ts), (&new, new_ts), (&mixed, mixed_ts)] {
                 assert_eq!(node().commit(CommitRequest { number: 2, ..commit.clone() }, soon()).await, Ok(at));
                 let primary = commit.mutations[0].key.clone();
-                let status = node().txn_status(commit.id, &primary, soon()).await.unwrap();
+                let status = node().read_txn_status(KeyspaceId::DEFAULT, commit.id, &primary, soon()).await.unwrap();
                 assert!(matches!(status, TxnStatus::Committed { commit_ts, .. } if commit_ts == at), "{status:?}");
-                assert_eq!(node().abort(commit.id, primary, commit.start_ts, soon()).await, Ok(status));
+                assert_eq!(node().abort_txn(KeyspaceId::DEFAULT, commit.id, primary, commit.start_ts, soon()).await, Ok(status));
             }
         }
         for (id, reason) in [(1, Reason::TxnReused), (4, Reason::TxnConflict)] {
@@ -105,7 +105,7 @@ async fn a_refresh_does_not_validate_a_prefix_that_has_switched() {
         .boxed()
     });
     assert_eq!(adoption.commit(commit).await.unwrap_err().reason, Reason::TxnConflict);
-    let status = adoption.coordinator.txn_status(TxnId([1; 16]), &"z".into(), soon()).await;
+    let status = adoption.coordinator.read_txn_status(KeyspaceId::DEFAULT, TxnId([1; 16]), &"z".into(), soon()).await;
     assert!(matches!(status, Ok(TxnStatus::RolledBack { .. })), "{status:?}");
 }
 
@@ -151,7 +151,7 @@ async fn expiry_counts_on_both_sides_of_a_copy() {
 async fn ranges_larger_than_a_backfill_are_scanned_and_deleted_whole() {
     let adoption = Adoption::new("app/").await;
     let update = Update::Put { value: "1".into(), ttl_ms: None };
-    let rows = (0..1_100).map(|n| Mutation { key: format!("app/{n:04}").into(), update: update.clone() });
+    let rows = (0..1_100).map(|n| Mutation { key: format!("app/{n:04}").into(), update: update.clone().into() });
     adoption.commit(request(1, adoption.now().await, rows.collect(), &[])).await.unwrap();
     let mut page = scan(Interval::all());
     page.limits.rows = 1;

@@ -27,7 +27,7 @@ async fn assert_ends(adoption: &Adoption, watcher: Result<Watcher, Error>, text:
     let ended = async {
         let mut watcher = watcher?;
         while watcher.resolved() < now && watcher.events().is_empty() {
-            watcher.advance().await?;
+            watcher.read_more().await?;
         }
         Ok::<_, Error>(show(watcher.events()))
     };
@@ -63,7 +63,7 @@ async fn every_state_of_an_adoption_gives_the_same_events() {
     for count in [1, 2, 4] {
         let mut watcher = open(DEFAULT).await;
         while watcher.events().is_empty() {
-            watcher.advance().await.unwrap();
+            watcher.read_more().await.unwrap();
         }
         watcher.consume(count);
         watcher.release();
@@ -72,7 +72,7 @@ async fn every_state_of_an_adoption_gives_the_same_events() {
 
     adoption.pause().await;
     tokio::join!(check(), adoption.switch());
-    commit(&adoption, 2, vec![set("c", "3"), Mutation { key: "b/j".into(), update: Update::Delete }, set("b/k", "3")])
+    commit(&adoption, 2, vec![set("c", "3"), Mutation { key: "b/j".into(), update: TxnUpdate::Delete }, set("b/k", "3")])
         .await;
     adoption.run(APP, put("j", "4")).await.unwrap();
     check().await;
@@ -96,7 +96,7 @@ async fn many_and_large_previous_values_come_from_the_fallback() {
     let adoption = Adoption::new("b/").await;
     let size = |n| if n % 150 == 0 { 100_000 } else { 1 };
     let mutations = |update: &dyn Fn(usize) -> Update| {
-        (0..160).map(|n| Mutation { key: format!("b/{n:03}").into(), update: update(n) }).collect()
+        (0..160).map(|n| Mutation { key: format!("b/{n:03}").into(), update: update(n).into() }).collect()
     };
     let after =
         commit(&adoption, 1, mutations(&|n| Update::Put { value: vec![0; size(n)].into(), ttl_ms: None })).await;

@@ -24,7 +24,7 @@ impl Fixture {
 
     /// Runs a command, and updates the map of the fixture's coordinator.
     pub async fn change_catalog(&self, kind: CatalogCommandKind) {
-        self.coordinator.catalog(RequestId(rand::random()), "test".to_owned(), kind, soon()).await.unwrap();
+        self.coordinator.change_catalog(RequestId(rand::random()), "test".to_owned(), kind, soon()).await.unwrap();
         self.coordinator.routes().follow(&self.groups[&GroupId::DEFAULT].fsm().catalog().borrow());
     }
 

@@ -157,7 +157,7 @@ pub async fn open(
     let sharing = Arc::new(drover_raftgroup::Sharing::new(&parts.options));
     let group = Group::open(parts, sharing).await.unwrap();
     group.run().await;
-    group.initialize(BTreeMap::from([(1, Node::new("127.0.0.1:1", ReplicaId(1)))])).await.unwrap();
+    group.initialize_voters(BTreeMap::from([(1, Node::new("127.0.0.1:1", ReplicaId(1)))])).await.unwrap();
     group
 }
 
@@ -225,7 +225,7 @@ impl Fixture {
 
     /// A timestamp that the coordinator knows to have been issued.
     pub async fn now(&self) -> Timestamp {
-        self.coordinator.fresh_timestamp(soon()).await.unwrap()
+        self.coordinator.next_timestamp(soon()).await.unwrap()
     }
 
     pub async fn commit(&self, request: CommitRequest) -> Result<Timestamp, Error> {
@@ -272,7 +272,7 @@ impl Fixture {
     }
 
     pub async fn status(&self, id: u8, primary: &'static str) -> TxnStatus {
-        self.coordinator.txn_status(TxnId([id; 16]), &primary.into(), soon()).await.unwrap()
+        self.coordinator.read_txn_status(KeyspaceId::DEFAULT, TxnId([id; 16]), &primary.into(), soon()).await.unwrap()
     }
 
     /// Counts the coordinator's timestamp requests from now on.
@@ -308,7 +308,7 @@ impl Fixture {
 }
 
 pub async fn write(group: &Group, kind: WriteKind) -> Result<Outcome, Error> {
-    group.write(WriteOp { kind, observed_version: V1, idempotency: None }, soon()).await
+    group.serve_write(WriteOp { kind, observed_version: V1, idempotency: None }, soon()).await
 }
 
 pub async fn put(group: &Group, key: &'static str, value: &'static str) -> Result<Outcome, Error> {
@@ -316,14 +316,14 @@ pub async fn put(group: &Group, key: &'static str, value: &'static str) -> Resul
 }
 
 pub async fn read(group: &Group, key: &'static str, at: Timestamp) -> Result<Option<Bytes>, Error> {
-    match group.read(ReadOp::Get { key: key.into(), read_ts: Some(at) }, V1, soon()).await? {
+    match group.serve_read(ReadOp::Get { key: key.into(), read_ts: Some(at) }, V1, None, soon()).await? {
         ReadReply::Get { version, .. } => Ok(version.map(|version| version.value)),
         other => panic!("{other:?}"),
     }
 }
 
 pub fn set(key: &'static str, value: &'static str) -> Mutation {
-    Mutation { key: key.into(), update: Update::Put { value: value.into(), ttl_ms: None } }
+    Mutation { key: key.into(), update: TxnUpdate::Put { value: value.into(), ttl_ms: None } }
 }
 
 pub fn request(id: u8, start_ts: Timestamp, mutations: Vec<Mutation>, reads: &[&'static str]) -> CommitRequest {

@@ -19,9 +19,9 @@ pub fn moving() -> Interval {
 
 /// Applies a move step, which may already have been applied.
 pub async fn move_step(group: &Group, epoch: u64, step: MoveStep) {
-    let leadership = group.leadership().unwrap();
+    let leadership = group.require_leader().unwrap();
     let command = Command::Move(Box::new(MoveCommand { job: JOB, epoch: JobEpoch(epoch), step }));
-    let reply = group.propose(&leadership, command.encode(leadership.term).unwrap(), soon()).await.unwrap();
+    let reply = group.propose_control(&leadership, command.encode(leadership.term).unwrap(), soon()).await.unwrap();
     assert!(matches!(reply, ControlReply::Done | ControlReply::AlreadyDone), "{reply:?}");
 }
 

@@ -128,7 +128,7 @@ impl NodeService for LocalService {
     ) -> BoxStream<'static, Result<v1::ExportRangeVersionsResponse, Error>> {
         let request = decode_export(request).unwrap();
         let group = self.directory.serving(request.group).unwrap();
-        group.export(request).map_ok(|exported| encode_exported(&exported)).boxed()
+        group.export_chunks(request).map_ok(|exported| encode_exported(&exported)).boxed()
     }
 
     async fn import(&self, request: v1::ImportRangeVersionsRequest) -> Result<v1::ImportRangeVersionsResponse, Error> {
@@ -152,7 +152,7 @@ impl NodeService for LocalService {
         if !self.import_latency.is_zero() {
             tokio::time::sleep(self.import_latency).await;
         }
-        let import = group.import(command, soon()).await;
+        let import = group.import_chunk(command, soon()).await;
         self.refused.fetch_add(import.is_err().into(), Ordering::SeqCst);
         Ok(encode_import_response(&import?))
     }
@@ -217,7 +217,7 @@ async fn open(dir: &Path, id: GroupId, log: &NodeLog, clock: &Arc<Clock>, peers:
     let sharing = Arc::new(drover_raftgroup::Sharing::new(&parts.options));
     let group = Group::open(parts, sharing).await.unwrap();
     group.run().await;
-    group.initialize(BTreeMap::from([(ME.0, Node::new("127.0.0.1:1", ReplicaId(1)))])).await.unwrap();
+    group.initialize_voters(BTreeMap::from([(ME.0, Node::new("127.0.0.1:1", ReplicaId(1)))])).await.unwrap();
     group
 }
 
@@ -345,7 +345,7 @@ impl Fixture {
 
     pub async fn catalog(&self, kind: CatalogCommandKind) -> CatalogReply {
         let request = RequestId(rand::random());
-        self.coordinator.catalog(request, self.actor.to_owned(), kind, soon()).await.unwrap()
+        self.coordinator.change_catalog(request, self.actor.to_owned(), kind, soon()).await.unwrap()
     }
 
     /// Starts a job that moves `interval` to `target`.
