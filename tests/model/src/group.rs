@@ -2,7 +2,7 @@
 //! effect. An entry that a gate refuses changes nothing.
 
 use bytes::Bytes;
-use drover_fsm::codec::lock::Lock;
+use drover_fsm::Lock;
 use drover_fsm::codec::txn::TxnMarker;
 use drover_fsm::gate::fence::{self, Class};
 use drover_fsm::gate::txn::{LockStatus, Requester};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use drover_fsm::codec::lock::Lock;
+use drover_fsm::Lock;
 use drover_fsm::codec::txn::TxnMarker;
 use drover_fsm::moving::MovedRows;
 use drover_guards::{self as guards, Guard};

@@ -33,7 +33,9 @@ pub trait NodeService: Send + Sync + 'static {
     async fn group_call(&self, request: v1::GroupRequest) -> v1::GroupResponse;
 
     /// Like [`NodeService::group_call`], and accounts for the memory of the response while it is queued.
-    async fn held_group_call(&self, request: v1::GroupRequest) -> (v1::GroupResponse, Option<Held>);
+    async fn held_group_call(&self, request: v1::GroupRequest) -> (v1::GroupResponse, Option<Held>) {
+        (self.group_call(request).await, None)
+    }
 
     /// Issues timestamps if this node is the oracle. Otherwise, with `pass_on`, forwards the request to the oracle.
     async fn issue(&self, request: v1::TimestampRequest) -> Result<Issued, Error>;

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_fsm::codec::lock::Lock;
+use drover_fsm::Lock;
 use drover_fsm::codec::txn::TxnMarker;
 use drover_fsm::moving::MovedRows;
 use drover_model::rows::Rows;

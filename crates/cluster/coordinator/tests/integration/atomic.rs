@@ -15,7 +15,10 @@ fn swap(bytes: usize) -> Request {
 async fn a_swap_without_memory_for_its_response_writes_nothing() {
     let fixture = Fixture::new().await.with_catalog().await;
     let (node, full) = (&fixture.coordinator, |_| Err(Error::definite(Reason::Overloaded, "full")));
-    node.handle_within(swap(100_000), soon(), &full).await.unwrap();
-    assert_eq!(node.handle_within(swap(1), soon(), &full).await.unwrap_err().reason, Reason::Overloaded);
+    node.execute(drover_coordinator::Sender::Native, swap(100_000), None, soon(), &full).await.unwrap();
+    assert_eq!(
+        node.execute(drover_coordinator::Sender::Native, swap(1), None, soon(), &full).await.unwrap_err().reason,
+        Reason::Overloaded
+    );
     assert_eq!(node.handle(swap(1), soon()).await.as_ref().map(Answer::memory_bytes), Ok(100_000));
 }

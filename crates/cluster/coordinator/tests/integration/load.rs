@@ -25,7 +25,10 @@ async fn a_reservation_waits_for_earlier_locks() {
     let fixture = Fixture::new().await;
     let start_ts = fixture.now().await;
     let txn = fixture.prepare(1, start_ts, &["a"]).await;
-    assert_eq!(fixture.coordinator.reserve_ranges(KeyspaceId::DEFAULT, reservation(2, "a"), shortly()).await, Ok(false));
+    assert_eq!(
+        fixture.coordinator.reserve_ranges(KeyspaceId::DEFAULT, reservation(2, "a"), shortly()).await,
+        Ok(false)
+    );
     fixture.decide(txn, start_ts, &["a"], fixture.now().await).await;
     assert_eq!(fixture.coordinator.reserve_ranges(KeyspaceId::DEFAULT, reservation(2, "a"), soon()).await, Ok(true));
 }

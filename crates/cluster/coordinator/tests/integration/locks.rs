@@ -116,8 +116,13 @@ async fn a_refresh_waits_for_the_lock_of_a_later_transaction_and_sees_what_it_co
         match committed {
             true => fixture.decide(holder, later, &["a"], holder_ts).await,
             false => {
-                let rollback =
-                    TxnRollback { txn: holder, start_ts: later, primary: "a".into(), cause: RollbackCause::Asked, role: drover_types::KeyRole::Unchecked };
+                let rollback = TxnRollback {
+                    txn: holder,
+                    start_ts: later,
+                    primary: "a".into(),
+                    cause: RollbackCause::Asked,
+                    role: drover_types::KeyRole::Unchecked,
+                };
                 let kind = WriteKind::Txn(Box::new(TxnWrite::Rollback(rollback)));
                 assert_eq!(write(&fixture.groups[&LEFT], kind).await, Ok(Outcome::TxnRolledBack));
             }
@@ -386,7 +391,10 @@ impl Fixture {
                 fingerprint: 0,
                 ttl_ms: u64::try_from(TTL.as_millis()).unwrap(),
                 supersedes: false,
-                mutations: keys_there.iter().map(|key| Mutation { key: key.clone(), update: update().into() }).collect(),
+                mutations: keys_there
+                    .iter()
+                    .map(|key| Mutation { key: key.clone(), update: update().into() })
+                    .collect(),
             };
             write(&self.groups[&group], WriteKind::Txn(Box::new(TxnWrite::Prepare(prepare)))).await.unwrap();
         }
@@ -472,7 +480,8 @@ async fn rows_of_scan(fixture: &Fixture, reverse: bool) -> Result<u64, Error> {
         count_only: true,
         limits: drover_types::ScanLimits::default(),
         cursor: None,
-        options: drover_wire::ReadOptions::default(), prefixes_only: false
+        options: drover_wire::ReadOptions::default(),
+        prefixes_only: false,
     };
     match fixture.coordinator.handle(drover_wire::Request::Scan(scan), soon()).await? {
         drover_coordinator::Answer::Scan { count, cursor: None, .. } => Ok(count),
@@ -491,7 +500,8 @@ async fn a_commit_in_one_group_conflicts_once_the_lock_on_a_key_that_it_read_cha
     let (first, group) = (fixture.prepare(7, start_ts, &["a"]).await, fixture.group("a"));
     // The waiting commit takes a timestamp to see whether the lock has expired.
     fixture.on_timestamp(move |_| {
-        let release = TxnResolve { txn: first, start_ts, verdict: Verdict::RolledBack, keys: vec!["a".into()], primary: None };
+        let release =
+            TxnResolve { txn: first, start_ts, verdict: Verdict::RolledBack, keys: vec!["a".into()], primary: None };
         let (txn, primary, mutations) = (TxnRef { id: TxnId([8; 16]), ..first }, "a".into(), vec![set("a", "")]);
         let lock = TxnPrepare { txn, start_ts, primary, fingerprint: 0, ttl_ms: 10_000, supersedes: false, mutations };
         let group = Arc::clone(&group);

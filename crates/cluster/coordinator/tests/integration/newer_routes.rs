@@ -198,7 +198,8 @@ fn scan(reverse: bool) -> Request {
         count_only: false,
         limits: ScanLimits::default(),
         cursor: None,
-        options: ReadOptions { read_ts: None, timeout_ms: None }, prefixes_only: false
+        options: ReadOptions { read_ts: None, timeout_ms: None },
+        prefixes_only: false,
     })
 }
 

@@ -13,7 +13,7 @@ use crate::support::*;
 /// Every error must be definite.
 async fn commit_by(fixture: &Fixture, commit: CommitRequest, not_after: Timestamp) -> Result<Timestamp, Reason> {
     let request = Request::Commit(commit);
-    match fixture.coordinator.handle_by(Sender::Native, request, Some(not_after), soon(), &|_| Ok(())).await {
+    match fixture.coordinator.execute(Sender::Native, request, Some(not_after), soon(), &|_| Ok(())).await {
         Ok(Answer::Committed(commit_ts)) => Ok(commit_ts),
         Err(error) if !error.is_unknown() => Err(error.reason),
         other => panic!("{other:?}"),

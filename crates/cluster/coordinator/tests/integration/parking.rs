@@ -180,7 +180,8 @@ fn scan(reverse: bool) -> Request {
         count_only: false,
         limits: drover_types::ScanLimits::default(),
         cursor: None,
-        options: ReadOptions::default(), prefixes_only: false
+        options: ReadOptions::default(),
+        prefixes_only: false,
     })
 }
 

@@ -141,7 +141,7 @@ async fn a_commit_never_uses_a_prefetched_timestamp() {
     let network = Arc::new(OverNetwork(Arc::clone(&fixture.clock)));
     let options = CoordinatorOptions { txn_lock_ttl: TTL, ..CoordinatorOptions::default() };
     let dispatcher = Arc::clone(fixture.coordinator.dispatcher());
-    let other = Arc::new(Coordinator::new(dispatcher, OracleClient::start(network), options));
+    let other = Arc::new(Coordinator::new(dispatcher, OracleClient::spawn(network), options));
     let start_ts = other.next_timestamp(soon()).await.unwrap();
     // This later read through a different coordinator must stay repeatable.
     let at = fixture.now().await;
@@ -286,7 +286,11 @@ async fn heartbeats_keep_the_locks_of_a_slow_commit_alive() {
                 let renewed = now.saturating_add_ms(u64::try_from(ttl.as_millis()).unwrap());
                 let until = soon();
                 loop {
-                    match coordinator.read_txn_status(KeyspaceId::DEFAULT, TxnId([1; 16]), &"a".into(), soon()).await.unwrap() {
+                    match coordinator
+                        .read_txn_status(KeyspaceId::DEFAULT, TxnId([1; 16]), &"a".into(), soon())
+                        .await
+                        .unwrap()
+                    {
                         TxnStatus::Prepared { expire_at, .. } if expire_at.physical() >= renewed => break,
                         status => assert!(Instant::now() < until, "no heartbeat after half the TTL: {status:?}"),
                     }

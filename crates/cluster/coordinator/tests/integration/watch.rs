@@ -17,7 +17,9 @@ fn hub(fixture: &Fixture) -> Arc<Hub> {
 }
 
 async fn watch(hub: &Arc<Hub>, interval: Interval, after: Option<Timestamp>) -> Watcher {
-    hub.watch(WatchSpec::new(KeyspaceId::DEFAULT, &interval, true, MIN_PROGRESS), after, soon()).await.unwrap()
+    hub.open_watch_at(WatchSpec::new(KeyspaceId::DEFAULT, &interval, true, MIN_PROGRESS), after, None, soon())
+        .await
+        .unwrap()
 }
 
 /// Consumes events until `at` is resolved. Now and then, drops what it has read.
@@ -172,7 +174,7 @@ async fn watchers_at_one_position_share_a_round() {
     let mut watchers = join_all((0..100).map(|_| watch(&hub, Interval::point("a"), Some(start_ts)))).await;
     watchers.iter_mut().for_each(|watcher| assert_eq!(watcher.read_more().now_or_never(), None));
     fixture.decide(txn, start_ts, &["a"], commit_ts).await;
-    join_all(watchers.iter_mut().map(Watcher::advance)).await;
+    join_all(watchers.iter_mut().map(Watcher::read_more)).await;
     assert!(watchers.iter().all(|watcher| show(watcher.events()) == "a:>prepared"));
     assert_eq!(hub.stats().buffer_bytes, watchers[0].events()[0].bytes());
     watchers.iter_mut().for_each(Watcher::release);

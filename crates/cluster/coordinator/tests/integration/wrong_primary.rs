@@ -34,7 +34,11 @@ async fn a_secondary_key_reports_a_commit_from_its_lock_and_then_its_marker() {
     for source in ["lock", "marker"] {
         assert_eq!(abort(&fixture, start_ts).await, committed, "{source}");
         assert_eq!(fixture.status(7, "z").await, committed, "{source}");
-        assert_eq!(fixture.coordinator.extend_txn(KeyspaceId::DEFAULT, ID, "z".into(), soon()).await.unwrap(), committed, "{source}");
+        assert_eq!(
+            fixture.coordinator.extend_txn(KeyspaceId::DEFAULT, ID, "z".into(), soon()).await.unwrap(),
+            committed,
+            "{source}"
+        );
         assert_eq!(fixture.coordinator_value("z", fixture.now().await).await.unwrap(), "prepared");
     }
 }
@@ -90,7 +94,9 @@ async fn a_record_that_has_decided_a_lock_outlasts_the_holders_snapshot() {
         let (fixture, first_use) = begin().await;
         match has_committed {
             true => _ = fixture.commit(request(7, first_use, vec![set("a", "1")], &[])).await.unwrap(),
-            false => _ = fixture.coordinator.abort_txn(KeyspaceId::DEFAULT, ID, "a".into(), first_use, soon()).await.unwrap(),
+            false => {
+                _ = fixture.coordinator.abort_txn(KeyspaceId::DEFAULT, ID, "a".into(), first_use, soon()).await.unwrap()
+            }
         }
         let (between, start_ts) = (fixture.now().await, fixture.now().await);
         let txn = TxnRef { id: ID, attempt: Attempt { number: 1, coordinator: 1 } };

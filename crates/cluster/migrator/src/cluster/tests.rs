@@ -72,7 +72,7 @@ impl NodeService for Peer {
         )
     }
 
-    async fn timestamps(&self, _: u32, _: bool) -> Result<Timestamp, Error> {
+    async fn issue(&self, _: v1::TimestampRequest) -> Result<drover_types::Issued, Error> {
         unreachable!("these tests need no timestamps")
     }
 
@@ -104,6 +104,18 @@ impl NodeService for Peer {
             return Ok(import);
         }
         self.answer(import)
+    }
+
+    async fn write_table(&self, _: v1::WriteTableRequest) -> Result<v1::WriteTableResponse, Error> {
+        unreachable!("no table is sent")
+    }
+
+    async fn read_table(&self, _: v1::ReadTableRequest) -> Result<v1::ReadTableResponse, Error> {
+        unreachable!("no table is fetched")
+    }
+
+    fn room_for_snapshot(&self, _: u64) -> Result<(), Error> {
+        Ok(())
     }
 
     fn snapshot_staging_dir(&self, group: GroupId) -> PathBuf {

@@ -100,7 +100,7 @@ impl Fixture {
         let steps = self.here.steps.borrow().clone();
         for call in steps {
             let GroupOp::Keyspace { step, observed_version } = call.op.clone() else { unreachable!() };
-            let result = self.directory.serve(call, soon()).await;
+            let result = self.directory.execute(call, None, soon()).await;
             assert!(
                 result.is_err() || observed_version > version || matches!(step, KeyspaceStep::RequireVersion(_)),
                 "{step:?}"

@@ -6,8 +6,7 @@ use drover_fsm::{Command, TimedWrite, ValidationLimits};
 use drover_raftgroup::GroupOptions;
 use drover_types::{
     Attempt, End, Error, Interval, Mutation, Outcome, PhysicalMs, ReadOp, ReadReply, ReadSet, Reason, RefreshRequest,
-    Reservation, Timestamp, TxnCommit, TxnId, TxnPrepare, TxnRef, TxnResolve, TxnUpdate, TxnWrite, Update, Verdict,
-    WriteKind,
+    Reservation, Timestamp, TxnCommit, TxnId, TxnPrepare, TxnRef, TxnResolve, TxnUpdate, TxnWrite, Verdict, WriteKind,
 };
 use futures::FutureExt;
 

@@ -60,10 +60,6 @@ impl NodeService for Service {
         if has_space { Ok(()) } else { Err(Error::definite(Reason::DiskFull, "no free space")) }
     }
 
-    async fn held_group_call(&self, request: v1::GroupRequest) -> (v1::GroupResponse, Option<drover_transport::Held>) {
-        (self.group_call(request).await, None)
-    }
-
     async fn write_table(&self, _: v1::WriteTableRequest) -> Result<v1::WriteTableResponse, Error> {
         unreachable!("no test sends tables")
     }

@@ -82,12 +82,6 @@ fn status_of(error: &Error) -> StatusCode {
     }
 }
 
-impl From<drover_types::Error> for ApiError {
-    fn from(error: drover_types::Error) -> Self {
-        Error::from(error).into()
-    }
-}
-
 impl From<Error> for ApiError {
     fn from(error: Error) -> Self {
         let (status, reason) = (status_of(&error), error.name());

@@ -11,7 +11,7 @@ use futures::stream::{BoxStream, Stream, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tonic::{Request, Response, Status};
 
-use super::mask::{HasKeys, masked};
+use super::mask::{self, HasKeys};
 
 /// The extension that the port attaches to a request.
 pub struct Call {
@@ -46,7 +46,7 @@ pub async fn masked<M, T: HasKeys, F: Future<Output = Result<T, Error>>>(
     method: impl FnOnce(M) -> F,
 ) -> Reply<T> {
     let caller = caller_of(&request)?;
-    respond(masked(&caller, front, method(request.into_inner())).await)
+    respond(mask::masked(&caller, front, method(request.into_inner())).await)
 }
 
 /// Runs a unary data call, and converts its answer with `encode`.

@@ -239,7 +239,11 @@ async fn validation_limits_count_visible_rows_and_scanned_keys() {
         let check = |max_rows, max_keys| {
             let limits = ValidationLimits { max_rows, max_keys };
             let bounded = machine.handle.check_reads_bounded(&commit, limits, V1);
-            assert_eq!(bounded, machine.handle.refresh(&request, limits, V1), "{case}: both ways count the same");
+            assert_eq!(
+                bounded,
+                machine.handle.check_refresh(&request, None, limits, V1),
+                "{case}: both ways count the same"
+            );
             bounded
         };
         assert_eq!(check(rows, keys), Ok(()), "{case}");
@@ -256,7 +260,7 @@ async fn validation_limits_count_visible_rows_and_scanned_keys() {
         reads: reads(&["b1", "b3", "b5", "n1"], &[]),
     };
     let none = ValidationLimits { max_rows: 0, max_keys: 0 };
-    assert_eq!(machine.handle.refresh(&keys, none, V1), Ok(()));
+    assert_eq!(machine.handle.check_refresh(&keys, None, none, V1), Ok(()));
     // Apply stops scanning at the first change, and does not scan at all if the outcome is recorded.
     machine.write(0x3_0000, put("b3", "new")).await;
     let (_, changed) = has_read(1, late, &all);

@@ -6,7 +6,7 @@ use drover_mvcc::Stored;
 use drover_rafttypes::{ApplyReply, ControlReply, Entry, Payload};
 use drover_types::{
     CatalogVersion, Expectation, Interval, LogicalKey, Mutation, OpResult, Outcome, PhysicalMs, ReadSet, Refusal,
-    ShardId, Timestamp, TxnWrite, Update,
+    ShardId, Timestamp, TxnUpdate, TxnWrite,
 };
 
 use crate::support::*;

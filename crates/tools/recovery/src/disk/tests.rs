@@ -48,8 +48,13 @@ fn entries() -> Vec<Entry> {
             mutations,
         })
     };
-    let resolve =
-        TxnResolve { txn: txn(1), start_ts, verdict: Verdict::Committed { commit_ts }, keys: vec!["a".into()], primary: None };
+    let resolve = TxnResolve {
+        txn: txn(1),
+        start_ts,
+        verdict: Verdict::Committed { commit_ts },
+        keys: vec!["a".into()],
+        primary: None,
+    };
     let writes = [prepare(1, "a"), prepare(1, "b"), prepare(2, "c"), TxnWrite::Resolve(resolve)].map(|step| {
         let op = WriteOp { kind: WriteKind::Txn(step.into()), observed_version: Some(version), idempotency: None };
         TimedWrite { op, commit_ts }

@@ -152,7 +152,7 @@ impl Adoption {
     }
 
     async fn call(&self, key: &[u8], op: GroupOp) -> GroupReply {
-        self.coordinator.dispatcher().call(self.coordinator.group_of(key), op, Repeat::Read, soon()).await.unwrap()
+        self.coordinator.dispatcher().send(self.coordinator.group_of(key), op, Repeat::Read, soon()).await.unwrap()
     }
 }
 
@@ -182,7 +182,16 @@ pub fn once() -> WriteOptions {
 
 pub fn scan(interval: Interval) -> ScanPageRequest {
     let (limits, options) = (ScanLimits::default(), ReadOptions::default());
-    ScanPageRequest { interval, reverse: false, keys_only: false, count_only: false, limits, cursor: None, options, prefixes_only: false }
+    ScanPageRequest {
+        interval,
+        reverse: false,
+        keys_only: false,
+        count_only: false,
+        limits,
+        cursor: None,
+        options,
+        prefixes_only: false,
+    }
 }
 
 /// Runs every batch of a range delete, and returns the number of deleted keys.

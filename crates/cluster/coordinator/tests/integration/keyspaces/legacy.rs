@@ -97,7 +97,11 @@ async fn a_forwarded_write_keeps_its_outcome_after_a_drop() {
         for (write, answer) in &writes {
             assert_eq!(run(&fixture.stale_node(map), DEFAULT, write.clone()).await.as_ref(), Ok(answer));
         }
-        let status = fixture.stale_node(map).read_txn_status(KeyspaceId::DEFAULT, commit.id, &"a/t".into(), soon()).await.unwrap();
+        let status = fixture
+            .stale_node(map)
+            .read_txn_status(KeyspaceId::DEFAULT, commit.id, &"a/t".into(), soon())
+            .await
+            .unwrap();
         assert!(matches!(status, TxnStatus::Committed { commit_ts, .. } if commit_ts == at), "{status:?}");
     }
     assert_eq!([fixture.value(DEFAULT, "a/j").await, fixture.value(DEFAULT, "a/y").await], [None, Some("new".into())]);

@@ -41,7 +41,7 @@ impl Adoption {
 }
 
 async fn send(node: &Arc<Coordinator>, sender: Sender, request: Request) -> Result<Answer, Reason> {
-    node.handle_from(sender, request.in_keyspace(SERVED), soon(), &|_| Ok(())).await.map_err(|error| error.reason)
+    node.execute(sender, request.in_keyspace(SERVED), None, soon(), &|_| Ok(())).await.map_err(|error| error.reason)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -64,7 +64,13 @@ async fn a_retry_across_the_switch_applies_once() {
     assert_eq!(delete_all(&adoption.coordinator, APP).await, 4);
     // A stale node that resent `new` has cleaned up its attempt under the former key.
     let txn = TxnRef { id: new.id, attempt: Attempt { number: 3, coordinator: 0 } };
-    let rollback = TxnRollback { txn, start_ts: new.start_ts, primary: "app/u".into(), cause: RollbackCause::Asked, role: drover_types::KeyRole::Unchecked };
+    let rollback = TxnRollback {
+        txn,
+        start_ts: new.start_ts,
+        primary: "app/u".into(),
+        cause: RollbackCause::Asked,
+        role: drover_types::KeyRole::Unchecked,
+    };
     let (kind, observed_version) = (WriteKind::Txn(Box::new(TxnWrite::Rollback(rollback))), Some(paused.version()));
     adoption.left().serve_write(WriteOp { kind, observed_version, idempotency: None }, soon()).await.unwrap();
     for is_complete in [false, true] {
@@ -79,7 +85,10 @@ async fn a_retry_across_the_switch_applies_once() {
                 let primary = commit.mutations[0].key.clone();
                 let status = node().read_txn_status(KeyspaceId::DEFAULT, commit.id, &primary, soon()).await.unwrap();
                 assert!(matches!(status, TxnStatus::Committed { commit_ts, .. } if commit_ts == at), "{status:?}");
-                assert_eq!(node().abort_txn(KeyspaceId::DEFAULT, commit.id, primary, commit.start_ts, soon()).await, Ok(status));
+                assert_eq!(
+                    node().abort_txn(KeyspaceId::DEFAULT, commit.id, primary, commit.start_ts, soon()).await,
+                    Ok(status)
+                );
             }
         }
         for (id, reason) in [(1, Reason::TxnReused), (4, Reason::TxnConflict)] {

@@ -18,7 +18,7 @@ async fn watch(
     after: Option<Timestamp>,
 ) -> Result<Watcher, Error> {
     let spec = WatchSpec::new(keyspace, &Interval::prefix(prefix), true, MIN_PROGRESS);
-    Hub::new(Arc::clone(node), 1 << 20).watch(spec, after, soon()).await
+    Hub::new(Arc::clone(node), 1 << 20).open_watch_at(spec, after, None, soon()).await
 }
 
 /// Asserts that a watch fails without another event, and before it resolves the present.
@@ -72,8 +72,12 @@ async fn every_state_of_an_adoption_gives_the_same_events() {
 
     adoption.pause().await;
     tokio::join!(check(), adoption.switch());
-    commit(&adoption, 2, vec![set("c", "3"), Mutation { key: "b/j".into(), update: TxnUpdate::Delete }, set("b/k", "3")])
-        .await;
+    commit(
+        &adoption,
+        2,
+        vec![set("c", "3"), Mutation { key: "b/j".into(), update: TxnUpdate::Delete }, set("b/k", "3")],
+    )
+    .await;
     adoption.run(APP, put("j", "4")).await.unwrap();
     check().await;
     adoption.copy(50).await;

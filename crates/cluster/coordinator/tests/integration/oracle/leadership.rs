@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_coordinator::oracle::{Oracle, OracleCore, OracleOptions};
+use drover_coordinator::oracle::{Oracle, OracleCore, OracleOptions, Spacing};
 use drover_raftgroup::GroupOptions;
 use drover_types::{ManualClock, PhysicalMs};
 use tokio_util::sync::CancellationToken;
@@ -25,7 +25,10 @@ async fn oracle(cluster: &Cluster, leader: u64) -> (Arc<Oracle>, Arc<ManualClock
     let oracle = Oracle::new(Arc::clone(cluster.group(leader)), clock.clone(), OracleOptions::default());
     let stop = CancellationToken::new();
     tokio::spawn(Arc::clone(&oracle).run(stop.clone()));
-    assert!(oracle.timestamps(1, soon()).await.unwrap().physical() >= ms(10_000));
+    assert!(
+        oracle.issue_spaced(1, Spacing::Multiples, None, soon()).await.map(|issued| issued.first).unwrap().physical()
+            >= ms(10_000)
+    );
     (oracle, clock, stop)
 }
 
@@ -40,7 +43,7 @@ async fn a_deposed_oracle_issues_nothing() {
     cluster.cut(leader, b);
     cluster.elected(a, &[a, b], "k", "v").await;
     assert!(oracle.is_leader(), "the old leader does not know of its successor yet");
-    let issued = oracle.timestamps(1, within(100)).await;
+    let issued = oracle.issue_spaced(1, Spacing::Multiples, None, within(100)).await.map(|issued| issued.first);
     assert!(issued.is_err(), "{issued:?}");
     stop.cancel();
 }
@@ -54,7 +57,9 @@ async fn time_advances_while_the_clock_is_behind() {
     clock.set(ms(0));
     // Further than the estimate runs before the next poll.
     let (until, goal) = (soon(), oracle.last_issued().unwrap().physical().saturating_add_ms(1_500));
-    while oracle.timestamps(1, until).await.unwrap().physical() < goal {
+    while oracle.issue_spaced(1, Spacing::Multiples, None, until).await.map(|issued| issued.first).unwrap().physical()
+        < goal
+    {
         assert!(Instant::now() < until, "timestamps do not advance");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_catalog::{Route, RouteMap, RouteState};
-use drover_coordinator::oracle::OracleNetwork;
+use drover_coordinator::oracle::{OracleNetwork, Spacing};
 use drover_coordinator::{Coordinator, CoordinatorOptions, Dispatcher, GroupDirectory, Replica, RouteCache};
 use drover_fsm::{FsmStateMachine, Grant};
 use drover_mvcc::{StoreEnv, StoreEnvOptions};
@@ -22,8 +22,8 @@ use drover_raftlog::{LogOptions, NodeLog};
 use drover_rafttypes::Node;
 use drover_transport::{PeerIdentities, PeerOptions, PeerPool};
 use drover_types::{
-    Attempt, CatalogVersion, ClusterId, End, Error, GroupId, Interval, Mutation, NodeId, Outcome, PhysicalMs, ReadOp,
-    ReadReply, ReadSet, ReplicaId, RouteId, ShardId, StoreId, Timestamp, TxnDecide, TxnId, TxnPrepare, TxnRef,
+    Attempt, CatalogVersion, ClusterId, End, Error, GroupId, Interval, Issued, Mutation, NodeId, Outcome, PhysicalMs,
+    ReadOp, ReadReply, ReadSet, ReplicaId, RouteId, ShardId, StoreId, Timestamp, TxnDecide, TxnId, TxnPrepare, TxnRef,
     TxnStatus, TxnWrite, Update, WriteKind, WriteOp,
 };
 use drover_wire::CommitRequest;
@@ -110,8 +110,26 @@ impl OracleNetwork for OverNetwork {
         vec![NodeId(1)]
     }
 
-    fn ask(&self, _: NodeId, count: u32, _: Instant) -> BoxFuture<'static, Result<Timestamp, Error>> {
-        std::future::ready(Ok(self.0.issue(u64::from(count)))).boxed()
+    fn issue(&self, _: NodeId, count: u32, _: Spacing, _: Instant) -> BoxFuture<'_, Result<Issued, Error>> {
+        std::future::ready(Ok(Issued::consecutive(self.0.issue(u64::from(count))))).boxed()
+    }
+}
+
+/// Sends requests as a native client does.
+pub trait Native {
+    async fn handle(&self, request: Request, deadline: Instant) -> Result<drover_coordinator::Answer, Error>;
+
+    async fn commit(&self, request: CommitRequest, deadline: Instant) -> Result<Timestamp, Error> {
+        match self.handle(Request::Commit(request), deadline).await? {
+            drover_coordinator::Answer::Committed(commit_ts) => Ok(commit_ts),
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+impl Native for Arc<Coordinator> {
+    async fn handle(&self, request: Request, deadline: Instant) -> Result<drover_coordinator::Answer, Error> {
+        self.execute(drover_coordinator::Sender::Native, request, None, deadline, &|_| Ok(())).await
     }
 }
 
@@ -163,7 +181,9 @@ pub async fn open(
 
 /// Waits until `group` leads and owns `grants`, then registers it.
 async fn start(group: &Arc<Group>, grants: Vec<Grant>, directory: &GroupDirectory, stop: &CancellationToken) {
-    tokio::spawn(Arc::clone(group).run_duties(granted(grants), stop.clone()));
+    let grants = Arc::new(move || futures::future::ok(Some(grants.clone())).boxed());
+    let floor = Arc::new(|wanted, _| futures::future::ok(wanted).boxed());
+    tokio::spawn(Arc::clone(group).perform_duties(grants, floor, stop.clone()));
     let mut applied = group.fsm().applied_log_id();
     while !group.fsm().state().bootstrapped || !group.is_leader() {
         let _ = tokio::time::timeout(Duration::from_millis(20), applied.changed()).await;

@@ -30,7 +30,7 @@ impl NodeService for MockPeer {
         (self.0)(request).await
     }
 
-    async fn timestamps(&self, _count: u32, _pass_on: bool) -> Result<Timestamp, Error> {
+    async fn issue(&self, _: v1::TimestampRequest) -> Result<drover_types::Issued, Error> {
         Err(Error::definite(Reason::NotLeader, "no oracle here"))
     }
 
@@ -43,6 +43,18 @@ impl NodeService for MockPeer {
 
     async fn import(&self, _request: v1::ImportRangeVersionsRequest) -> Result<v1::ImportRangeVersionsResponse, Error> {
         unreachable!("nothing moves")
+    }
+
+    async fn write_table(&self, _: v1::WriteTableRequest) -> Result<v1::WriteTableResponse, Error> {
+        unreachable!("no table is sent")
+    }
+
+    async fn read_table(&self, _: v1::ReadTableRequest) -> Result<v1::ReadTableResponse, Error> {
+        unreachable!("no table is fetched")
+    }
+
+    fn room_for_snapshot(&self, _: u64) -> Result<(), Error> {
+        Ok(())
     }
 
     fn snapshot_staging_dir(&self, group: GroupId) -> PathBuf {

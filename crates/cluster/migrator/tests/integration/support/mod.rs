@@ -115,10 +115,10 @@ impl NodeService for LocalService {
                 _ => {}
             }
         }
-        encode_group_response(self.directory.serve(call, soon()).await)
+        encode_group_response(self.directory.execute(call, None, soon()).await)
     }
 
-    async fn timestamps(&self, _: u32, _: bool) -> Result<Timestamp, Error> {
+    async fn issue(&self, _: v1::TimestampRequest) -> Result<drover_types::Issued, Error> {
         unreachable!("timestamp requests go through the coordinator")
     }
 
@@ -162,7 +162,15 @@ impl NodeService for LocalService {
         if *self.held.borrow() == Held::Lost {
             return Ok(v1::WriteTableResponse { received_bytes: id.bytes });
         }
-        Ok(v1::WriteTableResponse { received_bytes: group.write_table(id, request.offset, request.data).await? })
+        Ok(v1::WriteTableResponse { received_bytes: group.write_table_part(id, request.offset, request.data).await? })
+    }
+
+    async fn read_table(&self, _: v1::ReadTableRequest) -> Result<v1::ReadTableResponse, Error> {
+        unreachable!("no table is fetched")
+    }
+
+    fn room_for_snapshot(&self, _: u64) -> Result<(), Error> {
+        Ok(())
     }
 
     fn snapshot_staging_dir(&self, group: GroupId) -> PathBuf {
@@ -250,8 +258,10 @@ impl Fixture {
                 shard: route.shard,
                 acquired_version: CatalogVersion::FIRST,
             });
-            let grants = granted(grants.collect());
-            tokio::spawn(Arc::clone(&group).run_duties(grants, stop.clone()));
+            let grants = grants.collect();
+            let grants = Arc::new(move || futures::future::ok(Some(grants.clone())).boxed());
+            let floor = Arc::new(|wanted, _| futures::future::ok(wanted).boxed());
+            tokio::spawn(Arc::clone(&group).perform_duties(grants, floor, stop.clone()));
             let mut applied = group.fsm().applied_log_id();
             while !group.fsm().state().bootstrapped || !group.is_leader() {
                 let _ = tokio::time::timeout(Duration::from_millis(20), applied.changed()).await;
