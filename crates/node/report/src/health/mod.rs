@@ -131,6 +131,8 @@ pub enum ProblemKind {
     DiskFailing,
     /// A node may have founded this cluster only because it lost its data directory.
     FounderDisputed,
+    /// A node serves no clients until the cluster version has risen.
+    VersionTooOld,
     /// A group has had two histories, and a node has writes that the other history lacks.
     Forked,
     /// A node was restored from an older copy, and serves until its groups can spare it.
@@ -142,7 +144,7 @@ impl ProblemKind {
     pub fn verdict(self) -> Verdict {
         match self {
             Self::Unreachable | Self::NoMajority | Self::NoLeader | Self::NoSpace => Verdict::Unavailable,
-            Self::FounderDisputed => Verdict::Unavailable,
+            Self::FounderDisputed | Self::VersionTooOld => Verdict::Unavailable,
             _ => Verdict::Degraded,
         }
     }

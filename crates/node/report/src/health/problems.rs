@@ -26,6 +26,7 @@ pub fn find(cluster: &Cluster) -> Vec<Problem> {
     for node in cluster.up.values() {
         problems.extend(super::forks::problems(node));
         problems.extend(disputed_founder(node));
+        problems.extend(old_version(node));
         problems.extend(disk(cluster, node));
         problems.extend(clock.and_then(|clock| wrong_clock(node, clock)));
     }
@@ -60,6 +61,14 @@ fn disputed_founder(NodeStatus { node_id, is_disputed, .. }: &NodeStatus) -> Opt
         kind: Kind::FounderDisputed,
         message: format!("node {node_id} refuses clients: it founded a new cluster, but another cluster has called it"),
         fix: "restart it on its real data directory; to keep the new cluster, run `drover init`".to_owned(),
+    })
+}
+
+fn old_version(NodeStatus { node_id, version_wait, .. }: &NodeStatus) -> Option<Problem> {
+    (!version_wait.is_empty()).then(|| Problem {
+        kind: Kind::VersionTooOld,
+        message: format!("node {node_id} serves no clients: {version_wait}"),
+        fix: "run this release on every node, as docs/operating/upgrades.md describes".to_owned(),
     })
 }
 

@@ -254,7 +254,7 @@ pub(crate) async fn run_node(
     let watches = WatchLimits::new(config.watch.max_watchers, config.watch.buffer_bytes.0, config.watch.stall_timeout)
         .with_retention(config.storage.gc_retention);
     ingress.start(&front, stop.clone());
-    let gate = VersionGate::closed(upgrade::UNKNOWN);
+    let gate = VersionGate::default();
     let view = NodeView {
         authority: Arc::clone(ingress.authority()),
         node: config.node.id,

@@ -21,9 +21,6 @@ use drover_wire::CatalogPart;
 
 use super::{NodeError, NodeView};
 
-/// Why a node serves no clients before it has read the catalog.
-pub(super) const UNKNOWN: &str = "the cluster version is not known yet";
-
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a node stays up after it has found a freeze. Its vote lets the other nodes find it too, or lift it. And if the
@@ -55,27 +52,26 @@ impl Standing {
 /// # Errors
 /// If the cluster is frozen below it, unless `may_unfreeze`.
 pub(super) async fn wait(view: &NodeView, may_unfreeze: bool) -> Result<(), NodeError> {
-    let (mut frozen_since, mut logged) = (None, None);
+    let mut frozen_since = None;
     loop {
-        let standing = read(view).await;
-        let why = match standing {
+        match read(view).await {
             Standing::Reached => return Ok(()),
-            Standing::Unknown => UNKNOWN.to_owned(),
-            Standing::Frozen(version) if !may_unfreeze => frozen(version),
-            Standing::Below(version) | Standing::Frozen(version) => rising(version),
-        };
-        if standing != Standing::Unknown && logged.replace(why.clone()).as_ref() != Some(&why) {
-            tracing::info!("{why}");
-        }
-        match standing {
-            Standing::Frozen(_) if may_unfreeze => unfreeze(view).await,
-            Standing::Frozen(_) if frozen_since.get_or_insert_with(Instant::now).elapsed() >= FROZEN_WAIT => {
-                return Err(NodeError::Failed(why));
+            Standing::Unknown => {}
+            Standing::Below(version) => {
+                frozen_since = None;
+                view.gate.explain(&rising(version));
             }
-            Standing::Frozen(_) | Standing::Unknown => {}
-            Standing::Below(_) | Standing::Reached => frozen_since = None,
+            Standing::Frozen(version) if may_unfreeze => {
+                view.gate.explain(&rising(version));
+                unfreeze(view).await;
+            }
+            Standing::Frozen(version) => {
+                view.gate.explain(&frozen(version));
+                if frozen_since.get_or_insert_with(Instant::now).elapsed() >= FROZEN_WAIT {
+                    return Err(NodeError::Failed(frozen(version)));
+                }
+            }
         }
-        view.gate.explain(why);
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

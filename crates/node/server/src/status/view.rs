@@ -99,6 +99,7 @@ impl NodeView {
             repairs: None,
             forks: Vec::new(),
             is_outdated: false,
+            version_wait: self.gate.finding().unwrap_or_default(),
             error: String::new(),
             last_timestamp: self.clock.highest().raw(),
         }

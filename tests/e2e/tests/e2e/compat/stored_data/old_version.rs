@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::transactions::builder;
 use super::{resume_at, unpack};
+use crate::cli::Cli;
 use crate::compat::recorded;
 use crate::upgrade::{OWN_VERSION, cluster_version};
 
@@ -39,6 +40,8 @@ async fn an_old_cluster_serves_no_client_and_while_frozen_needs_a_flag_to_raise_
         assert!(error.reason == Reason::Unavailable && error.message.contains("an upgrade"), "{error}");
     }
     assert!(first.wait_ready(Duration::from_millis(500)).await.is_err());
+    let health = Cli::of(&cluster).run("--json health").await;
+    assert!(health.code == 4 && health.out.contains("version_too_old"), "{}", health.out);
 
     client.compat(CompatAction::Freeze, "test").await.unwrap();
     for node in &cluster.nodes()[..2] {
