@@ -14,7 +14,8 @@ use bytes::Bytes;
 use drover_aws::dynamotypes::fuzzing as dynamodb;
 use drover_backup::fuzzing as backup;
 use drover_coordinator::cursor::Cursor;
-use drover_fsm::codec::record::OutcomeRecord;
+use drover_datadir::Identity;
+use drover_fsm::codec::outcome::OutcomeRecord;
 use drover_fsm::codec::txn::{TxnMarker, TxnRecord};
 use drover_fsm::{Applied, Command, Lock, codec};
 use drover_mvcc::{Stored, fuzzing as mvcc};
@@ -22,7 +23,6 @@ use drover_raftlog::fuzzing as raftlog;
 use drover_rafttypes::{CommandBytes, decode_entry, decode_snapshot_meta, encode_entry, encode_snapshot_meta};
 use drover_recovery::fuzzing as recovery;
 use drover_redis::lua::fuzzing as lua;
-use drover_server::datadir::Identity;
 use drover_server::fuzzing as server;
 use drover_transport::fuzzing as transport;
 use drover_types::{

@@ -17,7 +17,7 @@ pub(crate) mod kept;
 pub mod lock;
 pub(crate) mod marker;
 pub mod moving;
-pub(crate) mod outcome;
+pub mod outcome;
 pub mod state;
 pub mod table;
 pub mod txn;

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use drover_client::GroupId;
+use drover_datadir::keyspaces;
 use drover_etcdtypes::pb;
 use drover_etcdtypes::row::{REPAIR_KEY, index_key, lease_key, renewal_key};
-use drover_server::datadir::keyspaces;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
 

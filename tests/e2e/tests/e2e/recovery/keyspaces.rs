@@ -6,9 +6,9 @@ use drover_client::{
     AdoptOptions, Client, GroupId, Interval, Keyspace, KeyspaceOptions, KeyspaceState, MergeOptions, MergeProgress,
     NodeId, ScanQuery,
 };
+use drover_datadir::keyspaces;
 use drover_guards::{CrashPoint, Moment, MoveEntry};
 use drover_recovery::Condition::{self, Damaged, Intact};
-use drover_server::datadir::keyspaces;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::wait::wait_until;
