@@ -86,7 +86,7 @@ impl Fixture {
         let (map, now, mut all) = (self.map(), self.coordinator.next_timestamp(soon()).await.unwrap(), Vec::new());
         for route in map.intersecting(&prefixed) {
             let query = ChangesQuery::new(route.interval.intersection(&prefixed).unwrap(), Timestamp::ZERO, now);
-            match self.groups[&route.group].read(ReadOp::Changes(query), Some(map.version()), soon()).await.unwrap() {
+            match self.groups[&route.group].serve_read(ReadOp::Changes(query), Some(map.version()), None, soon()).await.unwrap() {
                 ReadReply::Changes(page) => all.extend(page.changes),
                 other => panic!("{other:?}"),
             }

@@ -135,17 +135,17 @@ async fn try_all(session: &Session, key: &'static str) -> [&'static str; 8] {
 async fn the_first_step_stays_and_readers_share_the_newest_timestamp() {
     let node = Node::start().await;
     let (coordinator, deadline) = (node.front.coordinator(), Instant::now() + TIMEOUT);
-    assert_eq!(outcome(coordinator.enforce_step(500, deadline).await), "INVALID_ARGUMENT");
+    assert_eq!(outcome(coordinator.require_step(500, deadline).await), "INVALID_ARGUMENT");
     for wanted in [4_096, 16] {
-        let (step, origin) = coordinator.enforce_step(wanted, deadline).await.unwrap();
+        let (step, origin) = coordinator.require_step(wanted, deadline).await.unwrap();
         assert_eq!((step, origin.raw() % 4_096), (4_096, 0));
     }
 
-    let mut last = coordinator.fresh_timestamp(deadline).await.unwrap();
+    let mut last = coordinator.next_timestamp(deadline).await.unwrap();
     // The node's own tasks take timestamps too.
     let ada = session(&node.ingress, "ada").await;
     loop {
-        let newest = ada.newest_timestamp(None).await.unwrap();
+        let newest = ada.latest_timestamp(None).await.unwrap();
         assert!(newest >= last && Instant::now() < deadline, "{newest} after {last}");
         if std::mem::replace(&mut last, newest) == newest {
             break;

@@ -79,7 +79,7 @@ async fn listeners_complete_one_creation_and_lose_the_keyspace_when_it_is_detach
     assert_eq!(outcome(node.attach("Invalid").await), "INVALID_ARGUMENT");
 
     // The refused listeners have set no step. Another one sets its own, and crashes.
-    node.front.coordinator().enforce_step(16, Instant::now() + TIMEOUT).await.unwrap();
+    node.front.coordinator().require_step(16, Instant::now() + TIMEOUT).await.unwrap();
     let all = try_join_all((0..4).map(|_| node.attach("a"))).await.unwrap();
     let (id, served, old) = (all[0].id(), all[0].served(), all[0].background());
     assert!(all.iter().all(|one| (one.id(), one.served()) == (id, served)));
