@@ -5,7 +5,7 @@ use drover_types::{Error, Reason};
 use drover_wire::Request;
 use drover_wire::proto::v1;
 
-use crate::support::{Fixture, soon};
+use crate::support::{Fixture, Native, soon};
 
 fn swap(bytes: usize) -> Request {
     v1::SwapRequest { key: "k".into(), value: vec![0; bytes].into(), ..Default::default() }.try_into().unwrap()
@@ -15,9 +15,12 @@ fn swap(bytes: usize) -> Request {
 async fn a_swap_without_memory_for_its_response_writes_nothing() {
     let fixture = Fixture::new().await.with_catalog().await;
     let (node, full) = (&fixture.coordinator, |_| Err(Error::definite(Reason::Overloaded, "full")));
-    node.execute(drover_coordinator::Sender::Native, swap(100_000), None, soon(), &full).await.unwrap();
+    node.execute(drover_coordinator::keyspace::Sender::Native, swap(100_000), None, soon(), &full).await.unwrap();
     assert_eq!(
-        node.execute(drover_coordinator::Sender::Native, swap(1), None, soon(), &full).await.unwrap_err().reason,
+        node.execute(drover_coordinator::keyspace::Sender::Native, swap(1), None, soon(), &full)
+            .await
+            .unwrap_err()
+            .reason,
         Reason::Overloaded
     );
     assert_eq!(node.handle(swap(1), soon()).await.as_ref().map(Answer::memory_bytes), Ok(100_000));

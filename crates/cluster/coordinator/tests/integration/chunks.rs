@@ -5,7 +5,7 @@ use drover_coordinator::CoordinatorOptions;
 use drover_coordinator::keyspace::Sender;
 use drover_coordinator::txn::LockSweep;
 use drover_raftgroup::GroupOptions;
-use drover_types::{Error, KeyspaceId, Limits, Mutation, Reason, Timestamp, TxnDecide, TxnWrite, Update, WriteKind};
+use drover_types::{Error, KeyspaceId, Limits, Mutation, Reason, Timestamp, TxnDecide, TxnUpdate, TxnWrite, WriteKind};
 
 use crate::support::*;
 

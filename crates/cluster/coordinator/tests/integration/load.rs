@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use drover_coordinator::CoordinatorOptions;
 use drover_raftgroup::GroupOptions;
-use drover_types::{Interval, Outcome, Reason, Reservation, TxnHeartbeat, TxnId, TxnWrite, WriteKind};
+use drover_types::{Interval, KeyspaceId, Outcome, Reason, Reservation, TxnHeartbeat, TxnId, TxnWrite, WriteKind};
 use futures::FutureExt;
 use futures::future::join_all;
 use tokio::sync::Semaphore;

@@ -9,7 +9,7 @@ use drover_coordinator::txn::{LockSweep, Prepared};
 use drover_fsm::UnfinishedTxn;
 use drover_raftgroup::Group;
 use drover_types::{
-    Attempt, CatalogVersion, End, Error, Expectation, GroupId, Interval, Mutation, NodeId, Outcome, Reason,
+    Attempt, CatalogVersion, End, Error, Expectation, GroupId, Interval, KeyspaceId, Mutation, NodeId, Outcome, Reason,
     RollbackCause, RouteId, Timestamp, TxnDecide, TxnId, TxnPrepare, TxnRef, TxnResolve, TxnRollback, TxnStatus,
     TxnWrite, Update, Verdict, WriteKind,
 };

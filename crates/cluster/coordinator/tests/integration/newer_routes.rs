@@ -20,6 +20,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
+use crate::support::Native;
 use crate::support::peer::{Handler, pool, start_peer};
 
 const ME: NodeId = NodeId(1);

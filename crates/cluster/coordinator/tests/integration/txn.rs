@@ -8,7 +8,7 @@ use drover_coordinator::oracle::OracleClient;
 use drover_coordinator::{Answer, Coordinator, CoordinatorOptions};
 use drover_fsm::moving::MoveStep;
 use drover_raftgroup::{Group, GroupOptions};
-use drover_types::{End, GroupId, Interval, ReadSet, Reason, Timestamp, TxnId, TxnStatus, WriteKind};
+use drover_types::{End, GroupId, Interval, KeyspaceId, ReadSet, Reason, Timestamp, TxnId, TxnStatus, WriteKind};
 use drover_wire::{CommitRequest, ReadOptions, Request};
 use futures::FutureExt;
 use parking_lot::Mutex;
@@ -141,7 +141,7 @@ async fn a_commit_never_uses_a_prefetched_timestamp() {
     let network = Arc::new(OverNetwork(Arc::clone(&fixture.clock)));
     let options = CoordinatorOptions { txn_lock_ttl: TTL, ..CoordinatorOptions::default() };
     let dispatcher = Arc::clone(fixture.coordinator.dispatcher());
-    let other = Arc::new(Coordinator::new(dispatcher, OracleClient::spawn(network), options));
+    let other = Arc::new(Coordinator::new(dispatcher, Arc::new(ThroughClient(OracleClient::spawn(network))), options));
     let start_ts = other.next_timestamp(soon()).await.unwrap();
     // This later read through a different coordinator must stay repeatable.
     let at = fixture.now().await;

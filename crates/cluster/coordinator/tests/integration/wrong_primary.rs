@@ -1,7 +1,7 @@
 //! Callers that name "z", a secondary key of a transaction whose primary is "a".
 
 use drover_fsm::{Command, DueRecords, RecordClass};
-use drover_types::{Attempt, Reason, Timestamp, TxnId, TxnPrepare, TxnRef, TxnStatus, TxnWrite, WriteKind};
+use drover_types::{Attempt, KeyspaceId, Reason, Timestamp, TxnId, TxnPrepare, TxnRef, TxnStatus, TxnWrite, WriteKind};
 use drover_wire::CommitRequest;
 
 use crate::support::*;

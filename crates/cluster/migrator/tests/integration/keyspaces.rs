@@ -10,8 +10,8 @@ use drover_catalog::{Catalog, CatalogCommandKind, RouteMap};
 use drover_migrator::MigratorOptions;
 use drover_types::{
     Attempt, CatalogVersion, Change, ChangesQuery, End, Error, Idempotency, Interval, KeyspaceStep, Marker, Mutation,
-    Outcome, ReadOp, ReadReply, Reason, Timestamp, TxnDecide, TxnId, TxnPrepare, TxnRef, TxnWrite, Update, WriteKind,
-    WriteOp,
+    Outcome, ReadOp, ReadReply, Reason, Timestamp, TxnDecide, TxnId, TxnPrepare, TxnRef, TxnUpdate, TxnWrite,
+    WriteKind, WriteOp,
 };
 use drover_wire::GroupOp;
 
@@ -86,7 +86,11 @@ impl Fixture {
         let (map, now, mut all) = (self.map(), self.coordinator.next_timestamp(soon()).await.unwrap(), Vec::new());
         for route in map.intersecting(&prefixed) {
             let query = ChangesQuery::new(route.interval.intersection(&prefixed).unwrap(), Timestamp::ZERO, now);
-            match self.groups[&route.group].serve_read(ReadOp::Changes(query), Some(map.version()), None, soon()).await.unwrap() {
+            match self.groups[&route.group]
+                .serve_read(ReadOp::Changes(query), Some(map.version()), None, soon())
+                .await
+                .unwrap()
+            {
                 ReadReply::Changes(page) => all.extend(page.changes),
                 other => panic!("{other:?}"),
             }

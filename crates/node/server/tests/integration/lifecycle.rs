@@ -6,7 +6,7 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use drover_config::{Config, Sources};
-use drover_server::lifecycle::{Drain, Ended, FORCED_EXIT_STATUS, Shutdown, abort_on_panic, init_logging};
+use drover_server::lifecycle::{Drain, Ended, FORCED_EXIT_STATUS, Shutdown, abort_on_panic, start_logging};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use rustix::process::{Pid, Signal, kill_process};
@@ -155,6 +155,6 @@ fn the_log_is_set_up_once() {
         ..Sources::default()
     };
     let config = Config::load(&sources).unwrap();
-    init_logging(&config.log).unwrap();
-    assert!(init_logging(&config.log).is_err());
+    start_logging(&config.log).unwrap();
+    assert!(start_logging(&config.log).is_err());
 }

@@ -1,5 +1,6 @@
 //! One node with a replica of group 2, whose log was never committed. The default group is lost.
 
+use drover_types::TxnUpdate;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,7 +15,7 @@ use drover_raftlog::{LogDir, LogOptions, NodeLog};
 use drover_rafttypes::{Entry, Membership, Node, Payload, decode_log_id};
 use drover_types::{
     Attempt, CatalogVersion, ClusterId, GroupId, Interval, JobEpoch, JobId, LogicalKey, Mutation, NodeId, ReplicaId,
-    RouteId, ShardId, TxnId, TxnPrepare, TxnRef, TxnResolve, TxnWrite, Update, Verdict, WriteKind, WriteOp,
+    RouteId, ShardId, TxnId, TxnPrepare, TxnRef, TxnResolve, TxnWrite, Verdict, WriteKind, WriteOp,
 };
 use drover_wire::proto::storage::v1 as pb;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};

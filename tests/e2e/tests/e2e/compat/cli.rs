@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use drover_server::config::{Config, Sources};
+use drover_config::{Config, Sources};
 use drover_testkit::cluster::drover_binary;
 
 use super::{RELEASES, assert_kept, recorded, recorded_lines};

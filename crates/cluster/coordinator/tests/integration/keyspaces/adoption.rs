@@ -13,7 +13,7 @@ use drover_types::{
 };
 use drover_wire::{GroupOp, GroupReply, IdempotencyKey, ReadOptions, Request, ScanPageRequest, WriteOptions};
 
-use crate::support::{Fixture, soon};
+use crate::support::{Fixture, Native, soon};
 
 pub const DEFAULT: KeyspaceId = KeyspaceId::DEFAULT;
 /// Starts as an alias of the prefix.

@@ -10,7 +10,7 @@ use drover_coordinator::Answer;
 use drover_coordinator::cursor::Cursor;
 use drover_types::{
     Change, ChangesQuery, End, Entry, Error, Expectation, Interval, KeyspaceId, Mutation, Outcome, ReadSet, Reason,
-    ScanLimits, Timestamp, TxnId, TxnStatus, Update, Versioned, WriteKind,
+    ScanLimits, Timestamp, TxnId, TxnStatus, TxnUpdate, Update, Versioned, WriteKind,
 };
 use drover_wire::{CommitRequest, ReadOptions, Request, ScanPageRequest};
 use rand::rngs::StdRng;
@@ -129,10 +129,11 @@ impl Workload {
         if self.rng.random() { self.now() } else { *self.snapshots.choose(&mut self.rng).unwrap() }
     }
 
-    fn apply(&mut self, id: KeyspaceId, key: &Bytes, update: &Update, at: Timestamp) {
+    fn apply(&mut self, id: KeyspaceId, key: &Bytes, update: &TxnUpdate, at: Timestamp) {
         let (value, ttl_ms) = match update {
-            Update::Put { value, ttl_ms } => (Some(value.clone()), *ttl_ms),
-            Update::Delete => (None, None),
+            TxnUpdate::Put { value, ttl_ms } => (Some(value.clone()), *ttl_ms),
+            TxnUpdate::Delete => (None, None),
+            other => unreachable!("the test never writes {other:?}"),
         };
         let expire_at = ttl_ms.map(|ms| Timestamp::new(at.physical().saturating_add_ms(ms), u16::MAX));
         let prefix = &self.adoption.prefix;
@@ -158,7 +159,7 @@ impl Workload {
             (.., Update::Delete) => (WriteKind::Delete { key: key.clone() }, true),
         };
         match self.send_write(id, Request::Write { kind, options: once() }).await.unwrap() {
-            Answer::Written(Outcome::Written { commit_ts }) if holds => self.apply(id, &key, &update, commit_ts),
+            Answer::Written(Outcome::Written { commit_ts }) if holds => self.apply(id, &key, &update.into(), commit_ts),
             answer => assert_eq!((answer, holds), (Answer::Written(Outcome::CompareFailed { current }), false)),
         }
     }
@@ -197,7 +198,7 @@ impl Workload {
             let mut rows = self.model.scan(id, &interval, commit_ts);
             rows.retain(|row| end.is_above(&row.key));
             assert_eq!(deleted, rows.len() as u64);
-            rows.iter().for_each(|row| self.apply(id, &row.key, &Update::Delete, commit_ts));
+            rows.iter().for_each(|row| self.apply(id, &row.key, &TxnUpdate::Delete, commit_ts));
             cursor = next;
             if cursor.is_none() {
                 return;

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use drover_coordinator::Answer;
 use drover_types::atomic::{AtomicOp, Change};
 use drover_types::{
-    Attempt, Expectation, Interval, Mutation, Outcome, Reason, RollbackCause, Timestamp, TxnId, TxnRef, TxnRollback,
-    TxnStatus, TxnWrite, Update, WriteKind, WriteOp,
+    Attempt, Expectation, Interval, KeyspaceId, Mutation, Outcome, Reason, RollbackCause, Timestamp, TxnId, TxnRef,
+    TxnRollback, TxnStatus, TxnWrite, Update, WriteKind, WriteOp,
 };
 use drover_wire::proto::v1::IncrementResponse;
 use drover_wire::{CommitRequest, ReadOptions, Request};
@@ -15,7 +15,7 @@ use futures::FutureExt;
 use futures::future::join_all;
 
 use super::adoption::*;
-use crate::support::{request, set, soon};
+use crate::support::{Native, request, set, soon};
 
 async fn put_expiring(adoption: &Adoption, key: &'static str) {
     let kind = WriteKind::Put { key: key.into(), value: "expiring".into(), ttl_ms: Some(5) };

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use drover_catalog::keyspace::KeyspaceCommand;
 use drover_coordinator::Coordinator;
 use drover_coordinator::watch::{Hub, MIN_PROGRESS, WatchSpec, Watcher};
-use drover_types::{Error, Interval, KeyspaceId, Mutation, Reason, Timestamp, Update};
+use drover_types::{Error, Interval, KeyspaceId, Mutation, Reason, Timestamp, TxnUpdate, Update};
 
 use super::adoption::*;
-use crate::support::{request, set, soon};
+use crate::support::{Native, request, set, soon};
 use crate::watch::{show, until};
 
 async fn watch(

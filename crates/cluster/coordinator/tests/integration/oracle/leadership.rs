@@ -80,7 +80,9 @@ async fn a_ceiling_counts_once_it_is_committed() {
     clock.set(ms(20_000));
     let committed = cluster.group(leader).fsm().state().oracle_ceiling.physical;
     for _ in 0..3 {
-        if let Ok(first) = oracle.timestamps(OracleCore::MAX_COUNT, within(300)).await {
+        if let Ok(drover_types::Issued { first, .. }) =
+            oracle.issue_spaced(OracleCore::MAX_COUNT, Spacing::Multiples, None, within(300)).await
+        {
             assert!(first.physical() <= committed, "{first} is above the ceiling at {committed:?}");
         }
     }

@@ -22,11 +22,11 @@ use drover_raftlog::{LogOptions, NodeLog};
 use drover_rafttypes::Node;
 use drover_transport::{PeerIdentities, PeerOptions, PeerPool};
 use drover_types::{
-    Attempt, CatalogVersion, ClusterId, End, Error, GroupId, Interval, Issued, Mutation, NodeId, Outcome, PhysicalMs,
-    ReadOp, ReadReply, ReadSet, ReplicaId, RouteId, ShardId, StoreId, Timestamp, TxnDecide, TxnId, TxnPrepare, TxnRef,
-    TxnStatus, TxnWrite, Update, WriteKind, WriteOp,
+    Attempt, CatalogVersion, ClusterId, End, Error, GroupId, Interval, Issued, KeyspaceId, Mutation, NodeId, Outcome,
+    PhysicalMs, ReadOp, ReadReply, ReadSet, ReplicaId, RouteId, ShardId, StoreId, Timestamp, TxnDecide, TxnId,
+    TxnPrepare, TxnRef, TxnStatus, TxnUpdate, TxnWrite, WriteKind, WriteOp,
 };
-use drover_wire::CommitRequest;
+use drover_wire::{CommitRequest, Request};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 pub use moving::*;
@@ -129,7 +129,20 @@ pub trait Native {
 
 impl Native for Arc<Coordinator> {
     async fn handle(&self, request: Request, deadline: Instant) -> Result<drover_coordinator::Answer, Error> {
-        self.execute(drover_coordinator::Sender::Native, request, None, deadline, &|_| Ok(())).await
+        self.execute(drover_coordinator::keyspace::Sender::Native, request, None, deadline, &|_| Ok(())).await
+    }
+}
+
+/// Gets timestamps as a node does.
+pub struct ThroughClient(pub Arc<drover_coordinator::oracle::OracleClient>);
+
+impl TimestampSource for ThroughClient {
+    fn timestamps(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Timestamp, Error>> {
+        self.issue(count, deadline).map(|issued| Ok(issued?.first)).boxed()
+    }
+
+    fn issue(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Issued, Error>> {
+        self.0.request(count, Spacing::Multiples, deadline).boxed()
     }
 }
 

@@ -7,7 +7,7 @@ use drover_transport::{
     InternalServer, LeaseTerms, NodeService, PeerIdentities, PeerOptions, PeerPool, RaftEndpoint, Tuning,
     server_builder,
 };
-use drover_types::{ClusterId, Error, GroupId, NodeId, Reason, ReplicaId, StoreId, Timestamp};
+use drover_types::{ClusterId, Error, GroupId, NodeId, Reason, ReplicaId, StoreId};
 use drover_wire::proto::v1;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;

@@ -259,8 +259,9 @@ impl Fixture {
                 acquired_version: CatalogVersion::FIRST,
             });
             let grants = grants.collect();
-            let grants = Arc::new(move || futures::future::ok(Some(grants.clone())).boxed());
-            let floor = Arc::new(|wanted, _| futures::future::ok(wanted).boxed());
+            let grants: drover_raftgroup::GrantSource =
+                Arc::new(move || futures::future::ok(Some(grants.clone())).boxed());
+            let floor: drover_raftgroup::FloorSource = Arc::new(|wanted, _| futures::future::ok(wanted).boxed());
             tokio::spawn(Arc::clone(&group).perform_duties(grants, floor, stop.clone()));
             let mut applied = group.fsm().applied_log_id();
             while !group.fsm().state().bootstrapped || !group.is_leader() {
@@ -406,7 +407,11 @@ impl Fixture {
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<(), Error> {
         let kind = WriteKind::Put { key: key.into(), value: value.into(), ttl_ms: None };
         let request = Request::Write { kind, options: WriteOptions::default() };
-        match self.coordinator.handle(request, soon()).await? {
+        match self
+            .coordinator
+            .execute(drover_coordinator::keyspace::Sender::Native, request, None, soon(), &|_| Ok(()))
+            .await?
+        {
             Answer::Written { .. } => Ok(()),
             other => panic!("{other:?}"),
         }

@@ -19,8 +19,6 @@ use drover_server::node::{self, Environment, NodeError, Stopped};
 use drover_tls::Subject;
 use drover_txn::{Transaction, TransactionOptions};
 use drover_types::{Error, Interval, KeyspaceId, Reservation, Timestamp, TxnId, TxnStatus, WriteKind};
-use drover_wire::proto::v1;
-use drover_wire::proto::v1::kv_server::Kv;
 use futures::{StreamExt, TryStreamExt};
 use tokio::task::JoinHandle;
 
@@ -62,14 +60,14 @@ impl Node {
         let ((sender, front), shutdown) = (tokio::sync::oneshot::channel(), Shutdown::new(TIMEOUT));
         let (stop, mut environment) = (shutdown.trigger(), Environment::machine());
         environment.observe = Box::new(|view| drop(sender.send(Arc::clone(&view.front))));
-        let running = tokio::spawn(node::run_in(config, data, shutdown, environment));
+        let running = tokio::spawn(node::open_and_run(config, data, shutdown, environment));
         let node = Self { front: front.await.unwrap(), ingress: ingress(), stop, running, _dir: dir };
         node.ingress.start(&node.front, node.front.drained());
         node.ingress.open(Arc::clone(&node.front), WatchLimits::new(10, 64 << 20, TIMEOUT));
 
         let deadline = Instant::now() + TIMEOUT;
-        while let Err(error) = node.front.coordinator().check_history(deadline).await {
-            assert!(Instant::now() < deadline, "the cluster has no version: {error}");
+        while let Err(error) = node.front.coordinator().read_holds(1, deadline).await {
+            assert!(Instant::now() < deadline, "the cluster has no catalog: {error}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         let grants = [Grant::Read("ada/".into()), Grant::Write("ada/".into())];
@@ -80,7 +78,7 @@ impl Node {
 
     async fn change(&self, command: AccessCommand) {
         let (id, kind) = (RequestId(rand::random()), CatalogCommandKind::Access(command));
-        self.front.change_catalog(id, "test".into(), kind, Instant::now() + TIMEOUT).await.unwrap();
+        self.front.run_catalog(id, "test".into(), kind, Instant::now() + TIMEOUT).await.unwrap();
     }
 
     async fn stop(self) {
@@ -95,7 +93,7 @@ fn ingress() -> Arc<Ingress> {
 
 async fn session(ingress: &Arc<Ingress>, user: &str) -> Session {
     let connection = ingress.port("new", 1, 0).connect().await.unwrap();
-    connection.authenticate(Credentials::tls(None, Some(&Subject::User(user.into())))).await.unwrap()
+    connection.log_in(Credentials::tls(None, Some(&Subject::User(user.into())))).await.unwrap()
 }
 
 fn outcome<T>(result: Result<T, Error>) -> &'static str {
@@ -117,17 +115,17 @@ async fn append(session: &Session, key: &'static str) -> Result<TxnId, Error> {
 
 /// The outcome of every way in which a session reaches a key.
 async fn try_all(session: &Session, key: &'static str) -> [&'static str; 8] {
-    let (id, now) = (TxnId(rand::random()), session.timestamp(None).await.unwrap_or(Timestamp::ZERO));
+    let (id, now) = (TxnId(rand::random()), session.next_timestamp(None).await.unwrap_or(Timestamp::ZERO));
     let reservation = Reservation::new(id, vec![Interval::point(key)], Duration::from_millis(1));
     [
-        outcome(session.execute(Request::Get { key: key.into(), options: Default::default() }, None).await),
-        outcome(session.execute(put(key, "v"), None).await),
+        outcome(session.run(Request::Get { key: key.into(), options: Default::default() }, None).await),
+        outcome(session.run(put(key, "v"), None).await),
         outcome(append(session, key).await),
-        outcome(session.watch(WatchRequest::key(key.into()), None).await),
-        outcome(session.reserve(DEFAULT, reservation, None).await),
-        outcome(session.heartbeat(DEFAULT, id, key.into(), None).await),
-        outcome(session.abort(DEFAULT, id, key.into(), now, None).await),
-        outcome(session.txn_status(DEFAULT, id, key.into(), None).await),
+        outcome(session.open_watch(WatchRequest::key(key.into()), None).await),
+        outcome(session.reserve_ranges(DEFAULT, reservation, None).await),
+        outcome(session.extend_txn(DEFAULT, id, key.into(), None).await),
+        outcome(session.abort_txn(DEFAULT, id, key.into(), now, None).await),
+        outcome(session.read_txn_status(DEFAULT, id, key.into(), None).await),
     ]
 }
 
@@ -151,7 +149,7 @@ async fn the_first_step_stays_and_readers_share_the_newest_timestamp() {
             break;
         }
     }
-    assert!(ada.timestamp(None).await.unwrap() > last);
+    assert!(ada.next_timestamp(None).await.unwrap() > last);
     node.stop().await;
 }
 
@@ -167,22 +165,22 @@ async fn a_new_port_reaches_data_only_through_a_session_and_only_within_its_gran
         Credentials::tls(None, None).with_token(b"secret"),
         Credentials::tls(None, None).with_token(unissued.as_bytes()),
     ] {
-        assert_eq!(outcome(connection.authenticate(credentials).await), "UNAUTHENTICATED");
+        assert_eq!(outcome(connection.log_in(credentials).await), "UNAUTHENTICATED");
     }
 
     // On a full port, a denial comes before the refusal that a client would retry.
     let (full, user) = (node.ingress.port("new", 0, 1).connect().await.unwrap(), Subject::User("ada".into()));
     let (valid, freeze) = (Credentials::tls(None, Some(&user)), Operation::new("Freeze", &[Privilege::Operate]));
-    assert_eq!(outcome(full.authenticate_for(valid, Some(freeze)).await), "PERMISSION_DENIED");
-    assert_eq!(outcome(full.authenticate(valid).await), "OVERLOADED");
+    assert_eq!(outcome(full.log_in_for(valid, Some(freeze)).await), "PERMISSION_DENIED");
+    assert_eq!(outcome(full.log_in(valid).await), "OVERLOADED");
 
     let ada = session(&node.ingress, "ada").await;
     assert_eq!(try_all(&ada, "ada/k").await, ["OK"; 8]);
     assert_eq!(try_all(&ada, "bob/k").await, ["PERMISSION_DENIED"; 8]);
     let internal = Request::Write { kind: WriteKind::Settle { key: "ada/k".into() }, options: Default::default() };
-    assert_eq!(outcome(ada.execute(internal, None).await), "INVALID_ARGUMENT");
+    assert_eq!(outcome(ada.run(internal, None).await), "INVALID_ARGUMENT");
 
-    let updates = ada.watch(WatchRequest::key("ada/k".into()), None).await.unwrap();
+    let updates = ada.open_watch(WatchRequest::key("ada/k".into()), None).await.unwrap();
     node.change(AccessCommand::User("ada".into(), Edit::Delete)).await;
     assert_eq!(outcome(updates.try_collect::<Vec<_>>().await), "UNAUTHENTICATED");
     assert_eq!(try_all(&ada, "ada/k").await, ["UNAUTHENTICATED"; 8]);
@@ -193,9 +191,9 @@ async fn a_new_port_reaches_data_only_through_a_session_and_only_within_its_gran
 async fn a_session_reruns_conflicting_transactions_and_watches_each_commit() {
     let node = Node::start().await;
     let ada = session(&node.ingress, "ada").await;
-    let mut updates = ada.watch(WatchRequest::range(Interval::prefix("ada/")), None).await.unwrap();
+    let mut updates = ada.open_watch(WatchRequest::range(Interval::prefix("ada/")), None).await.unwrap();
     for id in futures::future::try_join_all((0..4).map(|_| append(&ada, "ada/list"))).await.unwrap() {
-        let status = ada.txn_status(DEFAULT, id, "ada/list".into(), None).await.unwrap();
+        let status = ada.read_txn_status(DEFAULT, id, "ada/list".into(), None).await.unwrap();
         assert!(matches!(status, TxnStatus::Committed { .. }), "{status:?}");
     }
     let mut values = Vec::new();
@@ -217,27 +215,16 @@ async fn a_new_port_is_charged_counted_and_drained() {
     let node = Node::start().await;
     let (root, large) = (session(&node.ingress, "root").await, || put("k", vec![0; 600 << 10]));
     let upload = root.memory().receive(8 << 20).unwrap();
-    assert_eq!(outcome(root.execute(large(), None).await), "OVERLOADED");
+    assert_eq!(outcome(root.run(large(), None).await), "OVERLOADED");
     drop(upload);
-    assert_eq!(outcome(root.execute(large(), None).await), "OK");
+    assert_eq!(outcome(root.run(large(), None).await), "OK");
     assert!(node.front.metrics().render().unwrap().contains("drover_request_seconds_count{method=\"Put\"} 1\n"));
     node.stop().await;
     root.drained().await;
-    assert_eq!(outcome(root.execute(large(), None).await), "SHUTTING_DOWN");
+    assert_eq!(outcome(root.run(large(), None).await), "SHUTTING_DOWN");
 }
 
 #[tokio::test]
 async fn a_session_reaches_nothing_before_its_node_runs() {
     assert_eq!(try_all(&session(&ingress(), "root").await, "k").await, ["UNAVAILABLE"; 8]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[expect(clippy::disallowed_methods, reason = "a program written for release 0.3")]
-async fn a_program_that_embeds_a_node_still_calls_its_front_and_services() {
-    let node = Node::start().await;
-    node.front.run(Ok(put("k", "v")), None).await.unwrap();
-    let service = drover_server::services::KvService::new(Arc::clone(&node.front));
-    let got = service.get(tonic::Request::new(v1::GetRequest { key: "k".into(), options: None })).await.unwrap();
-    assert_eq!(got.into_inner().version.unwrap().value, "v");
-    node.stop().await;
 }

@@ -13,12 +13,12 @@ use super::*;
 impl Node {
     /// Attaches as a listener that has just started.
     pub async fn attach(&self, name: &str) -> Result<Attachment, Error> {
-        self.ingress.serve(name, "test", Some(512)).attachment(None).await
+        self.ingress.serve(name, "test", Some(512)).get_or_create(None).await
     }
 
     async fn keyspace(&self, command: KeyspaceCommand) {
         let (id, kind) = (RequestId(rand::random()), CatalogCommandKind::Keyspace(command));
-        self.front.change_catalog(id, "test".into(), kind, Instant::now() + TIMEOUT).await.unwrap();
+        self.front.run_catalog(id, "test".into(), kind, Instant::now() + TIMEOUT).await.unwrap();
     }
 }
 
@@ -32,9 +32,9 @@ fn watch_in(keyspace: KeyspaceId, key: &'static str) -> WatchRequest {
 async fn access(session: &Session, keyspace: KeyspaceId, key: &'static str) -> [&'static str; 3] {
     let get = Request::Get { key: key.into(), options: Default::default() };
     [
-        outcome(session.execute(get.in_keyspace(keyspace), None).await),
-        outcome(session.watch(watch_in(keyspace, key), None).await),
-        outcome(session.execute(put(key, "v").in_keyspace(keyspace), None).await),
+        outcome(session.run(get.in_keyspace(keyspace), None).await),
+        outcome(session.open_watch(watch_in(keyspace, key), None).await),
+        outcome(session.run(put(key, "v").in_keyspace(keyspace), None).await),
     ]
 }
 
@@ -64,10 +64,13 @@ async fn a_bound_session_has_its_callers_grants_and_the_internal_rows_of_one_key
     }
     for (read, write, expected) in [("r", "w", "OK"), ("w", "w", DENIED), ("r", "r", DENIED), ("\0", "w", DENIED)] {
         let (reads, writes) = ([Interval::prefix(read)], [Interval::prefix(write)]);
-        assert_eq!(outcome(bound.for_update().check(id, &reads, &writes, None).await), expected);
+        assert_eq!(outcome(bound.for_update().authorize_ranges(id, &reads, &writes, None).await), expected);
     }
     assert_eq!([try_all(&bound, "ada/k").await, try_all(&background, "k").await], [[DENIED; 8]; 2]);
-    assert_eq!(outcome(background.caller().require(Operation::new("Status", &[Privilege::Monitor])).await), DENIED);
+    assert_eq!(
+        outcome(background.caller().authorize_operation(Operation::new("Status", &[Privilege::Monitor])).await),
+        DENIED
+    );
     node.stop().await;
 }
 
@@ -85,7 +88,7 @@ async fn listeners_complete_one_creation_and_lose_the_keyspace_when_it_is_detach
     assert!(all.iter().all(|one| (one.id(), one.served()) == (id, served)));
     assert_eq!(served.revisions.unwrap().step, 16);
 
-    let updates = old.watch(watch_in(id, "k"), None).await.unwrap();
+    let updates = old.open_watch(watch_in(id, "k"), None).await.unwrap();
     node.keyspace(KeyspaceCommand::Served(ServedCommand::Detach { name: "a".into() })).await;
     all[0].ended().await;
     assert_eq!(access(&session(&node.ingress, "root").await, id, "k").await, ["OK"; 3]);
