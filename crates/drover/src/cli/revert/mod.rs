@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_backup::{Existing, Progress, Revert, Tally};
-use drover_client::{Client, Error, HoldKeeper, Interval, Reason, Timestamp};
+use drover_client::{Client, HoldKeeper, Interval, Reason, Timestamp};
 use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::{Map, Value};
 
