@@ -13,7 +13,6 @@ use futures::TryStreamExt;
 
 use crate::cli::Cli;
 use crate::upgrade::{OWN_VERSION, cluster_version};
-use crate::watch_service::{self};
 
 const ACTOR: &str = "test";
 const HOUR: Duration = Duration::from_secs(3_600);

@@ -13,7 +13,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_has_missed_the_claim_shows_nothing_of_a_round() {
-    let standby = Site::start(one_node()).await;
+    let mut standby = Site::start(one_node()).await;
     let stale = standby.cluster.join().await.unwrap();
     let reader = standby.cluster.client_of(stale).await.unwrap().with_deadline(TIMEOUT);
     let mut watch = reader.watch(WatchQuery::new(Interval::all())).await.unwrap();

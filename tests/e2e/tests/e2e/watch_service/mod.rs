@@ -7,14 +7,17 @@ mod limits;
 mod progress;
 mod protocol;
 
-use drover_client::{Client, Error, NodeId, Reason, Timestamp};
-use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, http_get_with};
+use std::time::Duration;
+
+use drover_client::{Client, Error, GroupId, NodeId, Reason, Timestamp};
+use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, http_get, http_get_with};
+use drover_testkit::wait::wait_until;
 use drover_testkit::{Cluster, wait_for_match};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::watch_client::WatchClient;
 use drover_wire::proto::v1::watch_create::Keys;
 use drover_wire::proto::v1::watch_request::Op;
-use drover_wire::{status_bytes_to_error, status_to_error};
+use drover_wire::{status_bytes_to_error, status_to_error, watch_event_cost};
 use futures::channel::mpsc;
 use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
