@@ -240,7 +240,8 @@ impl Client {
         }
     }
 
-    /// Performs a put, a delete, a compare-and-set, a range delete or a settle, optionally with the caller's idempotency key.
+    /// Performs a put, a delete, a compare-and-set, a range delete or a settle, optionally with the caller's
+    /// idempotency key.
     ///
     /// # Errors
     /// Unknown if the write may have applied. If [`WriteOptions::idempotency`] was set, the caller can then

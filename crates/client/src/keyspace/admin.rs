@@ -59,8 +59,8 @@ impl Client {
     /// Creates a keyspace. If one exists with this name and prefix, returns it unchanged.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT`, or `FAILED_PRECONDITION` if the name is taken, the prefix overlaps another keyspace's, or the
-    /// cluster version is below 0.3. Unknown if a response was lost; retrying is safe.
+    /// `INVALID_ARGUMENT`, or `FAILED_PRECONDITION` if the name is taken or the prefix overlaps another keyspace's.
+    /// Unknown if a response was lost; retrying is safe.
     pub async fn create_keyspace(&self, name: &str, options: KeyspaceOptions, actor: &str) -> Result<Keyspace, Error> {
         // On the wire, an empty prefix means none.
         if options.prefix.as_ref().is_some_and(Bytes::is_empty) {

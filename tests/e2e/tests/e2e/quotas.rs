@@ -44,6 +44,7 @@ async fn wait_used(client: &Client, name: &str, bytes: u64) {
 async fn assert_refused(client: &Client, key: &'static str) {
     let error = client.put(key, "v").await.unwrap_err();
     assert!(error.reason == Reason::DiskFull && error.message.contains("app is over its quota"), "{error}");
+    assert_eq!(error.detail_name(), Some("OVER_QUOTA"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

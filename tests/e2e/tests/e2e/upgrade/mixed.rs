@@ -64,6 +64,7 @@ impl Round<'_> {
     async fn provoke_errors(&self) {
         let error = self.client.keyspace("full").await.unwrap().put("k", "v").await.unwrap_err();
         assert!(error.reason == Reason::DiskFull && error.message.contains("full is over its quota"), "{error}");
+        assert_eq!(error.detail_name(), Some("OVER_QUOTA"));
 
         let builder =
             |user| self.cluster.certs().builder(user).endpoints([self.node.grpc_address()]).only_these_endpoints();
