@@ -1,10 +1,10 @@
-//! Keeps the server's modules free of import cycles, and wire protocols out of the crates below it.
+//! Keeps the crates in their layers, and the server's modules free of import cycles.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use crate::purity::dependencies;
+use crate::purity::{dependencies, directory};
 use crate::root;
 
 type Imports = BTreeMap<String, BTreeSet<String>>;
@@ -50,8 +50,6 @@ fn the_servers_modules_import_each_other_in_one_direction() {
     let paths = fs::read_dir(root().join("crates/node/server/src")).unwrap().map(|entry| entry.unwrap().path());
     let mut modules: Imports =
         paths.map(|path| (path.file_stem().unwrap().to_str().unwrap().to_owned(), imports_below(&path, 1))).collect();
-    // Each module re-exports its own old names from here.
-    modules.remove("released");
     assert_eq!(cyclic(modules.clone()), Imports::new());
 
     for import in ["use crate::node::run;", "use crate::{tls::NodeTls, node};", "super::super::node::run()"] {
@@ -62,13 +60,19 @@ fn the_servers_modules_import_each_other_in_one_direction() {
 
 /// The crates of Drover's own gRPC, which nodes also speak among themselves.
 const NATIVE: [&str; 7] = ["client", "coordinator", "migrator", "seams", "tls", "transport", "wire"];
-/// The messages and encodings of other protocols.
-const CODECS: [&str; 5] = ["awsclient", "dynamotypes", "etcdtypes", "lua", "resp"];
-/// Parts of the command line that are clients of another protocol, or read its rows.
-const TOOLS: [&str; 2] = ["backup", "bench"];
+/// The folders of `crates/`, lowest first.
+const LAYERS: [&str; 6] = ["base", "storage", "cluster", "node", "ports", "tools"];
 
-fn is_one_of(package: &str, names: &[&str]) -> bool {
-    package.strip_prefix("drover-").is_some_and(|name| names.contains(&name))
+/// The position of a crate in [`LAYERS`]. The server starts the ports, and the two public libraries use only `base`.
+fn rank(package: &str) -> usize {
+    let directory = directory(package);
+    let layer = match package {
+        "drover-server" => "ports",
+        "drover-client" | "drover-journal" => "base",
+        "drover" => "tools",
+        _ => directory.parent().unwrap().file_name().unwrap().to_str().unwrap(),
+    };
+    LAYERS.iter().position(|name| *name == layer).unwrap()
 }
 
 /// `package`, and all that it depends on through any chain of the workspace's crates.
@@ -82,25 +86,15 @@ fn closure(dependencies: &Imports, package: &str) -> BTreeSet<String> {
     found
 }
 
-/// Each way in which the core reaches a wire protocol. The core is every crate but the codecs, the tools, the server and
-/// its ports. A port is a crate on `socket` that only the server and other ports use.
+/// Each dependency on a higher layer, and each HTTP library below the ports that is not for Drover's own gRPC.
 fn leaks(dependencies: &Imports) -> Vec<String> {
-    let reaches = |package: &str, other: &str| closure(dependencies, package).contains(other);
-    let is_port = |package: &str| {
-        let has = |name| dependencies[package].contains(name);
-        (has("drover-socket") || has("drover-aws"))
-            && dependencies["drover-server"].contains(package)
-            && !reaches("drover-adapter", package)
-    };
-    let is_wire =
-        |package: &str| is_one_of(package, &CODECS) || is_one_of(package, &["server", "socket"]) || is_port(package);
-    let mut core = closure(dependencies, "drover");
-    core.retain(|one| one.starts_with("drover-") && !is_wire(one) && !is_one_of(one, &TOOLS));
     let mut leaks = Vec::new();
-    for package in core {
-        for used in closure(dependencies, &package).iter().filter(|used| dependencies.contains_key(*used)) {
-            let has_http = ["axum", "hyper", "tonic"].iter().any(|library| dependencies[used].contains(*library));
-            if is_wire(used) || (has_http && !is_one_of(used, &NATIVE)) {
+    for package in closure(dependencies, "drover").iter().filter(|one| dependencies.contains_key(*one)) {
+        let may_use_http =
+            rank(package) >= rank("drover-kit") || NATIVE.contains(&package.trim_start_matches("drover-"));
+        for used in &dependencies[package] {
+            let is_higher = dependencies.contains_key(used) && rank(used) > rank(package);
+            if is_higher || (!may_use_http && ["axum", "hyper", "tonic"].contains(&used.as_str())) {
                 leaks.push(format!("{package} depends on {used}"));
             }
         }
@@ -109,13 +103,13 @@ fn leaks(dependencies: &Imports) -> Vec<String> {
 }
 
 #[test]
-fn only_the_server_knows_the_wire_protocols() {
+fn a_crate_depends_only_on_its_own_layer_and_lower_ones() {
     let dependencies = dependencies();
     assert_eq!(leaks(&dependencies), [""; 0]);
-    for added in ["drover-resp", "drover-sqs", "drover-socket", "drover-backup", "axum"] {
+    for added in ["drover-resp", "drover-kit", "drover-front", "drover-backup", "axum"] {
         let mut changed = dependencies.clone();
-        changed.get_mut("drover-hlc").unwrap().insert(added.to_owned());
-        assert!(leaks(&changed).iter().any(|leak| leak.starts_with("drover-fsm ")), "{added} goes unnoticed");
+        changed.get_mut("drover-fsm").unwrap().insert(added.to_owned());
+        assert_eq!(leaks(&changed), [format!("drover-fsm depends on {added}")]);
     }
 }
 

@@ -1,21 +1,16 @@
 //! Restricts the dependencies of crates that must compute the same results on every replica.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::process::Command;
 
 use crate::root;
 
 /// Pure crates and their allowed dependencies. They use no I/O, clock, randomness or async runtime.
 const PURE: &[(&str, &[&str])] = &[
-    ("drover-hlc", &["drover-guards", "thiserror"]),
-    ("drover-keys", &["bytes", "drover-guards", "memchr", "serde", "thiserror"]),
-    ("drover-healing", &["drover-guards"]),
-    ("drover-kv", &["bytes", "drover-hlc", "drover-keys", "thiserror"]),
-    ("drover-catalog", &["bytes", "drover-guards", "drover-hlc", "drover-keys", "thiserror", "xxhash-rust"]),
-    (
-        "drover-planner",
-        &["bytesize", "drover-catalog", "drover-guards", "drover-keys", "drover-protocols", "drover-wire"],
-    ),
+    ("drover-types", &["bytes", "drover-guards", "hex", "memchr", "serde", "thiserror"]),
+    ("drover-catalog", &["bytes", "drover-guards", "drover-types", "thiserror", "xxhash-rust"]),
+    ("drover-planner", &["bytesize", "drover-catalog", "drover-guards", "drover-types", "drover-wire"]),
 ];
 
 /// The state machine's allowed dependencies. It also needs the store, the Raft types, the traits and channels through
@@ -26,13 +21,10 @@ const FSM: (&str, &[&str]) = (
         "bytes",
         "drover-catalog",
         "drover-guards",
-        "drover-healing",
-        "drover-hlc",
-        "drover-keys",
-        "drover-kv",
         "drover-mvcc",
         "drover-rafttypes",
         "drover-seams",
+        "drover-types",
         "drover-wire",
         "futures",
         "openraft",
@@ -44,6 +36,13 @@ const FSM: (&str, &[&str]) = (
         "xxhash-rust",
     ],
 );
+
+/// Returns the directory of a crate under `crates/`.
+pub fn directory(package: &str) -> PathBuf {
+    let layers = root().join("crates").read_dir().unwrap().map(|entry| entry.unwrap().path());
+    let mut candidates = layers.chain([root().join("crates")]).map(|at| at.join(package.trim_start_matches("drover-")));
+    candidates.find(|path| path.join("Cargo.toml").exists()).unwrap_or_else(|| panic!("{package} is not in crates/"))
+}
 
 /// Returns each workspace package's direct dependencies, excluding dev-dependencies.
 pub fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
@@ -73,10 +72,7 @@ fn deterministic_crates_have_only_allowed_dependencies() {
 
 #[test]
 fn deterministic_crates_ban_the_same_calls() {
-    let bans = |package: &str| {
-        let name = package.trim_start_matches("drover-");
-        std::fs::read_to_string(root().join(format!("crates/{name}/clippy.toml"))).unwrap()
-    };
+    let bans = |package: &str| std::fs::read_to_string(directory(package).join("clippy.toml")).unwrap();
     for (package, _) in PURE {
         assert_eq!(bans(package), bans(PURE[0].0), "{package}");
     }

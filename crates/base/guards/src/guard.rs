@@ -270,7 +270,7 @@ guards! {
         "drover-e2e::e2e" "passing_faults::directories::a_sole_node_goes_on_with_its_directory_while_another_has_the_path";
     /// H107: an error that passes would cost a node its replicas or its log, on all nodes at once.
     SuspicionRetried:
-        "drover-healing" "decide::tests::only_proof_or_a_persistent_suspicion_leads_to_an_action";
+        "drover-types" "healing::decide::tests::only_proof_or_a_persistent_suspicion_leads_to_an_action";
     /// H43: a node that rejoins with an empty disk under its old id would vote a second time in a term.
     WipedPeerRefused:
         "drover-transport::integration" "handshake::a_peer_whose_data_directory_was_replaced_is_refused_when_it_calls_and_when_it_is_called";
@@ -355,25 +355,25 @@ guards! {
 
     /// H29: the oracle would issue timestamps above its ceiling, and a successor would issue them again.
     BelowCeiling:
-        "drover-oracle" "core::tests::nothing_is_issued_before_a_ceiling_of_this_term",
-        "drover-oracle" "core::tests::timestamps_rise_over_leaders_and_clock_jumps_and_stay_below_a_committed_ceiling";
+        "drover-coordinator" "oracle::core::tests::nothing_is_issued_before_a_ceiling_of_this_term",
+        "drover-coordinator" "oracle::core::tests::timestamps_rise_over_leaders_and_clock_jumps_and_stay_below_a_committed_ceiling";
     /// H29: the oracle would use a ceiling before it is applied in the oracle's own term.
     CeilingCommitted:
-        "drover-oracle::integration" "leadership::a_ceiling_counts_once_it_is_committed";
+        "drover-coordinator::integration" "oracle::leadership::a_ceiling_counts_once_it_is_committed";
     /// H29: a new oracle would issue timestamps that its predecessor may have issued.
     AboveFormerOracle:
-        "drover-oracle" "core::tests::a_new_leader_starts_above_the_ceiling_it_found_even_if_its_clock_is_behind",
-        "drover-oracle" "core::tests::timestamps_rise_over_leaders_and_clock_jumps_and_stay_below_a_committed_ceiling";
+        "drover-coordinator" "oracle::core::tests::a_new_leader_starts_above_the_ceiling_it_found_even_if_its_clock_is_behind",
+        "drover-coordinator" "oracle::core::tests::timestamps_rise_over_leaders_and_clock_jumps_and_stay_below_a_committed_ceiling";
     /// H29: a timestamp would be issued twice.
     AboveLast:
-        "drover-oracle" "core::tests::a_new_leader_starts_above_the_ceiling_it_found_even_if_its_clock_is_behind",
-        "drover-oracle" "core::tests::timestamps_rise_over_leaders_and_clock_jumps_and_stay_below_a_committed_ceiling";
+        "drover-coordinator" "oracle::core::tests::a_new_leader_starts_above_the_ceiling_it_found_even_if_its_clock_is_behind",
+        "drover-coordinator" "oracle::core::tests::timestamps_rise_over_leaders_and_clock_jumps_and_stay_below_a_committed_ceiling";
     /// H29: a new oracle, or one whose clock is behind, would issue two timestamps within one step.
     StepInOracle:
-        "drover-oracle" "core::tests::no_two_timestamps_share_a_step_while_the_clock_is_behind";
+        "drover-coordinator" "oracle::core::tests::no_two_timestamps_share_a_step_while_the_clock_is_behind";
     /// H29: the timestamps of one batch would lie within one step, so their commits would share a revision.
     StepInBatch:
-        "drover-oracle" "client::tests::callers_that_share_a_request_are_whole_steps_apart";
+        "drover-coordinator" "oracle::client::tests::callers_that_share_a_request_are_whole_steps_apart";
     /// H88: a leader whose map lacks a new etcd keyspace would commit to it between two revisions.
     UnknownKeyspaceHasStep:
         "drover-raftgroup" "stamps::tests::only_writes_that_certainly_have_no_revision_are_exempt_from_the_step";
@@ -385,10 +385,10 @@ guards! {
         "drover-raftgroup" "stamps::tests::only_steps_that_ignore_the_time_reuse_a_timestamp";
     /// H29: a deposed oracle would keep issuing timestamps.
     OracleProvesLeadership:
-        "drover-oracle::integration" "leadership::a_deposed_oracle_issues_nothing";
+        "drover-coordinator::integration" "oracle::leadership::a_deposed_oracle_issues_nothing";
     /// H28: a node would hand out cached timestamps that are older than reads served in the meantime.
     TimestampsNotKept:
-        "drover-oracle" "client::tests::a_timestamp_is_above_all_issued_before_its_request",
+        "drover-coordinator" "oracle::client::tests::a_timestamp_is_above_all_issued_before_its_request",
         "drover-coordinator::integration" "txn::a_commit_never_uses_a_prefetched_timestamp";
 
     // The log.
@@ -789,7 +789,7 @@ guards! {
 
     /// H4: milliseconds would be used as a raw timestamp at the only place where the types allow the conversion.
     MillisecondsConverted:
-        "drover-hlc" "timestamp::tests::milliseconds_and_timestamps_are_distinct_types";
+        "drover-types" "hlc::timestamp::tests::milliseconds_and_timestamps_are_distinct_types";
     /// H7: the backlog of writes made during a copy, which grows with the range's size, would be copied while writers
     /// wait.
     CaughtUpBeforeFence:
@@ -802,7 +802,7 @@ guards! {
         "drover-fsm::integration" "apply::user_keys_of_any_bytes_reach_no_control_state";
     /// H32: an unbounded end would be treated as the smallest key, leaving the last range empty.
     UnboundedIsAbove:
-        "drover-keys" "interval::tests::an_empty_end_key_is_not_an_unbounded_end";
+        "drover-types" "keys::interval::tests::an_empty_end_key_is_not_an_unbounded_end";
 
     // Watches and locks in the client.
 
@@ -900,17 +900,17 @@ guards! {
         "drover-e2e::e2e" "redis::collections::the_walk_deletes_overwritten_and_expired_generations_but_none_that_is_being_restored";
     /// H84: a DynamoDB index would keep the row of an item's old key.
     IndexFollowsItem:
-        "drover-dynamodb" "schema::tests::indexes_and_expiries_match_the_items_in_any_order_of_changes_steps_and_leased_writes";
+        "drover-aws" "dynamodb::schema::tests::indexes_and_expiries_match_the_items_in_any_order_of_changes_steps_and_leased_writes";
     /// H85: a stale SQS receipt would delete a message that another consumer holds.
     ReceiptIsLatest:
-        "drover-sqs" "tests::standard::a_stale_receipt_does_not_change_a_later_delivery";
+        "drover-aws" "sqs::tests::standard::a_stale_receipt_does_not_change_a_later_delivery";
     /// H86: a forwarded command would run again after its executor had committed it and died.
     ForwardedOutcomeKept:
         "drover-e2e::e2e" "redis::forwarding::a_forwarded_command_applies_once_and_gets_its_reply_if_its_executor_dies",
         "drover-e2e::e2e" "etcd::forwarding::a_txn_applies_once_and_gets_its_response_if_its_executor_stalls";
     /// H86: a delayed request would run after its origin had given up on it.
     LateForwardRefused:
-        "drover-adapter" "forward::reply_record::tests::a_request_that_was_settled_or_overtaken_never_runs";
+        "drover-kit" "adapter::forward::reply_record::tests::a_request_that_was_settled_or_overtaken_never_runs";
 
     // The S3 port.
 

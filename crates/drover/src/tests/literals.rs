@@ -4,16 +4,19 @@ use std::path::Path;
 
 /// Each literal outside tests, with its file as `crate/path`, without `src/`.
 pub fn all(crates: &Path) -> Vec<(String, String)> {
-    let sources = crates.read_dir().unwrap().map(|entry| entry.unwrap().path().join("src"));
+    let children = |directory: &Path| directory.read_dir().unwrap().map(|entry| entry.unwrap().path());
+    let in_layers = children(crates).flat_map(|layer| children(&layer));
+    let sources = children(crates).chain(in_layers).map(|one| one.join("src")).filter(|source| source.is_dir());
     let (mut pending, mut found) = (Vec::from_iter(sources), Vec::new());
     while let Some(path) = pending.pop() {
         if path.file_stem().unwrap().to_str().unwrap().ends_with("tests") {
             continue;
         }
         if path.is_dir() {
-            pending.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
+            pending.extend(children(&path));
         } else if path.extension().is_some_and(|extension| extension == "rs") {
-            let file = path.strip_prefix(crates).unwrap().to_str().unwrap().replacen("/src/", "/", 1);
+            let (package, file) = path.strip_prefix(crates).unwrap().to_str().unwrap().split_once("/src/").unwrap();
+            let file = format!("{}/{file}", package.rsplit('/').next().unwrap());
             let source = std::fs::read_to_string(&path).unwrap();
             let product = source.split("#[cfg(test)]\nmod tests {").next().unwrap();
             found.extend(of(product).into_iter().map(|literal| (file.clone(), literal)));

@@ -5,7 +5,7 @@
 //! ```text
 //! port ── dispatch ──┬── server, multi, blocking, pubsub    commands of the connection
 //!            │       └── commands, script ── rows           functions of a transaction
-//!          table                              └── drover_adapter: batches, commits, reruns
+//!          table                              └── the adapter: batches, commits, reruns
 //! ```
 //!
 //! `table` lists every command, `rows` gives the stored layout, and `error` maps failures to the wire. `peers` asks the

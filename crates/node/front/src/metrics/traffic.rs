@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use prometheus::core::Metric as _;
 use prometheus::proto::Metric;
 
-use super::{Metrics, PortSeries, RequestMetrics, RequestResult, latency_buckets};
+use super::{Metrics, PortSeries, RequestResult, latency_buckets};
 
 pub const INTERVAL_MS: u64 = 5_000;
 pub const SAMPLES: usize = 122;

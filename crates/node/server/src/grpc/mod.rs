@@ -4,7 +4,7 @@
 //!
 //! It drives hyper itself, because tonic's server can neither treat peers and clients differently nor leave deadlines
 //! to the services. `connection` serves one socket and `call` one HTTP/2 stream. `inbound` and `outbound` charge the
-//! messages through `drover_socket`.
+//! messages through `drover_kit::socket`.
 //!
 //! # Invariants
 //!

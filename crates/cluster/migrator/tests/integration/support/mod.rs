@@ -258,7 +258,7 @@ impl Fixture {
                 shard: route.shard,
                 acquired_version: CatalogVersion::FIRST,
             });
-            let grants = grants.collect();
+            let grants = Vec::from_iter(grants);
             let grants: drover_raftgroup::GrantSource =
                 Arc::new(move || futures::future::ok(Some(grants.clone())).boxed());
             let floor: drover_raftgroup::FloorSource = Arc::new(|wanted, _| futures::future::ok(wanted).boxed());

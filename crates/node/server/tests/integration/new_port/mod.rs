@@ -60,7 +60,7 @@ impl Node {
         let ((sender, front), shutdown) = (tokio::sync::oneshot::channel(), Shutdown::new(TIMEOUT));
         let (stop, mut environment) = (shutdown.trigger(), Environment::machine());
         environment.observe = Box::new(|view| drop(sender.send(Arc::clone(&view.front))));
-        let running = tokio::spawn(node::open_and_run(config, data, shutdown, environment));
+        let running = tokio::spawn(node::run_in(config, data, shutdown, environment));
         let node = Self { front: front.await.unwrap(), ingress: ingress(), stop, running, _dir: dir };
         node.ingress.start(&node.front, node.front.drained());
         node.ingress.open(Arc::clone(&node.front), WatchLimits::new(10, 64 << 20, TIMEOUT));
