@@ -1,7 +1,7 @@
 //! The `drover` binary: server and command-line client. This file only sets the allocator and dispatches subcommands.
 //!
 //! `server_cmd` runs one node, `dev` supervises a local cluster of child processes, and `cli` has every other command.
-//! Scripts depend on the flags, JSON fields and exit codes, so a released one never changes.
+//! Scripts depend on the flags, JSON fields and exit codes, so those that the manual shows do not change.
 
 mod cli;
 mod dev;

@@ -8,7 +8,7 @@ use crate::root;
 
 /// Pure crates and their allowed dependencies. They use no I/O, clock, randomness or async runtime.
 const PURE: &[(&str, &[&str])] = &[
-    ("drover-types", &["bytes", "drover-guards", "hex", "memchr", "serde", "thiserror"]),
+    ("drover-types", &["bytes", "drover-guards", "memchr", "serde", "thiserror"]),
     ("drover-catalog", &["bytes", "drover-guards", "drover-types", "thiserror", "xxhash-rust"]),
     ("drover-planner", &["bytesize", "drover-catalog", "drover-guards", "drover-types", "drover-wire"]),
 ];

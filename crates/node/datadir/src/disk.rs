@@ -92,8 +92,6 @@ pub fn is_full(was_full: bool, free_bytes: u64, reserve_bytes: u64) -> bool {
     }
 }
 
-/// The name that operators use in `log.filter`.
-const LOG_TARGET: &str = "drover_server::disk";
 /// Free space of a simulated disk.
 const SIMULATED_BYTES: u64 = 1 << 40;
 
@@ -187,7 +185,7 @@ async fn run(path: PathBuf, reserve_bytes: u64, interval: Duration, sender: watc
             // Keep the last measurement: the error says nothing about free space.
             Err(error) if !failing => {
                 failing = true;
-                tracing::error!(target: LOG_TARGET, path = %path.display(), %error, "cannot measure free disk space");
+                tracing::error!(path = %path.display(), %error, "cannot measure free disk space");
             }
             Err(_) => {}
         }
@@ -198,19 +196,19 @@ fn report(before: Option<DiskState>, after: DiskState, reserve_bytes: u64) {
     let free_bytes = after.free_bytes;
     match (before.is_some_and(|state| state.full), after.full) {
         (false, true) => {
-            tracing::warn!(target: LOG_TARGET, free_bytes, reserve_bytes, "the disk is full: writes are refused")
+            tracing::warn!(free_bytes, reserve_bytes, "the disk is full: writes are refused")
         }
         (true, false) => {
-            tracing::info!(target: LOG_TARGET, free_bytes, reserve_bytes, "the disk has space again: accepting writes")
+            tracing::info!(free_bytes, reserve_bytes, "the disk has space again: accepting writes")
         }
         (true, true) | (false, false) => {}
     }
     match (before.is_some_and(|state| state.exhausted), after.exhausted) {
         (false, true) => {
-            tracing::warn!(target: LOG_TARGET, free_bytes, reserve_bytes, "half of the reserve is gone: replicas refuse log entries");
+            tracing::warn!(free_bytes, reserve_bytes, "half of the reserve is gone: replicas refuse log entries");
         }
         (true, false) => {
-            tracing::info!(target: LOG_TARGET, free_bytes, reserve_bytes, "replicas accept log entries again")
+            tracing::info!(free_bytes, reserve_bytes, "replicas accept log entries again")
         }
         (true, true) | (false, false) => {}
     }

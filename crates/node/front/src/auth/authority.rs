@@ -24,8 +24,6 @@ use super::usage::Usage;
 use crate::Ingress;
 use crate::metrics::{Metrics, gauge_value};
 
-/// The name that operators use in `log.filter`.
-pub(super) const LOG_TARGET: &str = "drover_server::auth::authority";
 /// The time between polls of the catalog.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between polls while requests wait for one. It bounds the load that denied requests put on the catalog.
@@ -163,9 +161,9 @@ impl Authority {
             let is_stale = self.policy.borrow().as_ref().is_some_and(|policy| policy.is_stale(Instant::now()));
             match (&polled, was_stale, is_stale) {
                 (Err(error), false, true) => {
-                    tracing::warn!(target: LOG_TARGET, %error, "cannot read the users; serving only root and nodes")
+                    tracing::warn!(%error, "cannot read the users; serving only root and nodes")
                 }
-                (_, true, false) => tracing::info!(target: LOG_TARGET, "serving all users again"),
+                (_, true, false) => tracing::info!("serving all users again"),
                 _ => {}
             }
             was_stale = is_stale;

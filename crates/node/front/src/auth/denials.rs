@@ -14,8 +14,6 @@ use super::footprint::Footprint;
 use crate::Ingress;
 use crate::audit::{LocalEvent, cause};
 
-/// The name that operators use in `log.filter`.
-const LOG_TARGET: &str = "drover_server::auth::denials";
 const WINDOW: Duration = Duration::from_secs(10);
 const LINES_PER_WINDOW: u32 = 10;
 
@@ -45,7 +43,7 @@ impl Denials {
         }
         let limit = if error.is_unauthenticated() { &self.unauthenticated } else { &self.permission_denied };
         let Some(skipped) = limit.lock().admit(Instant::now()) else { return };
-        tracing::info!(target: LOG_TARGET, remote = remote.map(tracing::field::display), %error, skipped, "request denied");
+        tracing::info!(remote = remote.map(tracing::field::display), %error, skipped, "request denied");
     }
 
     /// Audits that `user` lacks the right to do `footprint`. An attempt to change who has access goes to the cluster's

@@ -6,7 +6,7 @@ use drover_wire::proto::v1::ExpiringToken;
 use tokio::time::Instant;
 
 use super::access_key::{PREFIX, public_id};
-use super::authority::{Authority, LOG_TARGET};
+use super::authority::Authority;
 use super::policy::Principal;
 use super::usage::Holder;
 use crate::metrics::{Metrics, gauge_value};
@@ -55,7 +55,7 @@ impl Authority {
                 _ => "has expired; give its clients a new one",
             };
             let remaining_s = remaining_ms / 1_000;
-            tracing::warn!(target: LOG_TARGET, token = %id, %user, remaining_s, "a token in use {what}");
+            tracing::warn!(token = %id, %user, remaining_s, "a token in use {what}");
         }
     }
 }

@@ -12,8 +12,6 @@ use drover_tls::{Certificates, HandshakeError, Protocol, Stream, Subject, Thrott
 use drover_types::{Error, Reason};
 use tokio::net::TcpStream;
 
-/// The name that operators use in `log.filter`.
-const LOG_TARGET: &str = "drover_server::tls";
 /// The first byte of a TLS handshake. No HTTP request starts with it.
 const HANDSHAKE_RECORD: u8 = 0x16;
 
@@ -126,7 +124,7 @@ impl Acceptor {
         }
         let remote = info.remote.map(|remote| remote.ip().to_string()).unwrap_or_default();
         if self.throttle.allows(format!("{remote} {cause}"), Instant::now()) {
-            tracing::warn!(target: LOG_TARGET, %remote, %cause, "refused a connection");
+            tracing::warn!(%remote, %cause, "refused a connection");
         }
     }
 }
