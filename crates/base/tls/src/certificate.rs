@@ -63,7 +63,6 @@ impl fmt::Display for Subject {
 
 /// When a certificate is valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Validity {
     /// The first valid time.
     pub not_before: SystemTime,
@@ -108,7 +107,6 @@ impl Validity {
 
 /// A parsed X.509 certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Certificate {
     /// The subject, or why the certificate identifies nobody.
     pub subject: Result<Subject, String>,

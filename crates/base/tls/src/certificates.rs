@@ -93,7 +93,6 @@ impl Current {
 
 /// The certificates in use.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Summary {
     /// This side's certificate.
     pub certificate: Option<Certificate>,

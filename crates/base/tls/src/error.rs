@@ -26,7 +26,6 @@ impl FileError {
 
 /// Why a connection was not established. No request was sent on it.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum HandshakeError {
     /// The network failed.
     #[error(transparent)]

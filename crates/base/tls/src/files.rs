@@ -8,7 +8,6 @@ use crate::{ClusterKey, FileError};
 
 /// The PEM files of one side of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Files {
     /// The trusted CAs.
     pub ca: PathBuf,

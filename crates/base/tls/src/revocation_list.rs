@@ -14,7 +14,6 @@ use crate::{Certificate, FileError};
 
 /// The certificates that one CA has revoked.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RevocationList {
     /// The distinguished name of the CA.
     pub issuer: String,

@@ -19,7 +19,6 @@ use crate::{Certificate, Certificates, Subject};
 
 /// What runs over a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Protocol {
     /// HTTP/2.
     Grpc,

@@ -12,7 +12,6 @@ use crate::retry::Repeat;
 
 /// The result of [`Coordinator::join_routes`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum JoinOutcome {
     /// The group owns both routes as one interval.
     Joined,

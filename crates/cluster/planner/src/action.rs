@@ -11,7 +11,6 @@ use drover_types::{GroupId, Interval, JobId, NodeId, RouteId};
 
 /// The result of one round.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Plan {
     /// What to do now, in order. An action that may end the planner's term comes last.
     pub actions: Vec<Action>,
@@ -21,7 +20,6 @@ pub struct Plan {
 
 /// A step and its cause.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Action {
     /// The rule that asks for the step.
     pub rule: Rule,
@@ -33,7 +31,6 @@ pub struct Action {
 
 /// A need that no action meets in this round.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Blocked {
     /// The rule that is not met.
     pub rule: Rule,
@@ -45,7 +42,6 @@ pub struct Blocked {
 
 /// The planner's rules, most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Rule {
     /// Completes or cancels a replica change or a move that has started.
     Finish,
@@ -104,7 +100,6 @@ impl Rule {
 
 /// A part of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Subject {
     /// One node.
     Node(NodeId),
@@ -129,7 +124,6 @@ impl fmt::Display for Subject {
 
 /// One change to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Step {
     /// Adds a replica. The one on `replaces` is removed once the new one votes.
     AddReplica { group: GroupId, node: NodeId, replaces: Option<NodeId> },

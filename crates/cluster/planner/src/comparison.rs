@@ -7,7 +7,6 @@ use drover_wire::proto::storage::v1::Comparison;
 
 /// The answers to one `DigestSpan`.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Round {
     /// The entry's log index.
     pub index: u64,

@@ -35,7 +35,6 @@ pub struct DiskState {
 
 /// How much disk space an operation needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DiskUse {
     /// Almost none, and the operation may unblock others.
     Negligible,

@@ -12,7 +12,6 @@ use super::{
 
 /// What a directory that belongs to a node says about it.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Inspected {
     /// The owner.
     pub identity: Identity,

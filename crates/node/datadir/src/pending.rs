@@ -21,7 +21,6 @@ pub(super) const FILES: [&str; 4] = [PENDING, "identity.pending.tmp", "start.tom
 
 /// A locked data directory.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Opened {
     /// It belongs to a node.
     Owned(DataDir),

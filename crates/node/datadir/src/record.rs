@@ -19,7 +19,6 @@ pub(super) const FILE: &str = "start.toml";
 /// How a node came to its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Role {
     /// The node has not founded a cluster.
     Joiner,

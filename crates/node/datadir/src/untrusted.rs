@@ -25,7 +25,6 @@ const WEEK: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// Why a replica is not trusted, in ascending order of severity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Cause {
     /// It was removed while it was stopped for no fault of its files, as on a full disk.
     Stopped,

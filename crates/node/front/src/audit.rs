@@ -14,7 +14,6 @@ const MAX_TEXT_BYTES: usize = 256;
 
 /// An event that is not in the catalog. Its fields mean the same as those of the catalog's events.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct LocalEvent {
     pub address: Option<IpAddr>,
     pub action: &'static str,
@@ -25,7 +24,6 @@ pub struct LocalEvent {
 
 /// The events since the last [`LocalEvents::take`].
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Batch {
     /// Each event, when it first happened, and how often.
     pub events: Vec<(LocalEvent, SystemTime, u64)>,

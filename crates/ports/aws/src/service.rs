@@ -12,7 +12,6 @@ use crate::{Params, Result};
 
 /// The AWS service whose header values and error names a request uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Dialect {
     /// DynamoDB, version 2012-08-10.
     DynamoDb,
@@ -31,7 +30,6 @@ impl Dialect {
 }
 
 /// Describes a service.
-#[non_exhaustive]
 pub struct Api {
     /// Which AWS service it is.
     pub dialect: Dialect,
@@ -65,7 +63,6 @@ pub trait Service: Send + Sync + 'static {
 }
 
 /// An authenticated request. The service must authorize it.
-#[non_exhaustive]
 pub struct Call {
     /// One of [`Api::operations`].
     pub operation: &'static str,
@@ -94,7 +91,6 @@ impl Call {
 
 /// The JSON text of a successful response.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Reply(pub Vec<u8>);
 
 impl Reply {

@@ -9,7 +9,6 @@ use crate::{Reply, format_double};
 
 /// The version that a connection speaks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Protocol {
     /// The version of a new connection.
     #[default]

@@ -15,7 +15,6 @@ const UNAUTHENTICATED_BYTES: usize = 16 << 10;
 
 /// The largest command that a client may send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Limit {
     /// Enough to authenticate.
     Unauthenticated,

@@ -4,7 +4,6 @@ use bytes::Bytes;
 
 /// A reply. Each variant says how RESP2 shows it, if that differs.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub enum Reply {
     /// One line of text.
     Simple(Bytes),

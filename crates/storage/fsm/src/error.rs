@@ -55,7 +55,6 @@ impl From<ApplyError> for io::Error {
 
 /// What an error means for its replica, from mildest to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Severity {
     /// Some files have failed, with evidence of this grade. Whatever the replica can still read is right.
     Files(Grade),

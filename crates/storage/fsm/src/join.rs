@@ -9,7 +9,6 @@ use crate::state::{GroupState, OwnedInterval};
 
 /// The reason a join was refused. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum JoinRefusal {
     /// Part of the interval has not arrived yet, or has left.
     #[error("the group does not own all of {interval}")]

@@ -12,7 +12,6 @@ use drover_types::{End, Interval, Timestamp, memcomparable};
 
 /// Intervals of route keys, each with the oldest snapshot that it keeps.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KeptHistory {
     /// Ascending and disjoint. Adjacent intervals have different timestamps.
     spans: Vec<(Interval, Timestamp)>,

@@ -11,7 +11,6 @@ use crate::{BackupJob, Damage, Id, Identities, RestoreJob, Result, Summary};
 
 /// The state of a backup or restore. It only advances.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum State {
     /// Running or interrupted.
     Unfinished,
@@ -32,7 +31,6 @@ impl State {
 
 /// A backup in the catalog.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Backup {
     pub job: BackupJob,
     pub state: State,
@@ -49,7 +47,6 @@ impl Backup {
 
 /// A restore in the catalog.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Restore {
     pub job: RestoreJob,
     pub state: State,

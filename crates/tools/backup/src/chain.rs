@@ -47,7 +47,6 @@ pub(crate) struct PartFile {
 
 /// The result of reading a whole chain.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Verified {
     pub id: Id,
     /// From the full backup to `id`.

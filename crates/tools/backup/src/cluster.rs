@@ -24,7 +24,6 @@ pub(crate) const BACKOFF_MS: [u64; 7] = [50, 200, 500, 1_000, 2_000, 4_000, 8_00
 
 /// A cluster's time and GC holds.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Holds {
     pub now: Timestamp,
     /// The timestamp of each hold, by name.
@@ -35,7 +34,6 @@ pub struct Holds {
 
 /// A cluster's keyspaces.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Keyspaces {
     /// All but `default` and those that are being dropped.
     pub named: Vec<Keyspace>,
@@ -51,7 +49,6 @@ impl Keyspaces {
 
 /// The rows to read.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Read {
     pub interval: Interval,
     pub at: Timestamp,
@@ -70,7 +67,6 @@ impl Read {
 
 /// A step in the restore of a served keyspace. Each is safe to repeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ServedChange {
     Detach,
     /// Undoes a detach.

@@ -21,7 +21,6 @@ const STORE_REFUSALS: [&str; 9] = [
 
 /// Why an operation stopped.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// An argument or environment variable is wrong. Nothing was sent.
     #[error("{0}")]
@@ -52,7 +51,6 @@ pub enum Error {
 /// A file that is missing or differs from what was written.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, thiserror::Error)]
 #[error("{file} is damaged: {reason}")]
-#[non_exhaustive]
 pub struct Damage {
     /// The path within the repository.
     pub file: String,

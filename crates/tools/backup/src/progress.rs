@@ -8,7 +8,6 @@ use crate::Id;
 
 /// The state of a running operation.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Status {
     /// The job to resume if the operation stops now.
     pub job: Option<Id>,

@@ -10,7 +10,6 @@ use crate::{BackupJob, Catalog, Id, Repository, Result, Retention, State};
 
 /// What a prune did, or would do.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Pruned {
     pub retired: Vec<Id>,
     /// The backups whose files were deleted. An earlier prune may have retired them.

@@ -7,7 +7,6 @@ use crate::{BackupJob, Catalog, Damage, Error, Id, Repository, Result, Summary};
 
 /// What a repair did.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Repaired {
     /// The backups that it added, oldest first.
     pub added: Vec<Id>,

@@ -35,7 +35,6 @@ const PUT_BACKOFF_MS: [u64; 3] = [100, 500, 2_000];
 
 /// What a process may do to a repository.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Access {
     /// Write nothing at all.
     Read,

@@ -11,7 +11,6 @@ use tempfile::NamedTempFile;
 
 /// What to do if a file exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Existing {
     /// Fail without changing anything.
     Refuse,

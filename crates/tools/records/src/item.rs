@@ -7,7 +7,6 @@ use drover_types::Timestamp;
 
 /// A key and its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Row {
     /// The line on which the row starts, counted from 1.
     pub line: u64,
@@ -22,7 +21,6 @@ pub struct Row {
 /// A problem at a line of the file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {why}")]
-#[non_exhaustive]
 pub struct Problem {
     /// The line, counted from 1.
     pub line: u64,
@@ -43,7 +41,6 @@ pub enum Item {
 
 /// Why reading stopped.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The source failed.
     #[error(transparent)]

@@ -4,7 +4,6 @@ use encoding_rs::Encoding;
 
 /// The syntax of a data file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Format {
     /// Columns with backslash escapes and no quoting.
     Tsv,
@@ -16,7 +15,6 @@ pub enum Format {
 
 /// A column or a JSON field.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Column {
     /// A position, counted from 1.
     At(std::num::NonZeroUsize),
@@ -38,7 +36,6 @@ impl std::str::FromStr for Column {
 
 /// How a file stores keys and values.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Layout {
     /// The syntax.
     pub format: Format,

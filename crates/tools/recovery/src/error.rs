@@ -5,7 +5,6 @@ use drover_datadir::DataDirError;
 
 /// Why a step of a recovery failed. Only the last two leave a change behind.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RecoveryError {
     /// A file or directory is not what this step needs.
     #[error("{why}; nothing was changed; {advice}")]

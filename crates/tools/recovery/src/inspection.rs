@@ -49,7 +49,6 @@ pub struct Inspection {
 
 /// Damage in a data directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Fault {
     /// The group, unless the damage affects all.
     pub group: Option<GroupId>,
@@ -61,7 +60,6 @@ pub struct Fault {
 /// A log position, in Raft's order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Position {
     /// The entry's term.
     pub term: u64,

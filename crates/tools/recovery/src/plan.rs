@@ -66,7 +66,6 @@ pub struct Plan {
 /// How much of a group, range or keyspace has survived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Condition {
     /// Every acknowledged write, except those of transactions in doubt.
     Intact,
@@ -173,7 +172,6 @@ pub struct Keyspace {
 /// An unfinished transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Transaction {
     /// The transaction and its attempt.
     pub txn: AttemptName,

@@ -32,7 +32,6 @@ impl Step {
 
 /// The timestamps of one response from the oracle. The requester knows their number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Issued {
     /// The lowest timestamp.
     pub first: Timestamp,

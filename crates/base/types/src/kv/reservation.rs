@@ -9,7 +9,6 @@ use crate::{Interval, TxnId};
 /// A request to delay other writes to some keys. The keys are a bounded list of intervals, which may cover more than
 /// was requested.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Reservation {
     id: TxnId,
     /// Sorted and disjoint.

@@ -13,7 +13,6 @@ pub const START_BYTES: usize = 512;
 
 /// Whether a read of changes lists a marker without being asked to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Form {
     /// The form that a revert writes.
     Hidden,
@@ -36,7 +35,6 @@ impl Form {
 
 /// The parts of a marker's key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RevertMarker<'a> {
     pub start: &'a [u8],
     pub form: Form,

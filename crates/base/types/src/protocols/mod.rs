@@ -26,7 +26,6 @@ pub const RESTORE_MARK: &[u8] = b"\0\0r";
 
 /// The rules of one protocol.
 #[derive(Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Protocol {
     /// Its name in the catalog, in the settings and in metrics.
     pub name: &'static str,

@@ -18,7 +18,6 @@ pub struct Location<'a> {
 
 /// A range of user keys with one location.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Span<'a> {
     /// The user keys.
     pub keys: Interval,

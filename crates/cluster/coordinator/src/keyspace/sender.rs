@@ -8,7 +8,6 @@ use drover_types::{Error, KeyspaceId, Reason};
 
 /// The side from which a request comes. At most one side may write a served keyspace at any time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Sender {
     /// A client of Drover's own API.
     Native,

@@ -6,7 +6,6 @@ use super::{Layout, Span};
 
 /// The versions of a range of route keys that were committed in `(after, through]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Window {
     /// The route keys.
     pub stored: Interval,

@@ -20,7 +20,6 @@ use super::round::Round;
 
 /// What to watch. Watchers with equal specifications share their reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct WatchSpec {
     /// The keyspace.
     pub keyspace: KeyspaceId,

@@ -45,7 +45,6 @@ pub struct Hub {
 
 /// A hub's current use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HubStats {
     /// Groups whose leaders are polled for hints.
     pub links: usize,

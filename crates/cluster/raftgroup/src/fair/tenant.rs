@@ -8,7 +8,6 @@ use crate::Group;
 
 /// Whose turn a request uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Tenant {
     /// The clients of a keyspace.
     Keyspace(KeyspaceId),

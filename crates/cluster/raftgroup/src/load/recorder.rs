@@ -32,7 +32,6 @@ struct Unit {
 
 /// The load of the last [`LOAD_WINDOWS`] windows.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct LoadHistory {
     /// The length of one window.
     pub window: Duration,
@@ -46,7 +45,6 @@ pub struct LoadHistory {
 
 /// A sampled key.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct LoadSample {
     /// The route key.
     pub key: Bytes,

@@ -32,7 +32,6 @@ thread_local! {
 
 /// What a command spends its time on. Of several open phases, the last in this list gets the time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Phase {
     /// Anything else, such as receiving and parsing the request.
     Other,

@@ -29,7 +29,6 @@ const MARK: &[u8; 16] = b"drover-accesskey";
 
 /// What a token's row stands for, as its hash tells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum CredentialKind {
     /// A bearer token, whose text has the hash.
     Token,

@@ -34,7 +34,6 @@ pub struct Caller {
 
 /// A caller's name and rights.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Identity {
     /// Empty without credentials.
     pub user: String,

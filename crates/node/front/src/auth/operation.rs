@@ -4,7 +4,6 @@ use super::Permissions;
 
 /// A right that does not depend on keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Privilege {
     /// Observe the cluster, without its keys.
     Monitor,

@@ -15,7 +15,6 @@ const ID_DIGITS: usize = 16;
 
 /// A well-formed token, without its secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Bearer {
     pub id: TokenId,
     pub user: String,

@@ -3,7 +3,6 @@ use prometheus::{IntCounterVec, IntGauge, IntGaugeVec};
 use super::Families;
 
 /// The authorization point.
-#[non_exhaustive]
 pub struct AuthMetrics {
     /// Denied requests, by `reason`.
     pub denials: IntCounterVec,

@@ -3,7 +3,6 @@ use prometheus::{IntCounterVec, IntGaugeVec};
 use super::Families;
 
 /// The planner's work, reported by the leader of the default group.
-#[non_exhaustive]
 pub struct PlannerMetrics {
     /// Actions, by `rule` and `result`.
     pub actions: IntCounterVec,

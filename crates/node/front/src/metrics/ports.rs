@@ -9,7 +9,6 @@ use super::{Families, latency_buckets};
 
 /// How a command ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum RequestResult {
     /// It succeeded.
     Ok,

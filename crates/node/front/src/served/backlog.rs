@@ -17,7 +17,6 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One sample of a keyspace's queues.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Backlogs {
     /// Each queue's depth, and the age of its oldest message in milliseconds if that is known.
     pub queues: BTreeMap<String, (u64, Option<u64>)>,

@@ -24,7 +24,6 @@ const MEMORY_FACTOR: usize = 4;
 const RENEWAL_PERIOD: Duration = Duration::from_secs(1);
 
 /// The right to exceed the limits of a request, with memory outside `limits.inflight_bytes`. It ends on drop.
-#[non_exhaustive]
 pub struct Large {
     attachment: Attachment,
     limits: Limits,

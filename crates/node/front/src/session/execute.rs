@@ -21,7 +21,6 @@ const RESPONSE_BYTES: usize = 256;
 const KEY_BYTES: usize = 256;
 
 /// The result of a request.
-#[non_exhaustive]
 pub struct Reply {
     /// The response.
     pub answer: Answer,

@@ -29,7 +29,6 @@ pub struct Reader<'a> {
 }
 
 /// One page of a scan. It may be short or empty even if more follow.
-#[non_exhaustive]
 pub struct Page {
     /// The rows, unless the scan only counts.
     pub entries: Vec<Entry>,

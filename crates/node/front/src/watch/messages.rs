@@ -37,7 +37,6 @@ enum Target {
 
 /// A client's message on a stream of several watches. The client chooses their ids.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum WatchCommand {
     /// Starts a watch, with a credit of [`drover_wire::WATCH_CREDIT_BYTES`].
     Create(u64, WatchRequest),
@@ -53,7 +52,6 @@ pub enum WatchCommand {
 
 /// The next events of one watch. Its first update has none, and resolves the timestamp that it starts after.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct WatchUpdate {
     /// The watch's id.
     pub id: u64,

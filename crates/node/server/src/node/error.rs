@@ -60,7 +60,6 @@ pub enum NodeError {
 
 /// Which directory a node that has restarted itself waits for. It founds no cluster, as it might on an empty one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Resume {
     /// The one that it had.
     Store(StoreId),

@@ -12,7 +12,6 @@ use crate::tls::NodeTls;
 
 /// What a start would do.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Checked {
     /// Completes "the node would".
     pub action: String,

@@ -9,7 +9,6 @@ use crate::node::NodeError;
 
 /// Why a node did not start, or had to exit.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum StartError {
     /// The data directory cannot be used.
     #[error(transparent)]

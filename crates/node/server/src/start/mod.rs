@@ -48,7 +48,6 @@ const FIRST_DATA_GROUP: GroupId = GroupId(2);
 
 /// The arguments of a start that are not settings.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct StartOptions {
     /// Whether a node that `[bootstrap]` lists as a founder may use an empty directory.
     pub found: bool,

@@ -25,7 +25,6 @@ type Connection = SendRequest<Full<Bytes>>;
 
 /// An API of the port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Service {
     /// Tables.
     DynamoDb,

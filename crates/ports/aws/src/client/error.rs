@@ -5,7 +5,6 @@ use serde_json::Value;
 
 /// Why a call failed.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// No connection could be used, so nothing was sent.
     #[error("cannot connect: {0}")]
@@ -15,7 +14,6 @@ pub enum Error {
     Misconfigured(String),
     /// The node answered that the request failed.
     #[error("{kind}: {message}")]
-    #[non_exhaustive]
     Refused {
         /// The HTTP status.
         status: u16,

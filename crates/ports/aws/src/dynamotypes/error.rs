@@ -2,7 +2,6 @@
 
 /// Why a value or an expression was refused. The same input always fails in the same way.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The request breaks a rule of DynamoDB: its `ValidationException`.
     #[error("{0}")]

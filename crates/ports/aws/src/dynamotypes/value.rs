@@ -19,7 +19,6 @@ pub type Item = BTreeMap<String, Value>;
 
 /// The value of an attribute. Variants have DynamoDB's names.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Value {
     /// A string.
     S(String),

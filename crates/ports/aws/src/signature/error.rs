@@ -11,7 +11,6 @@ pub enum SignatureError {
 
 /// What is wrong with a request's authentication. The variants are S3's error codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Refusal {
     /// No credentials, an unsigned header, or a presigned URL outside its time.
     AccessDenied,

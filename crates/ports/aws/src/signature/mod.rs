@@ -44,7 +44,6 @@ use crate::query::form::parameter;
 const S3: &str = "s3";
 
 /// An S3 request whose URL and headers have been authenticated.
-#[non_exhaustive]
 pub struct Authenticated {
     /// The caller's session.
     pub session: Session,

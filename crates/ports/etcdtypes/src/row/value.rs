@@ -11,13 +11,11 @@ const MAX_VARINT_BYTES: usize = 10;
 /// A value that the etcd port did not write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a row is not in the format of an etcd keyspace")]
-#[non_exhaustive]
 pub struct Malformed;
 
 /// The stored form of a user's value, with etcd's metadata. A writer cannot know its commit revision in advance, so a
 /// revision of zero means "the revision at which this row was committed".
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Envelope {
     /// Zero in a key's first version.
     pub create_revision: i64,
@@ -67,7 +65,6 @@ impl Envelope {
 
 /// The value of a lease row and of a renewal row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Lease {
     /// The granted TTL.
     pub ttl_seconds: i64,

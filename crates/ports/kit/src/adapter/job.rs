@@ -63,7 +63,6 @@ impl<T> Job<T> {
 }
 
 /// The result of a job that took effect. Its memory is charged until it is dropped.
-#[non_exhaustive]
 pub struct Done<T> {
     /// What the command returned.
     pub output: T,

@@ -42,7 +42,6 @@ pub type Content = (Object, Page<ObjectEntry>);
 
 /// A served keyspace at one timestamp, as one caller may see it.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Snapshot {
     /// The keyspace.
     pub attachment: Attachment,

@@ -14,7 +14,6 @@ use crate::objects::{RevertOutcome, Snapshot};
 /// it covers and reports only the units that differ between `old` and `target`. Otherwise it covers all units of `old`
 /// and, unless it renames them, also those that exist only in the target.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Revert {
     /// The state to return to.
     pub old: Snapshot,
@@ -35,7 +34,6 @@ pub struct Revert {
 
 /// How a unit's present state relates to its old one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Difference {
     /// They are equal, or both absent.
     None,

@@ -48,7 +48,6 @@ pub async fn compare(sides: [(&mut Txn, Option<Bytes>); 2], start: &[u8]) -> Res
 
 /// The position of a resumable scan over objects. Its cursor is either the key of a metadata row followed by a suffix,
 /// or a key between two objects.
-#[non_exhaustive]
 pub struct Position {
     /// The object, which need not exist. `None` if the step only skips deleted rows.
     pub name: Option<Bytes>,

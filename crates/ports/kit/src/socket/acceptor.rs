@@ -17,7 +17,6 @@ const HANDSHAKE_RECORD: u8 = 0x16;
 
 /// A connection's remote address and TLS identity.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct ConnectionInfo {
     /// The caller's address. A simulated connection has none.
     pub remote: Option<SocketAddr>,

@@ -102,7 +102,6 @@ impl HttpSettings {
 }
 
 /// The protocol of a connection.
-#[non_exhaustive]
 pub enum Version {
     /// HTTP/1.0 or 1.1. An idle connection stays open, because closing it would race with the client's next write.
     Http1,

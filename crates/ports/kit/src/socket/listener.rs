@@ -12,7 +12,6 @@ use tokio_util::task::TaskTracker;
 use crate::socket::{Acceptor, accept};
 
 /// A bound socket, with everything else that a protocol needs to serve it. The node may not have joined a cluster yet.
-#[non_exhaustive]
 pub struct Bound {
     /// The listening socket.
     pub socket: TcpListener,

@@ -25,7 +25,6 @@ pub(crate) struct Limits {
 
 /// Why a script was stopped where Redis would have continued. The caller must undo its commands.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Abort {
     /// It exceeded the limit on CPU time, which excludes the time of its Redis commands.
     #[error("the script used more than {0:?} of CPU time")]

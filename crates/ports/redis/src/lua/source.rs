@@ -15,7 +15,6 @@ pub fn sha1_hex(bytes: &[u8]) -> String {
 
 /// What a script's `#!` line says about writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Writes {
     /// There is no such line.
     Undeclared,

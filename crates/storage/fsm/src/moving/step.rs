@@ -97,7 +97,6 @@ impl ChunkRows {
 
 /// A chunk of versions whose rows are in a table file.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub struct TableChunk {
     /// See [`Chunk::armed_at`].
     pub armed_at: u64,

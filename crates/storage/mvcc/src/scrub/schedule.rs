@@ -18,7 +18,6 @@ pub fn bytes_per_second(bytes: u64, interval_ms: u64) -> u64 {
 
 /// The progress of one replica, or of the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Progress {
     /// The replica's number. A replacement starts again.
     pub replica: u64,

@@ -18,7 +18,6 @@ static OPTIONS: LazyLock<Options> = LazyLock::new(|| family_options(Family::Data
 
 /// What apply must know about a table's rows without reading them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub struct TableSummary {
     /// The shard that prefixes every key.
     pub shard: ShardId,

@@ -15,7 +15,6 @@ use xxhash_rust::xxh3::xxh3_128;
 
 /// Identifies a table file by its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub struct TableId {
     /// XXH3-128 of the file.
     pub checksum: u128,

@@ -15,7 +15,6 @@ pub type WrittenFiles = Arc<Mutex<BTreeMap<PathBuf, LogFile>>>;
 
 /// A file of an open log. Its checks report damage as [`io::ErrorKind::InvalidData`] or [`io::ErrorKind::NotFound`].
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct LogFile {
     /// The file's location.
     pub path: PathBuf,

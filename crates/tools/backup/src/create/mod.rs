@@ -54,7 +54,6 @@ impl Default for CreateOptions {
 
 /// A complete backup.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Created {
     pub backup: Backup,
     /// Why the holds could not be updated afterwards.

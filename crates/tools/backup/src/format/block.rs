@@ -20,7 +20,6 @@ const PREALLOCATED_BYTES: u64 = 10 << 20;
 
 /// One version of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Row {
     pub key: Bytes,
     pub commit_ts: Timestamp,
@@ -32,7 +31,6 @@ pub struct Row {
 /// The position after a row.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Cursor {
     #[serde(with = "text")]
     pub key: Bytes,

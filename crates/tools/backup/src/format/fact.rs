@@ -32,7 +32,6 @@ pub enum Fact {
 /// What a backup copies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct BackupJob {
     pub id: Id,
     /// The id of the source cluster.
@@ -157,7 +156,6 @@ impl BackupJob {
 /// The totals of a complete backup, without its ancestors.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Summary {
     pub parts: u64,
     /// Keys of a full backup, or versions of an incremental one.
@@ -172,7 +170,6 @@ pub struct Summary {
 /// What a restore writes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct RestoreJob {
     pub id: Id,
     pub backup: Id,

@@ -9,7 +9,6 @@ use super::text;
 /// What it takes to create a keyspace again.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Keyspace {
     pub name: String,
     /// Distinguishes the keyspaces of one chain that had the same name. A restore gets a new id.

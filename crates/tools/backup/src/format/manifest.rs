@@ -45,7 +45,6 @@ pub struct PartEntry {
 /// What a cluster stores besides its keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Settings {
     /// Users and roles, as the cluster exports them. Tokens too, if [`BackupJob::tokens`] is set. A backup appends
     /// the quotas.

@@ -22,7 +22,6 @@ pub enum Note {
 /// What a restore or a revert does with a key that has another value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Existing {
     Keep,
     Overwrite,

@@ -12,7 +12,6 @@ const MAX_ATTEMPT: Duration = Duration::from_secs(300);
 
 /// The failures of a schedule since its last success.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Failures {
     has_started: bool,
     failed_for: Duration,

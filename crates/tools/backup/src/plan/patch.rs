@@ -14,7 +14,6 @@ const EXAMPLES: usize = 3;
 
 /// What happens to one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Outcome {
     Created,
     Replaced,

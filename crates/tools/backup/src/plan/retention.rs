@@ -13,7 +13,6 @@ const TOMBSTONES: usize = 1_000;
 
 /// What a prune retires. The newest complete backup of each series stays, unless its history is abandoned.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Retention {
     /// Keep this many complete backups of each series. One that only closes a chain stays as long as the one before it.
     Last(u32),

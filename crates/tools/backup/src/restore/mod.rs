@@ -63,7 +63,6 @@ pub struct RestoreOptions {
 
 /// A complete restore.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Restored {
     pub job: RestoreJob,
     /// Includes the rows that an earlier run wrote.

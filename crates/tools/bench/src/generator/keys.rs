@@ -20,7 +20,6 @@ pub fn key(number: u64) -> Bytes {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-#[non_exhaustive]
 pub enum Distribution {
     Uniform,
     /// A few keys, scattered over the range, get most requests.

@@ -8,7 +8,6 @@ use super::report::Kind;
 
 /// The workload. The YCSB mixes follow Cooper et al., "Benchmarking Cloud Serving Systems with YCSB" (2010).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-#[non_exhaustive]
 pub enum Mix {
     Put,
     Get,

@@ -2,7 +2,6 @@ use super::{Distribution, Mix};
 
 /// The load to generate.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Plan {
     pub mix: Mix,
     pub distribution: Distribution,

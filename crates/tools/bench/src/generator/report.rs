@@ -11,7 +11,6 @@ const DIGITS: u8 = 3;
 
 /// The type of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Kind {
     Put,
     Get,

@@ -10,7 +10,6 @@ use super::unary::Unary;
 
 /// The system that is measured. Cheap to clone; clones share connections.
 #[derive(Clone)]
-#[non_exhaustive]
 pub enum Target {
     Drover(Client),
     Unary(Unary),

@@ -25,7 +25,6 @@ use crate::plan::{Plan, Survivor};
 
 /// A directory that belongs to the recovered cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Recovered {
     /// Its node.
     pub node: NodeId,

@@ -38,7 +38,6 @@ const MAX_CEILING_MS: u64 = 221_845_392_000_000;
 
 /// The operator's choices.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct PlanOptions {
     /// The cluster's `oracle.ceiling_ahead_ms`.
     pub ceiling_ahead: Duration,

@@ -16,7 +16,6 @@ pub struct KeyCondition {
 
 /// A key condition that fits a key schema.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct KeyQuery {
     /// The value of each attribute of the partition key.
     pub partition: Vec<Value>,
@@ -26,7 +25,6 @@ pub struct KeyQuery {
 
 /// A test of one key attribute.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub enum KeyTest {
     /// `=`
     Equal(Arc<Value>),

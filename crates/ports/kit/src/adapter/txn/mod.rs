@@ -56,7 +56,6 @@ const UNCHARGED_BYTES: usize = 64 << 20;
 
 /// A live row.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Row {
     /// The value.
     pub value: Bytes,

@@ -22,7 +22,6 @@ fn live_bytes(key: &[u8], row: Option<&Row>) -> usize {
 /// Why a job writes. As a disk fills into its reserved space, the purposes are refused in this order, so that consumers
 /// can still drain their queues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Purpose {
     /// It adds data, which a full disk refuses.
     Adds,

@@ -21,7 +21,6 @@ use crate::dynamotypes::error::{Error, Result, excerpt, invalid, invalid_paramet
 
 /// `ConditionalOperator`: how the tests of a condition combine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Join {
     /// All must hold.
     And,
