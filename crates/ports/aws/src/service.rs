@@ -35,7 +35,7 @@ pub struct Api {
     pub dialect: Dialect,
     /// The supported operations. The port refuses all others.
     pub operations: Vec<&'static str>,
-    /// Creates the service for one attachment of its keyspace. This field is released, so `Store::node` unwraps its argument.
+    /// Creates the service for one attachment of its keyspace.
     pub open: fn(Arc<Store>) -> Arc<dyn Service>,
     /// The paths of the *bulky* members: those that may hold very many values, such as a DynamoDB item. `*` matches any
     /// name, and list indexes are omitted.
