@@ -198,7 +198,7 @@ fn serve(args: ServerArgs, expect_cluster: Option<ClusterId>) -> anyhow::Result<
         Err(error) => return usage(&error),
     };
     let sources = Sources { file: args.file, env, flags: args.flags };
-    let startup = match Startup::load_after(&sources, &args.short_flags, start::last_settings) {
+    let startup = match Startup::load(&sources, &args.short_flags, start::last_settings) {
         Ok(Startup::WithoutIds(_)) if args.found => {
             let why = "--found needs node.id, cluster.id and [bootstrap]; nothing was started. Omit it, and run \
                        `drover init` if the node asks for it";

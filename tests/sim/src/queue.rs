@@ -50,7 +50,7 @@ impl Queue {
     pub async fn serve(self: Arc<Self>, node: String, front: Arc<Front>) {
         let ingress = Ingress::new(Arc::default(), Authority::new(false), 64 << 20);
         ingress.start(&front, front.drained());
-        ingress.open(Arc::clone(&front), WatchLimits::new(10, 64 << 20, Duration::from_secs(30)));
+        ingress.open(Arc::clone(&front), WatchLimits::new(10, 64 << 20, Duration::from_secs(30), Duration::MAX));
         let clients = async |store: Arc<Store>| {
             tokio::join!(join_all((0..PRODUCERS).map(|_| self.produce(&node, &store))), self.consume(&node, &store));
         };

@@ -79,14 +79,6 @@ pub async fn connect(endpoint: Endpoint) -> Result<Channel, Error> {
     }
 }
 
-/// Connects a channel to `address`, given as `host:port`.
-///
-/// # Errors
-/// If the address is invalid or the connection fails.
-pub async fn connect_to(address: &str) -> Result<Channel, Error> {
-    connect(Endpoint::from_shared(format!("http://{address}"))?).await
-}
-
 /// Creates a channel that connects on first use. See [`Endpoint::connect_lazy`].
 pub fn connect_lazy(endpoint: Endpoint) -> Channel {
     match simulated() {

@@ -459,8 +459,9 @@ pub fn take_newer_routes(response: &mut v1::GroupResponse) -> Vec<RouteDelta> {
     std::mem::take(&mut response.newer_routes).into_iter().map_while(|delta| decode_route_delta(delta).ok()).collect()
 }
 
-fn encode_facts(facts: &RangeFacts) -> v1::RangeFacts {
-    let owned = facts.owned.iter().map(|owned| v1::Ownership {
+/// Encodes a group's ownership of one range.
+pub fn encode_ownership(owned: &OwnershipFacts) -> v1::Ownership {
+    v1::Ownership {
         start: owned.interval.start().clone(),
         end: owned.interval.end().as_key().cloned(),
         shard_id: owned.shard.0,
@@ -468,7 +469,11 @@ fn encode_facts(facts: &RangeFacts) -> v1::RangeFacts {
         floor_ts: owned.floor_ts.raw(),
         history_start: owned.history_start.raw(),
         safe_point: owned.safe_point.raw(),
-    });
+    }
+}
+
+fn encode_facts(facts: &RangeFacts) -> v1::RangeFacts {
+    let owned = facts.owned.iter().map(encode_ownership);
     v1::RangeFacts { approximate_bytes: facts.approximate_bytes, owned: owned.collect(), row_bytes: facts.row_bytes }
 }
 

@@ -56,7 +56,7 @@ pub use error::{
 };
 pub use group::{
     CatalogPart, GroupCall, GroupDigest, GroupOp, GroupReply, OwnershipFacts, RangeFacts, decode_group_request,
-    decode_group_response, encode_group_request, encode_group_response, take_newer_routes,
+    decode_group_response, encode_group_request, encode_group_response, encode_ownership, take_newer_routes,
 };
 pub use jobs::{decode_job_progress, decode_phase, encode_job, encode_job_progress, encode_phase};
 pub use keyspace_state::{

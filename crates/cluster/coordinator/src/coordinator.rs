@@ -397,7 +397,7 @@ mod tests {
         use drover_types::{ClusterId, NodeId, StoreId};
         let dir = tempfile::tempdir().unwrap();
         let options = PeerOptions::new(ClusterId([1; 16]), NodeId(1), StoreId([1; 16]));
-        let peers = PeerPool::new(options, PeerIdentities::open(dir.path().join("peers")).unwrap());
+        let peers = PeerPool::new(options, PeerIdentities::open(dir.path().join("peers")).unwrap(), Default::default());
         let dispatcher = Arc::new(Dispatcher::new(NodeId(1), Arc::default(), peers, RouteCache::unknown()));
         let coordinator =
             Coordinator::new(dispatcher, Arc::new(FixedTimestamp(issued())), CoordinatorOptions::default());

@@ -337,7 +337,7 @@ impl Dispatcher {
         let forwarded = self.tenants.forward(&call.op, &self.routes.peek());
         let overflows = forwarded.as_ref().is_some_and(|forwarded| forwarded.overflows);
         // The pool fills in the remaining timeout when it sends the request.
-        match self.peers.group_call_on(target, encode_group_request(call), overflows, deadline.into()).await {
+        match self.peers.group_call(target, encode_group_request(call), overflows, deadline.into()).await {
             Ok(mut response) => {
                 // Apply the attached routes before decoding the result, which may be a routing error. The caller's
                 // retry then already has the newer map.

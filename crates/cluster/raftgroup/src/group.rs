@@ -212,7 +212,7 @@ impl Group {
             while is_running && let Some(leader) = role.elected().await {
                 contact.stop_probing();
                 tracing::info!(%group, term = leader.term, "this replica leads the group");
-                current.store(Some(Leadership::begin_measuring(leader, load_window)));
+                current.store(Some(Leadership::begin(leader, load_window)));
                 led.send_replace(Some(leader.term));
 
                 is_running = role.deposed(leader).await;

@@ -60,12 +60,8 @@ impl Drop for AdmissionHold {
 }
 
 impl Leadership {
-    /// Starts a leadership with no pending writes.
-    pub fn begin(leader_id: LeaderId<u64, u64>) -> Arc<Self> {
-        Self::begin_measuring(leader_id, None)
-    }
-
-    pub(crate) fn begin_measuring(leader_id: LeaderId<u64, u64>, load_window: Option<Duration>) -> Arc<Self> {
+    /// Starts a leadership with no pending writes. It measures load if there is a `load_window`.
+    pub fn begin(leader_id: LeaderId<u64, u64>, load_window: Option<Duration>) -> Arc<Self> {
         Arc::new(Self {
             term: leader_id.term,
             leader_id,

@@ -142,7 +142,7 @@ impl Group {
         self.admit_read(&Scope::Reads(&reads), spans.iter().map(|span| span.through).max(), None, deadline).await?;
         let (index, budget) = (self.fsm.watch_index(), &self.options.watch);
         index.set_limit(budget.share());
-        let read = self.fsm.read_spans(node, spans);
+        let read = self.fsm.watch(node, spans);
         if index.needs_sweeper() {
             tokio::spawn(Arc::clone(budget).sweep(Arc::clone(index)));
         }

@@ -71,13 +71,8 @@ impl OwnVotes {
 }
 
 impl PeerPool {
-    /// A pool without peers, which connects in plaintext.
-    pub fn new(options: PeerOptions, identities: PeerIdentities) -> Arc<Self> {
-        Self::with_dialer(options, identities, Dialer::default())
-    }
-
-    /// Like [`PeerPool::new`], but connects through `dialer`.
-    pub fn with_dialer(options: PeerOptions, identities: PeerIdentities, dialer: Dialer) -> Arc<Self> {
+    /// A pool without peers, which connects through `dialer`.
+    pub fn new(options: PeerOptions, identities: PeerIdentities, dialer: Dialer) -> Arc<Self> {
         Arc::new(Self {
             dialer,
             promises: Arc::default(),
@@ -243,25 +238,12 @@ impl PeerPool {
     }
 
     /// Sends a request to a group's replica on another node. Sets the request's timeout to the time left until
-    /// `deadline`.
+    /// `deadline`. With `overflow`, the call uses a separate link, so other calls can pass it.
     ///
     /// # Errors
     /// If no response arrives. The error reports whether the peer may have received the request. Errors from the group
     /// itself are part of the response.
     pub async fn group_call(
-        &self,
-        node: NodeId,
-        request: v1::GroupRequest,
-        deadline: Instant,
-    ) -> Result<v1::GroupResponse, CallError> {
-        self.group_call_on(node, request, false, deadline).await
-    }
-
-    /// Like [`PeerPool::group_call`]. With `overflow`, the call uses a separate link, so other calls can pass it.
-    ///
-    /// # Errors
-    /// As [`PeerPool::group_call`].
-    pub async fn group_call_on(
         &self,
         node: NodeId,
         mut request: v1::GroupRequest,

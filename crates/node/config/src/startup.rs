@@ -91,20 +91,12 @@ impl Startup {
         }
     }
 
-    /// Like [`Config::load`]. The `short` flags override all `sources`.
+    /// Like [`Config::load`]. The `short` flags override all `sources`. A start without a file, addresses and ids also
+    /// takes the settings that `last_start` finds in the data directory.
     ///
     /// # Errors
     /// If the file cannot be read or any setting is invalid.
-    pub fn load(sources: &Sources, short: &[(&ShortFlag, String)]) -> Result<Self, ConfigError> {
-        Self::load_after(sources, short, |_| Remembered::default())
-    }
-
-    /// Like [`Startup::load`]. A start without a file, addresses and ids also takes the settings that `last_start` finds
-    /// in the data directory.
-    ///
-    /// # Errors
-    /// If the file cannot be read or any setting is invalid.
-    pub fn load_after(
+    pub fn load(
         sources: &Sources,
         short: &[(&ShortFlag, String)],
         last_start: impl FnOnce(&Path) -> Remembered,

@@ -201,7 +201,11 @@ join = ["a:1", "b:1"]
     fn config(flags: &[(&'static str, &str)]) -> Config {
         let flags =
             flags.iter().chain(&[("node.data_dir", "d")]).map(|&(path, text)| (path, text.to_owned())).collect();
-        Startup::load(&Sources { flags, ..Sources::default() }, &[]).unwrap().complete().unwrap_err().config
+        Startup::load(&Sources { flags, ..Sources::default() }, &[], |_| Default::default())
+            .unwrap()
+            .complete()
+            .unwrap_err()
+            .config
     }
 
     /// A value other than the default, for a setting that needs no other.
@@ -232,7 +236,7 @@ join = ["a:1", "b:1"]
         let saved = toml::to_string(&StartRecord::of(Role::Founder, &first)).unwrap();
         let saved: StartRecord = toml::from_str(&saved).unwrap();
         let sources = Sources { flags: vec![("node.data_dir", "d".to_owned())], ..Sources::default() };
-        let mut next = Startup::load_after(&sources, &[], |_| saved.settings.clone()).unwrap().config().clone();
+        let mut next = Startup::load(&sources, &[], |_| saved.settings.clone()).unwrap().config().clone();
         saved.clone().fill_in(&mut next, false);
         assert_eq!(next, first);
         assert_eq!(next.remembered(), first.remembered());

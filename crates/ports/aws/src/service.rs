@@ -45,13 +45,6 @@ pub struct Api {
     pub bulky: &'static [&'static [&'static str]],
 }
 
-impl Api {
-    /// Creates the description.
-    pub fn new(dialect: Dialect, operations: Vec<&'static str>, open: fn(Arc<Store>) -> Arc<dyn Service>) -> Self {
-        Self { dialect, operations, open, bulky: &[] }
-    }
-}
-
 /// Runs the operations of one API. The port creates a new one whenever the keyspace is attached again, so no cache
 /// outlives a restore.
 pub trait Service: Send + Sync + 'static {

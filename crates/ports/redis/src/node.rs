@@ -33,31 +33,21 @@ pub trait Host: Send + Sync {
     /// How many followers are certain to have each acknowledged write, for `WAIT`.
     fn acknowledging_followers(&self) -> usize;
 
-    /// The other nodes of the cluster, whether or not they run. By default there are none.
-    fn peers(&self) -> Vec<NodeId> {
-        Vec::new()
-    }
+    /// The other nodes of the cluster, whether or not they run.
+    fn peers(&self) -> Vec<NodeId>;
 
     /// Takes a question to [`Server::answer`](crate::Server::answer) on one of [`Host::peers`]. Returns `None` if that node
     /// does not serve the port.
-    fn ask(&self, _node: NodeId, _question: Bytes, _deadline: Instant) -> BoxFuture<'_, Result<Option<Bytes>, Error>> {
-        Box::pin(async { Ok(None) })
-    }
+    fn ask(&self, node: NodeId, question: Bytes, deadline: Instant) -> BoxFuture<'_, Result<Option<Bytes>, Error>>;
 
-    /// The nodes that advertise this port for the same keyspace, with their `host:port`. By default there are none.
-    fn advertised(&self) -> BoxFuture<'_, Result<Vec<(NodeId, String)>, Error>> {
-        Box::pin(async { Ok(Vec::new()) })
-    }
+    /// The nodes that advertise this port for the same keyspace, with their `host:port`.
+    fn advertised(&self) -> BoxFuture<'_, Result<Vec<(NodeId, String)>, Error>>;
 
     /// Whether this node is ready, and is not being drained.
-    fn is_ready(&self) -> bool {
-        true
-    }
+    fn is_ready(&self) -> bool;
 
     /// The load per second of the busiest range of these keyspaces that this node leads. `None` if it leads none.
-    fn busiest_range(&self, _keyspaces: &[KeyspaceId]) -> Option<u64> {
-        None
-    }
+    fn busiest_range(&self, keyspaces: &[KeyspaceId]) -> Option<u64>;
 }
 
 /// What all connections share once the node has joined its cluster.

@@ -126,35 +126,20 @@ pub trait Cluster: Send + Sync {
     async fn keyspace(&self, name: &str) -> Result<Arc<dyn Cluster>, Error>;
     /// Creates a keyspace unless it exists, and gives it this adoption and forwarding.
     async fn set_up_keyspace(&self, keyspace: &Keyspace) -> Result<(), Error>;
-    /// Takes a step in the restore of a served keyspace. The default refuses.
-    async fn change_served(&self, keyspace: &Keyspace, _change: ServedChange) -> Result<(), Error> {
-        let message = format!("this cluster cannot restore the served keyspace {}", keyspace.name);
-        Err(Error::definite(Reason::FailedPrecondition, message))
-    }
-    /// The cluster version, or `None` if it is not known. That is the default.
-    async fn version(&self) -> Result<Option<Version>, Error> {
-        Ok(None)
-    }
-    /// One row for each key, without a value if the key is absent. The default refuses.
-    async fn get(&self, _keys: &[Bytes], _at: Timestamp) -> Result<Vec<Row>, Error> {
-        Err(only_empty_ranges())
-    }
-    /// Writes and deletes keys atomically, unless one of them has changed since `snapshot`. The default refuses.
-    async fn replace(&self, _snapshot: Timestamp, _rows: &[Row]) -> Result<(), Error> {
-        Err(only_empty_ranges())
-    }
-    /// The starts of the routes, ascending, with their groups. The default puts all in one group.
-    async fn route_groups(&self) -> Result<Vec<(Bytes, GroupId)>, Error> {
-        Ok(self.route_starts().await?.into_iter().map(|start| (start, GroupId::DEFAULT)).collect())
-    }
+    /// Takes a step in the restore of a served keyspace.
+    async fn change_served(&self, keyspace: &Keyspace, change: ServedChange) -> Result<(), Error>;
+    /// The cluster version, or `None` if it is not known.
+    async fn version(&self) -> Result<Option<Version>, Error>;
+    /// One row for each key, without a value if the key is absent.
+    async fn get(&self, keys: &[Bytes], at: Timestamp) -> Result<Vec<Row>, Error>;
+    /// Writes and deletes keys atomically, unless one of them has changed since `snapshot`.
+    async fn replace(&self, snapshot: Timestamp, rows: &[Row]) -> Result<(), Error>;
+    /// The starts of the routes, ascending, with their groups.
+    async fn route_groups(&self) -> Result<Vec<(Bytes, GroupId)>, Error>;
     /// The connection for placing the target of a restore, for tokens and for monitoring. By default, there is none.
     fn connection(&self) -> Option<&Connection> {
         None
     }
-}
-
-fn only_empty_ranges() -> Error {
-    Error::definite(Reason::FailedPrecondition, "this cluster can only restore into an empty range")
 }
 
 /// A real cluster.

@@ -211,7 +211,8 @@ impl Fixture {
         let op = GroupOp::Catalog { command: encode_catalog_command(&command).unwrap() };
         let leader = self.cluster.leader(GroupId::DEFAULT, TIMEOUT).await.unwrap();
         let request = encode_group_request(&GroupCall { group: GroupId::DEFAULT, timeout_ms: 0, pass_on: false, op });
-        let response = self.unknown_peer.group_call(leader, request, (Instant::now() + TIMEOUT).into()).await.unwrap();
+        let response =
+            self.unknown_peer.group_call(leader, request, false, (Instant::now() + TIMEOUT).into()).await.unwrap();
         decode_group_response(response).unwrap();
     }
 
@@ -248,7 +249,8 @@ async fn unknown_peer(cluster: &Cluster) -> Arc<PeerPool> {
         lease: LeaseTerms { promise_ms: 600, trust_ms: 500 },
         tuning: Tuning::default(),
     };
-    let pool = PeerPool::new(options, PeerIdentities::open(cluster.dir().join("stranger")).unwrap());
+    let pool =
+        PeerPool::new(options, PeerIdentities::open(cluster.dir().join("stranger")).unwrap(), Default::default());
     for node in cluster.nodes() {
         pool.set_address(node.id(), &node.grpc_address());
     }

@@ -95,13 +95,8 @@ pub struct Oracle {
 impl Oracle {
     /// Creates the oracle for this replica of the default group. The caller must also run [`Oracle::run`].
     ///
-    /// This oracle cannot read other clocks, so it follows its own.
-    pub fn new(group: Arc<Group>, clock: Arc<dyn WallClock>, options: OracleOptions) -> Arc<Self> {
-        Self::with_voter_clocks(group, clock, None, options)
-    }
-
-    /// Like [`Oracle::new`], but follows the clocks of a majority of the voters.
-    pub fn with_voter_clocks(
+    /// It follows the clocks of a majority of the voters, or its own without `voter_clocks`.
+    pub fn new(
         group: Arc<Group>,
         clock: Arc<dyn WallClock>,
         voter_clocks: Option<Arc<dyn VoterClocks>>,
@@ -391,7 +386,7 @@ mod tests {
             next.core.raise_ceiling(ms(5_000));
             next
         };
-        let mut state = TermState::new(Leadership::begin(LeaderId::new(1, 1)), ms(1_000), Instant::now());
+        let mut state = TermState::new(Leadership::begin(LeaderId::new(1, 1), None), ms(1_000), Instant::now());
         state.core.raise_ceiling(ms(4_000));
         let early = renewal(&state);
         assert_eq!(state.surrender(ms(2_000), Instant::now()), ms(2_000));

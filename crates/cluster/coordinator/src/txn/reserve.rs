@@ -78,7 +78,7 @@ impl Coordinator {
         members.retain(|node| peers.is_connected(*node));
         members.sort_by_key(|node| Some(*node) != leader);
         for node in members {
-            match decode_group_response(peers.group_call(node, request.clone(), deadline.into()).await?) {
+            match decode_group_response(peers.group_call(node, request.clone(), false, deadline.into()).await?) {
                 Err(error)
                     if matches!(error.reason, Reason::NotLeader | Reason::Unavailable | Reason::ReplicaStopped) => {}
                 response => return response.map(|_| ()),

@@ -78,13 +78,9 @@ impl Registry {
 }
 
 impl Hub {
-    /// Creates a hub whose reads use at most `buffer_bytes`, or the size of one larger event.
-    pub fn new(coordinator: Arc<Coordinator>, buffer_bytes: u32) -> Arc<Self> {
-        Self::with_retention(coordinator, buffer_bytes, Duration::MAX)
-    }
-
-    /// Like [`Hub::new`], for groups that keep their history only for `retention`.
-    pub fn with_retention(coordinator: Arc<Coordinator>, buffer_bytes: u32, retention: Duration) -> Arc<Self> {
+    /// Creates a hub whose reads use at most `buffer_bytes`, or the size of one larger event. The groups keep their
+    /// history for `retention`.
+    pub fn new(coordinator: Arc<Coordinator>, buffer_bytes: u32, retention: Duration) -> Arc<Self> {
         let registry = Mutex::new(Registry { feeds: Feeds::new(retention), ..Registry::default() });
         let (is_suspect, reads, cut_off) = Default::default();
         let buffers = Arc::new(Semaphore::new(buffer_bytes as usize));

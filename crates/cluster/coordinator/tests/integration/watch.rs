@@ -13,7 +13,7 @@ use futures::future::join_all;
 use crate::support::*;
 
 fn hub(fixture: &Fixture) -> Arc<Hub> {
-    Hub::new(Arc::clone(&fixture.coordinator), 1 << 20)
+    Hub::new(Arc::clone(&fixture.coordinator), 1 << 20, Duration::MAX)
 }
 
 async fn watch(hub: &Arc<Hub>, interval: Interval, after: Option<Timestamp>) -> Watcher {

@@ -146,7 +146,11 @@ impl Fixture {
                 lease: LeaseTerms { promise_ms: 600, trust_ms: 500 },
                 ..PeerOptions::new(ClusterId([1; 16]), node, StoreId([node.0 as u8; 16]))
             };
-            PeerPool::new(options, PeerIdentities::open(dir.path().join(format!("peers-{node}"))).unwrap())
+            PeerPool::new(
+                options,
+                PeerIdentities::open(dir.path().join(format!("peers-{node}"))).unwrap(),
+                Default::default(),
+            )
         };
         let nodes = Arc::new(Nodes {
             leader: Mutex::new(PEERS[0]),

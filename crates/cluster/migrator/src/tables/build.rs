@@ -57,7 +57,7 @@ impl Round<'_> {
         let Some((from, _)) = marks.first().cloned() else { return Ok(None) };
         Ok(Some(match aside(move || builder.finish()).await? {
             Some((id, rows, content)) => {
-                let step = MoveStep::ImportTable(TableChunk::new(self.armed_at, from, end, id, rows));
+                let step = MoveStep::ImportTable(TableChunk { armed_at: self.armed_at, from, to: end, file: id, rows });
                 Table { file: Some((id, content)), step, row_bytes: rows.row_bytes, marks }
             }
             None => {

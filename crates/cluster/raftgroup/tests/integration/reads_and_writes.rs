@@ -169,7 +169,7 @@ async fn entries_are_logged_in_timestamp_order() {
 /// A leadership that this replica never had, and whose end it would not notice.
 fn another_leadership(fixture: &Fixture) -> std::sync::Arc<Leadership> {
     let term = fixture.group.require_leader().unwrap().term;
-    Leadership::begin(LeaderId { term: term + 1, voted_for: 1 })
+    Leadership::begin(LeaderId { term: term + 1, voted_for: 1 }, None)
 }
 
 /// Hazard H28.

@@ -36,7 +36,7 @@ async fn a_transaction_heartbeat_passes_a_full_operations_link() {
         let operation = Some(stored::Operation { kind: Some(kind), ..Default::default() });
         let body = Some(v1::group_request::Body::Write(v1::GroupWrite { operation }));
         let request = v1::GroupRequest { body, ..Default::default() };
-        let response = a.pool.group_call(b.id, request, Instant::now() + Duration::from_secs(30)).await;
+        let response = a.pool.group_call(b.id, request, false, Instant::now() + Duration::from_secs(30)).await;
         drover_wire::decode_group_response(response.unwrap()).unwrap_err().reason
     };
     let checks = async {
@@ -63,7 +63,7 @@ async fn the_overflow_link_has_its_own_capacity() {
             let body = Some(v1::group_request::Body::Write(v1::GroupWrite::default()));
             let (request, deadline) =
                 (v1::GroupRequest { body, ..Default::default() }, Instant::now() + Duration::from_secs(30));
-            let response = a.pool.group_call_on(b.id, request, overflow, deadline).await.unwrap();
+            let response = a.pool.group_call(b.id, request, overflow, deadline).await.unwrap();
             assert_eq!(drover_wire::decode_group_response(response).unwrap_err().reason, expected);
         }
     };

@@ -54,12 +54,12 @@ async fn identities_outlive_a_restart() {
     assert_eq!(b.call(a.id, "x").await, Ok(1));
     let reopened = PeerIdentities::open(a.dir.path().join("peers")).unwrap();
     assert_eq!(reopened.get(b.id), Some(StoreId([2; 16])));
-    let pool = PeerPool::new(options(1, 1, 1, tuning()), reopened);
+    let pool = PeerPool::new(options(1, 1, 1, tuning()), reopened, Default::default());
     let replaced = TestNode::start_with(options(2, 1, 99, tuning())).await;
     pool.set_address(replaced.id, &replaced.address);
     let request = v1::GroupRequest::default();
     let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(30);
-    assert_eq!(pool.group_call(replaced.id, request, deadline).await.unwrap_err().reason, Reason::WrongNode);
+    assert_eq!(pool.group_call(replaced.id, request, false, deadline).await.unwrap_err().reason, Reason::WrongNode);
 }
 
 #[tokio::test]

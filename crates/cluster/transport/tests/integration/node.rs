@@ -146,7 +146,11 @@ impl TestNode {
         let id = options.node_id;
         let tuning = options.tuning.clone();
         let identities = PeerIdentities::open(dir.path().join("peers")).unwrap();
-        let pool = PeerPool::new(options, stamps.into_iter().fold(identities, PeerIdentities::with_stamps));
+        let pool = PeerPool::new(
+            options,
+            stamps.into_iter().fold(identities, PeerIdentities::with_stamps),
+            Default::default(),
+        );
         let service = Arc::new(Service {
             groups: Mutex::default(),
             staging: dir.path().join("staging"),
@@ -179,7 +183,7 @@ impl TestNode {
     ) -> Result<u64, drover_transport::CallError> {
         let body = v1::group_request::Body::LatestCommitTs(v1::GroupLatestCommitTs { key: key.into() });
         let request = v1::GroupRequest { group_id: GROUP.0, body: Some(body), ..Default::default() };
-        let response = self.pool.group_call(to, request, Instant::now() + limit).await?;
+        let response = self.pool.group_call(to, request, false, Instant::now() + limit).await?;
         match response.body {
             Some(v1::group_response::Body::LatestCommitTs(length)) => Ok(length),
             other => panic!("{other:?}"),
@@ -191,7 +195,7 @@ impl TestNode {
         let read = v1::GroupReadCatalog { limit: bytes, ..Default::default() };
         let body = Some(v1::group_request::Body::ReadCatalog(read));
         let request = v1::GroupRequest { group_id: GROUP.0, body, ..Default::default() };
-        let response = self.pool.group_call(to, request, Instant::now() + Duration::from_secs(30)).await?;
+        let response = self.pool.group_call(to, request, false, Instant::now() + Duration::from_secs(30)).await?;
         match drover_wire::decode_group_response(response)? {
             drover_wire::GroupReply::Catalog(body) => Ok(body.len()),
             other => panic!("{other:?}"),

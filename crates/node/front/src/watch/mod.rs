@@ -47,17 +47,12 @@ pub struct WatchLimits {
 }
 
 impl WatchLimits {
-    /// Takes the settings of the same names in section `watch`.
-    pub fn new(max_watchers: u64, buffer_bytes: u64, stall_timeout: Duration) -> Self {
+    /// Takes the settings of the same names in section `watch`, and `storage.gc_retention_ms`. Idle watches advance
+    /// often enough to stay within the retention.
+    pub fn new(max_watchers: u64, buffer_bytes: u64, stall_timeout: Duration, retention: Duration) -> Self {
         let max_watchers = usize::try_from(max_watchers).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
         let buffer_bytes = u32::try_from(buffer_bytes).unwrap_or(u32::MAX);
-        Self { max_watchers, buffer_bytes, stall_timeout, retention: Duration::MAX }
-    }
-
-    /// Takes `storage.gc_retention_ms`. Idle watches advance often enough to stay within it.
-    #[must_use]
-    pub fn with_retention(self, retention: Duration) -> Self {
-        Self { retention, ..self }
+        Self { max_watchers, buffer_bytes, stall_timeout, retention }
     }
 }
 
@@ -118,7 +113,7 @@ impl Session {
 
 impl Watches {
     pub(crate) fn new(front: Arc<Front>, limits: WatchLimits) -> Arc<Self> {
-        let hub = Hub::with_retention(Arc::clone(front.coordinator()), limits.buffer_bytes, limits.retention);
+        let hub = Hub::new(Arc::clone(front.coordinator()), limits.buffer_bytes, limits.retention);
         let slots = Arc::new(Semaphore::new(limits.max_watchers));
         let watches = Arc::new(Self { front, hub, slots, limits, started_at: Instant::now() });
         let observed = Arc::downgrade(&watches);

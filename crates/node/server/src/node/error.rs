@@ -68,14 +68,6 @@ pub enum Resume {
 }
 
 impl NodeError {
-    pub(crate) fn refused(error: drover_types::Error) -> Self {
-        Self::Refused(error.into())
-    }
-
-    pub(crate) fn restart(why: String, resume: Option<Resume>) -> Self {
-        Self::Restart { why, resume }
-    }
-
     /// Whether this is [`NodeError::Restart`].
     pub fn wants_restart(&self) -> bool {
         matches!(self, Self::Restart { .. })
@@ -97,7 +89,7 @@ pub(super) async fn fail(
 ) -> NodeError {
     let refused = async {
         match announced.await {
-            Ok(Some(error)) => NodeError::refused(error),
+            Ok(Some(error)) => NodeError::Refused(error),
             // The node is being stopped.
             Ok(None) => std::future::pending().await,
             Err(error) => NodeError::Failed(format!("the node's heartbeat task failed: {error}")),

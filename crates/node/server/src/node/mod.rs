@@ -197,7 +197,7 @@ pub(crate) async fn run_node(
     let outdated = forks::Outdated::load(data.root())
         .map_err(|source| NodeError::Io { what: "cannot read the OUTDATED file", source })?;
     let known_peers = identities::open(&data.peers())?.with_stamps(stamps.tolerating(outdated.tolerance(&directory)));
-    let peers = PeerPool::with_dialer(peer_options(&config, &data, version), known_peers, dialer.clone());
+    let peers = PeerPool::new(peer_options(&config, &data, version), known_peers, dialer.clone());
     for node in &config.bootstrap.nodes {
         peers.set_address(node.id, node.grpc.as_str());
         // The catalog takes precedence, but the local copy may predate an address change of all nodes.
@@ -251,8 +251,12 @@ pub(crate) async fn run_node(
     };
     tokio::spawn(stop.clone().run_until_cancelled_owned(monitor.run()));
     drover_front::pause::detect().map_err(|source| NodeError::Io { what: "cannot start a thread", source })?;
-    let watches = WatchLimits::new(config.watch.max_watchers, config.watch.buffer_bytes.0, config.watch.stall_timeout)
-        .with_retention(config.storage.gc_retention);
+    let watches = WatchLimits::new(
+        config.watch.max_watchers,
+        config.watch.buffer_bytes.0,
+        config.watch.stall_timeout,
+        config.storage.gc_retention,
+    );
     ingress.start(&front, stop.clone());
     let gate = VersionGate::default();
     let view = NodeView {

@@ -109,7 +109,7 @@ impl PeerService {
     async fn forward(&self, leader: NodeId, request: v1::GroupRequest) -> v1::GroupResponse {
         let deadline = Instant::now() + Duration::from_millis(u64::from(request.timeout_ms));
         let request = v1::GroupRequest { pass_on: false, ..request };
-        let result = self.peers.group_call(leader, request, deadline.into()).await;
+        let result = self.peers.group_call(leader, request, false, deadline.into()).await;
         result.unwrap_or_else(|error| {
             encode_group_response(Err(match error.sent {
                 // Retryable whatever the cause: another node may reach the leader.

@@ -70,7 +70,7 @@ impl Reversion {
             // A wiped directory must stay empty, or no node could start on it.
             let is_absent = |name| data.root().join(name).try_exists().is_ok_and(|exists| !exists);
             if cause == Cause::Mounted || (is_absent(offline::IDENTITY) && is_absent(offline::REPLICAS)) {
-                return NodeError::restart(evidence, Some(Resume::AnyIdentity));
+                return NodeError::Restart { why: evidence, resume: Some(Resume::AnyIdentity) };
             }
             // An image may predate every node that is now in the cluster, so remember those that have called.
             let addresses: BTreeSet<_> = data.known_nodes().into_iter().chain(peers.fallback_addresses()).collect();
@@ -89,7 +89,7 @@ impl Reversion {
                 },
                 Cause::LogMoved | Cause::StoresMoved | Cause::Mounted | Cause::CatalogForked => evidence,
             };
-            NodeError::restart(evidence, Some(Resume::Store(data.store_id())))
+            NodeError::Restart { why: evidence, resume: Some(Resume::Store(data.store_id())) }
         })
     }
 }

@@ -57,7 +57,8 @@ pub(super) async fn prepare(
 /// Asks for a restart if the directory is no longer the empty one that the node opened.
 pub(super) fn check_unchanged(empty: &NewDataDir) -> Result<(), StartError> {
     let changed = |error| format!("its data directory has changed before it got an identity: {error}");
-    Ok(blocking::here(|| empty.check_unclaimed()).map_err(|error| NodeError::restart(changed(error), None))?)
+    Ok(blocking::here(|| empty.check_unclaimed())
+        .map_err(|error| NodeError::Restart { why: changed(error), resume: None })?)
 }
 
 /// Completes when [`check_unchanged`] fails.

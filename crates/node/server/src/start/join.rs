@@ -56,7 +56,7 @@ pub(super) async fn run(
                 for member in probes.iter().filter(|probe| matches!(probe.state, State::Member(id) if id == cluster)) {
                     match register(&member.dialer, &member.address, request(cluster)).await {
                         Ok(node) => return Ok((cluster, node)),
-                        Err(error) if is_permanent(&error) => return Err(NodeError::refused(error)),
+                        Err(error) if is_permanent(&error) => return Err(NodeError::Refused(error)),
                         Err(error) if error.reason == Reason::WrongNode => report(format!(
                             "{WAITING_TO_JOIN} {cluster}: {}. If this is that node, mount its volume. If it replaces that \
                              node, it joins within 30 s",

@@ -62,7 +62,7 @@ pub struct StartOptions {
     pub resume: Option<Resume>,
 }
 
-/// The settings of the last start in `root`, for [`Startup::load_after`]. They are needed before the directory is locked,
+/// The settings of the last start in `root`, for [`Startup::load`]. They are needed before the directory is locked,
 /// since they include those of the log. [`launch`] reads them again, and reports any error.
 pub fn last_settings(root: &Path) -> Remembered {
     StartRecord::load(root).ok().flatten().map(|record| record.settings).unwrap_or_default()
@@ -119,7 +119,7 @@ async fn without_ids(
     if let (Some(used), Some(saved)) = (&given.amends, &saved) {
         if *used != saved.settings {
             let why = "its data directory arrived after the settings were read".to_owned();
-            return Err(NodeError::restart(why, options.resume).into());
+            return Err(NodeError::Restart { why, resume: options.resume }.into());
         }
         options.expect_cluster = options.expect_cluster.or_else(|| saved.expected_cluster.as_ref()?.parse().ok());
     }
@@ -249,7 +249,7 @@ async fn claim(
     ports: &mut Ports,
 ) -> Result<(DataDir, StartRecord), StartError> {
     if resume.is_some() && config.cluster.join.0.is_empty() {
-        return Err(NodeError::restart("its data directory is away again".to_owned(), resume).into());
+        return Err(NodeError::Restart { why: "its data directory is away again".to_owned(), resume }.into());
     }
     let root = &empty.root().to_owned();
     let mut record = StartRecord::of(Role::Joiner, config);
@@ -272,7 +272,7 @@ async fn claim(
         }
     };
     crash_point(Place::StartDecided);
-    let data = blocking::here(|| empty.into_owned(cluster, node))?;
+    let data = blocking::here(|| empty.claim(cluster, node))?;
     crash_point(Place::StartClaimed);
     match outcome {
         Outcome::Joined(..) => tracing::info!(%cluster, %node, "joined the cluster"),

@@ -212,7 +212,8 @@ mod tests {
 
     fn waiting(settings: &[(&'static str, &str)]) -> (Arc<Waiting>, Config) {
         let flags = settings.iter().chain(&[("node.data_dir", "d")]).map(|&(path, text)| (path, text.to_owned()));
-        let startup = Startup::load(&Sources { flags: flags.collect(), ..Sources::default() }, &[]);
+        let startup =
+            Startup::load(&Sources { flags: flags.collect(), ..Sources::default() }, &[], |_| Default::default());
         let Ok(Startup::WithoutIds(given)) = startup else { panic!("{startup:?}") };
         (Waiting::new(&given.config, StoreId([1; 16]), None, Arc::default()), given.config)
     }

@@ -48,10 +48,8 @@ const OPERATIONS: &[(&str, Operation)] = &[
 
 /// Describes DynamoDB to the AWS port.
 pub fn api() -> Api {
-    let names = OPERATIONS.iter().map(|&(name, _)| name).collect();
-    let mut api = Api::new(Dialect::DynamoDb, names, |store| Arc::new(Database::new(store)));
-    api.bulky = items::BULKY;
-    api
+    let operations = OPERATIONS.iter().map(|&(name, _)| name).collect();
+    Api { dialect: Dialect::DynamoDb, operations, open: |store| Arc::new(Database::new(store)), bulky: items::BULKY }
 }
 
 impl Service for Database {

@@ -18,11 +18,12 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 
 use crate::socket::advertise::Advertiser;
+use crate::socket::authority::AnyAuthority;
 use crate::socket::burst::{MAX_ROUND_FRAMES, Round, round_frames};
 use crate::socket::calls::{Call, Calls};
 use crate::socket::cork::Cork;
 use crate::socket::streams::StreamLimits;
-use crate::socket::{AnyAuthority, Flow, Outbound, ReadAhead};
+use crate::socket::{Flow, Outbound, ReadAhead};
 
 /// The bytes that open every HTTP/2 connection.
 pub(super) const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -149,7 +150,7 @@ pub fn serve_http(
             let cork = Cork::new(stream);
             let (flow, round) = (service.service.flow(), Round::default());
             let stream = Advertiser::new(cork.clone(), flow.as_ref().map(|flow| Arc::clone(&flow.streams().limit)));
-            let io = TokioIo::new(AnyAuthority::in_rounds(stream, flow.is_some().then(|| round.clone())));
+            let io = TokioIo::new(AnyAuthority::new(stream, flow.is_some().then(|| round.clone())));
             let mut connection =
                 drive(cork, http2.serve_connection(io, service), http2::Connection::graceful_shutdown, stop).boxed();
             if let Some(flow) = flow {

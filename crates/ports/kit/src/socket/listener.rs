@@ -27,20 +27,6 @@ pub struct Bound {
     pub stop: CancellationToken,
 }
 
-impl Bound {
-    /// Collects the parts.
-    pub fn new(
-        socket: TcpListener,
-        port: Port,
-        keyspaces: Vec<ServedKeyspace>,
-        acceptor: Arc<Acceptor>,
-        metrics: Arc<Metrics>,
-        stop: CancellationToken,
-    ) -> Self {
-        Self { socket, port, keyspaces, acceptor, metrics, stop }
-    }
-}
-
 /// Accepts a port's connections, runs its background tasks, and drains it. Clones share all of them.
 #[derive(Clone)]
 pub struct Listener {

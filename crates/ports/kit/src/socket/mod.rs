@@ -32,7 +32,6 @@ mod tcp;
 
 pub use acceptor::{Acceptor, ConnectionInfo};
 pub use advertise::LongLived;
-pub use authority::AnyAuthority;
 #[cfg(feature = "fuzzing")]
 pub use authority::fuzzing;
 pub use flow::{Flow, MIN_PROGRESS_BYTES};

@@ -44,7 +44,7 @@ pub(super) fn decode(message: pb::ImportTable) -> Result<TableChunk, String> {
     rows.row_bytes = message.row_bytes;
     rows.highest = Timestamp::from_raw(message.highest);
     let to = Stream { cursor: message.to, done: message.done };
-    Ok(TableChunk::new(message.armed_at, message.from, to, decode_id(message.file)?, rows))
+    Ok(TableChunk { armed_at: message.armed_at, from: message.from, to, file: decode_id(message.file)?, rows })
 }
 
 /// The part of a `Command` that leads to a table. Decoding skips every other field without reading it.
@@ -81,7 +81,8 @@ mod tests {
         let (file, mut rows) = (TableId::new(1 << 64 | 2, 3).unwrap(), TableSummary::default());
         (rows.shard, rows.checksum) = (ShardId(9), RowChecksum { hash: 0, rows: 4 });
         (rows.row_bytes, rows.highest) = (5, Timestamp::from_raw(6));
-        let table = TableChunk::new(7, "f".into(), Stream { cursor: "t".into(), done: true }, file, rows);
+        let table =
+            TableChunk { armed_at: 7, from: "f".into(), to: Stream { cursor: "t".into(), done: true }, file, rows };
         let command = |step| Command::Move(Box::new(MoveCommand { job: JobId(5), epoch: JobEpoch(6), step }));
         let import = command(MoveStep::ImportTable(table));
         let golden = [

@@ -111,11 +111,6 @@ pub struct TableChunk {
 }
 
 impl TableChunk {
-    /// Creates a chunk from its fields.
-    pub fn new(armed_at: u64, from: Bytes, to: Stream, file: TableId, rows: TableSummary) -> Self {
-        Self { armed_at, from, to, file, rows }
-    }
-
     /// The chunk that covers the same span without rows.
     pub(crate) fn span(&self) -> Chunk {
         let (from, Stream { cursor: to, done }) = (self.from.clone(), self.to.clone());

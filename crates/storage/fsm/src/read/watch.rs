@@ -38,13 +38,8 @@ pub struct WatchRead<'a> {
 }
 
 impl FsmHandle {
-    /// Subscribes `node` to `spans`, and begins to read them.
-    pub fn watch<'a>(&'a self, node: NodeId, spans: &'a [SpanRead]) -> WatchRead<'a> {
-        self.read_spans(Some(node), spans)
-    }
-
-    /// Like [`FsmHandle::watch`], but without a `node` it renews no subscription.
-    pub fn read_spans<'a>(&'a self, node: Option<NodeId>, spans: &'a [SpanRead]) -> WatchRead<'a> {
+    /// Begins to read `spans`, and subscribes `node` to them if there is one.
+    pub fn watch<'a>(&'a self, node: Option<NodeId>, spans: &'a [SpanRead]) -> WatchRead<'a> {
         let view = self.view();
         let listings = spans.iter().map(|span| {
             let admitted = Admitted::check(&view, &span.interval, Some(span.observed), None)?;

@@ -19,7 +19,7 @@ fn span(start: &str, end: &str, after: u64, through: u64) -> SpanRead {
 }
 
 fn read(fsm: &FsmHandle, span: &SpanRead) -> Result<SpanOutcome, ReadError> {
-    fsm.watch(NODE, std::slice::from_ref(span)).run(WALK_BYTES).remove(0)
+    fsm.watch(Some(NODE), std::slice::from_ref(span)).run(WALK_BYTES).remove(0)
 }
 
 /// Checks the events of `span` against the stored versions, and returns the number of long walks.
@@ -136,11 +136,11 @@ async fn garbage_collection_ends_a_watch_only_if_it_may_hide_an_event() {
     let fsm = machine.handle.clone();
     fsm.watch_index().set_limit(1 << 20);
     let spans = [span("b", "c", 0, 900), span("y", "z", 0, 900)];
-    drop(fsm.watch(NODE, &spans));
+    drop(fsm.watch(Some(NODE), &spans));
     fill(&mut machine, 1..400).await;
     forget_recent_writes(&fsm);
     let Ok(SpanOutcome::NeedWalk(mut walk)) = read(&fsm, &span("a", "", 0, 900)) else { panic!("the span is short") };
-    let overtaken = fsm.watch(NODE, &spans);
+    let overtaken = fsm.watch(Some(NODE), &spans);
     machine.command(Command::AdvanceSafePoint(ts(800))).await;
     fsm.store().compact().unwrap();
     let [written, idle] = overtaken.run(WALK_BYTES).try_into().unwrap();
@@ -217,7 +217,7 @@ async fn reads_ahead_follow_each_other_and_renew_no_subscription() {
         fill(&mut machine, after + 1..after + 10).await;
         let reads = index.take_reads(NODE);
         assert_eq!(reads, [SpanRead { max_bytes: 64 << 10, ..span("b", "c", after, after + 9) }]);
-        let outcome = fsm.read_spans(None, &reads).run(WALK_BYTES).remove(0);
+        let outcome = fsm.watch(None, &reads).run(WALK_BYTES).remove(0);
         assert!(matches!(outcome, Ok(SpanOutcome::Page(page)) if page.events.len() == 3));
         assert!(index.take_reads(NODE).is_empty());
         assert_eq!(index.sweep(), sweeps < LEASE_SWEEPS);

@@ -10,79 +10,33 @@ use drover_types::GroupId;
 use parking_lot::Mutex;
 
 use super::mark::{Mark, RewrittenEnd};
-use super::{Change, LogEngine, LogFile, Recovered};
+use super::{Change, LogEngine, LogFile, RaftEngineLog, Recovered};
 use crate::error::{LogError, Place};
+use crate::options::LogOptions;
 
-/// The reserved group id under which engines store the last batch number. Real group ids start at one.
-pub const META_GROUP: GroupId = GroupId(0);
-
-/// Like [`LogEngine`], but stores a sequence number with each batch. Methods of the same name have the same contract.
-pub trait RawEngine: Send + Sync {
-    /// Like [`LogEngine::write`], but also stores the batch number.
-    fn write(&self, changes: &[(GroupId, Change)], batch: u64) -> Result<u64, LogError>;
-
-    fn read(&self, group: GroupId, range: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, LogError>;
-
-    fn groups(&self) -> Result<Vec<GroupId>, LogError>;
-
-    fn recover(&self, group: GroupId) -> Result<Recovered, LogError>;
-
-    fn reclaim(&self) -> Result<Vec<GroupId>, LogError> {
-        Ok(Vec::new())
-    }
-
-    fn set_short_of_space(&self, _is_short: bool) {}
-
-    fn files(&self) -> Vec<LogFile> {
-        Vec::new()
-    }
-
-    /// Returns the number of the last stored batch, or zero if there is none.
-    ///
-    /// # Errors
-    /// If the stored number is malformed or unreadable.
-    fn last_batch(&self) -> Result<u64, LogError>;
-
-    /// Returns the location of the end of the last batch.
-    fn end(&self) -> Place;
-
-    /// Returns the end of the rewrite files in `dir`. They must not be written to during the call.
-    ///
-    /// # Errors
-    /// If the files cannot be read.
-    fn rewritten_end(dir: &Path) -> Result<RewrittenEnd, LogError>
-    where
-        Self: Sized;
-}
-
-/// Decodes a stored batch number.
-pub fn batch_from_record(record: &[u8]) -> Option<u64> {
-    record.try_into().ok().map(u64::from_le_bytes)
-}
-
-/// A [`RawEngine`] together with its durability [`Mark`].
-pub struct MarkedEngine<E> {
-    engine: E,
+/// A [`RaftEngineLog`] together with its durability [`Mark`].
+pub struct MarkedEngine {
+    engine: RaftEngineLog,
     dir: PathBuf,
     mark: Mark,
     batches: AtomicU64,
     rewritten: Mutex<RewrittenEnd>,
 }
 
-impl<E: RawEngine> MarkedEngine<E> {
-    /// Opens an engine with `open` and checks the recovered log against the mark.
+impl MarkedEngine {
+    /// Opens the engine and checks the recovered log against the mark.
     ///
     /// # Errors
     /// [`LogError::CutOff`] if durable batches are missing from the end of the log, [`LogError::Corrupt`] if the mark
-    /// is corrupt or missing, or any error from `open`.
-    pub fn open(dir: &Path, open: impl FnOnce() -> Result<E, LogError>) -> Result<Self, LogError> {
+    /// is corrupt or missing, or any error of [`RaftEngineLog::open`].
+    pub fn open(dir: &Path, options: &LogOptions) -> Result<Self, LogError> {
         let recorded = Mark::open(dir)?;
         if guards::on(Guard::LogEndNoted)
             && let Some(mark) = &recorded
         {
-            check_rewritten(dir, mark.rewritten, E::rewritten_end(dir)?)?;
+            check_rewritten(dir, mark.rewritten, RaftEngineLog::rewritten_end(dir)?)?;
         }
-        let engine = open()?;
+        let engine = RaftEngineLog::open(dir, options)?;
         let found = engine.last_batch()?;
         let mark = match recorded {
             Some(mark) if found < mark.batch && guards::on(Guard::LogEndNoted) => {
@@ -112,7 +66,7 @@ fn check_rewritten(dir: &Path, recorded: RewrittenEnd, found: RewrittenEnd) -> R
     Err(LogError::corrupt(Place::at(&path, found.offset), detail))
 }
 
-impl<E: RawEngine> LogEngine for MarkedEngine<E> {
+impl LogEngine for MarkedEngine {
     fn write(&self, changes: &[(GroupId, Change)]) -> Result<u64, LogError> {
         let number = self.batches.fetch_add(1, Ordering::Relaxed) + 1;
         let bytes = self.engine.write(changes, number)?;
@@ -136,7 +90,7 @@ impl<E: RawEngine> LogEngine for MarkedEngine<E> {
         let blocking_groups = self.engine.reclaim()?;
         // Damage shortens the intact part of a file. A mark that followed it would hide the loss from the next start.
         let mut rewritten = self.rewritten.lock();
-        match E::rewritten_end(&self.dir) {
+        match RaftEngineLog::rewritten_end(&self.dir) {
             Ok(end) => *rewritten = end.max(*rewritten),
             // A mark that lags only detects less, which is no reason to stop the log. The next round catches up.
             Err(error) => tracing::warn!(%error, "cannot find the end of the rewritten entries"),

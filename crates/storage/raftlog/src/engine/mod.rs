@@ -102,7 +102,7 @@ pub fn open(dir: &Path, options: &LogOptions) -> Result<Box<dyn LogEngine>, LogE
     create_dir(dir)?;
     rewrite::finish(dir)?;
     files::sync_newest(dir)?;
-    Ok(Box::new(MarkedEngine::open(dir, || RaftEngineLog::open(dir, options))?))
+    Ok(Box::new(MarkedEngine::open(dir, options)?))
 }
 
 /// Creates `dir` unless it exists.

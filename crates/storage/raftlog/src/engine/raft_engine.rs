@@ -16,7 +16,7 @@
 //! - It ignores the files before a gap in their numbers, and does not sync what it recovers: see `files.rs`.
 //! - It syncs too rarely while it reclaims space, and discards details of OS errors: see `file_system.rs`.
 //! - A read may hit a file that is being reclaimed, so a failed read is retried with reclamation locked out.
-//! - It only frees disk space when [`RawEngine::reclaim`] is called.
+//! - It only frees disk space when [`RaftEngineLog::reclaim`] is called.
 //! - Its size limit cannot change while it is open, so it gets the lowest, and this module applies the real one.
 
 use std::fmt;
@@ -38,7 +38,6 @@ use raft_engine::{Command, Config, Engine, LogBatch, MessageExt, ReadableSize, R
 use super::file_system::CheckedFileSystem;
 use super::files::{check_consecutive, sync_newest};
 use super::mark::RewrittenEnd;
-use super::marked::{META_GROUP, RawEngine, batch_from_record};
 use super::torn::{check_newest_files, first_damage, newest_end};
 use super::written::{LogFile, WrittenFiles};
 use super::{Change, Recovered, check_read};
@@ -52,6 +51,9 @@ const WINDOW: &[u8] = b"w";
 const BATCH: &[u8] = b"b";
 
 type FileEngine = Engine<CheckedFileSystem, FilePipeLog<CheckedFileSystem>>;
+
+/// The reserved group id under which the last batch number is stored. Real group ids start at one.
+const META_GROUP: GroupId = GroupId(0);
 
 /// A log engine backed by raft-engine.
 pub struct RaftEngineLog {
@@ -198,8 +200,10 @@ fn add(batch: &mut LogBatch, group: GroupId, change: &Change) -> raft_engine::Re
     Ok(())
 }
 
-impl RawEngine for RaftEngineLog {
-    fn write(&self, changes: &[(GroupId, Change)], number: u64) -> Result<u64, LogError> {
+/// A method that [`super::LogEngine`] also has follows that trait's contract.
+impl RaftEngineLog {
+    /// Also stores the batch `number`.
+    pub(super) fn write(&self, changes: &[(GroupId, Change)], number: u64) -> Result<u64, LogError> {
         let written = guarded(Place::file(&self.dir), "write", || {
             let mut batch = self.spare_batch.lock().take().unwrap_or_default();
             for (group, change) in changes {
@@ -213,19 +217,19 @@ impl RawEngine for RaftEngineLog {
         Ok(written.inspect_err(|_| self.broken.store(true, Ordering::Release))? as u64)
     }
 
-    fn read(&self, group: GroupId, range: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, LogError> {
+    pub(super) fn read(&self, group: GroupId, range: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, LogError> {
         self.fetch(group, &range, max_bytes).or_else(|_| {
             let _reclaim_lock = self.reclaiming.lock();
             self.fetch(group, &range, max_bytes).map_err(|error| self.diagnose(error))
         })
     }
 
-    fn groups(&self) -> Result<Vec<GroupId>, LogError> {
+    pub(super) fn groups(&self) -> Result<Vec<GroupId>, LogError> {
         let known = |id: &u64| [VOTE, WINDOW].iter().any(|key| self.engine().get(*id, key).is_some());
         Ok(self.engine().raft_groups().into_iter().filter(known).map(GroupId).collect())
     }
 
-    fn recover(&self, group: GroupId) -> Result<Recovered, LogError> {
+    pub(super) fn recover(&self, group: GroupId) -> Result<Recovered, LogError> {
         let corrupt = |e| LogError::corrupt(self.place(group), e);
         let get = |key| self.engine().get(group.0, key).map(Bytes::from);
         let vote = get(VOTE).map(vote_from_record).transpose().map_err(corrupt)?;
@@ -233,7 +237,7 @@ impl RawEngine for RaftEngineLog {
         Ok(Recovered { vote, window })
     }
 
-    fn reclaim(&self) -> Result<Vec<GroupId>, LogError> {
+    pub(super) fn reclaim(&self) -> Result<Vec<GroupId>, LogError> {
         let _reclaiming = self.reclaiming.lock();
         let (first, last) = self.engine().file_span(LogQueue::Append);
         if last - first < self.max_files && !self.is_short_of_space.load(Ordering::Relaxed) {
@@ -245,27 +249,33 @@ impl RawEngine for RaftEngineLog {
         Ok(blocking_groups.map_err(|error| self.diagnose(error))?.into_iter().map(GroupId).collect())
     }
 
-    fn set_short_of_space(&self, is_short: bool) {
+    pub(super) fn set_short_of_space(&self, is_short: bool) {
         self.is_short_of_space.store(is_short, Ordering::Relaxed);
     }
 
-    fn files(&self) -> Vec<LogFile> {
+    pub(super) fn files(&self) -> Vec<LogFile> {
         self.written.lock().values().cloned().collect()
     }
 
-    fn last_batch(&self) -> Result<u64, LogError> {
+    /// Returns the number of the last stored batch, or zero if there is none.
+    pub(super) fn last_batch(&self) -> Result<u64, LogError> {
         let Some(record) = self.engine().get(META_GROUP.0, BATCH) else { return Ok(0) };
-        batch_from_record(&record).ok_or_else(|| LogError::corrupt(Place::file(&self.dir), "invalid batch number"))
+        record
+            .try_into()
+            .map(u64::from_le_bytes)
+            .map_err(|_| LogError::corrupt(Place::file(&self.dir), "invalid batch number"))
     }
 
-    fn end(&self) -> Place {
+    /// Returns the location of the end of the last batch.
+    pub(super) fn end(&self) -> Place {
         newest_end(&self.dir, ".raftlog")
             .ok()
             .flatten()
             .map_or_else(|| Place::file(&self.dir), |(_, path, end)| Place::at(&path, end))
     }
 
-    fn rewritten_end(dir: &Path) -> Result<RewrittenEnd, LogError> {
+    /// Returns the end of the rewrite files in `dir`. They must not be written to during the call.
+    pub(super) fn rewritten_end(dir: &Path) -> Result<RewrittenEnd, LogError> {
         let newest = newest_end(dir, ".rewrite")?;
         Ok(newest.map_or_else(RewrittenEnd::default, |(file, _, offset)| RewrittenEnd { file, offset }))
     }

@@ -201,7 +201,6 @@ mod tests {
     use drover_wire::proto::storage::v1 as pb;
 
     use super::*;
-    use crate::engine::marked::RawEngine;
     use crate::engine::{Change, RaftEngineLog};
     use crate::options::LogOptions;
     use crate::record::{Records, Window};

@@ -140,7 +140,13 @@ fn a_replay_ingests_a_table_file_or_stops_before_its_entry() {
     let (id, summary, content) = builder.finish().unwrap().unwrap();
     let steps = [
         MoveStep::PrepareImport { interval: all.clone(), shard, source: GroupId(3) },
-        MoveStep::ImportTable(TableChunk::new(1, "".into(), Stream::default(), id, summary)),
+        MoveStep::ImportTable(TableChunk {
+            armed_at: 1,
+            from: "".into(),
+            to: Stream::default(),
+            file: id,
+            rows: summary,
+        }),
     ];
     let steps = steps.map(|step| Command::Move(Box::new(MoveCommand { job: JobId(1), epoch: JobEpoch(1), step })));
     let log = (0..).zip([Command::GrantRange(Vec::new())].into_iter().chain(steps)).map(|(index, command)| Entry {

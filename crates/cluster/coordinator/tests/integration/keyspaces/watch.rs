@@ -1,6 +1,7 @@
 //! Watches in keyspaces.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use drover_catalog::keyspace::KeyspaceCommand;
 use drover_coordinator::Coordinator;
@@ -18,7 +19,7 @@ async fn watch(
     after: Option<Timestamp>,
 ) -> Result<Watcher, Error> {
     let spec = WatchSpec::new(keyspace, &Interval::prefix(prefix), true, MIN_PROGRESS);
-    Hub::new(Arc::clone(node), 1 << 20).open_watch_at(spec, after, None, soon()).await
+    Hub::new(Arc::clone(node), 1 << 20, Duration::MAX).open_watch_at(spec, after, None, soon()).await
 }
 
 /// Asserts that a watch fails without another event, and before it resolves the present.

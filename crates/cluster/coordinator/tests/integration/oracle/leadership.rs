@@ -22,7 +22,7 @@ fn within(ms: u64) -> Instant {
 /// Starts an oracle on the leader and issues one timestamp. The oracle runs until the token is cancelled.
 async fn oracle(cluster: &Cluster, leader: u64) -> (Arc<Oracle>, Arc<ManualClock>, CancellationToken) {
     let clock = Arc::new(ManualClock::new(ms(10_000)));
-    let oracle = Oracle::new(Arc::clone(cluster.group(leader)), clock.clone(), OracleOptions::default());
+    let oracle = Oracle::new(Arc::clone(cluster.group(leader)), clock.clone(), None, OracleOptions::default());
     let stop = CancellationToken::new();
     tokio::spawn(Arc::clone(&oracle).run(stop.clone()));
     assert!(

@@ -215,7 +215,8 @@ impl Fixture {
         let dir = tempfile::tempdir().unwrap();
         let log = NodeLog::open(&dir.path().join("log"), LogOptions::default()).unwrap();
         let peer_options = PeerOptions::new(ClusterId([1; 16]), NodeId(1), StoreId([1; 16]));
-        let peers = PeerPool::new(peer_options, PeerIdentities::open(dir.path().join("peers")).unwrap());
+        let peers =
+            PeerPool::new(peer_options, PeerIdentities::open(dir.path().join("peers")).unwrap(), Default::default());
         let clock = Arc::new(Clock {
             next: AtomicU64::new(Timestamp::new(PhysicalMs::new(1_000_000).unwrap(), 1).raw()),
             hook: Mutex::new(None),

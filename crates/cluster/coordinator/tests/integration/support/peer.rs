@@ -69,7 +69,7 @@ pub fn pool(dir: &Path, node: NodeId) -> Arc<PeerPool> {
         tuning: Tuning { reconnect_min_ms: 10, reconnect_max_ms: 100, ..Tuning::default() },
         ..PeerOptions::new(ClusterId([1; 16]), node, StoreId([node.0 as u8; 16]))
     };
-    PeerPool::new(options, PeerIdentities::open(dir.join(format!("peers-{node}"))).unwrap())
+    PeerPool::new(options, PeerIdentities::open(dir.join(format!("peers-{node}"))).unwrap(), Default::default())
 }
 
 /// Starts a mock `node` and returns its address and server task.

@@ -244,7 +244,8 @@ impl Fixture {
         let dir = tempfile::tempdir().unwrap();
         let log = NodeLog::open(&dir.path().join("log"), LogOptions::default()).unwrap();
         let peer_options = PeerOptions::new(ClusterId([1; 16]), ME, StoreId([1; 16]));
-        let peers = PeerPool::new(peer_options, PeerIdentities::open(dir.path().join("peers")).unwrap());
+        let peers =
+            PeerPool::new(peer_options, PeerIdentities::open(dir.path().join("peers")).unwrap(), Default::default());
         let now = Timestamp::new(PhysicalMs::new(1_000_000).unwrap(), 1).raw();
         let clock = Arc::new(Clock(AtomicU64::new(now)));
         let (stop, directory) = (CancellationToken::new(), Arc::new(GroupDirectory::default()));

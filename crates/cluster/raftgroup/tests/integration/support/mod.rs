@@ -186,6 +186,7 @@ impl Fixture {
         let peers = PeerPool::new(
             PeerOptions::new(ClusterId([1; 16]), NodeId(1), StoreId([1; 16])),
             PeerIdentities::open(dir.join("peers")).unwrap(),
+            Default::default(),
         );
         let script = Script::new();
         let group = open_group(GroupParts {

@@ -102,8 +102,10 @@ impl Ports {
             });
             let (acceptor, metrics) = (Arc::clone(&tls.acceptor), Arc::clone(&metrics));
             let (_, start) = STARTS.iter().find(|(name, _)| *name == spec.name).expect("every port has a row");
-            optional
-                .push(start(config, Bound::new(socket, port, keyspaces.collect(), acceptor, metrics, stop.clone())));
+            optional.push(start(
+                config,
+                Bound { socket, port, keyspaces: keyspaces.collect(), acceptor, metrics, stop: stop.clone() },
+            ));
         }
         tls.report(&metrics, stop.clone());
         let readiness = Arc::new(ReadinessSlot::new());

@@ -161,7 +161,7 @@ impl Replicas {
         self.parts.directory.set(id, Replica::Running(Arc::clone(&group)));
         if id == GroupId::DEFAULT {
             let (wall, others) = (Arc::clone(&self.parts.time.wall), Arc::clone(&self.parts.time.voter_clocks));
-            let oracle = Oracle::with_voter_clocks(Arc::clone(&group), wall, Some(others), self.oracle.clone());
+            let oracle = Oracle::new(Arc::clone(&group), wall, Some(others), self.oracle.clone());
             self.parts.service.set_oracle(Some(Arc::clone(&oracle)));
             self.parts.time.oracle.attach(&oracle);
             tasks.spawn(oracle.run(stop.clone()));

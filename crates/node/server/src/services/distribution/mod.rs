@@ -23,7 +23,7 @@ use drover_coordinator::RouteCache;
 use drover_front::{Caller, Front, Permissions};
 use drover_types::{CatalogVersion, ClusterId, Error, Interval, Reason, RouteId};
 use drover_wire::proto::v1;
-use drover_wire::{OwnershipFacts, decode_key_range};
+use drover_wire::{decode_key_range, encode_ownership};
 
 use crate::services::command::{actor, deadline, request_id, unexpected_reply};
 use crate::services::jobs::Jobs;
@@ -119,7 +119,7 @@ impl DistributionService {
         reveal(caller, &map, &mut key).await?;
         let route = map.route_of(&key);
         let facts = describe(&self.front, route.group, vec![Interval::point(key)], deadline).await?;
-        let ownership = facts.into_iter().flat_map(|facts| facts.owned).next().map(|owned| ownership(&owned));
+        let ownership = facts.into_iter().flat_map(|facts| facts.owned).next().map(|owned| encode_ownership(&owned));
         Ok(v1::GetRouteOwnershipResponse {
             version: map.version().0,
             route: Some(route_message(&self.front, route)),
@@ -181,16 +181,4 @@ fn candidates<'a>(
     permissions: &Permissions,
 ) -> impl Iterator<Item = &'a Route> + use<'a> {
     map.intersecting(&if permissions.sees_all_keys() { keys.clone() } else { Interval::all() })
-}
-
-fn ownership(owned: &OwnershipFacts) -> v1::Ownership {
-    v1::Ownership {
-        start: owned.interval.start().clone(),
-        end: owned.interval.end().as_key().cloned(),
-        shard_id: owned.shard.0,
-        acquired_version: owned.acquired_version.0,
-        floor_ts: owned.floor_ts.raw(),
-        history_start: owned.history_start.raw(),
-        safe_point: owned.safe_point.raw(),
-    }
 }

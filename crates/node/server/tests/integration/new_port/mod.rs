@@ -63,7 +63,7 @@ impl Node {
         let running = tokio::spawn(node::run_in(config, data, shutdown, environment));
         let node = Self { front: front.await.unwrap(), ingress: ingress(), stop, running, _dir: dir };
         node.ingress.start(&node.front, node.front.drained());
-        node.ingress.open(Arc::clone(&node.front), WatchLimits::new(10, 64 << 20, TIMEOUT));
+        node.ingress.open(Arc::clone(&node.front), WatchLimits::new(10, 64 << 20, TIMEOUT, Duration::MAX));
 
         let deadline = Instant::now() + TIMEOUT;
         while let Err(error) = node.front.coordinator().read_holds(1, deadline).await {

@@ -34,9 +34,12 @@ const RECEIVERS: Option<u8> = Some(0);
 
 /// Describes SQS to the AWS port.
 pub fn api() -> Api {
-    Api::new(Dialect::Sqs, OPERATIONS.iter().map(|operation| operation.name).collect(), |store| {
-        Arc::new(Sqs { store: store, suspended: Suspended::default(), task_started: Notify::new() })
-    })
+    Api {
+        dialect: Dialect::Sqs,
+        operations: OPERATIONS.iter().map(|operation| operation.name).collect(),
+        open: |store| Arc::new(Sqs { store, suspended: Suspended::default(), task_started: Notify::new() }),
+        bulky: &[],
+    }
 }
 
 struct Sqs {

@@ -47,14 +47,9 @@ pub struct AnyAuthority<S> {
 }
 
 impl<S> AnyAuthority<S> {
-    /// Wraps a stream whose next bytes are the client's preface.
-    pub fn new(stream: S) -> Self {
-        Self::in_rounds(stream, None)
-    }
-
-    /// Also counts the frames for `round`, and reads nothing while that is over. With a round, it hides the
-    /// acknowledgements of the settings that `advertise` adds.
-    pub(super) fn in_rounds(stream: S, round: Option<Round>) -> Self {
+    /// Wraps a stream whose next bytes are the client's preface. With a `round`, it counts the frames, reads nothing
+    /// while the round is over, and hides the acknowledgements of the settings that `advertise` adds.
+    pub(super) fn new(stream: S, round: Option<Round>) -> Self {
         Self { stream, frames: Frames { hides_acks: round.is_some(), ..Frames::new() }, round }
     }
 }

@@ -28,7 +28,7 @@ async fn decode(blocks: &[Vec<u8>]) -> Vec<Request<Incoming>> {
         sender.send(request).unwrap();
         std::future::ready(Ok::<_, Infallible>(Response::new(Empty::<Bytes>::new())))
     });
-    let io = TokioIo::new(AnyAuthority::new(near));
+    let io = TokioIo::new(AnyAuthority::new(near, None));
     tokio::spawn(http2::Builder::new(TokioExecutor::new()).serve_connection(io, service));
     far.write_all(&[&PREFACE[..], &frame(0x4, 0, 0, &[])].concat()).await.unwrap();
     let mut requests = Vec::new();

@@ -40,7 +40,7 @@ fn staged(target: &Machine, shard: ShardId, rows: &[RawRow]) -> (MoveStep, Table
     let (id, summary, content) = builder.finish().unwrap().unwrap();
     target.handle.tables().append(id, 0, &content).unwrap();
     let to = Stream { cursor: "z".into(), done: true };
-    (MoveStep::ImportTable(TableChunk::new(7, Bytes::new(), to, id, summary)), id)
+    (MoveStep::ImportTable(TableChunk { armed_at: 7, from: Bytes::new(), to, file: id, rows: summary }), id)
 }
 
 fn logged(kind: RowKind, rows: Vec<RawRow>) -> MoveStep {
