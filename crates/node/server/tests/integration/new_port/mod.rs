@@ -66,8 +66,8 @@ impl Node {
         node.ingress.open(Arc::clone(&node.front), WatchLimits::new(10, 64 << 20, TIMEOUT, Duration::MAX));
 
         let deadline = Instant::now() + TIMEOUT;
-        while let Err(error) = node.front.coordinator().read_holds(1, deadline).await {
-            assert!(Instant::now() < deadline, "the cluster has no catalog: {error}");
+        while node.front.has_version(drover_catalog::features::BASELINE).await != Ok(true) {
+            assert!(Instant::now() < deadline, "the cluster has no version");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         let grants = [Grant::Read("ada/".into()), Grant::Write("ada/".into())];
