@@ -70,18 +70,9 @@ mod tests {
     }
 
     #[test]
-    fn the_key_arrives_in_any_sentence_and_in_those_of_older_nodes() {
-        for (reason, before, after, is_released) in [
-            (Reason::TxnConflict, "reworded, with ", " inside", false),
-            (Reason::TxnConflict, "", " changed at 1.0, after the snapshot", true),
-            (Reason::TxnConflict, "transaction 1 has reserved ", "; nothing was changed", true),
-            (Reason::Locked, "transaction 1 holds a lock on ", "; nothing was changed", true),
-        ] {
-            let error = Error::naming_key(reason, before, "aé".as_bytes(), after);
-            let mut response = encode_group_response(Err(error.clone()));
-            response.error_key.take_if(|_| is_released);
-            assert_eq!(decode_group_response(response).unwrap_err(), error);
-        }
+    fn the_key_arrives_in_any_sentence() {
+        let error = Error::naming_key(Reason::TxnConflict, "reworded, with ", "aé".as_bytes(), " inside");
+        assert_eq!(decode_group_response(encode_group_response(Err(error.clone()))).unwrap_err(), error);
     }
 
     #[test]

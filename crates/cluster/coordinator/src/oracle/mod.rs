@@ -24,12 +24,15 @@
 //! [`OracleCore`] holds the logic and has no access to a clock, log or network. [`Oracle`] drives it. The rest of the
 //! node requests timestamps through [`OracleClient`].
 
+#[expect(clippy::disallowed_methods, reason = "I/O driver: sets deadlines and pauses between attempts")]
 mod client;
+#[expect(clippy::disallowed_methods, reason = "I/O driver: times the polls of the voters' clocks")]
 mod clock;
 mod core;
 mod majority;
 mod pacer;
 mod pause;
+#[expect(clippy::disallowed_methods, reason = "I/O driver: times renewals and paces requests")]
 mod service;
 mod timing;
 
