@@ -207,12 +207,13 @@ fn serve(args: ServerArgs, expect_cluster: Option<ClusterId>) -> anyhow::Result<
         Ok(startup) => startup,
         Err(error) => return usage(&error),
     };
-    let mut options = StartOptions::default();
-    (options.found, options.expect_cluster) = (args.found, expect_cluster);
-    options.raise_version = args.raise_version;
-    options.enters_directory = true;
-    options.resume =
-        std::env::var(RESUME_VARIABLE).ok().map(|id| id.parse().map_or(Resume::AnyIdentity, Resume::Store));
+    let options = StartOptions {
+        found: args.found,
+        raise_version: args.raise_version,
+        expect_cluster,
+        enters_directory: true,
+        resume: std::env::var(RESUME_VARIABLE).ok().map(|id| id.parse().map_or(Resume::AnyIdentity, Resume::Store)),
+    };
     let directory = std::env::current_dir().ok();
     if args.check {
         sources.warnings().iter().for_each(|warning| notice(&format!("warning: {warning}")));

@@ -71,8 +71,8 @@ impl NewDataDir {
         refuse_foreign(self.root(), &FILES)
     }
 
-    /// Writes the identity of a node into the directory, and keeps the lock.
-    pub fn claim(self, cluster: ClusterId, node: NodeId) -> Result<DataDir, DataDirError> {
+    /// Like [`NewDataDir::claim`], but keeps the lock.
+    pub fn into_owned(self, cluster: ClusterId, node: NodeId) -> Result<DataDir, DataDirError> {
         self.check_unclaimed()?;
         let identity = write_identity(self.root(), cluster, node, self.store)?;
         owned(self.home, identity, true)
@@ -104,7 +104,7 @@ mod tests {
             Opened::Owned(data) => panic!("{data:?}"),
         };
         let store = empty().store_id();
-        assert_eq!(empty().claim(ClusterId([1; 16]), NodeId(2)).unwrap().store_id(), store);
+        assert_eq!(empty().into_owned(ClusterId([1; 16]), NodeId(2)).unwrap().store_id(), store);
         assert!(matches!(Opened::open(temp.path()), Ok(Opened::Owned(data)) if data.identity().node == NodeId(2)));
         fs::remove_file(temp.path().join("identity.new")).unwrap();
         assert!(matches!(Opened::open(temp.path()), Err(DataDirError::NoIdentity { .. })));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_front::{Answer, Reader, Request, Session};
-use drover_txn::TransactionOptions;
+use drover_txn::{Transaction, TransactionOptions};
 use drover_types::{Interval, Timestamp};
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
@@ -12,9 +12,6 @@ use tokio::time::Instant;
 
 use crate::held::HeldRows;
 use crate::{Error, Result, Store, View, pb};
-
-/// A transaction on stored keys.
-pub type Transaction = drover_txn::Transaction;
 
 pub(crate) type Requests<T> = BoxStream<'static, Result<T>>;
 pub(crate) type Responses<T> = BoxStream<'static, Result<T>>;

@@ -5,11 +5,9 @@ use drover_wire::proto::storage::v1::Comparison;
 
 /// Has one digest per voter, or `-` for one that is down.
 fn round(digests: &str, next: &str) -> Round {
-    let mut round = Round::default();
-    (round.index, round.membership, round.voters, round.next) = (9, 3, digests.len(), next.into());
     let up = (1..).zip(digests.bytes()).filter(|(_, digest)| *digest != b'-');
-    round.digests = up.map(|(node, digest)| (node, digest.into())).collect();
-    round
+    let (voters, digests) = (digests.len(), up.map(|(node, digest)| (node, digest.into())).collect());
+    Round { index: 9, membership: 3, voters, digests, next: next.into() }
 }
 
 #[test]

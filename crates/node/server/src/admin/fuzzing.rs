@@ -16,8 +16,7 @@ use crate::tls::ConnectionInfo;
 pub fn http_input(bytes: &[u8]) -> bool {
     let values = bytes.split(|byte| *byte == b'\n').filter_map(|line| HeaderValue::from_bytes(line).ok());
     let headers: HeaderMap = [header::HOST, header::ORIGIN].into_iter().zip(values).collect();
-    let mut info = ConnectionInfo::default();
-    (info.is_tls, info.enforces) = (true, true);
+    let info = ConnectionInfo { is_tls: true, enforces: true, ..ConnectionInfo::default() };
     let known = OriginPolicy::default().check(&info, &headers, &["*.example".to_owned()]);
     let actor = String::from_utf8_lossy(bytes).into_owned();
     let step = AuditEvent { action: "job".to_owned(), details: actor.clone(), ..Default::default() };

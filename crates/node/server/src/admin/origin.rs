@@ -93,9 +93,7 @@ mod tests {
     use super::*;
 
     fn from(remote: &str, is_tls: bool, enforces: bool) -> ConnectionInfo {
-        let mut info = ConnectionInfo::default();
-        (info.remote, info.is_tls, info.enforces) = (remote.parse().ok(), is_tls, enforces);
-        info
+        ConnectionInfo { remote: remote.parse().ok(), is_tls, subject: None, enforces }
     }
 
     fn headers(pairs: &[(&str, &str)]) -> HeaderMap {

@@ -272,7 +272,7 @@ async fn claim(
         }
     };
     crash_point(Place::StartDecided);
-    let data = blocking::here(|| empty.claim(cluster, node))?;
+    let data = blocking::here(|| empty.into_owned(cluster, node))?;
     crash_point(Place::StartClaimed);
     match outcome {
         Outcome::Joined(..) => tracing::info!(%cluster, %node, "joined the cluster"),

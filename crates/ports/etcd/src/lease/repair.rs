@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_etcdtypes::row::{self, Envelope, Lease, REPAIR_KEY};
+use drover_txn::Transaction;
 use drover_types::{End, Entry, Interval};
 use futures::{StreamExt, TryStreamExt, stream};
 
-use crate::call::Transaction;
 use crate::{Call, Result, Store};
 
 const PAGE_ROWS: u64 = 1_024;

@@ -4,13 +4,13 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
 use drover_etcdtypes::row::{Envelope, all_user_keys, index_key, index_range, indexed_key, lease_key, renewal_key};
+use drover_txn::Transaction;
 use drover_types::{Expectation, Limits, Marker, Timestamp};
 use futures::future::BoxFuture;
 use tonic::Code;
 
 use super::inspect::attached_keys;
 use super::{ITEM_BYTES, conceal_keys, read_lease, swap};
-use crate::call::Transaction;
 use crate::{Call, Error, Result, View, pb};
 
 /// After this many conflicts, a revocation closes the lease, so that no more keys can be attached to it.

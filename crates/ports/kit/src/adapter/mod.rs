@@ -29,7 +29,7 @@
 //! - Every access, cached or not, is authorized with the session of the job that makes it.
 //! - Queues and reservations only add speed. Validation at the commit provides correctness, also for undeclared rows.
 //!
-//! This crate knows no wire protocol and no row layout.
+//! This module knows no wire protocol and no row layout.
 
 mod batch;
 mod commit;

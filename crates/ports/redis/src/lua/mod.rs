@@ -18,7 +18,7 @@
 //!
 //! - No state carries over from one run to the next. Every table that a global reaches is read-only.
 //! - A script cannot catch an [`Abort`]. Once one is recorded, every function call and every loop fails.
-//! - Only bytecode that this crate has compiled is loaded.
+//! - Only bytecode that this module has compiled is loaded.
 
 mod bit;
 mod convert;
@@ -36,6 +36,6 @@ mod structs;
 #[cfg(test)]
 mod tests;
 
-pub use limits::{Abort, STACK_BYTES};
-pub use sandbox::{Host, Sandbox};
-pub use source::{Writes, sha1_hex};
+pub(crate) use limits::{Abort, STACK_BYTES};
+pub(crate) use sandbox::{Host, Sandbox};
+pub(crate) use source::{Writes, sha1_hex};

@@ -38,11 +38,12 @@ pub(super) fn encode(table: &TableChunk) -> pb::ImportTable {
 }
 
 pub(super) fn decode(message: pb::ImportTable) -> Result<TableChunk, String> {
-    let mut rows = TableSummary::default();
-    rows.shard = ShardId(message.shard_id);
-    rows.checksum = decode_checksum(message.sum.ok_or("the table has no row checksum")?);
-    rows.row_bytes = message.row_bytes;
-    rows.highest = Timestamp::from_raw(message.highest);
+    let rows = TableSummary {
+        shard: ShardId(message.shard_id),
+        checksum: decode_checksum(message.sum.ok_or("the table has no row checksum")?),
+        row_bytes: message.row_bytes,
+        highest: Timestamp::from_raw(message.highest),
+    };
     let to = Stream { cursor: message.to, done: message.done };
     Ok(TableChunk { armed_at: message.armed_at, from: message.from, to, file: decode_id(message.file)?, rows })
 }
@@ -78,9 +79,8 @@ mod tests {
 
     #[test]
     fn golden_bytes_of_an_entry_that_names_a_table() {
-        let (file, mut rows) = (TableId::new(1 << 64 | 2, 3).unwrap(), TableSummary::default());
-        (rows.shard, rows.checksum) = (ShardId(9), RowChecksum { hash: 0, rows: 4 });
-        (rows.row_bytes, rows.highest) = (5, Timestamp::from_raw(6));
+        let (file, checksum) = (TableId::new(1 << 64 | 2, 3).unwrap(), RowChecksum { hash: 0, rows: 4 });
+        let rows = TableSummary { shard: ShardId(9), checksum, row_bytes: 5, highest: Timestamp::from_raw(6) };
         let table =
             TableChunk { armed_at: 7, from: "f".into(), to: Stream { cursor: "t".into(), done: true }, file, rows };
         let command = |step| Command::Move(Box::new(MoveCommand { job: JobId(5), epoch: JobEpoch(6), step }));
