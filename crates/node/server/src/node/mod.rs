@@ -156,7 +156,7 @@ pub(crate) async fn run_node(
     tokio::spawn(ports.stop.clone().run_until_cancelled_owned(following));
     let (process, addresses) = (duplicate::identify(&data), data.known_nodes());
     if !addresses.is_empty() && addresses.iter().all(|address| address != config.advertised_grpc().as_str()) {
-        duplicate::refuse(&process, ports.tls.dialer(), &seeds(&config, &data)).await.map_err(NodeError::refused)?;
+        duplicate::refuse(&process, ports.tls.dialer(), &seeds(&config, &data)).await.map_err(NodeError::Refused)?;
     }
     // Open the log first, so that replica records always imply that a log exists.
     let Some((log, found)) = rejoin::open_log(&config, &data, open_log, &mut ports, &shutdown).await? else {

@@ -28,7 +28,7 @@ mod value;
 
 pub use codec::{decode_item, encode_item};
 pub use error::Error;
-pub(crate) use expression::{Condition, KeyCondition, KeyQuery, KeyTest, Placeholders, Projection, Update, legacy};
+pub use expression::{Condition, KeyCondition, KeyQuery, KeyTest, Placeholders, Projection, Update, legacy};
 pub use json::{item_from_json, item_from_text};
 pub use number::Number;
 pub use value::{Item, MAX_ITEM_BYTES, Value, item_size};

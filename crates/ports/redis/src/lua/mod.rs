@@ -36,6 +36,6 @@ mod structs;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use limits::{Abort, STACK_BYTES};
-pub(crate) use sandbox::{Host, Sandbox};
-pub(crate) use source::{Writes, sha1_hex};
+pub use limits::{Abort, STACK_BYTES};
+pub use sandbox::{Host, Sandbox};
+pub use source::{Writes, sha1_hex};

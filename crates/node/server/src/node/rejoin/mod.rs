@@ -115,7 +115,7 @@ pub(super) async fn open_log(
         if let Ok(survey) = taken {
             duplicate::refuse(&duplicate::identify(data), ports.tls.dialer(), &seeds)
                 .await
-                .map_err(NodeError::refused)?;
+                .map_err(NodeError::Refused)?;
             before = Some((text, Some(survey)));
         }
     }
