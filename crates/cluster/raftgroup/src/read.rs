@@ -271,7 +271,7 @@ impl Group {
             ReadError::Store { why, .. } => {
                 Error::definite(Reason::ReplicaStopped, format!("{why}; nothing was changed, try another replica"))
             }
-            ReadError::Failed(error) => error.into(),
+            ReadError::Failed(error) => error,
         }
     }
 

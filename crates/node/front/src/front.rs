@@ -208,7 +208,7 @@ impl Front {
     /// A node may serve for a moment before [`Front::set_peer_disks`] is first called.
     pub(crate) fn check_own_disk_until_peers_are_known(&self, disk_use: DiskUse) -> Result<(), Error> {
         let is_too_full = self.parts.disk.borrow().is_too_full_for(disk_use);
-        if is_too_full && self.peer_disks.read().is_none() { Err(disk_full().into()) } else { Ok(()) }
+        if is_too_full && self.peer_disks.read().is_none() { Err(disk_full()) } else { Ok(()) }
     }
 
     /// The disks of all nodes that are up, including this one.
@@ -225,7 +225,7 @@ impl Front {
     pub(crate) fn admit(&self, disk_use: DiskUse) -> Result<OwnedSemaphorePermit, Error> {
         self.check_serving()?;
         if self.parts.disk.borrow().is_too_full_for(disk_use) {
-            return Err(disk_full().into());
+            return Err(disk_full());
         }
         self.permit()
     }

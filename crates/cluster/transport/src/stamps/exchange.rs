@@ -47,7 +47,7 @@ impl PeerPool {
         }
         match verdict.borrow().clone() {
             Some(Verdict::Reverted(error)) => distrust(error.message),
-            Some(Verdict::Duplicate(error)) => drop(self.replaced.send_replace(Some(error.into()))),
+            Some(Verdict::Duplicate(error)) => drop(self.replaced.send_replace(Some(error))),
             None => {}
         }
         if let Ok(Err(error)) = blocking::aside(move || stamps.save(&[])).await {

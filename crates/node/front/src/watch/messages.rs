@@ -86,7 +86,7 @@ impl WatchRequest {
 
     /// A request that the protocol could not decode. It is refused in its turn, like any other invalid request.
     pub fn malformed(error: impl Into<Error>) -> Self {
-        Self::new(Err(Error::from(error.into())))
+        Self::new(Err(error.into()))
     }
 
     fn new(target: Result<Target, Error>) -> Self {

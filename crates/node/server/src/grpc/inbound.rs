@@ -115,7 +115,7 @@ fn refusal(error: ReadError) -> Status {
         ReadError::Oversized { bytes, limit } => {
             unread::oversized(format!("it has {bytes} bytes, the limit is {limit} bytes"))
         }
-        ReadError::Overloaded(error) => error_to_status(&error.into()),
+        ReadError::Overloaded(error) => error_to_status(&error),
         ReadError::Broken(error) => Status::from_error(error.into()),
     }
 }

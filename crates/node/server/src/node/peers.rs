@@ -177,7 +177,7 @@ impl NodeService for PeerService {
             Ok(call) if self.is_too_full_for(&call.op) => {
                 // A follower names the leader, which may have space.
                 let group = self.directory.serving(call.group).map_err(Error::from);
-                group.and_then(|group| group.require_leader()).and(Err(disk_full().into()))
+                group.and_then(|group| group.require_leader()).and(Err(disk_full()))
             }
             Ok(call) => {
                 let deadline = Instant::now() + Duration::from_millis(u64::from(call.timeout_ms));
@@ -208,7 +208,7 @@ impl NodeService for PeerService {
     }
 
     fn room_for_snapshot(&self, bytes: u64) -> Result<(), Error> {
-        if self.disk.borrow().has_space(bytes) { Ok(()) } else { Err(disk_full().into()) }
+        if self.disk.borrow().has_space(bytes) { Ok(()) } else { Err(disk_full()) }
     }
 
     async fn issue(&self, request: v1::TimestampRequest) -> Result<Issued, Error> {
@@ -248,7 +248,7 @@ impl NodeService for PeerService {
             return self.peers.import_chunk(leader, request, deadline.into()).await;
         }
         if self.disk.borrow().full {
-            return Err(disk_full().into());
+            return Err(disk_full());
         }
         let group = self.directory.serving(GroupId(request.group_id))?;
         let import = group.import_chunk(decode_import_request(request)?, deadline).await?;
@@ -257,7 +257,7 @@ impl NodeService for PeerService {
 
     async fn write_table(&self, request: v1::WriteTableRequest) -> Result<v1::WriteTableResponse, Error> {
         if self.disk.borrow().full {
-            return Err(disk_full().into());
+            return Err(disk_full());
         }
         let (group, id) =
             (self.directory.serving(GroupId(request.group_id))?, table::decode_id(request.file).map_err(invalid)?);

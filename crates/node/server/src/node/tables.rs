@@ -76,7 +76,7 @@ impl TableFetcher {
         let mut offset = self.group.fsm().tables().keep_through(id, entry_index);
         while offset < id.bytes {
             if self.disk.borrow().exhausted {
-                return Err(disk_full().into());
+                return Err(disk_full());
             }
             let request = v1::ReadTableRequest { group_id, file, offset, entry_index };
             let response = self.peers.read_table_part(leader, request, Instant::now() + READ_TIMEOUT).await?;

@@ -37,7 +37,7 @@ pub(super) fn actor(named: String) -> String {
 pub(super) async fn require_version(front: &Front, required: Version, deadline: Instant) -> Result<(), Error> {
     match source::read_version(front.coordinator(), deadline).await? {
         have if have >= Some(required) => Ok(()),
-        have => Err(catalog_refusal_to_error(&CatalogRefusal::ClusterVersionTooLow { required, have }).into()),
+        have => Err(catalog_refusal_to_error(&CatalogRefusal::ClusterVersionTooLow { required, have })),
     }
 }
 

@@ -253,7 +253,7 @@ fn new_id() -> RequestId {
 }
 
 fn refused(refusal: CatalogRefusal) -> Error {
-    catalog_refusal_to_error(&refusal).into()
+    catalog_refusal_to_error(&refusal)
 }
 
 /// Repeats `attempt` for as long as the routes change during it. The attempt's deadline ends the loop.

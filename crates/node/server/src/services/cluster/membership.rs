@@ -75,7 +75,7 @@ impl ClusterService {
             registration.node.and_then(|node| Some((node, self.peers.identities().get(node)?)))
             && registered != store
         {
-            return Err(catalog_refusal_to_error(&CatalogRefusal::OtherStore { node, registered, store }).into());
+            return Err(catalog_refusal_to_error(&CatalogRefusal::OtherStore { node, registered, store }));
         }
         match self.front.run_catalog(id, actor, CatalogCommandKind::RegisterNode(registration), deadline).await? {
             CatalogReply::Registered { node, .. } => {

@@ -79,7 +79,7 @@ impl Jobs {
         let coordinator = self.front.coordinator();
         let rows = coordinator.catalog_rows(CatalogPart::Jobs { newest: id }, 1, deadline).await?;
         let Some(job) = rows.first().and_then(job_of).filter(|job| job.id == id) else {
-            return Err(catalog_refusal_to_error(&CatalogRefusal::Job(JobRefusal::Unknown { job: id })).into());
+            return Err(catalog_refusal_to_error(&CatalogRefusal::Job(JobRefusal::Unknown { job: id })));
         };
         // Skip ended jobs: a node that once drove the job may still hold stale progress.
         let live = if job.phase.has_ended() { Vec::new() } else { vec![id] };
