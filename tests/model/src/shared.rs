@@ -32,11 +32,6 @@ impl<T: Hash + Clone> Shared<T> {
         self.hash = hash_of(value);
         result
     }
-
-    /// The cached hash.
-    pub fn hash_value(&self) -> u64 {
-        self.hash
-    }
 }
 
 impl<T> Clone for Shared<T> {

@@ -11,8 +11,7 @@ const JOB: JobId = JobId(1);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_checksum_stops_when_superseded_or_on_shutdown() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     // Write more than one checksum step reads, so that the checksum cannot finish unless the test polls it.
     for key in ["k", "l"] {
         fixture.put(key, &"v".repeat(5 << 20)).await.unwrap();

@@ -1,6 +1,5 @@
 //! Background tasks of a replica.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use drover_fsm::moving::MoveStep;
@@ -17,10 +16,10 @@ use crate::support::cluster::{Cluster, long_timeouts};
 use crate::support::{Fixture, soon};
 
 /// Opens a replica that runs housekeeping almost continuously.
-async fn busy(dir: &Path, retention: Duration) -> Fixture {
+async fn busy(retention: Duration) -> Fixture {
     let housekeeping_interval = Duration::from_millis(5);
     let options = GroupOptions { retention, housekeeping_interval, ..GroupOptions::default() };
-    Fixture::with(dir, options).await
+    Fixture::with(options).await
 }
 
 /// Returns the last purged log index of a replica.
@@ -82,14 +81,13 @@ impl Fixture {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_range_coalesces_after_a_cancelled_move_despite_a_longer_retention() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = busy(dir.path(), Duration::from_secs(1)).await;
+    let fixture = busy(Duration::from_secs(1)).await;
     fixture.arm(1, "m", "x").await;
     // The outgoing range keeps its safe point while the other safe points advance.
     fixture.advance_to(30);
     fixture.state(|state| state.owned[0].safe_point > state.owned[1].safe_point).await;
     fixture.close().await;
-    let fixture = busy(dir.path(), Duration::from_secs(3_600)).await;
+    let fixture = busy(Duration::from_secs(3_600)).await;
     fixture.advance_to(31);
     fixture.step(1, MoveStep::Retire).await;
     fixture.state(|state| state.owned.len() == 1).await;
@@ -99,14 +97,13 @@ async fn a_range_coalesces_after_a_cancelled_move_despite_a_longer_retention() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deleted_keys_are_swept_in_the_background() {
-    let dir = tempfile::tempdir().unwrap();
     let options = GroupOptions {
         retention: Duration::from_secs(1),
         housekeeping_interval: Duration::from_millis(5),
         flush_interval: Duration::from_millis(5),
         ..GroupOptions::default()
     };
-    let fixture = Fixture::with(dir.path(), options).await;
+    let fixture = Fixture::with(options).await;
     fixture.put("alive", "1").await.unwrap();
     for key in ["dead", "gone"] {
         fixture.put(key, "1").await.unwrap();
@@ -125,13 +122,12 @@ async fn deleted_keys_are_swept_in_the_background() {
 /// entry but not the rules.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_safe_point_missed_by_a_flush_takes_effect_on_an_idle_replica() {
-    let dir = tempfile::tempdir().unwrap();
     let options = GroupOptions {
         housekeeping_interval: Duration::from_secs(3_600),
         flush_interval: Duration::from_millis(5),
         ..GroupOptions::default()
     };
-    let fixture = Fixture::with(dir.path(), options).await;
+    let fixture = Fixture::with(options).await;
     fixture.put("dead", "1").await.unwrap();
     fixture.write(WriteKind::Delete { key: "dead".into() }, None).await.unwrap();
     fixture.wait_for_flush().await;
@@ -150,14 +146,13 @@ async fn a_safe_point_missed_by_a_flush_takes_effect_on_an_idle_replica() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_log_stays_bounded_and_a_slow_follower_gets_a_snapshot() {
-    let dir = tempfile::tempdir().unwrap();
     let options = GroupOptions {
         flush_interval: Duration::from_millis(50),
         log_keep_entries: 1,
         log_keep_bytes: 4 << 20,
         ..long_timeouts()
     };
-    let cluster = Cluster::found(dir.path(), 3, options).await;
+    let cluster = Cluster::found(3, options).await;
     let [leader, slow, _] = cluster.roles();
     let purged = || purged(cluster.group(leader));
     let had = cluster.group(slow).fsm().applied_log_id().borrow().unwrap().index;
@@ -218,8 +213,7 @@ async fn an_idle_replica_purges_entries_that_block_file_reclamation() {
 /// Hazard H57.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_safe_point_stays_at_the_floor() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = busy(dir.path(), Duration::from_secs(1)).await;
+    let fixture = busy(Duration::from_secs(1)).await;
     let held = Timestamp::from_raw(7);
     *fixture.floor.lock() = held;
     fixture.advance_to(1_000);

@@ -44,8 +44,7 @@ async fn put(fixture: &Fixture, keyspace: u32, bytes: usize) -> Timestamp {
 /// Writes to the `earlier` keyspaces, then queues a backlog in keyspace 1 and one write in `keyspace`. Returns how much
 /// of the backlog commits ahead of that write, and the number of entries.
 async fn overtake(options: GroupOptions, earlier: &[u32], keyspace: u32) -> (usize, u64) {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::with(dir.path(), options).await;
+    let fixture = Fixture::with(options).await;
     *fixture.script.routes.lock() = Some(Arc::new(routes()));
     for keyspace in earlier {
         put(&fixture, *keyspace, 1).await;

@@ -32,8 +32,7 @@ async fn a_cancelled_leadership_transfer_logs_no_error() {
     let subscriber =
         tracing_subscriber::fmt().with_max_level(tracing::Level::ERROR).with_writer(move || writer.clone());
     let _captured = tracing::subscriber::set_default(subscriber.finish());
-    let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
+    let cluster = Cluster::found(3, long_timeouts()).await;
     let [leader, other, _] = cluster.roles();
     assert!(cluster.group(leader).transfer_leadership(NodeId(other), soon()).now_or_never().is_none());
     // The Raft task handles requests in order.
@@ -49,8 +48,7 @@ async fn a_cancelled_leadership_transfer_logs_no_error() {
 /// In an idle group, a voter has every entry long after it has stopped responding.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transfer_to_a_silent_voter_is_refused() {
-    let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
+    let cluster = Cluster::found(3, long_timeouts()).await;
     let [leader, silent, _] = cluster.roles();
     cluster.caught_up(leader).await;
     cluster.cut(leader, silent);

@@ -21,8 +21,7 @@ impl Wake for WakeUps {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn entries_wake_no_role_watcher_and_a_transfer_wakes_both() {
-    let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
+    let cluster = Cluster::found(3, long_timeouts()).await;
     let [leader, follower, _] = cluster.roles();
     cluster.put(leader, "k", "v").await.unwrap();
     cluster.caught_up(leader).await;

@@ -36,8 +36,7 @@ async fn a_voter_that_restarts_with_shorter_timers_does_not_break_the_lease_it_g
 }
 
 async fn assert_the_lease_survives_a_restart_with(options: GroupOptions) {
-    let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
+    let mut cluster = Cluster::found(3, long_timeouts()).await;
     let [old, voter, other] = cluster.roles();
     cluster.put(old, "k", "old").await.unwrap();
     cluster.caught_up(old).await;
@@ -61,9 +60,8 @@ async fn assert_the_lease_survives_a_restart_with(options: GroupOptions) {
 /// Hazard H43.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_isolated_leader_stops_serving_before_its_voters_are_free() {
-    let dir = tempfile::tempdir().unwrap();
     let options = GroupOptions { election_max_ms: 3_000, lease_margin_ms: 2_000, ..long_timeouts() };
-    let cluster = Cluster::found(dir.path(), 3, options).await;
+    let cluster = Cluster::found(3, options).await;
     let [leader, a, b] = cluster.roles();
     cluster.put(leader, "k", "v").await.unwrap();
     assert_eq!(cluster.get(leader, "k", ms(500)).await.unwrap().as_deref(), Some("v"));
@@ -96,8 +94,7 @@ async fn first_term(group: &Group, before: u64) -> u64 {
 /// Hazard H43.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_restarts_wins_a_new_term_before_it_leads() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::found(dir.path(), 1, GroupOptions::default()).await;
+    let mut cluster = Cluster::found(1, GroupOptions::default()).await;
     let before = cluster.group(1).require_leader().unwrap().term;
     cluster.stop(1).await;
     cluster.start(1).await;
@@ -112,8 +109,7 @@ async fn a_leader_that_restarts_wins_a_new_term_before_it_leads() {
 /// Hazard H52.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_keys_of_a_write_whose_outcome_is_unknown_stay_pending() {
-    let dir = tempfile::tempdir().unwrap();
-    let cluster = Arc::new(Cluster::found(dir.path(), 3, long_timeouts()).await);
+    let cluster = Arc::new(Cluster::found(3, long_timeouts()).await);
     let [leader, a, b] = cluster.roles();
     let leadership = cluster.group(leader).require_leader().unwrap();
     cluster.cut(leader, a);
@@ -136,12 +132,11 @@ async fn the_keys_of_a_write_whose_outcome_is_unknown_stay_pending() {
 /// No heartbeat is sent during the test, so an expired lease stays expired.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_after_lease_expiry_contacts_a_quorum() {
-    let dir = tempfile::tempdir().unwrap();
     let (heartbeat_ms, election_min_ms, election_max_ms) = (20_000, 60_000, 61_000);
     let lease = ms(300);
     let lease_margin_ms = election_max_ms - 300;
     let options = GroupOptions { heartbeat_ms, election_min_ms, election_max_ms, lease_margin_ms, ..long_timeouts() };
-    let cluster = Cluster::found(dir.path(), 3, options).await;
+    let cluster = Cluster::found(3, options).await;
     let [leader, ..] = cluster.roles();
     cluster.put(leader, "k", "v").await.unwrap();
     cluster.caught_up(leader).await;
@@ -155,9 +150,8 @@ async fn a_read_after_lease_expiry_contacts_a_quorum() {
 /// A transfer frees the voters from their promises, and the leader may never hear of its successor.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lease_read_waits_for_no_other_task_but_fails_once_a_transfer_begins() {
-    let dir = tempfile::tempdir().unwrap();
     let options = GroupOptions { election_min_ms: 60_000, election_max_ms: 61_000, ..long_timeouts() };
-    let cluster = Cluster::found(dir.path(), 3, options).await;
+    let cluster = Cluster::found(3, options).await;
     let [leader, a, b] = cluster.roles();
     cluster.put(leader, "k", "v").await.unwrap();
     cluster.cut(leader, a);
@@ -180,10 +174,9 @@ async fn a_lease_read_waits_for_no_other_task_but_fails_once_a_transfer_begins()
 /// The lease never expires here, as on a host whose monotonic clock has stopped.
 #[tokio::test(flavor = "multi_thread")]
 async fn read_index_does_not_trust_a_valid_lease() {
-    let dir = tempfile::tempdir().unwrap();
     let options =
         GroupOptions { election_min_ms: 60_000, election_max_ms: 61_000, read_index: true, ..long_timeouts() };
-    let cluster = Cluster::found(dir.path(), 3, options).await;
+    let cluster = Cluster::found(3, options).await;
     let [leader, a, b] = cluster.roles();
     cluster.put(leader, "k", "v").await.unwrap();
     cluster.cut(leader, a);
@@ -198,11 +191,10 @@ async fn read_index_does_not_trust_a_valid_lease() {
 /// Hazard H43.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_after_a_suspension_contacts_a_quorum() {
-    let dir = tempfile::tempdir().unwrap();
     let (heartbeat_ms, election_min_ms, election_max_ms) = (20_000, 60_000, 61_000);
     let options =
         GroupOptions { heartbeat_ms, election_min_ms, election_max_ms, lease_margin_ms: 1_000, ..long_timeouts() };
-    let cluster = Cluster::found(dir.path(), 3, options).await;
+    let cluster = Cluster::found(3, options).await;
     let [leader, a, b] = cluster.roles();
     cluster.put(leader, "k", "v").await.unwrap();
     cluster.caught_up(leader).await;
@@ -225,8 +217,7 @@ async fn a_read_after_a_suspension_contacts_a_quorum() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 8)]
 async fn a_replica_with_stalled_apply_still_appends_entries() {
     const ENTRIES: u64 = 1_500;
-    let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
+    let mut cluster = Cluster::found(3, long_timeouts()).await;
     let [leader, follower, offline] = cluster.roles();
     cluster.stop(offline).await;
     // Block apply: it cannot publish its progress while another thread borrows the watch.
@@ -249,8 +240,7 @@ async fn a_replica_with_stalled_apply_still_appends_entries() {
 /// The log omits large commands from the entries that wait for apply.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backlog_of_large_and_small_entries_is_applied_whole() {
-    let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
+    let cluster = Cluster::found(3, long_timeouts()).await;
     let [leader, follower, _] = cluster.roles();
     let value = |n: usize| format!("{n:03}").repeat(if n.is_multiple_of(3) { 1 } else { 10_000 });
     cluster.cut(leader, follower);
@@ -274,8 +264,7 @@ fn assert_not_leader(error: &Error) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_that_waits_for_a_write_fails_definitely_when_the_leadership_is_lost() {
-    let dir = tempfile::tempdir().unwrap();
-    let cluster = Arc::new(Cluster::found(dir.path(), 3, long_timeouts()).await);
+    let cluster = Arc::new(Cluster::found(3, long_timeouts()).await);
     let [old, a, b] = cluster.roles();
     cluster.script.hold();
     let requests = cluster.script.requests();
@@ -301,8 +290,7 @@ async fn a_read_that_waits_for_a_write_fails_definitely_when_the_leadership_is_l
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_that_waits_for_a_quorum_fails_definitely_when_the_leadership_is_lost() {
-    let dir = tempfile::tempdir().unwrap();
-    let cluster = Arc::new(Cluster::found(dir.path(), 3, long_timeouts()).await);
+    let cluster = Arc::new(Cluster::found(3, long_timeouts()).await);
     let [old, a, b] = cluster.roles();
     cluster.put(old, "k", "v").await.unwrap();
     cluster.cut(old, a);
@@ -323,8 +311,7 @@ async fn a_read_that_waits_for_a_quorum_fails_definitely_when_the_leadership_is_
 /// The command carries the term it was admitted in, and the same replica leads again by the time it is proposed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_catalog_command_of_an_earlier_leadership_is_refused_definitely_and_may_be_sent_again() {
-    let dir = tempfile::tempdir().unwrap();
-    let cluster = Arc::new(Cluster::found(dir.path(), 3, long_timeouts()).await);
+    let cluster = Arc::new(Cluster::found(3, long_timeouts()).await);
     let [old, a, b] = cluster.roles();
     let first = cluster.group(old).require_leader().unwrap();
     let term = first.term;

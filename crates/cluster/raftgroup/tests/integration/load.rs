@@ -14,9 +14,8 @@ use crate::support::{Fixture, observed, soon};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn client_requests_count_by_their_size_and_housekeeping_does_not() {
-    let dir = tempfile::tempdir().unwrap();
     let options = GroupOptions { load_window: Some(Duration::from_secs(3_600)), ..GroupOptions::default() };
-    let fixture = Fixture::with(dir.path(), options).await;
+    let fixture = Fixture::with(options).await;
     let group = &fixture.group;
     let read_ts = fixture.put("a", &"v".repeat(8 << 10)).await.unwrap();
     assert_eq!(group.stats().load(), 3);

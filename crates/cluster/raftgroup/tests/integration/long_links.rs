@@ -9,10 +9,9 @@ use crate::support::cluster::{Cluster, long_timeouts};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn small_entries_begin_while_many_are_in_flight_and_replace_late_timestamps_together() {
-    let dir = tempfile::tempdir().unwrap();
     let options = drover_raftgroup::GroupOptions { election_min_ms: 9_000, election_max_ms: 10_000, ..long_timeouts() };
     let entries = 2 * options.max_entries_inflight;
-    let cluster = Cluster::found(dir.path(), 3, options).await;
+    let cluster = Cluster::found(3, options).await;
     let [leader, ..] = cluster.roles();
     cluster.script.list([1_000]);
     cluster.put(leader, "k", "v").await.unwrap();

@@ -124,8 +124,7 @@ fn voters(cluster: &Cluster, id: u64) -> Vec<u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn membership_follows_the_catalog_and_a_removed_leader_transfers_first() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
+    let mut cluster = Cluster::found(3, long_timeouts()).await;
     let [leader, other, third] = cluster.roles();
     cluster.put(leader, "k", "v").await.unwrap();
     let mut ids = vec![leader, other, third];
@@ -161,8 +160,7 @@ async fn membership_follows_the_catalog_and_a_removed_leader_transfers_first() {
 /// Hazard H25.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_with_a_stale_cache_follows_the_current_catalog() {
-    let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
+    let cluster = Cluster::found(3, long_timeouts()).await;
     let [leader, ..] = cluster.roles();
     // The cached catalog predates replica 3, which therefore looks like a stray.
     let plan = Plan::new(descriptor([1, 2, 3]), &descriptor([1, 2]), false);
@@ -182,8 +180,7 @@ async fn a_leader_with_a_stale_cache_follows_the_current_catalog() {
 /// Hazard H25.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deposed_leader_does_not_report_a_voter_as_removed() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
+    let mut cluster = Cluster::found(3, long_timeouts()).await;
     cluster.start(4).await;
     let [old, a, b] = cluster.roles();
     for other in [a, b, 4] {
@@ -218,8 +215,7 @@ async fn a_deposed_leader_does_not_report_a_voter_as_removed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreachable_learner_is_not_promoted_and_can_be_removed() {
-    let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
+    let cluster = Cluster::found(3, long_timeouts()).await;
     let [leader, ..] = cluster.roles();
     let plan = Plan::new(descriptor([1, 2, 3]), &descriptor([1, 2, 3]), true);
     let stop = CancellationToken::new();
@@ -250,8 +246,7 @@ async fn an_unreachable_learner_is_not_promoted_and_can_be_removed() {
 /// Hazard H25.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_voter_set_without_a_live_quorum_is_refused() {
-    let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
+    let cluster = Cluster::found(3, long_timeouts()).await;
     let [leader, offline, leaves] = cluster.roles();
     cluster.cut(leader, offline);
     cluster.cut(leaves, offline);

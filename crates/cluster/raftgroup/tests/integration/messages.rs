@@ -6,8 +6,7 @@ use crate::support::cluster::{Cluster, long_timeouts};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_needs_no_message_of_its_own_and_still_reaches_the_followers() {
-    let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
+    let cluster = Cluster::found(3, long_timeouts()).await;
     let [leader, ..] = cluster.roles();
     let (before, began) = (cluster.delivered(), Instant::now());
     for _ in 0..20 {

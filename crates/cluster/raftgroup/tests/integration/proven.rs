@@ -50,8 +50,7 @@ async fn prove_and_isolate(cluster: &Cluster) -> (&Group, Timestamp) {
 /// Hazard H87.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_proof_covers_no_later_timestamp_or_route_map() {
-    let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::found(dir.path(), 3, lasting_proofs()).await;
+    let cluster = Cluster::found(3, lasting_proofs()).await;
     let (group, at) = prove_and_isolate(&cluster).await;
     // Each failed proof must also leave nothing behind for the next read.
     for op in reads(at.next().unwrap()).into_iter().chain([get(None)]) {
@@ -69,8 +68,7 @@ async fn a_proof_covers_no_later_timestamp_or_route_map() {
 /// Hazard H87.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_isolated_leader_stops_serving_a_proven_snapshot() {
-    let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::found(dir.path(), 3, GroupOptions { lease_margin_ms: 100, ..lasting_proofs() }).await;
+    let cluster = Cluster::found(3, GroupOptions { lease_margin_ms: 100, ..lasting_proofs() }).await;
     let (group, at) = prove_and_isolate(&cluster).await;
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert!(!serves(group, get(at), observed()).await);
@@ -79,9 +77,8 @@ async fn an_isolated_leader_stops_serving_a_proven_snapshot() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_proof_ends_with_its_leadership() {
-    let dir = tempfile::tempdir().unwrap();
     let options = GroupOptions { transfer_catch_up: Duration::from_secs(30), ..lasting_proofs() };
-    let cluster = Cluster::found(dir.path(), 3, options).await;
+    let cluster = Cluster::found(3, options).await;
     let (group, at) = prove_and_isolate(&cluster).await;
     let leadership = group.require_leader().unwrap();
     cluster.heal();
@@ -93,8 +90,7 @@ async fn a_proof_ends_with_its_leadership() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_proven_snapshot_waits_for_a_pending_write_below_it() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::with(dir.path(), lasting_proofs()).await;
+    let fixture = Fixture::with(lasting_proofs()).await;
     fixture.script.hold();
     let mut write = Box::pin(fixture.put("a", "new"));
     while fixture.group.require_leader().unwrap().pending.is_empty() {

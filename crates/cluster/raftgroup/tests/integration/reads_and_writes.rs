@@ -17,8 +17,7 @@ type Read = Result<(Option<String>, Option<Timestamp>), drover_types::Error>;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_without_pending_writes_is_read_without_a_timestamp() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     fixture.put("a", "1").await.unwrap();
     let requests = fixture.script.requests();
     assert_eq!(fixture.get("a", None).await.unwrap(), (Some("1".to_owned()), None));
@@ -30,14 +29,9 @@ async fn a_key_without_pending_writes_is_read_without_a_timestamp() {
 /// Hazard H40.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_latest_read_waits_for_the_write_that_was_pending_when_it_arrived() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     fixture.put("a", "old").await.unwrap();
-    fixture.script.hold();
-    let requests = fixture.script.requests();
-    let mut write = Box::pin(fixture.put("a", "new"));
-    assert!(write.as_mut().now_or_never().is_none());
-    fixture.script.wait_for_request(requests).await;
+    let write = fixture.pending_put("a", "new").await;
     // The write is registered and has no timestamp yet. A read of its key waits; a read of another key does not.
     let mut read = Box::pin(fixture.get("a", None));
     assert!(waits(&fixture, &mut read, "b").await);
@@ -54,15 +48,10 @@ async fn a_latest_read_waits_for_the_write_that_was_pending_when_it_arrived() {
 /// Hazard H50.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_latest_read_that_waited_is_made_at_a_fresh_timestamp() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     fixture.put("a", "old").await.unwrap();
     assert_eq!(fixture.get("a", None).await.unwrap().1, None, "an unblocked read needs no timestamp");
-    fixture.script.hold();
-    let requests = fixture.script.requests();
-    let mut write = Box::pin(fixture.put("a", "new"));
-    assert!(write.as_mut().now_or_never().is_none());
-    fixture.script.wait_for_request(requests).await;
+    let write = fixture.pending_put("a", "new").await;
     let mut read = Box::pin(fixture.get("a", None));
     assert!(waits(&fixture, &mut read, "b").await);
     fixture.script.release();
@@ -76,14 +65,9 @@ async fn a_latest_read_that_waited_is_made_at_a_fresh_timestamp() {
 /// Hazard H28.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_read_waits_while_a_pending_write_may_come_below_it() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     let first = fixture.put("a", "old").await.unwrap();
-    fixture.script.hold();
-    let requests = fixture.script.requests();
-    let mut write = Box::pin(fixture.put("a", "new"));
-    assert!(write.as_mut().now_or_never().is_none());
-    fixture.script.wait_for_request(requests).await;
+    let write = fixture.pending_put("a", "new").await;
     let at = first.raw() + 100;
     let mut read = Box::pin(fixture.get("a", Some(at)));
     assert!(waits(&fixture, &mut read, "b").await);
@@ -97,15 +81,10 @@ async fn a_snapshot_read_waits_while_a_pending_write_may_come_below_it() {
 /// Readers share the newest timestamp, which may belong to a write in flight.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_at_the_timestamp_of_a_pending_write_includes_it() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     let shared = fixture.put("a", "old").await.unwrap().raw() + 100;
-    fixture.script.hold();
     fixture.script.advance_to(shared);
-    let requests = fixture.script.requests();
-    let mut write = Box::pin(fixture.put("a", "new"));
-    assert!(write.as_mut().now_or_never().is_none());
-    fixture.script.wait_for_request(requests).await;
+    let write = fixture.pending_put("a", "new").await;
     assert_eq!(fixture.get("b", Some(shared)).await.unwrap().0, None);
     let mut read = Box::pin(fixture.get("a", Some(shared)));
     assert!(waits(&fixture, &mut read, "b").await);
@@ -118,8 +97,7 @@ async fn a_snapshot_at_the_timestamp_of_a_pending_write_includes_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scan_waits_for_pending_writes_of_its_interval_only() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     fixture.put("a", "1").await.unwrap();
     let scan = |interval: Interval| {
         ReadOp::Scan(ScanRequest {
@@ -132,11 +110,7 @@ async fn a_scan_waits_for_pending_writes_of_its_interval_only() {
             prefixes_only: false,
         })
     };
-    fixture.script.hold();
-    let requests = fixture.script.requests();
-    let mut write = Box::pin(fixture.put("m", "2"));
-    assert!(write.as_mut().now_or_never().is_none());
-    fixture.script.wait_for_request(requests).await;
+    let write = fixture.pending_put("m", "2").await;
     let left = Interval::new("a", drover_types::End::Key("m".into())).unwrap();
     let ReadReply::Scan(page) = fixture.group.serve_read(scan(left), observed(), None, soon()).await.unwrap() else {
         panic!()
@@ -155,8 +129,7 @@ async fn a_scan_waits_for_pending_writes_of_its_interval_only() {
 /// Hazard H39.
 #[tokio::test(flavor = "multi_thread")]
 async fn entries_are_logged_in_timestamp_order() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     // The second entry gets a timestamp below that of the first and must request another.
     fixture.script.list([1_000, 500, 2_000]);
     let first = fixture.put("a", "1").await.unwrap();
@@ -175,8 +148,7 @@ fn another_leadership(fixture: &Fixture) -> std::sync::Arc<Leadership> {
 /// Hazard H28.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_proposal_of_another_leadership_is_not_appended() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     let other = another_leadership(&fixture);
     let command = Command::AdvanceRecordHorizon(Timestamp::from_raw(1)).encode(other.term).unwrap();
     let error = fixture.group.propose_control(&other, command, soon()).await.unwrap_err();
@@ -187,8 +159,7 @@ async fn a_proposal_of_another_leadership_is_not_appended() {
 /// Hazard H28.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_proof_of_another_leadership_does_not_count() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     let error = fixture.group.confirm_leadership(&another_leadership(&fixture), soon()).await.unwrap_err();
     assert_eq!(reason(&error), (Reason::NotLeader, false));
     fixture.close().await;
@@ -197,8 +168,7 @@ async fn a_proof_of_another_leadership_does_not_count() {
 /// Hazard H52.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_that_times_out_unproposed_never_applies_or_blocks_reads() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     fixture.put("a", "old").await.unwrap();
     fixture.script.hold();
     let op = WriteOp { kind: put("a", "new"), observed_version: observed(), idempotency: None };
@@ -213,13 +183,8 @@ async fn a_write_that_times_out_unproposed_never_applies_or_blocks_reads() {
 /// Hazard H52.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_caller_that_goes_away_leaves_its_key_pending_until_the_write_is_applied() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
-    fixture.script.hold();
-    let requests = fixture.script.requests();
-    let mut write = Box::pin(fixture.put("a", "new"));
-    assert!(write.as_mut().now_or_never().is_none());
-    fixture.script.wait_for_request(requests).await;
+    let fixture = Fixture::new().await;
+    let write = fixture.pending_put("a", "new").await;
     drop(write);
     assert_eq!(fixture.group.require_leader().unwrap().pending.len(), 1);
     let mut read = Box::pin(fixture.get("a", None));
@@ -232,8 +197,7 @@ async fn a_caller_that_goes_away_leaves_its_key_pending_until_the_write_is_appli
 
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_writes_share_entries_and_get_their_own_responses() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     let before = fixture.group.stats().snapshot();
     let keys: Vec<String> = (0..500).map(|i| format!("k{i:03}")).collect();
     let writes = keys.iter().map(|key| fixture.put(key, key));
@@ -261,8 +225,7 @@ async fn concurrent_writes_share_entries_and_get_their_own_responses() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_value_with_an_expiry_takes_one_proof_and_one_timestamp_until_it_expires() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     let kind = WriteKind::Put { key: "a".into(), value: "1".into(), ttl_ms: Some(1) };
     fixture.write(kind, None).await.unwrap();
     let costs = || (fixture.group.stats().snapshot().proofs, fixture.script.requests());
@@ -278,8 +241,7 @@ async fn a_value_with_an_expiry_takes_one_proof_and_one_timestamp_until_it_expir
 /// Hazard H50.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_that_is_renewed_during_a_read_is_never_absent() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     fixture.write(WriteKind::Put { key: "a".into(), value: "old".into(), ttl_ms: Some(1) }, None).await.unwrap();
     let (seen, mut read) = (fixture.script.requests(), Box::pin(fixture.get("a", None)));
     fixture.script.hold();
@@ -298,8 +260,7 @@ async fn a_key_that_is_renewed_during_a_read_is_never_absent() {
 /// Hazard H44.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_gets_the_first_result_after_a_restart_and_a_settled_key_never_applies() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     let cas = || WriteKind::CompareAndSet {
         key: "a".into(),
         expect: Expectation::Absent,
@@ -312,7 +273,7 @@ async fn a_retry_gets_the_first_result_after_a_restart_and_a_settled_key_never_a
     assert_eq!(settled, Outcome::Settled);
     fixture.close().await;
 
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     fixture.script.list([1 << 20, 1 << 21, 1 << 22, 1 << 23]);
     assert_eq!(fixture.write(cas(), Some("i1")).await.unwrap(), first);
     assert_eq!(fixture.write(WriteKind::Settle { key: "a".into() }, Some("i1")).await.unwrap(), first);
@@ -325,8 +286,7 @@ async fn a_retry_gets_the_first_result_after_a_restart_and_a_settled_key_never_a
 /// Hazard H6.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_without_a_catalog_version_is_refused() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     let op = WriteOp { kind: put("a", "1"), observed_version: None, idempotency: None };
     let error = fixture.group.serve_write(op, soon()).await.unwrap_err();
     assert_eq!(reason(&error), (Reason::StaleRoute, false));
@@ -338,8 +298,7 @@ async fn a_request_without_a_catalog_version_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_range_delete_is_cut_into_bounded_batches() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     for batch in 0..3 {
         let writes = (0..500).map(|i| {
             let key = format!("k{:04}", batch * 500 + i);
@@ -394,8 +353,7 @@ async fn a_replica_whose_vote_is_older_than_its_entries_does_not_open() {
 /// Holders of the replica must not keep sending requests to a Raft task that has stopped.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopped_replica_is_not_a_leader() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     fixture.put("k", "v").await.unwrap();
     let leadership = fixture.group.require_leader().unwrap();
     fixture.group.shutdown().await;
@@ -407,8 +365,7 @@ async fn a_stopped_replica_is_not_a_leader() {
 /// A waiting caller keeps the store open, which would prevent its removal.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_digest_wait_fails_when_the_replica_stops() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     let mut digest = Box::pin(fixture.group.digest_at(1_000_000, Instant::now() + Duration::from_secs(3_600)));
     assert!(digest.as_mut().now_or_never().is_none());
     fixture.group.shutdown().await;

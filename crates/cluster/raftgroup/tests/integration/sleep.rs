@@ -35,8 +35,7 @@ async fn notify(cluster: &Cluster, leader: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sleeping_group_sends_no_raft_message_and_accepts_the_first_write() {
-    let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::found(dir.path(), 3, GroupOptions::default()).await;
+    let cluster = Cluster::found(3, GroupOptions::default()).await;
     let roles @ [leader, ..] = cluster.roles();
     put_to_sleep(cluster.group(leader)).await;
     notify(&cluster, leader).await;
@@ -50,8 +49,7 @@ async fn a_sleeping_group_sends_no_raft_message_and_accepts_the_first_write() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn notices_grant_no_lease_and_followers_elect_a_leader_when_they_stop() {
-    let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::found(dir.path(), 3, GroupOptions::default()).await;
+    let cluster = Cluster::found(3, GroupOptions::default()).await;
     let [leader, a, b] = cluster.roles();
     put_to_sleep(cluster.group(leader)).await;
     cluster.cut(leader, a);
@@ -72,10 +70,9 @@ async fn round_at(fixture: &Fixture, second: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sleeping_group_logs_only_to_collect_garbage_or_to_refuse_an_old_transaction() {
-    let dir = tempfile::tempdir().unwrap();
     let often = Duration::from_millis(5);
     let options = GroupOptions { housekeeping_interval: often, flush_interval: often, ..GroupOptions::default() };
-    let fixture = Fixture::with(dir.path(), options).await;
+    let fixture = Fixture::with(options).await;
     let applied = || fixture.group.fsm().applied_log_id().borrow().unwrap().index;
     round_at(&fixture, 1_000).await;
     fixture.write(WriteKind::Delete { key: "dead".into() }, None).await.unwrap();

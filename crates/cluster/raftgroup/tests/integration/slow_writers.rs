@@ -23,8 +23,8 @@ impl Fixture {
     }
 }
 
-async fn moving(dir: &std::path::Path) -> Fixture {
-    let fixture = Fixture::open(dir).await;
+async fn moving() -> Fixture {
+    let fixture = Fixture::new().await;
     let interval = Interval::new("m", End::Key("x".into())).unwrap();
     fixture.step_in_epoch(EPOCH, MoveStep::ArmMigration { interval, target: GroupId(9) }).await;
     fixture
@@ -32,8 +32,7 @@ async fn moving(dir: &std::path::Path) -> Fixture {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_writes_to_the_range_are_throttled_and_none_is_refused() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = moving(dir.path()).await;
+    let fixture = moving().await;
     // At one byte per second, the second of two writes always waits.
     assert_eq!(fixture.group.throttle_writers(JOB, EPOCH, 1, LONG), Ok(true));
     let slows_down = async |key| {
@@ -53,8 +52,7 @@ async fn only_writes_to_the_range_are_throttled_and_none_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_throttle_expires_unless_renewed() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = moving(dir.path()).await;
+    let fixture = moving().await;
     assert_eq!(fixture.group.throttle_writers(JOB, EPOCH, 1, Duration::from_millis(20)), Ok(true));
     loop {
         // No write waits beyond the expiry of the limit, so eventually a write finds it gone.
@@ -72,8 +70,7 @@ async fn a_throttle_expires_unless_renewed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_throttle_requires_an_unfenced_range_and_a_current_epoch() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = moving(dir.path()).await;
+    let fixture = moving().await;
     let refused = |job, epoch| reason(&fixture.group.throttle_writers(job, epoch, 1, LONG).unwrap_err());
     assert_eq!(refused(JobId(6), EPOCH), (Reason::FailedPrecondition, false), "an unknown job");
     assert_eq!(refused(JOB, JobEpoch(1)), (Reason::FailedPrecondition, false), "an older epoch");

@@ -40,14 +40,9 @@ async fn committed(fixture: &Fixture, kind: WriteKind) -> Result<Timestamp, Erro
 /// Hazard H28.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refresh_waits_for_a_write_that_may_come_below_the_commit_timestamp() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     let start_ts = fixture.put("a", "read").await.unwrap();
-    fixture.script.hold();
-    let requests = fixture.script.requests();
-    let mut write = Box::pin(fixture.put("a", "changed"));
-    assert!(write.as_mut().now_or_never().is_none());
-    fixture.script.wait_for_request(requests).await;
+    let write = fixture.pending_put("a", "changed").await;
     // The write is registered and has no timestamp yet: it may get one below that of the transaction.
     let commit_ts = Timestamp::from_raw(start_ts.raw() + 100);
     let refresh = RefreshRequest { id: TxnId([1; 16]), start_ts, commit_ts, reads: reads(&["a"]) };
@@ -68,8 +63,7 @@ async fn a_refresh_waits_for_a_write_that_may_come_below_the_commit_timestamp() 
 /// Hazard H40.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_latest_read_waits_for_the_transaction_that_was_pending_when_it_arrived() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     let start_ts = fixture.put("a", "old").await.unwrap();
     fixture.script.hold();
     let requests = fixture.script.requests();
@@ -93,8 +87,7 @@ async fn a_latest_read_waits_for_the_transaction_that_was_pending_when_it_arrive
 /// Hazard H39.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_and_writes_to_its_read_set_commit_in_log_order() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     let start_ts = fixture.put("a", "read").await.unwrap();
     // The later write gets a timestamp below that of the transaction that read its key, and must request another.
     fixture.script.list([1_000, 500, 2_000]);
@@ -180,13 +173,12 @@ async fn consecutive_commits_of_one_group_do_not_wait_for_each_others_fsync() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_age_limit_applies_in_a_group_without_earlier_transactions() {
-    let dir = tempfile::tempdir().unwrap();
     let options = GroupOptions {
         txn_max_age: Duration::from_secs(7),
         housekeeping_interval: Duration::from_millis(5),
         ..GroupOptions::default()
     };
-    let fixture = Fixture::with(dir.path(), options).await;
+    let fixture = Fixture::with(options).await;
     let second = |second: u64, logical| Timestamp::new(PhysicalMs::new(second * 1_000).unwrap(), logical);
     fixture.script.advance_to(second(20, 0).raw());
     let mut applied = fixture.group.fsm().applied_log_id();
@@ -210,9 +202,8 @@ async fn deleted(fixture: &Fixture, key: String) -> Timestamp {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deleted_keys_in_a_range_that_was_read_do_not_count_as_rows() {
-    let dir = tempfile::tempdir().unwrap();
     let validation = ValidationLimits { max_rows: 3, max_keys: 10 };
-    let fixture = Fixture::with(dir.path(), GroupOptions { validation, ..GroupOptions::default() }).await;
+    let fixture = Fixture::with(GroupOptions { validation, ..GroupOptions::default() }).await;
     let queue = Interval::new("q", End::Key("r".into())).unwrap();
     let mut last = Timestamp::ZERO;
     // Validate the range both ways: in a one-entry commit, and in the refresh that other transactions use.
@@ -266,8 +257,7 @@ async fn deleted_keys_in_a_range_that_was_read_do_not_count_as_rows() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_that_waited_for_a_reservation_is_not_refused_by_the_locks_of_its_holder() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     let start_ts = fixture.put("a", "old").await.unwrap();
     let txn = TxnRef { id: TxnId([1; 16]), attempt: Attempt { number: 1, coordinator: 0 } };
     let step = |step| fixture.write(WriteKind::Txn(Box::new(step)), None);

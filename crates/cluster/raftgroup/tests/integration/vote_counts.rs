@@ -31,8 +31,8 @@ async fn acknowledged(cluster: &Cluster) {
 }
 
 /// Returns a cluster whose followers have the usual timers, so that they can replace the leader.
-async fn with_usual_followers(dir: &std::path::Path) -> (Cluster, [u64; 3]) {
-    let mut cluster = Cluster::found(dir, 3, stopped_clock()).await;
+async fn with_usual_followers() -> (Cluster, [u64; 3]) {
+    let mut cluster = Cluster::found(3, stopped_clock()).await;
     let roles @ [leader, a, b] = cluster.roles();
     (cluster.options.election_min_ms, cluster.options.election_max_ms) = (1_000, 2_000);
     for follower in [a, b] {
@@ -52,8 +52,7 @@ async fn forwarded_get(cluster: &Cluster, leader: u64, key: &'static str, sender
 /// Hazard H2.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deposed_leader_with_a_valid_lease_serves_no_read() {
-    let dir = tempfile::tempdir().unwrap();
-    let (cluster, [old, a, b]) = with_usual_followers(dir.path()).await;
+    let (cluster, [old, a, b]) = with_usual_followers().await;
     // Polls still get answers, so only the counts can tell the leader.
     cluster.cut_raft(old, a);
     cluster.cut_raft(old, b);
@@ -67,8 +66,7 @@ async fn a_deposed_leader_with_a_valid_lease_serves_no_read() {
 /// Hazard H2.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_senders_count_covers_no_timestamp_that_the_leader_takes() {
-    let dir = tempfile::tempdir().unwrap();
-    let (cluster, [old, a, b]) = with_usual_followers(dir.path()).await;
+    let (cluster, [old, a, b]) = with_usual_followers().await;
     let kind = WriteKind::Put { key: "session".into(), value: "v".into(), ttl_ms: Some(1) };
     cluster
         .group(old)
@@ -88,8 +86,7 @@ async fn a_senders_count_covers_no_timestamp_that_the_leader_takes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reads_need_no_heartbeats_even_if_either_follower_is_silent() {
-    let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::found(dir.path(), 3, stopped_clock()).await;
+    let cluster = Cluster::found(3, stopped_clock()).await;
     let [leader, a, b] = cluster.roles();
     for silent in [a, b] {
         acknowledged(&cluster).await;
@@ -106,9 +103,8 @@ async fn reads_need_no_heartbeats_even_if_either_follower_is_silent() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn votes_in_other_groups_only_cost_a_round_of_heartbeats() {
-    let dir = tempfile::tempdir().unwrap();
     // No periodic heartbeat renews the acknowledgements.
-    let cluster = Cluster::found(dir.path(), 3, GroupOptions { heartbeat_ms: 50_000, ..stopped_clock() }).await;
+    let cluster = Cluster::found(3, GroupOptions { heartbeat_ms: 50_000, ..stopped_clock() }).await;
     let [leader, a, b] = cluster.roles();
     acknowledged(&cluster).await;
     let before = heartbeat_proofs(&cluster, leader);

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use drover_raftgroup::{Group, GroupOptions};
 use drover_types::watch::{Position, SpanRead, Topic, WatchOp};
 use drover_types::{Error, Interval, NodeId, ReadOp, ReadReply, Timestamp};
-use futures::FutureExt;
 
 use crate::support::cluster::{Cluster, long_timeouts};
 use crate::support::{Fixture, observed, soon, waits};
@@ -23,14 +22,9 @@ async fn events(group: &Group, after: Timestamp, deadline: Instant) -> Result<Ve
 /// Hazard H67.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_waits_for_a_pending_write() {
-    let dir = tempfile::tempdir().unwrap();
-    let fixture = Fixture::open(dir.path()).await;
+    let fixture = Fixture::new().await;
     let after = fixture.put("a", "old").await.unwrap();
-    fixture.script.hold();
-    let requests = fixture.script.requests();
-    let mut write = Box::pin(fixture.put("a", "new"));
-    assert!(write.as_mut().now_or_never().is_none());
-    fixture.script.wait_for_request(requests).await;
+    let write = fixture.pending_put("a", "new").await;
     let mut read = Box::pin(events(&fixture.group, after, soon()));
     assert!(waits(&fixture, &mut read, "b").await);
     fixture.script.release();
@@ -41,8 +35,7 @@ async fn a_watch_waits_for_a_pending_write() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_is_cut_off_stops_answering_polls() {
-    let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::found(dir.path(), 3, GroupOptions::default()).await;
+    let cluster = Cluster::found(3, GroupOptions::default()).await;
     let [old, a, b] = cluster.roles();
     cluster.cut(old, a);
     cluster.cut(old, b);
@@ -66,8 +59,7 @@ async fn a_leader_that_is_cut_off_stops_answering_polls() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn a_leader_that_is_cut_off_resolves_nothing() {
-    let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::found(dir.path(), 3, GroupOptions { read_index: true, ..long_timeouts() }).await;
+    let cluster = Cluster::found(3, GroupOptions { read_index: true, ..long_timeouts() }).await;
     let [old, a, b] = cluster.roles();
     let after = cluster.put(old, "a", "old").await.unwrap();
     assert_eq!(events(cluster.group(old), after, soon()).await, Ok(vec![]));

@@ -11,12 +11,6 @@ use drover_types::{
 
 use crate::support::*;
 
-fn replica() -> (tempfile::TempDir, Replica) {
-    let dir = tempfile::tempdir().unwrap();
-    let replica = Replica::bootstrapped(dir.path());
-    (dir, replica)
-}
-
 fn written(commit_ts: u64) -> Result<Outcome, Refusal> {
     Ok(Outcome::Written { commit_ts: ts(commit_ts) })
 }

@@ -39,12 +39,6 @@ fn replaced(value: &str, commit_ts: u64, expire_at: u64) -> Evaluation {
     Evaluation::Replaced(Some(Versioned { value: key(value), commit_ts: ts(commit_ts), expire_at }))
 }
 
-fn replica() -> (tempfile::TempDir, Replica) {
-    let dir = tempfile::tempdir().unwrap();
-    let replica = Replica::bootstrapped(dir.path());
-    (dir, replica)
-}
-
 #[test]
 fn the_operations_of_one_entry_build_on_each_other() {
     let (_dir, mut replica) = replica();

@@ -130,8 +130,7 @@ async fn changes_match_a_model_for_any_window_page_size_and_cursor() {
 /// Hazard H40.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_blocks_changes_that_could_include_its_commit() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+    let mut machine = Machine::new().await;
     machine.txn_step(11, prepare(txn(1, 1), 10, "z", puts(&[("z", "1")]))).await;
     let through = |at| machine.all_changes(ChangesQuery::new(interval("a", ""), ts(5), ts(at)));
     assert_eq!(through(10), Ok(Vec::new()));

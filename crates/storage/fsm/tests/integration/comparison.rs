@@ -41,8 +41,7 @@ async fn fill(machine: &mut Machine) {
 
 #[tokio::test]
 async fn the_spans_of_a_pass_cover_each_row_once() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+    let mut machine = Machine::new().await;
     fill(&mut machine).await;
     machine.command(drover_fsm::Command::Write(vec![once(30, put("l", "w"), "record", 99)])).await;
     let (first, cursor) = span(&mut machine, b"").await;
@@ -68,8 +67,7 @@ async fn the_spans_of_a_pass_cover_each_row_once() {
 
 #[tokio::test]
 async fn garbage_collection_changes_no_span_even_if_the_safe_point_passes_its_cursor() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+    let mut machine = Machine::new().await;
     fill(&mut machine).await;
     let (_, cursor) = span(&mut machine, b"").await;
     let stored_rows = |machine: &Machine| machine.handle.store().snapshot().digest(&[], &[]).unwrap().rows;
@@ -88,8 +86,7 @@ async fn garbage_collection_changes_no_span_even_if_the_safe_point_passes_its_cu
 fn a_replica_abstains_if_garbage_collection_overtakes_its_digest() {
     let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
     runtime.block_on(async {
-        let dir = tempfile::tempdir().unwrap();
-        let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+            let mut machine = Machine::new().await;
         machine.write(10, put("k", "1")).await;
         machine.write(20, put("k", "2")).await;
         let (release, held) = std::sync::mpsc::channel::<()>();

@@ -112,8 +112,7 @@ async fn a_digest_shows_the_state_at_its_entry_and_nothing_later() {
 
 #[tokio::test]
 async fn an_unknown_entry_stops_apply_and_discards_its_batch() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+    let mut machine = Machine::new().await;
     let good = entry(1, 1, &Command::Write(vec![at(10, put("k", "1"))]));
     let error = machine.apply(vec![good, raw_entry(1, 2, &[8, 9, 16, 1])]).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported);
@@ -137,8 +136,7 @@ async fn a_failed_flush_is_reported_even_when_idle() {
 /// nothing in the meantime.
 #[tokio::test]
 async fn a_snapshot_ends_at_the_last_flush() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+    let mut machine = Machine::new().await;
     machine.write(10, put("k", "1")).await;
     machine.handle.flush().await.unwrap();
     machine.write(20, put("k", "2")).await;
@@ -418,8 +416,7 @@ fn only_long_batches_leave_the_runtime_thread() {
         ("a large value", at(60, put("k", &"v".repeat(1 << 20))), false),
     ];
     runtime.block_on(async {
-        let dir = tempfile::tempdir().unwrap();
-        let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+            let mut machine = Machine::new().await;
         for (case, write, inline) in table {
             // While the only blocking thread is busy, only an inline apply can finish.
             let (release, released) = std::sync::mpsc::channel::<()>();

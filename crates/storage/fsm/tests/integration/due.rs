@@ -32,8 +32,7 @@ fn take(due: &mut DueRecords, machine: &Machine, second: u64) -> Vec<Bytes> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn under_steady_writes_each_record_is_named_when_it_is_due_and_none_is_read() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+    let mut machine = Machine::new().await;
     let [mut outcomes, mut txns] = [RecordClass::Idempotency, RecordClass::Finished].map(DueRecords::new);
     for second in 1..60_u64 {
         let expected: Vec<_> = (second > 10).then(|| key(&format!("k{}", second - 10))).into_iter().collect();
@@ -54,8 +53,7 @@ async fn under_steady_writes_each_record_is_named_when_it_is_due_and_none_is_rea
 /// One log entry removes all records of a page, and that entry must fit in one message.
 #[tokio::test(flavor = "multi_thread")]
 async fn records_under_one_long_key_are_removed_in_small_pages() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+    let mut machine = Machine::new().await;
     let long = "k".repeat(60_000);
     let writes = (0..40).map(|n| once(10 + n, put(&long, ""), &format!("id{n}"), 50));
     machine.command(Command::Write(writes.collect())).await;
@@ -70,8 +68,7 @@ async fn records_under_one_long_key_are_removed_in_small_pages() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_record_that_falls_due_during_a_move_is_named_when_the_move_is_abandoned() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+    let mut machine = Machine::new().await;
     let mut due = DueRecords::new(RecordClass::Idempotency);
     machine.command(Command::Write(vec![once(5, put("k", "v"), "id", SECOND)])).await;
     let arm = MoveStep::ArmMigration { interval: interval("j", "l"), target: GroupId(9) };
@@ -83,8 +80,7 @@ async fn a_record_that_falls_due_during_a_move_is_named_when_the_move_is_abandon
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unfinished_transaction_stays_due_until_it_is_finished_and_only_then_is_removed() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+    let mut machine = Machine::new().await;
     let [mut unfinished, mut finished] = [RecordClass::Unfinished, RecordClass::Finished].map(DueRecords::new);
     let mut count = |machine: &Machine, second: u64| {
         assert!(unfinished.has_page(&machine.handle, ts(second * SECOND)));
@@ -107,8 +103,7 @@ async fn advance(machine: &mut Machine, to: u64) -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_safe_point_advances_without_reading_every_lock() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+    let mut machine = Machine::new().await;
     run(&mut machine, 20, prepare(txn(1, 1), 15, "j", puts(&[("j", "1"), ("k", "1")]))).await;
     // Apply would fail if it read the second lock.
     let store = machine.handle.store();

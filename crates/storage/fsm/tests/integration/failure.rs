@@ -38,8 +38,7 @@ fn only_wrong_bytes_are_proof_of_damage() {
 
 #[tokio::test]
 async fn a_fatal_failure_counts_even_after_damage() {
-    let dir = tempfile::tempdir().unwrap();
-    let machine = Machine::bootstrapped(&env(), dir.path()).await;
+    let machine = Machine::new().await;
     let (failure, fatal) = (machine.handle.failure(), machine.handle.fatal_failure());
     machine.handle.report_read_error(&no_descriptors().into());
     assert_eq!(machine.handle.failure_grade(), Grade::Shortage);

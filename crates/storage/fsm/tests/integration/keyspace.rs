@@ -22,8 +22,7 @@ fn backfill(changes: &[Change]) -> Command {
 
 #[tokio::test]
 async fn an_export_has_the_history_from_its_hold_on_whatever_the_page_size() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+    let mut machine = Machine::new().await;
     let kept = [
         version("a1", 40, Some(""), None),
         version("a1", 30, None, None),
@@ -66,8 +65,7 @@ async fn an_export_has_the_history_from_its_hold_on_whatever_the_page_size() {
 /// Hazard H70.
 #[tokio::test]
 async fn dead_versions_decide_a_dual_read_and_late_requests_cannot_revive_them() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+    let mut machine = Machine::new().await;
     let copy = backfill(&[version("a", 10, Some("old"), None), version("b", 10, Some("old"), Some(25))]);
     machine.write(20, delete("a")).await;
     machine.command(copy.clone()).await;
@@ -116,8 +114,7 @@ fn a_purge_keeps_records_and_neighbours_in_any_batching() {
 
 #[tokio::test]
 async fn a_removed_record_still_counts_for_a_retry() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+    let mut machine = Machine::new().await;
     machine.command(Command::Write(vec![once(10, put("a", "v"), "i", 50)])).await;
     let (handle, query) = (machine.handle.clone(), ChangesQuery::new(interval("a", ""), ts(1), ts(1)));
     let has = |name, not_after| {

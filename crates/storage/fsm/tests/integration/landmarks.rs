@@ -20,8 +20,7 @@ async fn lead(machine: &mut Machine, terms: std::ops::Range<u64>, is_marked: boo
 
 #[tokio::test]
 async fn the_list_starts_with_the_first_id_and_keeps_every_leadership() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+    let mut machine = Machine::new().await;
     let stored = |machine: &Machine| machine.handle.store().meta(MetaKey::Landmarks).unwrap();
     lead(&mut machine, 2..4, false).await;
     assert_eq!(stored(&machine), None, "the log of an older release");

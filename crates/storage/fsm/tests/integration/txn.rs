@@ -11,12 +11,6 @@ use drover_types::{
 
 use crate::support::*;
 
-fn replica() -> (tempfile::TempDir, Replica) {
-    let dir = tempfile::tempdir().unwrap();
-    let replica = Replica::bootstrapped(dir.path());
-    (dir, replica)
-}
-
 fn committed(commit_ts: u64) -> OpResult {
     Ok(Outcome::TxnCommitted { commit_ts: ts(commit_ts) })
 }

@@ -74,8 +74,7 @@ fn is_too_old<T>(result: Result<T, ReadError>) -> bool {
 /// Hazard H68.
 #[tokio::test]
 async fn the_index_agrees_with_the_store_through_arming_and_eviction() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+    let mut machine = Machine::new().await;
     let fsm = machine.handle.clone();
     fill(&mut machine, 1..601).await;
     fsm.watch_index().set_limit(2 * WALK_BYTES);
@@ -95,8 +94,7 @@ async fn the_index_agrees_with_the_store_through_arming_and_eviction() {
 /// Hazard H68.
 #[tokio::test]
 async fn a_span_that_is_armed_amid_a_batch_misses_nothing() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+    let mut machine = Machine::new().await;
     let fsm = machine.handle.clone();
     fsm.watch_index().set_limit(1 << 20);
     let writer = std::thread::spawn(move || {
@@ -131,8 +129,7 @@ async fn versions_that_arrive_in_a_snapshot_are_found() {
 /// Hazard H58.
 #[tokio::test]
 async fn garbage_collection_ends_a_watch_only_if_it_may_hide_an_event() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+    let mut machine = Machine::new().await;
     let fsm = machine.handle.clone();
     fsm.watch_index().set_limit(1 << 20);
     let spans = [span("b", "c", 0, 900), span("y", "z", 0, 900)];
@@ -152,8 +149,7 @@ async fn garbage_collection_ends_a_watch_only_if_it_may_hide_an_event() {
 #[tokio::test]
 async fn all_parts_of_a_watch_become_readable_at_once_in_an_index_of_any_size() {
     for limit in [0, WALK_BYTES, 4 * WALK_BYTES] {
-        let dir = tempfile::tempdir().unwrap();
-        let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+            let mut machine = Machine::new().await;
         let fsm = machine.handle.clone();
         fill(&mut machine, 1..1_201).await;
         forget_recent_writes(&fsm);
@@ -188,8 +184,7 @@ async fn all_parts_of_a_watch_become_readable_at_once_in_an_index_of_any_size() 
 
 #[tokio::test]
 async fn hints_coalesce_and_an_unrenewed_subscription_leaves_nothing() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+    let mut machine = Machine::new().await;
     let (fsm, index) = (machine.handle.clone(), machine.handle.watch_index().clone());
     index.set_limit(1 << 20);
     read(&fsm, &span("b", "c", 0, 0)).unwrap();
@@ -206,8 +201,7 @@ async fn hints_coalesce_and_an_unrenewed_subscription_leaves_nothing() {
 
 #[tokio::test]
 async fn reads_ahead_follow_each_other_and_renew_no_subscription() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+    let mut machine = Machine::new().await;
     let (fsm, index) = (machine.handle.clone(), machine.handle.watch_index().clone());
     index.set_limit(1 << 20);
     read(&fsm, &span("b", "c", 0, 0)).unwrap();

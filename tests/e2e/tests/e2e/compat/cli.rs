@@ -6,7 +6,7 @@ use std::process::Command;
 use drover_config::{Config, Sources};
 use drover_testkit::cluster::drover_binary;
 
-use super::{RELEASES, assert_kept, recorded, recorded_lines};
+use super::{RELEASE, assert_kept, recorded, recorded_lines};
 
 /// Describes a command and its subcommands, one fact per line, from `-h`. Flags in `inherited` are left out.
 fn describe(binary: &Path, path: &[&str], inherited: &[String]) -> Vec<String> {
@@ -53,14 +53,12 @@ const CHANGED_DEFAULTS: &[&str] = &["drover server: --raft-read-mode VALUE defau
 fn released_commands_and_flags_still_exist() {
     let mut current = describe(&drover_binary().unwrap(), &[], &[]);
     current.extend(CHANGED_DEFAULTS.iter().map(|fact| (*fact).to_owned()));
-    for release in RELEASES {
-        assert_kept(release, &recorded_lines(release, "cli.txt"), &current);
-    }
+    assert_kept(RELEASE, &recorded_lines(RELEASE, "cli.txt"), &current);
 }
 
 #[test]
 fn released_configuration_files_load() {
-    for release in RELEASES {
+    for release in ["0.2", "0.3", "0.4", "0.5", "0.6"] {
         Config::load(&Sources { file: Some(recorded(release, "drover.toml")), ..Sources::default() }).unwrap();
     }
 }

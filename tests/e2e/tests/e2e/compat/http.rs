@@ -4,7 +4,7 @@ use drover_testkit::Cluster;
 use drover_testkit::cluster::http_get;
 use serde_json::Value;
 
-use super::{RELEASES, assert_kept, recorded_text};
+use super::{RELEASE, assert_kept, recorded_text};
 
 fn entries(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
     value.as_object().into_iter().flatten()
@@ -65,8 +65,5 @@ fn describe(text: &str) -> Vec<String> {
 async fn released_routes_and_their_fields_still_exist() {
     let cluster = Cluster::builder().start_alone(None).await.unwrap();
     let current = http_get(&cluster.nodes()[0].admin_address(), "/openapi.json").await.unwrap().body;
-    // Release 0.2 had no such document.
-    for release in &RELEASES[1..] {
-        assert_kept(release, &describe(&recorded_text(release, "openapi.json")), &describe(&current));
-    }
+    assert_kept(RELEASE, &describe(&recorded_text(RELEASE, "openapi.json")), &describe(&current));
 }

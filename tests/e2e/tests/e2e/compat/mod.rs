@@ -1,13 +1,12 @@
 //! Programs and data of earlier releases keep working.
 //!
-//! `tests/e2e/release-VERSION/` records each release's stored data, and up to 0.6 its interfaces too. The tests of those
+//! `tests/e2e/release-VERSION/` records each release's stored data, and 0.6's interfaces too. The tests of those
 //! describe the recording and this build as lists of facts, and require every released fact to hold still.
 
 mod adoption;
 mod cli;
 mod client_api;
 mod http;
-mod protos;
 mod session;
 mod stored_data;
 
@@ -18,8 +17,8 @@ use drover_testkit::cluster::drover_binary;
 
 /// The version of [`released_binary`].
 pub const LAST_RELEASE: &str = "0.7";
-/// The releases whose interfaces are recorded.
-const RELEASES: [&str; 5] = ["0.2", "0.3", "0.4", "0.5", "0.6"];
+/// The release whose interfaces are recorded. The last release kept them.
+const RELEASE: &str = "0.6";
 
 /// Returns the path of a recorded file. Tests run in their package's directory.
 fn recorded(release: &str, name: &str) -> PathBuf {

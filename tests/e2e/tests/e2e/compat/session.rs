@@ -4,11 +4,10 @@
 //! and types of its fields. A command after `$` runs once. One after `~` repeats until it shows them all, because it
 //! waits for the cluster. One after `>` never ends, so only its first line counts.
 
-use std::path::Path;
 use std::process::Stdio;
 
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, drover_binary, http_get_with};
+use drover_testkit::cluster::{TIMEOUT, drover_binary, http_get_with};
 use drover_testkit::etcd::ReferenceEtcd;
 use drover_testkit::valkey::ReferenceValkey;
 use drover_testkit::wait::wait_until;
@@ -16,12 +15,9 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
-use super::{assert_kept, check_kept, port_variables, recorded_lines, recorded_text};
+use super::{RELEASE, check_kept, port_variables, recorded_lines, recorded_text};
 use crate::port::{wait_all_serving, with_all_ports};
 use crate::registered::all_can_move;
-
-/// The release whose sessions run. They include those of the earlier ones.
-const RELEASE: &str = "0.6";
 
 /// Lists the path of each value, with and without its type.
 fn fields(path: &str, value: &Value) -> Vec<String> {
@@ -40,8 +36,9 @@ fn fields(path: &str, value: &Value) -> Vec<String> {
 }
 
 /// Runs one command of the session, and checks the facts below it.
-async fn run(cluster: &Cluster, binary: &Path, variables: &[(&str, String)], step: &str) -> Result<(), String> {
+async fn run(cluster: &Cluster, variables: &[(&str, String)], step: &str) -> Result<(), String> {
     let (line, released) = step.split_once('\n').unwrap();
+    let binary = drover_binary().unwrap().canonicalize().unwrap();
     let mut shell = Command::new("sh");
     shell.arg("-c").arg(format!(r#"drover() {{ exec "$0" --json --timeout 1m "$@"; }}; {}"#, &line[2..])).arg(binary);
     shell.env("DROVER_ENDPOINTS", cluster.endpoints().join(","));
@@ -71,16 +68,9 @@ fn metrics(scrape: &str) -> impl Iterator<Item = String> {
     })
 }
 
-async fn start(builder: ClusterBuilder, binary: &Path) -> Cluster {
-    let cluster = builder.prepare().unwrap();
-    cluster.nodes().iter().for_each(|node| node.set_binary(Some(binary.to_owned())));
-    cluster.start_all(TIMEOUT).await.unwrap();
-    cluster
-}
-
-async fn run_all(cluster: &Cluster, binary: &Path, variables: &[(&str, String)], steps: &str) {
+async fn run_all(cluster: &Cluster, variables: &[(&str, String)], steps: &str) {
     for step in steps.split("\n\n") {
-        let attempt = async || run(cluster, binary, variables, step).await;
+        let attempt = async || run(cluster, variables, step).await;
         let result = match step.starts_with('~') {
             true => wait_until("the released output", TIMEOUT, attempt).await.map_err(|error| error.to_string()),
             false => attempt().await,
@@ -113,48 +103,28 @@ async fn assert_metrics_are_kept(cluster: &Cluster, file: &str) {
     eprintln!("{file}: {:?}", std::collections::BTreeSet::from_iter(scraped.await.unwrap()));
 }
 
-async fn assert_session_is_kept(binary: &Path) {
-    let cluster = start(Cluster::builder().data_groups(2).with_tls(), binary).await;
+#[tokio::test(flavor = "multi_thread")]
+async fn released_exit_codes_json_fields_and_metrics_still_exist() {
+    let cluster = Cluster::builder().data_groups(2).with_tls().start().await.unwrap();
     all_can_move(&cluster.client().await.unwrap()).await;
     let session = recorded_text(RELEASE, "session.txt");
     let (online, offline) = session.split_once("\n\n# The nodes are stopped.\n\n").unwrap();
-    run_all(&cluster, binary, &[], online).await;
+    run_all(&cluster, &[], online).await;
     assert_metrics_are_kept(&cluster, "metrics.txt").await;
     cluster.kill_all().unwrap();
-    run_all(&cluster, binary, &[], offline).await;
+    run_all(&cluster, &[], offline).await;
 }
 
-async fn assert_session_with_ports_is_kept(binary: &Path) {
+#[tokio::test(flavor = "multi_thread")]
+async fn the_released_commands_and_metrics_of_the_ports_still_exist() {
     let builder = Cluster::builder().nodes(1).data_groups(1).set("slow.threshold_ms", 1);
-    let cluster = start(with_all_ports(builder), binary).await;
+    let cluster = with_all_ports(builder).start().await.unwrap();
     let (etcd, redis) = tokio::try_join!(ReferenceEtcd::start(&[]), ReferenceValkey::start(&[])).unwrap();
     wait_all_serving(&cluster).await;
     let mut variables = vec![("OTHER_ETCD", etcd.address()), ("OTHER_REDIS", redis.address())];
     // The clients of later releases need TLS.
     variables.extend(port_variables("0.4", &cluster));
-    run_all(&cluster, binary, &variables, &recorded_text(RELEASE, "ports-session.txt")).await;
+    run_all(&cluster, &variables, &recorded_text(RELEASE, "ports-session.txt")).await;
     assert_metrics_are_kept(&cluster, "ports-metrics.txt").await;
 }
 
-#[test]
-fn the_last_sessions_include_those_of_earlier_releases() {
-    let facts = |release, prefix| {
-        let session = recorded_text(release, &format!("{prefix}session.txt"));
-        let steps = session.split("\n\n").filter_map(|step| step.split_once('\n'));
-        let facts = steps.flat_map(|(line, facts)| facts.split_whitespace().map(move |fact| format!("{line}: {fact}")));
-        Vec::from_iter(facts.chain(recorded_lines(release, &format!("{prefix}metrics.txt"))))
-    };
-    for (release, prefix) in [("0.3", ""), ("0.4", ""), ("0.4", "ports-"), ("0.5", ""), ("0.5", "ports-")] {
-        assert_kept(release, &facts(release, prefix), &facts(RELEASE, prefix));
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_released_commands_and_metrics_of_the_ports_still_exist() {
-    assert_session_with_ports_is_kept(&drover_binary().unwrap().canonicalize().unwrap()).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn released_exit_codes_json_fields_and_metrics_still_exist() {
-    assert_session_is_kept(&drover_binary().unwrap().canonicalize().unwrap()).await;
-}

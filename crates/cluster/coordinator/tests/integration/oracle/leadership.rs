@@ -35,8 +35,7 @@ async fn oracle(cluster: &Cluster, leader: u64) -> (Arc<Oracle>, Arc<ManualClock
 /// Hazard H29.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deposed_oracle_issues_nothing() {
-    let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
+    let cluster = Cluster::found(3, long_timeouts()).await;
     let [leader, a, b] = cluster.roles();
     let (oracle, _clock, stop) = oracle(&cluster, leader).await;
     cluster.cut(leader, a);
@@ -50,8 +49,7 @@ async fn a_deposed_oracle_issues_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn time_advances_while_the_clock_is_behind() {
-    let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
+    let cluster = Cluster::found(3, long_timeouts()).await;
     let [leader, ..] = cluster.roles();
     let (oracle, clock, stop) = oracle(&cluster, leader).await;
     clock.set(ms(0));
@@ -69,9 +67,8 @@ async fn time_advances_while_the_clock_is_behind() {
 /// Hazard H29.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ceiling_counts_once_it_is_committed() {
-    let dir = tempfile::tempdir().unwrap();
     let options = GroupOptions { election_max_ms: 4_000, ..long_timeouts() };
-    let cluster = Cluster::found(dir.path(), 3, options).await;
+    let cluster = Cluster::found(3, options).await;
     let [leader, a, b] = cluster.roles();
     let (oracle, clock, stop) = oracle(&cluster, leader).await;
     // The leader still has its lease but can no longer commit.

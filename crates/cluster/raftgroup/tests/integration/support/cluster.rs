@@ -2,7 +2,6 @@
 //! and their link is not cut.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -196,22 +195,22 @@ struct Replica {
 
 pub struct Cluster {
     pub script: Arc<Script>,
-    dir: PathBuf,
     /// The options of replicas that start from now on.
     pub options: GroupOptions,
     links: Arc<Links>,
     replicas: BTreeMap<u64, Replica>,
     /// Total simulated suspension time, in milliseconds.
     suspended_ms: Arc<AtomicU64>,
+    dir: tempfile::TempDir,
 }
 
 impl Cluster {
-    /// Founds a group of `size` replicas in `dir`, and waits until all have applied the first leader's entries.
-    pub async fn found(dir: &std::path::Path, size: u64, options: GroupOptions) -> Self {
+    /// Founds a group of `size` replicas, and waits until all have applied the first leader's entries.
+    pub async fn found(size: u64, options: GroupOptions) -> Self {
         let options = GroupOptions { housekeeping_interval: Duration::from_secs(3_600), ..options };
         let (script, links, replicas) = (Script::new(), Arc::default(), BTreeMap::new());
         let suspended_ms = Arc::default();
-        let mut cluster = Self { script, dir: dir.to_owned(), options, links, replicas, suspended_ms };
+        let mut cluster = Self { script, dir: tempfile::tempdir().unwrap(), options, links, replicas, suspended_ms };
         for id in 1..=size {
             cluster.start(id).await;
         }
@@ -224,7 +223,7 @@ impl Cluster {
 
     /// Starts a replica and waits until it participates in the group.
     pub async fn start(&mut self, id: u64) {
-        let dir = self.dir.join(id.to_string());
+        let dir = self.dir.path().join(id.to_string());
         let (log, disk) = drover_raftlog::gate::open(&create_dir(&dir).join("log"), LogOptions::default()).unwrap();
         let (state_machine, fsm) = open_state(&dir, GROUP).await;
         let (links, acknowledgements) = (Arc::clone(&self.links), Arc::<Acknowledgements>::default());

@@ -119,6 +119,8 @@ pub struct Fixture {
     /// The background task, which still holds the group briefly after it is told to stop.
     duties: tokio::task::JoinHandle<()>,
     log: NodeLog,
+    /// The directory, unless the test has its own.
+    _dir: Option<tempfile::TempDir>,
 }
 
 pub fn soon() -> Instant {
@@ -150,7 +152,16 @@ pub fn observed() -> Option<CatalogVersion> {
     Some(CatalogVersion::FIRST)
 }
 
+fn without_housekeeping() -> GroupOptions {
+    GroupOptions { housekeeping_interval: Duration::from_secs(3_600), ..GroupOptions::default() }
+}
+
 impl Fixture {
+    /// As [`Fixture::open`], in a temporary directory.
+    pub async fn new() -> Self {
+        Self::with(without_housekeeping()).await
+    }
+
     /// Opens the group in `dir`, founds it if it is new, and waits until it leads and owns the whole key space.
     pub async fn open(dir: &Path) -> Self {
         Self::try_open(dir).await.unwrap()
@@ -158,25 +169,21 @@ impl Fixture {
 
     pub async fn try_open(dir: &Path) -> Result<Self, OpenError> {
         let log = NodeLog::open(&dir.join("log"), LogOptions::default()).unwrap();
-        Self::over(
-            dir,
-            log,
-            GroupOptions { housekeeping_interval: Duration::from_secs(3_600), ..GroupOptions::default() },
-        )
-        .await
+        Self::over(dir, log, without_housekeeping()).await
     }
 
     /// As [`Fixture::open`], with a log whose writes to disk can be held back.
     pub async fn gated(dir: &Path) -> (Self, Arc<FsyncGate>) {
         let (log, gate) = drover_raftlog::gate::open(&dir.join("log"), LogOptions::default()).unwrap();
-        let options = GroupOptions { housekeeping_interval: Duration::from_secs(3_600), ..GroupOptions::default() };
-        (Self::over(dir, log, options).await.unwrap(), gate)
+        (Self::over(dir, log, without_housekeeping()).await.unwrap(), gate)
     }
 
-    /// As [`Fixture::open`], with settings.
-    pub async fn with(dir: &Path, options: GroupOptions) -> Self {
-        let log = NodeLog::open(&dir.join("log"), LogOptions::default()).unwrap();
-        Self::over(dir, log, options).await.unwrap()
+    /// As [`Fixture::new`], with settings.
+    pub async fn with(options: GroupOptions) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let log = NodeLog::open(&dir.path().join("log"), LogOptions::default()).unwrap();
+        let fixture = Self::over(dir.path(), log, options).await.unwrap();
+        Self { _dir: Some(dir), ..fixture }
     }
 
     /// As [`Fixture::with`], over a log that the test has opened.
@@ -222,7 +229,7 @@ impl Fixture {
             // Leadership follows the entries of an election, so some entry is applied after each step.
             let _ = tokio::time::timeout(Duration::from_millis(20), applied.changed()).await;
         }
-        Ok(Self { group, script, floor, stop, duties, log })
+        Ok(Self { group, script, floor, stop, duties, log, _dir: None })
     }
 
     pub async fn close(self) {
@@ -243,6 +250,16 @@ impl Fixture {
             Payload::Blank | Payload::Membership(_) => None,
         };
         entries.into_iter().filter_map(command).collect()
+    }
+
+    /// Holds back timestamps, and starts a put that waits for one until the script is released.
+    pub async fn pending_put<'a>(&'a self, key: &'a str, value: &'a str) -> BoxFuture<'a, Result<Timestamp, Error>> {
+        self.script.hold();
+        let requests = self.script.requests();
+        let mut write = self.put(key, value).boxed();
+        assert!(write.as_mut().now_or_never().is_none());
+        self.script.wait_for_request(requests).await;
+        write
     }
 
     pub async fn put(&self, key: &str, value: &str) -> Result<Timestamp, Error> {

@@ -117,6 +117,12 @@ pub struct Replica {
     pub changes: Vec<OwnershipChange>,
 }
 
+pub fn replica() -> (tempfile::TempDir, Replica) {
+    let dir = tempfile::tempdir().unwrap();
+    let replica = Replica::bootstrapped(dir.path());
+    (dir, replica)
+}
+
 impl Replica {
     pub fn open(env: &StoreEnv, dir: &Path) -> Self {
         Self::open_group(env, dir, GROUP)
@@ -231,12 +237,21 @@ pub struct Machine {
     pub machine: FsmStateMachine,
     pub handle: FsmHandle,
     pub term: u64,
+    /// The directory, unless the test has its own.
+    _dir: Option<tempfile::TempDir>,
 }
 
 impl Machine {
     pub fn open(env: &StoreEnv, dir: &Path) -> Self {
         let (machine, handle) = FsmStateMachine::open(env.clone(), dir, GROUP).unwrap();
-        Self { machine, handle, term: 1 }
+        Self { machine, handle, term: 1, _dir: None }
+    }
+
+    /// A bootstrapped machine in a temporary directory.
+    pub async fn new() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let machine = Self::bootstrapped(&env(), dir.path()).await;
+        Self { _dir: Some(dir), ..machine }
     }
 
     pub async fn bootstrapped(env: &StoreEnv, dir: &Path) -> Self {

@@ -1,4 +1,4 @@
-//! An application of release 0.2. It is the only writer, so it knows every answer in advance.
+//! An application that names no keyspace. It is the only writer, so it knows every answer in advance.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,9 @@ use bytes::Bytes;
 use drover_client::{Reason, Timestamp};
 use drover_wire::status_to_error;
 use tonic::transport::Channel;
-
-use super::released::kv_client::KvClient;
-use super::released::txn_client::TxnClient;
-use super::released::*;
+use drover_wire::proto::v1::kv_client::KvClient;
+use drover_wire::proto::v1::txn_client::TxnClient;
+use drover_wire::proto::v1::*;
 
 const TIMEOUT_MS: u32 = 60_000;
 const PAGE_ROWS: u64 = 15;
@@ -81,7 +80,7 @@ impl Application {
     pub async fn repeat(&mut self, round: &Round) {
         let (compare, response) = &round.compare;
         assert_eq!(call!(self, KvClient.compare_and_set(compare)).unwrap(), *response);
-        let settle = SettleRequest { key: compare.key.clone(), options: compare.options.clone(), cursor: Bytes::new() };
+        let settle = SettleRequest { key: compare.key.clone(), options: compare.options.clone(), ..Default::default() };
         assert_eq!(call!(self, KvClient.settle(settle)).unwrap().commit_ts, response.commit_ts);
         for (batch, response) in &round.range_delete {
             assert_eq!(call!(self, KvClient.delete_range(batch)).unwrap(), *response);
@@ -89,7 +88,7 @@ impl Application {
         let (commit, commit_ts) = (TxnCommitRequest { attempt: 2, ..round.commit.0.clone() }, round.commit.1);
         assert_eq!(call!(self, TxnClient.commit(commit)).unwrap().commit_ts, commit_ts);
         let TxnCommitRequest { txn_id, start_ts, mutations, timeout_ms, .. } = commit;
-        let abort = TxnAbortRequest { txn_id, primary: mutations[0].key.clone(), start_ts, timeout_ms };
+        let abort = TxnAbortRequest { txn_id, primary: mutations[0].key.clone(), start_ts, timeout_ms, keyspace_id: 0 };
         assert_eq!(call!(self, TxnClient.abort(abort)).unwrap().commit_ts, commit_ts);
         for (mut scan, rest) in round.scans.clone() {
             let mut rows = Vec::new();
@@ -163,6 +162,7 @@ impl Application {
                 read_keys: keys.clone(),
                 read_ranges: vec![KeyRange::default()],
                 timeout_ms: TIMEOUT_MS,
+                keyspace_id: 0,
             };
             match call!(self, TxnClient.commit(request)) {
                 Ok(TxnCommitResponse { commit_ts }) => {
@@ -203,7 +203,7 @@ impl Application {
     }
 
     fn write_options(&self) -> Option<Options> {
-        Some(Options { read_ts: 0, idempotency_key: self.value(), not_after: self.not_after, timeout_ms: TIMEOUT_MS })
+        Some(Options { idempotency_key: self.value(), not_after: self.not_after, ..read_options()? })
     }
 
     fn next_node(&mut self) -> Channel {

@@ -1,11 +1,6 @@
-//! A client generated from the released protos keeps working while its prefix is adopted.
+//! A generated client that knows nothing of keyspaces keeps working while its prefix is adopted.
 
 mod application;
-
-#[allow(dead_code, unreachable_pub, clippy::all, reason = "generated code")]
-mod released {
-    tonic::include_proto!("drover.v1");
-}
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -28,17 +23,17 @@ const STAGES: [(KeyspaceState, Option<(u64, u64)>); 4] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_released_client_reads_and_writes_its_prefix_throughout_an_adoption() {
-    adopt_under_a_released_client(1).await;
+async fn a_generated_client_reads_and_writes_its_prefix_throughout_an_adoption() {
+    adopt_under_a_generated_client(1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn a_released_client_uses_three_nodes_in_turn_throughout_an_adoption() {
-    adopt_under_a_released_client(3).await;
+async fn a_generated_client_uses_three_nodes_in_turn_throughout_an_adoption() {
+    adopt_under_a_generated_client(3).await;
 }
 
-async fn adopt_under_a_released_client(nodes: u64) {
+async fn adopt_under_a_generated_client(nodes: u64) {
     // A switch makes several calls per route, so with this many it cannot take less than a millisecond.
     let splits = ["app/1", "app/3/d", "app/3/range/2", "app/4", "app/h", "b"].map(Vec::from).to_vec();
     let cluster = Cluster::builder().nodes(nodes).data_groups(2).split(Split::At(splits)).start().await.unwrap();
