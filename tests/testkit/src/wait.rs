@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use crate::cluster::TIMEOUT;
+
 /// The delay between polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -37,6 +39,19 @@ pub async fn wait_until<T, E: std::fmt::Display>(
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     Err(WaitError { what: what.to_owned(), waited: timeout, last })
+}
+
+/// Like [`wait_until`] with [`TIMEOUT`], for a condition without which the test fails.
+///
+/// # Panics
+/// With the caller's location and the last observed state, when the timeout expires.
+#[track_caller]
+pub fn eventually<T, E: std::fmt::Display>(
+    what: &str,
+    poll: impl AsyncFnMut() -> Result<T, E>,
+) -> impl Future<Output = T> {
+    let caller = std::panic::Location::caller();
+    async move { wait_until(what, TIMEOUT, poll).await.unwrap_or_else(|error| panic!("{caller}: {error}")) }
 }
 
 /// Evaluates an expression until its value matches a pattern, as in

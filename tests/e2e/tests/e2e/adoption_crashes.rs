@@ -7,7 +7,7 @@ use drover_client::{AdoptOptions, Client, KeyspaceBootstrapState, KeyspaceOption
 use drover_guards::{CrashPoint, Place};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Split, TIMEOUT};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use futures::future::select_all;
 
 use crate::upgrade::{OWN_VERSION, cluster_version};
@@ -90,11 +90,11 @@ async fn crash(cluster: &Cluster, point: CrashPoint, next: Option<&CrashPoint>) 
 }
 
 async fn wait_done(client: &Client) -> KeyspacesStatus {
-    let done = wait_until("the end of all adoptions", TIMEOUT, async || {
+    eventually("the end of all adoptions", async || {
         let status = client.keyspaces(false).await.map_err(|error| error.to_string())?;
         let is_done = status.keyspaces.iter().all(|keyspace| !keyspace.holds_gc)
             && status.bootstrap.as_ref().is_some_and(|phase| phase.state() == KeyspaceBootstrapState::Complete);
         if is_done { Ok(status) } else { Err(format!("{status:?}")) }
-    });
-    done.await.unwrap()
+    })
+    .await
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use drover_client::{Client, Interval, RetryPolicy};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, http_get};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_types::NodeId;
 use futures::future::join_all;
 
@@ -79,13 +79,13 @@ async fn a_leader_serves_only_with_a_quorum_and_without_rounds_of_heartbeats() {
         let lines = metrics.lines().filter(|line| line.starts_with("drover_replica_heartbeat_proofs_total{"));
         Vec::from_iter(lines.map(str::to_owned))
     };
-    let by_vote_counts = wait_until("proofs by vote counts", TIMEOUT, async || {
+    eventually("proofs by vote counts", async || {
         let before = heartbeat_proofs().await;
         assert_serves(&cluster, &[1, 2]).await;
         let after = heartbeat_proofs().await;
         if after == before && after.len() == 3 { Ok(()) } else { Err(format!("{before:?}, then {after:?}")) }
-    });
-    by_vote_counts.await.unwrap();
+    })
+    .await;
     let client = cluster.client_of(FAULTY).await.unwrap().with_deadline(Duration::from_millis(500));
     cluster.isolate(FAULTY);
     let (read, timestamp) = tokio::join!(client.get("a1"), client.learn_time());
@@ -95,15 +95,15 @@ async fn a_leader_serves_only_with_a_quorum_and_without_rounds_of_heartbeats() {
 /// Waits until the status, the metrics and the readiness check all report `stalled`.
 async fn wait_stalled(cluster: &Cluster, stalled: bool) {
     let admin = cluster.node(FAULTY).admin_address();
-    let reported = wait_until("the disk's state to be reported", TIMEOUT, async || {
+    eventually("the disk's state to be reported", async || {
         let seen = [
             cluster.node_status(FAULTY).await.unwrap().disk_stalled,
             http_get(&admin, "/metrics").await.unwrap().body.contains("\ndrover_disk_stalled 1\n"),
             http_get(&admin, "/readyz/traffic").await.unwrap().body.contains("stalled"),
         ];
         if seen == [stalled; 3] { Ok(()) } else { Err(format!("{seen:?}")) }
-    });
-    reported.await.unwrap();
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use drover_client::{Client, RetryPolicy, WriteOptions};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_types::{Certainty, Error, GroupId, Idempotency, NodeId, Reason, Timestamp, WriteKind};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::kv_client::KvClient;
@@ -280,12 +280,11 @@ async fn an_expired_idempotency_key_fails_writes_and_settles_immediately() {
     assert_eq!((error.reason, error.certainty), (Reason::IdempotencyExpired, Certainty::Unknown), "{error}");
     assert_eq!(client.get("k").await.unwrap(), None);
     // The first settle writes a record that has already expired. Once that is swept, the outcome is unknown.
-    let forgotten =
-        wait_until("the record to be swept", TIMEOUT, async || match client.settle("k", &past("settle")).await {
-            Ok(settled) => Err(format!("{settled:?}")),
-            Err(error) => Ok(error),
-        });
-    let error = forgotten.await.unwrap();
+    let error = eventually("the record to be swept", async || match client.settle("k", &past("settle")).await {
+        Ok(settled) => Err(format!("{settled:?}")),
+        Err(error) => Ok(error),
+    })
+    .await;
     assert_eq!((error.reason, error.certainty), (Reason::IdempotencyExpired, Certainty::Unknown), "{error}");
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Node, TIMEOUT};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_types::NodeId;
 
 fn single() -> Cluster {
@@ -224,7 +224,7 @@ async fn a_directory_that_drover_did_not_make_is_refused() {
 /// Waits until the node's log contains `part`. The node may have exited.
 async fn wait_for_log(node: &Node, part: &str) {
     let what = format!("{part:?} in the log of node {}", node.id());
-    wait_until(&what, TIMEOUT, async || if node.log().contains(part) { Ok(()) } else { Err("not yet") }).await.unwrap();
+    eventually(&what, async || if node.log().contains(part) { Ok(()) } else { Err("not yet") }).await;
 }
 
 #[tokio::test]

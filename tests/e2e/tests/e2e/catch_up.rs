@@ -2,7 +2,7 @@
 
 use drover_client::Client;
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, http_get};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_testkit::{Cluster, wait_for_match};
 use drover_types::NodeId;
 use futures::{StreamExt, TryStreamExt};
@@ -15,6 +15,17 @@ pub fn with_short_log() -> ClusterBuilder {
     builder.set("raft.snapshot_entries", 100).set("raft.purge_batch_entries", 1).set("storage.flush_interval_ms", 200)
 }
 
+/// Starts the nodes 1 and 2, and connects to node 1.
+async fn start_two_of_three(builder: ClusterBuilder) -> (Cluster, Client) {
+    let cluster = builder.prepare().unwrap();
+    for id in [1, 2] {
+        cluster.node(NodeId(id)).start().unwrap();
+    }
+    cluster.wait_ready(TIMEOUT).await.unwrap();
+    let client = cluster.client_of(NodeId(1)).await.unwrap();
+    (cluster, client)
+}
+
 async fn write(client: &Client, round: u64, count: u64) {
     let puts = futures::stream::iter(0..count).map(|n| client.put(format!("{round}/{n:06}"), vec![b'x'; 200]));
     puts.buffer_unordered(16).try_for_each(|_| std::future::ready(Ok(()))).await.unwrap();
@@ -25,7 +36,7 @@ pub async fn write_past(cluster: &Cluster, client: &Client, index: u64) {
     let group = cluster.data_groups()[0];
     let mut round = 0;
     let what = format!("the log to be purged past {index}");
-    wait_until(&what, TIMEOUT, async || {
+    eventually(&what, async || {
         round += 1;
         write(client, round, 200).await;
         let leader = cluster.leader(group, TIMEOUT).await.map_err(|e| e.to_string())?;
@@ -34,8 +45,7 @@ pub async fn write_past(cluster: &Cluster, client: &Client, index: u64) {
         let purged = replica.map_or(0, |replica| replica.purged_index);
         if purged > index { Ok(()) } else { Err(format!("purged up to {purged}")) }
     })
-    .await
-    .unwrap();
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -55,12 +65,7 @@ async fn a_lagging_replica_catches_up_by_snapshot() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_starts_empty_catches_up_by_snapshot() {
-    let cluster = with_short_log().prepare().unwrap();
-    for id in [1, 2] {
-        cluster.node(NodeId(id)).start().unwrap();
-    }
-    cluster.wait_ready(TIMEOUT).await.unwrap();
-    let client = cluster.client_of(NodeId(1)).await.unwrap();
+    let (cluster, client) = start_two_of_three(with_short_log()).await;
     write_past(&cluster, &client, 100).await;
     cluster.node(NodeId(3)).start().unwrap();
     cluster.wait_ready(TIMEOUT).await.unwrap();
@@ -72,12 +77,7 @@ async fn a_replica_that_starts_empty_catches_up_by_snapshot() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn a_replica_catches_up_while_writes_exceed_log_retention() {
-    let cluster = with_short_log().set("raft.snapshot_bytes_per_second", 256 << 10).prepare().unwrap();
-    for id in [1, 2] {
-        cluster.node(NodeId(id)).start().unwrap();
-    }
-    cluster.wait_ready(TIMEOUT).await.unwrap();
-    let client = cluster.client_of(NodeId(1)).await.unwrap();
+    let (cluster, client) = start_two_of_three(with_short_log().set("raft.snapshot_bytes_per_second", 256 << 10)).await;
     let mut rng = StdRng::seed_from_u64(1);
     for n in 0..250 {
         // Use incompressible values.
@@ -102,12 +102,7 @@ async fn a_replica_catches_up_while_writes_exceed_log_retention() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_killed_while_it_receives_a_snapshot_still_catches_up() {
-    let cluster = with_short_log().prepare().unwrap();
-    for id in [1, 2] {
-        cluster.node(NodeId(id)).start().unwrap();
-    }
-    cluster.wait_ready(TIMEOUT).await.unwrap();
-    let client = cluster.client_of(NodeId(1)).await.unwrap();
+    let (cluster, client) = start_two_of_three(with_short_log()).await;
     write_past(&cluster, &client, 100).await;
     let late = cluster.node(NodeId(3));
     // Kill the node at several points within its first second.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use drover_client::{Client, GroupId, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_wire::proto::v1;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -56,7 +56,7 @@ pub async fn settled_reads(cluster: &Cluster, node: NodeId) -> u64 {
         let after = faults.table_reads().unwrap().bytes;
         if after - before < 100_000 { Ok(after) } else { Err(after) }
     };
-    wait_until("the reads to end", TIMEOUT, poll).await.unwrap()
+    eventually("the reads to end", poll).await
 }
 
 /// The bytes that a node reads during `work`.
@@ -108,7 +108,7 @@ async fn collecting_one_deletion_reads_under_a_tenth_of_100_megabytes() {
         let before = swept().await;
         client.delete(key).await.unwrap();
         let poll = async || if swept().await > before { Ok(()) } else { Err("not swept") };
-        wait_until("the collection", TIMEOUT, poll).await.unwrap();
+        eventually("the collection", poll).await;
         settled_reads(&cluster, FIRST).await;
     };
     // The load has its own costs: the eighth flush compacts its files, and the first collection examines its rows and

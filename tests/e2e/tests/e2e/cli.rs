@@ -7,7 +7,7 @@ use drover_client::{Client, NodeId, TransactionStatus, TxnId};
 use drover_guards::{CrashPoint, Place};
 use drover_testkit::cluster::{ClusterBuilder, Split, TIMEOUT, drover_binary};
 use drover_testkit::terminal::Terminal;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_testkit::{Cluster, wait_for_match};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
@@ -147,11 +147,11 @@ async fn routes_are_listed_shown_and_split() {
     // A node without replicas knows no leaders yet. It learns them from the nodes that report the sizes.
     let fourth = cluster.join().await.unwrap();
     let cli = Cli { endpoints: cluster.node(fourth).grpc_address(), ..Cli::of(&cluster) };
-    let listed = wait_until("the node to know the newest routes", TIMEOUT, async || {
+    let listed = eventually("the node to know the newest routes", async || {
         let text = cli.text("route list").await;
         if text.starts_with(&format!("catalog version {}\n", version + 2)) { Ok(text) } else { Err(text) }
-    });
-    let listed = listed.await.unwrap();
+    })
+    .await;
     let routes = rows(listed.split_once('\n').unwrap().1);
     assert_eq!(routes.len(), 4, "{listed}");
     for route in &routes {
@@ -310,11 +310,11 @@ async fn nodes_and_replicas_are_added_and_removed() {
 async fn the_version_is_frozen_and_the_audit_log_records_the_actor() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     let cli = Cli::of(&cluster);
-    let shown = wait_until("the version of the cluster to be known", TIMEOUT, async || {
+    let shown = eventually("the version of the cluster to be known", async || {
         let shown = cli.json("compat show").await;
         if shown["cluster_version"].is_null() { Err(shown) } else { Ok(shown) }
-    });
-    let shown = shown.await.unwrap();
+    })
+    .await;
     assert_eq!((&shown["outcome"], &shown["freeze"]), (&"read".into(), &Value::Null));
     assert_eq!(numbers(&shown["nodes"], "node"), [1, 2, 3]);
     for node in shown["nodes"].as_array().unwrap() {
@@ -429,8 +429,7 @@ pub async fn with_lost_transaction(builder: ClusterBuilder) -> (Cluster, TxnId) 
     node.crash_at(Some(&point.to_string()));
     node.restart().unwrap();
     cluster.wait_ready(TIMEOUT).await.unwrap();
-    let through = Client::builder().endpoints([node.grpc_address()]).only_these_endpoints();
-    let through = through.deadline(Duration::from_secs(2)).connect().await.unwrap();
+    let through = cluster.builder_of(node.id()).deadline(Duration::from_secs(2)).connect().await.unwrap();
     let txn = through.begin();
     let id = txn.id();
     txn.put("a", "1");

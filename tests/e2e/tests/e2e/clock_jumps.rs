@@ -7,7 +7,7 @@ use drover_guards::Place;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::preload::{AHEAD, NORMAL_RATE};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use drover_types::{GroupId, NodeId};
 
 use crate::admission::wait_metric;
@@ -66,11 +66,11 @@ async fn one_wrong_clock_moves_no_time_and_health_names_it() {
     cluster.lead(GroupId::DEFAULT, NodeId(2), TIMEOUT).await.unwrap();
     assert_eq!(text(&mut locker, "SET lock b NX PX 40000").await, "nil");
     assert_time_is_right(&client).await;
-    let named = wait_until("health to name the node", TIMEOUT, async || match Cli::of(cluster).run("health").await {
+    eventually("health to name the node", async || match Cli::of(cluster).run("health").await {
         health if health.code == 1 && health.out.contains("the clock of node 2 is 4") => Ok(()),
         health => Err(health.out),
-    });
-    named.await.unwrap();
+    })
+    .await;
 
     // Only two clocks are left, and the leader's jumps both ways.
     cluster.node(NodeId(1)).kill().unwrap();
@@ -177,11 +177,11 @@ async fn time_ignores_a_jump_until_a_majority_confirms_it() {
     // No two clocks agree, so time continues on the monotonic clock.
     (1..=3).for_each(|node| set_days_ahead(&cluster, node, node.cast_signed()));
     cluster.lead(GroupId::DEFAULT, NodeId(2), TIMEOUT).await.unwrap();
-    let advanced = wait_until("time to advance", TIMEOUT, async || match client.put("k", "v").await.unwrap() {
+    eventually("time to advance", async || match client.put("k", "v").await.unwrap() {
         now if now.physical() > before.saturating_add_ms(4_000) => Ok(()),
         now => Err(now.to_string()),
-    });
-    advanced.await.unwrap();
+    })
+    .await;
     assert!(lead_s(&client).await.abs() < 30);
     cluster.lead(GroupId::DEFAULT, NodeId(1), TIMEOUT).await.unwrap();
     cluster.node(NodeId(1)).wait_log("no majority of group 1 confirms", TIMEOUT).await.unwrap();

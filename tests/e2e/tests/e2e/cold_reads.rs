@@ -6,7 +6,7 @@ use bytes::Bytes;
 use drover_client::{Client, CompareAndSet, Expectation, Interval, Update};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Split, TIMEOUT};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_types::NodeId;
 use futures::future::join_all;
 
@@ -74,11 +74,11 @@ async fn a_node_serves_while_many_reads_wait_for_the_disk() {
     for (request, clients, in_flight) in table {
         disk.hold_table_reads().unwrap();
         let meanwhile = async {
-            let held = wait_until("the reads to reach the disk", TIMEOUT, async || {
+            eventually("the reads to reach the disk", async || {
                 let reads = disk.table_reads().unwrap();
                 if reads.in_flight >= u64::from(in_flight) { Ok(()) } else { Err(format!("{request:?}: {reads:?}")) }
-            });
-            held.await.unwrap();
+            })
+            .await;
             assert_serves().await;
             disk.slow_table_reads(Duration::ZERO).unwrap();
         };

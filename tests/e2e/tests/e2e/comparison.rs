@@ -8,7 +8,7 @@ use drover_mvcc::{StoreEnv, StoreEnvOptions, Stored};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Node, TIMEOUT};
 use drover_testkit::moves::{Pace, Shuttle};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_types::{LogicalKey, ShardId, Timestamp};
 
 use crate::admission::wait_metric;
@@ -43,11 +43,11 @@ pub async fn falsify(node: &Node, group: GroupId) {
 /// Waits until all voters of each group have agreed in a pass that begins after this call.
 async fn wait_for_a_pass(cluster: &Cluster) {
     let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
-    let passed = wait_until("a pass", TIMEOUT, async || {
+    eventually("a pass", async || {
         let replicas = cluster.node_status(NodeId(1)).await.map_err(|error| error.to_string())?.replicas;
         replicas.iter().all(|one| one.compared_unix_ms > now_ms).then_some(()).ok_or(format!("{replicas:?}"))
-    });
-    passed.await.unwrap();
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -64,22 +64,22 @@ async fn a_leader_or_a_follower_that_differs_from_the_majority_is_replaced() {
     cli.text("balance set interval 300ms").await;
     for (group, node) in [(DATA, NodeId(3)), (GroupId::DEFAULT, NodeId(2))] {
         falsify(cluster.node(node), group).await;
-        let stopped = wait_until("the replica to stop", TIMEOUT, async || {
+        eventually("the replica to stop", async || {
             let transfer = cli.run(&format!("group transfer-leader {group} --to 3 --timeout 2s")).await;
             cluster.node(node).log().contains(OUTVOTED).then_some(()).ok_or(transfer.err)
-        });
-        stopped.await.unwrap();
+        })
+        .await;
         shows(&cli, "health", 1, "degraded\n", OUTVOTED).await;
         assert_eq!(cluster.all_rows(NodeId(3)).await.unwrap()[&b"z"[..]], "right");
         wait_metric(&cluster.nodes()[0].admin_address(), &format!("{DIFFERED}{{group=\"{group}\"}}"), |at| at > 0)
             .await;
         cli.text("balance set mode repair").await;
-        let replaced = wait_until("three equal replicas", TIMEOUT, async || {
+        eventually("three equal replicas", async || {
             let status = cluster.node_status(node).await.map_err(|error| error.to_string())?;
             let votes = status.replicas.iter().any(|one| one.group_id == group.0 && one.voters.contains(&node.0));
             votes.then_some(()).ok_or(format!("{:?}", status.replicas))
-        });
-        replaced.await.unwrap();
+        })
+        .await;
         cli.text("balance set mode off").await;
     }
     shows(&cli, "health", 0, "healthy\n", "").await;

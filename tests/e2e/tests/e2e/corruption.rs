@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Node, NodeState, TIMEOUT};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_types::{GroupId, NodeId, Reason};
 use drover_wire::proto::v1::replica_status::Role;
 use rand::rngs::StdRng;
@@ -50,7 +50,7 @@ async fn cluster_with_files() -> Cluster {
     }
     let node = cluster.node(NodeId(3));
     let has_tables = || files(node.data_dir()).iter().any(|path| path.extension().is_some_and(|e| e == "sst"));
-    wait_until("table files", TIMEOUT, async || if has_tables() { Ok(()) } else { Err("none") }).await.unwrap();
+    eventually("table files", async || if has_tables() { Ok(()) } else { Err("none") }).await;
     node.terminate(TIMEOUT).await.unwrap();
     cluster
 }
@@ -67,7 +67,7 @@ fn files_ending(node: &Node, suffix: &str) -> Vec<PathBuf> {
 async fn assert_stops_and_names(cluster: &Cluster, node: &Node, file: &Path, location: &str) {
     let file = file.file_name().unwrap().to_str().unwrap();
     let names_location = |text: &str| text.lines().any(|line| line.contains(file) && line.contains(location));
-    wait_until("the corruption to be detected", TIMEOUT, async || {
+    eventually("the corruption to be detected", async || {
         // Table corruption is detected on read, and a digest makes every replica read everything. Some of these calls
         // fail.
         let _ = cluster.compare_digests(NodeId(1), cluster.data_groups()[0]).await;
@@ -81,22 +81,20 @@ async fn assert_stops_and_names(cluster: &Cluster, node: &Node, file: &Path, loc
         let stopped = status.replicas.iter().any(|r| names_location(&r.error) || names_location(&r.damage));
         if stopped { Ok(()) } else { Err(format!("{:?}", status.replicas)) }
     })
-    .await
-    .unwrap();
+    .await;
     assert!(!node.log().contains("panicked"), "{}", node.log());
 }
 
 /// A corrupted store stops only its own replica. The default group's replica on the same node keeps working.
 async fn assert_default_replica_runs(cluster: &Cluster, node: &Node) {
-    wait_until("the other replica", TIMEOUT, async || {
+    eventually("the other replica", async || {
         let status = cluster.node_status(node.id()).await.map_err(|e| e.to_string())?;
         let other = status.replicas.iter().find(|r| r.group_id == GroupId::DEFAULT.0).ok_or("no such replica")?;
         assert_ne!(other.role, Role::Stopped as i32, "{other:?}");
         let is_active = other.role == Role::Follower as i32 || other.role == Role::Leader as i32;
         if is_active && other.error.is_empty() { Ok(()) } else { Err(format!("{other:?}")) }
     })
-    .await
-    .unwrap();
+    .await;
     let digests = cluster.compare_digests(NodeId(1), GroupId::DEFAULT).await.unwrap();
     assert!(digests.equal, "{digests:?}");
     assert_eq!(node.state(), NodeState::Running);

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_types::NodeId;
 
 use crate::cli::Cli;
@@ -50,7 +50,7 @@ async fn a_bundle_has_every_node_no_secret_and_needs_no_majority() {
     cluster.nodes()[1..].iter().for_each(|node| node.kill().unwrap());
     let has_noticed =
         async || cli.run("health --json").await.out.contains("no_majority").then_some(()).ok_or("not yet");
-    wait_until("the loss of the majority", TIMEOUT, has_noticed).await.unwrap();
+    eventually("the loss of the majority", has_noticed).await;
     let result = cli.run(&command(&part)).await;
     assert!(result.code == 0 && result.err.contains("no report from node 3"), "{}", result.err);
     assert!(read(&part, "missing.txt").lines().map(|line| &line[..6]).eq(["node 2", "node 3"]));
@@ -77,7 +77,7 @@ async fn a_node_gives_its_report_after_a_long_outage_and_a_restart_without_a_maj
     cli.run(&format!("debug bundle {}", stale.display())).await;
     assert!(read(&stale, "node-1/warnings.txt").contains("cannot read the users"));
     cluster.nodes()[0].restart().unwrap();
-    wait_until("the node's port", TIMEOUT, async || cluster.node_status(NodeId(1)).await).await.unwrap();
+    eventually("the node's port", async || cluster.node_status(NodeId(1)).await).await;
     let result = cli.run(&format!("debug bundle {}", archive.display())).await;
     assert_eq!(result.code, 0, "{}", result.err);
     assert!(read(&archive, "node-1/settings.txt").contains("node.id = 1"), "{}", result.err);

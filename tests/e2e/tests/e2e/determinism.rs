@@ -56,11 +56,10 @@ async fn replicas_agree_despite_different_settings_clocks_and_route_caches() {
 }
 
 async fn lead(client: &Client, group: drover_client::GroupId, leader: NodeId) {
-    drover_testkit::wait::wait_until(&format!("node {leader} to lead group {group}"), TIMEOUT, || async {
+    drover_testkit::wait::eventually(&format!("node {leader} to lead group {group}"), || async {
         client.transfer_leader(group, leader).await.map_err(|error| error.to_string())
     })
-    .await
-    .unwrap();
+    .await;
 }
 
 async fn commands(client: &Client, round: usize) {
@@ -108,7 +107,7 @@ async fn settles_and_deletes(client: &Client, round: usize) {
 /// Runs the operator commands other than replica changes and splits, which are covered above.
 async fn operator_commands(client: &Client, round: usize, node: NodeId) {
     let known = async || client.compat(CompatAction::Freeze, "test").await.map_err(|error| error.to_string());
-    drover_testkit::wait::wait_until("a version of the cluster that can be frozen", TIMEOUT, known).await.unwrap();
+    drover_testkit::wait::eventually("a version of the cluster that can be frozen", known).await;
     for action in [CompatAction::Freeze, CompatAction::Show, CompatAction::Unfreeze, CompatAction::Unfreeze] {
         client.compat(action, "test").await.unwrap();
     }

@@ -11,7 +11,7 @@ use drover_client::{Client, Interval, RetryPolicy};
 use drover_testkit::cluster::{Node, TIMEOUT, http_get};
 use drover_testkit::ledger::Ledger;
 use drover_testkit::load::Load;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_testkit::{Cluster, wait_for_match};
 use drover_types::{GroupId, NodeId, Reason};
 use tokio_util::sync::CancellationToken;
@@ -63,7 +63,7 @@ impl Drop for SmallDisk {
 async fn metrics_and_status_report_the_same_disk_usage() {
     let cluster = Cluster::builder().nodes(1).data_groups(1).start().await.unwrap();
     let node = NodeId(1);
-    wait_until("metrics and status to agree", TIMEOUT, async || {
+    eventually("metrics and status to agree", async || {
         let status = async || cluster.node_status(node).await.map(|status| status.disk_used_bytes).unwrap();
         let before = status().await;
         let metrics = http_get(&cluster.node(node).admin_address(), "/metrics").await.unwrap().body;
@@ -75,8 +75,7 @@ async fn metrics_and_status_report_the_same_disk_usage() {
             _ => Err(format!("{before} and {after} in the status, {reported} in the metrics")),
         }
     })
-    .await
-    .unwrap();
+    .await;
 }
 
 #[tokio::test]
@@ -92,12 +91,12 @@ async fn a_full_disk_refuses_writes_serves_reads_and_recovers_as_root() {
     client.put("before", "full").await.unwrap();
 
     let ballast = disk.leave_free(28);
-    let refused = wait_until("writes to be refused", TIMEOUT, async || match client.put("k", "v").await {
+    let error = eventually("writes to be refused", async || match client.put("k", "v").await {
         Ok(_) => Err("a write was accepted".to_owned()),
         Err(error) if error.reason == Reason::DiskFull => Ok(error),
         Err(error) => Err(error.to_string()),
-    });
-    let error = refused.await.unwrap();
+    })
+    .await;
     assert!(!error.is_unknown(), "{error}");
     assert_eq!(client.get("before").await.unwrap().unwrap().value, "full");
     assert!(cluster.node_status(node.id()).await.unwrap().disk_full);
@@ -113,7 +112,7 @@ async fn a_full_disk_refuses_writes_serves_reads_and_recovers_as_root() {
     wait_for_match!("deletes to be refused", TIMEOUT, client.delete("k").await,
         Err(error) if error.reason == Reason::DiskFull);
     std::fs::remove_file(&ballast).unwrap();
-    wait_until("writes to be accepted again", TIMEOUT, async || client.put("after", "full").await).await.unwrap();
+    eventually("writes to be accepted again", async || client.put("after", "full").await).await;
     assert!(!cluster.node_status(node.id()).await.unwrap().disk_full);
     // Stop the node before unmounting its disk.
     drop(cluster);
@@ -135,18 +134,15 @@ async fn three_nodes(small: &[NodeId]) -> (Cluster, Vec<SmallDisk>) {
 }
 
 async fn client_without_retries(cluster: &Cluster, node: NodeId) -> Client {
-    let builder = Client::builder().endpoints([cluster.node(node).grpc_address()]).only_these_endpoints();
-    builder.retry(RetryPolicy::never()).connect().await.unwrap()
+    cluster.builder_of(node).retry(RetryPolicy::never()).connect().await.unwrap()
 }
 
 async fn wait_full(cluster: &Cluster, node: NodeId, full: bool) {
-    let state = wait_until("the node to check its disk", TIMEOUT, async || {
-        match cluster.node_status(node).await.unwrap().disk_full {
-            now if now == full => Ok(()),
-            now => Err(format!("full: {now}")),
-        }
-    });
-    state.await.unwrap();
+    eventually("the node to check its disk", async || match cluster.node_status(node).await.unwrap().disk_full {
+        now if now == full => Ok(()),
+        now => Err(format!("full: {now}")),
+    })
+    .await;
 }
 
 /// Checks a get, a batch get and a count.
@@ -213,13 +209,13 @@ async fn a_full_node_transfers_leadership_to_nodes_with_space_as_root() {
     let ballast = disks[0].leave_free(RESERVE_MEGABYTES * 3 / 4);
     wait_full(&cluster, full, true).await;
     for group in cluster.groups() {
-        let transferred = wait_until("another leader", TIMEOUT, async || {
+        eventually("another leader", async || {
             match cluster.leader(group, TIMEOUT).await.map_err(|error| error.to_string())? {
                 leader if leader == full => Err("the full node leads".to_owned()),
                 leader => Ok(leader),
             }
-        });
-        transferred.await.unwrap();
+        })
+        .await;
     }
     cluster.client_of(NodeId(2)).await.unwrap().put("k", "v").await.unwrap();
     let error = client_without_retries(&cluster, full).await.put("k", "v").await.unwrap_err();
@@ -247,7 +243,7 @@ async fn a_full_node_transfers_leadership_despite_an_unreachable_peer_as_root() 
     let ballast = disks[0].leave_free(RESERVE_MEGABYTES * 3 / 4);
     wait_full(&cluster, full, true).await;
     let client = cluster.client_of(reachable).await.unwrap();
-    wait_until("writes to be accepted", TIMEOUT, async || client.put("k", "v").await).await.unwrap();
+    eventually("writes to be accepted", async || client.put("k", "v").await).await;
     assert_eq!(cluster.leader(cluster.data_groups()[0], TIMEOUT).await.unwrap(), reachable);
     std::fs::remove_file(&ballast).unwrap();
     cluster.heal();
@@ -286,17 +282,17 @@ async fn replicas_that_ran_out_of_space_resume_each_time_without_a_restart_as_ro
     for key in ["a", "b", "c"] {
         client.put(key, "kept").await.unwrap();
         let (before, ballast) = (stops(), disk.fill());
-        let stopped = wait_until("a replica to stop", TIMEOUT, async || {
+        eventually("a replica to stop", async || {
             let put = client.with_deadline(Duration::from_secs(1)).put("k", "v").await;
             (stops() > before).then_some(()).ok_or(format!("{put:?}"))
-        });
-        stopped.await.unwrap();
+        })
+        .await;
         if key == "c" {
             node.restart().unwrap();
             node.wait_log("the replica cannot be opened", TIMEOUT).await.unwrap();
         }
         std::fs::remove_file(ballast).unwrap();
-        wait_until("a write", TIMEOUT, async || client.put("k", "v").await).await.unwrap();
+        eventually("a write", async || client.put("k", "v").await).await;
         assert_eq!(client.get(key).await.unwrap().unwrap().value, "kept");
     }
     assert!(!node.log().contains("is damaged"));
@@ -330,7 +326,7 @@ async fn completely_full_disks_stop_replicas_without_data_loss_as_root() {
                 true => Ok(()),
                 false => Err("not logged yet"),
             };
-            wait_until("a node to log that its disk is full", TIMEOUT, logged).await.unwrap();
+            eventually("a node to log that its disk is full", logged).await;
         };
         let mut ballast = vec![first[0].0.fill()];
         wait_no_space(&first).await;

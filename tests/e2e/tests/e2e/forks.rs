@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use drover_client::{CompatAction, NodeId};
 use drover_testkit::cluster::{ClusterBuilder, Port, TIMEOUT, drover_binary};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use drover_testkit::{Cluster, wait_for_match};
 
 use crate::admission::wait_metric;
@@ -131,11 +131,11 @@ async fn export(cluster: &Cluster) -> usize {
     let mut server = tokio::process::Command::new(drover_binary().unwrap());
     server.arg("server").arg("--data").arg(&copy).args(["--listen", &address]);
     let mut server = server.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).kill_on_drop(true).spawn().unwrap();
-    let dump = wait_until("a dump of the copy", TIMEOUT, async || {
+    let dump = eventually("a dump of the copy", async || {
         let dumped = cli.run(&format!("dump --endpoints {address} --format jsonl")).await;
         if dumped.code == 0 { Ok(dumped.out) } else { Err(dumped.err) }
-    });
-    let dump = dump.await.unwrap();
+    })
+    .await;
     server.kill().await.unwrap();
     assert!(!dump.contains("kept"), "{dump}");
     std::fs::write(cluster.dir().join("lost.jsonl"), &dump).unwrap();
@@ -304,9 +304,7 @@ async fn the_replica_of_a_removed_group_is_deleted_without_a_fork() {
     first.kill().unwrap();
     return_to_a_removed_group(&cluster).await;
     let exists = |name| first.data_dir().join("groups").join(name).exists();
-    let deleted =
-        wait_until("the deletion", TIMEOUT, async || if exists("2") { Err("kept".to_owned()) } else { Ok(()) });
-    deleted.await.unwrap();
+    eventually("the deletion", async || if exists("2") { Err("kept".to_owned()) } else { Ok(()) }).await;
     assert!(!exists("untrusted"));
 }
 
@@ -373,12 +371,12 @@ async fn every_node_forgets_the_keyspaces_that_one_has_cached_from_a_lost_histor
     let mut cluster = builder().start().await.unwrap();
     let bystander = cluster.join().await.unwrap();
     let wait_cached = async |node, count| {
-        let cached = wait_until("the cached keyspaces", TIMEOUT, async || {
+        eventually("the cached keyspaces", async || {
             let found = cluster.client_of(node).await.map_err(|error| error.to_string())?.cached_keyspaces();
             let lost = found.iter().filter(|keyspace| keyspace.name.starts_with("lost")).count();
             if lost == count { Ok(()) } else { Err(format!("{found:?}")) }
-        });
-        cached.await.unwrap();
+        })
+        .await;
     };
     take_image(&cluster, &[]).await;
     for name in ["lost1", "lost2", "lost3"] {

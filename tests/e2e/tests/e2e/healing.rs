@@ -9,7 +9,7 @@ use drover_mvcc::{ExportBudget, RawRow, RowKind, StoreEnv, StoreEnvOptions};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, Node, TIMEOUT, http_get};
 use drover_testkit::preload::Call;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use drover_types::Timestamp;
 
 use crate::cli::Cli;
@@ -76,12 +76,12 @@ async fn restart_with_a_bad_row(node: &Node) {
 
 /// Waits until the node reports damage. A digest makes each replica read all of its rows.
 async fn find_damage(cluster: &Cluster, node: u64) {
-    let found = wait_until("the damage", TIMEOUT, async || {
+    eventually("the damage", async || {
         let digests = cluster.compare_digests(NodeId(1), DATA).await;
         let status = cluster.node_status(NodeId(node)).await.unwrap();
         status.replicas.iter().any(|one| one.damage.contains("corrupt")).then_some(()).ok_or(format!("{digests:?}"))
-    });
-    found.await.unwrap();
+    })
+    .await;
 }
 
 /// Waits until `count` replicas of the group are new, and nothing is left of the old ones.
@@ -91,11 +91,11 @@ async fn healed(cluster: &Cluster, client: &Client, group: GroupId, count: usize
         replicas.len() == 3 && replicas.iter().filter(|one| one.replica_id > 3).count() == count
     })
     .await;
-    let deleted = wait_until("the old files to be deleted", TIMEOUT, async || {
+    eventually("the old files to be deleted", async || {
         let dirs = cluster.nodes().iter().filter_map(|node| node.data_dir().join("groups/untrusted").read_dir().ok());
         dirs.flatten().flatten().find(|entry| entry.path().is_dir()).map_or(Ok(()), |left| Err(format!("{left:?}")))
-    });
-    deleted.await.unwrap();
+    })
+    .await;
     shows(&Cli::of(cluster), "health", 0, "healthy\n", "").await;
 }
 
@@ -141,11 +141,11 @@ async fn a_replica_whose_row_does_not_decode_stops() {
     let (cluster, _, cli) = start(Cluster::builder().nodes(1)).await;
     let node = cluster.node(NodeId(1));
     restart_with_a_bad_row(node).await;
-    let stopped = wait_until("the replica to stop", TIMEOUT, async || {
+    eventually("the replica to stop", async || {
         let scan = cli.run("scan --timeout 1s").await;
         node.log().contains("the replica has stopped").then_some(()).ok_or(scan.err)
-    });
-    stopped.await.unwrap();
+    })
+    .await;
     assert!(node.log().contains("unknown value header"));
 }
 
@@ -253,11 +253,11 @@ async fn a_sole_replica_outlives_a_failed_compaction_and_is_trusted_again_once_i
     node.add_flags(&["--storage-flush-interval-ms", "100"]);
     restart(&cluster).await;
     flip(&file, 50);
-    let stopped = wait_until("a compaction to fail", TIMEOUT, async || {
+    eventually("a compaction to fail", async || {
         let put = client.put("key 01", "new").await;
         node.log().contains("the replica has stopped").then_some(()).ok_or(format!("{put:?}"))
-    });
-    stopped.await.unwrap();
+    })
+    .await;
     shows(&cli, "health", 1, "degraded\n", "no undamaged replica runs").await;
     client.put("key 01", "newer").await.unwrap();
     assert!(client.get("key 39").await.unwrap().is_some());
@@ -307,12 +307,12 @@ async fn a_stopped_replica_counts_against_its_disk_only_if_it_is_damaged() {
     let (cluster, client, cli) = start(Cluster::builder().set("disk.max_rebuilds", 0)).await;
     let node = cluster.node(NodeId(3));
     restart_with_a_bad_row(node).await;
-    let stopped = wait_until("the replica to stop", TIMEOUT, async || {
+    eventually("the replica to stop", async || {
         cli.run("group transfer-leader 2 --to 3 --timeout 2s").await;
         let scan = cli.run("scan --timeout 1s").await;
         node.log().contains("the replica has stopped").then_some(()).ok_or(scan.err)
-    });
-    stopped.await.unwrap();
+    })
+    .await;
     cli.text("balance set mode repair").await;
     healed(&cluster, &client, DATA, 1).await;
     assert!(node.data_dir().join("groups/untrusted/2-3.stopped").exists());
@@ -336,6 +336,6 @@ async fn a_removed_leader_closes_its_store_while_a_follower_hangs() {
     cli.text("group remove 3 --timeout 1m").await;
     let node = cluster.node(NodeId(1));
     let is_gone = async || (!node.data_dir().join("groups/3").exists()).then_some(()).ok_or("it exists");
-    wait_until("the store's removal", TIMEOUT, is_gone).await.unwrap();
+    eventually("the store's removal", is_gone).await;
     assert!(!node.log().contains("still has readers"));
 }

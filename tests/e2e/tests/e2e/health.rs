@@ -3,19 +3,19 @@
 use drover_client::{GroupId, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 
 use crate::admission::wait_metric;
 use crate::cli::Cli;
 
 /// Waits until a command exits with `code`, opens with `verdict` and prints `part`.
 pub async fn shows(cli: &Cli, line: &str, code: i32, verdict: &str, part: &str) {
-    let shown = wait_until(line, TIMEOUT, async || {
+    eventually(line, async || {
         let result = cli.run(line).await;
         let matches = result.code == code && result.out.starts_with(verdict) && result.out.contains(part);
         matches.then_some(()).ok_or(format!("{}: {}{}", result.code, result.out, result.err))
-    });
-    shown.await.unwrap();
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -57,12 +57,12 @@ async fn status_shows_how_much_of_a_snapshot_has_been_copied() {
     cluster.add_node(None).await.unwrap();
     let cli = Cli::of(&cluster);
     cli.text("group add-replica 2 2 --no-wait").await;
-    let copying = wait_until("a part of the snapshot", TIMEOUT, async || {
+    eventually("a part of the snapshot", async || {
         let repair = cli.json("status").await["healing"]["under_replicated"][0].take();
         let [copied, total] = ["copied_bytes", "total_bytes"].map(|field| repair[field].as_u64().unwrap_or(0));
         (0 < copied && copied < total && total > 2 << 20).then_some(()).ok_or(repair)
-    });
-    copying.await.unwrap();
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -71,12 +71,12 @@ async fn a_node_without_replicas_names_and_transfers_leaders() {
     let empty = cluster.add_node(None).await.unwrap();
     let client = cluster.client_of(empty).await.unwrap();
     for to in [2, 3] {
-        let named = wait_until("the new leader to be listed", TIMEOUT, async || {
+        eventually("the new leader to be listed", async || {
             client.transfer_leader(GroupId(2), NodeId(to)).await.map_err(|error| error.to_string())?;
             let groups = client.groups().await.map_err(|error| error.to_string())?;
             (groups[0].leader != 0 && groups[1].leader == to).then_some(()).ok_or(format!("{groups:?}"))
-        });
-        named.await.unwrap();
+        })
+        .await;
     }
 }
 

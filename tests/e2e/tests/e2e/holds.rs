@@ -8,7 +8,7 @@ use drover_client::{
 };
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, http_get};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use futures::TryStreamExt;
 
 use crate::cli::Cli;
@@ -32,7 +32,7 @@ pub async fn connect(cluster: &Cluster, version: &str) -> (Client, Cli) {
 
 /// Waits until the safe point of `key` has reached `at`, and returns it. A new leader advances it at once.
 pub async fn collect(cluster: &Cluster, client: &Client, key: &'static str, at: Timestamp) -> Timestamp {
-    let reached = wait_until("the safe point to advance", TIMEOUT, async || {
+    eventually("the safe point to advance", async || {
         let found = client.route_ownership(key).await?;
         let safe_point = Timestamp::from_raw(found.ownership.map_or(0, |owned| owned.safe_point));
         if safe_point >= at {
@@ -43,8 +43,8 @@ pub async fn collect(cluster: &Cluster, client: &Client, key: &'static str, at: 
         cluster.lead(group, NodeId(next), TIMEOUT).await?;
         tokio::time::sleep(Duration::from_millis(200)).await;
         Err::<_, Box<dyn std::error::Error>>(format!("{safe_point} is below {at}").into())
-    });
-    reached.await.unwrap()
+    })
+    .await
 }
 
 async fn read(client: &Client, query: ChangesQuery) -> Result<Vec<Change>, Error> {

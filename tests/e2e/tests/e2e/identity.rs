@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Node, TIMEOUT};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_types::NodeId;
 use drover_wire::proto::v1::IdentifyRequest;
 use drover_wire::proto::v1::internal_client::InternalClient;
@@ -24,13 +24,12 @@ pub fn copy(from: &Path, to: &Path) {
 pub async fn wait_stamp(witness: &Node, node: NodeId) {
     let mut client = InternalClient::connect(format!("http://{}", witness.grpc_address())).await.unwrap();
     let mut first = None;
-    wait_until("a new stamp", TIMEOUT, async || {
+    eventually("a new stamp", async || {
         let answer = client.identify(IdentifyRequest { node_id: node.0, ..Default::default() }).await;
         let heard = answer.map_err(|status| status.to_string())?.into_inner().heard;
         if heard > *first.get_or_insert(heard) + 1 { Ok(()) } else { Err(format!("stamp {heard}")) }
     })
-    .await
-    .unwrap();
+    .await;
 }
 
 /// Only the leader and the restored node had the write. The third node has restarted, and never led.
@@ -54,7 +53,7 @@ async fn restore_while_the_leader_is_down(volume: &str) {
     copy(&image, &volume);
     restored.start().unwrap();
     lagging.start().unwrap();
-    wait_until("the restored node to be exposed", TIMEOUT, async || {
+    eventually("the restored node to be exposed", async || {
         if let Ok(client) = cluster.client_of(lagging.id()).await
             && let Ok(read) = client.with_deadline(Duration::from_millis(500)).get("k").await
         {
@@ -63,8 +62,7 @@ async fn restore_while_the_leader_is_down(volume: &str) {
         let log = restored.log();
         if log.contains(EXPOSED) && log.contains("waiting to rejoin") { Ok(()) } else { Err("it runs") }
     })
-    .await
-    .unwrap();
+    .await;
 
     leader.start_and_wait().await.unwrap();
     assert_eq!(client.get("k").await.unwrap().unwrap().value, "acknowledged");

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, Split, TIMEOUT, http_get};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use drover_types::{GroupId, NodeId};
 
 use crate::cli::Cli;
@@ -31,12 +31,12 @@ async fn total(cluster: &Cluster, name: &str) -> u64 {
 }
 
 async fn all_asleep(cluster: &Cluster) {
-    let asleep = wait_until("every data group to sleep", TIMEOUT, async || {
+    eventually("every data group to sleep", async || {
         tokio::time::sleep(Duration::from_millis(200)).await;
         let count = total(cluster, "is_asleep").await;
         if count == cluster.data_groups().len() as u64 { Ok(()) } else { Err(count) }
-    });
-    asleep.await.unwrap();
+    })
+    .await;
 }
 
 async fn write_all(cluster: &Cluster, through: NodeId) {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, http_get};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_types::NodeId;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -127,12 +127,11 @@ async fn wait_idle(cluster: &Cluster, purged_to: u64) {
         };
         // With only two nodes running, each has logged every acknowledged write.
         let [written, ..] = gauges().await;
-        wait_until("the store to be idle", TIMEOUT, async || match gauges().await {
+        eventually("the store to be idle", async || match gauges().await {
             [_, flushed, purged, files] if flushed >= written && purged >= purged_to && files < COMPACTED_AT => Ok(()),
             gauges => Err(format!("node {id}: logged, flushed, purged, files: {gauges:?}")),
         })
-        .await
-        .unwrap();
+        .await;
     }
 }
 
@@ -165,12 +164,11 @@ async fn an_interrupted_snapshot_resumes_without_resending_data() {
 
     late.start().unwrap();
     let snapshots = late.data_dir().join("snapshots");
-    wait_until("half of the snapshot", TIMEOUT, async || match staged(&snapshots) {
+    eventually("half of the snapshot", async || match staged(&snapshots) {
         bytes if bytes >= STAGED && proxy.passed() > ALLOWANCE => Ok(()),
         bytes => Err(format!("{bytes} bytes are staged, {} went to the node", proxy.passed())),
     })
-    .await
-    .unwrap();
+    .await;
     late.kill().unwrap();
     let arrived = staged(&snapshots);
     assert!(arrived < VALUES * VALUE_BYTES, "the transfer was not interrupted in the middle: {arrived} bytes");

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use drover_client::Client;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_types::{Certainty, Error, Reason};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::distribution_client::DistributionClient;
@@ -109,12 +109,11 @@ impl Fixture {
 
     /// Waits until node 1 knows this version of the catalog.
     pub async fn wait_version(&self, version: u64) {
-        wait_until("node 1 to know the routes", TIMEOUT, || async {
+        eventually("node 1 to know the routes", || async {
             let known = self.client.routes().await.map_err(|error| error.to_string())?.version.0;
             if known >= version { Ok(()) } else { Err(known.to_string()) }
         })
-        .await
-        .unwrap();
+        .await;
     }
 
     /// Asserts that a move is definitely refused, that a dry run agrees, and that nothing changed. Returns the error

@@ -4,7 +4,7 @@
 use drover_client::{GroupId, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, drover_binary};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_types::{Certainty, Reason};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
@@ -215,7 +215,7 @@ async fn a_move_is_refused_without_a_quorum_or_with_an_incapable_node() {
     let target = GroupId(RIGHT);
     for node in [1, 2].map(NodeId) {
         this.client.remove_replicas(target, &[node], "test").await.unwrap();
-        wait_until("the replica to be gone", TIMEOUT, || async {
+        eventually("the replica to be gone", || async {
             let groups = this.client.groups().await.map_err(|error| error.to_string())?;
             let group = groups.into_iter().find(|group| group.group_id == RIGHT).unwrap();
             if group.replicas.iter().any(|replica| replica.node_id == node.0) {
@@ -224,16 +224,14 @@ async fn a_move_is_refused_without_a_quorum_or_with_an_incapable_node() {
                 Ok(())
             }
         })
-        .await
-        .unwrap();
+        .await;
     }
     this.cluster.node(NodeId(3)).kill().unwrap();
-    wait_until("the node to be reported as down", TIMEOUT, || async {
+    eventually("the node to be reported as down", || async {
         let nodes = this.client.nodes().await.map_err(|error| error.to_string())?;
         if nodes.iter().any(|node| node.node_id == 3 && node.live) { Err(format!("{nodes:?}")) } else { Ok(()) }
     })
-    .await
-    .unwrap();
+    .await;
     let good = this.good().await;
     let message = this.refused(good, Reason::FailedPrecondition, "no quorum").await;
     assert!(message.contains("only 0 of the 1 voters of group 3 are on live nodes"), "{message}");
@@ -247,13 +245,12 @@ async fn a_move_to_a_group_with_stopped_replicas_is_refused() {
     // The replica cannot open without this file, which names its store.
     std::fs::remove_file(node.data_dir().join("groups").join(RIGHT.to_string()).join("ACTIVE")).unwrap();
     node.start().unwrap();
-    wait_until("the replica to have stopped", TIMEOUT, || async {
+    eventually("the replica to have stopped", || async {
         let status = this.cluster.node_status(NodeId(1)).await.map_err(|error| error.to_string())?;
         let is_stopped = |replica: &v1::ReplicaStatus| replica.group_id == RIGHT && replica.role() == Role::Stopped;
         if status.replicas.iter().any(is_stopped) { Ok(()) } else { Err(format!("{status:?}")) }
     })
-    .await
-    .unwrap();
+    .await;
     this.reconnect().await;
     all_can_move(&this.client).await;
     this.client.put("c", "the source serves").await.unwrap();
@@ -264,13 +261,12 @@ async fn a_move_to_a_group_with_stopped_replicas_is_refused() {
 
 /// Waits until `is` accepts the status of node 1 and its free bytes above the reserve.
 async fn wait_disk(this: &Fixture, is: impl Fn(&v1::NodeStatus, u64) -> bool) {
-    wait_until("the node to check its disk", TIMEOUT, || async {
+    eventually("the node to check its disk", || async {
         let status = this.cluster.node_status(NodeId(1)).await.map_err(|error| error.to_string())?;
         let above = status.disk_free_bytes.saturating_sub(status.disk_reserve_bytes);
         if is(&status, above) { Ok(()) } else { Err(format!("{above} bytes above the reserve: {status:?}")) }
     })
-    .await
-    .unwrap();
+    .await;
 }
 
 #[tokio::test]
@@ -289,7 +285,7 @@ async fn starting_or_retrying_a_move_is_refused_without_space_on_the_target_as_r
         this.client.put(format!("d{n:02}"), noise(1 << 20)).await.unwrap();
     }
     let good = this.good().await;
-    let bytes = wait_until("the range to be on disk", TIMEOUT, || {
+    let bytes = eventually("the range to be on disk", || {
         let mut distribution = this.distribution.clone();
         let request = v1::StartSplitMigrationRequest { dry_run: true, ..good.clone() };
         async move {
@@ -298,8 +294,7 @@ async fn starting_or_retrying_a_move_is_refused_without_space_on_the_target_as_r
             if bytes > 48 << 20 { Ok(bytes) } else { Err(format!("{bytes} bytes")) }
         }
     })
-    .await
-    .unwrap();
+    .await;
     assert_eq!(this.plan(good.clone()).await.refusal, None, "there is space for {bytes} bytes");
     // The disk is not full, but the copy does not fit above the reserve even if the Raft log frees space.
     let ballast = disk.leave_free(((RESERVE * 5 / 4) >> 20) + 4);
@@ -358,7 +353,7 @@ async fn starting_or_retrying_a_move_is_refused_without_space_on_the_target_as_r
 
     let change = this.change(job.job_id);
     this.distribution.abandon_split_job(change).await.unwrap();
-    wait_until("no bytes to be pending", TIMEOUT, || {
+    eventually("no bytes to be pending", || {
         let mut distribution = this.distribution.clone();
         let request = v1::StartSplitMigrationRequest { dry_run: true, ..adjacent.clone() };
         async move {
@@ -367,8 +362,7 @@ async fn starting_or_retrying_a_move_is_refused_without_space_on_the_target_as_r
             if pending == 0 { Ok(()) } else { Err(pending.to_string()) }
         }
     })
-    .await
-    .unwrap();
+    .await;
     // Stop the node before unmounting its disk.
     drop(this);
     drop(disk);

@@ -6,7 +6,7 @@ use drover_client::{Client, Edit, Error, Interval, KeyspaceState, Reason};
 use drover_guards::{CrashPoint, Place};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use futures::future::try_join_all;
 use serde_json::json;
 
@@ -115,7 +115,7 @@ async fn isolate_and_drop(cluster: &Cluster, old: &Client, cli: &Cli) {
     assert_eq!(old.delete_range(Interval::all(), |_| {}).await.unwrap().deleted, 2);
     assert_eq!(app.count(Interval::all(), None).await.unwrap(), 4);
     let sized = async || old.keyspace_status("app", true).await.unwrap().approximate_bytes.ok_or("a group is slow");
-    wait_until("a size", TIMEOUT, sized).await.unwrap();
+    eventually("a size", sized).await;
 
     assert_eq!(
         run(cli, "keyspace drop app --yes").await,

@@ -10,8 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Connects a client that uses one connection to one node and never retries.
 async fn client_without_retries(cluster: &Cluster, node: NodeId) -> Client {
-    let builder = Client::builder().endpoints([cluster.node(node).grpc_address()]).only_these_endpoints();
-    builder.retry(RetryPolicy::never()).deadline(TIMEOUT).connect().await.unwrap()
+    cluster.builder_of(node).retry(RetryPolicy::never()).deadline(TIMEOUT).connect().await.unwrap()
 }
 
 /// Writes until `stop` is cancelled, and returns the number of writes.

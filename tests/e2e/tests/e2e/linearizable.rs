@@ -134,8 +134,7 @@ async fn timestamps_strictly_increase_despite_hours_of_clock_skew() {
     // Disable idempotency keys, because the client derives their expiry from its own, correct clock.
     let mut clients = Vec::new();
     for node in cluster.nodes() {
-        let client = Client::builder().endpoints([node.grpc_address()]).only_these_endpoints();
-        clients.push(client.idempotency_keys(IdempotencyKeys::Off).connect().await.unwrap());
+        clients.push(cluster.builder_of(node.id()).idempotency_keys(IdempotencyKeys::Off).connect().await.unwrap());
     }
     let workload = Registers { keys: keys(), mix: Mix { read: 0, write: 1, delete: 0, cas: 0 }, seed: 14 };
     let history = record_while(&cluster, workload, clients, async |recorder| {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use drover_client::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, http_get};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 
 use crate::cli::Cli;
 use crate::health::shows;
@@ -32,12 +32,12 @@ async fn a_leader_to_which_no_node_can_connect_yields() {
     }
     let at_leader = format!("health --endpoints {}", cluster.node(LEADER).grpc_address());
     shows(&cli, &at_leader, 1, "degraded\n", "nodes 2, 3 cannot connect to node 1").await;
-    let unready = wait_until("node 1 to fail its probe", TIMEOUT, async || {
+    eventually("node 1 to fail its probe", async || {
         let probe =
             http_get(&cluster.node(LEADER).admin_address(), "/readyz").await.map_err(|error| error.to_string())?;
         if probe.status == 503 { Ok(()) } else { Err(probe.body) }
-    });
-    unready.await.unwrap();
+    })
+    .await;
 
     cluster.heal();
     shows(&cli, "health", 0, "healthy\n", "").await;
@@ -56,13 +56,13 @@ async fn a_leader_that_alone_connects_its_followers_cannot_be_lost() {
     shows(&cli, &at_leader("node can-stop 3"), 0, "node 3 can stop", "").await;
     // The console shows this answer. A follower learns of the other one through the leader.
     for node in [LEADER, NodeId(2)] {
-        let shown = wait_until("the console's status", TIMEOUT, async || {
+        eventually("the console's status", async || {
             let status = http_get(&cluster.node(node).admin_address(), "/v1/status").await;
             let body = status.map_err(|error| error.to_string())?.body;
             let is_right = ["link_down", "no further loss of a node"].iter().all(|part| body.contains(part));
             if is_right && !body.contains("node_down") { Ok(()) } else { Err(body) }
-        });
-        shown.await.unwrap();
+        })
+        .await;
     }
     cluster.heal();
     shows(&cli, &at_leader("health --json"), 0, "{", r#""survives":{"nodes":1,"#).await;

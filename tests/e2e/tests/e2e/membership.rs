@@ -2,8 +2,7 @@
 
 use drover_client::{Client, CompatAction, CompatOutcome, NodeId, Reason, ReplicaState};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 
 use crate::registered::all_live;
 
@@ -52,12 +51,11 @@ async fn freezing_unfreezing_and_showing_the_cluster_version_are_audited() {
         assert_eq!(error.reason, Reason::FailedPrecondition, "there is no version to freeze yet: {error}");
     }
     client.compat(CompatAction::Unfreeze, ACTOR).await.unwrap();
-    let known = wait_until("the cluster's version", TIMEOUT, || async {
+    let known = eventually("the cluster's version", || async {
         let state = client.compat(CompatAction::Show, ACTOR).await.map_err(|error| error.to_string())?;
         state.cluster_version.ok_or("not known yet".to_owned())
     })
-    .await
-    .unwrap();
+    .await;
     let run = async |action| client.compat(action, ACTOR).await.unwrap();
     for (action, outcome, frozen) in [
         (CompatAction::Unfreeze, CompatOutcome::NothingFrozen, false),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use drover_client::{Client, JobAction, JobId, MergeOptions, MergeProgress, NodeId, Reason, RouteEventKind, RouteId};
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::moves::wait_ended;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_testkit::{Cluster, wait_for_match};
 use drover_workloads::{Bank, BankReport};
 use serde_json::{Value, json};
@@ -70,7 +70,7 @@ async fn routes_merge_move_and_split_again_under_transactions() {
         assert_eq!((&whole["route"], &whole["start"], &whole["end"]), (&json!(1), &json!(""), &Value::Null));
         let before = report.transfers();
         let continues = async || if report.transfers() > before { Ok(()) } else { Err("none") };
-        wait_until("another transfer", TIMEOUT, continues).await.unwrap();
+        eventually("another transfer", continues).await;
         stop.cancel();
     };
     tokio::join!(bank.run(vec![client.clone(); 2], vec![client.clone()], &report, &stop), merging);

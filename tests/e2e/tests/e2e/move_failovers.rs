@@ -9,7 +9,7 @@ use drover_guards::{CrashPoint, Moment, MoveEntry};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::moves::Shuttle;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use futures::{StreamExt, TryStreamExt};
 
 use crate::move_scenarios::{Fixture, LONG_CATCH_UP, Role, SHORT_CATCH_UP, Scenario, is_operator_event};
@@ -181,7 +181,7 @@ async fn a_driver_cut_off_from_the_source_leader_copies_from_a_third_node() {
             };
             let written = futures::stream::iter((0..WRITTEN_SINCE).map(put)).buffer_unordered(256);
             written.try_collect::<()>().await.unwrap();
-            wait_until("most rows to be copied", TIMEOUT, async || {
+            eventually("most rows to be copied", async || {
                 let status = fixture.shuttle.status(job).await.map_err(|error| error.to_string())?;
                 match status.progress.as_ref().map(|progress| progress.tracked_left) {
                     Some(left) if left < WRITTEN_SINCE as u64 / 4 => Ok(()),
@@ -190,8 +190,7 @@ async fn a_driver_cut_off_from_the_source_leader_copies_from_a_third_node() {
                     _ => Err(format!("{status:?}")),
                 }
             })
-            .await
-            .unwrap();
+            .await;
             fixture.cluster.heal();
             assert_eq!(fixture.finish(job, Scenario::reaching(point)).await, JobPhase::Done);
         })

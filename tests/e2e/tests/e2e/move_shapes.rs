@@ -15,7 +15,7 @@ use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
 use drover_testkit::ledger::Ledger;
 use drover_testkit::load::{Load, lettered_rows};
 use drover_testkit::moves::{Pace, Shuttle};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_testkit::{Cluster, wait_for_match};
 use futures::StreamExt;
 use rand::rngs::StdRng;
@@ -124,12 +124,11 @@ async fn two_ranges_swap_groups_concurrently() {
             let direction = (low.direction().await.unwrap(), high.direction().await.unwrap());
             let (first, second) = (low.begin(VERY_SLOW).await.unwrap(), high.begin(VERY_SLOW).await.unwrap());
             assert_ne!(first, second);
-            wait_until("both jobs to be copying", TIMEOUT, async || {
+            eventually("both jobs to be copying", async || {
                 let phases = (low.phase(first).await?, high.phase(second).await?);
                 (phases == (JobPhase::Backfill, JobPhase::Backfill)).then_some(()).ok_or(format!("{phases:?}"))
             })
-            .await
-            .unwrap();
+            .await;
             low.adjust(first, SLOW).await.unwrap();
             high.adjust(second, SLOW).await.unwrap();
             let (first, second) = tokio::join!(low.ended(first, TIMEOUT), high.ended(second, TIMEOUT));
@@ -285,12 +284,11 @@ async fn deleted_and_expired_keys_stay_gone_and_keep_their_history() {
         client.delete(key.clone()).await.unwrap();
         deleted.push((key, written));
     }
-    wait_until("all to expire", TIMEOUT, async || {
+    eventually("all to expire", async || {
         let left = client.count(interval("c/expires/", "c/expires0"), None).await.map_err(|error| error.to_string())?;
         if left == 0 { Ok(()) } else { Err(format!("{left} are left")) }
     })
-    .await
-    .unwrap();
+    .await;
     let status = shuttle.status(job).await.unwrap();
     assert_eq!(status.job.unwrap().phase(), JobPhase::Backfill, "the backfill ended before the keys expired");
     assert_eq!(shuttle.ended(job, TIMEOUT).await.unwrap(), JobPhase::Done);
@@ -356,20 +354,18 @@ async fn a_range_with_many_orphaned_locks_moves_once_they_are_resolved() {
     };
     let moving = async {
         let job = shuttle.begin(Pace::RELAXED).await.unwrap();
-        wait_until("the job to wait for locks", TIMEOUT, async || {
+        eventually("the job to wait for locks", async || {
             let status = shuttle.status(job).await.map_err(|error| error.to_string())?;
             let waits = format!("{status:?}");
             if waits.contains("hold locks") { Ok(()) } else { Err(waits) }
         })
-        .await
-        .unwrap();
+        .await;
         let before = written.load(Ordering::SeqCst);
-        wait_until("writes to an unlocked key", TIMEOUT, async || match written.load(Ordering::SeqCst) {
+        eventually("writes to an unlocked key", async || match written.load(Ordering::SeqCst) {
             now if now > before + 10 => Ok(()),
             now => Err(format!("{now} after {before}")),
         })
-        .await
-        .unwrap();
+        .await;
         let ended = shuttle.ended(job, 3 * TIMEOUT).await.unwrap();
         stop.cancel();
         assert_eq!(ended, JobPhase::Done);
@@ -447,14 +443,13 @@ async fn a_fence_waits_for_a_running_flush() {
     let mut expected = fixture.put_all((0..18).map(|n| (format!("a/{n}"), value.clone()))).await;
     let shuttle = fixture.shuttle(interval("c", "d"));
     let job = shuttle.begin(Pace::RELAXED).await.unwrap();
-    wait_until("the job to wait for the flush", TIMEOUT, async || {
+    eventually("the job to wait for the flush", async || {
         let status = fixture.client.job(job).await.map_err(|error| error.to_string())?;
         let (known, progress) = (status.job.unwrap(), status.progress.unwrap_or_default());
         assert_eq!(known.fences, 0, "the job fenced writes during the flush");
         if progress.waits_for.contains("flushing, compacting") { Ok(()) } else { Err(progress.waits_for) }
     })
-    .await
-    .unwrap();
+    .await;
     expected.extend(fixture.put_all([("c/meanwhile".to_owned(), value)]).await);
     assert_eq!(shuttle.ended(job, 2 * TIMEOUT).await.unwrap(), JobPhase::Done);
     fixture.assert_rows(&expected).await;

@@ -9,7 +9,7 @@ use drover_guards::{CrashPoint, Place};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, drover_binary};
 use drover_testkit::moves::{Pace, Shuttle};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -160,15 +160,14 @@ async fn files_count_towards_the_log_and_are_removed_with_their_entries() {
     let fixture = Fixture::start(builder).await;
     let (target, nodes) = fixture.spread().await;
     fixture.finish(fixture.begin().await).await;
-    wait_until("a sixteenth of the log's limit to remain", TIMEOUT, async || {
+    eventually("a sixteenth of the log's limit to remain", async || {
         // A purge follows a flush of new entries.
         fixture.shuttle.client.delete("d/absent").await.map_err(|error| error.to_string())?;
         let size = |file: &PathBuf| file.metadata().map_or(0, |file| file.len());
         let bytes = nodes.map(|node| fixture.files(node, target).iter().map(size).sum::<u64>());
         bytes.iter().all(|bytes| *bytes <= 64 << 10).then_some(()).ok_or(format!("{bytes:?}"))
     })
-    .await
-    .unwrap();
+    .await;
     fixture.cluster.kill_all().unwrap();
     fixture.cluster.start_all(TIMEOUT).await.unwrap();
     fixture.assert_intact().await;

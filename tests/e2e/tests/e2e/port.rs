@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use drover_testkit::cluster::{ClusterBuilder, Node, NodeState, TIMEOUT};
 use drover_testkit::moves::Churn;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_testkit::{Cluster, wait_for_match};
 use drover_tls::Dialer;
 use drover_types::{Interval, NodeId};
@@ -74,7 +74,7 @@ async fn wait_serving<P: Protocol>(cluster: &Cluster) {
     let running = cluster.nodes().iter().filter(|node| node.state() == NodeState::Running);
     for address in running.filter_map(P::address) {
         let dialer = cluster.dialer();
-        wait_until("the port to serve", TIMEOUT, async || P::probe(&dialer, &address).await).await.unwrap();
+        eventually("the port to serve", async || P::probe(&dialer, &address).await).await;
     }
 }
 

@@ -4,7 +4,7 @@ use std::fs;
 
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Node, TIMEOUT, http_get};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use serde_json::Value;
 
 use crate::cli::Cli;
@@ -26,22 +26,22 @@ pub async fn restart_without(node: &Node, port: &str) {
 
 /// Waits until a path responds with `status` and a body that contains `part`.
 async fn responds(node: &Node, path: &str, status: u16, part: &str) {
-    let found = wait_until(path, TIMEOUT, async || {
+    eventually(path, async || {
         let response = http_get(&node.admin_address(), path).await.unwrap();
         (response.status == status && response.body.contains(part)).then_some(()).ok_or(response.body)
-    });
-    found.await.unwrap();
+    })
+    .await;
 }
 
 /// Waits for a point of the chart in which Redis has a positive `rate`.
 async fn charted(node: &Node, rate: &str) -> Value {
-    let found = wait_until(rate, TIMEOUT, async || {
+    eventually(rate, async || {
         let body = http_get(&node.admin_address(), "/v1/traffic").await.unwrap().body;
         let traffic: Value = serde_json::from_str(&body).unwrap();
         let mut ports = traffic["points"].as_array().unwrap().iter().flat_map(|one| one["ports"].as_array().unwrap());
         ports.find(|port| port["protocol"] == "redis" && port[rate].as_f64() > Some(0.0)).cloned().ok_or(body)
-    });
-    found.await.unwrap()
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,7 +4,7 @@ use drover_client::{Client, Expectation, GroupId, NodeId, Quota, Reason, Update}
 use drover_etcdtypes::pb;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, http_get};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use futures::future::try_join_all;
 use futures::{TryStreamExt, stream};
 use serde_json::{Value, json};
@@ -191,5 +191,5 @@ async fn the_count_is_exact_through_moves_and_the_refusal_outlasts_restarts() {
     cluster.node(cluster.leader(GroupId::DEFAULT, TIMEOUT).await.unwrap()).kill().unwrap();
     app.delete("00001").await.unwrap();
     wait_used(&client, "app", bytes + 1 - ROW_BYTES - 22).await;
-    wait_until("a put", TIMEOUT, async || app.put("k", "v").await).await.unwrap();
+    eventually("a put", async || app.put("k", "v").await).await;
 }

@@ -1,8 +1,8 @@
 //! A range delete on the command line can be previewed and undone.
 
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{TIMEOUT, drover_binary};
-use drover_testkit::wait::wait_until;
+use drover_testkit::cluster::drover_binary;
+use drover_testkit::wait::eventually;
 use tokio::process::Command;
 
 use crate::cli::Cli;
@@ -11,7 +11,7 @@ use crate::cli::Cli;
 async fn the_printed_timestamp_and_command_restore_every_batch() {
     let cluster = Cluster::builder().nodes(1).data_groups(2).start().await.unwrap();
     let client = cluster.client().await.unwrap();
-    wait_until("the cluster version to allow holds", TIMEOUT, async || client.holds().await).await.unwrap();
+    eventually("the cluster version to allow holds", async || client.holds().await).await;
     let (cli, path) = (Cli::of(&cluster), cluster.dir().join("rows.csv"));
     let text = async |line: &str| cli.text(&format!("{line} --timeout 60s")).await;
     // Each group has more keys than one batch deletes.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use drover_client::{Client, Interval, Reason};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Node, TIMEOUT, http_get};
-use drover_testkit::wait::{WaitError, wait_until};
+use drover_testkit::wait::{WaitError, eventually, wait_until};
 use drover_transport::PeerIdentities;
 use drover_types::NodeId;
 
@@ -48,13 +48,12 @@ fn on_new_ports(cluster: &Cluster) -> Cluster {
 }
 
 async fn wait_addresses(client: &Client, expect: &[String]) {
-    wait_until("the catalog to know the new addresses", TIMEOUT, async || {
+    eventually("the catalog to know the new addresses", async || {
         let nodes = client.nodes().await.map_err(|error| error.to_string())?;
         let known: Vec<String> = nodes.into_iter().map(|node| node.grpc_address).collect();
         if known == expect { Ok(()) } else { Err(format!("{known:?}")) }
     })
-    .await
-    .unwrap();
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -142,13 +141,12 @@ async fn a_node_rejoins_after_its_disk_is_remounted_despite_a_new_peer() {
     std::fs::rename(&unmounted, &data_dir).unwrap();
     cluster.node(away).start_and_wait().await.unwrap();
     let link = format!("drover_link_connected{{peer=\"{away}\"}} 1");
-    wait_until("the newcomer to be connected with the node", TIMEOUT, async || {
+    eventually("the newcomer to be connected with the node", async || {
         let response = http_get(&cluster.node(newcomer).admin_address(), "/metrics").await;
         let metrics = response.map_err(|error| error.to_string())?.body;
         if metrics.lines().any(|line| line == link) { Ok(()) } else { Err("not connected".to_owned()) }
     })
-    .await
-    .unwrap();
+    .await;
     // The node's vote counts again.
     cluster.node(third).kill().unwrap();
     let client = cluster.client_of(away).await.unwrap().with_deadline(TIMEOUT);

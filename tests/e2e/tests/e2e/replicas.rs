@@ -10,7 +10,7 @@ use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::ledger::Ledger;
 use drover_testkit::load::{Load, lettered_rows};
 use drover_testkit::nemesis::{Fault, inject_faults};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_wire::proto::v1::WatchTopologyRequest;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::status_to_error;
@@ -20,7 +20,7 @@ const ACTOR: &str = "test";
 
 /// Waits until the group has no membership change in progress, and returns its voters.
 pub async fn stable_voters(client: &Client, group: GroupId) -> Vec<u64> {
-    wait_until(&format!("the change of group {group} to end"), TIMEOUT, || async {
+    eventually(&format!("the change of group {group} to end"), || async {
         let groups = client.groups().await.map_err(|error| error.to_string())?;
         let info = groups.into_iter().find(|info| info.group_id == group.0).ok_or("it is not listed")?;
         match info.replicas.iter().all(|replica| replica.state() == ReplicaState::Active && replica.votes) {
@@ -29,7 +29,6 @@ pub async fn stable_voters(client: &Client, group: GroupId) -> Vec<u64> {
         }
     })
     .await
-    .unwrap()
 }
 
 async fn add(client: &Client, group: GroupId, node: NodeId) {
@@ -46,11 +45,10 @@ async fn remove(client: &Client, group: GroupId, nodes: &[NodeId]) {
 /// Waits until a node has deleted its data for the group.
 async fn wait_data_deleted(cluster: &Cluster, node: NodeId, group: GroupId) {
     let path = cluster.node(node).data_dir().join("groups").join(group.to_string());
-    wait_until(&format!("{} to be removed", path.display()), TIMEOUT, || async {
+    eventually(&format!("{} to be removed", path.display()), || async {
         if path.exists() { Err("it still exists") } else { Ok(()) }
     })
-    .await
-    .unwrap();
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -91,11 +89,8 @@ async fn a_cluster_grows_from_three_nodes_to_five_and_back_under_traffic() {
     }
     // The remaining nodes keep accepting writes.
     let before = ledger.tally().0;
-    wait_until("further rows", TIMEOUT, || async {
-        if ledger.tally().0 > before + 100 { Ok(()) } else { Err("not yet") }
-    })
-    .await
-    .unwrap();
+    eventually("further rows", || async { if ledger.tally().0 > before + 100 { Ok(()) } else { Err("not yet") } })
+        .await;
     stop.cancel();
     loading.await.unwrap();
     let (acknowledged, refused, unknown) = ledger.tally();
@@ -469,15 +464,14 @@ async fn founders_restart_from_the_catalog_after_leaving_the_default_group() {
     cluster.wait_ready(TIMEOUT).await.unwrap();
     for node in cluster.node_ids() {
         let client = cluster.client_of(node).await.unwrap();
-        wait_until("the routes to be those of the catalog", TIMEOUT, || async {
+        eventually("the routes to be those of the catalog", || async {
             let known = client.routes().await.map_err(|error| error.to_string())?;
             match known.version.0 == version.0 + 1 && known.routes.len() == routes.routes.len() + 1 {
                 true => Ok(()),
                 false => Err(format!("{known:?}")),
             }
         })
-        .await
-        .unwrap();
+        .await;
         assert_eq!(client.get("k").await.unwrap().unwrap().value, "v", "{node}");
         assert_eq!(stable_voters(&client, GroupId::DEFAULT).await, [4, 5, 6]);
         assert_eq!(stable_voters(&client, GroupId(2)).await, [1, 2, 3]);
@@ -495,7 +489,7 @@ async fn a_node_that_restarts_while_the_catalog_has_no_leader_serves_a_running_c
     for node in [NodeId(3), NodeId(2)] {
         remove(&admin, GroupId(2), &[node]).await;
     }
-    wait_until("a history id", TIMEOUT, async || admin.history().await.unwrap().id.ok_or("none yet")).await.unwrap();
+    eventually("a history id", async || admin.history().await.unwrap().id.ok_or("none yet")).await;
     // A client that connects now names that history in every call.
     let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
     client.put("k", "v").await.unwrap();

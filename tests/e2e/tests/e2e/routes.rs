@@ -9,7 +9,7 @@ use drover_testkit::cluster::{Split, TIMEOUT};
 use drover_testkit::ledger::Ledger;
 use drover_testkit::load::Load;
 use drover_testkit::moves::route_of;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use tokio_util::sync::CancellationToken;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
@@ -122,20 +122,19 @@ async fn a_large_route_map_is_read_consistently_during_continuous_splits() {
 async fn routes_are_listed_although_no_group_has_a_leader() {
     let cluster = Cluster::builder().data_groups(2).start().await.unwrap();
     let [first, others @ ..] = cluster.nodes() else { panic!("there are no nodes") };
-    let client = Client::builder().endpoints([first.grpc_address()]).only_these_endpoints();
-    let client = client.deadline(std::time::Duration::from_secs(4)).connect().await.unwrap();
+    let client = cluster.builder_of(first.id()).deadline(std::time::Duration::from_secs(4)).connect().await.unwrap();
     let before = client.list_routes(true).await.unwrap();
     assert!(before.routes.iter().all(|route| route.approximate_bytes.is_some()), "{before:?}");
     others.iter().for_each(|node| node.kill().unwrap());
     // A leader keeps responding until its lease expires.
-    let routes = wait_until("the groups to stop responding", TIMEOUT, async || {
+    let routes = eventually("the groups to stop responding", async || {
         let routes = client.list_routes(true).await.unwrap();
         match routes.routes.iter().all(|route| route.approximate_bytes.is_none()) {
             true => Ok(routes),
             false => Err(format!("{routes:?}")),
         }
-    });
-    let routes = routes.await.unwrap();
+    })
+    .await;
     assert_tiled(&routes);
     let named = |routes: &Routes| routes.routes.iter().map(|route| route.group_id).collect::<Vec<_>>();
     assert_eq!((routes.version, named(&routes)), (before.version, named(&before)));
@@ -149,21 +148,15 @@ async fn routes_survive_a_full_restart() {
         split(&client, key).await;
     }
     let before = client.routes().await.unwrap();
-    for node in cluster.nodes() {
-        node.kill().unwrap();
-    }
-    for node in cluster.nodes() {
-        node.start().unwrap();
-    }
-    cluster.wait_ready(TIMEOUT).await.unwrap();
+    cluster.kill_all().unwrap();
+    cluster.start_all(TIMEOUT).await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
     // A killed node first replays the entries that it had not flushed.
-    let after = wait_until("the routes to be recovered", TIMEOUT, || async {
+    let after = eventually("the routes to be recovered", || async {
         let routes = client.routes().await.map_err(|error| error.to_string())?;
         if routes.version >= before.version { Ok(routes) } else { Err(format!("version {}", routes.version)) }
     })
-    .await
-    .unwrap();
+    .await;
     let facts = |routes: &Routes| -> Vec<(u64, Bytes, u64, u64)> {
         routes.routes.iter().map(|r| (r.route_id, r.start.clone(), r.group_id, r.shard_id)).collect()
     };
@@ -244,7 +237,7 @@ async fn a_node_without_a_catalog_refuses_route_queries() {
     let connect = async || {
         DistributionClient::connect(format!("http://{}", node.grpc_address())).await.map_err(|error| error.to_string())
     };
-    let mut raw = wait_until("the node to listen", TIMEOUT, connect).await.unwrap();
+    let mut raw = eventually("the node to listen", connect).await;
     let returned = [
         raw.list_routes(ListRoutesRequest::default()).await.map(|returned| format!("{returned:?}")),
         raw.get_route_ownership(GetRouteOwnershipRequest::default()).await.map(|returned| format!("{returned:?}")),
@@ -273,7 +266,7 @@ async fn route_sizes_reflect_written_data() {
     // Every node reports the sizes, across pages, whether or not it leads.
     for node in cluster.node_ids() {
         let mut raw = distribution(&cluster, node).await;
-        wait_until("the sizes to reflect the writes", TIMEOUT, async || {
+        eventually("the sizes to reflect the writes", async || {
             let (mut routes, mut start) = (Vec::new(), Some(Bytes::new()));
             while let Some(from) = start {
                 let request = ListRoutesRequest { start: from, limit: 2, with_sizes: true, ..Default::default() };
@@ -292,8 +285,7 @@ async fn route_sizes_reflect_written_data() {
                 false => Err(format!("{bytes:?}")),
             }
         })
-        .await
-        .unwrap();
+        .await;
         // Sizes are omitted unless requested.
         let routes = raw.list_routes(ListRoutesRequest::default()).await.unwrap().into_inner().routes;
         let omitted = |route: &drover_client::Route| (route.approximate_bytes, route.acquired_version) == (None, None);
@@ -357,12 +349,11 @@ async fn a_value_expires_after_its_ttl() {
     let before = client.get_at("k", written).await.unwrap().unwrap();
     assert_eq!((before.commit_ts, &before.value[..]), (written, &b"v"[..]));
     let expiry = before.expire_at.unwrap();
-    wait_until("the value to expire", TIMEOUT, async || match client.get("k").await.unwrap() {
+    eventually("the value to expire", async || match client.get("k").await.unwrap() {
         None => Ok(()),
         Some(version) => Err(format!("{version:?}")),
     })
-    .await
-    .unwrap();
+    .await;
     assert!(client.latest_commit_ts("k").await.unwrap() == Some(written), "the expired version still exists");
     assert!(client.put("other", "x").await.unwrap() >= expiry, "it lived at least that long");
     let rows = client.scan(drover_client::ScanQuery::new(drover_client::Interval::all())).next_page().await.unwrap();
@@ -418,15 +409,14 @@ async fn every_node_serves_requests_reflection_and_health_checks() {
 
 /// Waits until the gRPC health service, which follows the node's readiness, reports `wanted`.
 async fn wait_health(health: &mut HealthClient<tonic::transport::Channel>, service: &str, wanted: ServingStatus) {
-    wait_until("the expected health status", TIMEOUT, async || {
+    eventually("the expected health status", async || {
         let check = tonic_health::pb::HealthCheckRequest { service: service.to_owned() };
         match health.check(check).await.map_err(|status| status.to_string())?.into_inner().status() {
             status if status == wanted => Ok(()),
             other => Err(format!("{service:?} is {other:?}")),
         }
     })
-    .await
-    .unwrap();
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -515,8 +505,7 @@ async fn a_watch_sends_nothing_until_the_node_has_a_catalog() {
     let alone = cluster.node(NodeId(3));
     alone.start().unwrap();
     let address = format!("http://{}", alone.grpc_address());
-    let mut client =
-        wait_until("the node to respond", TIMEOUT, || DistributionClient::connect(address.clone())).await.unwrap();
+    let mut client = eventually("the node to respond", || DistributionClient::connect(address.clone())).await;
     let mut events = client.watch_routes(WatchRoutesRequest::default()).await.unwrap().into_inner();
     let (returned, ()) = tokio::join!(events.message(), async {
         for id in [1, 2] {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, Node, TIMEOUT};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use drover_types::{GroupId, NodeId};
 
 use crate::admission::wait_metric;
@@ -143,7 +143,7 @@ async fn the_small_files_that_a_start_needs_are_restored() {
     for name in ["identity", "replicas", "start.toml"] {
         let path = node.data_dir().join(name);
         delete(&path);
-        wait_until(name, TIMEOUT, async || path.exists().then_some(()).ok_or("missing")).await.unwrap();
+        eventually(name, async || path.exists().then_some(()).ok_or("missing")).await;
     }
     restart(node).await;
 }
@@ -195,7 +195,7 @@ async fn a_pass_and_its_result_survive_restarts() {
     .await
     .unwrap();
     restart(node).await;
-    wait_until("the end of the pass", TIMEOUT, async || is_saved(&str::is_empty)).await.unwrap();
+    eventually("the end of the pass", async || is_saved(&str::is_empty)).await;
     wait_metric(&node.admin_address(), READ, |bytes| (1..28 << 20).contains(&bytes)).await;
     restart(node).await;
     wait_metric(&node.admin_address(), VERIFIED, |seconds| seconds > 0).await;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use drover_client::{Grant, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, http_get_with};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use serde_json::{Value, json};
 
 use crate::aws::{self, dynamodb, sqs};
@@ -76,9 +76,9 @@ async fn a_slow_script_is_named_in_its_pipeline_on_any_node_and_a_missing_node_i
         let (listed, fields) = (get_json(cluster, "/v1/clients").await, json!({"port": "redis", "connections": count}));
         find(&listed["clients"], &fields).map(drop).ok_or(listed.to_string())
     };
-    wait_until("both connections", TIMEOUT, async || connections(2).await).await.unwrap();
+    eventually("both connections", async || connections(2).await).await;
     drop(clients);
-    wait_until("no connection", TIMEOUT, async || connections(0).await).await.unwrap();
+    eventually("no connection", async || connections(0).await).await;
 
     cluster.node(NodeId(3)).kill().unwrap();
     for command in ["slow", "clients"] {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use drover_client::{Client, ClientBuilder, ClusterId, GroupId, NodeId, Reason, ReplicaState};
 use drover_guards::Place;
 use drover_testkit::cluster::{Node, NodeState, TIMEOUT, drover_binary, http_get};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_testkit::{Cluster, wait_for_match};
 use serde_json::{Value, json};
 use tonic_health::pb::HealthCheckRequest;
@@ -25,7 +25,7 @@ fn builder(node: &Node) -> ClientBuilder {
 }
 
 async fn client(node: &Node) -> Client {
-    wait_until("a connection", TIMEOUT, async || builder(node).connect().await).await.unwrap()
+    eventually("a connection", async || builder(node).connect().await).await
 }
 
 async fn cluster_id(node: &Node) -> String {
@@ -55,7 +55,7 @@ async fn assert_refused(node: &Node, line: &str, part: &str) {
         assert_ne!(code, 0, "{line}: {output}");
         if code == 4 && output.to_string().contains(part) { Ok(()) } else { Err(output) }
     };
-    wait_until(part, TIMEOUT, refused).await.unwrap();
+    eventually(part, refused).await;
 }
 
 async fn assert_exits(node: &Node, code: i32, part: &str) {
@@ -117,7 +117,7 @@ async fn place_replicas(client: &Client, nodes: &[u64]) {
         }
         Ok(())
     };
-    wait_until("the replicas to move", TIMEOUT, placed).await.unwrap();
+    eventually("the replicas to move", placed).await;
 }
 
 #[tokio::test]
@@ -185,7 +185,7 @@ async fn data_alone_repeats_the_last_start_with_or_without_ids() {
         restart(node).await;
         client(node).await.put("k", "v").await.unwrap();
         let nodes = node.data_dir().join("nodes");
-        wait_until("the node list", TIMEOUT, async || nodes.exists().then_some(()).ok_or("missing")).await.unwrap();
+        eventually("the node list", async || nodes.exists().then_some(()).ok_or("missing")).await;
         node.kill().unwrap();
         std::fs::remove_file(&audit_file).unwrap();
 
@@ -265,7 +265,7 @@ async fn a_waiting_node_says_why_and_stops_cleanly() {
         node.start().unwrap();
         node.wait_log(why, TIMEOUT).await.unwrap();
         let admin = node.admin_address();
-        let get = async |path| wait_until(path, TIMEOUT, async || http_get(&admin, path).await).await.unwrap();
+        let get = async |path| eventually(path, async || http_get(&admin, path).await).await;
         let (alive, ready) = (get("/healthz").await, get("/readyz").await);
         assert_eq!((alive.status, ready.status), (200, 503));
         assert!(ready.body.contains(why), "{}", ready.body);
@@ -317,7 +317,7 @@ async fn a_wiped_founder_refuses_clients_once_an_old_peer_calls() {
         let serves = nodes.is_ok_and(|nodes| nodes.iter().all(|node| node.serving_since_unix_ms > 0));
         serves.then_some(()).ok_or("not yet")
     };
-    wait_until("heartbeats", TIMEOUT, has_heartbeat).await.unwrap();
+    eventually("heartbeats", has_heartbeat).await;
     peer.stop().unwrap();
     wipe(founder);
     restart(founder).await;
@@ -327,7 +327,7 @@ async fn a_wiped_founder_refuses_clients_once_an_old_peer_calls() {
     peer.resume().unwrap();
     let record = founder.data_dir().join("start.toml");
     let is_saved = async || std::fs::read_to_string(&record).unwrap().contains("disputed").then_some(()).ok_or("no");
-    wait_until("the dispute", TIMEOUT, is_saved).await.unwrap();
+    eventually("the dispute", is_saved).await;
     assert!(connected.get("k").await.unwrap_err().message.contains(DISPUTED));
     let shown = drover_testkit::cluster::http_get(&founder.admin_address(), "/v1/status").await.unwrap().body;
     assert!(shown.contains(DISPUTED) && shown.contains("founder_disputed"), "{shown}");
@@ -338,7 +338,7 @@ async fn a_wiped_founder_refuses_clients_once_an_old_peer_calls() {
         founder.restart().unwrap();
         founder.wait_log("Use an empty directory to join that cluster", TIMEOUT / 6).await
     };
-    wait_until("the join to be refused", TIMEOUT, exits).await.unwrap();
+    eventually("the join to be refused", exits).await;
     assert_eq!(founder.wait_exit(TIMEOUT).await.unwrap().code(), Some(5));
 
     peer.kill().unwrap();
@@ -364,7 +364,7 @@ async fn a_wiped_founder_does_not_serve_beside_a_running_peer() {
         (_, log) if log.contains("refuses clients") => Ok(()),
         (state, _) => Err(format!("{state:?}")),
     };
-    wait_until("the founder to refuse", TIMEOUT, refuses).await.unwrap();
+    eventually("the founder to refuse", refuses).await;
 }
 
 #[tokio::test]
@@ -379,7 +379,7 @@ async fn a_founder_restarts_without_its_replicas_but_not_after_its_removal() {
     place_replicas(&operator, &[2, 3]).await;
     let entries = || std::fs::read_dir(founder.data_dir().join("groups")).unwrap().flatten();
     let stores = || entries().filter(|entry| entry.path().is_dir()).count();
-    wait_until("the stores to go", TIMEOUT, async || if stores() == 0 { Ok(()) } else { Err(stores()) }).await.unwrap();
+    eventually("the stores to go", async || if stores() == 0 { Ok(()) } else { Err(stores()) }).await;
 
     restart(founder).await;
     assert_has_value(founder).await;

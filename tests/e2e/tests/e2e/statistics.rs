@@ -4,7 +4,7 @@ use drover_client::{Client, GroupId, GroupStatistics, MoveRequest, MoveWhat, Nod
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, drover_binary, http_get};
 use drover_testkit::moves::wait_ended;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use serde_json::Value;
 use tokio::process::Command;
 
@@ -18,18 +18,18 @@ async fn route_hot(cluster: &Cluster, arguments: &[&str]) -> (i32, String) {
 }
 
 async fn wait_for_group(client: &Client, group: u64, holds: impl Fn(&GroupStatistics) -> bool) -> GroupStatistics {
-    let found = wait_until("the group's statistics", TIMEOUT, async || {
+    eventually("the group's statistics", async || {
         let nodes = client.status_with_statistics().await.map_err(|error| error.to_string())?.nodes;
         let replicas = nodes.into_iter().flat_map(|node| node.replicas);
         let found = replicas.filter(|replica| replica.group_id == group).find_map(|replica| replica.statistics);
         found.clone().filter(&holds).ok_or_else(|| format!("{found:?}"))
-    });
-    found.await.unwrap()
+    })
+    .await
 }
 
 async fn load_metric(cluster: &Cluster, group: u64) -> Option<u64> {
     let address = cluster.node(NodeId(1)).admin_address();
-    let metrics = wait_until("metrics", TIMEOUT, async || http_get(&address, "/metrics").await).await.unwrap().body;
+    let metrics = eventually("metrics", async || http_get(&address, "/metrics").await).await.body;
     let name = format!("drover_replica_load_total{{group=\"{group}\"}} ");
     metrics.lines().find_map(|line| line.strip_prefix(&name)?.parse().ok())
 }
@@ -41,12 +41,12 @@ async fn route_hot_shows_a_hot_key_and_every_node_relays_statistics() {
     let key = &b"z\xff\n"[..];
     client.put(key, vec![0; 256 << 10]).await.unwrap();
     let shown = async |arguments: &[&str], expected: &str| {
-        let text = wait_until("the hot key", TIMEOUT, async || {
+        eventually("the hot key", async || {
             client.get(key).await.map_err(|error| error.to_string())?;
             let (_, text) = route_hot(&cluster, arguments).await;
             if text.contains(expected) { Ok(text) } else { Err(text) }
-        });
-        text.await.unwrap()
+        })
+        .await
     };
     let text = shown(&["--limit", "1"], r"hot key z\xff\x0a (").await;
     assert!(text.contains("showing 1 of 2 routes"), "{text}");
@@ -68,7 +68,7 @@ async fn route_hot_shows_a_hot_key_and_every_node_relays_statistics() {
 async fn a_leader_reports_how_long_each_follower_has_been_silent() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     // An election resets the figures, so start again if one interferes.
-    let seen = wait_until("one follower to be silent", TIMEOUT, async || {
+    eventually("one follower to be silent", async || {
         let leader = cluster.leader(GroupId(2), TIMEOUT).await?;
         let follower = NodeId(leader.0 % 3 + 1);
         cluster.node(follower).stop()?;
@@ -80,8 +80,8 @@ async fn a_leader_reports_how_long_each_follower_has_been_silent() {
         assert!(!silence.contains_key(&leader.0), "{silence:?}");
         let is_right = silence.len() == 2 && silence.iter().all(|(node, ms)| (*node == follower.0) == (*ms >= 400));
         if is_right { Ok(()) } else { Err(Box::<dyn std::error::Error>::from(format!("{silence:?}"))) }
-    });
-    seen.await.unwrap();
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -138,5 +138,5 @@ async fn writes_add_to_the_apply_time_of_their_group() {
     };
     let before = write().await;
     let grown = async || if write().await > before { Ok(()) } else { Err(format!("still {before} ms")) };
-    wait_until("more apply time", TIMEOUT, grown).await.unwrap();
+    eventually("more apply time", grown).await;
 }

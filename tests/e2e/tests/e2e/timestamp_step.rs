@@ -4,7 +4,7 @@ use drover_client::{AttachOptions, Client, ServedOptions, Timestamp};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::moves::Churn;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_types::{GroupId, NodeId};
 use futures::future::try_join_all;
 
@@ -17,18 +17,18 @@ fn is_multiple(at: &Timestamp) -> bool {
 /// Returns a client of a new, detached etcd keyspace.
 async fn create_keyspace(native: &Client) -> Client {
     let create = async || native.create_served_keyspace("etcd", ServedOptions::new("etcd").step(STEP), "test").await;
-    wait_until("the cluster version to allow a step", TIMEOUT, create).await.unwrap();
+    eventually("the cluster version to allow a step", create).await;
     native.keyspace("etcd").await.unwrap()
 }
 
 async fn transact(client: &Client, keys: [&'static str; 2]) -> Timestamp {
-    let committed = wait_until("a commit", TIMEOUT, async || {
+    eventually("a commit", async || {
         let txn = client.begin();
         txn.put(keys[0], "v");
         txn.put(keys[1], "v");
         txn.commit().await
-    });
-    committed.await.unwrap()
+    })
+    .await
 }
 
 /// Commits batches in two groups, a transaction in one and a transaction across both.
@@ -53,7 +53,7 @@ async fn commit_above(native: &Client, etcd: &Client, before: Timestamp) -> Time
 
 async fn wait_exempt(native: &Client) {
     let is_exempt = async || commit(native).await.into_iter().find(|at| !is_multiple(at)).ok_or("only multiples");
-    wait_until("a commit between two revisions", TIMEOUT, is_exempt).await.unwrap();
+    eventually("a commit between two revisions", is_exempt).await;
 }
 
 /// Hazard H29.
@@ -91,11 +91,11 @@ async fn a_commit_in_two_groups_takes_four_timestamps() {
     cluster.kill_all().unwrap();
     cluster.nodes()[0].shift_clock(-3_600_000);
     cluster.start_all(TIMEOUT).await.unwrap();
-    let counted = wait_until("four timestamps from commit to commit", TIMEOUT, async || {
+    eventually("four timestamps from commit to commit", async || {
         let before = transact(&native, ["a", "z"]).await;
         cluster.wait_unlocked(TIMEOUT).await.unwrap();
         let taken = transact(&native, ["b", "y"]).await.raw() - before.raw();
         if taken == 4 { Ok(()) } else { Err(format!("it took {taken}")) }
-    });
-    counted.await.unwrap();
+    })
+    .await;
 }

@@ -145,8 +145,7 @@ async fn other_nodes_resolve_the_locks_of_a_crashed_coordinator() {
         node.crash_at(Some(&point.to_string()));
         node.restart().unwrap();
         cluster.wait_ready(TIMEOUT).await.unwrap();
-        let through = Client::builder().endpoints([node.grpc_address()]).only_these_endpoints();
-        let through = through.deadline(Duration::from_secs(2)).connect().await.unwrap();
+        let through = cluster.builder_of(node.id()).deadline(Duration::from_secs(2)).connect().await.unwrap();
         let others = Client::connect(cluster.endpoints()).await.unwrap();
         let before = others.get("a").await.unwrap().map(|version| version.value);
         let txn = through.begin();

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use drover_client::{Client, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_types::{Certainty, Error, GroupId, Reason, Timestamp, TxnId};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::txn_client::TxnClient;
@@ -244,7 +244,7 @@ async fn a_snapshot_below_the_safe_point_is_too_old_for_writes_and_reads() {
                 other => Err(format!("{other:?}")),
             }
         };
-        wait_until("the safe point to pass", TIMEOUT, refused).await.unwrap();
+        eventually("the safe point to pass", refused).await;
     }
     let reads = |commit: v1::TxnCommitRequest| {
         let range = v1::KeyRange { start: "x".into(), end: None };
@@ -372,7 +372,7 @@ async fn read_validation_limits_live_rows_and_deleted_keys_separately() {
 /// Commits new transactions at one snapshot until one is refused as too old, and returns that error.
 async fn commit_until_too_old(this: &Fixture, name: &str, start_ts: Timestamp, keys: &[&'static str]) -> Error {
     let tried = AtomicU32::new(0);
-    let refused = wait_until("a snapshot to be too old", TIMEOUT, || {
+    eventually("a snapshot to be too old", || {
         let number = tried.fetch_add(1, Ordering::Relaxed);
         let mut id = format!("{name:0>8}").into_bytes();
         id.extend_from_slice(format!("{number:08}").as_bytes());
@@ -385,8 +385,8 @@ async fn commit_until_too_old(this: &Fixture, name: &str, start_ts: Timestamp, k
                 other => Err(format!("{other:?}")),
             }
         }
-    });
-    refused.await.unwrap()
+    })
+    .await
 }
 
 #[tokio::test]
@@ -494,7 +494,7 @@ impl Fixture {
 
     /// Waits until a transaction is committed or rolled back.
     async fn outcome(&mut self, id: u8, primary: &'static str) -> v1::TxnState {
-        let known = wait_until("an outcome", TIMEOUT, || {
+        eventually("an outcome", || {
             let mut txn = self.txn.clone();
             async move {
                 let request = v1::TxnStatusRequest {
@@ -509,8 +509,8 @@ impl Fixture {
                     other => Err(format!("{other:?}")),
                 }
             }
-        });
-        known.await.unwrap()
+        })
+        .await
     }
 }
 
@@ -569,13 +569,12 @@ async fn a_multi_group_commit_with_an_unreplicated_decision_is_unknown() {
     let commit = v1::TxnCommitRequest { read_keys, timeout_ms: 8_000, ..request(1, start_ts, both("1")) };
     let mut txn = this.txn.clone();
     let committing = tokio::spawn(async move { txn.commit(commit).await.map_err(|status| status_to_error(&status)) });
-    wait_until("everything to be locked", TIMEOUT, || async {
+    eventually("everything to be locked", || async {
         let prepared = this.client.prepared_transactions(None).await.map_err(|error| error.to_string())?.transactions;
         let keys = prepared.iter().find(|txn| txn.id == TxnId([1; 16])).map_or(0, |txn| txn.keys.len());
         if keys == 2 { Ok(()) } else { Err(format!("{prepared:?}")) }
     })
-    .await
-    .unwrap();
+    .await;
     // The decision reaches the log of a leader that has no quorum.
     let stopped = this.stop_followers().await;
     assert_eq!(this.abort(9, "r", later).await.kind(), Kind::RolledBack);

@@ -14,7 +14,7 @@ use drover_client::{Client, GroupId};
 use drover_guards::{CrashPoint, Moment, Place, TxnEntry};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Node, NodeState, TIMEOUT};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_workloads::check::{MultiKeyWrite, all_or_nothing};
 use drover_workloads::{Bank, BankReport, Transactions, Wide};
 use tokio_util::sync::CancellationToken;
@@ -163,8 +163,7 @@ impl Fixture {
     async fn clients(&self, nodes: [&Node; 2], deadline: Duration) -> Vec<Client> {
         let mut clients = Vec::new();
         for node in nodes {
-            let only = Client::builder().endpoints([node.grpc_address()]).only_these_endpoints();
-            clients.push(only.deadline(deadline).connect().await.unwrap());
+            clients.push(self.cluster.builder_of(node.id()).deadline(deadline).connect().await.unwrap());
         }
         clients
     }
@@ -186,12 +185,11 @@ impl Load {
     async fn advance(&self, more: usize) {
         let now = || [self.recorder.acknowledged(), self.report.transfers(), self.wide.load(Ordering::SeqCst)];
         let before = now();
-        wait_until("transactions to be committed", TIMEOUT, async || match now() {
+        eventually("transactions to be committed", async || match now() {
             now if now.iter().zip(before).all(|(now, before)| *now >= before + more) => Ok(()),
             now => Err(format!("{now:?} after {before:?}")),
         })
-        .await
-        .unwrap();
+        .await;
     }
 }
 

@@ -23,8 +23,7 @@ const DEADLINE: Duration = Duration::from_secs(2);
 async fn clients(cluster: &Cluster, deadline: Duration) -> Vec<(NodeId, Client)> {
     let mut clients = Vec::new();
     for node in cluster.nodes() {
-        let only = Client::builder().endpoints([node.grpc_address()]).only_these_endpoints();
-        clients.push((node.id(), only.deadline(deadline).connect().await.unwrap()));
+        clients.push((node.id(), cluster.builder_of(node.id()).deadline(deadline).connect().await.unwrap()));
     }
     clients
 }

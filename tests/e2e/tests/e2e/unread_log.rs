@@ -5,18 +5,18 @@ use std::process::{Command, Stdio};
 
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, drover_binary, http_get, spawn};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 
 /// Waits until the node has dropped more than `before` lines, and returns their number.
 async fn dropped(cluster: &Cluster, before: u64) -> u64 {
-    let dropped = wait_until("dropped lines", TIMEOUT, async || {
+    eventually("dropped lines", async || {
         let scrape = http_get(&cluster.nodes()[0].admin_address(), "/metrics").await.map_err(|_| "no response")?.body;
         let count = scrape.lines().find_map(|line| line.strip_prefix("drover_log_dropped_lines_total ")?.parse().ok());
         count.filter(|count: &u64| *count > before).ok_or("too few")
-    });
-    dropped.await.unwrap()
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -28,7 +28,7 @@ async fn a_node_drops_and_counts_unread_lines_and_still_serves_and_stops() {
     command.env_remove("DROVER_BIN").stderr(Stdio::piped());
     let mut node = spawn(command).unwrap();
     let mut log = BufReader::new(node.stderr.take().unwrap()).lines();
-    let client = wait_until("the node", TIMEOUT, async || cluster.client().await).await.unwrap().with_deadline(TIMEOUT);
+    let client = eventually("the node", async || cluster.client().await).await.with_deadline(TIMEOUT);
     // The log has each key, with four characters for each of its bytes.
     let fill_log = async || {
         let puts = (0..=u8::MAX).map(|last| client.put([&[1; 2_000][..], &[last]].concat(), "v"));
@@ -64,7 +64,7 @@ async fn a_node_outlives_sighup_and_its_terminal_from_its_start_to_its_drain() {
     BufReader::new(terminal).lines().next().unwrap().unwrap();
     kill_process(pid, Signal::HUP).unwrap();
 
-    let client = wait_until("the node", TIMEOUT, async || cluster.client().await).await.unwrap().with_deadline(TIMEOUT);
+    let client = eventually("the node", async || cluster.client().await).await.with_deadline(TIMEOUT);
     kill_process(pid, Signal::HUP).unwrap();
     client.put("k", "v").await.unwrap();
     dropped(&cluster, 0).await;

@@ -6,7 +6,7 @@ use std::process::Command;
 use drover_client::{Client, GroupInfo};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Node, TIMEOUT};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use drover_types::{GroupId, NodeId};
 use drover_wire::proto::v1::replica_status::Role;
 
@@ -20,7 +20,7 @@ const GAVE_UP: &str = "gave up its replicas";
 async fn repairing(cluster: &Cluster) -> Client {
     let client = cluster.client_of(NodeId(2)).await.unwrap().with_deadline(TIMEOUT);
     for (name, value) in [("interval", "300ms"), ("mode", "repair")] {
-        wait_until("the policy", TIMEOUT, async || client.set_balance_policy(name, value, "test").await).await.unwrap();
+        eventually("the policy", async || client.set_balance_policy(name, value, "test").await).await;
     }
     client.put("k", "acknowledged").await.unwrap();
     cluster.assert_replicas_equal().await.unwrap();
@@ -39,9 +39,7 @@ async fn assert_heals(cluster: &Cluster, client: &Client, node: &Node, fault: im
     cluster.assert_replicas_equal().await.unwrap();
     assert_eq!(cluster.all_rows(node.id()).await.unwrap()[&b"k"[..]], "acknowledged");
     let old_log = node.data_dir().join("raftlog/untrusted");
-    wait_until("the old log's deletion", TIMEOUT, async || if old_log.exists() { Err("it exists") } else { Ok(()) })
-        .await
-        .unwrap();
+    eventually("the old log's deletion", async || if old_log.exists() { Err("it exists") } else { Ok(()) }).await;
 }
 
 fn take_image(node: &Node) {
@@ -138,7 +136,7 @@ async fn a_running_node_resumes_with_a_log_that_was_moved_but_distrusts_a_delete
     assert_eq!(cluster.all_rows(node.id()).await.unwrap()[&b"k"[..]], "only copy");
     fs::rename(&log, &away).unwrap();
     fs::remove_dir_all(&away).unwrap();
-    wait_until("the evidence", TIMEOUT, async || fs::metadata(node.data_dir().join("REVERTED"))).await.unwrap();
+    eventually("the evidence", async || fs::metadata(node.data_dir().join("REVERTED"))).await;
 }
 
 /// A joining replica may already be a voter in Raft.

@@ -318,8 +318,12 @@ impl Cluster {
     /// # Errors
     /// If the node does not respond.
     pub async fn client_of(&self, node: NodeId) -> Result<Client, ClusterError> {
-        let builder = self.client_builder().endpoints([self.node(node).grpc_address()]);
-        Ok(builder.only_these_endpoints().connect().await?)
+        Ok(self.builder_of(node).connect().await?)
+    }
+
+    /// The builder of [`Cluster::client_of`].
+    pub fn builder_of(&self, node: NodeId) -> ClientBuilder {
+        self.client_builder().endpoints([self.node(node).grpc_address()]).only_these_endpoints()
     }
 
     /// Scans all rows through the given node.

@@ -86,7 +86,7 @@ async fn garbage_collection_changes_no_span_even_if_the_safe_point_passes_its_cu
 fn a_replica_abstains_if_garbage_collection_overtakes_its_digest() {
     let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
     runtime.block_on(async {
-            let mut machine = Machine::new().await;
+        let mut machine = Machine::new().await;
         machine.write(10, put("k", "1")).await;
         machine.write(20, put("k", "2")).await;
         let (release, held) = std::sync::mpsc::channel::<()>();

@@ -416,7 +416,7 @@ fn only_long_batches_leave_the_runtime_thread() {
         ("a large value", at(60, put("k", &"v".repeat(1 << 20))), false),
     ];
     runtime.block_on(async {
-            let mut machine = Machine::new().await;
+        let mut machine = Machine::new().await;
         for (case, write, inline) in table {
             // While the only blocking thread is busy, only an inline apply can finish.
             let (release, released) = std::sync::mpsc::channel::<()>();

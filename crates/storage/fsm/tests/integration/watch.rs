@@ -149,7 +149,7 @@ async fn garbage_collection_ends_a_watch_only_if_it_may_hide_an_event() {
 #[tokio::test]
 async fn all_parts_of_a_watch_become_readable_at_once_in_an_index_of_any_size() {
     for limit in [0, WALK_BYTES, 4 * WALK_BYTES] {
-            let mut machine = Machine::new().await;
+        let mut machine = Machine::new().await;
         let fsm = machine.handle.clone();
         fill(&mut machine, 1..1_201).await;
         forget_recent_writes(&fsm);

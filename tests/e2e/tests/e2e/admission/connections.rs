@@ -48,7 +48,7 @@ async fn idle_connections_leave_descriptors_for_peers_and_storage() {
 
     drop((clients, idle));
     let client = KvClient::new(endpoint(node).connect_lazy());
-    wait_until("a free slot", TIMEOUT, async || client.clone().get(get("k")).await).await.unwrap();
+    eventually("a free slot", async || client.clone().get(get("k")).await).await;
 }
 
 #[tokio::test]
@@ -56,8 +56,7 @@ async fn a_silent_connection_is_closed() {
     let cluster = one_node().set("server.handshake_timeout_ms", 100).prepare().unwrap();
     let node = cluster.node(FIRST);
     node.start().unwrap();
-    let mut silent =
-        wait_until("the port", TIMEOUT, async || TcpStream::connect(node.grpc_address()).await).await.unwrap();
+    let mut silent = eventually("the port", async || TcpStream::connect(node.grpc_address()).await).await;
     assert_eq!(tokio::time::timeout(TIMEOUT, silent.read(&mut [0])).await.unwrap().unwrap(), 0);
     let series = r#"drover_connections_closed_total{cause="handshake_timeout",port="grpc"}"#;
     wait_metric(&node.admin_address(), series, |closed| closed >= 1).await;

@@ -8,7 +8,7 @@ mod streams;
 
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, Node, TIMEOUT, http_get};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_types::NodeId;
 use drover_wire::proto::v1;
 use tonic::transport::Endpoint;
@@ -35,5 +35,5 @@ pub async fn wait_metric(admin: &str, prefix: &str, holds: impl Fn(u64) -> bool)
         let sum: u64 = series.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum();
         if holds(sum) { Ok(()) } else { Err(sum.to_string()) }
     };
-    wait_until(prefix, TIMEOUT, poll).await.unwrap();
+    eventually(prefix, poll).await;
 }

@@ -42,7 +42,7 @@ async fn a_paused_client_keeps_its_connection_and_a_paused_peer_does_not() {
     let (calls, outgoing) = futures::channel::mpsc::unbounded();
     let mut session = KvClient::new(endpoint(node).connect_lazy()).session(outgoing).await.unwrap().into_inner();
     let peer = KvClient::new(endpoint(node).user_agent("drover-node").unwrap().connect_lazy());
-    wait_until("the peer's call", TIMEOUT, async || peer.clone().get(get("k")).await).await.unwrap();
+    eventually("the peer's call", async || peer.clone().get(get("k")).await).await;
 
     // Blocking the runtime's only thread pauses both connections.
     let admin = node.admin_address();

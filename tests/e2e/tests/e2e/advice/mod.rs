@@ -9,7 +9,7 @@ mod site;
 use std::panic::AssertUnwindSafe;
 
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use futures::{FutureExt, StreamExt, stream};
 use site::Site;
 
@@ -42,7 +42,7 @@ async fn run(header: &str, lines: impl Iterator<Item = &str>) {
                     let (Ok(output) | Err(output)) = site.shell(probe).await;
                     fragment::find(&output, fragment).map(fragment::commands).ok_or(output)
                 };
-                let commands = wait_until(line, TIMEOUT, shown).await.unwrap();
+                let commands = eventually(line, shown).await;
                 advised.extend(Vec::from_iter(commands.into_iter().filter(|command| !advised.contains(command))));
                 symptoms.push(Symptom { probe, fragment });
             }
@@ -60,7 +60,7 @@ async fn run(header: &str, lines: impl Iterator<Item = &str>) {
                         Ok(output) if fragment::find(&output, fragment).is_none() => Ok(()),
                         Ok(output) | Err(output) => Err(output),
                     };
-                    wait_until(&format!("`{check}` to succeed without {fragment}"), TIMEOUT, is_gone).await.unwrap();
+                    eventually(&format!("`{check}` to succeed without {fragment}"), is_gone).await;
                 }
             }
             _ => site.change_processes(action, rest).await,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use drover_client::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Port, TIMEOUT, build_with_version, drover_binary, spawn};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 
 use crate::port::with_all_ports;
 
@@ -137,7 +137,7 @@ impl Site {
                 let running = self.background.pop().unwrap().1.clone();
                 self.spawn(&format!("{running} {}", flags.join(" ")));
                 let serves = "etcdctl --endpoints $SPARE1 get any";
-                wait_until(&line, TIMEOUT, async || self.shell(serves).await).await.unwrap();
+                eventually(&line, async || self.shell(serves).await).await;
             }
             _ => drop(self.shell(&line).await.unwrap_or_else(|output| panic!("{line}: {output}"))),
         }
@@ -167,6 +167,6 @@ impl Site {
         let node = self.cluster.node(id);
         node.set_binary(None);
         node.restart().unwrap();
-        wait_until("the node to respond", TIMEOUT, async || self.cluster.node_status(id).await).await.unwrap();
+        eventually("the node to respond", async || self.cluster.node_status(id).await).await;
     }
 }

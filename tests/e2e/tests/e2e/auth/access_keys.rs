@@ -101,7 +101,7 @@ impl Site {
             let reply = self.get(node, url).await;
             if reply.code() == code { Ok(()) } else { Err(reply.text().to_owned()) }
         };
-        wait_until(code, TIMEOUT, poll).await.unwrap();
+        eventually(code, poll).await;
     }
 
     async fn wait_health(&self, holds: impl Fn(&str) -> bool) {

@@ -33,7 +33,7 @@ async fn wait_line(path: &Path, wanted: Value) -> Vec<Value> {
         let text = fs::read_to_string(path).unwrap_or_default();
         Some(parse(&text)).filter(|lines| lines.iter().any(matches)).ok_or(text)
     };
-    wait_until(&wanted.to_string(), TIMEOUT, poll).await.unwrap()
+    eventually(&wanted.to_string(), poll).await
 }
 
 fn numbers(lines: &[Value]) -> Vec<u64> {
@@ -121,7 +121,7 @@ async fn deletions_and_failed_logins_of_every_port_reach_the_file() {
             .then_some(())
             .ok_or(format!("{reply:?}"))
     };
-    wait_until("the name of a revoked certificate", TIMEOUT, is_refused).await.unwrap();
+    eventually("the name of a revoked certificate", is_refused).await;
     assert!(!fs::read_to_string(&path).unwrap().contains(token.rsplit('_').nth(1).unwrap()));
 }
 
@@ -216,7 +216,7 @@ async fn range_deletes_safeguards_denials_and_new_certificate_files_leave_events
         };
         expected.iter().all(is_written).then_some(()).ok_or(text)
     };
-    wait_until("every event", TIMEOUT, are_written).await.unwrap();
+    eventually("every event", are_written).await;
     assert_eq!(root.audit_events(1000).await.unwrap().iter().filter(|event| event.actor == "eve").count(), 2);
 
     std::os::unix::fs::symlink(dir.path(), dir.path().join("link")).unwrap();

@@ -21,7 +21,7 @@ async fn split(root: &Client, key: &'static str) {
     let route = RouteId(found.route.unwrap().route_id);
     let version = root.split_route(root.routes().await.unwrap().version, route, key, "").await.unwrap().version;
     let known = async || root.routes().await.ok().filter(|map| map.version.0 >= version).ok_or("older routes");
-    wait_until("the split", TIMEOUT, known).await.unwrap();
+    eventually("the split", known).await;
 }
 
 async fn route_of(root: &Client, key: &'static str) -> drover_client::Route {
@@ -192,7 +192,7 @@ async fn a_reader_of_default_sees_no_key_that_a_flush_of_several_databases_has_l
     for (builder, sees) in [(Client::builder(), true), (Client::builder().token(&*token), false)] {
         let client = connect(cluster, 1, builder).await.unwrap();
         let listed = async || client.prepared_transactions(None).await.ok()?.transactions.pop();
-        let flush = wait_until("the locks", TIMEOUT, async || listed().await.ok_or("none")).await.unwrap();
+        let flush = eventually("the locks", async || listed().await.ok_or("none")).await;
         assert_eq!((flush.keys.len(), format!("{flush:?}").contains(SECRET)), (2, sees), "{flush:?}");
     }
 }

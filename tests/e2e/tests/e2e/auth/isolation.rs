@@ -146,7 +146,7 @@ async fn split(root: &Client, key: &'static str) {
     let last = RouteId(map.routes.last().unwrap().route_id);
     let version = root.split_route(map.version, last, key, "").await.unwrap().version;
     let known = async || root.routes().await.ok().filter(|map| map.version.0 >= version).ok_or("older routes");
-    wait_until("the split", TIMEOUT, known).await.unwrap();
+    eventually("the split", known).await;
 }
 
 fn bounds(routes: &[Route]) -> Vec<String> {

@@ -31,7 +31,7 @@ async fn grants_follow_an_adoption_and_open_no_other_keyspace() {
     run("keyspace adopt app --max-pause 60s").await;
     let copied = [Grant::ReadIn, Grant::WriteIn].map(|grant| grant("app".into(), "".into()));
     let is_copied = async || (root.roles().await.unwrap()[0].grants == copied).then_some(()).ok_or("pending");
-    wait_until("the bootstrap copy", TIMEOUT, is_copied).await.unwrap();
+    eventually("the bootstrap copy", is_copied).await;
     run("role grant old --keyspace other --read k").await;
     assert_eq!([reads(&old).await, reads(&wide).await], ["xxx", "x.."]);
     for (user, expected) in [(&old, "OK"), (&wide, "PERMISSION_DENIED")] {

@@ -42,7 +42,7 @@ async fn access_is_granted_at_once_and_revoked_from_open_streams_on_another_node
 
     // Node 2 forwards this call to the catalog's leader.
     cli.text("user grant ada operator").await;
-    wait_until("a group", TIMEOUT, async || ada.create_group(&[NodeId(1)], "someone-else").await).await.unwrap();
+    eventually("a group", async || ada.create_group(&[NodeId(1)], "someone-else").await).await;
     let events = root.audit_events(100).await.unwrap();
     let actor = |action| events.iter().rev().find(|event| event.action == action).unwrap().actor.as_str();
     assert_eq!([actor("create-token"), actor("create-group")], ["root", "ada"]);
@@ -108,7 +108,7 @@ async fn users_are_prepared_before_enforcement_and_survive_a_restart_and_an_expo
 
     let brief = root.create_token("ada", Duration::from_secs(1)).await.unwrap();
     let expired = async || as_bearer(&cluster, 1, &brief.token).await.err().ok_or("still valid");
-    assert!(wait_until("the expiry", TIMEOUT, expired).await.unwrap().message.contains("has expired"));
+    assert!(eventually("the expiry", expired).await.message.contains("has expired"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

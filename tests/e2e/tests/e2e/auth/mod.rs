@@ -21,7 +21,7 @@ use std::time::Duration;
 use drover_client::{Client, ClientBuilder, Error, Grant, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use tonic::transport::Channel;
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -50,7 +50,7 @@ async fn connect(cluster: &Cluster, node: u64, builder: ClientBuilder) -> Result
         Err(error) if error.is_transient() => Err(error),
         result => Ok(result),
     };
-    wait_until("a connection", TIMEOUT, attempt).await.unwrap()
+    eventually("a connection", attempt).await
 }
 
 async fn as_user(cluster: &Cluster, node: u64, user: &str) -> Client {

@@ -77,7 +77,7 @@ async fn the_token_of_an_open_connection_is_announced_until_it_is_extended() {
         assert_eq!(cli.json(&format!("{extend} --ttl {ttl}")).await["outcome"], expected);
     }
     let is_far = async || expiry_metric(&redis, &old.id).await.filter(|at| *at == 7_258_118_400).ok_or("not yet");
-    wait_until("the new expiry", TIMEOUT, is_far).await.unwrap();
+    eventually("the new expiry", is_far).await;
     assert!(cli.text("token list").await.contains("2200-01-01"));
     assert_eq!([warnings(&cli).await, text(&mut app, "SET k v").await], ["", "OK"]);
 }
@@ -92,7 +92,7 @@ async fn an_expired_token_is_announced_while_a_client_presents_it() {
         tokio::time::sleep(Duration::from_millis(500)).await;
         expiry_metric(&redis, &old.id).await.ok_or("not yet")
     };
-    wait_until("the metric", TIMEOUT, is_exported).await.unwrap();
+    eventually("the metric", is_exported).await;
     cli.refused(&format!("token extend {}", old.id), "FAILED_PRECONDITION").await;
 
     // A successor does not show that every client has it.
@@ -100,7 +100,7 @@ async fn an_expired_token_is_announced_while_a_client_presents_it() {
     assert!(warnings(&cli).await.contains(&format!("token {} of user shop is in use but expired", old.id)));
     root.revoke_token(&old.id).await.unwrap();
     let is_quiet = async || expiry_metric(&redis, &old.id).await.map_or(Ok(()), Err);
-    wait_until("the end of the warning", TIMEOUT, is_quiet).await.unwrap();
+    eventually("the end of the warning", is_quiet).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -140,6 +140,6 @@ async fn an_application_logs_in_to_a_new_cluster_with_its_old_password() {
         let mut app = log_in(&target, &password).await.ok_or("refused")?;
         (text(&mut app, "GET order").await == "paid").then_some(()).ok_or("no order")
     };
-    wait_until("the restored order", TIMEOUT, reads).await.unwrap();
+    eventually("the restored order", reads).await;
     assert_eq!(new_root.tokens().await.unwrap(), root.tokens().await.unwrap());
 }

@@ -158,7 +158,7 @@ async fn call(channel: &Channel, token: Option<&str>, path: &str, message: Optio
             Err(status) => Ok(status.code()),
         }
     };
-    wait_until(path, TIMEOUT, attempt).await.unwrap()
+    eventually(path, attempt).await
 }
 
 /// The package, service and name of every method that a node serves.
@@ -243,5 +243,5 @@ async fn a_waiting_node_is_initialized_only_by_root() {
         init.init_cluster(v1::InitClusterRequest::default()).await
     };
     assert!(init("ada").await.unwrap_err().message().contains("use root's certificate"));
-    assert!(wait_until("the cluster", TIMEOUT, async || init("root").await).await.unwrap().into_inner().created);
+    assert!(eventually("the cluster", async || init("root").await).await.into_inner().created);
 }

@@ -18,7 +18,7 @@ async fn revoking_a_grant_ends_only_the_watches_that_need_it() {
 
     root.remove_grants("ada", &grants[..1]).await.unwrap();
     let denied = async || ada.get("a/k").await.err().filter(Error::is_permission_denied).ok_or("allowed");
-    wait_until("the revocation", TIMEOUT, denied).await.unwrap();
+    eventually("the revocation", denied).await;
     let secret = root.put("a/k", "secret").await.unwrap();
     assert_eq!(outcome(one.until(secret).await), "PERMISSION_DENIED");
     assert_eq!(outcome(stream.next(2).await), "PERMISSION_DENIED");

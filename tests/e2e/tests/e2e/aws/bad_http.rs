@@ -170,7 +170,7 @@ async fn without_a_majority_only_celerys_poll_is_empty_instead_of_failing() {
     assert!(poll(kombu).await.contains("QueueDoesNotExist"));
     aws.cluster.node(NodeId(2)).kill().unwrap();
     let fails = async || poll("Boto3").await.starts_with("HTTP/1.1 503").then_some(()).ok_or("not yet");
-    drover_testkit::wait::wait_until("the outage", TIMEOUT, fails).await.unwrap();
+    drover_testkit::wait::eventually("the outage", fails).await;
     let empty = poll(kombu).await;
     assert!(empty.starts_with("HTTP/1.1 200") && empty.ends_with("{}"), "{empty}");
 }

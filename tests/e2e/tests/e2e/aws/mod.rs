@@ -19,7 +19,7 @@ use std::error::Error;
 pub use drover_aws::client::Client;
 use drover_testkit::cluster::{ClusterBuilder, Node, TIMEOUT};
 use drover_testkit::moves::Churn;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use drover_tls::Dialer;
 use serde_json::{Value, json};
 

@@ -81,7 +81,7 @@ async fn interrupt(builder: ClusterBuilder, [queue, dead]: [&str; 2], count: usi
         let task = task(&client, dead).await;
         if task["ApproximateNumberOfMessagesMoved"] == 0 { Err(task) } else { Ok(()) }
     };
-    wait_until("the first step", TIMEOUT, has_begun).await.unwrap();
+    eventually("the first step", has_begun).await;
     aws.cluster.node(NodeId(1)).kill().unwrap();
     if last == 1 {
         aws.cluster.start_all(TIMEOUT).await.unwrap();

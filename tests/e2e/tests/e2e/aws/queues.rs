@@ -145,7 +145,7 @@ async fn receives_counts_and_listings_pass_many_expired_messages() {
         queue.send("a", 0).await;
         queue.send("a", 1).await;
         let counted = async || Some(queue.visible().await).filter(|count| count == "2").ok_or("another count");
-        wait_until("two messages to remain", TIMEOUT, counted).await.unwrap();
+        eventually("two messages to remain", counted).await;
         assert_eq!(queue.call("ListQueues", json!({})).await["QueueUrls"].as_array().unwrap().len(), queues);
         for body in ["a 0", "a 1"] {
             let message = &queue.call("ReceiveMessage", json!({})).await["Messages"][0];
@@ -183,7 +183,7 @@ async fn a_queue_serves_while_its_dead_letter_queue_is_unavailable() {
         assert_eq!(work.receive(1, 3600).await, [Value::Null; 0]);
         dead.receive(0, 3600).await.pop().ok_or("no dead letter")
     };
-    assert_eq!(wait_until("the dead letter", TIMEOUT, moved).await.unwrap()["MessageId"], letter["MessageId"]);
+    assert_eq!(eventually("the dead letter", moved).await["MessageId"], letter["MessageId"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -59,7 +59,7 @@ async fn set_ttl(client: &Client, name: &str, status: &str) {
         let reply = dynamodb(client, "DescribeTimeToLive", json!({"TableName": name})).await;
         if reply["TimeToLiveDescription"]["TimeToLiveStatus"] == status { Ok(()) } else { Err(reply) }
     };
-    wait_until("the TTL backfill", TIMEOUT, poll).await.unwrap();
+    eventually("the TTL backfill", poll).await;
 }
 
 /// Runs a write on node 2, which holds its commit at `point` until `change` has run.
@@ -81,7 +81,7 @@ async fn stored(aws: &Aws, prefix: &'static str) -> Vec<Option<u64>> {
 
 async fn wait_rows(aws: &Aws, prefix: &'static str, count: usize) {
     let poll = async || Some(stored(aws, prefix).await.len()).filter(|rows| *rows != count).map_or(Ok(()), Err);
-    wait_until("the number of rows", TIMEOUT, poll).await.unwrap();
+    eventually("the number of rows", poll).await;
 }
 
 async fn three_nodes() -> Aws {

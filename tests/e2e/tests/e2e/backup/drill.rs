@@ -5,7 +5,7 @@ use drover_config::PORTS;
 use drover_etcdtypes::pb;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Node, TIMEOUT};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use serde_json::json;
 
 use super::{Site, one_node};
@@ -127,7 +127,7 @@ async fn use_without_data(site: &Site) {
     for (keyspace, prefix) in [("jobs", "\0\0o"), ("jobs", "\0\0y"), ("jobs-3", "\0\0o"), ("jobs-3", "\0\0y")] {
         let client = site.client.keyspace(keyspace).await.unwrap();
         let has_row = async || (client.count(Interval::prefix(prefix), None).await.unwrap() > 0).then_some(()).ok_or(0);
-        wait_until("a lease, and the epoch of the timers", TIMEOUT, has_row).await.unwrap();
+        eventually("a lease, and the epoch of the timers", has_row).await;
     }
 }
 
@@ -146,7 +146,7 @@ async fn assert_restored(site: &Site) {
     let mut wait_for = async |commands: &str, expected: &str| {
         let poll =
             async || Some(pipeline(&mut client, commands).await).filter(|found| found != expected).map_or(Ok(()), Err);
-        wait_until(commands, TIMEOUT, poll).await.unwrap();
+        eventually(commands, poll).await;
     };
     // The job that was in flight returns, and so does one that is lost from now on.
     wait_for("LRANGE queue 0 -1", "[taken, waiting]").await;

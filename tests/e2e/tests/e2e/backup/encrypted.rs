@@ -26,7 +26,7 @@ async fn no_file_of_an_encrypted_repository_has_a_key_and_only_a_restore_needs_t
             let mut backups = listed["backups"].as_array().into_iter().flatten();
             backups.find(|backup| backup["state"] == "unfinished").cloned().ok_or(0)
         };
-        let begun = wait_until("the backup to begin", TIMEOUT, unfinished).await.unwrap();
+        let begun = eventually("the backup to begin", unfinished).await;
         slow.kill().await.unwrap();
         assert_eq!(begun["range"].is_null(), !range.is_empty());
         site.run(&[&format!("backup create REPO --resume {} {to}", text(&begun["id"]))]).await;

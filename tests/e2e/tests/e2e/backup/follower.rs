@@ -63,7 +63,7 @@ async fn the_limit_of_the_lag_follows_the_schedule_and_not_backups_by_hand() {
     let (source, standby) = two_sites(one_node).await;
     let _schedule = source.command("backup schedule REPO --every 2h --full-every 1d").spawn().unwrap();
     let has_one = async || source.client.last_backups().await.unwrap().pop().ok_or("not yet");
-    wait_until("the first backup", TIMEOUT, has_one).await.unwrap();
+    eventually("the first backup", has_one).await;
     let _follower = standby.follow("");
     for _ in 0..4 {
         standby.wait_applied(&source).await;

@@ -33,7 +33,7 @@ async fn a_chain_continues_through_an_adoption_and_restores_every_keyspace() {
         let app = source.client.keyspace_status("app", false).await.unwrap();
         (app.state() == KeyspaceState::Copying).then_some(()).ok_or(app.state().as_str_name())
     };
-    wait_until("the switch", TIMEOUT, is_copying).await.unwrap();
+    eventually("the switch", is_copying).await;
     source.run(&["del c --keyspace app", "put app/d after --ttl 1h", "put a new --keyspace new"]).await;
     source.client.create_role("r", &[Grant::ReadIn("new".into(), "a".into())]).await.unwrap();
     let backup = source.json("backup create REPO --incremental").await;
@@ -66,14 +66,14 @@ async fn a_refused_prefix_ends_the_chain_and_a_dropped_keyspace_is_restored() {
     let before = site.keyspaces().await;
     site.run(&["keyspace drop app --yes"]).await;
     let is_gone = async || (site.client.keyspaces(false).await.unwrap().keyspaces.len() == 1).then_some(()).ok_or("no");
-    wait_until("the drop", TIMEOUT, is_gone).await.unwrap();
+    eventually("the drop", is_gone).await;
     site.expect("restore REPO", 0, "has keyspaces that were not restored").await;
     assert_eq!(site.keyspaces().await, before);
     site.expect("restore REPO --to-keyspace copy", 2, "needs --keyspace").await;
     assert_eq!(site.json("restore REPO --keyspace app --to-keyspace copy --prefix z").await["rows"], 1);
 
     site.run(&["keyspace drop app --yes", "keyspace drop copy --yes"]).await;
-    wait_until("the drops", TIMEOUT, is_gone).await.unwrap();
+    eventually("the drops", is_gone).await;
     site.run(&["keyspace create app"]).await;
     site.expect("restore REPO --keyspace app", 0, "but the cluster has app without a prefix").await;
 }

@@ -29,7 +29,7 @@ use bytes::Bytes;
 use drover_client::{Client, Interval, ScanQuery, Timestamp};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use futures::TryStreamExt;
 use serde_json::Value;
 use tokio::process::Command;
@@ -62,7 +62,7 @@ impl Site {
 
     async fn start(builder: ClusterBuilder) -> Self {
         let site = Self::of(builder.start().await.unwrap()).await;
-        wait_until("the cluster version to allow holds", TIMEOUT, async || site.client.holds().await).await.unwrap();
+        eventually("the cluster version to allow holds", async || site.client.holds().await).await;
         site
     }
 
@@ -107,6 +107,6 @@ impl Site {
 
     async fn wait_past(&self, at: Timestamp) {
         let is_past = async || Some(self.client.now().await.unwrap()).filter(|now| *now > at).ok_or("not yet");
-        wait_until("the cluster's time to pass", TIMEOUT, is_past).await.unwrap();
+        eventually("the cluster's time to pass", is_past).await;
     }
 }

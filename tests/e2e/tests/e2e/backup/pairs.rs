@@ -63,7 +63,7 @@ impl Site {
             let job = listed.lines().find(|line| line.contains("unfinished"));
             job.and_then(|job| Some(job.split_whitespace().next()?.to_owned())).ok_or(listed.clone())
         };
-        let id = wait_until(line, TIMEOUT, has_begun).await.unwrap();
+        let id = eventually(line, has_begun).await;
         child.kill().await.unwrap();
         id
     }
@@ -80,7 +80,7 @@ impl Site {
             let shown: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
             shown["at"].as_str().filter(|at| at.parse::<Timestamp>().unwrap() > now).map(drop).ok_or(shown.clone())
         };
-        wait_until("a scheduled backup", TIMEOUT, has_passed).await.unwrap();
+        eventually("a scheduled backup", has_passed).await;
     }
 
     /// What a new cluster holds after it has restored `repository`.
@@ -164,7 +164,7 @@ impl Change {
         site.run(&[self.command]).await;
         if self.command == DROP {
             let is_gone = async || site.client.keyspace_status("app", false).await.err().ok_or("not yet");
-            wait_until("the drop", TIMEOUT, is_gone).await.unwrap();
+            eventually("the drop", is_gone).await;
         }
 
         for (scan, first, rest) in open {

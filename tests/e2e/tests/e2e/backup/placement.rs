@@ -109,16 +109,14 @@ async fn on_nodes_of_the_last_release_its_restore_is_resumed_and_a_new_one_is_pl
     cluster.nodes().iter().for_each(|node| node.set_binary(Some(released_binary())));
     cluster.start_all(TIMEOUT).await.unwrap();
     let site = Site::of(cluster).await;
-    wait_until("the cluster version to allow holds", TIMEOUT, async || site.client.holds().await).await.unwrap();
+    eventually("the cluster version to allow holds", async || site.client.holds().await).await;
     site.back_up_rows().await;
     site.run(&AUTOMATIC).await;
     let mut released = Command::new(released_binary());
     released.args(["restore", &site.repository, "--prefix", "k", "--to-prefix", "a", "--max-rate", "64KiB"]);
     let mut child =
         released.env("DROVER_ENDPOINTS", site.cluster.endpoints().join(",")).kill_on_drop(true).spawn().unwrap();
-    wait_until("the first rows", TIMEOUT, async || site.spread("default", "a").await.pop().ok_or("none"))
-        .await
-        .unwrap();
+    eventually("the first rows", async || site.spread("default", "a").await.pop().ok_or("none")).await;
     child.kill().await.unwrap();
     site.json("restore REPO --resume").await;
     assert_eq!(site.spread("default", "a").await, [ROWS / 3; 3]);

@@ -72,7 +72,7 @@ async fn in_the_middle_of_a_round_reads_and_a_promotion_get_the_last_whole_backu
         let now = standby.client.holds().await.unwrap().now;
         standby.client.get_at("b/10", now).await.unwrap().ok_or("not yet")
     };
-    wait_until("a part of the backup", TIMEOUT, has_begun).await.unwrap();
+    eventually("a part of the backup", has_begun).await;
     signal(&follower, Signal::STOP);
 
     let client = &standby.client;
@@ -118,7 +118,7 @@ async fn a_standby_refuses_reads_until_its_first_backup_is_whole() {
     let _follower = standby.follow("--max-rate 1KB");
     standby.wait_status(0, "restoring").await;
     let is_refused = async || standby.client.get("k").await.err().ok_or("not yet");
-    assert_eq!(wait_until("a refusal", TIMEOUT, is_refused).await.unwrap().reason, Reason::FailedPrecondition);
+    assert_eq!(eventually("a refusal", is_refused).await.reason, Reason::FailedPrecondition);
     standby.expect("dump", 4, "has not yet applied a whole backup").await;
     standby.expect("standby promote --last-applied --yes", 4, "no whole backup").await;
 }
@@ -154,7 +154,7 @@ async fn a_round_after_one_whose_settings_were_refused_returns_to_the_rows_of_th
         let now = standby.client.holds().await.unwrap().now;
         standby.client.get_at("b/10", now).await.unwrap().ok_or("not yet")
     };
-    wait_until("a part of the backup", TIMEOUT, has_begun).await.unwrap();
+    eventually("a part of the backup", has_begun).await;
     follower.kill().await.unwrap();
     standby.client.delete_role("own0").await.unwrap();
     standby.expect("standby promote --last-applied --yes", 0, text(&second["id"])).await;

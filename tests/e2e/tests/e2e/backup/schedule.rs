@@ -30,7 +30,7 @@ async fn a_new_chain_starts_although_a_drop_took_the_snapshot_of_the_last() {
     let last = site.json("backup create REPO --incremental").await;
     site.run(&["keyspace legacy app refuse", "keyspace drop app --yes"]).await;
     let is_gone = async || (site.client.keyspaces(false).await.unwrap().keyspaces.len() == 1).then_some(()).ok_or("no");
-    wait_until("the drop", TIMEOUT, is_gone).await.unwrap();
+    eventually("the drop", is_gone).await;
     site.expect(&format!("backup create REPO --at {}", text(&last["at"])), 4, "SNAPSHOT_TOO_OLD").await;
 
     let mut schedule = site.command("backup schedule REPO --every 1s --full-every 2s").spawn().unwrap();

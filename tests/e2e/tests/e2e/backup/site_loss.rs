@@ -42,7 +42,7 @@ async fn while_transferring(site: &Site, events: impl AsyncFnOnce(&BankReport)) 
 
 async fn wait_transfers(report: &BankReport) {
     let wanted = report.transfers() + 20;
-    wait_until("transfers", TIMEOUT, async || (report.transfers() >= wanted).then_some(()).ok_or(0)).await.unwrap();
+    eventually("transfers", async || (report.transfers() >= wanted).then_some(()).ok_or(0)).await;
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn programs_continue_after_a_zone_and_then_the_site_is_lost_as_root() {
                 let listed = first.json("backup list REPO").await;
                 Some(()).filter(|()| listed["backups"].as_array().unwrap().last().unwrap()["id"] != last["id"]).ok_or(0)
             };
-            wait_until("the backup to begin", TIMEOUT, has_begun).await.unwrap();
+            eventually("the backup to begin", has_begun).await;
             first.cluster.kill_all().unwrap();
             slow.kill().await.unwrap();
         })
@@ -131,6 +131,6 @@ fn programs_continue_after_a_zone_and_then_the_site_is_lost_as_root() {
                 .filter(|names| names != "after before without-a-zone")
                 .map_or(Ok(()), Err)
         };
-        wait_until("the cache of kube-apiserver", TIMEOUT, is_current).await.unwrap();
+        eventually("the cache of kube-apiserver", is_current).await;
     }));
 }

@@ -23,7 +23,7 @@ impl Site {
             let time = |at: &Value| at.as_str().map(|at| at.parse::<Timestamp>().unwrap());
             if time(&status["backup_time"]) >= time(&newest) { Ok(status) } else { Err(status) }
         };
-        wait_until("the standby to apply the backup", TIMEOUT, has_it).await.unwrap()
+        eventually("the standby to apply the backup", has_it).await
     }
 
     /// Waits until `standby status` exits with `code` and prints `part`.
@@ -33,7 +33,7 @@ impl Site {
             let shown = String::from_utf8(output.stdout).unwrap();
             if output.status.code() == Some(code) && shown.contains(part) { Ok(shown) } else { Err(shown) }
         };
-        wait_until(part, TIMEOUT, shows_it).await.unwrap()
+        eventually(part, shows_it).await
     }
 
     /// The definitions of the keyspaces, and the rows of each.
@@ -53,7 +53,7 @@ impl Site {
 
     pub(super) async fn wait_dropped(&self, name: &str) {
         let is_gone = async || self.client.keyspace_status(name, false).await.map_or(Ok(()), |_| Err("listed"));
-        wait_until("the keyspace to be dropped", TIMEOUT, is_gone).await.unwrap();
+        eventually("the keyspace to be dropped", is_gone).await;
     }
 }
 

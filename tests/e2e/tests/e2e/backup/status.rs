@@ -11,7 +11,7 @@ async fn wait_metrics(site: &Site, holds: impl Fn(&str) -> bool) {
         let found: String = all.lines().filter(|line| line.starts_with("drover_backup_")).collect();
         if holds(&found) { Ok(()) } else { Err(found) }
     };
-    wait_until("the metrics of backups", TIMEOUT, scrape).await.unwrap();
+    eventually("the metrics of backups", scrape).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -82,7 +82,7 @@ async fn two_runners_finish_one_backup_of_several_parts_on_minio() {
     let mut slow = site.command("backup create REPO --incremental --max-rate 1").spawn().unwrap();
     let begun =
         async || site.json("backup list REPO").await["backups"][1]["id"].as_str().map(str::to_owned).ok_or("none");
-    let id = wait_until("the backup to begin", TIMEOUT, begun).await.unwrap();
+    let id = eventually("the backup to begin", begun).await;
     slow.kill().await.unwrap();
     let resume = format!("backup create REPO --resume {id}");
     let (one, other) = tokio::join!(site.json(&resume), site.json(&resume));

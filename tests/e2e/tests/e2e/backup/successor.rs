@@ -17,7 +17,7 @@ async fn a_site_that_is_founded_again_from_its_files_erases_nothing_and_is_follo
     site.cluster.nodes()[0].set_found(true);
     site.cluster.start_all(TIMEOUT).await.unwrap();
     let site = Site::of(site.cluster).await;
-    wait_until("the cluster version to allow holds", TIMEOUT, async || site.client.holds().await).await.unwrap();
+    eventually("the cluster version to allow holds", async || site.client.holds().await).await;
     let mut schedule = site.command("backup schedule REPO --every 1s --full-every 1d --keep-for 1ms");
     let _schedule = schedule.stdout(Stdio::null()).stderr(Stdio::inherit()).spawn().unwrap();
     let has_stopped = async || {
@@ -25,7 +25,7 @@ async fn a_site_that_is_founded_again_from_its_files_erases_nothing_and_is_follo
         let status = String::from_utf8(output.stdout).unwrap();
         if output.status.code() == Some(1) && status.contains("stopped following") { Ok(()) } else { Err(status) }
     };
-    wait_until("the standby to say why it has stopped", TIMEOUT, has_stopped).await.unwrap();
+    eventually("the standby to say why it has stopped", has_stopped).await;
     standby.wait_status(1, "state          failing").await;
     assert_eq!(standby.rows(None).await, expected);
     assert_eq!(site.json("backup show REPO").await["cluster"], old["cluster"]);
@@ -39,10 +39,10 @@ async fn a_site_that_is_founded_again_from_its_files_erases_nothing_and_is_follo
     site.run(&[&format!("restore REPO {source}"), "put c 3"]).await;
     let expected = site.rows(None).await;
     let has_followed = async || (standby.rows(None).await == expected).then_some(()).ok_or(0);
-    wait_until("the standby to follow the restored site", TIMEOUT, has_followed).await.unwrap();
+    eventually("the standby to follow the restored site", has_followed).await;
     let is_content =
         async || standby.command("standby status").output().await.unwrap().status.success().then_some(()).ok_or(0);
-    wait_until("the standby to drop its failure", TIMEOUT, is_content).await.unwrap();
+    eventually("the standby to drop its failure", is_content).await;
     new.expect("restore REPO", 0, &format!("if that was a drill, use {source}")).await;
     assert_eq!(new.rows(None).await, expected);
 }

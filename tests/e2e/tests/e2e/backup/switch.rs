@@ -29,7 +29,7 @@ async fn hand_over(source: &Site, standby: &Site) {
 
 async fn wait_value(client: &Client, key: &'static str, value: &str) {
     let read = async || client.get(key).await;
-    assert_eq!(wait_until("the client to follow", TIMEOUT, read).await.unwrap().unwrap().value, value);
+    assert_eq!(eventually("the client to follow", read).await.unwrap().value, value);
 }
 
 /// Waits until a node of another cluster has answered the client, and checks that it is still refused afterwards.
@@ -40,7 +40,7 @@ async fn assert_refused(client: &Client, part: &str) {
             Err(error) => Err(error),
             Ok(found) => panic!("the client has followed, and read {found:?}"),
         };
-        wait_until("a refusal", TIMEOUT, is_refused).await.unwrap();
+        eventually("a refusal", is_refused).await;
     }
 }
 
@@ -168,7 +168,7 @@ async fn a_client_follows_from_the_last_release_there_and_back_but_never_returns
     first.nodes()[0].set_binary(Some(released_binary()));
     first.start_all(TIMEOUT).await.unwrap();
     let first = Site::of(first).await;
-    wait_until("the cluster version to allow holds", TIMEOUT, async || first.client.holds().await).await.unwrap();
+    eventually("the cluster version to allow holds", async || first.client.holds().await).await;
     let id = first.client.cluster_id().await.unwrap();
     let (second, back) =
         tokio::join!(Site::start(one_node()), Site::start(one_node().set("cluster.id", id.to_string())));
@@ -253,7 +253,7 @@ async fn nothing_commits_after_a_stop_of_writes_until_they_are_resumed() {
     let rows = async || source.rows(Some(source.client.holds().await.unwrap().now)).await;
     let stop = async {
         let is_busy = async || if commits.load(Ordering::Relaxed) > 40 { Ok(()) } else { Err("too few") };
-        wait_until("some commits", TIMEOUT, is_busy).await.unwrap();
+        eventually("some commits", is_busy).await;
         source.client.set_writes_stopped(true, "test").await.unwrap();
         rows().await
     };

@@ -194,7 +194,7 @@ async fn history_ends_with_the_version_that_was_live_at_the_oldest_snapshot() {
     let live = site.client.put("k", "live").await.unwrap();
     site.run(&["hold set test --lease 1h", "put k new"]).await;
     let is_collected = async || site.client.get_at("k", live).await.err().ok_or("readable");
-    wait_until("garbage collection", TIMEOUT, is_collected).await.unwrap();
+    eventually("garbage collection", is_collected).await;
     let history = site.expect("history k", 0, "").await;
     assert_eq!(Vec::from_iter(history.lines().filter_map(|line| line.split('\t').nth(3))), ["new", "live"]);
 }

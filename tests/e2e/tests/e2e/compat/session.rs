@@ -127,4 +127,3 @@ async fn the_released_commands_and_metrics_of_the_ports_still_exist() {
     run_all(&cluster, &variables, &recorded_text(RELEASE, "ports-session.txt")).await;
     assert_metrics_are_kept(&cluster, "ports-metrics.txt").await;
 }
-

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use drover_resp::Client;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use drover_testkit::{Cluster, wait_for_match};
 use drover_types::{Interval, NodeId};
 
@@ -71,7 +71,7 @@ pub(super) async fn use_up_retries(cluster: &Cluster) -> Client {
             length if length == number.to_string() => Ok(false),
             length => text(&mut observer, &list).await.contains("flags=b").then_some(true).ok_or(length),
         };
-        if wait_until("the retry to end or wait", TIMEOUT, is_waiting).await.unwrap() {
+        if eventually("the retry to end or wait", is_waiting).await {
             assert!(number > 5, "producers have spent the retries' part of the allowance");
             return client;
         }

@@ -8,7 +8,7 @@ mod workers;
 
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use drover_types::NodeId;
 
 use crate::disk_full::SmallDisk;
@@ -62,7 +62,7 @@ impl Small {
             let stat = rustix::fs::statvfs(self.cluster.node(NodeId(node)).data_dir()).unwrap();
             if seen <= stat.f_bavail * stat.f_frsize + (1 << 20) { Ok(()) } else { Err(seen) }
         };
-        wait_until("the node to check its disk", TIMEOUT, is_seen).await.unwrap();
+        eventually("the node to check its disk", is_seen).await;
     }
 
     /// Repeats a command on new connections to a node until its reply starts with `expected`.

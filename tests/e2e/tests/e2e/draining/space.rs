@@ -6,7 +6,7 @@ use bytes::Bytes;
 use drover_resp::{Client, Reply};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use drover_types::NodeId;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -50,7 +50,7 @@ async fn wait_flushed(cluster: &Cluster) {
         let is_flushed = now.iter().zip(&before).all(|(now, before)| now.flushed_index >= before.applied_index);
         if is_flushed { Ok(()) } else { Err(format!("{now:?}")) }
     };
-    wait_until("a flush", TIMEOUT, poll).await.unwrap();
+    eventually("a flush", poll).await;
 }
 
 /// Takes and acknowledges each job, which also writes a copy of it. Calls `on_refusal` whenever the disk is too full.

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use drover_types::NodeId;
 
 use super::Small;
@@ -168,7 +168,7 @@ fn celery_shuts_down_or_resumes_where_pops_have_stopped_as_root() {
         let mut observer = redis.client(1).await;
         let is_popping =
             async || text(&mut observer, "CLIENT LIST").await.contains("flags=b").then_some(()).ok_or("no");
-        wait_until("the worker to pop again", TIMEOUT, is_popping).await.unwrap();
+        eventually("the worker to pop again", is_popping).await;
         worker.terminate();
         worker.succeeds(TIMEOUT).await;
 

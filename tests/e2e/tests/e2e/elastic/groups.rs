@@ -7,7 +7,7 @@ use drover_guards::Place;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::load::random_value;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 
 use super::{ACTOR, QUICK, converged, nodes_of, set_policy};
 use crate::cli::Cli;
@@ -44,12 +44,11 @@ async fn a_new_group_takes_over_the_ranges_of_a_removed_one() {
     stale_client.get("k").await.unwrap();
     cluster.node(stale).arm(None, Some(Place::RoutesHeard.into())).unwrap();
     assert_eq!(cli.run("group remove 2").await.out, "group 2 is removed\n");
-    wait_until("the replicas to be deleted", TIMEOUT, async || {
+    eventually("the replicas to be deleted", async || {
         let left = cluster.nodes().iter().find(|node| node.data_dir().join("groups/2").exists());
         left.map_or(Ok(()), |node| Err(node.id()))
     })
-    .await
-    .unwrap();
+    .await;
     assert!(cluster.node(NodeId(1)).data_dir().join("groups/3").exists());
     let mut read = std::pin::pin!(stale_client.get("k"));
     assert!(tokio::time::timeout(Duration::from_millis(300), &mut read).await.is_err(), "it waits for newer routes");
@@ -79,7 +78,7 @@ async fn a_founder_resumes_after_a_crash_at_each_step_and_its_group_is_removed_i
         founder.arm(Some(place.into()), None).unwrap();
         // The planner learns with its next poll that the node is back.
         let create = async || client.create_group(&[founder.id()], ACTOR).await;
-        let group = wait_until("a new group", TIMEOUT, create).await.unwrap();
+        let group = eventually("a new group", create).await;
         founder.wait_crash(place.into(), TIMEOUT).await.unwrap();
         founder.arm(None, None).unwrap();
         group
@@ -98,7 +97,7 @@ async fn a_founder_resumes_after_a_crash_at_each_step_and_its_group_is_removed_i
     converged(&client, "the unfounded group to be removed", |groups| groups.len() == 6).await;
     founder.start_and_wait().await.unwrap();
     let deleted = async || (!founder.data_dir().join("groups/7").exists()).then_some(()).ok_or("it exists");
-    wait_until("the founder to delete its replica", TIMEOUT, deleted).await.unwrap();
+    eventually("the founder to delete its replica", deleted).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,7 +7,7 @@ use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::ledger::Ledger;
 use drover_testkit::load::Load;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use drover_workloads::{Bank, BankReport};
 use tokio_util::sync::CancellationToken;
 
@@ -29,7 +29,7 @@ async fn one_node_grows_to_five_splits_a_hot_range_heals_and_shrinks() {
     let check = async |stage: &str| {
         let before = report.transfers();
         let more = async || (report.transfers() > before + 5).then_some(()).ok_or(stage);
-        wait_until("more transfers", TIMEOUT, more).await.unwrap();
+        eventually("more transfers", more).await;
         bank.audit(&client).await.expect(stage);
         assert_eq!(report.take_errors(), [], "{stage}");
     };

@@ -8,7 +8,7 @@ mod zones;
 
 use drover_client::{Client, GroupInfo, ReplicaState};
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 
 const ACTOR: &str = "test";
 /// Timers that let a test see in seconds what takes minutes by default, even on a busy machine.

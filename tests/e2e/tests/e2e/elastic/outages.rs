@@ -41,7 +41,7 @@ async fn adding_a_replica_outlasts_an_outage() {
         let groups = client.groups().await.unwrap();
         groups.iter().any(|group| group.replicas.len() == 2).then_some(()).ok_or("one replica each")
     };
-    wait_until("the change to be recorded", TIMEOUT, is_joining).await.unwrap();
+    eventually("the change to be recorded", is_joining).await;
     // Its response must reach the command first.
     tokio::time::sleep(Duration::from_secs(2)).await;
     cluster.node(NodeId(1)).stop().unwrap();
@@ -68,7 +68,7 @@ async fn a_merge_outlasts_an_outage_between_its_steps() {
         let progress = client.job(JobId(1)).await.ok().and_then(|job| job.progress);
         progress.filter(|progress| progress.bytes_copied > 0).ok_or("no rows yet")
     };
-    wait_until("the move", TIMEOUT, is_copying).await.unwrap();
+    eventually("the move", is_copying).await;
     signal("-STOP").await;
     cli.text("job adjust 1 --max-rate 0").await;
     wait_ended(&client, JobId(1), TIMEOUT).await.unwrap();

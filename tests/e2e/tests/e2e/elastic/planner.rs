@@ -6,7 +6,7 @@ use drover_client::{Client, GroupInfo, NodeId, Role};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::load::random_value;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 
 use super::{QUICK, converged, nodes_of, planner_actions, set_policy};
 use crate::cli::Cli;
@@ -32,7 +32,7 @@ async fn the_planner_only_shows_its_plan_while_it_is_off_or_paused() {
     set_policy(&client, QUICK).await;
     let shows = async |line: &str, words: &str| {
         let found = async || Some(cli.text(line).await).filter(|text| !text.contains(words)).map_or(Ok(()), Err);
-        wait_until(words, TIMEOUT, found).await.unwrap();
+        eventually(words, found).await;
     };
     shows("status", "repair and balancing are off").await;
     shows("balance plan --mode full", "node 2").await;

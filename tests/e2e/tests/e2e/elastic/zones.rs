@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use drover_client::{Client, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, http_request};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use serde_json::{Value, json};
 use tonic::codegen::http::Request;
 
@@ -23,7 +23,7 @@ async fn until(cli: &Cli, line: &str, code: i32, part: &str) {
         let result = cli.run(line).await;
         if result.code == code && result.out.contains(part) { Ok(()) } else { Err(result.out + &result.err) }
     };
-    wait_until(line, TIMEOUT, check).await.unwrap();
+    eventually(line, check).await;
 }
 
 async fn get(cluster: &Cluster, node: u64, path: &str) -> (u16, String) {
@@ -42,7 +42,7 @@ async fn wait_led_by(cluster: &Cluster, client: &Client, nodes: &[u64]) {
         }
         Ok(())
     };
-    wait_until("the leaders", TIMEOUT, check).await.unwrap();
+    eventually("the leaders", check).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -76,7 +76,7 @@ async fn an_operator_learns_what_can_stop_and_keeps_the_leaders_in_one_zone() {
         let (_, metrics) = get(&cluster, 2, "/metrics").await;
         metrics.contains("drover_zone_critical_groups{zone=\"a\"} 2").then_some(()).ok_or("not yet")
     };
-    wait_until("the metric", TIMEOUT, exported).await.unwrap();
+    eventually("the metric", exported).await;
 
     let waiting = cli.text("node can-stop 1 --wait 1m");
     assert_eq!(tokio::join!(waiting, async { cluster.node(NodeId(3)).start().unwrap() }).0, "node 1 can stop now\n");
@@ -84,7 +84,7 @@ async fn an_operator_learns_what_can_stop_and_keeps_the_leaders_in_one_zone() {
         (200, _) => Ok(()),
         (_, body) => Err(body),
     };
-    wait_until("a yes over HTTP", TIMEOUT, allowed).await.unwrap();
+    eventually("a yes over HTTP", allowed).await;
     let removed = cli.run("group remove-replica 2 3").await;
     assert!(
         removed.code == 0 && removed.err.contains("losing zone b would take the majority of group 2"),
@@ -146,7 +146,7 @@ async fn in_the_leaders_zone_a_put_takes_one_round_trip_and_a_get_none_also_afte
             if trips == expected { Ok(()) } else { Err(format!("put {put:?}, get {get:?}")) }
         };
         // Load can only add time, and the delay of the links is a lower bound.
-        wait_until("the round trips", TIMEOUT, measure).await.unwrap();
+        eventually("the round trips", measure).await;
     };
     wait_led_by(&cluster, &client, &[3]).await;
     assert_trips(3, [1, 0]).await;

@@ -7,7 +7,7 @@ use drover_etcdtypes::{Client, pb, row};
 use drover_guards::{CrashPoint, Place};
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
 use drover_testkit::preload::NORMAL_RATE;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use drover_testkit::{Cluster, wait_for_match};
 use futures::{StreamExt, stream};
 use tokio::time::sleep;
@@ -32,7 +32,7 @@ async fn start_lease(etcd: &Etcd) -> (i64, Instant) {
         let renewed = Instant::now();
         if renew(&client, &[id]).await? == [0] { Err("expired".into()) } else { Ok((id, renewed)) }
     };
-    wait_until("a lease", TIMEOUT, attempt).await.unwrap()
+    eventually("a lease", attempt).await
 }
 
 async fn wait_no_keys(client: &Client) {
@@ -76,7 +76,7 @@ pub async fn confine_renewals(etcd: &Etcd) {
     }
     for node in [1, 2] {
         let remove = async || churn.client.remove_replicas(GroupId(3), &[NodeId(node)], "test").await;
-        wait_until("the removal of a replica", TIMEOUT, remove).await.unwrap();
+        eventually("the removal of a replica", remove).await;
     }
     wait_for_match!("group 3 to have one voter", TIMEOUT, etcd.cluster.node_status(NodeId(3)).await.unwrap().replicas,
         replicas if replicas.iter().any(|replica| replica.voters == [3]));

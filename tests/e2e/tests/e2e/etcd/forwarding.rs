@@ -9,7 +9,7 @@ use drover_etcdtypes::{Client, pb};
 use drover_guards::{CrashPoint, Moment, TxnEntry};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_types::{GroupId, NodeId};
 use futures::future::try_join_all;
 use tonic::Code;
@@ -35,7 +35,7 @@ pub async fn place_leaders(etcd: &Etcd, client: &Client) {
         let is_served = client.call(pb::TxnRequest { success, ..Default::default() }).await.is_ok();
         (is_served && forwarded(etcd, "ran").await > before).then_some(()).ok_or("not yet")
     };
-    wait_until("a forwarded Txn", TIMEOUT, forwards).await.unwrap();
+    eventually("a forwarded Txn", forwards).await;
 }
 
 /// Puts `keys` and reads all rows if `b` has this version. Otherwise it puts `a`.

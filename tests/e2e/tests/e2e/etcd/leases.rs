@@ -9,7 +9,7 @@ use drover_guards::{CrashPoint, Moment, TxnEntry};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::etcd::ReferenceEtcd;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_tls::Dialer;
 use futures::future::join_all;
 use futures::{TryStreamExt, stream};
@@ -273,9 +273,7 @@ async fn a_known_lease_stays_ended_after_a_move_a_merge_its_expiry_or_a_drop() {
     }
     assert_eq!(client.call(range("live")).await.unwrap().kvs[0].version, 4);
     assert_eq!(client.call(pb::LeaseTimeToLiveRequest { id: live, keys: true }).await.unwrap().keys.len(), 4);
-    wait_until("the expiry", TIMEOUT, async || (count(&client, 0).await == 4).then_some(()).ok_or("not yet"))
-        .await
-        .unwrap();
+    eventually("the expiry", async || (count(&client, 0).await == 4).then_some(()).ok_or("not yet")).await;
     assert_ended(expiring).await;
 
     churn.client.detach_keyspace("etcd", "test").await.unwrap();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use drover_testkit::cluster::{TIMEOUT, http_get};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_testkit::{Cluster, wait_for_match};
 use drover_types::{GroupId, NodeId};
 
@@ -15,7 +15,7 @@ const NO_LEADER: &str = r#"{"health":"false","reason":"RAFT NO LEADER"}"#;
 
 /// Returns the revision that the node reports.
 async fn assert_answers_without_a_leader(client: &Client, address: &str) -> i64 {
-    let status = wait_until("the status", TIMEOUT, async || client.call(pb::StatusRequest {}).await).await.unwrap();
+    let status = eventually("the status", async || client.call(pb::StatusRequest {}).await).await;
     assert!(status.leader == 0 && status.errors == ["etcdserver: no leader"] && status.db_size > 0, "{status:?}");
     assert_eq!(client.call(pb::AlarmRequest::default()).await.unwrap().alarms, []);
     client.call(pb::DefragmentRequest {}).await.unwrap();
@@ -77,7 +77,7 @@ async fn a_lost_data_group_shows_in_the_status_but_fails_no_probe() {
             .then_some(())
             .ok_or(format!("{status:?} {health:?} {ready:?}"))
     };
-    wait_until("the lost group to be reported", TIMEOUT, is_reported).await.unwrap();
+    eventually("the lost group to be reported", is_reported).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

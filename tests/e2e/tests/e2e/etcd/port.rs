@@ -1,7 +1,7 @@
 //! Members, status and health while nodes start, stop and lose their quorum.
 
 use drover_testkit::cluster::{Port, TIMEOUT, http_get};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_testkit::{Cluster, wait_for_match};
 use drover_types::{GroupId, NodeId};
 use tonic::Code;
@@ -33,14 +33,14 @@ async fn a_node_without_a_quorum_lists_the_members_and_ends_only_the_streams_tha
             .then_some(())
             .ok_or(format!("{urls:?}"))
     };
-    wait_until("the members", TIMEOUT, lists_members).await.unwrap();
+    eventually("the members", lists_members).await;
     client.call(put("k", Vec::from_iter(rand::random_iter::<u8>().take(100_000)))).await.unwrap();
     let reports_status = async || {
         let leader = cluster.leader(GroupId::DEFAULT, TIMEOUT).await.unwrap();
         let status = client.call(pb::StatusRequest {}).await.unwrap();
         (status.leader == leader.0 && status.db_size > 50_000).then_some(()).ok_or(format!("{status:?}"))
     };
-    wait_until("the leader and the size", TIMEOUT, reports_status).await.unwrap();
+    eventually("the leader and the size", reports_status).await;
 
     wait_health(&address, 200).await;
     let mut raw = Raw::http2(&Dialer::default(), &address).await;

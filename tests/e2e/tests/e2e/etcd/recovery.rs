@@ -5,8 +5,7 @@ use drover_client::GroupId;
 use drover_datadir::keyspaces;
 use drover_etcdtypes::pb;
 use drover_etcdtypes::row::{REPAIR_KEY, index_key, lease_key, renewal_key};
-use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 
 use super::restore::{all, assert_continues_after, assert_lease_is_lost, attached_keys, grant, put_leased, revision};
 use super::{Etcd, range};
@@ -35,7 +34,7 @@ async fn a_recovery_without_the_catalog_keeps_revisions_and_repairs_leases_that_
         let saved = keyspaces::read(&etcd.cluster.dir().join("node-1")).unwrap();
         saved.named("etcd").filter(|one| one.served.as_ref().unwrap().epoch == 2).map(drop).ok_or("not yet")
     };
-    wait_until("node 1 to save the attach", TIMEOUT, is_saved).await.unwrap();
+    eventually("node 1 to save the attach", is_saved).await;
     etcd.wait_serving().await;
     let last = revision(&client).await;
     etcd.cluster.kill_all().unwrap();
@@ -46,7 +45,7 @@ async fn a_recovery_without_the_catalog_keeps_revisions_and_repairs_leases_that_
     etcd.wait_serving().await;
     let (client, native) = (etcd.client(1), etcd.native().await);
     assert_lease_is_lost(&client, 3).await;
-    wait_until("the repair", TIMEOUT, async || native.get(REPAIR_KEY).await.unwrap().ok_or("not yet")).await.unwrap();
+    eventually("the repair", async || native.get(REPAIR_KEY).await.unwrap().ok_or("not yet")).await;
     assert_eq!(all(&client).await, expected);
     assert_continues_after(&client, last).await;
     assert_eq!(attached_keys(&client, 2).await, Some((3_600, vec![])));

@@ -3,8 +3,7 @@
 use bytes::Bytes;
 use drover_etcdtypes::{Client, pb};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 
 use super::{Etcd, put, range, range_all};
 use crate::cli::Cli;
@@ -85,9 +84,7 @@ async fn a_restore_keeps_versions_revisions_and_leases_and_repeats_no_revision_u
     cli.text("keyspace detach etcd --timeout 60s").await;
     let native = source.native().await;
     native.drop_keyspace("etcd", "test").await.unwrap();
-    wait_until("the listener to create the keyspace again", TIMEOUT, async || client.call(range("a")).await)
-        .await
-        .unwrap();
+    eventually("the listener to create the keyspace again", async || client.call(range("a")).await).await;
     cli.text(&restore).await;
 
     for (restored, expected) in [(target, early), (source, late)] {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use drover_client::{Client, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, http_request};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_tls::Dialer;
 use serde_json::Value;
 use tokio::process::Command;
@@ -60,11 +60,11 @@ impl Http {
     async fn send(&self, line: &str) -> (u16, Value) {
         let key = line.starts_with("POST").then(|| rand::random::<u64>().to_string());
         let keyed = key.map_or_else(|| self.clone(), |key| self.with("idempotency-key", &key));
-        let settled = wait_until(line, TIMEOUT, async || match keyed.send_once(line).await {
+        eventually(line, async || match keyed.send_once(line).await {
             (503, body) => Err(body),
             other => Ok(other),
-        });
-        settled.await.unwrap()
+        })
+        .await
     }
 
     async fn ok(&self, line: &str) -> Value {
@@ -74,11 +74,11 @@ impl Http {
     }
 
     async fn wait(&self, line: &str, holds: impl Fn(&Value) -> bool) {
-        let held = wait_until(line, TIMEOUT, async || {
+        eventually(line, async || {
             let body = self.ok(line).await;
             holds(&body).then_some(()).ok_or(body)
-        });
-        held.await.unwrap();
+        })
+        .await;
     }
 
     async fn wait_audited(&self, actor: &str, action: &str) {

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_types::{GroupId, NodeId, Reason};
 use serde_json::{Value, json};
 
@@ -125,7 +125,7 @@ async fn a_cluster_exports_every_metric_and_label_that_the_alerts_and_the_dashbo
     cluster.leader(GroupId::DEFAULT, TIMEOUT).await.unwrap();
     cli.text("balance set dead_after 1s --timeout 1m").await;
     assert_eq!(cli.run("kv get key --at 9999999999999.0 --timeout 1m").await.code, 4);
-    let scrapes = wait_until("a blocked repair", TIMEOUT, async || {
+    let scrapes = eventually("a blocked repair", async || {
         let mut scrapes = Vec::new();
         for node in &cluster.nodes()[..2] {
             scrapes.push(crate::tls::metrics(&cluster, node).await.map_err(|error| error.to_string())?);
@@ -133,8 +133,8 @@ async fn a_cluster_exports_every_metric_and_label_that_the_alerts_and_the_dashbo
         let from_leader = ["drover_planner_blocked{rule=\"repair\"}", "drover_migration_jobs{state=\"failed\"}"];
         let all = scrapes.concat();
         if from_leader.iter().all(|series| all.contains(series)) { Ok(scrapes) } else { Err(all) }
-    });
-    let scrapes = scrapes.await.unwrap();
+    })
+    .await;
 
     let all = scrapes.concat();
     let exported = exported(&all);

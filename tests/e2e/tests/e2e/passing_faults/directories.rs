@@ -5,7 +5,7 @@ use std::path::Path;
 use drover_client::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, http_get};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 
 use super::{Away, assert_unharmed, grown, repairing, sound};
 use crate::cli::Cli;
@@ -59,7 +59,7 @@ async fn a_node_that_founded_a_cluster_on_its_mount_point_gives_way_to_its_volum
     node.start_and_wait().await.unwrap();
     volume.restore();
     node.wait_log("now holds the files of a node", TIMEOUT).await.unwrap();
-    wait_until("the old cluster", TIMEOUT, async || client.get("k").await).await.unwrap();
+    eventually("the old cluster", async || client.get("k").await).await;
     assert_unharmed(&cluster, &client, &before).await;
 }
 
@@ -130,7 +130,7 @@ async fn a_node_refuses_the_log_and_the_stores_of_another() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     let (client, [node, other]) = (repairing(&cluster).await, [2, 3].map(|id| cluster.node(NodeId(id))));
     let before = client.groups().await.unwrap();
-    wait_until("the owner", TIMEOUT, async || other.data_dir().join("groups/OWNER").metadata()).await.unwrap();
+    eventually("the owner", async || other.data_dir().join("groups/OWNER").metadata()).await;
     for one in [node, other] {
         one.terminate(TIMEOUT).await.unwrap();
     }
@@ -155,7 +155,7 @@ async fn a_copy_that_takes_the_place_of_an_open_log_is_never_used() {
     let (client, node) = (repairing(&cluster).await, cluster.node(NodeId(3)));
     let _original = Away::copied(&cluster, &node.data_dir().join("raftlog"));
     client.put("only in the original", "v").await.unwrap();
-    wait_until("the new id", TIMEOUT, async || node.data_dir().join("log-id").metadata()).await.unwrap();
+    eventually("the new id", async || node.data_dir().join("log-id").metadata()).await;
     node.restart().unwrap();
     node.wait_log("a copy has taken its place", TIMEOUT).await.unwrap();
     converged(&client, "new replicas", |groups| {

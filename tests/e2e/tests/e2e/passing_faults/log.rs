@@ -8,7 +8,7 @@ use std::process::Command;
 use drover_client::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, Node, TIMEOUT};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 
 use super::{assert_unharmed, repairing};
 use crate::disk_full::SmallDisk;
@@ -92,7 +92,7 @@ async fn a_leader_that_meets_a_damaged_entry_keeps_its_log() {
     flip(other);
     lagging.start().unwrap();
     let rewrote = async || [leader, other].iter().any(|node| node.log().contains(REWROTE)).then_some(()).ok_or("no");
-    wait_until("a rewrite", TIMEOUT, rewrote).await.unwrap();
+    eventually("a rewrite", rewrote).await;
     assert_unharmed(&cluster, &client, &before).await;
     cluster.assert_replicas_equal().await.unwrap();
 }

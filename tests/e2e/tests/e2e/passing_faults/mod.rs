@@ -12,7 +12,7 @@ use std::time::Duration;
 use drover_client::{Client, GroupInfo};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, NodeState, TIMEOUT};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::elastic::converged;
@@ -21,7 +21,7 @@ use crate::elastic::converged;
 async fn repairing(cluster: &Cluster) -> Client {
     let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
     for (name, value) in [("interval", "200ms"), ("mode", "repair")] {
-        wait_until("the policy", TIMEOUT, async || client.set_balance_policy(name, value, "test").await).await.unwrap();
+        eventually("the policy", async || client.set_balance_policy(name, value, "test").await).await;
     }
     client.put("k", "acknowledged").await.unwrap();
     client

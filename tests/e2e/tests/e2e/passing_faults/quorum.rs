@@ -50,12 +50,12 @@ async fn a_damaged_voter_stays_while_another_waits_for_a_snapshot() {
     let builder = Cluster::builder().set("raft.snapshot_bytes_per_second", 64 << 10);
     let builder = builder.set_on(NodeId(1), "storage.flush_interval_ms", 200).set("raft.purge_batch_entries", 1);
     let (cluster, client) = lagging(builder.set("raft.log_retention_entries", 1)).await;
-    let purged = drover_testkit::wait::wait_until("a purge", TIMEOUT, async || {
+    drover_testkit::wait::eventually("a purge", async || {
         client.put("tick", "v").await.unwrap();
         let status = cluster.node_status(NodeId(1)).await.unwrap();
         (status.replicas[1].purged_index > 32).then_some(()).ok_or("the entries are there")
-    });
-    purged.await.unwrap();
+    })
+    .await;
     cluster.node(NodeId(3)).start().unwrap();
     assert_stays(&cluster, &client, "is still catching up").await;
     assert_replaced(&client).await;

@@ -17,7 +17,7 @@ use drover_testkit::cluster::{Node, NodeState, TIMEOUT};
 use drover_testkit::ledger::{Ledger, Outcome, outcome_of};
 use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::preload::Operation;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use futures::{FutureExt, StreamExt};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -274,16 +274,16 @@ impl World {
             last = last.max(replica(id).await.last_log_index);
         }
         for id in others() {
-            let purged = wait_until("a purge", TIMEOUT, async || {
+            eventually("a purge", async || {
                 self.write(0).await;
                 (replica(id).await.purged_index > last).then_some(()).ok_or("the entries are there")
-            });
-            purged.await.unwrap();
+            })
+            .await;
         }
         node.start().unwrap();
         let staging = node.data_dir().join(format!("snapshots/{group}"));
         let is_staged = async || staging.read_dir().ok().and_then(|mut all| all.next()).ok_or("nothing is staged");
-        wait_until("a snapshot", TIMEOUT, is_staged).await.unwrap().unwrap();
+        eventually("a snapshot", is_staged).await.unwrap();
     }
 
     fn shuttle(&self) -> Shuttle {
@@ -310,7 +310,7 @@ impl World {
         };
         let group = self.shuttle().direction().await.unwrap().0;
         let mut flipped = None;
-        let found = wait_until(finding, TIMEOUT, async || {
+        eventually(finding, async || {
             let is_found = node.log()[since..].contains(finding);
             // A purge or a compaction may remove the file before anything has read the damage.
             if !is_found && flipped.as_ref().is_none_or(|path: &PathBuf| !path.exists()) {
@@ -321,8 +321,8 @@ impl World {
                 }
             }
             is_found.then_some(()).ok_or("not yet")
-        });
-        found.await.unwrap();
+        })
+        .await;
         flipped.filter(|_| variant == 1)
     }
 

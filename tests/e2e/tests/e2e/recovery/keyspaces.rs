@@ -11,7 +11,7 @@ use drover_guards::{CrashPoint, Moment, MoveEntry};
 use drover_recovery::Condition::{self, Damaged, Intact};
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::moves::{Pace, Shuttle};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_testkit::{Cluster, wait_for_match};
 use drover_wire::proto::v1::MergePlan;
 use futures::TryStreamExt;
@@ -53,7 +53,7 @@ async fn recover(replicas: [&[i64]; 3], condition: Condition, expected: &str) {
         cluster.wait_caught_up(group, TIMEOUT).await.unwrap();
     }
     let is_saved = async || keyspaces::read(&cluster.dir().join("node-1")).unwrap().get(2).map(drop).ok_or("not yet");
-    wait_until("node 1 to save both names", TIMEOUT, is_saved).await.unwrap();
+    eventually("node 1 to save both names", is_saved).await;
     cluster.kill_all().unwrap();
 
     let plan = plan(&cluster, &[1]).await;

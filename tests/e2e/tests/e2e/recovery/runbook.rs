@@ -6,7 +6,7 @@ use std::time::Duration;
 use drover_client::{Client, GroupInfo, Interval, NodeId, Reason, ScanQuery};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Node, TIMEOUT, drover_binary, spawn};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use futures::TryStreamExt;
 
 use crate::elastic::converged;
@@ -110,7 +110,7 @@ async fn the_runbook_brings_back_the_data_and_three_equal_replicas() {
     assert_eq!(client.settle("new", &earlier).await.unwrap_err().reason, Reason::IdempotencyExpired);
     converged(&client, "three replicas again", replicated).await;
     for line in checks {
-        wait_until(line, TIMEOUT, async || run(&cluster, line, 0)).await.unwrap();
+        eventually(line, async || run(&cluster, line, 0)).await;
     }
     assert!(lost.iter().all(|node| node.log().matches("snapshot installed").count() >= 2));
     assert_eq!(client.nodes().await.unwrap().iter().map(|node| node.node_id).collect::<Vec<_>>(), [3, 4, 5]);

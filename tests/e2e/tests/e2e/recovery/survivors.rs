@@ -7,7 +7,7 @@ use drover_guards::{CRASH_AT, CRASH_MESSAGE};
 use drover_recovery::Condition;
 use drover_testkit::cluster::{TIMEOUT, drover_binary};
 use drover_testkit::moves::{Pace, Shuttle};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 
 use super::{apply_and_start, apply_line, layout, plan, plan_with};
 use crate::cli::Cli;
@@ -91,7 +91,7 @@ async fn a_cluster_frozen_at_the_release_still_runs_on_it_after_a_recovery() {
     cluster.nodes().iter().for_each(|node| node.set_binary(Some(released_binary())));
     cluster.start_all(TIMEOUT).await.unwrap();
     let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
-    wait_until("the freeze", TIMEOUT, async || client.compat(CompatAction::Freeze, "test").await).await.unwrap();
+    eventually("the freeze", async || client.compat(CompatAction::Freeze, "test").await).await;
     client.put("a", "v").await.unwrap();
     client.put("z", "v").await.unwrap();
     cluster.kill_all().unwrap();
@@ -112,7 +112,7 @@ async fn a_cluster_frozen_at_the_release_still_runs_on_it_after_a_recovery() {
 async fn users_that_the_operator_keeps_and_the_policy_survive_but_holds_do_not() {
     let cluster = layout([&[2], &[1, 2], &[1, 2]]).with_tls().start().await.unwrap();
     let (root, hour) = (cluster.client().await.unwrap().with_deadline(TIMEOUT), Duration::from_secs(3600));
-    wait_until("a hold", TIMEOUT, async || root.set_hold("backup", None, hour, "test").await).await.unwrap();
+    eventually("a hold", async || root.set_hold("backup", None, hour, "test").await).await;
     root.create_role("writer", &[Grant::Write("a".into())]).await.unwrap();
     root.create_user("ada", &["writer"]).await.unwrap();
     let token = root.create_token("ada", hour).await.unwrap().token;
@@ -121,7 +121,7 @@ async fn users_that_the_operator_keeps_and_the_policy_survive_but_holds_do_not()
 
     apply_and_start(&cluster, &plan_with(&cluster, &[2], "--keep-users").await).await;
     let ada = cluster.certs().builder(None).token(token).endpoints(cluster.endpoints()).deadline(TIMEOUT);
-    let ada = wait_until("ada to connect", TIMEOUT, async || ada.clone().connect().await).await.unwrap();
+    let ada = eventually("ada to connect", async || ada.clone().connect().await).await;
     ada.put("a", "v").await.unwrap();
     assert!(ada.put("z", "v").await.unwrap_err().is_permission_denied());
     assert!(cluster.client().await.unwrap().holds().await.unwrap().holds.is_empty());
@@ -133,7 +133,7 @@ async fn a_revoked_token_and_a_deleted_user_do_not_return_with_an_old_catalog() 
     let cluster = layout([&[1, 2, 3]; 3]).with_tls().start().await.unwrap();
     let root = cluster.client_of(NodeId(1)).await.unwrap().with_deadline(TIMEOUT);
     let role = async || root.create_role("writer", &[Grant::Write("a".into())]).await;
-    wait_until("a role", TIMEOUT, role).await.unwrap();
+    eventually("a role", role).await;
     for user in ["ada", "bob"] {
         root.create_user(user, &["writer"]).await.unwrap();
     }
@@ -154,7 +154,7 @@ async fn a_revoked_token_and_a_deleted_user_do_not_return_with_an_old_catalog() 
     };
     // A node answers no credential until it has elected itself and read the users.
     let serves = async || put(cluster.certs().builder(Some("root"))).await;
-    wait_until("the recovered node to serve", TIMEOUT, serves).await.unwrap();
+    eventually("the recovered node to serve", serves).await;
     let with_token = |token: &str| cluster.certs().builder(None).token(token);
     for login in [with_token(&token.token), cluster.certs().builder(Some("bob"))] {
         let error = put(login).await.unwrap_err();

@@ -6,7 +6,7 @@ use drover_guards::{CrashPoint, Moment, TxnEntry};
 use drover_resp::Client;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_types::NodeId;
 
 use super::{Redis, pipeline, show, text};
@@ -43,7 +43,7 @@ pub fn release(redis: &Redis) {
 
 pub async fn wait_expired(client: &mut Client, name: &str) {
     let is_gone = async || (text(client, &format!("EXISTS {name}")).await == "0").then_some(()).ok_or("it exists");
-    wait_until("the expiry", TIMEOUT, is_gone).await.unwrap();
+    eventually("the expiry", is_gone).await;
 }
 
 async fn with_remote_leader(deadline: &str) -> Redis {
@@ -112,7 +112,7 @@ async fn an_outcome_that_cannot_be_settled_closes_the_connection() {
     leader.start().unwrap();
     let read =
         async || Some(text(&mut client, "GET count").await).filter(|text| !text.starts_with("LOADING")).ok_or("none");
-    assert_eq!(wait_until("a majority", TIMEOUT, read).await.unwrap(), "1");
+    assert_eq!(eventually("a majority", read).await, "1");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use drover_guards::Place;
 use drover_resp::Client;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_testkit::{Cluster, wait_for_match};
 use drover_types::{GroupId, NodeId};
 use futures::future::join_all;
@@ -207,5 +207,5 @@ async fn an_isolated_node_fails_pings_and_ends_its_waits() {
     assert!(text(&mut prober, "PING").await.starts_with("LOADING"));
     redis.cluster.heal();
     let pong = async || (text(&mut prober, "PING").await == "PONG").then_some(()).ok_or("an error");
-    wait_until("a PONG", TIMEOUT, pong).await.unwrap();
+    eventually("a PONG", pong).await;
 }

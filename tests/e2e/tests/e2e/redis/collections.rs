@@ -6,8 +6,7 @@ use bytes::Bytes;
 use drover_client::{End, GroupId, Interval, NodeId, ScanQuery};
 use drover_resp::{Client, Reply};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use futures::{StreamExt, TryStreamExt};
 
 use super::{Redis, call, head_key, show, text};
@@ -243,7 +242,7 @@ async fn a_pop_takes_one_scan_after_a_million_pops() {
             let requests = scans().await - before;
             if requests <= 1.0 { Ok(()) } else { Err(requests) }
         };
-        wait_until(pop, TIMEOUT, pops_directly).await.unwrap();
+        eventually(pop, pops_directly).await;
     }
     assert!(scans().await > 0.0);
 }

@@ -6,7 +6,7 @@ use drover_client::Grant;
 use drover_resp::{Client, Reply};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Port, TIMEOUT};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_tls::Dialer;
 use drover_types::NodeId;
 
@@ -127,7 +127,7 @@ async fn one_flag_opens_the_port_on_loopback_and_a_stopping_node_answers_every_c
     node.set_flags(&["--redis-listen", &address, "--redis-keyspace", "jobs"]);
     let start = async || {
         node.start().unwrap();
-        wait_until("the port", TIMEOUT, async || Resp::probe(&dialer, &address).await).await.unwrap();
+        eventually("the port", async || Resp::probe(&dialer, &address).await).await;
         dial(&dialer, &address).await
     };
     let (mut client, mut blocked) = (start().await, dial(&dialer, &address).await);

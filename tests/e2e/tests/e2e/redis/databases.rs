@@ -1,8 +1,7 @@
 //! The numbered databases and their keyspaces.
 
 use drover_testkit::Cluster;
-use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_types::NodeId;
 
 use super::transactions::commits;
@@ -48,7 +47,7 @@ async fn an_isolated_node_does_not_take_a_new_database_for_an_empty_one() {
     assert_eq!(pipeline(&mut reader, "SELECT 4; GET k").await, "OK; nil");
     redis.cluster.isolate(NodeId(3));
     let write = async || (pipeline(&mut writer, "SELECT 4; SET k 1").await == "OK; OK").then_some(()).ok_or("refused");
-    wait_until("the first write", TIMEOUT, write).await.unwrap();
+    eventually("the first write", write).await;
     let mut reply = text(&mut reader, "GET k").await;
     assert!(reply.starts_with("LOADING"), "{reply}");
     redis.cluster.heal();

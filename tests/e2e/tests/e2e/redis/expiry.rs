@@ -4,8 +4,7 @@ use std::time::{Duration, Instant};
 
 use drover_resp::Client;
 use drover_testkit::Cluster;
-use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 
 use super::{Redis, head_key, pipeline, show, text};
 
@@ -72,7 +71,7 @@ async fn watch_does_not_see_the_rewrites_of_an_expiry() {
     assert_eq!(eval(worker, script).await, "nil");
     assert!(written().await > before, "the script postpones the key");
     let has_expired = async || (text(worker, "GET clock").await == "nil").then_some(()).ok_or("it exists");
-    wait_until("the TTL to end", TIMEOUT, has_expired).await.unwrap();
+    eventually("the TTL to end", has_expired).await;
     // The read deletes one key, and restores the other.
     assert_eq!(pipeline(watcher, "WATCH brief; MGET brief kept").await, "OK; [nil, 1]");
     assert_eq!(pipeline(watcher, "MULTI; PEXPIRETIME kept; EXEC").await, format!("OK; QUEUED; [{expiry}]"));

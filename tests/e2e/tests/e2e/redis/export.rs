@@ -4,9 +4,9 @@ use std::process::Stdio;
 
 use drover_resp::{Client, Reply};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{Port, TIMEOUT};
+use drover_testkit::cluster::Port;
 use drover_testkit::valkey::ReferenceValkey;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Child;
 
@@ -49,7 +49,7 @@ impl Setup {
         call(&mut self.target, "FLUSHALL").await;
         let export = self.export_to(&self.reference.address(), quiet);
         let copied = async || (text(&mut self.target, "DBSIZE").await != "0").then_some(()).ok_or("none");
-        wait_until("a key", TIMEOUT, copied).await.unwrap();
+        eventually("a key", copied).await;
         export
     }
 }

@@ -6,7 +6,7 @@ use drover_guards::{CrashPoint, Moment, Place, TxnEntry};
 use drover_resp::Client;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_types::NodeId;
 
 use super::collections::fill;
@@ -126,7 +126,7 @@ async fn a_flush_whose_coordinator_died_completes_after_the_keyspace_of_its_prim
         let status = native.keyspaces(false).await.map_err(|error| error.message)?;
         status.keyspaces.iter().all(|one| one.name != "redis").then_some(()).ok_or("dropping".to_owned())
     };
-    wait_until("the drop", TIMEOUT, is_gone).await.unwrap();
+    eventually("the drop", is_gone).await;
     assert_eq!(native.prepared_transactions(None).await.unwrap().transactions.len(), 1);
     assert_eq!(native.keyspace("redis-1").await.unwrap().get(head_key("k")).await, Ok(None));
 }

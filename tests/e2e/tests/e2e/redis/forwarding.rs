@@ -3,7 +3,7 @@
 use drover_guards::{CrashPoint, Moment, TxnEntry};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::http_get_with;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_types::{GroupId, NodeId};
 
 use super::batches::{UNSENT, assert_waits, reply, send};
@@ -37,7 +37,7 @@ pub async fn make_busy(redis: &Redis, key: &str) -> Client {
         assert_eq!(text(&mut client, &format!("EVAL return(1) 1 {key}")).await, "1");
         (forwarded(&redis.cluster, 1, "ran").await > before).then_some(()).ok_or("it ran on node 1")
     };
-    wait_until("a forwarded script", TIMEOUT, is_forwarded).await.unwrap();
+    eventually("a forwarded script", is_forwarded).await;
     client
 }
 
@@ -116,7 +116,7 @@ async fn a_forwarded_pop_takes_nothing_once_its_client_has_left() {
     drop(client);
     let is_fenced =
         async || (forwarded(&redis.cluster, 1, "returned").await > returned).then_some(()).ok_or("in flight");
-    wait_until("the origin to settle", TIMEOUT, is_fenced).await.unwrap();
+    eventually("the origin to settle", is_fenced).await;
     executor.arm(None, None).unwrap();
     assert_eq!(text(&mut redis.client(2).await, "LPOP jobs").await, "a");
 }

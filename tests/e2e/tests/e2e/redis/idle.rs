@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use drover_guards::Place;
 use drover_testkit::Cluster;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_types::NodeId;
 use futures::future::join_all;
 
@@ -41,7 +41,7 @@ async fn idle_workers_share_their_reads_and_miss_no_job() {
         let runs = forwarded(&redis.cluster, 1, "ran").await - before;
         (1..=3).contains(&runs).then_some(()).ok_or(runs)
     };
-    wait_until("a round of polls with few runs", TIMEOUT, share).await.unwrap();
+    eventually("a round of polls with few runs", share).await;
 
     let jobs = Vec::from_iter((0..WORKERS).map(|job| format!("{job:02}")));
     text(&mut redis.client(3).await, &format!("LPUSH jobs {}", jobs.join(" "))).await;

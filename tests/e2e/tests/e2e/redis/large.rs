@@ -6,7 +6,7 @@ use drover_guards::{CrashPoint, Moment, TxnEntry};
 use drover_resp::Client;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_types::NodeId;
 use futures::future::join_all;
 
@@ -164,7 +164,7 @@ async fn a_lock_outlasts_the_large_script_that_has_read_it_and_no_longer() {
     worker.send(["EVAL", script, "0"]).await.unwrap();
     node.wait_held(point, 1, TIMEOUT).await.unwrap();
     let has_expired = async || (text(getter, "GET clock").await == "nil").then_some(()).ok_or("it exists");
-    wait_until("the TTL to end", TIMEOUT, has_expired).await.unwrap();
+    eventually("the TTL to end", has_expired).await;
     for (client, command) in [(&mut *getter, "GET lock"), (&mut *lister, "DBSIZE")] {
         send(client, command).await;
         assert_waits(client).await;
@@ -182,7 +182,7 @@ async fn commands_outwait_a_slow_script_until_it_is_killed() {
     slow.send(["EVAL", "redis.call('incrby', 'n', 100) while true do end", "3", "n", "s", "t"]).await.unwrap();
     let native = redis.native().await;
     let is_large = async || native.get(&b"\0\0l"[..]).await.unwrap().ok_or("no notice");
-    wait_until("the script to become large", TIMEOUT, is_large).await.unwrap();
+    eventually("the script to become large", is_large).await;
     for abandoned in ["INCRBY n 10", "SET s 2"] {
         send(&mut redis.client(2).await, abandoned).await;
     }

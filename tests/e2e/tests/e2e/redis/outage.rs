@@ -1,7 +1,7 @@
 //! What each kind of command gets from a node that cannot serve it.
 
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_testkit::{Cluster, wait_for_match};
 use drover_types::NodeId;
 use futures::future::join_all;
@@ -13,7 +13,7 @@ use super::{Redis, show, text, try_dial};
 async fn expect(redis: &Redis, cases: &[(&str, &str)]) {
     let (dialer, address) = (&redis.cluster.dialer(), &redis.address(1));
     let checks = cases.iter().map(|&(commands, expected)| async move {
-        let mut client = wait_until("the port", TIMEOUT, async || try_dial(dialer, address).await).await.unwrap();
+        let mut client = eventually("the port", async || try_dial(dialer, address).await).await;
         let replies = match client.pipeline(commands.split(';').map(str::split_whitespace)).await {
             Ok(replies) => replies.iter().map(show).collect(),
             Err(_) => vec!["closed".to_owned()],

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use drover_client::{GroupId, Interval, ScanQuery};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use futures::TryStreamExt;
 
 use super::collections::{fill, items, member, wait_rows};
@@ -27,7 +27,7 @@ pub(super) async fn wait_index(redis: &Redis, read: &str) {
         call(client, read).await;
         rows(redis, name).await.iter().skip(1).any(|(_, value)| value.len() == 512).then_some(()).ok_or("no index")
     };
-    wait_until(read, TIMEOUT, has_log).await.unwrap();
+    eventually(read, has_log).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -121,7 +121,7 @@ async fn an_index_into_a_list_with_gaps_reads_no_skipped_values() {
             let requests = scans().await - before;
             if (1.0..=2.0).contains(&requests) { Ok(()) } else { Err(requests) }
         };
-        wait_until(command, TIMEOUT, skips_by_keys).await.unwrap();
+        eventually(command, skips_by_keys).await;
     }
 }
 
@@ -173,7 +173,7 @@ async fn readers_rebuild_an_index_whose_root_a_recovery_has_lost() {
         assert_eq!(text(client, &rank).await, "400");
         has_root().await.then_some(()).ok_or("no root")
     };
-    wait_until("the builder", TIMEOUT, is_rebuilt).await.unwrap();
+    eventually("the builder", is_rebuilt).await;
     assert_eq!(pipeline(client, &format!("ZREMRANGEBYRANK z 0 49; {rank}")).await, "50; 350");
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use drover_client::Grant;
 use drover_guards::{CrashPoint, Moment, TxnEntry};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_testkit::{Cluster, wait_for_match};
 use drover_types::{GroupId, Interval, NodeId};
 
@@ -184,7 +184,7 @@ async fn a_paused_node_loses_its_pops_once_and_then_keeps_new_ones() {
     let native = redis.native().await.keyspace("redis").await.unwrap();
     let is_renewed =
         async || (native.count(Interval::prefix("\0\0o"), None).await.ok() == Some(3)).then_some(()).ok_or("no");
-    wait_until("three leases", TIMEOUT, is_renewed).await.unwrap();
+    eventually("three leases", is_renewed).await;
     assert_eq!(text(second, "LPOP jobs 2").await, "[a, b]");
     assert_eq!(text(other, "BLPOP jobs 25").await, "nil", "a live connection keeps its pops beyond a lease");
     redis.cluster.node(FIRST).kill().unwrap();

@@ -2,8 +2,7 @@
 
 use drover_resp::Client;
 use drover_testkit::Cluster;
-use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 
 use super::{Redis, show, text};
 use crate::cli::Cli;
@@ -46,7 +45,7 @@ async fn a_loaded_script_runs_atomically_on_every_node_until_it_is_flushed() {
         let found = text(&mut redis.client(2).await, &format!("SCRIPT EXISTS {name}")).await;
         if found == "[0]" { Ok(()) } else { Err(found) }
     };
-    wait_until("node 2 forgets the script", TIMEOUT, forgotten).await.unwrap();
+    eventually("node 2 forgets the script", forgotten).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

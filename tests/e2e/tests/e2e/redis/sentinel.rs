@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use drover_client::Grant;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_testkit::{Cluster, wait_for_match};
 use drover_types::NodeId;
 
@@ -28,7 +28,7 @@ pub async fn agreed(redis: &Redis, nodes: &[u64]) -> u64 {
         let naming = |node| format!("[127.0.0.1, {}]; OK {} usable Sentinels", port(redis, node), nodes.len());
         nodes.iter().copied().find(|node| answers == BTreeSet::from([naming(*node)])).ok_or(format!("{answers:?}"))
     };
-    wait_until("the nodes to agree", TIMEOUT, poll).await.unwrap()
+    eventually("the nodes to agree", poll).await
 }
 
 async fn wait_reply(redis: &Redis, node: u64, line: &str, part: &str) {

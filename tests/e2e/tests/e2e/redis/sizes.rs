@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use drover_resp::Client;
 use drover_testkit::Cluster;
-use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 
 use super::collections::{fill, items, member, wait_rows};
 use super::ranks::wait_index;
@@ -136,5 +135,5 @@ async fn listing_keys_skips_the_tombstones_of_a_queue() {
         let requests = scans(&redis).await - before;
         if requests <= 4.0 { Ok(()) } else { Err(requests) }
     };
-    wait_until("two requests for each command", TIMEOUT, skips).await.unwrap();
+    eventually("two requests for each command", skips).await;
 }

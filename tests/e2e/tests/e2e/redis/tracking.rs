@@ -169,7 +169,7 @@ async fn expiries_flushes_reverts_and_drops_invalidate_and_own_writes_do_so_at_o
         assert_eq!([text(client, "GET a").await, text(writer, "SET a 2").await], ["2", "OK"]);
         Some(next(client).await).filter(|message| message == "[invalidate, [a]]").ok_or("a flush")
     };
-    drover_testkit::wait::wait_until("an invalidation by name", TIMEOUT, resumed).await.unwrap();
+    drover_testkit::wait::eventually("an invalidation by name", resumed).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

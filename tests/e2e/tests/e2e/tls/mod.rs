@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use drover_ca::{Existing, Holder, valid_for};
 use drover_testkit::cluster::{Certs, Node, TIMEOUT, http_get, http_get_with};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_testkit::{Cluster, wait_for_match};
 use drover_tls::Validity;
 use drover_types::NodeId;
@@ -29,12 +29,12 @@ pub async fn metrics(cluster: &Cluster, node: &Node) -> std::io::Result<String> 
 
 /// Waits until a command exits with `code` and prints `part`.
 async fn shows(cli: &Cli, line: &str, code: i32, part: &str) {
-    let shown = wait_until(line, TIMEOUT, async || {
+    eventually(line, async || {
         let result = cli.run(line).await;
         let text = result.out + &result.err;
         (result.code == code && text.contains(part)).then_some(()).ok_or(format!("{}: {text}", result.code))
-    });
-    shown.await.unwrap();
+    })
+    .await;
 }
 
 /// Waits until `health` succeeds without printing `part`.
@@ -43,7 +43,7 @@ async fn health_omits(cli: &Cli, part: &str) {
         let health = cli.run("health").await;
         (health.code == 0 && !health.out.contains(part)).then_some(()).ok_or(health.out)
     };
-    wait_until(&format!("health without {part}"), TIMEOUT, poll).await.unwrap();
+    eventually(&format!("health without {part}"), poll).await;
 }
 
 /// The arguments of the first command that `text` advises, of those that start with `drover {start}`.

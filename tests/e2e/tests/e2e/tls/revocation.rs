@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use drover_client::Client;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_testkit::{Cluster, wait_for_match};
 use drover_tls::{Certificates, Dialer, Files, Protocol};
 use drover_types::NodeId;
@@ -136,7 +136,7 @@ async fn a_node_without_a_quorum_keeps_and_withdraws_a_revocation_and_refuses_a_
     let connect = async || leaked.open(&node.grpc_address(), Protocol::Grpc).await.map(drop).map_err(|e| e.to_string());
     wait_for_match!("a refusal", TIMEOUT, connect().await, Err(error) if error.contains("has been revoked"));
     cli.text(&format!("cert unrevoke {serial} --data {}", node.data_dir().display())).await;
-    wait_until("a connection", TIMEOUT, connect).await.unwrap();
+    eventually("a connection", connect).await;
 
     revoke(&cluster.certs().dir().join("node.crt")).await;
     assert_eq!(node.wait_exit(TIMEOUT).await.unwrap().code(), Some(5));
@@ -201,6 +201,6 @@ async fn both_releases_enforce_a_list_that_this_one_wrote_and_report_it_alike() 
             let health = cli.run(&format!("health --endpoints {}", node.grpc_address())).await;
             (health.code == 0 && !health.out.contains("ca.crl")).then_some(()).ok_or(health.out)
         };
-        wait_until("the lists to agree", TIMEOUT, agree).await.unwrap();
+        eventually("the lists to agree", agree).await;
     }
 }

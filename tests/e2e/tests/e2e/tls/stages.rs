@@ -8,7 +8,7 @@ use drover_testkit::Cluster;
 use drover_testkit::cluster::{Certs, TIMEOUT};
 use drover_testkit::ledger::Ledger;
 use drover_testkit::load::Load;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use tokio_util::sync::CancellationToken;
 
 use super::shows;
@@ -23,9 +23,7 @@ async fn three_rolling_stages_cause_no_client_errors() {
     let secure = certs.builder(Some("root")).endpoints(cluster.endpoints());
     let writes = async || {
         let goal = ledger.tally().0 + 20;
-        wait_until("writes", TIMEOUT, async || (ledger.tally().0 >= goal).then_some(()).ok_or("too few"))
-            .await
-            .unwrap();
+        eventually("writes", async || (ledger.tally().0 >= goal).then_some(()).ok_or("too few")).await;
     };
     let plain = Client::builder().endpoints(cluster.endpoints());
     let forgotten = plain.clone().deadline(TIMEOUT).connect().await.unwrap();

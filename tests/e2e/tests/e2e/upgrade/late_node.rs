@@ -12,7 +12,7 @@ async fn log_ends(cluster: &Cluster, node: NodeId) -> Vec<u64> {
             false => Err(format!("{replicas:?}")),
         }
     };
-    wait_until("node 1 to lead", TIMEOUT, following).await.unwrap()
+    eventually("node 1 to lead", following).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -120,7 +120,7 @@ impl Round<'_> {
             assert_eq!(redis::text(root, "EVAL return(redis.call('get','n')) 1 n").await, "2");
             (self.node.id() == leader || count().await > before).then_some(()).ok_or("it was not forwarded")
         };
-        wait_until("the leader to run a script", TIMEOUT, is_run_by_leader).await.unwrap();
+        eventually("the leader to run a script", is_run_by_leader).await;
 
         // This needs the large transaction, which postpones the expiry of the lock.
         redis::pipeline(root, "DEL list; SET lock mine EX 500").await;
@@ -187,7 +187,7 @@ async fn requests_get_the_same_answers_whichever_release_receives_them_or_leads(
     }
     for node in [OLD, NEW] {
         let full = cluster.client_of(node).await.unwrap().with_deadline(TIMEOUT).keyspace("full").await.unwrap();
-        wait_until("the quota", TIMEOUT, async || full.put("k", "v").await.err().ok_or("a put passed")).await.unwrap();
+        eventually("the quota", async || full.put("k", "v").await.err().ok_or("a put passed")).await;
     }
 
     for (oracle, leader) in [(OLD, OLD), (OLD, NEW), (NEW, NEW), (NEW, OLD)] {

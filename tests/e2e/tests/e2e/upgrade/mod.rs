@@ -14,7 +14,7 @@ use drover_testkit::cluster::{TIMEOUT, build_with_version};
 use drover_testkit::ledger::Ledger;
 use drover_testkit::load::Load;
 use drover_testkit::moves::{Pace, Shuttle};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use drover_workloads::Bank;
 use tokio_util::sync::CancellationToken;
 
@@ -48,15 +48,14 @@ pub(crate) async fn cluster_version(client: &Client, wanted: &str) {
 
 /// Waits until each of these nodes is known to run this version.
 async fn versions(client: &Client, wanted: &[(u64, &str)]) {
-    wait_until("nodes to report their versions", TIMEOUT, || async {
+    eventually("nodes to report their versions", || async {
         let state = state(client).await;
         let found: Vec<(u64, String)> =
             state.nodes.iter().map(|node| (node.node_id, format_version(node.version.as_ref()))).collect();
         let all = wanted.iter().all(|(node, version)| found.iter().any(|(n, v)| n == node && v == version));
         if all { Ok(()) } else { Err(format!("{found:?}")) }
     })
-    .await
-    .unwrap();
+    .await;
 }
 
 /// Waits until all nodes have served long enough for the cluster version to rise.

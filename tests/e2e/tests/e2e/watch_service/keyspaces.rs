@@ -54,7 +54,7 @@ async fn previous_values_reach_many_watches_over_slow_links_during_a_copy() {
     let slowly = AdoptOptions::default().max_pause(TIMEOUT).max_bytes_per_second(1);
     client.adopt_keyspace("app", slowly, "test").await.unwrap();
     let is_copying = async || (client.keyspace_status("app", false).await.unwrap().rows > 0).then_some(()).ok_or("no");
-    wait_until("the copy", TIMEOUT, is_copying).await.unwrap();
+    eventually("the copy", is_copying).await;
     let end = write_all("new").await;
     cluster.lead_all(NodeId(2)).await.unwrap();
     cluster.slow_links(&cluster.node_ids(), Duration::from_millis(100));

@@ -81,9 +81,7 @@ async fn a_watch_behind_the_safe_point_fails_and_an_idle_one_survives() {
     let forgetful = builder(1).set("storage.gc_retention_ms", "1s").set("limits.default_deadline_ms", "1s");
     let (cluster, client) = start(forgetful).await;
     let open = async |create: v1::WatchCreate| {
-        wait_until("a watch", TIMEOUT, async || One::open(connect(&cluster, FIRST), create.clone()).await)
-            .await
-            .unwrap()
+        eventually("a watch", async || One::open(connect(&cluster, FIRST), create.clone()).await).await
     };
     let mut idle = open(prefix("b")).await;
     let after_ts = client.put("a", "v").await.unwrap().raw();

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use drover_client::{Client, Error, GroupId, NodeId, Reason, Timestamp};
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, http_get, http_get_with};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_testkit::{Cluster, wait_for_match};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::watch_client::WatchClient;

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use drover_client::{Reason, Timestamp};
-use drover_wire::status_to_error;
-use tonic::transport::Channel;
 use drover_wire::proto::v1::kv_client::KvClient;
 use drover_wire::proto::v1::txn_client::TxnClient;
 use drover_wire::proto::v1::*;
+use drover_wire::status_to_error;
+use tonic::transport::Channel;
 
 const TIMEOUT_MS: u32 = 60_000;
 const PAGE_ROWS: u64 = 15;

@@ -9,7 +9,7 @@ use application::Application;
 use drover_client::{AdoptOptions, Interval, KeyspaceOptions, KeyspaceState};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Split, TIMEOUT};
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use tokio::sync::watch;
 
 use crate::upgrade::{OWN_VERSION, cluster_version};
@@ -66,7 +66,7 @@ async fn adopt_under_a_generated_client(nodes: u64) {
                 let is_reached = status.state() == state && !(state == KeyspaceState::Complete && status.holds_gc);
                 if is_reached { Ok(()) } else { Err(format!("{status:?}")) }
             };
-            wait_until(state.as_str_name(), TIMEOUT, &is_reached).await.unwrap();
+            eventually(state.as_str_name(), &is_reached).await;
             stage.set(Some(number + 1));
             finished.subscribe().wait_for(|finished| *finished == stage.get()).await.unwrap();
             is_reached().await.expect("a whole round ran in this state");

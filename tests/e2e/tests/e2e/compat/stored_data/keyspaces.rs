@@ -4,8 +4,7 @@
 use std::collections::BTreeMap;
 
 use drover_testkit::Cluster;
-use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -94,11 +93,11 @@ async fn the_data_directory_of_release_0_3_opens_whole_and_its_jobs_finish() {
     site.run("job resume 1", 0).await;
     finish_move(&client, 1).await;
     site.run("keyspace adopt shop --max-rate 50MiB --wait", 0).await;
-    let copied = wait_until("the copy of grants", TIMEOUT, async || {
+    eventually("the copy of grants", async || {
         let status = site.run("keyspace status", 0).await.remove(0);
         if status["bootstrap"]["state"] == "complete" { Ok(()) } else { Err(status) }
-    });
-    copied.await.unwrap();
+    })
+    .await;
     site.assert_outputs("finished").await;
     site.assert_outputs("always").await;
     site.assert_tokens_work().await;

@@ -9,7 +9,7 @@ use std::fs;
 use drover_client::{ClusterId, GroupInfo, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -61,13 +61,13 @@ async fn the_nodes_of_release_0_6_keep_their_findings_and_repair_their_marked_re
         let checked = BTreeMap::from_iter(times);
         (checked == expected.checked).then_some(()).ok_or(format!("{checked:?}"))
     };
-    wait_until("node 1 to report its last checks", TIMEOUT, shows_checks).await.unwrap();
+    eventually("node 1 to report its last checks", shows_checks).await;
     let shows_mark = async || {
         let replicas = cluster.node_status(NodeId(2)).await.map_err(|error| error.to_string())?.replicas;
         let stopped = replicas.iter().filter(|one| one.error.contains(&expected.evidence)).map(|one| one.group_id);
         stopped.eq([3]).then_some(()).ok_or(format!("{replicas:?}"))
     };
-    wait_until("node 2 to report its mark", TIMEOUT, shows_mark).await.unwrap();
+    eventually("node 2 to report its mark", shows_mark).await;
 
     let marked = client.groups().await.unwrap().into_iter().find(|group| group.group_id == 3).unwrap();
     for (name, value) in [("interval", "300ms"), ("mode", "repair")] {

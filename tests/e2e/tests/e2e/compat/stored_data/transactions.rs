@@ -11,7 +11,7 @@ use drover_guards::{CrashPoint, Moment, Place, TxnEntry};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
 use drover_testkit::moves::Pace;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
 
@@ -95,12 +95,11 @@ async fn record(archive: &Path) {
     cluster.wait_unlocked(TIMEOUT).await.unwrap();
     let shuttle = shuttle(&client);
     let job = shuttle.begin(Pace { max_bytes_per_second: Some(64 << 10), ..Pace::RELAXED }).await.unwrap();
-    wait_until("some rows to be copied", TIMEOUT, async || {
+    eventually("some rows to be copied", async || {
         let status = shuttle.status(job).await.unwrap();
         status.progress.filter(|progress| progress.bytes_copied > 64 << 10).ok_or("too few")
     })
-    .await
-    .unwrap();
+    .await;
     let snapshot = (snapshot_ts.raw(), rows(&client, Some(snapshot_ts)).await);
     let (rows, audit_log) = (rows(&client, None).await, audit_log(&client).await);
     interrupt_transaction(&cluster, NodeId(1), "prepared", Place::TxnPrepared.into()).await;

@@ -7,7 +7,7 @@ use drover_resp::{Client, Reply};
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::terminal::Terminal;
 use drover_testkit::valkey::ReferenceValkey;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use drover_testkit::wait_for_match;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Child;
@@ -191,7 +191,7 @@ async fn an_import_stops_for_a_key_that_outgrows_drover_and_asks_again_at_a_term
         // The count of writes can rise before tracking names the key.
         terminal.wait_for("cannot cut over: the source was written", Duration::from_millis(50))
     };
-    wait_until("a refusal", TIMEOUT, refused).await.unwrap();
+    eventually("a refusal", refused).await;
     terminal.press("yes\n").unwrap();
     terminal.wait_for("imported and verified 1 keys", TIMEOUT).unwrap();
     assert!(terminal.end().unwrap().0.success());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use drover_types::NodeId;
 
 use crate::programs::{Process, confined, program, script};
@@ -72,7 +72,7 @@ async fn ioredis_with_the_options_of_the_manual_leaves_a_node_that_hangs() {
         client.assert_running();
         dir.join("connected").metadata()
     };
-    wait_until("the first command", TIMEOUT, poll).await.unwrap();
+    eventually("the first command", poll).await;
     redis.cluster.node(NodeId(victim)).stop().unwrap();
     std::fs::write(dir.join("hanging"), "").unwrap();
     client.succeeds(TIMEOUT).await;

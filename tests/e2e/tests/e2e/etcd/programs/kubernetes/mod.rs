@@ -12,7 +12,7 @@ use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, drover_binary};
 use drover_testkit::etcd::ReferenceEtcd;
 use drover_testkit::moves::Churning;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::{eventually, wait_until};
 use drover_types::GroupId;
 use futures::future::join_all;
 use serde_json::{Value, json};
@@ -36,7 +36,7 @@ async fn inject_faults(cluster: &Cluster, server: &ApiServer, churn: &Churning, 
     progress().await;
     let leader = cluster.leader(GroupId::DEFAULT, TIMEOUT).await.unwrap();
     cluster.lead(cluster.data_groups()[0], leader, TIMEOUT).await.unwrap();
-    wait_until("a write in flight", TIMEOUT, async || server.is_writing().then_some(()).ok_or("none")).await.unwrap();
+    eventually("a write in flight", async || server.is_writing().then_some(()).ok_or("none")).await;
     cluster.node(leader).kill().unwrap();
     progress().await;
     cluster.start_all(TIMEOUT).await.unwrap();

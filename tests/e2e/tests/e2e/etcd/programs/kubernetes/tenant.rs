@@ -3,7 +3,7 @@
 use drover_etcdtypes::pb;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::wait_until;
+use drover_testkit::wait::eventually;
 use tonic::Code;
 
 use super::server::ApiServer;
@@ -55,7 +55,7 @@ async fn run_tenant() {
 
     kamaji.call(pb::AuthRoleDeleteRequest { role: SCHEMA.into() }).await.unwrap();
     let is_denied = async || tenant.call(range(key.clone())).await.err().ok_or("allowed");
-    assert_eq!(wait_until("the revocation", TIMEOUT, is_denied).await.unwrap().code(), Code::PermissionDenied);
+    assert_eq!(eventually("the revocation", is_denied).await.code(), Code::PermissionDenied);
     assert!(kamaji.call(pb::DeleteRangeRequest { key, range_end, prev_kv: false }).await.unwrap().deleted > 0);
     kamaji.call(pb::AuthUserDeleteRequest { name: USER.into() }).await.unwrap();
     assert_no_tenant().await;
