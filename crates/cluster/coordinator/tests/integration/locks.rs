@@ -164,11 +164,16 @@ async fn single_key_writes_wait_for_a_lock_without_registering_as_pending() {
     for (id, (kind, expect)) in (10..).zip(writes_to_a()) {
         let start_ts = fixture.now().await;
         let holder = fixture.prepare(id, start_ts, &["a"]).await;
-        // The write waits until its deadline and has no effect. The group fetches no timestamp for it.
-        let (shortly, asked) = (Instant::now() + Duration::from_millis(50), *fixture.clock.asked.borrow());
+        // The write waits until its deadline and never reaches the log.
+        let (before, asked) = (fixture.locks_and_entries(), *fixture.clock.asked.borrow());
+        let shortly = Instant::now() + Duration::from_millis(50);
         let error = fixture.coordinator.handle(kind.clone(), shortly).await.unwrap_err();
         assert_eq!((error.reason, error.is_unknown()), (Reason::Timeout, false), "{kind:?}: {error}");
-        assert_eq!(*fixture.clock.asked.borrow(), asked, "{kind:?}");
+        assert_eq!(fixture.locks_and_entries(), before, "{kind:?}");
+        // Only a range delete fetches a timestamp before it checks for locks: it needs one to bound its batch.
+        if !matches!(kind, drover_wire::Request::DeleteRange { .. }) {
+            assert_eq!(*fixture.clock.asked.borrow(), asked, "{kind:?}");
+        }
         let mut counted = fixture.counting();
         let (coordinator, waiting) = (Arc::clone(&fixture.coordinator), kind.clone());
         let waiting = tokio::spawn(async move { coordinator.handle(waiting, soon()).await });
@@ -359,18 +364,17 @@ async fn a_decision_retried_after_a_move_leaves_no_locks() {
     }
 }
 
+/// Every request allocates and copies this future, so its large branches must stay boxed.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_future_is_smaller_than_a_commit_future() {
+async fn a_request_future_fits_in_four_kibibytes() {
     let fixture = Fixture::new().await;
     let put = drover_wire::Request::Write {
         kind: WriteKind::Put { key: "a".into(), value: "1".into(), ttl_ms: None },
         options: drover_wire::WriteOptions::default(),
     };
-    let start_ts = fixture.now().await;
-    let commit = fixture.coordinator.commit(request(1, start_ts, vec![set("a", "1")], &[]), soon());
     let put = fixture.coordinator.execute(drover_coordinator::keyspace::Sender::Native, put, None, soon(), &|_| Ok(()));
-    let (put, commit) = (size_of_val(&*put), size_of_val(&commit));
-    assert!(put < commit, "{put} bytes, {commit} for a commit");
+    let bytes = size_of_val(&*put);
+    assert!(bytes <= 4 << 10, "{bytes} bytes");
 }
 
 /// Generates `each` keys per group, the left group's first.
@@ -425,8 +429,8 @@ async fn one_sweep_clears_ten_thousand_locks_in_few_entries() {
     }
     let (locks, after) = fixture.locks_and_entries();
     assert_eq!(locks, 0);
-    // One entry per thousand keys, plus the rollback, which removes the primary lock.
-    assert_eq!(after - before, 11);
+    // Two entries per thousand keys: a rollback at the primary, which keeps the record, and the resolution.
+    assert_eq!(after - before, 20);
     let primary = std::str::from_utf8(&keys[0][0]).unwrap().to_owned().leak();
     assert_eq!(fixture.status(7, primary).await, TxnStatus::RolledBack { through: lost.attempt });
     let rows = all_rows(&fixture).await.unwrap();
@@ -466,8 +470,8 @@ async fn a_scan_in_either_direction_clears_thousands_of_locks_in_few_entries() {
         assert_eq!(rows_of_scan(&fixture, reverse).await.unwrap(), 0);
         let (locks, after) = fixture.locks_and_entries();
         assert_eq!(locks, 0);
-        // Per group, one entry for the first lock and one per thousand others; plus the rollback.
-        assert!(after - before <= 9, "{} entries, reverse: {reverse}", after - before);
+        // Per group, one batch for the first lock and one per thousand others. Each takes a rollback and a resolution.
+        assert!(after - before <= 16, "{} entries, reverse: {reverse}", after - before);
     }
 }
 
