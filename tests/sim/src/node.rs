@@ -177,7 +177,8 @@ impl Machine {
             observe: Box::new(move |view| {
                 *shown.replicas.lock() = Arc::downgrade(&view.directory);
                 if let Some(queue) = queue {
-                    tokio::spawn(queue.serve(name(view.node), Arc::clone(&view.front)));
+                    // Like a port, the queue waits for the cluster version.
+                    tokio::spawn(view.gate.clone().then(queue.serve(name(view.node), Arc::clone(&view.front))));
                 }
             }),
         };

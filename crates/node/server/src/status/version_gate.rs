@@ -49,7 +49,7 @@ impl VersionGate {
     }
 
     /// Starts `work` once the gate is open.
-    pub(crate) async fn then<T>(self, work: impl Future<Output = T>) -> T {
+    pub async fn then<T>(self, work: impl Future<Output = T>) -> T {
         self.opened().await;
         work.await
     }
