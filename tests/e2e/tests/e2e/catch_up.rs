@@ -2,12 +2,11 @@
 
 use drover_client::Client;
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, http_get};
+use drover_testkit::load::random_value;
 use drover_testkit::wait::eventually;
 use drover_testkit::{Cluster, wait_for_match};
 use drover_types::NodeId;
 use futures::{StreamExt, TryStreamExt};
-use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
 
 /// Configures a cluster that retains almost no log.
 pub fn with_short_log() -> ClusterBuilder {
@@ -78,12 +77,9 @@ async fn a_replica_that_starts_empty_catches_up_by_snapshot() {
 #[ignore = "deep tier"]
 async fn a_replica_catches_up_while_writes_exceed_log_retention() {
     let (cluster, client) = start_two_of_three(with_short_log().set("raft.snapshot_bytes_per_second", 256 << 10)).await;
-    let mut rng = StdRng::seed_from_u64(1);
     for n in 0..250 {
         // Use incompressible values.
-        let mut value = vec![0; 8 << 10];
-        rng.fill(&mut value[..]);
-        client.put(format!("large {n}"), value).await.unwrap();
+        client.put(format!("large {n}"), random_value(8 << 10)).await.unwrap();
     }
     write_past(&cluster, &client, 300).await;
     let late = cluster.node(NodeId(3));
@@ -124,11 +120,8 @@ async fn a_restarted_node_is_not_ready_while_it_is_far_behind_its_leader() {
     let lagging = cluster.node(NodeId(3));
     lagging.terminate(TIMEOUT).await.unwrap();
     // Incompressible values make the snapshot take a minute.
-    let mut rng = StdRng::seed_from_u64(1);
     for n in 0..16 {
-        let mut value = vec![0; 256 << 10];
-        rng.fill(&mut value[..]);
-        client.put(format!("large {n}"), value).await.unwrap();
+        client.put(format!("large {n}"), random_value(256 << 10)).await.unwrap();
     }
     for entry in 0..1_100 {
         client.put("small", entry.to_string()).await.unwrap();

@@ -3,7 +3,7 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use drover_client::{Client, NodeId, TransactionStatus, TxnId};
+use drover_client::{NodeId, TransactionStatus, TxnId};
 use drover_guards::{CrashPoint, Place};
 use drover_testkit::cluster::{ClusterBuilder, Split, TIMEOUT, drover_binary};
 use drover_testkit::terminal::Terminal;

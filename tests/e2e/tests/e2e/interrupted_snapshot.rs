@@ -6,10 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, http_get};
+use drover_testkit::load::random_value;
 use drover_testkit::wait::eventually;
 use drover_types::NodeId;
-use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -154,11 +153,8 @@ async fn an_interrupted_snapshot_resumes_without_resending_data() {
         client.put(key, "").await.unwrap();
     }
     wait_idle(&cluster, 0).await;
-    let mut rng = StdRng::seed_from_u64(1);
     for n in 0..VALUES {
-        let mut value = vec![0; VALUE_BYTES as usize];
-        rng.fill(&mut value[..]);
-        client.put(format!("key {n:03}"), value).await.unwrap();
+        client.put(format!("key {n:03}"), random_value(VALUE_BYTES as usize)).await.unwrap();
     }
     wait_idle(&cluster, VALUES / 2).await;
 

@@ -13,13 +13,12 @@ use drover_client::{
 use drover_guards::{CrashPoint, Place};
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
 use drover_testkit::ledger::Ledger;
+use drover_testkit::load::random_value;
 use drover_testkit::load::{Load, lettered_rows};
 use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::wait::eventually;
 use drover_testkit::{Cluster, wait_for_match};
 use futures::StreamExt;
-use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
 use tokio_util::sync::CancellationToken;
 
 use crate::replicas::stable_voters;
@@ -437,9 +436,7 @@ async fn a_fence_waits_for_a_running_flush() {
     let builder = Cluster::builder().set("storage.background_bytes_per_second", 1 << 20);
     let fixture = Fixture::of(builder.set("storage.flush_interval_ms", 3_600_000)).await;
     // Overflow the write buffer with incompressible data outside the range.
-    let mut value = vec![0; 2 << 20];
-    StdRng::seed_from_u64(1).fill(&mut value[..]);
-    let value = Bytes::from(value);
+    let value = Bytes::from(random_value(2 << 20));
     let mut expected = fixture.put_all((0..18).map(|n| (format!("a/{n}"), value.clone()))).await;
     let shuttle = fixture.shuttle(interval("c", "d"));
     let job = shuttle.begin(Pace::RELAXED).await.unwrap();

@@ -3,9 +3,8 @@
 use std::time::{Duration, Instant};
 
 use drover_testkit::Cluster;
+use drover_testkit::load::random_value;
 use drover_types::NodeId;
-use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
 
 /// Keeps the default flush interval. With a short one, the light writer's many files would trigger compactions.
 #[tokio::test(flavor = "multi_thread")]
@@ -14,8 +13,7 @@ async fn space_is_freed_beside_a_light_writer() {
     let builder = Cluster::builder().nodes(1).data_groups(1).set("storage.gc_retention_ms", 20_000);
     let cluster = builder.start().await.unwrap();
     let client = cluster.client().await.unwrap();
-    let mut value = vec![0; 500_000];
-    StdRng::seed_from_u64(1).fill(&mut value[..]);
+    let value = random_value(500_000);
     let deleted = || (0..320).map(|n| format!("deleted {n}"));
     for key in (0..320).map(|n| format!("overwritten {}", n % 8)).chain(deleted()) {
         client.put(key, value.clone()).await.unwrap();
