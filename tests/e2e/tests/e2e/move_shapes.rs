@@ -13,8 +13,7 @@ use drover_client::{
 use drover_guards::{CrashPoint, Place};
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
 use drover_testkit::ledger::Ledger;
-use drover_testkit::load::random_value;
-use drover_testkit::load::{Load, lettered_rows};
+use drover_testkit::load::{Load, lettered_rows, random_value};
 use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::wait::eventually;
 use drover_testkit::{Cluster, wait_for_match};
