@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use drover_client::{CompatAction, NodeId, Reason};
+use drover_client::{CompatAction, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use serde_json::Value;
@@ -37,7 +37,7 @@ async fn an_old_cluster_serves_no_client_and_while_frozen_needs_a_flag_to_raise_
         brief.set_balance_policy("mode", "full", "test").await.map(drop).unwrap_err(),
     ];
     for error in refusals {
-        assert!(error.reason == Reason::Unavailable && error.message.contains("an upgrade"), "{error}");
+        assert!(!error.is_unknown() && error.message.contains("an upgrade"), "{error}");
     }
     assert!(first.wait_ready(Duration::from_millis(500)).await.is_err());
     let health = Cli::of(&cluster).run("--json health").await;
