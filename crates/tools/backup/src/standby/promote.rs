@@ -46,7 +46,7 @@ impl Follower {
             }
             if target.job.precedes_stop {
                 refuse!(
-                    "the repository lacks the source's last writes, because `drover standby stop-writes` has not \
+                    "the repository lacks the source's last writes, because `drover standby stop-writes REPO` has not \
                      finished; nothing was changed; repeat that command on the source, or if the source is lost, pass \
                      --last-applied in place of the repository"
                 );

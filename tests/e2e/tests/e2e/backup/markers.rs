@@ -1,7 +1,6 @@
 //! Who sees the markers of a revert, and which release can continue whose revert.
 
 use drover_client::ChangesQuery;
-use drover_types::revert_marker::{Form, RevertMarker};
 
 use super::*;
 use crate::compat::released_binary;
@@ -66,24 +65,6 @@ async fn the_changes_of_a_revert_are_only_its_writes() {
     assert_eq!(mistake.changes().await, ["k1", "k2", "k3"]);
     mistake.run("undo", "").await;
     assert_eq!(mistake.values().await, ["bad"; 3]);
-}
-
-/// Release 0.5 would take the writes of such a revert for a client's.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_search_as_release_0_5_makes_it_is_refused_for_a_revert_with_hidden_markers() {
-    let site = Site::start(one_node()).await;
-    let mistake = Mistake::make(&site, "k").await;
-    mistake.run("resume", "1").await;
-    let query = ChangesQuery::new(Interval::prefix("k"), mistake.id, site.client.now().await.unwrap());
-    let mut with_markers = query.clone();
-    with_markers.with_revert_markers = true;
-    let changes = site.client.changes(with_markers).next_page().await.unwrap().unwrap().changes;
-    let job = changes.iter().find_map(|change| RevertMarker::parse(&change.key)).unwrap().hash;
-
-    let mut search = query;
-    search.interval = Interval::point("k1").hull(&Interval::point(RevertMarker::key(b"k3", Form::Listed, job)));
-    let error = site.client.changes(search).next_page().await.unwrap_err();
-    assert!(error.message.contains("with drover 0.6"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -116,8 +116,7 @@ async fn a_switch_is_refused_until_the_last_backup_is_complete_and_the_source_th
     // This user may take the first of the command's two backups, but not stop the writes.
     let token = source.cluster.dir().join("nightly.token");
     std::fs::write(&token, source.command("token create nightly --ttl 1d").output().await.unwrap().stdout).unwrap();
-    let refused = source.command("standby stop-writes REPO --token-file").arg(token).output().await.unwrap();
-    assert!(!refused.status.success());
+    source.expect(&format!("standby stop-writes REPO --token-file {}", token.display()), 4, "PERMISSION_DENIED").await;
     source.run(&["put late 1"]).await;
     standby.expect("standby promote REPO --yes", 4, "lacks the source's last writes").await;
 

@@ -104,6 +104,10 @@ async fn follow_routes(channel: Channel, caches: &CatalogCaches) -> Result<(), F
                     let version = CatalogVersion(part.version);
                     let map = drover_catalog::RouteMap::new(version, std::mem::take(&mut parts))?;
                     routes.replace(map.with_keyspaces(Arc::new(decode_keyspaces(&part.keyspaces)?)));
+                    // The cache refuses a newer map while a test pauses it, and only a new watch sends that map again.
+                    if routes.current().version() < version {
+                        return Err("the cache has refused the route map".into());
+                    }
                 }
             }
             Some(Event::Delta(delta)) => {
