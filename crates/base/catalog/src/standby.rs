@@ -13,6 +13,8 @@
 //! - Each change carries the version that it expects, so a delayed change has no effect.
 //! - A promotion is final. Otherwise a follower that is restarted would overwrite the cluster's new data.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use drover_types::{PhysicalMs, Timestamp};
 
@@ -23,6 +25,10 @@ use crate::{Catalog, CatalogRefusal, Version, features, legacy};
 pub const MAX_POSITION_BYTES: usize = 512 << 10;
 /// The maximum size of [`Standby::failure`].
 pub const MAX_FAILURE_BYTES: usize = 1 << 10;
+/// Below [`features::FENCED_TIMESTAMPS`], how long a node assumes that no follower writes after it has found no claim.
+pub const ROUTE_LEASE: Duration = Duration::from_secs(4);
+/// Below that version, how long a follower waits before its first write. The margin allows for clock drift.
+pub const FIRST_WRITE_DELAY: Duration = ROUTE_LEASE.saturating_add(Duration::from_secs(1));
 
 /// A standby's stage on the way to promotion.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

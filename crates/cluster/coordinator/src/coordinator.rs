@@ -14,6 +14,7 @@ use drover_types::{Error, GroupId, Idempotency, JobId, KeyspaceId, Limits, ReadR
 use drover_wire::{CatalogPart, GroupOp, GroupReply, IdempotencyKey, Request};
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::answer::{Answer, Hold};
@@ -35,6 +36,8 @@ pub struct Coordinator {
     options: CoordinatorOptions,
     /// Raw form of the highest timestamp that this node knows to have been issued.
     issued: AtomicU64,
+    /// See [`Coordinator::set_route_lease`].
+    pub(crate) route_lease: Mutex<Option<Instant>>,
     /// Limits how many transactions are settled in the background concurrently.
     settling: Arc<Semaphore>,
     parking: Parking,
@@ -51,7 +54,8 @@ impl Coordinator {
         let settling = Arc::new(Semaphore::new(MAX_CONCURRENT_SETTLES));
         let parking = Parking::new(options.parking);
         let backlog = Backlog::new(options.txn_cleanup_bytes);
-        Self { dispatcher, timestamps, options, issued: AtomicU64::new(0), settling, parking, backlog }
+        let (issued, route_lease) = (AtomicU64::new(0), Mutex::default());
+        Self { dispatcher, timestamps, options, issued, route_lease, settling, parking, backlog }
     }
 
     /// This node's route cache.

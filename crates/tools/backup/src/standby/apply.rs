@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_catalog::features;
-use drover_catalog::standby::MAX_POSITION_BYTES;
+use drover_catalog::standby::{FIRST_WRITE_DELAY, MAX_POSITION_BYTES};
 use drover_client::Timestamp;
 
 use super::Applied;
@@ -73,6 +73,10 @@ impl Claim {
         let settings = runner.repository.manifest(target).await?.read_settings(&runner.repository.identities)?;
         let update = Update::new(settings, &applied, &self.position.imported)?;
         self.check_limits(&runner, &job, &sources).await?;
+        // A node that has missed the claim must notice that before there is part of a round to show.
+        if version < Some(features::FENCED_TIMESTAMPS) && self.progress.position.is_empty() {
+            tokio::time::sleep(FIRST_WRITE_DELAY).await;
+        }
 
         // Save the position first, so that a crash leaves the rows marked partial.
         (self.is_spent, self.position, self.progress.source) = (true, during, applied.cluster.clone());
