@@ -4,7 +4,7 @@
 #
 #   confine.sh standby.sh DROVER CLIENTS...
 #
-# CLIENTS is the command of tests/e2e/install/standby_clients.rs, which reaches the sites through HAProxy.
+# CLIENTS is the command of tests/e2e/tests/e2e/install/standby_clients.rs, which reaches the sites through HAProxy.
 set -Eeuo pipefail
 # shellcheck source=tests/e2e/programs/manual.sh
 source "$(dirname "$0")/manual.sh"
