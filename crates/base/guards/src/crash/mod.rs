@@ -434,7 +434,7 @@ mod tests {
     fn sources() -> String {
         // Read the variable at runtime, because its compile-time value may refer to a deleted checkout.
         let here = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo runs the tests");
-        let mut dirs = vec![std::path::Path::new(&here).join("..")];
+        let mut dirs = vec![std::path::Path::new(&here).join("../..")];
         let mut text = String::new();
         while let Some(dir) = dirs.pop() {
             for entry in std::fs::read_dir(dir).unwrap() {
