@@ -60,7 +60,8 @@ async fn a_refused_prefix_ends_the_chain_and_a_dropped_keyspace_is_restored() {
     assert!(!site.expect("backup list REPO", 0, "").await.contains("unfinished"));
     assert_eq!(site.client.holds().await.unwrap().holds.len(), 2);
     site.expect("backup create REPO --keyspace typo", 4, r#"there is no keyspace "typo""#).await;
-    assert_eq!(site.json("backup create REPO").await["rows"], 3);
+    site.expect("backup create REPO", 0, "`drover keyspace legacy` has changed").await;
+    assert_eq!(site.json("backup show REPO").await["rows"], 3);
     assert_eq!(site.json("backup create REPO --keyspace app --incremental").await["rows"], 1);
 
     let before = site.keyspaces().await;
