@@ -170,10 +170,8 @@ class Pool:
     async def _follow(self, found: Node, name: str, deadline: float) -> None:
         """Makes the cluster of `found` the successor. After a failure, the next refusal tries again."""
         cluster, _, history = name.partition("/")
-        if self._expected not in (None, cluster):
-            return
         with self._lock:
-            if self.closed or self.successor:
+            if self._expected not in (None, cluster) or self.closed or self.successor:
                 return
             if name not in self._family:
                 # The endpoints may be among the nodes that a recovery has left out.

@@ -264,7 +264,7 @@ impl Coordinator {
         // Maps only get newer. If the current one still has the sender's epoch, so had the map of every attempt.
         .map(move |answer| {
             if is_protocol_read {
-                self.check_sender(sender, keyspace).map_err(Error::from).and(answer)
+                self.check_sender(sender, keyspace).and(answer)
             } else if reads_present {
                 check_present(was_fenced, self.routes().peek().keyspaces(), answer)
             } else {

@@ -66,7 +66,7 @@ impl Coordinator {
                 request_routed().await;
             }
             let mut reader = self.reader(&routes, &mut attempts, deadline);
-            let reply = match Layout::new(&routes, keyspace).and_then(|layout| Ok(route_keys(&layout, key, read)?)) {
+            let reply = match Layout::new(&routes, keyspace).and_then(|layout| route_keys(&layout, key, read)) {
                 Ok((key, None)) => reader.point(&key, read).await,
                 Ok((key, Some(fallback))) => Box::pin(reader.dual_point(&key, &fallback, read)).await,
                 Err(error) => Err(error.into()),

@@ -246,7 +246,7 @@ impl Coordinator {
         let routes = self.routes().current();
         let adopted = routes.keyspaces().of_legacy_key(key).filter(|_| keyspace == KeyspaceId::DEFAULT);
         let prefix_bytes = adopted.and_then(|adopted| adopted.prefix.as_ref()).map_or(0, Bytes::len);
-        Ok(self.limits().check_write(&WriteKind::Settle { key: key.slice(prefix_bytes..) })?)
+        self.limits().check_write(&WriteKind::Settle { key: key.slice(prefix_bytes..) })
     }
 }
 

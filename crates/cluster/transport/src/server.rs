@@ -105,9 +105,7 @@ impl Internal for InternalServer {
         let request = request.into_inner();
         let me = self.pool.options();
         if let Some(error) = handshake::replaced(me, &request) {
-            self.pool
-                .replaced
-                .send_if_modified(|known| known.is_none() && known.replace(error.clone().into()).is_none());
+            self.pool.replaced.send_if_modified(|known| known.is_none() && known.replace(error.clone()).is_none());
             return Err(status(error));
         }
         let accepted = match handshake::validate_request(me, &request) {

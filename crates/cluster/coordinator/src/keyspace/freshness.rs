@@ -44,7 +44,7 @@ impl Coordinator {
                 Some(error) if error.reason == Reason::RouteFenced => {
                     self.routes_after(routes.version(), deadline).await?
                 }
-                Some(error) => return Err(error.into()),
+                Some(error) => return Err(error),
             }
         }
     }

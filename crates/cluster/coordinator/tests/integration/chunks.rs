@@ -20,7 +20,7 @@ async fn commit(fixture: &Fixture, id: u8, start_ts: Timestamp, sides: &[&str]) 
     let keys = sides.iter().flat_map(|side| (0..5_000).map(move |n| Bytes::from(format!("{side}{n:04}"))));
     let mutations = keys.map(|key| Mutation { key, update: TxnUpdate::Put { value: "large".into(), ttl_ms: None } });
     let (request, scope) = (request(id, start_ts, mutations.collect(), &["b"]), (Sender::Native, KeyspaceId::DEFAULT));
-    Ok(fixture.coordinator.commit_large(scope, request, Default::default(), None, Limits::default(), soon()).await?)
+    fixture.coordinator.commit_large(scope, request, Default::default(), None, Limits::default(), soon()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -241,7 +241,7 @@ impl Cluster {
             Error::definite(Reason::Internal, format!("node {node} exported no chunk of group {}", request.group))
         })??;
         let chunks = stream::iter([Ok(first)]).chain(chunks);
-        Ok(chunks.map(|exported| Ok(decode_exported(exported?)?)).boxed())
+        Ok(chunks.map(|exported| decode_exported(exported?)).boxed())
     }
 
     /// Imports a chunk on the group's leader. The target accepts each chunk only once, so an unknown outcome is not
@@ -279,7 +279,7 @@ impl Cluster {
                         self.parts.coordinator.dispatcher().answered_as_leader(group, node);
                     }
                     reached(crash.point(Moment::Answered)).await;
-                    return Ok(decode_import_response(import)?);
+                    return decode_import_response(import);
                 }
                 Err(error) if error.is_transient() && !error.is_unknown() && Instant::now() < deadline => {
                     hint = error.leader_hint.filter(|leader| *leader != node && tried < 2 * replicas.len());

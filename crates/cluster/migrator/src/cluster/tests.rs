@@ -67,9 +67,7 @@ impl NodeService for Peer {
     async fn group_call(&self, request: v1::GroupRequest) -> v1::GroupResponse {
         let call = decode_group_request(request).unwrap();
         assert!(matches!(call.op, GroupOp::ObserveMove { job: JOB }), "{:?}", call.op);
-        encode_group_response(
-            self.answer(GroupReply::MoveFacts(encode_move_facts(&MoveFacts::default()))).map_err(Into::into),
-        )
+        encode_group_response(self.answer(GroupReply::MoveFacts(encode_move_facts(&MoveFacts::default()))))
     }
 
     async fn issue(&self, _: v1::TimestampRequest) -> Result<drover_types::Issued, Error> {

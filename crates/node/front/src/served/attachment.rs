@@ -118,6 +118,6 @@ impl Attachment {
     }
 
     pub(super) fn check(&self) -> Result<(), Error> {
-        Ok(self.0.front.coordinator().check_sender(self.sender(), self.0.id)?)
+        self.0.front.coordinator().check_sender(self.sender(), self.0.id)
     }
 }

@@ -187,9 +187,7 @@ impl Session {
     /// Charges a request of many short keys, which takes far more memory than its message.
     fn charge_keys(&self, keys: usize, message: &Received) -> Result<Option<Charge>, Error> {
         let (bytes, pool) = (keys * KEY_BYTES, self.memory.requests());
-        Ok((bytes > SMALL_BYTES)
-            .then(|| pool.try_charge_more(&message.0, bytes).ok_or_else(|| pool.refuse()))
-            .transpose()?)
+        (bytes > SMALL_BYTES).then(|| pool.try_charge_more(&message.0, bytes).ok_or_else(|| pool.refuse())).transpose()
     }
 }
 

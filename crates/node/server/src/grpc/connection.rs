@@ -71,7 +71,7 @@ impl Service for Calls {
             // Clients that hold all shared streams must not make a peer's call fail.
             return response.boxed();
         }
-        flow.streams().admit(response, |error| error_to_status(&error.into()).into_http())
+        flow.streams().admit(response, |error| error_to_status(&error).into_http())
     }
 
     fn flow(&self) -> Option<Arc<Flow>> {

@@ -176,7 +176,7 @@ impl NodeService for PeerService {
         let result = match call {
             Ok(call) if self.is_too_full_for(&call.op) => {
                 // A follower names the leader, which may have space.
-                let group = self.directory.serving(call.group).map_err(Error::from);
+                let group = self.directory.serving(call.group);
                 group.and_then(|group| group.require_leader()).and(Err(disk_full()))
             }
             Ok(call) => {
@@ -235,7 +235,7 @@ impl NodeService for PeerService {
         let found = decode_export(request).and_then(|request| Ok((self.directory.serving(request.group)?, request)));
         match found {
             Ok((group, request)) => group.export_chunks(request).map_ok(|chunk| encode_exported(&chunk)).boxed(),
-            Err(error) => stream::iter([Err(error.into())]).boxed(),
+            Err(error) => stream::iter([Err(error)]).boxed(),
         }
     }
 

@@ -96,7 +96,7 @@ struct Calls {
 impl Service for Calls {
     fn call(&self, request: Request<hyper::body::Incoming>) -> BoxFuture<'static, Response<Outbound>> {
         let response = call(request.map(Body::new), self.clone()).map(|Ok(response)| response.map(uncharged));
-        self.flow.streams().admit(response, |error| error_to_status(&error.into()).into_http())
+        self.flow.streams().admit(response, |error| error_to_status(&error).into_http())
     }
 
     fn flow(&self) -> Option<Arc<Flow>> {

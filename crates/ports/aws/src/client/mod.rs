@@ -11,10 +11,10 @@
 //!   operation, which is not atomic.
 //! - It shares no protocol code with the server, so tests check the wire format independently.
 
-mod client;
 mod error;
+mod http;
 #[cfg(test)]
 mod tests;
 
-pub use client::{Client, Service};
 pub use error::Error;
+pub use http::{Client, Service};

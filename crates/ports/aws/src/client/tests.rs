@@ -66,7 +66,7 @@ async fn a_closed_port_is_a_definite_failure_and_a_silent_one_is_not() {
 #[tokio::test]
 async fn a_connection_becomes_ready_after_a_refusal_that_overtakes_the_request() {
     let (near, mut far) = tokio::io::duplex(100);
-    let mut connection = crate::client::client::handshake(near).await.unwrap();
+    let mut connection = crate::client::http::handshake(near).await.unwrap();
     let response = connection.send_request(hyper::Request::new(vec![0; 1_000].into()));
     far.read_u8().await.unwrap();
     far.write_all(b"HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n").await.unwrap();

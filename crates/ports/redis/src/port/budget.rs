@@ -87,7 +87,7 @@ impl InputBudget {
 
     /// Counts a command that found no memory, and returns its error.
     pub fn refuse(&self) -> drover_types::Error {
-        self.memory.backlog().refuse().into()
+        self.memory.backlog().refuse()
     }
 
     fn force(&mut self, bytes: usize) {

@@ -331,7 +331,7 @@ mod tests {
             (Command::AdvanceRecordHorizon(ts(7)), &[0x3a, 2, 8, 7]),
             (Command::RemoveRecords(vec![name]), &[0x42, 8, 10, 6, 10, 1, b'r', 18, 1, b'i']),
             (Command::TakeDigest { request_id: 8 }, &[0x4a, 2, 8, 8]),
-            (Command::Catalog(Box::new(catalog.into())), &catalog_bytes),
+            (Command::Catalog(Box::new(catalog)), &catalog_bytes),
         ];
         for (command, tail) in table {
             let golden = [&[8, 1, 16, 4][..], tail].concat();
@@ -366,7 +366,7 @@ mod tests {
         }
         Command::Write(vec![write(settle, Some("i"))]).encode(1).unwrap();
         let no_actor = CatalogCommand::new(RequestId([7; 16]), String::new(), CatalogCommandKind::Freeze);
-        assert_eq!(Command::Catalog(Box::new(no_actor.into())).encode(1).unwrap_err().reason, Reason::InvalidArgument);
+        assert_eq!(Command::Catalog(Box::new(no_actor)).encode(1).unwrap_err().reason, Reason::InvalidArgument);
     }
 
     proptest! {

@@ -328,7 +328,7 @@ impl Coordinator {
             let routes = self.routes().current();
             let layout = |(sender, keyspace): (Sender, KeyspaceId)| -> Result<_, Error> {
                 sender.check(&routes, keyspace)?;
-                Ok(Layout::new(&routes, keyspace)?)
+                Layout::new(&routes, keyspace)
             };
             let translated = layout(scope).and_then(|first| {
                 let mut stored = StoredCommit::new(&first, request, &limits)?;

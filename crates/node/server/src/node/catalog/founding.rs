@@ -133,7 +133,7 @@ pub async fn create(group: Arc<Group>, command: CatalogCommand, stop: Cancellati
         }
         let created = match encode_catalog_command(&command) {
             Ok(bytes) => group.change_catalog(bytes, Instant::now() + ATTEMPT_TIMEOUT).await.map(drop),
-            Err(error) => Err(error.into()),
+            Err(error) => Err(error),
         };
         match created {
             Ok(()) => tracing::info!(group = %GroupId::DEFAULT, "the catalog was created from the configuration"),

@@ -97,5 +97,5 @@ pub fn command(
 /// Parses move options in name order, so that errors are deterministic.
 pub fn adjustment<'a>(named: impl Iterator<Item = (&'a String, &'a String)>) -> Result<JobAdjustment, Error> {
     let named: BTreeMap<&str, &str> = named.map(|(name, value)| (name.as_str(), value.as_str())).collect();
-    Ok(JobAdjustment::named(named).map_err(|why| catalog_refusal_to_error(&CatalogRefusal::BadJobOptions { why }))?)
+    JobAdjustment::named(named).map_err(|why| catalog_refusal_to_error(&CatalogRefusal::BadJobOptions { why }))
 }

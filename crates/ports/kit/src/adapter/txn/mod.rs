@@ -326,8 +326,7 @@ impl Txn {
                 }
                 let step = missing.max(self.charged.min(LARGE_CHARGE_BYTES));
                 let charge = memory.receive(step);
-                self.charges
-                    .push(charge.map_err(|error| if total < LARGE_BYTES { error.into() } else { too_much(total) })?);
+                self.charges.push(charge.map_err(|error| if total < LARGE_BYTES { error } else { too_much(total) })?);
                 self.charged += step;
             }
             _ => {}
