@@ -260,7 +260,8 @@ async fn a_key_that_is_renewed_during_a_read_is_never_absent() {
 /// Hazard H44.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_gets_the_first_result_after_a_restart_and_a_settled_key_never_applies() {
-    let fixture = Fixture::new().await;
+    let dir = tempfile::tempdir().unwrap();
+    let fixture = Fixture::open(dir.path()).await;
     let cas = || WriteKind::CompareAndSet {
         key: "a".into(),
         expect: Expectation::Absent,
@@ -273,7 +274,7 @@ async fn a_retry_gets_the_first_result_after_a_restart_and_a_settled_key_never_a
     assert_eq!(settled, Outcome::Settled);
     fixture.close().await;
 
-    let fixture = Fixture::new().await;
+    let fixture = Fixture::open(dir.path()).await;
     fixture.script.list([1 << 20, 1 << 21, 1 << 22, 1 << 23]);
     assert_eq!(fixture.write(cas(), Some("i1")).await.unwrap(), first);
     assert_eq!(fixture.write(WriteKind::Settle { key: "a".into() }, Some("i1")).await.unwrap(), first);
