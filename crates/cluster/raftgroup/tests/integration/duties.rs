@@ -1,5 +1,6 @@
 //! Background tasks of a replica.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use drover_fsm::moving::MoveStep;
@@ -16,10 +17,10 @@ use crate::support::cluster::{Cluster, long_timeouts};
 use crate::support::{Fixture, soon};
 
 /// Opens a replica that runs housekeeping almost continuously.
-async fn busy(retention: Duration) -> Fixture {
+async fn busy(dir: &Path, retention: Duration) -> Fixture {
     let housekeeping_interval = Duration::from_millis(5);
     let options = GroupOptions { retention, housekeeping_interval, ..GroupOptions::default() };
-    Fixture::with(options).await
+    Fixture::over(dir, NodeLog::open(&dir.join("log"), LogOptions::default()).unwrap(), options).await.unwrap()
 }
 
 /// Returns the last purged log index of a replica.
@@ -81,13 +82,14 @@ impl Fixture {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_range_coalesces_after_a_cancelled_move_despite_a_longer_retention() {
-    let fixture = busy(Duration::from_secs(1)).await;
+    let dir = tempfile::tempdir().unwrap();
+    let fixture = busy(dir.path(), Duration::from_secs(1)).await;
     fixture.arm(1, "m", "x").await;
     // The outgoing range keeps its safe point while the other safe points advance.
     fixture.advance_to(30);
     fixture.state(|state| state.owned[0].safe_point > state.owned[1].safe_point).await;
     fixture.close().await;
-    let fixture = busy(Duration::from_secs(3_600)).await;
+    let fixture = busy(dir.path(), Duration::from_secs(3_600)).await;
     fixture.advance_to(31);
     fixture.step(1, MoveStep::Retire).await;
     fixture.state(|state| state.owned.len() == 1).await;
@@ -213,7 +215,8 @@ async fn an_idle_replica_purges_entries_that_block_file_reclamation() {
 /// Hazard H57.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_safe_point_stays_at_the_floor() {
-    let fixture = busy(Duration::from_secs(1)).await;
+    let dir = tempfile::tempdir().unwrap();
+    let fixture = busy(dir.path(), Duration::from_secs(1)).await;
     let held = Timestamp::from_raw(7);
     *fixture.floor.lock() = held;
     fixture.advance_to(1_000);
