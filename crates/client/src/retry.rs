@@ -270,7 +270,7 @@ mod tests {
         let history = History { attempts: 1, foreign_key: true, ..History::default() };
         let error = Error::unknown(Reason::IdempotencyExpired, "x");
         let decision = decide(&RetryPolicy::default(), NamedWrite, history, error, LEFT, 0.0);
-        assert!(matches!(decision, Decision::Fail(error) if error.is_unknown()));
+        std::assert_matches!(decision, Decision::Fail(error) if error.is_unknown());
     }
 
     #[test]
@@ -284,7 +284,7 @@ mod tests {
                 let history = History { attempts: 1, unknown, ..History::default() };
                 let error = Error::definite(reason, "x").with_detail(detail.clone());
                 let decision = decide(&RetryPolicy::default(), NamedWrite, history, error, left, 0.0);
-                assert!(matches!(&decision, Decision::Fail(error) if error.is(detail.clone())), "{decision:?}");
+                std::assert_matches!(&decision, Decision::Fail(error) if error.is(detail.clone()));
             }
         }
     }
@@ -297,8 +297,8 @@ mod tests {
             let error = Error::definite(Reason::NotLeader, "x");
             decide(&policy, NamedWrite, history, error, LEFT, 0.0)
         };
-        assert!(matches!(run(2), Decision::Retry { .. }));
-        assert!(matches!(run(3), Decision::Fail(error) if error.reason == Reason::NotLeader));
+        std::assert_matches!(run(2), Decision::Retry { .. });
+        std::assert_matches!(run(3), Decision::Fail(error) if error.reason == Reason::NotLeader);
     }
 
     #[test]
@@ -309,7 +309,7 @@ mod tests {
             decide(&RetryPolicy::default(), NamedWrite, history, error, Duration::from_millis(left_ms), 0.0)
         };
         assert_eq!(run(71), Decision::Retry { after: Duration::from_millis(70) });
-        assert!(matches!(run(70), Decision::Fail(error) if error.reason == Reason::Timeout));
+        std::assert_matches!(run(70), Decision::Fail(error) if error.reason == Reason::Timeout);
     }
 
     #[test]

@@ -69,7 +69,7 @@ mod tests {
         assert_eq!(backlog(1, 256, 30), Backlog::Due { segments: 256 });
         assert_eq!(backlog(60, 300, 120), Backlog::Due { segments: 300 });
         for young in [backlog(1, 255, 30), backlog(1, 256, 29), backlog(60, 256, 119)] {
-            assert!(matches!(young, Backlog::Young { .. }), "{young:?}");
+            std::assert_matches!(young, Backlog::Young { .. });
         }
     }
 

@@ -321,15 +321,14 @@ impl Group {
     pub fn advance(&mut self, to: Timestamp) {
         self.state.record_horizon = self.state.record_horizon.max(to);
         let rows = &self.rows;
-        let oldest = |shard, interval: &Interval| {
-            Ok::<_, std::convert::Infallible>(rows.oldest_lock(shard, interval).map_or(to, |lock| lock.min(to)))
-        };
+        let oldest =
+            |shard, interval: &Interval| Ok::<_, !>(rows.oldest_lock(shard, interval).map_or(to, |lock| lock.min(to)));
         let Ok(_) = advance_safe_point(&mut self.state, to, oldest);
     }
 
     /// Joins the owned intervals that cover `interval`, and returns whether they are now one.
     pub fn join(&mut self, interval: &Interval) -> bool {
-        let oldest = |shard, part: &Interval| Ok::<_, std::convert::Infallible>(self.rows.oldest_lock(shard, part));
+        let oldest = |shard, part: &Interval| Ok::<_, !>(self.rows.oldest_lock(shard, part));
         let Ok(joined) = join_intervals(&mut self.state, interval, oldest);
         joined.is_ok()
     }

@@ -1,7 +1,6 @@
 //! An in-memory replacement for a group's RocksDB store. Rows use the production encoding.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 
 use bytes::Bytes;
 use drover_fsm::Lock;
@@ -249,7 +248,7 @@ impl Rows {
 }
 
 impl MovedRows for Rows {
-    type Error = Infallible;
+    type Error = !;
 
     fn empty(&mut self, shard: ShardId, interval: &Interval) {
         let inside = |(of, (kind, key)): &(ShardId, RowName)| {
@@ -264,7 +263,7 @@ impl MovedRows for Rows {
         self.trackers.remove(&(shard, job));
     }
 
-    fn import(&mut self, shard: ShardId, row: &RawRow, is_new: bool) -> Result<RowChecksum, Infallible> {
+    fn import(&mut self, shard: ShardId, row: &RawRow, is_new: bool) -> Result<RowChecksum, !> {
         let name = (shard, (row.kind, row.key.clone()));
         let old = match &row.value {
             Some(value) => self.rows.insert(name, value.clone()),
@@ -275,7 +274,7 @@ impl MovedRows for Rows {
         Ok(RowChecksum::of_change(row.kind, &row.key, old.as_deref(), row.value.as_deref()))
     }
 
-    fn is_locked(&self, shard: ShardId, interval: &Interval) -> Result<bool, Infallible> {
+    fn is_locked(&self, shard: ShardId, interval: &Interval) -> Result<bool, !> {
         Ok(self.locks_in(shard, interval).next().is_some())
     }
 

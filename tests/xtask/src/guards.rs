@@ -265,7 +265,7 @@ mod tests {
         let failed = "running 1 test\ntest a ... FAILED\n\ntest result: FAILED. 0 passed; 1 failed;";
         let none = "running 0 tests\n\ntest result: ok. 0 passed; 0 failed;";
         assert_eq!(classify(Some(0), passed), Verdict::Passed);
-        assert!(matches!(classify(Some(101), failed), Verdict::Failed(_)));
+        std::assert_matches!(classify(Some(101), failed), Verdict::Failed(_));
         for (code, text) in [(Some(0), none), (Some(101), ""), (None, "running 1 test\n"), (Some(1), failed)] {
             assert!(matches!(classify(code, text), Verdict::Inconclusive(_)), "{code:?} {text}");
         }

@@ -200,10 +200,10 @@ mod tests {
             configs: vec![pb::NodeSet { node_ids: vec![5] }],
             members: vec![pb::Member { node_id: 1, ..pb::Member::default() }],
         };
-        assert!(matches!(decode_membership(&bad), Err(CodecError::Membership(_))));
+        std::assert_matches!(decode_membership(&bad), Err(CodecError::Membership(_)));
         let empty = pb::Membership { configs: vec![pb::NodeSet::default()], ..bad };
-        assert!(matches!(decode_membership(&empty), Err(CodecError::Membership(_))));
-        assert!(matches!(decode_entry(pb::RaftEntry::default()), Err(CodecError::Missing(_))));
+        std::assert_matches!(decode_membership(&empty), Err(CodecError::Membership(_)));
+        std::assert_matches!(decode_entry(pb::RaftEntry::default()), Err(CodecError::Missing(_)));
     }
 
     fn any_log_id() -> impl Strategy<Value = LogId> {

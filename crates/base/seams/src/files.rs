@@ -87,13 +87,13 @@ mod tests {
         fs::create_dir(&path).unwrap();
         let anchor = Anchor::open(&path).unwrap();
         fs::rename(&path, &away).unwrap();
-        assert!(matches!(anchor.check(), Err(Displaced::Unreachable(_))));
+        std::assert_matches!(anchor.check(), Err(Displaced::Unreachable(_)));
         fs::create_dir(&path).unwrap();
-        assert!(matches!(anchor.check(), Err(Displaced::Replaced)));
+        std::assert_matches!(anchor.check(), Err(Displaced::Replaced));
         fs::rename(&away, &path).unwrap();
         anchor.check().unwrap();
         fs::remove_dir(&path).unwrap();
         fs::create_dir(&path).unwrap();
-        assert!(matches!(anchor.check(), Err(Displaced::Deleted)));
+        std::assert_matches!(anchor.check(), Err(Displaced::Deleted));
     }
 }

@@ -634,9 +634,9 @@ mod tests {
         if let Some(v1::group_request::Body::Write(v1::GroupWrite { operation: Some(operation) })) = &mut stamped.body {
             operation.commit_ts = 9;
         }
-        assert!(matches!(decode_group_request(stamped), Err(WireError::Contradiction(_))));
+        std::assert_matches!(decode_group_request(stamped), Err(WireError::Contradiction(_)));
         let other = v1::GroupRequest { observed_version: 5, ..good };
-        assert!(matches!(decode_group_request(other), Err(WireError::Contradiction(_))));
+        std::assert_matches!(decode_group_request(other), Err(WireError::Contradiction(_)));
     }
 
     #[test]

@@ -417,15 +417,15 @@ mod tests {
     #[test]
     fn options_that_contradict_the_request_are_refused() {
         let put = |options| Request::try_from(v1::PutRequest { key: "k".into(), options, ..Default::default() });
-        assert!(matches!(put(options(1, "", 0, 0)), Err(WireError::Contradiction(_))));
-        assert!(matches!(put(options(0, "", 1, 0)), Err(WireError::Contradiction(_))));
+        std::assert_matches!(put(options(1, "", 0, 0)), Err(WireError::Contradiction(_)));
+        std::assert_matches!(put(options(0, "", 1, 0)), Err(WireError::Contradiction(_)));
         let get = |options| Request::try_from(v1::GetRequest { key: "k".into(), options });
-        assert!(matches!(get(options(0, "i", 0, 0)), Err(WireError::Contradiction(_))));
+        std::assert_matches!(get(options(0, "i", 0, 0)), Err(WireError::Contradiction(_)));
         let latest = |options| Request::try_from(v1::LatestCommitTsRequest { key: "k".into(), options });
-        assert!(matches!(latest(options(3, "", 0, 0)), Err(WireError::Contradiction(_))));
+        std::assert_matches!(latest(options(3, "", 0, 0)), Err(WireError::Contradiction(_)));
         let both =
             v1::SettleRequest { key: "k".into(), cursor: "c".into(), options: options(0, "i", 1, 0), sent_here: false };
-        assert!(matches!(Request::try_from(both), Err(WireError::Contradiction(_))));
+        std::assert_matches!(Request::try_from(both), Err(WireError::Contradiction(_)));
     }
 
     #[test]

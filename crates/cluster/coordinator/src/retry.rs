@@ -264,7 +264,7 @@ mod tests {
     fn an_expired_key_is_reported_only_without_an_earlier_unknown_attempt() {
         for (before, reason) in [(false, Reason::IdempotencyExpired), (true, Reason::TimeoutIndefinite)] {
             let next = decide(Repeat::Recognised, before, unknown(Reason::IdempotencyExpired));
-            assert!(matches!(&next, Next::GiveUp(error) if error.reason == reason && error.is_unknown()), "{next:?}");
+            std::assert_matches!(&next, Next::GiveUp(error) if error.reason == reason && error.is_unknown());
         }
     }
 
@@ -287,7 +287,7 @@ mod tests {
                 assert!(matches!(next, Next::Park { unknown, .. } if unknown == before), "{repeat:?}: {next:?}");
             }
             let next = decide(Repeat::Holder, before, definite(Reason::RouteFenced));
-            assert!(matches!(&next, Next::GiveUp(error) if error.is_unknown() == before), "{next:?}");
+            std::assert_matches!(&next, Next::GiveUp(error) if error.is_unknown() == before);
         }
         let first = decide(Repeat::Locking, false, definite(Reason::RouteFenced));
         assert!(matches!(first, Next::Park { unknown: false, .. }), "it holds nothing yet: {first:?}");

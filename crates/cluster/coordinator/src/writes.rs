@@ -132,7 +132,7 @@ impl Coordinator {
             request_routed().await;
             let op = GroupOp::Write(WriteOp {
                 kind: target.stored(&routes, &kind, &key),
-                observed_version: Some(version).filter(|_| !is_injected(InjectedBug::NoVersion)),
+                observed_version: (!is_injected(InjectedBug::NoVersion)).then_some(version),
                 idempotency: idempotency.clone(),
             });
             match (self.dispatcher().send_routed(route.group, op, repeat, attempts, deadline).await, parks) {

@@ -335,7 +335,7 @@ mod tests {
         for bad in table {
             assert!(matches!(decode_append(encode_append(&bad)), Err(Inconsistent(_))), "{bad}");
         }
-        assert!(matches!(decode_append(v1::AppendRequest::default()), Err(MessageError::Codec(_))));
+        std::assert_matches!(decode_append(v1::AppendRequest::default()), Err(MessageError::Codec(_)));
     }
 
     #[test]

@@ -72,7 +72,7 @@ impl Output {
     /// Writes a table with a header row. Cells are escaped in a pipe too, so that none can forge a row.
     pub fn table(&mut self, head: &[&str], rows: Vec<Vec<String>>) -> io::Result<()> {
         let mut table = Table::new();
-        table.load_preset(NOTHING).set_content_arrangement(ContentArrangement::Disabled);
+        table.load_style(NOTHING).set_content_arrangement(ContentArrangement::Disabled);
         table.set_header(head.to_vec());
         let cell = |text: String| match escape_controls(&text, &[]) {
             text if self.terminal => readable(&text),

@@ -64,7 +64,7 @@ fn an_unknown_format_op_or_field_is_unsupported() {
     ];
     for (bytes, cause) in cases {
         let error = Segment::decode("", &bytes).unwrap_err();
-        assert!(matches!(&error, Error::Unsupported { reason, .. } if reason.contains(cause)), "{error}");
+        std::assert_matches!(&error, Error::Unsupported { reason, .. } if reason.contains(cause));
     }
 }
 

@@ -67,7 +67,7 @@ fn another_type_counts_as_absent() {
 #[test]
 fn a_value_of_another_rust_type_is_an_error() {
     let error = List::<String>::new("a").entries(&after(LIST.append(&1))).unwrap_err();
-    assert!(matches!(error, Error::Type { collection, .. } if collection == "a"));
+    std::assert_matches!(error, Error::Type { collection, .. } if collection == "a");
 }
 
 #[test]

@@ -39,7 +39,7 @@ async fn a_put_that_never_returns_has_an_unknown_outcome() {
     let (journal, tap) = Site::memory().open_with(manual().timeout(SOON).write_attempts(2)).await;
     let puts = [(); 2].map(|()| tap.hold(Verb::Put, "", Fault::HoldRequest));
     let result = journal.apply(COUNT.add(1)).await;
-    assert!(matches!(result, Err(Error::OutcomeUnknown(last)) if matches!(*last, Error::TimedOut(SOON))));
+    std::assert_matches!(result, Err(Error::OutcomeUnknown(last)) if matches!(*last, Error::TimedOut(SOON)));
     assert!(puts.iter().all(|put| put.was_aborted()));
 }
 
@@ -71,5 +71,5 @@ async fn a_backlog_that_takes_longer_than_the_timeout_is_read_and_compacted() {
     assert_eq!((site.count().await, site.segments().await.len()), (100, 0));
 
     let _never_released = tap.hold(Verb::Get, "/rollup", Fault::HoldRequest);
-    assert!(matches!(journal.flush().await, Err(Error::TimedOut(_))));
+    std::assert_matches!(journal.flush().await, Err(Error::TimedOut(_)));
 }

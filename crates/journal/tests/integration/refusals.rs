@@ -26,7 +26,7 @@ async fn bad_namespaces_and_options_are_refused() {
         manual().write_attempts(0),
         manual().compaction_segments(0),
     ] {
-        assert!(matches!(Journal::start(Store::memory(), "a", options), Err(Error::Invalid(_))));
+        std::assert_matches!(Journal::start(Store::memory(), "a", options), Err(Error::Invalid(_)));
     }
 }
 
@@ -43,7 +43,7 @@ async fn one_bad_op_refuses_its_whole_batch() {
         TEXT.set(&"x".repeat(MAX_BATCH_BYTES)),
     ];
     for op in bad {
-        assert!(matches!(journal.apply([COUNT.add(1), op]).await, Err(Error::Invalid(_))));
+        std::assert_matches!(journal.apply([COUNT.add(1), op]).await, Err(Error::Invalid(_)));
     }
     journal.apply([]).await.unwrap();
     assert_eq!((COUNT.get(&journal.snapshot()), tap.sent().len()), (0, 0));
@@ -67,7 +67,7 @@ async fn segments_stay_within_the_size_that_readers_accept() {
     futures::future::try_join_all((0..5).map(|_| journal.apply([COUNT.add(1), large.clone()]))).await.unwrap();
     assert_eq!((site.count().await, tap.sent().len()), (5, 2));
     site.put(&site.segments().await[0], &" ".repeat(MAX_SEGMENT_BYTES + 1)).await;
-    assert!(matches!(site.read().await, Err(Error::Unsupported { .. })));
+    std::assert_matches!(site.read().await, Err(Error::Unsupported { .. }));
 }
 
 #[tokio::test]
@@ -80,7 +80,7 @@ async fn a_store_without_conditional_put_is_not_compacted() {
         let (journal, tap) = site.open().await;
         add(&journal, 1).await;
         faults.into_iter().for_each(|fault| tap.once(Verb::Put, "", fault));
-        assert!(matches!(journal.compact().await, Err(Error::NoConditionalPut)));
+        std::assert_matches!(journal.compact().await, Err(Error::NoConditionalPut));
         assert_eq!((tap.count(Verb::Put, "/rollup"), site.segments().await.len()), (1, 1));
     }
 }

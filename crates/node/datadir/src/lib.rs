@@ -539,13 +539,13 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         let root = temp.path().join("new");
         let prepared = NewDataDir::prepare(&root).unwrap();
-        assert!(matches!(open(&root), Err(DataDirError::InUse { .. })));
+        std::assert_matches!(open(&root), Err(DataDirError::InUse { .. }));
         let store = prepared.store_id();
         prepared.claim(CLUSTER, NODE).unwrap();
         assert_eq!(open(&root).unwrap().store_id(), store);
-        assert!(matches!(NewDataDir::prepare(&root), Err(DataDirError::Taken { .. })));
+        std::assert_matches!(NewDataDir::prepare(&root), Err(DataDirError::Taken { .. }));
         fs::write(temp.path().join("thesis.tex"), "x").unwrap();
-        assert!(matches!(NewDataDir::prepare(temp.path()), Err(DataDirError::NoIdentity { .. })));
+        std::assert_matches!(NewDataDir::prepare(temp.path()), Err(DataDirError::NoIdentity { .. }));
     }
 
     #[test]
@@ -553,7 +553,7 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         let held = open(temp.path()).unwrap();
         let error = open(temp.path()).unwrap_err();
-        assert!(matches!(error, DataDirError::InUse { .. }), "{error}");
+        std::assert_matches!(error, DataDirError::InUse { .. });
         assert!(error.to_string().contains(&format!("process {}", std::process::id())), "{error}");
         drop(held);
         open(temp.path()).unwrap();
@@ -599,7 +599,7 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         fs::write(temp.path().join("thesis.tex"), "x").unwrap();
         let error = open(temp.path()).unwrap_err();
-        assert!(matches!(error, DataDirError::NoIdentity { .. }), "{error}");
+        std::assert_matches!(error, DataDirError::NoIdentity { .. });
         assert!(!temp.path().join(IDENTITY).exists());
     }
 
@@ -626,13 +626,13 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         let founding = [(GroupId(1), ReplicaId(1))];
         let reopen = |may_be_new| DataDir::open(temp.path(), CLUSTER, NODE, may_be_new);
-        assert!(matches!(reopen(false), Err(DataDirError::NothingToGoOnWith { .. })));
+        std::assert_matches!(reopen(false), Err(DataDirError::NothingToGoOnWith { .. }));
         // The directory remains available to another node.
         assert!(!temp.path().join(NEW_IDENTITY).exists());
         // The first start exited before recording the replicas.
         drop(reopen(true).unwrap());
         let refused = reopen(false).unwrap().replicas(founding, LogDir::Unused);
-        assert!(matches!(refused, Err(DataDirError::NothingToGoOnWith { .. })), "{refused:?}");
+        std::assert_matches!(refused, Err(DataDirError::NothingToGoOnWith { .. }));
         reopen(true).unwrap().replicas(founding, LogDir::Unused).unwrap();
         reopen(false).unwrap().replicas(founding, LogDir::Used).unwrap();
     }
@@ -646,7 +646,7 @@ mod tests {
         drop(first);
         fs::remove_file(temp.path().join(REPLICAS)).unwrap();
         let again = open(temp.path()).unwrap();
-        assert!(matches!(again.replicas(founding, LogDir::Unused), Err(DataDirError::Replicas { .. })));
+        std::assert_matches!(again.replicas(founding, LogDir::Unused), Err(DataDirError::Replicas { .. }));
         assert!(!temp.path().join(REPLICAS).exists());
     }
 

@@ -105,9 +105,9 @@ mod tests {
         };
         let store = empty().store_id();
         assert_eq!(empty().into_owned(ClusterId([1; 16]), NodeId(2)).unwrap().store_id(), store);
-        assert!(matches!(Opened::open(temp.path()), Ok(Opened::Owned(data)) if data.identity().node == NodeId(2)));
+        std::assert_matches!(Opened::open(temp.path()), Ok(Opened::Owned(data)) if data.identity().node == NodeId(2));
         fs::remove_file(temp.path().join("identity.new")).unwrap();
-        assert!(matches!(Opened::open(temp.path()), Err(DataDirError::NoIdentity { .. })));
+        std::assert_matches!(Opened::open(temp.path()), Err(DataDirError::NoIdentity { .. }));
         for dir in ["raftlog", "groups", "snapshots"] {
             fs::remove_dir(temp.path().join(dir)).unwrap();
         }

@@ -93,11 +93,11 @@ mod tests {
         let taken = listen("node.admin_listen", "127.0.0.1:0".parse().unwrap()).await.unwrap();
         let address = taken.local_addr().unwrap();
         let error = listen("node.grpc_listen", address).await.unwrap_err();
-        assert!(matches!(error, ListenError::InUse { .. }), "{error}");
+        std::assert_matches!(error, ListenError::InUse { .. });
         let text = error.to_string();
         assert!(text.contains(&address.to_string()) && text.contains("node.grpc_listen"), "{text}");
         // 192.0.2.0/24 is set aside for documentation.
         let error = listen("node.grpc_listen", "192.0.2.1:0".parse().unwrap()).await.unwrap_err();
-        assert!(matches!(error, ListenError::NotOurs { .. }), "{error}");
+        std::assert_matches!(error, ListenError::NotOurs { .. });
     }
 }

@@ -89,7 +89,6 @@ fn join(left: OwnedInterval, right: &OwnedInterval) -> OwnedInterval {
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
 
     use super::*;
     use crate::moving::tests_support::source;
@@ -97,7 +96,7 @@ mod tests {
 
     fn run(state: &mut GroupState, start: &str, end: &str) -> Result<bool, JoinRefusal> {
         let before = state.clone();
-        let Ok(joined) = join_intervals(state, &interval(start, end), |_, _| Ok::<_, Infallible>(None));
+        let Ok(joined) = join_intervals(state, &interval(start, end), |_, _| Ok::<_, !>(None));
         let changed = joined.map(|joined| joined.is_some());
         assert_eq!(*state != before, changed == Ok(true));
         changed
@@ -124,9 +123,9 @@ mod tests {
         let other = OwnedInterval { shard: ShardId(2), ..owned("k", "m", 1) };
         let mut state = state(vec![owned("a", "b", 1), owned("c", "f", 2), owned("f", "k", 3), other]);
         state.moves.sources.push(source(7));
-        assert!(matches!(run(&mut state, "a", "f"), Err(JoinRefusal::NotOwned { .. })));
-        assert!(matches!(run(&mut state, "f", "m"), Err(JoinRefusal::Shards { .. })));
-        assert!(matches!(run(&mut state, "c", "k"), Err(JoinRefusal::Pinned { job: JobId(7), .. })));
+        std::assert_matches!(run(&mut state, "a", "f"), Err(JoinRefusal::NotOwned { .. }));
+        std::assert_matches!(run(&mut state, "f", "m"), Err(JoinRefusal::Shards { .. }));
+        std::assert_matches!(run(&mut state, "c", "k"), Err(JoinRefusal::Pinned { job: JobId(7), .. }));
     }
 
     /// Hazard H56.
@@ -135,7 +134,7 @@ mod tests {
         let bounds = [("", "a", 9), ("a", "c", 1), ("c", "f", 1), ("f", "k", 1), ("k", "m", 2), ("m", "p", 2)];
         let mut state = state(bounds.map(|(start, end, version)| owned(start, end, version)).into());
         state.moves.sources.push(source(7));
-        assert!(matches!(run(&mut state, "g", "m"), Err(JoinRefusal::Pinned { .. })));
+        std::assert_matches!(run(&mut state, "g", "m"), Err(JoinRefusal::Pinned { .. }));
         state.moves.retire(JobId(7));
         assert_eq!(run(&mut state, "g", "m"), Ok(true));
         assert_eq!(state.owned, [owned("", "a", 9), owned("a", "p", 2)]);

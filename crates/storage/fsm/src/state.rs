@@ -235,9 +235,9 @@ pub(crate) mod tests {
             vec![owned("c", "d", 1), owned("a", "b", 1)],
             vec![owned("a", "", 1), owned("c", "d", 1)],
         ] {
-            assert!(matches!(state(bad).validate(), Err(InvalidState::NotAscending { .. })));
+            std::assert_matches!(state(bad).validate(), Err(InvalidState::NotAscending { .. }));
         }
-        assert!(matches!(state(vec![owned("a", "b", 0)]).validate(), Err(InvalidState::NoVersion(_))));
+        std::assert_matches!(state(vec![owned("a", "b", 0)]).validate(), Err(InvalidState::NoVersion(_)));
         let ungranted = GroupState { bootstrapped: false, ..state(vec![owned("a", "b", 1)]) };
         assert_eq!(ungranted.validate(), Err(InvalidState::NotBootstrapped));
     }

@@ -127,7 +127,7 @@ mod tests {
         assert!(check(dir.path()).unwrap_err().to_string().contains("FORMAT file is missing"));
         fs::write(dir.path().join("FORMAT"), "drover-store 2\n").unwrap();
         let newer = check(dir.path()).unwrap_err();
-        assert!(matches!(newer, StoreError::NewerFormat { found: 2, known: 1, .. }), "{newer}");
+        std::assert_matches!(newer, StoreError::NewerFormat { found: 2, known: 1, .. });
         assert!(newer.to_string().contains("run a newer build"), "{newer}");
         for bad in ["drover-store 0\n", "drover-store 1", "", "drover-store x\n", "drover-store 99999999999\n"] {
             fs::write(dir.path().join("FORMAT"), bad).unwrap();

@@ -167,7 +167,7 @@ mod tests {
         let (live, checkpoint) = (root.path().join("live"), root.path().join("received"));
         store(&live, "old");
         fs::create_dir(&checkpoint).unwrap();
-        assert!(matches!(replace(&checkpoint, &live, |_| Ok(())), Err(StoreError::NotAStore { .. })));
+        std::assert_matches!(replace(&checkpoint, &live, |_| Ok(())), Err(StoreError::NotAStore { .. }));
         assert_eq!(name_of(&live).as_deref(), Some("old"));
     }
 

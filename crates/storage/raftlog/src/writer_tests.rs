@@ -279,9 +279,9 @@ async fn append_with_a_gap_is_rejected_and_changes_nothing() {
     let mut log = node.group(G);
     append(&mut log, 4).await.await.unwrap().unwrap();
     let error = log.append([blank(6)], IOFlushed::noop()).await.unwrap_err();
-    assert!(matches!(cause(error), LogError::Hole { expected: 5, got: 6, .. }));
+    std::assert_matches!(cause(error), LogError::Hole { expected: 5, got: 6, .. });
     let error = log.append([blank(5), blank(7)], IOFlushed::noop()).await.unwrap_err();
-    assert!(matches!(cause(error), LogError::Hole { expected: 6, got: 7, .. }));
+    std::assert_matches!(cause(error), LogError::Hole { expected: 6, got: 7, .. });
     append(&mut log, 5).await.await.unwrap().unwrap();
     assert_eq!(log.get_log_reader().await.try_get_log_entries(..).await.unwrap(), [blank(4), blank(5)]);
 }
@@ -305,11 +305,11 @@ async fn failed_write_stops_the_store_and_preserves_durable_data() {
         let error = writing.await.unwrap().unwrap_err();
         assert_eq!(error.kind(), kind);
         assert!(error.to_string().contains("log of group 1"), "{error}");
-        assert!(matches!(cause(queued.await.unwrap().unwrap_err()), LogError::Stopped(_)));
+        std::assert_matches!(cause(queued.await.unwrap().unwrap_err()), LogError::Stopped(_));
 
-        assert!(matches!(cause(log.save_vote(&vote(4)).await.unwrap_err()), LogError::Stopped(_)));
-        assert!(matches!(cause(log.get_log_state().await.unwrap_err()), LogError::Stopped(_)));
-        assert!(matches!(cause(log.append([blank(3)], IOFlushed::noop()).await.unwrap_err()), LogError::Stopped(_)));
+        std::assert_matches!(cause(log.save_vote(&vote(4)).await.unwrap_err()), LogError::Stopped(_));
+        std::assert_matches!(cause(log.get_log_state().await.unwrap_err()), LogError::Stopped(_));
+        std::assert_matches!(cause(log.append([blank(3)], IOFlushed::noop()).await.unwrap_err()), LogError::Stopped(_));
         assert!(node.failure().is_some());
         assert!(node.close().is_err());
         drop(log);
@@ -330,7 +330,7 @@ async fn removing_a_group_invalidates_its_handles_and_resets_its_log() {
     old.save_vote(&vote(3)).await.unwrap();
     node.remove_group(G).await.unwrap();
     assert_eq!(node.groups(), []);
-    assert!(matches!(cause(old.save_vote(&vote(4)).await.unwrap_err()), LogError::Removed(G)));
+    std::assert_matches!(cause(old.save_vote(&vote(4)).await.unwrap_err()), LogError::Removed(G));
     let mut new = node.group(G);
     assert_eq!(new.get_log_reader().await.read_vote().await.unwrap(), None);
     append(&mut new, 7).await.await.unwrap().unwrap();
@@ -345,7 +345,7 @@ async fn closing_drains_the_queue_and_rejects_later_writes() {
     let flushed = append(&mut log, 0).await;
     node.close().unwrap();
     flushed.await.unwrap().unwrap();
-    assert!(matches!(cause(log.save_vote(&vote(4)).await.unwrap_err()), LogError::Closed));
+    std::assert_matches!(cause(log.save_vote(&vote(4)).await.unwrap_err()), LogError::Closed);
 }
 
 #[tokio::test]
@@ -359,7 +359,7 @@ async fn closed_log_can_be_reopened_while_an_old_handle_exists() {
     node.close().unwrap();
     let (node, _) = open(dir.path(), LogOptions::default());
     assert_eq!(node.group(G).get_log_reader().await.try_get_log_entries(..).await.unwrap(), [blank(0)]);
-    assert!(matches!(cause(left.try_get_log_entries(..).await.unwrap_err()), LogError::Closed));
+    std::assert_matches!(cause(left.try_get_log_entries(..).await.unwrap_err()), LogError::Closed);
 }
 
 #[tokio::test]

@@ -103,7 +103,7 @@ fn detect(head: &[u8], layout: &Layout) -> Result<(&'static Encoding, usize), St
 /// Recognizes UTF-16 by two ASCII characters at the start, or by a delimiter and the position of the line break.
 fn unmarked_utf16(head: &[u8]) -> Option<&'static str> {
     let has_delimiter =
-        |low: usize| head.chunks_exact(2).any(|unit| unit[1 - low] == 0 && b"\t,;".contains(&unit[low]));
+        |low: usize| head.as_chunks::<2>().0.iter().any(|unit| unit[1 - low] == 0 && b"\t,;".contains(&unit[low]));
     match head {
         [1..=127, 0, 1..=127, 0, ..] => Some("utf-16le"),
         [0, 1..=127, 0, 1..=127, ..] => Some("utf-16be"),

@@ -100,7 +100,8 @@ impl WorkloadClient for RedisClient {
 
     async fn read_prefix(&self, prefix: Bytes, reverse: bool) -> Result<Snapshot, Error> {
         let reply = self.connect().await?.read(&["EVAL_RO".into(), READ_PREFIX.into(), "0".into(), prefix]).await?;
-        let mut rows: Vec<_> = strings(&reply)?.chunks_exact(2).map(|row| (row[0].clone(), row[1].clone())).collect();
+        let mut rows: Vec<_> =
+            strings(&reply)?.as_chunks::<2>().0.iter().map(|row| (row[0].clone(), row[1].clone())).collect();
         rows.sort_by(|one, other| if reverse { other.cmp(one) } else { one.cmp(other) });
         Ok(Snapshot { read_ts: None, rows })
     }

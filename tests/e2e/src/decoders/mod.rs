@@ -256,7 +256,7 @@ where
 fn log_entry(bytes: &[u8]) -> bool {
     let comparable = |message| decode_entry(message).map(|entry| (entry.log_id, entry.payload));
     let rebuild = |(log_id, payload): &(_, _)| {
-        encode_entry(&drover_rafttypes::Entry { log_id: Clone::clone(log_id), payload: Clone::clone(payload) })
+        encode_entry(&drover_rafttypes::Entry { log_id: *log_id, payload: Clone::clone(payload) })
     };
     message::<stored::RaftEntry, _, _>(bytes, comparable, rebuild)
 }

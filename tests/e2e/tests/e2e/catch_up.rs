@@ -85,7 +85,7 @@ async fn a_replica_catches_up_while_writes_exceed_log_retention() {
     let late = cluster.node(NodeId(3));
     late.start().unwrap();
     let writers = async {
-        for n in 0_u64.. {
+        for n in 0..u64::MAX {
             client.put("busy", n.to_string()).await.unwrap();
         }
     };

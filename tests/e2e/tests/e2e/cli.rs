@@ -487,10 +487,10 @@ async fn orphaned_locks_are_listed_kept_alive_and_resolved_manually() {
     cli.text(&format!("txn resolve {id} --force")).await;
     assert_eq!(rows(&cli.text("txn list").await), Vec::<Vec<&str>>::new());
     assert_eq!(client.get("a").await.unwrap(), None);
-    assert!(matches!(
+    std::assert_matches!(
         client.transaction_status(id, "a").await.unwrap(),
         TransactionStatus::RolledBack { .. } | TransactionStatus::Nothing
-    ));
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

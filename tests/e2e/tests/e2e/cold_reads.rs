@@ -27,7 +27,7 @@ impl Request {
             Request::BatchGet => assert!(client.batch_get(vec![key], None).await.unwrap().versions[0].is_some()),
             Request::Apply => {
                 let answer = client.compare_and_set(key, Expectation::Value(value()), Update::Delete).await.unwrap();
-                assert!(matches!(answer, CompareAndSet::Written { .. }), "{answer:?}");
+                std::assert_matches!(answer, CompareAndSet::Written { .. });
             }
             Request::Scan => assert_eq!(client.count(Interval::prefix(key), None).await.unwrap(), 1),
         }

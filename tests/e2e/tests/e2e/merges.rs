@@ -119,7 +119,7 @@ async fn an_abandoned_merge_keeps_every_row_and_an_interrupted_one_resumes() {
     merge(&cluster, 2).await;
     wait_for_match!("the watch to report the removed route", TIMEOUT, watch.next().await.unwrap().unwrap().event,
         Some(RouteEventKind::Delta(delta)) if delta.removed == [2]);
-    assert!(matches!(client.advance_merge(&plan, slow, "test").await, Ok(MergeProgress::Merged(..))));
+    std::assert_matches!(client.advance_merge(&plan, slow, "test").await, Ok(MergeProgress::Merged(..)));
     assert!(cluster.all_rows(NodeId(1)).await.unwrap() == rows);
 }
 

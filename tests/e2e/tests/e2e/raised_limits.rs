@@ -61,7 +61,7 @@ async fn raised_limits_apply_to_every_operation_through_every_node() {
         assert_eq!(client.get(left.clone()).await.unwrap().unwrap().value, value(1));
         let update = Update::Put { value: value(2), ttl_ms: None };
         let compared = client.compare_and_set(left.clone(), Expectation::Value(value(1)), update).await.unwrap();
-        assert!(matches!(compared, CompareAndSet::Written { .. }));
+        std::assert_matches!(compared, CompareAndSet::Written { .. });
         client.put(right.clone(), value(3)).await.unwrap();
         client.transaction(|txn| swap(txn, left.clone(), right.clone())).await.unwrap();
         let got = client.batch_get(vec![left.clone(), right.clone()], None).await.unwrap();

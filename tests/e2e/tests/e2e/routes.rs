@@ -330,7 +330,7 @@ async fn list_services(channel: tonic::transport::Channel) -> Vec<String> {
     let mut client = ServerReflectionClient::new(channel);
     let mut responses = client.server_reflection_info(futures::stream::iter(requests)).await.unwrap().into_inner();
     let file = responses.message().await.unwrap().unwrap().message_response.unwrap();
-    assert!(matches!(file, MessageResponse::FileDescriptorResponse(file) if !file.file_descriptor_proto.is_empty()));
+    std::assert_matches!(file, MessageResponse::FileDescriptorResponse(file) if !file.file_descriptor_proto.is_empty());
     let Some(MessageResponse::ListServicesResponse(list)) =
         responses.message().await.unwrap().unwrap().message_response
     else {

@@ -460,7 +460,7 @@ async fn the_configured_maximum_caps_a_commit_deadline() {
     refused(early, Reason::FailedPrecondition, "the coordinator may still be running");
     assert_eq!(this.txn.resolve(resolve(true)).await.unwrap().into_inner().kind(), Kind::RolledBack);
     this.assert_untouched("nothing committed").await;
-    assert!(matches!(this.status(2, LEFT).await.unwrap().kind(), Kind::Nothing | Kind::RolledBack));
+    std::assert_matches!(this.status(2, LEFT).await.unwrap().kind(), Kind::Nothing | Kind::RolledBack);
 }
 
 /// Starts a cluster with the oracle and the right group on node 1, and the left group on the other nodes.

@@ -1,7 +1,5 @@
 //! A data group with one key in the moving range. Production code applies the steps of a move and the join.
 
-use std::convert::Infallible;
-
 use bytes::Bytes;
 use drover_fsm::moving::{Chunk, ChunkRows, MoveStep, MovedRows, apply_step};
 use drover_fsm::{GroupState, MoveCommand, OwnedInterval, check_keyspace_step, join_intervals};
@@ -50,7 +48,7 @@ impl Group {
 
     /// Joins all keys. Returns whether anything changed.
     pub fn join(&mut self) -> bool {
-        let Ok(joined) = join_intervals(&mut self.state, &Interval::all(), |_, _| Ok::<_, Infallible>(None));
+        let Ok(joined) = join_intervals(&mut self.state, &Interval::all(), |_, _| Ok::<_, !>(None));
         matches!(joined, Ok(Some(_)))
     }
 
@@ -72,7 +70,7 @@ impl Group {
 struct Row<'a>(&'a mut Option<Timestamp>);
 
 impl MovedRows for Row<'_> {
-    type Error = Infallible;
+    type Error = !;
 
     fn empty(&mut self, _: ShardId, _: &Interval) {
         *self.0 = None;
@@ -80,11 +78,11 @@ impl MovedRows for Row<'_> {
 
     fn empty_tracker(&mut self, _: ShardId, _: JobId) {}
 
-    fn import(&mut self, _: ShardId, _: &RawRow, _: bool) -> Result<RowChecksum, Infallible> {
+    fn import(&mut self, _: ShardId, _: &RawRow, _: bool) -> Result<RowChecksum, !> {
         unreachable!("the chunks have no rows")
     }
 
-    fn is_locked(&self, _: ShardId, _: &Interval) -> Result<bool, Infallible> {
+    fn is_locked(&self, _: ShardId, _: &Interval) -> Result<bool, !> {
         Ok(false)
     }
 

@@ -98,7 +98,7 @@ mod tests {
         let ports: Vec<Port> = (0..50).map(|_| Port::take().unwrap()).collect();
         let numbers: std::collections::HashSet<u16> = ports.iter().map(Port::number).collect();
         assert_eq!(numbers.len(), ports.len());
-        assert!(matches!(Port::first_free(numbers.into_iter()), Err(PortError::None)));
+        std::assert_matches!(Port::first_free(numbers.into_iter()), Err(PortError::None));
         let listener = TcpListener::bind(ports[0].address()).unwrap();
         let taken = ports[0].number();
         drop(ports);

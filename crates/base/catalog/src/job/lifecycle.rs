@@ -429,7 +429,7 @@ pub(crate) mod tests {
     fn fencing_needs_a_carved_route_and_restarting_uses_a_new_shard() {
         let before = SplitJob { own_route: None, ..job(JobPhase::Backfill) };
         let fence = JobEvent::Fence { copied: None };
-        assert!(matches!(apply(&before, Some(before.epoch), &fence, &context()), Err(JobRefusal::Route { .. })));
+        std::assert_matches!(apply(&before, Some(before.epoch), &fence, &context()), Err(JobRefusal::Route { .. }));
         let carved = apply(&before, Some(before.epoch), &JobEvent::Carve, &context()).unwrap().unwrap();
         assert_eq!(carved.own_route, Some(RouteId(8)));
         let base = Some(BaseChecksum { armed_at: 1, hash: 2, rows: 3 });

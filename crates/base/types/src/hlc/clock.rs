@@ -56,7 +56,7 @@ impl Hlc {
         let floor = Timestamp::new(wall, 0).raw();
         let before = self
             .last
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |last| Some(last.saturating_add(1).max(floor)))
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, |last| Some(last.saturating_add(1).max(floor)))
             .expect("the closure always returns a value");
         Timestamp::from_raw(before.saturating_add(1).max(floor))
     }

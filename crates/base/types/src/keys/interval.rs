@@ -173,8 +173,8 @@ mod tests {
     /// Hazard H32.
     #[test]
     fn an_empty_end_key_is_not_an_unbounded_end() {
-        assert!(matches!(Interval::new("a", End::Key(Bytes::new())), Err(IntervalError::Reversed { .. })));
-        assert!(matches!(Interval::new("", End::Key(Bytes::new())), Err(IntervalError::Empty { .. })));
+        std::assert_matches!(Interval::new("a", End::Key(Bytes::new())), Err(IntervalError::Reversed { .. }));
+        std::assert_matches!(Interval::new("", End::Key(Bytes::new())), Err(IntervalError::Empty { .. }));
         assert!(interval("a", None).contains(b"zzz"));
     }
 

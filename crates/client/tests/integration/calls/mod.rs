@@ -698,5 +698,5 @@ async fn a_response_of_the_wrong_type_does_not_panic() {
     assert_eq!(client.get("k").await.unwrap_err().reason, Reason::Internal);
     let kind = WriteKind::Put { key: "k".into(), value: "v".into(), ttl_ms: None };
     let answer = client.write(kind, WriteOptions::default()).await.unwrap();
-    assert!(matches!(answer, WriteAnswer::Written { .. }));
+    std::assert_matches!(answer, WriteAnswer::Written { .. });
 }

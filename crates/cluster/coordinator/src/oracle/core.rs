@@ -298,7 +298,7 @@ mod tests {
         let mut core = OracleCore::new(ms(1));
         core.raise_ceiling(ms(1_000_000));
         for count in [0, OracleCore::MAX_COUNT + 1] {
-            assert!(matches!(core.issue(ms(5), count), Err(CoreError::TooMany { .. })));
+            std::assert_matches!(core.issue(ms(5), count), Err(CoreError::TooMany { .. }));
         }
     }
 

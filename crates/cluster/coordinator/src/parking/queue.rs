@@ -193,16 +193,16 @@ mod tests {
         let enter = |queue: &mut Queue, bytes| queue.enter(interest(&["z"], FENCED), bytes, None, &map(1, FENCED));
         let first = enter(&mut queue, 6);
         assert_eq!(enter(&mut queue, 5), Entered::Full, "bytes");
-        assert!(matches!(enter(&mut queue, 4), Entered::Parked(_)));
+        std::assert_matches!(enter(&mut queue, 4), Entered::Parked(_));
         assert_eq!(enter(&mut queue, 1), Entered::Full, "bytes");
-        assert!(matches!(enter(&mut queue, 0), Entered::Parked(_)));
+        std::assert_matches!(enter(&mut queue, 0), Entered::Parked(_));
         assert_eq!(enter(&mut queue, 0), Entered::Full, "requests");
         assert_eq!(queue.size(), (3, 10));
         let Entered::Parked(first) = first else { panic!("{first:?}") };
         queue.leave(first);
         queue.leave(first);
         assert_eq!(queue.size(), (2, 4));
-        assert!(matches!(enter(&mut queue, 6), Entered::Parked(_)));
+        std::assert_matches!(enter(&mut queue, 6), Entered::Parked(_));
     }
 
     #[test]

@@ -29,7 +29,7 @@ async fn readers_and_writers_resolve_the_expired_locks_of_a_lost_coordinator() {
     let Prepared { transactions: listed, away, .. } = fixture.coordinator.prepared(Bytes::new(), 1_000, soon()).await;
     assert_eq!((listed.len(), away.len()), (1, 0));
     assert_eq!((listed[0].lock.txn, listed[0].keys.len()), (lost, 2));
-    assert!(matches!(listed[0].status, Some(TxnStatus::Prepared { .. })));
+    std::assert_matches!(listed[0].status, Some(TxnStatus::Prepared { .. }));
     // Other requests wait until their deadline and fail with a definite error.
     let shortly = Instant::now() + Duration::from_millis(100);
     let put = drover_wire::Request::Write {
@@ -56,14 +56,14 @@ async fn the_sweep_and_manual_resolution_both_roll_back_locks() {
     let start_ts = fixture.now().await;
     fixture.prepare(7, start_ts, &["a", "z"]).await;
     let forced = fixture.coordinator.resolve_by_id(TxnId([7; 16]), true, soon()).await.unwrap();
-    assert!(matches!(forced, TxnStatus::RolledBack { .. }));
+    std::assert_matches!(forced, TxnStatus::RolledBack { .. });
     fixture.prepare(8, start_ts, &["a", "z"]).await;
     fixture.clock.advance(TTL);
     for group in fixture.groups.values() {
         fixture.coordinator.run_lock_sweep(group, &mut LockSweep::default(), soon()).await.unwrap();
     }
     fixture.unlocked().await;
-    assert!(matches!(fixture.status(8, "a").await, TxnStatus::RolledBack { .. }));
+    std::assert_matches!(fixture.status(8, "a").await, TxnStatus::RolledBack { .. });
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -88,7 +88,7 @@ async fn a_refresh_conflicts_immediately_with_the_lock_of_an_older_transaction()
     let error = fixture.commit(request(8, start_ts, vec![set("z", "1")], &["a"])).await.unwrap_err();
     assert_eq!((error.reason, error.is_unknown()), (Reason::TxnConflict, false), "{error}");
     assert!(error.message.contains(&holder.id.to_string()), "{error}");
-    assert!(matches!(fixture.outcome(8, "z").await, TxnStatus::RolledBack { .. }));
+    std::assert_matches!(fixture.outcome(8, "z").await, TxnStatus::RolledBack { .. });
     assert_eq!(fixture.value_at("z", fixture.now().await).await.unwrap(), None);
     assert!(matches!(fixture.status(7, "a").await, TxnStatus::Prepared { .. }), "the holder is left alone");
 }
@@ -317,7 +317,7 @@ async fn manual_resolution_works_while_a_group_is_unavailable() {
     fixture.right().shutdown().await;
     let deadline = Instant::now() + Duration::from_secs(8);
     let settled = fixture.coordinator.resolve_by_id(TxnId([7; 16]), true, deadline).await;
-    assert!(matches!(settled, Ok(TxnStatus::RolledBack { .. })), "{settled:?}");
+    std::assert_matches!(settled, Ok(TxnStatus::RolledBack { .. }));
     fixture.prepare(8, fixture.now().await, &["a"]).await;
     assert!(fixture.coordinator.resolve_by_id(TxnId([9; 16]), true, deadline).await.is_err(), "its locks may be there");
 }

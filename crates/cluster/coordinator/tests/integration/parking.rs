@@ -122,7 +122,7 @@ async fn a_write_follows_its_range_and_applies_once_despite_retries() {
     fixture.activate(1, version).await;
     assert_eq!(again.await.unwrap(), Ok(first.clone()), "it was applied before the move");
     let second = second.await.unwrap().unwrap();
-    assert!(matches!(second, Answer::Written(Outcome::Written { .. })), "{second:?}");
+    std::assert_matches!(second, Answer::Written(Outcome::Written { .. }));
     blind.await.unwrap().unwrap();
     for (request, answer) in [(named("z", "first", "one"), first), (named("z", "second", "two"), second)] {
         assert_eq!(fixture.coordinator.handle(request, soon()).await, Ok(answer));
@@ -326,7 +326,7 @@ async fn a_full_queue_rejects_writes_and_keeps_unknown_outcomes() {
     fixture.publish_route(RIGHT, false);
     send(&fixture, put_request("z", "1"), soon()).await.unwrap().unwrap();
     for id in [1, 2] {
-        assert!(matches!(fixture.outcome(id, "z").await, TxnStatus::RolledBack { .. }));
+        std::assert_matches!(fixture.outcome(id, "z").await, TxnStatus::RolledBack { .. });
     }
 }
 

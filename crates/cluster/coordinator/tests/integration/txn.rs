@@ -191,7 +191,7 @@ async fn an_unknown_outcome_at_the_deadline_is_settled_in_the_background() {
         assert_eq!(fixture.status(id, "a").await, TxnStatus::Nothing);
         fixture.clock.held.send_replace(false);
         let outcome = fixture.outcome(id, "a").await;
-        assert!(matches!(outcome, TxnStatus::RolledBack { .. }), "{outcome:?}");
+        std::assert_matches!(outcome, TxnStatus::RolledBack { .. });
         fixture.unlocked().await;
         // The earlier attempt arrives late.
         let error = fixture.commit(request(id, start_ts, mutations, &[])).await.unwrap_err();

@@ -1,6 +1,5 @@
 //! Sets up and supervises copy rounds, and throttles the writers if the copy does not converge.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -172,8 +171,7 @@ impl Driver {
             Carrier::Log { .. } => Box::pin(round.run(measures, delay, chunk_size, marks, interrupted, on_progress)),
             Carrier::Tables => Box::pin(round.run_tables(measures, tables_failed, marks, interrupted, on_progress)),
         };
-        let polling: BoxFuture<'_, Infallible> =
-            Box::pin(self.poll_tracker(job, &live, is_backfill, known_size, throttle));
+        let polling: BoxFuture<'_, !> = Box::pin(self.poll_tracker(job, &live, is_backfill, known_size, throttle));
         // A late chunk is harmless, but writers are waiting. Stop at the fence's time limit, or if the job is
         // cancelled.
         let is_late = async {
@@ -212,7 +210,7 @@ impl Driver {
         is_backfill: bool,
         mut size: Option<u64>,
         throttle: &Throttle,
-    ) -> Infallible {
+    ) -> ! {
         let mut overrun = Overrun::default();
         loop {
             tokio::time::sleep(TRACKER_POLL).await;

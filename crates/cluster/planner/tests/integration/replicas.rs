@@ -95,7 +95,7 @@ fn started_replacements_end_safely() {
     fn start(world: &mut World) {
         world.run_until("add-replica");
         assert_eq!(world.layout(), "123 1234");
-        assert!(matches!(world.log[0].step, Step::AddReplica { replaces: Some(NodeId(3)), .. }));
+        std::assert_matches!(world.log[0].step, Step::AddReplica { replaces: Some(NodeId(3)), .. });
         world.set(Mode, 0);
         world.new_term();
         assert!(!is_idle(&world.catalog));

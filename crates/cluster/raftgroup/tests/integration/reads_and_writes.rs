@@ -268,7 +268,7 @@ async fn a_retry_gets_the_first_result_after_a_restart_and_a_settled_key_never_a
         update: Update::Put { value: "1".into(), ttl_ms: None },
     };
     let first = fixture.write(cas(), Some("i1")).await.unwrap();
-    assert!(matches!(first, Outcome::Written { .. }));
+    std::assert_matches!(first, Outcome::Written { .. });
     assert_eq!(fixture.write(cas(), Some("i1")).await.unwrap(), first);
     let settled = fixture.write(WriteKind::Settle { key: "a".into() }, Some("i2")).await.unwrap();
     assert_eq!(settled, Outcome::Settled);

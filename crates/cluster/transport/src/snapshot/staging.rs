@@ -202,7 +202,7 @@ mod tests {
         let files = [file("a", b"hello"), file("sub/same", b"hello"), file("empty", b"")];
         let mut part = staging.append_to(files[0].content).unwrap();
         part.write(b"hel").unwrap();
-        assert!(matches!(staging.assemble(&files), Err(StagingError::Incomplete(_))));
+        std::assert_matches!(staging.assemble(&files), Err(StagingError::Incomplete(_)));
         drop(part);
         assert_eq!(staging.have_bytes(files[0].content).unwrap(), 3);
         let mut part = staging.append_to(files[0].content).unwrap();
@@ -211,7 +211,7 @@ mod tests {
         assert_eq!(staging.have_bytes(files[0].content).unwrap(), 0);
         // A file left by an earlier process is verified during assembly.
         fs::write(staging.path_of(files[0].content), b"helLO").unwrap();
-        assert!(matches!(staging.assemble(&files), Err(StagingError::Damaged(_))));
+        std::assert_matches!(staging.assemble(&files), Err(StagingError::Damaged(_)));
         assert_eq!(staging.have_bytes(files[0].content).unwrap(), 0, "a damaged file is sent again");
         staging.append_to(files[0].content).unwrap().write(b"hello").unwrap();
         let directory = staging.assemble(&files).unwrap();

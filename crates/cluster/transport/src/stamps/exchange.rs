@@ -58,7 +58,7 @@ impl PeerPool {
     /// Each round saves what this node has heard. With `sends`, it also raises and sends the node's own stamps.
     async fn run_rounds(self: &Arc<Self>, stamps: &Arc<Stamps>, sends: bool) {
         let (mut last_turns, mut has_failed) = (BTreeMap::new(), false);
-        for round in 0_u64.. {
+        for round in 0..u64::MAX {
             let new = std::mem::take(&mut stamps.state.lock().new);
             last_turns.retain(|peer, _| !new.contains(peer));
             let mut peers = if sends { self.nodes() } else { Vec::new() };

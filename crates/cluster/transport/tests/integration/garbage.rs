@@ -127,7 +127,7 @@ async fn invalid_messages_get_errors_and_the_link_keeps_working() {
     for message in &received {
         match message.body.as_ref().unwrap() {
             Body::GroupResponse(response) => {
-                assert!(matches!(response.body, Some(v1::group_response::Body::Error(_))));
+                std::assert_matches!(response.body, Some(v1::group_response::Body::Error(_)));
             }
             Body::RaftResponse(response) => {
                 assert!(matches!(response.body, Some(v1::raft_response::Body::Error(_))), "{message:?}");

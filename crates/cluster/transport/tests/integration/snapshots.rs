@@ -79,7 +79,7 @@ async fn send_in_part(from: &TestNode, to: &TestNode, proxy: &Proxy, snapshot: S
         proxy.cut();
     };
     let (broken, ()) = tokio::join!(send(&mut network, snapshot), cutting);
-    assert!(matches!(broken, Err(StreamingError::Unreachable(_))), "{broken:?}");
+    std::assert_matches!(broken, Err(StreamingError::Unreachable(_)));
     eventually("the connection is replaced", || from.stats_of(to.id).connects > connects).await;
 }
 
@@ -236,7 +236,7 @@ async fn a_cancelled_transfer_ends_and_the_next_one_succeeds() {
         stop.send(()).unwrap();
     };
     let (result, ()) = tokio::join!(sending, stopping);
-    assert!(matches!(result, Err(StreamingError::Closed(_))), "{result:?}");
+    std::assert_matches!(result, Err(StreamingError::Closed(_)));
     assert!(recorder.installed.lock().unwrap().is_empty());
     let other = TestNode::start(3).await;
     let mut quick = network(&other, &b.address).await;

@@ -195,7 +195,7 @@ async fn votes_pre_votes_and_transfers_reach_their_handlers() {
     assert!(network.vote(call, option()).await.unwrap().vote_granted);
     let transfer = TransferLeaderRequest::new(leader_vote(4), 2, None);
     let stopped = network.transfer_leader(transfer, option()).await.unwrap_err();
-    assert!(matches!(&stopped, RPCError::Unreachable(error) if error.to_string().contains("stopped")), "{stopped}");
+    std::assert_matches!(&stopped, RPCError::Unreachable(error) if error.to_string().contains("stopped"));
     assert_eq!(*recorder.calls.lock().unwrap(), ["pre-vote 4", "vote 4 true", "transfer to 2"]);
 }
 

@@ -67,7 +67,7 @@ pub fn pair(reply: &Reply) -> Result<&[Reply; 2]> {
 
 /// A value in a flat array of names and values.
 pub fn field<'a>(reply: &'a Reply, name: &'static str) -> Result<&'a Reply> {
-    let pair = items(reply)?.chunks_exact(2).find(|pair| pair[0] == Reply::bulk(name));
+    let pair = items(reply)?.as_chunks::<2>().0.iter().find(|pair| pair[0] == Reply::bulk(name));
     pair.map(|pair| &pair[1]).ok_or_else(unexpected)
 }
 

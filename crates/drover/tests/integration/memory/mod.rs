@@ -236,7 +236,7 @@ impl NamedService for SilentCluster {
 
 impl Service<http::Request<Body>> for SilentCluster {
     type Response = http::Response<Body>;
-    type Error = std::convert::Infallible;
+    type Error = !;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {

@@ -25,12 +25,12 @@ pub async fn cancelling_an_accepted_write_reports_its_real_result(site: Site) {
 pub async fn cancellation_counts_only_while_a_write_is_queued(site: Site) {
     let (journal, tap) = site.open().await;
     let put = tap.hold(Put, "/seg/", HoldRequest);
-    assert!(matches!(journal.apply_cancellable(COUNT.add(5), async {}).await, Err(Error::Cancelled)));
+    std::assert_matches!(journal.apply_cancellable(COUNT.add(5), async {}).await, Err(Error::Cancelled));
     tokio::select! {
         () = add(&journal, 1) => panic!("the PUT is held"),
         () = put.reached() => {}
     }
-    assert!(matches!(journal.apply_cancellable(COUNT.add(10), sleep(SOON)).await, Err(Error::Cancelled)));
+    std::assert_matches!(journal.apply_cancellable(COUNT.add(10), sleep(SOON)).await, Err(Error::Cancelled));
     assert!(journal.apply(COUNT.add(100)).now_or_never().is_none());
     put.release();
     journal.close().await;
@@ -45,7 +45,7 @@ pub async fn a_flush_preempts_the_first_tick_and_its_deadline_aborts_its_request
     first_tick.reached().await;
     // On a busy machine the deadline can pass before the flush sends its request.
     until(async || {
-        assert!(matches!(journal.flush_within(SOON).await, Err(Error::TimedOut(SOON))));
+        std::assert_matches!(journal.flush_within(SOON).await, Err(Error::TimedOut(SOON)));
         first_flush.was_aborted()
     })
     .await;
@@ -62,12 +62,12 @@ pub async fn close_drains_writes_aborts_flushes_and_is_idempotent(site: Site) {
         let mut queued = Box::pin(tokio::task::unconstrained(add(&journal, 10)));
         assert!(futures::poll!(&mut queued).is_pending());
         assert!(journal.close().now_or_never().is_none());
-        assert!(matches!(journal.apply(COUNT.add(100)).await, Err(Error::Closed)));
+        std::assert_matches!(journal.apply(COUNT.add(100)).await, Err(Error::Closed));
         put.release();
         join!(journal.close(), journal.close());
         assert_eq!((COUNT.get(&journal.snapshot()), site.count().await), (11, 11));
         queued.await;
     };
-    assert!(matches!(join!(journal.flush(), add(&journal, 1), close).0, Err(Error::Closed)));
-    assert!(matches!(journal.flush().await, Err(Error::Closed)));
+    std::assert_matches!(join!(journal.flush(), add(&journal, 1), close).0, Err(Error::Closed));
+    std::assert_matches!(journal.flush().await, Err(Error::Closed));
 }

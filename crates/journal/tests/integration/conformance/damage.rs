@@ -4,7 +4,7 @@ use super::*;
 
 #[track_caller]
 fn assert_damaged<T: std::fmt::Debug>(result: Result<T, Error>, suffix: impl AsRef<str>) {
-    assert!(matches!(&result, Err(Error::Damaged { object, .. }) if object.ends_with(suffix.as_ref())), "{result:?}");
+    std::assert_matches!(&result, Err(Error::Damaged { object, .. }) if object.ends_with(suffix.as_ref()));
 }
 
 pub async fn a_damaged_segment_fails_ticks_until_it_is_restored(site: Site) {
@@ -60,5 +60,5 @@ pub async fn a_stray_object_is_an_error_unless_it_is_hidden(site: Site) {
     site.put(&site.path("/seg/.DS_Store"), "x").await;
     assert_eq!(site.count().await, 1);
     site.put(&site.path("/seg/notes"), "x").await;
-    assert!(matches!(site.read().await, Err(Error::Unsupported { object, .. }) if object.ends_with("/seg/notes")));
+    std::assert_matches!(site.read().await, Err(Error::Unsupported { object, .. }) if object.ends_with("/seg/notes"));
 }

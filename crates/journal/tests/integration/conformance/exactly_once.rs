@@ -113,7 +113,7 @@ pub async fn another_process_finishes_a_failed_cleanup(site: Site) {
     let (journal, tap) = site.open().await;
     add(&journal, 1).await;
     (0..4).for_each(|_| tap.once(Delete, "", LoseRequest));
-    assert!(matches!(journal.compact().await, Err(Error::Store { .. })));
+    std::assert_matches!(journal.compact().await, Err(Error::Store { .. }));
     assert_eq!((site.count().await, site.segments().await.len()), (1, 1));
     let (other, _) = site.open_with(manual().sync_interval(SOON)).await;
     until(async || site.segments().await.is_empty()).await;

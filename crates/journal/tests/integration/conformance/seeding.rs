@@ -32,7 +32,7 @@ pub async fn a_failed_read_seeds_nothing(site: Site) {
     for part in [".json", "/rollup"] {
         let (store, tap) = Tap::on(&site.store);
         tap.once(Get, part, LoseRequest);
-        assert!(matches!(Journal::open(store, &site.namespace, manual()).await, Err(Error::Store { .. })));
+        std::assert_matches!(Journal::open(store, &site.namespace, manual()).await, Err(Error::Store { .. }));
         assert_eq!(tap.count(Put, ""), 0);
     }
     assert_eq!(flushed(&site.open().await.0).await, 40);
@@ -45,7 +45,7 @@ pub async fn a_write_before_the_first_tick_seeds_first(site: Site) {
     let journal = Journal::start(store, &site.namespace, manual()).unwrap();
     first_tick.reached().await;
     tap.once(Get, ".json", LoseRequest);
-    assert!(matches!(journal.apply(COUNT.add(100)).await, Err(Error::Store { .. })));
+    std::assert_matches!(journal.apply(COUNT.add(100)).await, Err(Error::Store { .. }));
     add(&journal, 2).await;
     assert_eq!((COUNT.get(&journal.snapshot()), site.count().await), (42, 42));
 }
@@ -61,7 +61,7 @@ pub async fn a_reader_follows_and_never_writes(site: Site) {
     let ticks = tap.count(Verb::List, "");
     until(async || COUNT.get(&reader.snapshot()) == 42 && tap.count(Verb::List, "") > ticks + 3).await;
     assert!(reader.snapshot().exists());
-    assert!(matches!(reader.apply(COUNT.add(1)).await, Err(Error::ReadOnly)));
-    assert!(matches!(reader.compact().await, Err(Error::ReadOnly)));
+    std::assert_matches!(reader.apply(COUNT.add(1)).await, Err(Error::ReadOnly));
+    std::assert_matches!(reader.compact().await, Err(Error::ReadOnly));
     assert_eq!((tap.count(Put, ""), tap.count(Delete, "")), (0, 0));
 }

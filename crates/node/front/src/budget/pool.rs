@@ -45,7 +45,7 @@ impl Lane {
 
     /// Takes `bytes` unless the lane is full, not counting the caller's `own` bytes.
     fn take(self: &Arc<Self>, bytes: usize, own: usize) -> Option<Taken> {
-        self.used.fetch_update(SeqCst, SeqCst, |used| (used - own < self.capacity).then_some(used + bytes)).ok()?;
+        self.used.try_update(SeqCst, SeqCst, |used| (used - own < self.capacity).then_some(used + bytes)).ok()?;
         Some(Taken { lane: Arc::clone(self), bytes })
     }
 

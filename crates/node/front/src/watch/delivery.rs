@@ -31,7 +31,7 @@ impl Control {
     }
 
     pub(super) fn add_credit(&self, bytes: u64) {
-        let _ = self.credit.fetch_update(SeqCst, SeqCst, |credit| Some(credit.saturating_add_unsigned(bytes)));
+        let _ = self.credit.try_update(SeqCst, SeqCst, |credit| Some(credit.saturating_add_unsigned(bytes)));
         self.changed.notify_one();
     }
 

@@ -30,7 +30,6 @@ mod probes;
 mod router;
 mod v1;
 
-use std::convert::Infallible;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -174,7 +173,7 @@ async fn serve_connection(
                 Some(flow) => flow.chunk(bytes, Vec::new()),
                 None => Chunk::uncharged(bytes),
             };
-            Ok::<_, Infallible>(response.map(|body| body.map_frame(move |frame| frame.map_data(&chunk))))
+            Ok::<_, !>(response.map(|body| body.map_frame(move |frame| frame.map_data(&chunk))))
         }
     });
     let mut builder = http1::Builder::new();

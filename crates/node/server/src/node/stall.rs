@@ -65,7 +65,7 @@ impl StallMonitor {
         if is_simulated() {
             return;
         }
-        for id in 0.. {
+        for id in 0..u64::MAX {
             tokio::time::sleep(PROBE_INTERVAL).await;
             in_progress.send_replace(Some(id));
             let stores = self.stores.clone();

@@ -180,7 +180,7 @@ mod tests {
             State::Member(ClusterId([2; 16])),
         ];
         assert_eq!(list(&of_b(&states[..2])), "b:1 does not respond: refused, timed out");
-        assert!(matches!(&of_b(&states[..4])[..], [Probe { state: State::Empty(it), .. }] if *it == node(b'b', b"")));
+        std::assert_matches!(&of_b(&states[..4])[..], [Probe { state: State::Empty(it), .. }] if *it == node(b'b', b""));
         assert_eq!(existing(&of_b(&states[..5]), None), Ok(Some(ClusterId([1; 16]))));
         assert!(existing(&of_b(&states), None).is_err());
     }

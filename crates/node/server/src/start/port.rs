@@ -1,6 +1,5 @@
 //! Serves the gRPC port of a waiting node: `Init`, health checks, and an explanation for every other call.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,7 +37,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Accepts connections until it is dropped. They then close gracefully, and new ones queue for the node's own server.
-pub(super) async fn serve(config: &Config, ports: &mut Ports, waiting: &Arc<Waiting>) -> Infallible {
+pub(super) async fn serve(config: &Config, ports: &mut Ports, waiting: &Arc<Waiting>) -> ! {
     let Incoming::Tcp(listener) = &ports.grpc else { unreachable!("simulated nodes have configured ids") };
     let (health, health_service) = tonic_health::server::health_reporter();
     set_health(&health, false).await;
@@ -104,7 +103,7 @@ impl Service for Calls {
     }
 }
 
-async fn call(mut request: Request<Body>, calls: Calls) -> Result<Response<Body>, Infallible> {
+async fn call(mut request: Request<Body>, calls: Calls) -> Result<Response<Body>, !> {
     let Calls { slot, info, routes, waiting, .. } = calls;
     if let Err(error) = waiting.tls.check_transport(&info, request.uri().path()) {
         return Ok(error_to_status(&error).into_http());

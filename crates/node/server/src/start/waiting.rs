@@ -242,7 +242,7 @@ mod tests {
         waiting.record_call();
         let init = waiting.found().await;
         let outcome = waiting.outcome(&config).await;
-        assert!(matches!(outcome, Err(StartError::AddressInCluster)), "{outcome:?}");
+        std::assert_matches!(outcome, Err(StartError::AddressInCluster));
         assert_eq!(init.unwrap_err().reason, Reason::FailedPrecondition);
     }
 }

@@ -57,7 +57,7 @@ async fn a_closed_port_is_a_definite_failure_and_a_silent_one_is_not() {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let client = Client::new(Dialer::default(), &socket.local_addr().unwrap().to_string());
-    assert!(matches!(client.sqs("SendMessage", json!({})).await, Err(Error::Unreachable(_))));
+    std::assert_matches!(client.sqs("SendMessage", json!({})).await, Err(Error::Unreachable(_)));
     let _silent = socket.listen(1).unwrap();
     let client = client.with_timeout(Duration::from_millis(200));
     assert!(client.sqs("SendMessage", json!({})).await.unwrap_err().is_unknown());

@@ -49,7 +49,7 @@ impl Store {
         if parts.len() > 1 && rows.len() > MAX_SPLIT_ROWS {
             return Ok(0);
         }
-        if parts.len() > 1 && self.splits_left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_err() {
+        if parts.len() > 1 && self.splits_left.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_err() {
             // A prepare refuses any version after the start timestamp, so that must be fresh.
             let (all, started) = (|now| mutations(rows, now), Instant::now());
             match pause::retry(|| self.commit_blind(&session, &all, Duration::ZERO, None)).await {

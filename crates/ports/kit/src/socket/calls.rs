@@ -3,7 +3,6 @@
 //! tokio's LIFO slot runs a woken task next. Each response would therefore wake the connection and get a system call of
 //! its own, although other calls are ready to respond.
 
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
@@ -43,7 +42,7 @@ impl Calls {
 }
 
 impl<T> Future for Call<T> {
-    type Output = Result<T, Infallible>;
+    type Output = Result<T, !>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         // hyper checks for a reset stream only after it has polled the call. After a pause, that reset may also be unread.

@@ -1,6 +1,5 @@
 //! Runs hyper's servers on one connection.
 
-use std::convert::Infallible;
 use std::io::{self, Cursor};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -53,7 +52,7 @@ struct Adapter {
 
 impl hyper::service::Service<Request<Incoming>> for Adapter {
     type Response = Response<Outbound>;
-    type Error = Infallible;
+    type Error = !;
     type Future = Call<Self::Response>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {

@@ -1,7 +1,6 @@
 //! The loop of one connection.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -41,7 +40,7 @@ impl<'a> Connection<'a> {
         Self { client, socket, limits, commands: VecDeque::new(), calls: VecDeque::new(), entry, left }
     }
 
-    pub async fn run(mut self) -> Result<Infallible, End> {
+    pub async fn run(mut self) -> Result<!, End> {
         loop {
             // The timeout may cancel a running command. That is safe, because an unauthenticated one reaches no data.
             let authenticating = timeout(self.limits.handshake_timeout, self.serve(Limit::Unauthenticated));

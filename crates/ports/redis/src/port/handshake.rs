@@ -1,7 +1,6 @@
 //! Sets up an accepted socket: TLS, admission and certificate authentication. A refused client gets an error reply.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -82,12 +81,7 @@ async fn run(server: &Server, tcp: TcpStream, slot: &Arc<Slot>) {
 }
 
 /// Runs a client's commands. Drops them if it leaves while they wait for the cluster, or they would run after the outage.
-async fn serve_client(
-    server: &Server,
-    client: Client,
-    socket: &mut Socket,
-    stream: &Stream,
-) -> Result<Infallible, End> {
+async fn serve_client(server: &Server, client: Client, socket: &mut Socket, stream: &Stream) -> Result<!, End> {
     let (node, entry) = (Arc::clone(&client.node), Arc::clone(&client.entry));
     // The condition needs no timer, because `Socket::drive_io` wakes the task when the client leaves, and then regularly.
     let abandoned = poll_fn(|cx| if node.contact.delays(&entry) { stream.poll_end(cx) } else { Poll::Pending });

@@ -1,7 +1,6 @@
 //! Reads a connection's commands. Every function here is cancel-safe.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::ops::Range;
 
 use bytes::{BufMut, Bytes};
@@ -186,13 +185,13 @@ impl Input {
     }
 
     /// Like [`Input::watch`], but reads on for as long as the node has memory for it.
-    pub async fn read_ahead(&mut self, left: &CancellationToken) -> Infallible {
+    pub async fn read_ahead(&mut self, left: &CancellationToken) -> ! {
         let buffer = &mut self.buffer;
         while !buffer.has_ended {
             if buffer.bytes.len() < READ_BYTES {
                 buffer.read().await;
             } else if self.limit == Limit::Unauthenticated {
-                return std::future::pending().await;
+                std::future::pending::<!>().await;
             } else {
                 buffer.has_ended = buffer.ahead.read(&mut buffer.reader).await == 0;
             }

@@ -1,6 +1,5 @@
 //! Both directions of a connection.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -83,7 +82,7 @@ impl Socket {
         entry: &Entry,
         left: &CancellationToken,
         protocol: Option<Protocol>,
-    ) -> Result<Infallible, End> {
+    ) -> Result<!, End> {
         loop {
             self.flush(entry, left).await?;
             tokio::select! {
@@ -93,7 +92,7 @@ impl Socket {
         }
     }
 
-    async fn watch(&mut self, entry: &Entry, left: &CancellationToken) -> Result<Infallible, End> {
+    async fn watch(&mut self, entry: &Entry, left: &CancellationToken) -> Result<!, End> {
         self.input.watch(left).await;
         loop {
             sleep(STALL).await;

@@ -45,7 +45,7 @@ impl Sentinel {
 /// Never returns.
 pub(crate) async fn run(node: &Node) {
     let (me, mut ports, mut load) = (node.config.node.id, Vec::new(), 0);
-    for round in 0_u64.. {
+    for round in 0..u64::MAX {
         let next = Instant::now() + ROUND;
         if let Ok(Ok(current)) = timeout(TIMEOUT, node.host.advertised()).await {
             ports = current;

@@ -1,6 +1,5 @@
 //! Watches the keys of all databases while the node has trackers.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use drover_front::WatchRequest;
@@ -115,7 +114,7 @@ fn check(table: &mut Table, now: Timestamp) -> Result<()> {
     Ok(())
 }
 
-async fn follow_database(node: &Node, db: u8, store: &Store, start: Timestamp) -> Result<Infallible> {
+async fn follow_database(node: &Node, db: u8, store: &Store, start: Timestamp) -> Result<!> {
     tokio::select! {
         () = store.attachment().ended() => Err(REPLACED),
         failed = watch(node, db, store, start) => failed,
@@ -123,7 +122,7 @@ async fn follow_database(node: &Node, db: u8, store: &Store, start: Timestamp) -
     }
 }
 
-async fn watch(node: &Node, db: u8, store: &Store, start: Timestamp) -> Result<Infallible> {
+async fn watch(node: &Node, db: u8, store: &Store, start: Timestamp) -> Result<!> {
     let mut request = WatchRequest::range(with_prefix(b""));
     (request.keyspace, request.after, request.progress) = (store.attachment().id(), Some(start), Some(PROGRESS));
     let mut updates = store.attachment().background().open_watch(request, None).await?;
@@ -140,7 +139,7 @@ async fn watch(node: &Node, db: u8, store: &Store, start: Timestamp) -> Result<I
 }
 
 /// Finds the expiries under new prefixes, a page at a time.
-async fn scan(node: &Node, db: u8, store: &Store) -> Result<Infallible> {
+async fn scan(node: &Node, db: u8, store: &Store) -> Result<!> {
     let session = store.attachment().background();
     loop {
         let Some((range, at)) = node.tracking.table.lock().database(db).unscanned.front().cloned() else {

@@ -259,7 +259,7 @@ mod tests {
     fn an_invalid_grant_changes_nothing_and_may_be_corrected() {
         for bad in [vec![grant("a", "d", 1), grant("c", "e", 1)], vec![grant("a", "b", 0)]] {
             let mut group = GroupState::default();
-            assert!(matches!(grant_range(&mut group, &bad), ControlReply::Refused(_)));
+            std::assert_matches!(grant_range(&mut group, &bad), ControlReply::Refused(_));
             assert_eq!(group, GroupState::default());
             assert_eq!(grant_range(&mut group, &[grant("a", "b", 1)]), ControlReply::Done);
         }

@@ -344,18 +344,21 @@ mod tests {
     #[test]
     fn unknown_formats_and_types_are_distinguished_from_corruption() {
         let decode = |bytes: &'static [u8]| Command::decode(5, &CommandBytes(bytes.into())).unwrap_err();
-        assert!(matches!(decode(&[8, 2, 16, 4, 0x4a, 0]), ApplyError::UnknownFormat { index: 5, format: 2, known: 1 }));
+        std::assert_matches!(
+            decode(&[8, 2, 16, 4, 0x4a, 0]),
+            ApplyError::UnknownFormat { index: 5, format: 2, known: 1 }
+        );
         // This build knows neither body field 100 nor a move without a step.
-        assert!(matches!(decode(&[8, 1, 16, 4, 0xa2, 6, 0]), ApplyError::UnknownEntry { index: 5 }));
-        assert!(matches!(decode(&[8, 1, 16, 4, 0x6a, 0]), ApplyError::UnknownEntry { index: 5 }));
+        std::assert_matches!(decode(&[8, 1, 16, 4, 0xa2, 6, 0]), ApplyError::UnknownEntry { index: 5 });
+        std::assert_matches!(decode(&[8, 1, 16, 4, 0x6a, 0]), ApplyError::UnknownEntry { index: 5 });
         // A catalog command of an unknown kind, and one without a request id.
-        assert!(matches!(decode(&[8, 1, 0x52, 3, 0xa2, 6, 0]), ApplyError::UnknownEntry { index: 5 }));
-        assert!(matches!(decode(&[8, 1, 0x52, 2, 0x72, 0]), ApplyError::BadEntry { .. }));
+        std::assert_matches!(decode(&[8, 1, 0x52, 3, 0xa2, 6, 0]), ApplyError::UnknownEntry { index: 5 });
+        std::assert_matches!(decode(&[8, 1, 0x52, 2, 0x72, 0]), ApplyError::BadEntry { .. });
         // An operation of an unknown kind, first truncated and then complete.
-        assert!(matches!(decode(&[8, 1, 0x1a, 6, 10, 4, 8, 3, 0x8a, 1]), ApplyError::BadEntry { .. }));
-        assert!(matches!(decode(&[8, 1, 0x1a, 7, 10, 5, 8, 3, 0x8a, 1, 0]), ApplyError::UnknownEntry { index: 5 }));
-        assert!(matches!(decode(&[]), ApplyError::BadEntry { .. }));
-        assert!(matches!(decode(&[0xff]), ApplyError::BadEntry { .. }));
+        std::assert_matches!(decode(&[8, 1, 0x1a, 6, 10, 4, 8, 3, 0x8a, 1]), ApplyError::BadEntry { .. });
+        std::assert_matches!(decode(&[8, 1, 0x1a, 7, 10, 5, 8, 3, 0x8a, 1, 0]), ApplyError::UnknownEntry { index: 5 });
+        std::assert_matches!(decode(&[]), ApplyError::BadEntry { .. });
+        std::assert_matches!(decode(&[0xff]), ApplyError::BadEntry { .. });
     }
 
     #[test]

@@ -116,7 +116,7 @@ mod tests {
     #[test]
     fn an_invalid_state_is_corruption() {
         let overlap = state(vec![owned("a", "c", 1), owned("b", "d", 1)]);
-        assert!(matches!(decode(Some(&encode(&overlap))), Err(ApplyError::Corrupt { what: "group state", .. })));
+        std::assert_matches!(decode(Some(&encode(&overlap))), Err(ApplyError::Corrupt { what: "group state", .. }));
         assert!(decode(Some(b"\x12\x01")).is_err());
     }
 

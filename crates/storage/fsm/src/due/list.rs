@@ -33,7 +33,7 @@ impl List {
     }
 
     pub fn push(&mut self, due: Timestamp, at: &RecordPosition) {
-        if self.free_bytes.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(size(at))).is_err() {
+        if self.free_bytes.try_update(Relaxed, Relaxed, |free| free.checked_sub(size(at))).is_err() {
             self.scan_at = self.scan_at.min(Timestamp::new(due.physical().saturating_add_ms(SCAN_DELAY_MS), 0));
             return;
         }

@@ -303,7 +303,7 @@ pub(crate) mod tests {
         let whole = Stream { cursor: Bytes::new(), done: true };
         let mut job = ImportJob { versions: whole.clone(), records: whole, sum: sum(3), ..import(1) };
         assert!(job.close(sum(3)));
-        assert!(matches!(job.accept(&tracked(0, 1)), Err(ChunkRefusal::NotOpen { .. })));
+        std::assert_matches!(job.accept(&tracked(0, 1)), Err(ChunkRefusal::NotOpen { .. }));
         assert!(!job.clear(), "the epoch that closed the import cannot reopen it");
         job.advance_epoch(JobEpoch(2)).unwrap();
         assert!(job.clear() && !job.clear());

@@ -246,7 +246,7 @@ mod tests {
             }
             this.view = this.handle.view();
             let kept = this.handle.get(&"k".into(), At::Ts(ts(15)), Self::OBSERVED);
-            assert!(matches!(kept, Ok(ReadOutcome::Version(Some(_)))), "{kept:?}");
+            std::assert_matches!(kept, Ok(ReadOutcome::Version(Some(_))));
             this
         }
 

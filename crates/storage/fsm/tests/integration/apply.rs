@@ -63,7 +63,7 @@ fn an_entry_admitted_in_another_term_has_no_effect() {
         .apply(&[admitted_before(index, &writes), admitted_before(index + 1, &Command::AdvanceSafePoint(ts(5)))]);
     let refusal = Err(Refusal::TermMismatch { admitted_term: 1, entry_term: 2 });
     assert_eq!(replies[0], ApplyReply::Writes(vec![refusal.clone(), refusal]));
-    assert!(matches!(&replies[1], ApplyReply::Control(ControlReply::Refused(_))));
+    std::assert_matches!(&replies[1], ApplyReply::Control(ControlReply::Refused(_)));
     assert_eq!(value(&replica, 1, "k"), None);
     assert_eq!(replica.state.owned[0].safe_point, ts(0));
     assert_eq!(replica.applied.log_id, Some(log_id(2, index + 1)));
@@ -335,9 +335,9 @@ fn a_membership_is_stored_with_its_log_id() {
 fn an_entry_from_a_newer_build_is_a_fatal_error() {
     let (_dir, replica) = replica();
     let future = raw_entry(1, replica.next_index(), &[8, 9, 16, 1]);
-    assert!(matches!(DecodedEntry::decode(future), Err(ApplyError::UnknownFormat { format: 9, .. })));
+    std::assert_matches!(DecodedEntry::decode(future), Err(ApplyError::UnknownFormat { format: 9, .. }));
     let unknown = raw_entry(1, replica.next_index(), &[8, 1, 16, 1, 0xa2, 6, 0]);
-    assert!(matches!(DecodedEntry::decode(unknown), Err(ApplyError::UnknownEntry { .. })));
+    std::assert_matches!(DecodedEntry::decode(unknown), Err(ApplyError::UnknownEntry { .. }));
 }
 
 #[test]
@@ -353,7 +353,7 @@ fn a_damaged_record_stops_the_replica_and_nothing_of_the_batch_is_written() {
         .map(|(write, index)| DecodedEntry::decode(entry(1, index, &Command::Write(vec![write]))).unwrap())
         .collect();
     let result = apply_batch(&replica.store, &replica.state, &replica.catalog, &replica.applied, &entries);
-    assert!(matches!(result.err(), Some(ApplyError::Corrupt { what: "idempotency record", .. })));
+    std::assert_matches!(result.err(), Some(ApplyError::Corrupt { what: "idempotency record", .. }));
     assert_eq!(value(&replica, 1, "k"), None);
     assert_eq!(replica.write(at(10, put("l", "1"))), written(10));
 }

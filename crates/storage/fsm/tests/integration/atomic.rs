@@ -91,7 +91,7 @@ fn a_newer_version_or_a_lock_refuses_an_operation() {
     replica.write(at(10, put("k", "1"))).unwrap();
     assert_eq!(replica.write(at(9, increment("k"))), Err(Refusal::TimestampTooLow { floor: ts(10) }));
     replica.write(step(12, prepare(txn(1, 1), 11, "k", puts(&[("k", "5")])))).unwrap();
-    assert!(matches!(replica.write(once(13, increment("k"), "a", 99)), Err(Refusal::Locked { .. })));
+    std::assert_matches!(replica.write(once(13, increment("k"), "a", 99)), Err(Refusal::Locked { .. }));
     replica.write(step(15, decide(txn(1, 1), 11, 14, &["k"], &[]))).unwrap();
     assert_eq!(replica.write(once(16, increment("k"), "a", 99)), result(16, Evaluation::Count(6)));
 }

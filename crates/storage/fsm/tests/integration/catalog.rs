@@ -126,7 +126,7 @@ fn a_planned_command_of_an_earlier_term_is_refused() {
     catalog_reply(replica.command(command(1, found))).unwrap();
     let planned = |term| CatalogCommandKind::Planned(Box::new(Planned::new(term, 0, String::new(), split(1, 1, 10))));
     let late = catalog_reply(replica.command(command(2, planned(0))));
-    assert!(matches!(late, Err(CatalogRefusal::StalePlan { .. })), "{late:?}");
+    std::assert_matches!(late, Err(CatalogRefusal::StalePlan { .. }));
     catalog_reply(replica.command(command(3, planned(1)))).unwrap();
 }
 
@@ -138,12 +138,12 @@ fn a_refusal_writes_nothing_and_a_group_without_catalog_refuses_everything() {
     catalog_reply(replica.command(command(1, create()))).unwrap();
     let (rows, catalog) = (replica.store.catalog_rows().unwrap(), replica.catalog.clone());
     let stale = catalog_reply(replica.command(command(2, split(9, 1, 10))));
-    assert!(matches!(stale, Err(CatalogRefusal::StaleVersion { .. })), "{stale:?}");
+    std::assert_matches!(stale, Err(CatalogRefusal::StaleVersion { .. }));
     assert_eq!((replica.store.catalog_rows().unwrap(), replica.catalog.clone()), (rows, catalog));
 
     let mut other = Replica::open_group(&env, &dir.path().join("other"), GroupId(7));
     let refused = other.command(command(1, create()));
-    assert!(matches!(refused, ApplyReply::Control(ControlReply::Refused(_))), "{refused:?}");
+    std::assert_matches!(refused, ApplyReply::Control(ControlReply::Refused(_)));
     assert_eq!(other.store.catalog_rows().unwrap(), []);
 }
 

@@ -112,7 +112,7 @@ async fn changes_match_a_model_for_any_window_page_size_and_cursor() {
             let query = query.page(rng.random_range(1..9), rng.random_range(1..600));
             let found = machine.all_changes(query.clone());
             if after < safe_point {
-                assert!(matches!(found, Err(ReadError::Failed(error)) if error.reason == Reason::SnapshotTooOld));
+                std::assert_matches!(found, Err(ReadError::Failed(error)) if error.reason == Reason::SnapshotTooOld);
                 continue;
             }
             let in_range = model.0.values().filter(|change| query.interval.contains(&change.key));
@@ -134,7 +134,7 @@ async fn a_lock_blocks_changes_that_could_include_its_commit() {
     machine.txn_step(11, prepare(txn(1, 1), 10, "z", puts(&[("z", "1")]))).await;
     let through = |at| machine.all_changes(ChangesQuery::new(interval("a", ""), ts(5), ts(at)));
     assert_eq!(through(10), Ok(Vec::new()));
-    assert!(matches!(through(11), Err(ReadError::Refused(Refusal::Locked { .. }))));
+    std::assert_matches!(through(11), Err(ReadError::Refused(Refusal::Locked { .. })));
 }
 
 #[test]

@@ -91,7 +91,7 @@ async fn dead_versions_decide_a_dual_read_and_late_requests_cannot_revive_them()
     machine.command(routed(2, KeyspaceStep::Purge(scan.interval.clone()))).await;
     machine.command(copy).await;
     assert_eq!(handle.get(&key("a"), At::Latest, Some(CatalogVersion(2))).unwrap(), ReadOutcome::Version(None));
-    assert!(matches!(get(), Err(ReadError::Refused(Refusal::StaleRoute { .. }))));
+    std::assert_matches!(get(), Err(ReadError::Refused(Refusal::StaleRoute { .. })));
 }
 
 #[test]

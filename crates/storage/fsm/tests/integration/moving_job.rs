@@ -247,7 +247,7 @@ fn a_job_without_faults_moves_its_range() {
     assert_eq!((world.drive.job.phase, world.drive.job.epoch.0, world.drive.job.fences), (JobPhase::Done, 1, 1));
     world.check();
     let stored = world.drive.target.store.snapshot().newest(world.drive.job.shard, &LogicalKey::plain("d")).unwrap();
-    assert!(matches!(stored, Some((_, Stored::Put { .. }))));
+    std::assert_matches!(stored, Some((_, Stored::Put { .. })));
 }
 
 /// Hazard H17.

@@ -41,7 +41,7 @@ fn check(fsm: &FsmHandle, mut span: SpanRead) -> usize {
                 assert!(
                     fsm.watch_index().begin_walk(walk.interval()) && !fsm.watch_index().begin_walk(walk.interval())
                 );
-                assert!(matches!(read(fsm, &span), Ok(SpanOutcome::Walking)));
+                std::assert_matches!(read(fsm, &span), Ok(SpanOutcome::Walking));
                 let segment = std::iter::repeat_with(|| walk.step(fsm).unwrap()).flatten().next();
                 fsm.watch_index().end_walk(walk.interval(), segment);
             }
@@ -142,7 +142,7 @@ async fn garbage_collection_ends_a_watch_only_if_it_may_hide_an_event() {
     fsm.store().compact().unwrap();
     let [written, idle] = overtaken.run(WALK_BYTES).try_into().unwrap();
     assert!(is_too_old(written) && is_too_old(walk.step(&fsm)));
-    assert!(matches!(idle, Ok(SpanOutcome::Page(page)) if page.next == Position::after(ts(900))));
+    std::assert_matches!(idle, Ok(SpanOutcome::Page(page)) if page.next == Position::after(ts(900)));
     assert!(is_too_old(read(&fsm, &span("x", "y", 799, 900))));
 }
 
@@ -212,7 +212,7 @@ async fn reads_ahead_follow_each_other_and_renew_no_subscription() {
         let reads = index.take_reads(NODE);
         assert_eq!(reads, [SpanRead { max_bytes: 64 << 10, ..span("b", "c", after, after + 9) }]);
         let outcome = fsm.watch(None, &reads).run(WALK_BYTES).remove(0);
-        assert!(matches!(outcome, Ok(SpanOutcome::Page(page)) if page.events.len() == 3));
+        std::assert_matches!(outcome, Ok(SpanOutcome::Page(page)) if page.events.len() == 3);
         assert!(index.take_reads(NODE).is_empty());
         assert_eq!(index.sweep(), sweeps < LEASE_SWEEPS);
     }

@@ -107,7 +107,7 @@ fn a_marker_that_has_outlived_its_record_acknowledges_no_prepare_of_the_primary(
     let old =
         TxnResolve { txn: txn(1, 1), start_ts: ts(4), verdict, keys: vec!["a".into()], primary: Some("a".into()) };
     run(replica, TxnWrite::Resolve(old)).unwrap();
-    assert!(matches!(run(replica, lock("a", &[("a", "v")])), Ok(Outcome::TxnLocked { .. })));
+    std::assert_matches!(run(replica, lock("a", &[("a", "v")])), Ok(Outcome::TxnLocked { .. }));
 }
 
 #[test]

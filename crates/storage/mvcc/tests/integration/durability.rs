@@ -154,9 +154,9 @@ fn installing_a_checkpoint_requires_a_closed_store() {
     let snapshot = store.snapshot();
     drop(store);
     // The snapshot keeps the store open.
-    assert!(matches!(env.install(&copy, &live), Err(StoreError::InUse { .. })));
-    assert!(matches!(env.destroy(&live), Err(StoreError::InUse { .. })));
-    assert!(matches!(env.open(&live), Err(StoreError::InUse { .. })));
+    std::assert_matches!(env.install(&copy, &live), Err(StoreError::InUse { .. }));
+    std::assert_matches!(env.destroy(&live), Err(StoreError::InUse { .. }));
+    std::assert_matches!(env.open(&live), Err(StoreError::InUse { .. }));
     assert!(!env.wait_closed(&live, Duration::ZERO));
     std::thread::scope(|scope| {
         scope.spawn(|| drop(snapshot));
@@ -174,13 +174,13 @@ fn installing_a_checkpoint_requires_a_closed_store() {
 #[test]
 fn store_cannot_be_opened_twice_even_across_environments() {
     let fixture = Fixture::new();
-    assert!(matches!(fixture.env.open(fixture.store.dir()), Err(StoreError::InUse { .. })));
+    std::assert_matches!(fixture.env.open(fixture.store.dir()), Err(StoreError::InUse { .. }));
     let info_log = || std::fs::metadata(fixture.store.dir().join("LOG")).unwrap().ino();
     let before = info_log();
     let other = env().open(fixture.store.dir());
-    assert!(matches!(other, Err(StoreError::InUse { .. })), "{other:?}");
+    std::assert_matches!(other, Err(StoreError::InUse { .. }));
     assert_eq!(info_log(), before, "the refused attempt rotated the open store's log");
-    assert!(matches!(env().destroy(fixture.store.dir()), Err(StoreError::InUse { .. })));
+    std::assert_matches!(env().destroy(fixture.store.dir()), Err(StoreError::InUse { .. }));
     apply(&fixture.store, 1, 0);
     assert_eq!(state(&fixture.store), Some(1), "the open store still works");
 }
@@ -196,16 +196,16 @@ fn newer_formats_and_non_store_directories_are_rejected_unchanged() {
     std::fs::write(dir.join("FORMAT"), "drover-store 2\n").unwrap();
     let before = names(&dir);
     let refused = env.open(&dir).unwrap_err();
-    assert!(matches!(refused, StoreError::NewerFormat { found: 2, known: 1, .. }), "{refused}");
+    std::assert_matches!(refused, StoreError::NewerFormat { found: 2, known: 1, .. });
     assert_eq!(names(&dir), before);
     std::fs::remove_file(dir.join("FORMAT")).unwrap();
-    assert!(matches!(env.open(&dir), Err(StoreError::NotAStore { .. })));
+    std::assert_matches!(env.open(&dir), Err(StoreError::NotAStore { .. }));
     for bad in ["drover-store 2\n", "what"] {
         std::fs::write(copy.join("FORMAT"), bad).unwrap();
         assert!(inspect_checkpoint(&copy).is_err());
         assert!(env.install(&copy, &dir).is_err());
     }
-    assert!(matches!(inspect_checkpoint(root.path()), Err(StoreError::NotAStore { .. })));
+    std::assert_matches!(inspect_checkpoint(root.path()), Err(StoreError::NotAStore { .. }));
 }
 
 #[test]

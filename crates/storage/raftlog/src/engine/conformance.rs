@@ -129,7 +129,7 @@ fn purge_removes_only_the_prefix(on: &Fixture) {
     engine.write(&[append(1, 0..9)]).unwrap();
     engine.write(&[(G, Change::Purge { through: 3 })]).unwrap();
     assert_eq!(read(&*engine, 4..9), entries(1, 4..9));
-    assert!(matches!(engine.read(G, 3..9, usize::MAX), Err(LogError::Corrupt { .. })));
+    std::assert_matches!(engine.read(G, 3..9, usize::MAX), Err(LogError::Corrupt { .. }));
     drop(engine);
     assert_eq!(read(&*on.open(), 4..9), entries(1, 4..9));
 }
@@ -201,11 +201,11 @@ fn missing_entries_return_an_error(on: &Fixture) {
     assert!(engine.read(G, 4..6, usize::MAX).is_err());
     assert!(engine.read(G, 9..10, usize::MAX).is_err());
     let longer = Window { first: 5, last: Some(log_id(1, 9)), ..Window::default() };
-    assert!(matches!(verify(&*engine, G, &longer), Err(LogError::Corrupt { .. })));
+    std::assert_matches!(verify(&*engine, G, &longer), Err(LogError::Corrupt { .. }));
     let other_term = Window { first: 5, last: Some(log_id(2, 8)), ..Window::default() };
-    assert!(matches!(verify(&*engine, G, &other_term), Err(LogError::Corrupt { .. })));
+    std::assert_matches!(verify(&*engine, G, &other_term), Err(LogError::Corrupt { .. }));
     let starts_earlier = Window { purged: Some(log_id(1, 3)), first: 4, last: Some(log_id(1, 8)), committed: None };
-    assert!(matches!(verify(&*engine, G, &starts_earlier), Err(LogError::Corrupt { .. })));
+    std::assert_matches!(verify(&*engine, G, &starts_earlier), Err(LogError::Corrupt { .. }));
 }
 
 fn log_cannot_be_opened_twice(on: &Fixture) {

@@ -371,7 +371,7 @@ mod tests {
     fn raft_engine_panic_becomes_an_error_with_its_message() {
         let place = Place::file(Path::new("x"));
         let error = guarded::<()>(place, "write", || panic!("pipe::sync(): {}", "no")).unwrap_err();
-        assert!(matches!(&error, LogError::Engine { detail, .. } if detail == "pipe::sync(): no"), "{error}");
+        std::assert_matches!(&error, LogError::Engine { detail, .. } if detail == "pipe::sync(): no");
     }
 
     #[test]

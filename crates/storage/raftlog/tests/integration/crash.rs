@@ -157,7 +157,7 @@ async fn write_until_killed(dir: &std::path::Path) {
         .map(|group| {
             let mut log = node.group(GroupId(group));
             tokio::spawn(async move {
-                for index in 0_u64.. {
+                for index in 0..u64::MAX {
                     log.save_vote(&vote(index + 1, group)).await.unwrap();
                     append(&mut log, entries(1, index..index + 1)).await;
                     report(group, index);

@@ -238,7 +238,7 @@ async fn missing_or_damaged_durability_mark_is_rejected() {
     let (dir, after) = history(&options, 2).await;
     let mark = log_files(dir.path(), &["DURABLE"]).remove(0).0;
     let found = damage(dir.path(), &options, &after, &mark, |bytes| bytes.truncate(100)).await;
-    assert!(matches!(&found, Found::Refused(error) if error.contains("DURABLE: damaged")), "{found:?}");
+    std::assert_matches!(&found, Found::Refused(error) if error.contains("DURABLE: damaged"));
     std::fs::remove_file(dir.path().join(&mark)).unwrap();
     let error = open(dir.path(), &options).unwrap_err().to_string();
     assert!(error.contains("the DURABLE file is missing"), "{error}");

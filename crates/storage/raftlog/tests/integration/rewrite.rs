@@ -41,7 +41,7 @@ async fn a_rewrite_removes_damage_once_its_entries_are_purged() {
     bytes[oldest.bytes / 2] ^= 1;
     fs::write(&oldest.path, bytes).unwrap();
     let before = files(dir.path());
-    assert!(matches!(node.rewrite(), Err(LogError::Corrupt { .. })));
+    std::assert_matches!(node.rewrite(), Err(LogError::Corrupt { .. }));
     assert!(files(dir.path()) == before && !node.has_stopped());
 
     node.group(GroupId(1)).purge(log_id(1, 199)).await.unwrap();

@@ -1,6 +1,7 @@
 //! Encryption to [age](https://age-encryption.org/v1) recipients. Each ciphertext is a complete age file.
 //!
 //! Errors never quote their input, which may be a secret key in the wrong place.
+#![expect(deprecated, reason = "age prefers post-quantum keys, but `age-keygen` and stored backups have X25519 keys")]
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -8,7 +9,7 @@ use std::sync::Arc;
 
 use age::x25519;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use bech32::ToBase32;
+use bech32::{Bech32, Hrp};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -100,9 +101,9 @@ impl Identities {
 
     /// The identity with these 32 bytes as its key.
     pub(super) fn from_bytes(key: &[u8]) -> Self {
-        let text = bech32::encode(IDENTITY_PREFIX, key.to_base32(), bech32::Variant::Bech32).expect("a valid prefix");
+        let text = bech32::encode_upper::<Bech32>(Hrp::parse_unchecked(IDENTITY_PREFIX), key).expect("a key is short");
         let mut identities = Self::default();
-        identities.add(&text.to_uppercase()).expect("any 32 bytes are a key");
+        identities.add(&text).expect("any 32 bytes are a key");
         identities
     }
 

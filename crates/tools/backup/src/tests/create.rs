@@ -79,7 +79,7 @@ async fn a_full_disk_at_any_write_is_named_and_leaves_the_backup_resumable() {
             let schedule = Schedule::new(Interval::all(), HOUR, HOUR);
             assert_eq!(runner.due(&schedule).await.unwrap(), Due::Resume(id.clone()));
             world.source.data().now_ms += 86_400_000;
-            assert!(matches!(runner.due(&schedule).await.unwrap(), Due::Create(_)));
+            std::assert_matches!(runner.due(&schedule).await.unwrap(), Due::Create(_));
             *steps.space.lock() = None;
             world.assert_restorable(&runner.resume(&id, HOUR).await.unwrap().backup.job).await;
         }

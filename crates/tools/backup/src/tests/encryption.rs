@@ -5,6 +5,7 @@ use object_store::{ObjectStore, ObjectStoreExt};
 use super::*;
 use crate::format::part;
 
+#[expect(deprecated, reason = "backups are encrypted to X25519 keys")]
 pub fn key_pair() -> (Recipients, Identities) {
     let (key, mut pair) = (age::x25519::Identity::generate(), <(Recipients, Identities)>::default());
     pair.0.add(&key.to_public().to_string()).unwrap();
@@ -64,7 +65,7 @@ async fn no_file_shows_a_range_a_prefix_or_the_target_of_a_restore() {
         for incremental in [false, false, true] {
             runner.create(&CreateOptions { incremental, ..schedule.full() }).await.unwrap();
         }
-        assert!(matches!(runner.due(&schedule).await.unwrap(), Due::Wait(_)));
+        std::assert_matches!(runner.due(&schedule).await.unwrap(), Due::Wait(_));
     }
     assert_eq!(world.prune(Retention::Last(1)).await.deleted.len(), ranges.len(), "one of each series");
 
@@ -193,7 +194,7 @@ async fn new_recipients_start_a_new_chain_and_plaintext_does_not_return() {
         assert_fails(runner.create(&incremental()).await, "take a full backup to change the recipients");
         assert_eq!(runner.due(&schedule).await.unwrap(), Due::Create(schedule.full()));
         runner.create(&full()).await.unwrap();
-        assert!(matches!(runner.due(&schedule).await.unwrap(), Due::Wait(_)));
+        std::assert_matches!(runner.due(&schedule).await.unwrap(), Due::Wait(_));
     }
     let plain = world.runner(&world.source).await;
     assert_fails(plain.create(&full()).await, "pass --recipient");

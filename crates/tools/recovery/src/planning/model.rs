@@ -1,7 +1,5 @@
 //! Plans the ranges of a recovery from group states in memory, for the model checker.
 
-use std::convert::Infallible;
-
 use drover_fsm::GroupState;
 use drover_fsm::moving::Activation;
 use drover_types::{GroupId, JobEpoch, JobId, NodeId, ReplicaId, Timestamp};
@@ -16,7 +14,7 @@ const NODE: NodeId = NodeId(1);
 /// The survivor of a data group, whose intervals were last written at `last_commit`.
 pub fn data_group(group: GroupId, state: &GroupState, last_commit: Option<Timestamp>, is_intact: bool) -> Replica {
     let Ok(replica) = of_ranges(state, |shard, interval| {
-        Ok::<_, Infallible>(Rows { interval: interval.clone(), shard, last_commit, prefixes: Vec::new() })
+        Ok::<_, !>(Rows { interval: interval.clone(), shard, last_commit, prefixes: Vec::new() })
     });
     with_voter(Replica { group, ..replica }, is_intact)
 }

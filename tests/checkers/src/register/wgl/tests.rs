@@ -163,7 +163,7 @@ fn refused_writes_and_unanswered_reads_are_ignored() {
     let refused = operation(1, 2, Action::Write { value: 1 }, Completion::Refused);
     let unanswered = operation(3, 0, Action::Read, Completion::Unknown);
     assert_eq!(verdict(&[refused.clone(), unanswered, read(4, 5, None)]), Verdict::Correct);
-    assert!(matches!(verdict(&[refused, read(4, 5, Some((1, 1)))]), Verdict::Violation(_)));
+    std::assert_matches!(verdict(&[refused, read(4, 5, Some((1, 1)))]), Verdict::Violation(_));
 }
 
 /// Checks the definition by brute force: some order of all answered operations and a subset of the lost ones respects

@@ -97,7 +97,7 @@ async fn reflection_describes_the_error_details() {
         let request = ServerReflectionRequest { host: String::new(), message_request: Some(wanted) };
         let mut responses = client.server_reflection_info(futures::stream::iter([request])).await.unwrap().into_inner();
         let response = responses.message().await.unwrap().unwrap().message_response;
-        assert!(matches!(response, Some(MessageResponse::FileDescriptorResponse(_))), "{response:?}");
+        std::assert_matches!(response, Some(MessageResponse::FileDescriptorResponse(_)));
     }
 }
 

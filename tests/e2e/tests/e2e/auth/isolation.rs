@@ -43,7 +43,7 @@ async fn idempotency_keys_are_private(ada: &Client, bob: &Client) {
     };
     assert_eq!(bob.settle("m/k", &key).await, Ok(Settled::Never));
     assert_eq!(put(ada, &key).await.unwrap(), put(ada, &key).await.unwrap());
-    assert!(matches!(ada.settle("m/k", &key).await, Ok(Settled::Applied { .. })));
+    std::assert_matches!(ada.settle("m/k", &key).await, Ok(Settled::Applied { .. }));
     assert_eq!(outcome(put(bob, &key).await), "IDEMPOTENCY_SETTLED");
     let too_long = drover_client::Idempotency { key: vec![1; 65].into(), ..key };
     assert_eq!(outcome(put(ada, &too_long).await), "INVALID_ARGUMENT");

@@ -99,7 +99,7 @@ async fn a_running_client_follows_a_planned_switch_and_what_it_had_begun_ends() 
     let (applied, unsent) = (client.new_idempotency(), client.new_idempotency());
     let options = WriteOptions { idempotency: Some(applied.clone()), ..WriteOptions::default() };
     client.write(WriteKind::Delete { key: "k".into() }, options).await.unwrap();
-    assert!(matches!(other.settle("k", &applied).await.unwrap(), Settled::Applied { .. }));
+    std::assert_matches!(other.settle("k", &applied).await.unwrap(), Settled::Applied { .. });
     for settler in [&other, &client] {
         assert_eq!(settler.settle("k", &unsent).await.unwrap(), Settled::Never);
     }
@@ -264,7 +264,7 @@ async fn nothing_commits_after_a_stop_of_writes_until_they_are_resumed() {
     for line in ["put k v", "user create grace", "keyspace quota app --bytes 1", "balance set dead_after 17m"] {
         source.expect(line, 4, "resume-writes").await;
     }
-    assert!(matches!(redis("INCR n").await, Reply::Error(_)));
+    std::assert_matches!(redis("INCR n").await, Reply::Error(_));
     source.expect("standby status", 1, "stopped").await;
     source.expect("audit --limit 1000", 0, "stop-writes").await;
     let health = source.command("health").output().await.unwrap();

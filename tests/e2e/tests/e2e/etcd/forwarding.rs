@@ -52,9 +52,7 @@ async fn assert_succeeded_once(client: &Client, mut response: pb::TxnResponse, v
     let (rows, header) = (all(client).await, response.header.unwrap());
     assert_eq!(Vec::from_iter(rows.iter().map(|kv| kv.version)), versions);
     assert_eq!((response.succeeded, header.member_id, header.revision), (true, 1, rows[0].mod_revision));
-    assert!(
-        matches!(response.responses.pop().unwrap().response, Some(Response::ResponseRange(read)) if read.kvs == rows)
-    );
+    std::assert_matches!(response.responses.pop().unwrap().response, Some(Response::ResponseRange(read)) if read.kvs == rows);
 }
 
 #[tokio::test(flavor = "multi_thread")]

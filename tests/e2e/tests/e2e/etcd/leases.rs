@@ -98,7 +98,7 @@ async fn responses_limits_and_errors_are_those_of_etcd() {
         grant_id(-1, LONG_TTL).await.unwrap();
         assert!(inspect(-1, true).await.keys.is_empty());
         for ttl in [i64::MIN, 0, 1] {
-            assert!(matches!(grant_id(0, ttl).await.unwrap(), (1.., 2)));
+            std::assert_matches!(grant_id(0, ttl).await.unwrap(), (1.., 2));
         }
     }
 }

@@ -6,7 +6,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
 
@@ -98,7 +97,7 @@ async fn index_native(client: &Client, index: &RefCell<Numbers>) {
     loop {
         let query = WatchQuery::new(Interval::prefix(ORDERS));
         let query = if saved == Timestamp::ZERO { query.initial() } else { query.after(saved) };
-        let watched: Result<Infallible, drover_client::Error> = async {
+        let watched: Result<!, drover_client::Error> = async {
             let mut watch = client.watch(query).await?;
             loop {
                 let batch = watch.next().await?;

@@ -6,7 +6,6 @@
 //! The deep tier runs a sample. `DISK_SWEEP=TEXT` runs the cases whose names contain that text instead.
 //! `DISK_SWEEP_CLUSTERS` sets how many clusters run side by side.
 
-use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -185,7 +184,7 @@ impl World {
         world
     }
 
-    async fn supervise(&self) -> Infallible {
+    async fn supervise(&self) -> ! {
         loop {
             sleep(RESTART_DELAY).await;
             let _allowed = self.supervisor.lock().await;

@@ -178,6 +178,6 @@ async fn a_merge_with_a_damaged_range_waits_for_an_adoption_that_needs_older_his
     wait_for_match!("the merge to wait", TIMEOUT, advance().await,
         Ok(MergeProgress::Waiting(why)) if why.contains("adoption of keyspace shop"));
     adopt(&client, "shop", 0, |shop| shop.state() == KeyspaceState::Complete && !shop.holds_gc).await;
-    assert!(matches!(advance().await, Ok(MergeProgress::Merged(..))));
+    std::assert_matches!(advance().await, Ok(MergeProgress::Merged(..)));
     assert_eq!(rows(&client, "shop").await, "a=old b=old c=old d=old");
 }

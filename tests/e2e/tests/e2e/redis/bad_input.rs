@@ -100,7 +100,7 @@ async fn a_pipeline_of_large_values_completes_if_it_is_sent_before_any_reply_is_
     }
     let mut client = Client::new(sent(&redis.address(1), &[b"MULTI\r\n", &commands[..], b"EXEC\r\n"].concat()).await);
     for _ in 0..=expected.len() {
-        assert!(matches!(client.receive().await.unwrap(), Reply::Simple(_)));
+        std::assert_matches!(client.receive().await.unwrap(), Reply::Simple(_));
     }
     let reply = client.receive().await.unwrap();
     assert!(reply == Reply::Array(expected), "{:.200}", show(&reply));

@@ -27,7 +27,7 @@ pub(super) async fn fill(client: &mut Client, command: &str, before: &str, count
     for start in (0..count).step_by(CHUNK) {
         let members: Vec<_> = (start..count).take(CHUNK).map(|number| format!("{before} {}", member(number))).collect();
         let reply = call(client, &format!("{command} {}", members.join(" "))).await;
-        assert!(matches!(reply, Reply::Integer(_)), "{reply:?}");
+        std::assert_matches!(reply, Reply::Integer(_));
     }
 }
 

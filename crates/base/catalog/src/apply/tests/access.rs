@@ -99,7 +99,7 @@ fn a_late_retry_of_a_redundant_grant_does_not_undo_a_revocation() {
     world.apply(&grant).unwrap();
     assert!(world.catalog.access().unwrap().users["ada"].is_empty());
     let other = CatalogCommand { kind: user("ada", Edit::Remove, &["app"]), ..grant };
-    assert!(matches!(world.apply(&other), Err(CatalogRefusal::RequestReused { .. })));
+    std::assert_matches!(world.apply(&other), Err(CatalogRefusal::RequestReused { .. }));
 }
 
 #[test]
@@ -161,11 +161,11 @@ fn changes_wait_for_the_cluster_version() {
     (1..=3).for_each(|node| drop(world.run(register(node, Version::new(0, 2))).unwrap()));
     world.stabilize();
     let kind = user("ada", Edit::Create, &[]);
-    assert!(matches!(
+    std::assert_matches!(
         world.catalog.check_loggable(&unsent(kind.clone())),
         Err(CatalogRefusal::ClusterVersionTooLow { .. })
-    ));
-    assert!(matches!(world.run(kind), Err(CatalogRefusal::ClusterVersionTooLow { .. })));
+    );
+    std::assert_matches!(world.run(kind), Err(CatalogRefusal::ClusterVersionTooLow { .. }));
 }
 
 #[test]
@@ -204,9 +204,9 @@ fn at_version_0_4_tokens_behave_as_in_that_release() {
     }
     assert_eq!(expiries(&world), [2_000]);
     for kind in [token(3, "ada", 0, NEVER_UNIX_MS), extend(2, None), import(&[])] {
-        assert!(matches!(
+        std::assert_matches!(
             world.catalog.check_loggable(&unsent(kind.clone())),
             Err(CatalogRefusal::ClusterVersionTooLow { .. })
-        ));
+        );
     }
 }

@@ -184,7 +184,7 @@ fn changes_run_one_at_a_time_and_a_join_can_be_cancelled() {
         assert_eq!(world.run(kind), busy(4, ReplicaState::Leaving));
     }
     let refusal = world.run(promote(4, 4)).unwrap_err();
-    assert!(matches!(refusal, CatalogRefusal::WrongReplica { why: "is leaving", .. }));
+    std::assert_matches!(refusal, CatalogRefusal::WrongReplica { why: "is leaving", .. });
     world.run(drop_replica(4, 4)).unwrap();
     world.run(add(5)).unwrap();
 }

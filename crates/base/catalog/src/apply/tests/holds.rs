@@ -147,7 +147,7 @@ fn names_leases_and_the_number_of_holds_are_limited() {
     let mut world = World::stable();
     let names = ["", "a b", "a\n", "\u{9b}", &"n".repeat(129)].map(|name| set(name, 20, 5));
     for bad in names.into_iter().chain([set("a", 20, 0), renew("a", None, 366 * 86_400 + 1), release("")]) {
-        assert!(matches!(world.hold(20, bad), Err(CatalogRefusal::BadCommand { .. })));
+        std::assert_matches!(world.hold(20, bad), Err(CatalogRefusal::BadCommand { .. }));
     }
     for n in 0..MAX_HOLDS {
         let hold = Hold::new(n.to_string(), second(20), second(30).physical(), "admin".to_owned());

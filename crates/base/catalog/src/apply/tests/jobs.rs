@@ -100,10 +100,10 @@ fn a_job_carves_fences_and_reassigns_its_route() {
     // A retry after a lost response changes nothing.
     assert_eq!(world.job(event(1, 1, JobEvent::HandOver(terms()))), handed);
     assert_eq!(world.version(), CatalogVersion(4));
-    assert!(matches!(
+    std::assert_matches!(
         world.run(operator_event(1, JobEvent::Abandon)),
         Err(CatalogRefusal::Job(JobRefusal::WrongPhase { .. }))
-    ));
+    );
     world.job(event(1, 1, JobEvent::Activated));
     assert_eq!(world.job(event(1, 1, JobEvent::Finish)).phase, JobPhase::Done);
     assert_eq!((world.version(), world.catalog.job_horizon()), (CatalogVersion(4), JobId(2)));
@@ -141,7 +141,7 @@ fn a_new_epoch_unfences_the_route_and_rejects_a_stale_driver() {
         let shard = if transition == JobEvent::StartOver { 4 } else { 3 };
         assert_eq!((after.shard, world.catalog.meta().unwrap().next_shard), (ShardId(shard), ShardId(shard + 1)));
         let late = world.run(event(1, 1, JobEvent::Sealed));
-        assert!(matches!(late, Err(CatalogRefusal::Job(JobRefusal::OtherEpoch { .. }))), "{late:?}");
+        std::assert_matches!(late, Err(CatalogRefusal::Job(JobRefusal::OtherEpoch { .. })));
     }
     let mut world = World::stable();
     fenced(&mut world);
@@ -162,7 +162,7 @@ fn a_range_is_free_once_the_source_retires_the_abandoned_job() {
     world.job(operator_event(1, JobEvent::Abandon));
     let over_it = |world: &World| start(world.version().0, 3, interval("d", Some(b"e")), 1);
     let refused = world.run(over_it(&world)).unwrap_err();
-    assert!(matches!(refused, CatalogRefusal::RangeInMove { job: JobId(1), .. }), "{refused}");
+    std::assert_matches!(refused, CatalogRefusal::RangeInMove { job: JobId(1), .. });
     world.job(event(1, 2, JobEvent::Freed));
     // A second job takes part of the range. The first job's remaining events must not touch its route.
     let second = world.job(over_it(&world));
@@ -207,14 +207,14 @@ fn invalid_moves_are_refused() {
     world.moving("c", "f");
     for (from, to) in [("d", "e"), ("a", "d"), ("e", "k"), ("c", "f")] {
         let refusal = world.run(start(1, 1, at(from, to), 1)).unwrap_err();
-        assert!(matches!(refusal, CatalogRefusal::RangeInMove { job: JobId(1), .. }), "{refusal}");
+        std::assert_matches!(refusal, CatalogRefusal::RangeInMove { job: JobId(1), .. });
     }
-    assert!(matches!(world.run(split(1, 1, "k")), Err(CatalogRefusal::RouteInMove { job: JobId(1), .. })));
+    std::assert_matches!(world.run(split(1, 1, "k")), Err(CatalogRefusal::RouteInMove { job: JobId(1), .. }));
     world.moving("f", "k");
-    assert!(matches!(
+    std::assert_matches!(
         world.run(operator_event(9, JobEvent::Abandon)),
         Err(CatalogRefusal::Job(JobRefusal::Unknown { job: JobId(9) }))
-    ));
+    );
 }
 
 #[test]
@@ -223,13 +223,13 @@ fn a_move_requires_live_quorums_and_capable_nodes() {
     world.now += CatalogSettings::default().node_ttl_ms + 1;
     world.run(heartbeat(1, V1)).unwrap();
     let refusal = world.run(start(1, 1, interval("c", Some(b"f")), 1)).unwrap_err();
-    assert!(matches!(refusal, CatalogRefusal::NoQuorum { live: 1, voters: 3, .. }), "{refusal}");
+    std::assert_matches!(refusal, CatalogRefusal::NoQuorum { live: 1, voters: 3, .. });
     let mut world = World::stable();
     let Kind::Heartbeat(mut old) = heartbeat(2, V1) else { unreachable!() };
     old.capabilities.remove(MOVES_RANGES);
     world.run(Kind::Heartbeat(old)).unwrap();
     let refusal = world.run(start(1, 1, interval("c", Some(b"f")), 1)).unwrap_err();
-    assert!(matches!(refusal, CatalogRefusal::CapabilityMissing { capability: MOVES_RANGES, .. }), "{refusal}");
+    std::assert_matches!(refusal, CatalogRefusal::CapabilityMissing { capability: MOVES_RANGES, .. });
 }
 
 #[test]

@@ -219,7 +219,7 @@ fn nothing_is_logged_below_the_cluster_version() {
     world.stabilize();
     for command in [plain("a"), Command::SetPolicy { adopt: true }, Command::DrawMarker { marker: marker(1) }] {
         let refusal = world.catalog.check_loggable(&unsent(Kind::Keyspace(command.clone()))).unwrap_err();
-        assert!(matches!(refusal, CatalogRefusal::ClusterVersionTooLow { .. }));
+        std::assert_matches!(refusal, CatalogRefusal::ClusterVersionTooLow { .. });
         assert_eq!(world.keyspace(command), Err(refusal));
     }
 }
@@ -228,7 +228,7 @@ fn nothing_is_logged_below_the_cluster_version() {
 fn the_timestamp_step_needs_its_cluster_version_and_never_changes() {
     let world = World::at_version(Version::new(0, 3));
     let refusal = world.catalog.check_loggable(&unsent(Kind::Keyspace(Command::SetTimestampStep(Step::MAX))));
-    assert!(matches!(refusal, Err(CatalogRefusal::ClusterVersionTooLow { .. })));
+    std::assert_matches!(refusal, Err(CatalogRefusal::ClusterVersionTooLow { .. }));
 
     let mut world = World::stable();
     for (step, changed) in [(Step::MAX, true), (Step::ONE, false)] {

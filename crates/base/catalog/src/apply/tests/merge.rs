@@ -37,7 +37,7 @@ fn a_route_moves_into_either_neighbour_and_the_left_id_remains() {
         world.run(start_merge(1, moved, neighbour)).unwrap();
         assert_eq!(world.catalog.meta().unwrap().next_shard, ShardId(4));
         for next in [Begin, Carve, Fence { copied: None }, Sealed, CutOver, HandOver(terms()), Activated, Finish] {
-            assert!(matches!(world.run(merge(world.version().0, 2, 3)), Err(CatalogRefusal::RouteInMove { .. })));
+            std::assert_matches!(world.run(merge(world.version().0, 2, 3)), Err(CatalogRefusal::RouteInMove { .. }));
             world.run(event(1, 1, next)).unwrap();
         }
         let command = world.command(merge(3, 2, 3));
@@ -72,10 +72,10 @@ fn invalid_merges_are_refused() {
         assert_eq!(world.run(kind), Err(refusal));
     }
     world.run(start(1, 3, interval("u", Some(b"v".as_slice())), 2)).unwrap();
-    assert!(matches!(world.run(start_merge(1, 2, 3)), Err(CatalogRefusal::RouteInMove { .. })));
-    assert!(matches!(world.run(start_merge(1, 3, 2)), Err(CatalogRefusal::RangeInMove { .. })));
+    std::assert_matches!(world.run(start_merge(1, 2, 3)), Err(CatalogRefusal::RouteInMove { .. }));
+    std::assert_matches!(world.run(start_merge(1, 3, 2)), Err(CatalogRefusal::RangeInMove { .. }));
     for kind in [start_merge(1, 2, 3), merge(1, 3, 4)] {
-        assert!(matches!(world_at(Version::new(0, 2)).run(kind), Err(CatalogRefusal::ClusterVersionTooLow { .. })));
+        std::assert_matches!(world_at(Version::new(0, 2)).run(kind), Err(CatalogRefusal::ClusterVersionTooLow { .. }));
     }
 }
 
@@ -86,7 +86,7 @@ fn a_merging_job_holds_its_neighbour_until_it_ends_or_starts_over() {
         world.run(start_merge(1, moved, neighbour)).unwrap();
         assert_eq!(held(&world), [false, true, true, false]);
         for kind in [split(1, 2, "n"), split(1, 3, "u"), merge(1, 3, 4)] {
-            assert!(matches!(world.run(kind), Err(CatalogRefusal::RouteInMove { .. })));
+            std::assert_matches!(world.run(kind), Err(CatalogRefusal::RouteInMove { .. }));
         }
         let mut abandoned = world.clone();
         abandoned.run(event(1, 1, JobEvent::Abandon)).unwrap();

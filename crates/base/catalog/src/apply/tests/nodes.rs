@@ -42,7 +42,7 @@ fn conflicting_registrations_are_refused() {
     }
     for bad in [0, u64::MAX, 1 << 48] {
         let refusal = world.run(register(bad, V1)).unwrap_err();
-        assert!(matches!(refusal, CatalogRefusal::BadNode { .. }), "{refusal}");
+        std::assert_matches!(refusal, CatalogRefusal::BadNode { .. });
     }
     let wiped = world.run(with(RegisterNode { store: store(7), ..node(2, V1) })).unwrap_err().to_string();
     assert!(wiped.contains("must join under a new id") && wiped.contains("node decommission"), "{wiped}");
@@ -55,7 +55,7 @@ fn an_address_is_free_again_when_its_node_has_expired() {
     assert!(matches!(world.run(wiped.clone()), Err(CatalogRefusal::AddressTaken { .. })), "node 2 is expected");
     world.run(register(2, V1)).unwrap();
     world.now += 29_999;
-    assert!(matches!(world.run(wiped.clone()), Err(CatalogRefusal::AddressTaken { .. })));
+    std::assert_matches!(world.run(wiped.clone()), Err(CatalogRefusal::AddressTaken { .. }));
     world.now += 1;
     assert_eq!(world.run(wiped), registered(4));
     let late = world.run(heartbeat(2, V1));

@@ -46,6 +46,6 @@ fn a_cluster_at_version_0_4_logs_no_quota() {
     let world = World::at_version(Version::new(0, 4));
     for command in [set("a", Some(1)), measured(1)] {
         let refusal = world.catalog.check_loggable(&unsent(Kind::Keyspace(command))).unwrap_err();
-        assert!(matches!(refusal, CatalogRefusal::ClusterVersionTooLow { .. }));
+        std::assert_matches!(refusal, CatalogRefusal::ClusterVersionTooLow { .. });
     }
 }

@@ -152,5 +152,5 @@ fn nothing_is_logged_below_the_cluster_version() {
     let mut world = World::at_version(Version::new(0, 3));
     world.keyspace(plain("b")).unwrap();
     let refusal = world.catalog.check_loggable(&unsent(Kind::Keyspace(create("a", "etcd", 1, false)))).unwrap_err();
-    assert!(matches!(refusal, CatalogRefusal::ClusterVersionTooLow { .. }));
+    std::assert_matches!(refusal, CatalogRefusal::ClusterVersionTooLow { .. });
 }

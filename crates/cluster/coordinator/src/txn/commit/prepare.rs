@@ -165,7 +165,7 @@ impl CommitAttempt<'_> {
 
     /// Keeps the lock on the primary alive.
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
-    pub(super) async fn heartbeats(&self) -> std::convert::Infallible {
+    pub(super) async fn heartbeats(&self) -> ! {
         let ttl_ms = self.lock_ttl_ms();
         let period = Duration::from_millis(ttl_ms / 3);
         let mut next = Instant::now() + period;

@@ -34,7 +34,7 @@ impl Model {
     fn get(&self, id: KeyspaceId, key: &Bytes, at: Timestamp) -> Option<Versioned> {
         let Change { value, commit_ts, expire_at, .. } =
             self.versions(id, key).iter().rfind(|one| one.commit_ts <= at)?.clone();
-        Some(Versioned { value: value?, commit_ts, expire_at }).filter(|_| expire_at.is_none_or(|end| end > at))
+        expire_at.is_none_or(|end| end > at).then_some(Versioned { value: value?, commit_ts, expire_at })
     }
 
     fn keys(&self, id: KeyspaceId, interval: &Interval) -> Vec<Bytes> {
@@ -285,7 +285,7 @@ impl Workload {
                 let node = self.adoption.stale_node(self.maps.choose(&mut self.rng).unwrap());
                 let status =
                     node.abort_txn(id, commit.id, commit.mutations[0].key.clone(), commit.start_ts, soon()).await;
-                assert!(matches!(status, Ok(TxnStatus::Committed { commit_ts, .. }) if commit_ts == *at), "{status:?}");
+                std::assert_matches!(status, Ok(TxnStatus::Committed { commit_ts, .. }) if commit_ts == *at);
                 None
             }
             (Request::Write { kind, options }, _) => Some((kind.record_key().clone(), None, options.clone())),

@@ -102,7 +102,7 @@ async fn a_forwarded_write_keeps_its_outcome_after_a_drop() {
             .read_txn_status(KeyspaceId::DEFAULT, commit.id, &"a/t".into(), soon())
             .await
             .unwrap();
-        assert!(matches!(status, TxnStatus::Committed { commit_ts, .. } if commit_ts == at), "{status:?}");
+        std::assert_matches!(status, TxnStatus::Committed { commit_ts, .. } if commit_ts == at);
     }
     assert_eq!([fixture.value(DEFAULT, "a/j").await, fixture.value(DEFAULT, "a/y").await], [None, Some("new".into())]);
 }

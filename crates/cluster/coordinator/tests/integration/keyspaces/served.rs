@@ -81,7 +81,7 @@ async fn a_native_write_waits_while_a_stale_port_could_read_it() {
     fixture.set_attached(false).await;
     let mut write = Box::pin(send(&fixture.coordinator, Sender::Native, put("k", "half")));
     tokio::time::timeout(Duration::from_millis(200), &mut write).await.unwrap_err();
-    assert!(matches!(send(&stale, FIRST, get("k")).await, Ok(Answer::Get { version: None, .. })));
+    std::assert_matches!(send(&stale, FIRST, get("k")).await, Ok(Answer::Get { version: None, .. }));
     fixture.enforce().await;
     write.await.unwrap();
     assert_eq!(send(&stale, FIRST, get("k")).await, Err(Reason::FailedPrecondition));

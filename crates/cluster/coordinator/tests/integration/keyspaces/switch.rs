@@ -84,7 +84,7 @@ async fn a_retry_across_the_switch_applies_once() {
                 assert_eq!(node().commit(CommitRequest { number: 2, ..commit.clone() }, soon()).await, Ok(at));
                 let primary = commit.mutations[0].key.clone();
                 let status = node().read_txn_status(KeyspaceId::DEFAULT, commit.id, &primary, soon()).await.unwrap();
-                assert!(matches!(status, TxnStatus::Committed { commit_ts, .. } if commit_ts == at), "{status:?}");
+                std::assert_matches!(status, TxnStatus::Committed { commit_ts, .. } if commit_ts == at);
                 assert_eq!(
                     node().abort_txn(KeyspaceId::DEFAULT, commit.id, primary, commit.start_ts, soon()).await,
                     Ok(status)
@@ -115,7 +115,7 @@ async fn a_refresh_does_not_validate_a_prefix_that_has_switched() {
     });
     assert_eq!(adoption.commit(commit).await.unwrap_err().reason, Reason::TxnConflict);
     let status = adoption.coordinator.read_txn_status(KeyspaceId::DEFAULT, TxnId([1; 16]), &"z".into(), soon()).await;
-    assert!(matches!(status, Ok(TxnStatus::RolledBack { .. })), "{status:?}");
+    std::assert_matches!(status, Ok(TxnStatus::RolledBack { .. }));
 }
 
 #[tokio::test(flavor = "multi_thread")]

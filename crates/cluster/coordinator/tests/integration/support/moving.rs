@@ -22,7 +22,7 @@ pub async fn move_step(group: &Group, epoch: u64, step: MoveStep) {
     let leadership = group.require_leader().unwrap();
     let command = Command::Move(Box::new(MoveCommand { job: JOB, epoch: JobEpoch(epoch), step }));
     let reply = group.propose_control(&leadership, command.encode(leadership.term).unwrap(), soon()).await.unwrap();
-    assert!(matches!(reply, ControlReply::Done | ControlReply::AlreadyDone), "{reply:?}");
+    std::assert_matches!(reply, ControlReply::Done | ControlReply::AlreadyDone);
 }
 
 impl Fixture {

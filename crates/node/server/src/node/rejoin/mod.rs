@@ -13,7 +13,6 @@
 mod survey;
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -202,7 +201,7 @@ fn give_up(data: &DataDir, Survey { mut fences, listed }: Survey, evidence: &str
 }
 
 /// Closes each new connection, so that clients and peers turn to another node at once.
-async fn refuse_connections(port: &mut Incoming) -> Infallible {
+async fn refuse_connections(port: &mut Incoming) -> ! {
     match port {
         Incoming::Tcp(listener) => loop {
             drop(drover_kit::socket::accept(listener).await);

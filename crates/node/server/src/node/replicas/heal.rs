@@ -6,7 +6,6 @@
 //! wrong bytes, the node keeps trying its files. `docs/internals/design/0046-healing.md` has the reasons.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -125,7 +124,7 @@ impl Replicas {
     }
 
     /// Transfers the leadership to a sound replica whenever this one has it.
-    async fn avoid_leading(&self, group: &Arc<Group>) -> Infallible {
+    async fn avoid_leading(&self, group: &Arc<Group>) -> ! {
         loop {
             group.led().await;
             let statuses = self.parts.nodes.statuses(&self.parts.directory.members(group.id())).await;

@@ -194,7 +194,7 @@ async fn a_session_reruns_conflicting_transactions_and_watches_each_commit() {
     let mut updates = ada.open_watch(WatchRequest::range(Interval::prefix("ada/")), None).await.unwrap();
     for id in futures::future::try_join_all((0..4).map(|_| append(&ada, "ada/list"))).await.unwrap() {
         let status = ada.read_txn_status(DEFAULT, id, "ada/list".into(), None).await.unwrap();
-        assert!(matches!(status, TxnStatus::Committed { .. }), "{status:?}");
+        std::assert_matches!(status, TxnStatus::Committed { .. });
     }
     let mut values = Vec::new();
     while values.len() < 4 {

@@ -126,7 +126,7 @@ fn a_lease_expires_although_there_is_a_fault_every_second() {
             fault(&mut world);
             world.run(1_000).is_some()
         });
-        assert!(matches!(seconds, Some(5..=15)), "{seconds:?}");
+        std::assert_matches!(seconds, Some(5..=15));
     }
 }
 
@@ -214,7 +214,7 @@ fn a_lease_that_was_due_on_a_full_disk_expires_only_after_another_renewal() {
     world.fail_over();
     assert_eq!(world.beat(), Some(Task::Renew));
     world.renew(4);
-    assert!(matches!(world.assert_due_in(4_000), Task::Expire(_)));
+    std::assert_matches!(world.assert_due_in(4_000), Task::Expire(_));
 }
 
 #[test]

@@ -59,7 +59,7 @@ impl Origin {
     fn age(&mut self, now: Instant) {
         let end = *self.period_end.get_or_insert(now);
         if now >= end || self.busy[0].len() >= MAX_BUSY_ROWS {
-            let last = Some(std::mem::take(&mut self.busy[0])).filter(|_| now < end + BUSY_PERIOD);
+            let last = (now < end + BUSY_PERIOD).then_some(std::mem::take(&mut self.busy[0]));
             (self.busy[1], self.period_end) = (last.unwrap_or_default(), Some(now + BUSY_PERIOD));
         }
     }

@@ -1,5 +1,3 @@
-use std::convert::Infallible;
-
 use bytes::Bytes;
 use http_body_util::Empty;
 use hyper::body::Incoming;
@@ -26,7 +24,7 @@ async fn decode(blocks: &[Vec<u8>]) -> Vec<Request<Incoming>> {
     let ((near, mut far), (sender, mut received)) = (duplex(1 << 20), mpsc::unbounded_channel());
     let service = service_fn(move |request| {
         sender.send(request).unwrap();
-        std::future::ready(Ok::<_, Infallible>(Response::new(Empty::<Bytes>::new())))
+        std::future::ready(Ok::<_, !>(Response::new(Empty::<Bytes>::new())))
     });
     let io = TokioIo::new(AnyAuthority::new(near, None));
     tokio::spawn(http2::Builder::new(TokioExecutor::new()).serve_connection(io, service));

@@ -136,7 +136,7 @@ impl Decoder<'_> {
 
 /// Decodes a leading `\uXXXX`, or a surrogate pair of them.
 fn character(text: &[u8]) -> Option<char> {
-    let units = text.chunks_exact(6).map_while(|escape| hex(escape.strip_prefix(b"\\u")?));
+    let units = text.as_chunks::<6>().0.iter().map_while(|escape| hex(escape.strip_prefix(b"\\u")?));
     char::decode_utf16(units.map(|unit| unit as u16)).next()?.ok()
 }
 

@@ -53,10 +53,10 @@ fn join(replica: &mut Replica) -> ControlReply {
 fn a_merge_needs_an_adjacent_interval_of_its_shard_and_a_range_that_is_not_owned() {
     let mut this = moved_away();
     for shard in [ShardId(2), ShardId(77)] {
-        assert!(matches!(this.at_target(prepare_merge(shard)), ControlReply::Refused(why) if why.contains("next to")));
+        std::assert_matches!(this.at_target(prepare_merge(shard)), ControlReply::Refused(why) if why.contains("next to"));
     }
     let owned = MoveStep::PrepareMerge { interval: interval("c", "g"), shard: HOME, source: GroupId(4) };
-    assert!(matches!(this.at_target(owned), ControlReply::Refused(why) if why.contains("already owned")));
+    std::assert_matches!(this.at_target(owned), ControlReply::Refused(why) if why.contains("already owned"));
     assert!(this.target.state.moves.imports.is_empty());
 }
 
@@ -120,7 +120,7 @@ fn a_join_waits_for_an_old_lock_on_either_side() {
         group.write(routed(9, step(32, prepare(txn(1, 1), 31, "z", puts(&[(name, "old lock")]))))).unwrap();
         group.control(Command::AdvanceSafePoint(ts(50)));
         let before = group.state.clone();
-        assert!(matches!(join(group), ControlReply::Refused(why) if why.contains("holds a lock")));
+        std::assert_matches!(join(group), ControlReply::Refused(why) if why.contains("holds a lock"));
         assert_eq!(group.state, before);
         group.write(routed(9, step(51, resolve(txn(1, 1), 31, Some(33), &[name])))).unwrap();
         group.write(routed(9, step(52, prepare(txn(2, 1), 50, "z", puts(&[(name, "recent lock")]))))).unwrap();
@@ -137,7 +137,7 @@ fn a_release_and_a_merge_back_replay_in_one_batch() {
     let compared = group.write(routed(9, at(31, cas("d", drover_types::Expectation::Present, "resurrected"))));
     assert_eq!(compared, Ok(Outcome::CompareFailed { current: None }));
     let deleted = group.write(routed(9, at(32, delete_range("a", "m"))));
-    assert!(matches!(deleted, Ok(Outcome::RangeDeleted { deleted: 4, .. })), "{deleted:?}");
+    std::assert_matches!(deleted, Ok(Outcome::RangeDeleted { deleted: 4, .. }));
     let before = group.digest();
     group.restart();
     assert_eq!(group.digest(), before);

@@ -44,7 +44,7 @@ fn a_range_moves_with_all_its_rows_and_nothing_is_left_behind() {
 
     // The previous owner redirects late writes. The new owner accepts writes above the floor.
     let gone = this.source.write(at(50, put("c", "x"))).unwrap_err();
-    assert!(matches!(gone, Refusal::RouteMoved { hint: Some(hint) } if hint.group == GroupId(4)));
+    std::assert_matches!(gone, Refusal::RouteMoved { hint: Some(hint) } if hint.group == GroupId(4));
     assert_eq!(this.target.write(at_v8(40, "c", "x")), Err(Refusal::TimestampTooLow { floor: ts(40) }));
     this.target.write(at_v8(41, "c", "x")).unwrap();
     let stale = this.target.write(at(42, put("c", "x")));
@@ -88,17 +88,17 @@ fn each_ownership_change_is_reported_once_and_checksums_agree() {
 fn move_steps_are_idempotent_and_refused_out_of_order() {
     let mut this = Move::new();
     for step in [MoveStep::ApplyWriteFence, MoveStep::Seal, MoveStep::ArmReadFence, MoveStep::Clear] {
-        assert!(matches!(this.at_source(step), ControlReply::Refused(why) if why.contains("not started")));
+        std::assert_matches!(this.at_source(step), ControlReply::Refused(why) if why.contains("not started"));
     }
     this.begin();
     assert_eq!(this.at_target(this.prepare()), ControlReply::AlreadyDone);
     assert_eq!(this.at_source(this.arm()), ControlReply::AlreadyDone);
     let other = MoveStep::ArmMigration { interval: interval("c", "e"), target: GroupId(4) };
-    assert!(matches!(this.at_source(other), ControlReply::Refused(why) if why.contains("different interval")));
+    std::assert_matches!(this.at_source(other), ControlReply::Refused(why) if why.contains("different interval"));
     for step in [MoveStep::Seal, MoveStep::ArmReadFence, MoveStep::Release { version: CatalogVersion(2) }] {
-        assert!(matches!(this.at_source(step), ControlReply::Refused(_)));
+        std::assert_matches!(this.at_source(step), ControlReply::Refused(_));
     }
-    assert!(matches!(this.at_target(this.activation(9)), ControlReply::Refused(_)));
+    std::assert_matches!(this.at_target(this.activation(9)), ControlReply::Refused(_));
     this.finish_copy();
     assert_eq!(this.at_source(MoveStep::ApplyWriteFence), ControlReply::AlreadyDone);
     assert_eq!(this.at_source(MoveStep::ArmReadFence), ControlReply::Done);
@@ -116,8 +116,7 @@ fn invalid_move_intervals_and_shards_are_refused() {
         let step = MoveStep::PrepareImport { interval: interval(start, end), shard: ShardId(shard), source: GROUP };
         Command::Move(Box::new(MoveCommand { job: JobId(job), epoch: JobEpoch(1), step }))
     };
-    let refused =
-        |reply, text: &str| assert!(matches!(&reply, ControlReply::Refused(why) if why.contains(text)), "{reply:?}");
+    let refused = |reply, text: &str| std::assert_matches!(&reply, ControlReply::Refused(why) if why.contains(text));
     refused(this.source.control(arm(6, "e", "g")), "overlaps the interval of job 5");
     refused(this.source.control(arm(6, "k", "n")), "is not contained in a single interval");
     refused(this.source.control(arm(6, "", "b")), "is not contained in a single interval");
@@ -154,7 +153,7 @@ struct Touched {
 }
 
 impl MovedRows for Touched {
-    type Error = std::convert::Infallible;
+    type Error = !;
 
     fn empty(&mut self, _: ShardId, _: &Interval) {
         self.intervals += 1;
@@ -234,7 +233,7 @@ fn a_range_delete_is_checked_against_every_range_it_overlaps() {
     assert_eq!(delete_from_the_left(&mut this), Err(Refusal::CutoverPending));
     assert_eq!(this.at_target(this.activation(40)), ControlReply::Done);
     assert_eq!(this.at_source(MoveStep::Release { version: CatalogVersion(8) }), ControlReply::Done);
-    assert!(matches!(delete_from_the_left(&mut this), Err(Refusal::RouteMoved { .. })));
+    std::assert_matches!(delete_from_the_left(&mut this), Err(Refusal::RouteMoved { .. }));
 }
 
 /// Hazard H49.
@@ -260,7 +259,7 @@ fn a_read_fenced_range_cannot_validate_reads() {
     }
     assert_eq!(this.at_source(MoveStep::Release { version: CatalogVersion(8) }), ControlReply::Done);
     for refused in read_and_write_beside(&mut this) {
-        assert!(matches!(refused, Err(Refusal::RouteMoved { .. })), "{refused:?}");
+        std::assert_matches!(refused, Err(Refusal::RouteMoved { .. }));
     }
 }
 
@@ -272,8 +271,7 @@ fn a_range_is_sealed_when_the_last_prepared_transaction_is_resolved() {
     this.source.write(step(11, prepare(txn(2, 1), 9, "a", puts(&[("e", "2")])))).unwrap();
     this.source.write(step(12, prepare(txn(3, 1), 9, "k", puts(&[("k", "3")])))).unwrap();
     assert_eq!(this.at_source(MoveStep::ApplyWriteFence), ControlReply::Done);
-    let assert_locked =
-        |reply| assert!(matches!(&reply, ControlReply::Refused(why) if why.contains("hold locks")), "{reply:?}");
+    let assert_locked = |reply| std::assert_matches!(&reply, ControlReply::Refused(why) if why.contains("hold locks"));
     assert_locked(this.at_source(MoveStep::Seal));
     assert!(fenced(&this.source.write(at(20, put("c", "x")))));
     // Prepared transactions can still finish: first a local primary, then a secondary whose primary is outside the
@@ -342,7 +340,7 @@ fn a_group_refuses_imports_before_its_initial_grant() {
     let mut this = Move::new();
     let dir = tempfile::tempdir().unwrap();
     this.target = Replica::open_group(&env(), &dir.path().join("store"), GroupId(4));
-    assert!(matches!(this.at_target(this.prepare()), ControlReply::Refused(why) if why.contains("initial grant")));
+    std::assert_matches!(this.at_target(this.prepare()), ControlReply::Refused(why) if why.contains("initial grant"));
     assert_eq!(this.target.control(Command::GrantRange(vec![grant("x", "z", 7)])), ControlReply::Done);
     assert_eq!(this.at_target(this.prepare()), ControlReply::Done);
     drop(this);
@@ -380,17 +378,17 @@ fn a_copy_that_differs_is_never_activated() {
     this.finish_copy();
     assert_eq!(this.phase(), ImportPhase::Differs);
     assert_eq!(this.at_source(MoveStep::ArmReadFence), ControlReply::Done);
-    assert!(matches!(this.at_target(this.activation(20)), ControlReply::Refused(_)));
+    std::assert_matches!(this.at_target(this.activation(20)), ControlReply::Refused(_));
     this.epoch = 2;
     assert_eq!(this.at_target(MoveStep::Clear), ControlReply::AlreadyDone);
-    assert!(matches!(this.at_target(this.activation(20)), ControlReply::Refused(_)));
+    std::assert_matches!(this.at_target(this.activation(20)), ControlReply::Refused(_));
 }
 
 #[test]
 fn only_a_closed_import_is_activated() {
     let mut this = Move::begun();
     while this.copy_chunk() {}
-    assert!(matches!(this.at_target(this.activation(20)), ControlReply::Refused(why) if why.contains("is open")));
+    std::assert_matches!(this.at_target(this.activation(20)), ControlReply::Refused(why) if why.contains("is open"));
     this.finish_copy();
     this.epoch = 2;
     assert!(
@@ -406,7 +404,7 @@ fn only_a_read_fenced_range_is_released() {
     this.source.write(at(10, put("d", "x"))).unwrap();
     this.finish_copy();
     let release = || MoveStep::Release { version: CatalogVersion(8) };
-    assert!(matches!(this.at_source(release()), ControlReply::Refused(why) if why.contains("sealed")));
+    std::assert_matches!(this.at_source(release()), ControlReply::Refused(why) if why.contains("sealed"));
     assert!(newest(&this.source, ShardId(1), "d").is_some());
     assert_eq!(this.at_source(MoveStep::ArmReadFence), ControlReply::Done);
     assert_eq!(this.source.write(at(20, put("d", "y"))), Err(Refusal::CutoverPending));
@@ -451,7 +449,7 @@ fn a_new_epoch_lifts_old_fences_but_a_late_step_does_not() {
     this.finish_copy();
     this.epoch = 1;
     for late in [MoveStep::Clear, MoveStep::ArmReadFence, MoveStep::Retire] {
-        assert!(matches!(this.at_source(late), ControlReply::Refused(why) if why.contains("epoch 2")));
+        std::assert_matches!(this.at_source(late), ControlReply::Refused(why) if why.contains("epoch 2"));
     }
     this.epoch = 2;
     this.cut_over(30);
@@ -473,23 +471,23 @@ fn a_retired_job_refuses_every_step() {
     this.epoch = 9;
     let chunk = Chunk { armed_at: 1, rows: ChunkRows::Tracked { from: 0, to: 0, rows: Vec::new() }, close: None };
     for step in [this.arm(), MoveStep::ApplyWriteFence, MoveStep::Seal, MoveStep::ArmReadFence, MoveStep::Clear] {
-        assert!(matches!(this.at_source(step), ControlReply::Refused(why) if why.contains("has ended")));
+        std::assert_matches!(this.at_source(step), ControlReply::Refused(why) if why.contains("has ended"));
     }
     let release = MoveStep::Release { version: CatalogVersion(2) };
     for step in [this.prepare(), MoveStep::ImportChunk(chunk), MoveStep::Clear, this.activation(9), release] {
-        assert!(matches!(this.at_target(step), ControlReply::Refused(why) if why.contains("has ended")));
+        std::assert_matches!(this.at_target(step), ControlReply::Refused(why) if why.contains("has ended"));
     }
     // The same holds for a job that never started in this group.
     let never = |step| Command::Move(Box::new(MoveCommand { job: JobId(8), epoch: JobEpoch(1), step }));
     assert_eq!(this.source.control(never(MoveStep::Retire)), ControlReply::Done);
-    assert!(matches!(this.source.control(never(this.arm())), ControlReply::Refused(_)));
+    std::assert_matches!(this.source.control(never(this.arm())), ControlReply::Refused(_));
     // The split intervals coalesce once their safe points match.
     assert_eq!(this.source.control(Command::AdvanceSafePoint(ts(5))), ControlReply::Done);
     assert_eq!(this.source.state.owned.len(), 2);
     // Advancing the horizon drops the markers, and the jobs stay retired.
     assert_eq!(this.source.control(Command::AdvanceJobHorizon(JobId(9))), ControlReply::Done);
     assert!(this.source.state.moves.retired.is_empty());
-    assert!(matches!(this.at_source(this.arm()), ControlReply::Refused(why) if why.contains("has ended")));
+    std::assert_matches!(this.at_source(this.arm()), ControlReply::Refused(why) if why.contains("has ended"));
 }
 
 /// Hazard H27.
@@ -505,7 +503,7 @@ fn late_steps_have_no_effect_after_a_range_moves_back() {
     let back = |step| Command::Move(Box::new(MoveCommand { job: JobId(6), epoch: JobEpoch(1), step }));
     let (mut source, mut target) = (source, target);
     let prepare = |shard| MoveStep::PrepareImport { interval: moving(), shard: ShardId(shard), source: GroupId(4) };
-    assert!(matches!(target.control(back(prepare(1))), ControlReply::Refused(why) if why.contains("in use")));
+    std::assert_matches!(target.control(back(prepare(1))), ControlReply::Refused(why) if why.contains("in use"));
     assert_eq!(target.control(back(prepare(91))), ControlReply::Done);
     assert_eq!(source.control(back(MoveStep::ArmMigration { interval: moving(), target: GROUP })), ControlReply::Done);
     let job = source.state.moves.source(JobId(6)).unwrap().clone();
@@ -535,7 +533,7 @@ fn late_steps_have_no_effect_after_a_range_moves_back() {
     // coordinator.
     let first = |step| Command::Move(Box::new(MoveCommand { job: JOB, epoch: JobEpoch(1), step }));
     for late in [MoveStep::ArmReadFence, MoveStep::Release { version: CatalogVersion(8) }, MoveStep::ApplyWriteFence] {
-        assert!(matches!(target.control(first(late)), ControlReply::Refused(_)));
+        std::assert_matches!(target.control(first(late)), ControlReply::Refused(_));
     }
     let stale = target.write(at_v8(50, "d", "3"));
     assert_eq!(stale, Err(Refusal::StaleRoute { acquired_version: CatalogVersion(9) }));
@@ -547,7 +545,7 @@ fn late_steps_have_no_effect_after_a_range_moves_back() {
 fn replies_to_steps_are_control_replies() {
     let mut this = Move::new();
     let command = this.command(this.prepare());
-    assert!(matches!(this.target.command(command), ApplyReply::Control(ControlReply::Done)));
+    std::assert_matches!(this.target.command(command), ApplyReply::Control(ControlReply::Done));
 }
 
 #[tokio::test]

@@ -36,7 +36,7 @@ impl Servers {
             for hello in ["HELLO 2", "HELLO 3"] {
                 let connect = async |address| {
                     let mut client = Client::connect(address).await.unwrap();
-                    assert!(matches!(call(&mut client, hello).await, Reply::Array(_) | Reply::Map(_)));
+                    std::assert_matches!(call(&mut client, hello).await, Reply::Array(_) | Reply::Map(_));
                     client
                 };
                 let [drover, valkey, redis] = [node.redis_address(), valkey.address(), redis.address()];

@@ -187,7 +187,7 @@ async fn an_import_stops_for_a_key_that_outgrows_drover_and_asks_again_at_a_term
     terminal.press("yes\n").unwrap();
     let mut source = setup.source().await;
     let refused = async || {
-        assert!(matches!(call(&mut source, "INCR busy").await, Reply::Integer(_)));
+        std::assert_matches!(call(&mut source, "INCR busy").await, Reply::Integer(_));
         // The count of writes can rise before tracking names the key.
         terminal.wait_for("cannot cut over: the source was written", Duration::from_millis(50))
     };

@@ -191,5 +191,5 @@ async fn an_import_logs_in_to_both_sides_and_never_prints_a_password() {
     setup.assert_ends(&follow, 0, &["verified 1 keys"]).await;
     let files = format!("--replace --token-file {dir}/token --redis-password-file {dir}/password");
     setup.assert_import(&files, 0, &["verified 1 keys"]).await;
-    assert!(matches!(call(&mut setup.drover.client(1).await, "TTL k").await, Reply::Integer(3000..=3601)));
+    std::assert_matches!(call(&mut setup.drover.client(1).await, "TTL k").await, Reply::Integer(3000..=3601));
 }

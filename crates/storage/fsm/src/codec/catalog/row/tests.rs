@@ -116,7 +116,7 @@ fn a_misplaced_or_malformed_row_is_corruption() {
     let (key, bytes) = (encode_key(&group.key()), encode(&group));
     let refuse = |key: &[u8], bytes: &[u8]| {
         let error = decode(key, Bytes::copy_from_slice(bytes)).unwrap_err();
-        assert!(matches!(error, ApplyError::Corrupt { what: "catalog row", .. }), "{error}");
+        std::assert_matches!(error, ApplyError::Corrupt { what: "catalog row", .. });
         error.to_string()
     };
     assert!(refuse(&encode_key(&RowKey::Group(GroupId(2))), &bytes).contains("is stored under the wrong key"));
