@@ -63,8 +63,9 @@ export PATH="$PATH:$CACHE/tools/bin"
 # The exceptions of the S3 port's differential test fit this release.
 MINIO_RELEASE=2025.01.20.14.49.07
 export PATH="$CACHE/minio-$MINIO_RELEASE/bin:$PATH"
+NODE_RELEASE=26
 export NODE_PATH="$CACHE/console/node_modules"
-export PATH="$CACHE/nodejs/bin:$NODE_PATH/.bin:$CACHE/schemathesis/tool:$PATH"
+export PATH="$CACHE/nodejs-$NODE_RELEASE/bin:$NODE_PATH/.bin:$CACHE/schemathesis/tool:$PATH"
 ETCD_RELEASE=3.5.16
 KUBERNETES_RELEASE=1.34.3
 export PATH="$CACHE/etcd-$ETCD_RELEASE:$CACHE/kubernetes-$KUBERNETES_RELEASE:$PATH"
