@@ -106,7 +106,7 @@ exports.loseResponse = async (page, method, path) => {
 
 /** Runs a test on a new page, which must log no error but those that the test `provokes`. */
 exports.withPage = async (run, provokes = /^$/) => {
-  const browser = await exports.launch(process.env.CERTIFICATE);
+  await using browser = await exports.launch(process.env.CERTIFICATE);
   const page = await browser.newPage();
   page.setDefaultTimeout(TIMEOUT_MS);
   if (SCREENSHOTS) await exports.useCheckout(page);
@@ -123,7 +123,5 @@ exports.withPage = async (run, provokes = /^$/) => {
   } catch (error) {
     console.error(errors, await page.locator("body").innerText());
     throw error;
-  } finally {
-    await browser.close();
   }
 };

@@ -5,14 +5,13 @@
 const { launch, useCheckout } = require("./browser.cjs");
 
 async function main(url, file, colorScheme = "light", width = "1280") {
-  const browser = await launch();
+  await using browser = await launch();
   const page = await browser.newPage({ colorScheme, viewport: { width: Number(width), height: 800 } });
   page.on("pageerror", console.error);
   await useCheckout(page);
   await page.goto(url);
   await page.waitForTimeout(3000);
   await page.screenshot({ path: file, fullPage: true });
-  await browser.close();
 }
 
 main(...process.argv.slice(2));

@@ -28,20 +28,16 @@ async function open(browser, origin) {
 }
 
 async function main() {
-  const browser = await launch(process.env.CERTIFICATE);
-  try {
-    const [ours, theirs] = [await open(browser, allowed), await open(browser, other)];
-    assert.equal((await ours(get)).status, 404);
-    const { etag } = await ours(put, upload("allowed"));
-    assert.match(etag, /^"\w{32}"$/);
-    assert.deepEqual(await ours(get), { status: 200, etag, text: "allowed" });
-    assert.equal((await ours(put.split("?")[0], upload("unsigned"))).status, 403);
-    assert.equal(await ours(remove, { method: "DELETE" }), "blocked");
-    assert.equal(await theirs(get), "blocked");
-    assert.equal(await theirs(put, upload("other")), "blocked");
-  } finally {
-    await browser.close();
-  }
+  await using browser = await launch(process.env.CERTIFICATE);
+  const [ours, theirs] = [await open(browser, allowed), await open(browser, other)];
+  assert.equal((await ours(get)).status, 404);
+  const { etag } = await ours(put, upload("allowed"));
+  assert.match(etag, /^"\w{32}"$/);
+  assert.deepEqual(await ours(get), { status: 200, etag, text: "allowed" });
+  assert.equal((await ours(put.split("?")[0], upload("unsigned"))).status, 403);
+  assert.equal(await ours(remove, { method: "DELETE" }), "blocked");
+  assert.equal(await theirs(get), "blocked");
+  assert.equal(await theirs(put, upload("other")), "blocked");
 }
 
 main();
