@@ -23,11 +23,9 @@ pub fn drover_binary() -> Result<PathBuf, ClusterError> {
 pub fn built_program(name: &str) -> Result<PathBuf, ClusterError> {
     let mut path = std::env::current_exe().map_err(ClusterError::io("locating this program"))?;
     path.pop();
-    // Tests are in `<profile>/deps/`, programs in `<profile>/`.
-    if path.ends_with("deps") {
-        path.pop();
-    }
-    path.push(name);
+    // Tests are in `<profile>/build/<package>/<hash>/out/`, programs in `<profile>/`.
+    let depth = if path.ends_with("out") { 4 } else { 0 };
+    let path = path.ancestors().nth(depth).unwrap_or(&path).join(name);
     if !path.is_file() {
         return Err(ClusterError::Binary(format!("{} is not built; run `scripts/test TEST_NAME`", path.display())));
     }
