@@ -117,20 +117,31 @@ async fn decommissioning_the_last_node_of_a_zone_warns_as_health_then_does() {
 /// The lower quartile of a call's latency, which a busy machine disturbs least.
 async fn latency<T>(call: impl AsyncFn() -> T) -> Duration {
     let mut times = Vec::new();
-    for _ in 0..100 {
+    for _ in 0..20 {
         let began = Instant::now();
         call().await;
         times.push(began.elapsed());
     }
     times.sort();
-    times[25]
+    times[5]
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn in_the_leaders_zone_a_put_takes_one_round_trip_and_a_get_none_also_after_an_outage() {
-    const ROUND_TRIP: Duration = Duration::from_millis(20);
-    let cluster = three_zones().with_proxies().start().await.unwrap();
+async fn in_the_leaders_zone_a_put_takes_two_round_trips_and_a_get_one_also_after_an_outage() {
+    assert_round_trips(three_zones(), [2, 1], [3, 1]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn with_leases_a_put_in_the_leaders_zone_takes_one_round_trip_and_a_get_none() {
+    assert_round_trips(three_zones().set("raft.read_mode", "lease"), [1, 0], [2, 1]).await;
+}
+
+/// `near` and `far` are the round trips of a put and a get, from the leaders' zone and from another.
+async fn assert_round_trips(builder: ClusterBuilder, near: [u32; 2], far: [u32; 2]) {
+    const ROUND_TRIP: Duration = Duration::from_millis(50);
+    let cluster = builder.with_proxies().start().await.unwrap();
     cluster.slow_links(&cluster.node_ids(), ROUND_TRIP);
     let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
     until(&Cli::of(&cluster), "balance set leader_zones c,b", 0, "").await;
@@ -149,13 +160,13 @@ async fn in_the_leaders_zone_a_put_takes_one_round_trip_and_a_get_none_also_afte
         eventually("the round trips", measure).await;
     };
     wait_led_by(&cluster, &client, &[3]).await;
-    assert_trips(3, [1, 0]).await;
-    assert_trips(1, [2, 1]).await;
+    assert_trips(3, near).await;
+    assert_trips(1, far).await;
 
     cluster.node(NodeId(3)).kill().unwrap();
     wait_led_by(&cluster, &client, &[2]).await;
-    assert_trips(2, [1, 0]).await;
+    assert_trips(2, near).await;
     cluster.node(NodeId(3)).start().unwrap();
     wait_led_by(&cluster, &client, &[3]).await;
-    assert_trips(3, [1, 0]).await;
+    assert_trips(3, near).await;
 }

@@ -59,7 +59,9 @@ async fn commits_rise_after_the_default_group_is_lost_and_the_clocks_go_back() {
 async fn old_members_and_clients_are_refused_during_and_after_apply() {
     let cluster = layout([&[1, 2, 3]; 3]).start().await.unwrap();
     let survivor = cluster.node(NodeId(1));
-    let running = cluster.client_of(survivor.id()).await.unwrap();
+    let id = cluster.client().await.unwrap().cluster_id().await.unwrap();
+    // Without `expect_cluster`, a running client follows the recovery.
+    let running = cluster.builder_of(survivor.id()).expect_cluster(id).connect().await.unwrap();
     cluster.assert_replicas_equal().await.unwrap();
     cluster.kill_all().unwrap();
     let plan = plan(&cluster, &[1]).await;
