@@ -77,6 +77,9 @@ def test_a_client_follows_two_promotions_and_ends_what_it_had_begun(api, stack, 
     third.kill(0)
     first.start(0)
     with first.connect(keyspace="app") as stale:
+        with pytest.raises(DefiniteError, match="writes are stopped"):
+            stale.get("k0")
+        first.cli("standby", "resume-writes")
         assert stale.get("k0") == b"1"
     balancer.target = first.endpoints[0]
     with pytest.raises(DefiniteError):
