@@ -20,7 +20,7 @@ const PHYSICAL_BITS: u32 = 48;
 /// ```
 ///
 /// ```
-/// # use crate::{PhysicalMs, Timestamp};
+/// # use drover_types::{PhysicalMs, Timestamp};
 /// let at = Timestamp::new(PhysicalMs::MAX, 0);
 /// assert_eq!(at.physical(), PhysicalMs::MAX);
 /// ```
