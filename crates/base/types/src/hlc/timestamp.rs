@@ -10,12 +10,12 @@ const PHYSICAL_BITS: u32 = 48;
 /// assigned to or compared with each other.
 ///
 /// ```compile_fail,E0308
-/// # use crate::{PhysicalMs, Timestamp};
+/// # use drover_types::{PhysicalMs, Timestamp};
 /// let at: Timestamp = PhysicalMs::MAX;
 /// ```
 ///
 /// ```compile_fail,E0308
-/// # use crate::{PhysicalMs, Timestamp};
+/// # use drover_types::{PhysicalMs, Timestamp};
 /// let is_over = Timestamp::MAX > PhysicalMs::MAX;
 /// ```
 ///
