@@ -28,6 +28,7 @@ const LOG_COPY: &str = "old-raftlog";
 /// An open copy of a replica.
 pub struct Replayed {
     pub store: Arc<GroupStore>,
+    env: StoreEnv,
     tables: Arc<TableDir>,
     pub state: Arc<GroupState>,
     pub catalog: Arc<Catalog>,
@@ -40,6 +41,11 @@ pub struct Replayed {
 impl Replayed {
     pub fn position(&self) -> Option<Position> {
         self.applied.log_id.map(|id| Position { term: *id.leader_id, index: id.index })
+    }
+
+    pub fn resume_compactions(&self) -> Result<(), StoreError> {
+        self.env.pause_compactions(self.store.dir().parent().expect("a store is in its replica's directory"), false);
+        self.store.update_compactions()
     }
 
     pub fn apply(&mut self, entries: &[DecodedEntry]) -> Result<(), ApplyError> {
@@ -159,6 +165,8 @@ impl Replayer {
     }
 
     fn open_copy(&self, group: GroupId) -> io::Result<Replayed> {
+        // The copy shares its tables with the original, so a compaction would take space and free none.
+        self.env.pause_compactions(&self.copy_of(group), true);
         let (_, fsm) = FsmStateMachine::open(self.env.clone(), &self.copy_of(group), group)?;
         let (store, state, catalog) = (fsm.store(), fsm.state(), fsm.catalog().borrow().clone());
         store.set_gc(GcRules(Vec::new()));
@@ -167,6 +175,7 @@ impl Replayer {
         let applied = Applied::decode(group, store.durable_applied_state().as_deref())?;
         Ok(Replayed {
             store,
+            env: self.env.clone(),
             tables: Arc::clone(fsm.tables()),
             state,
             catalog,

@@ -49,6 +49,8 @@ pub fn store(mut replica: Replayed, plan: &Plan, group: &Group, address: &str) -
     let (restarted, rewritten_at) = (restarted_primaries(&state, plan), Timestamp::new(plan.ceiling.physical(), 1));
     if !restarted.is_empty() {
         state.max_commit_ts = rewritten_at;
+        // The node would otherwise start with so many flushed files that it refuses writes.
+        replica.resume_compactions().map_err(io::Error::other)?;
     }
 
     let mut batch = replica.store.batch();
@@ -144,18 +146,28 @@ fn restarted_primaries(state: &GroupState, plan: &Plan) -> Vec<(ShardId, Interva
 
 /// Replaces each key's history with its newest version, at `at`. Tombstones and expired values stay, because they hide
 /// the fallback.
-fn keep_newest(store: &Arc<GroupStore>, shard: ShardId, interval: &Interval, at: Timestamp) -> Result<(), StoreError> {
-    let (snapshot, mut batch, mut bytes, mut written) = (store.snapshot(), store.batch(), 0, Ok(()));
+pub(super) fn keep_newest(
+    store: &Arc<GroupStore>,
+    shard: ShardId,
+    interval: &Interval,
+    at: Timestamp,
+) -> Result<(), StoreError> {
+    let (snapshot, mut batch, mut rest) = (store.snapshot(), store.batch(), Some(interval.clone()));
     batch.delete_versions(shard, interval);
-    snapshot.scan(shard, interval, Timestamp::MAX, false, &mut |key, _, version| {
-        bytes += key.len() + version.encode().len();
-        written = batch.put_version(shard, &LogicalKey::plain(key), at, &version);
-        if written.is_ok() && bytes >= BYTES_PER_BATCH {
-            (written, bytes) = (std::mem::replace(&mut batch, store.batch()).commit(), 0);
-        }
-        if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    })?;
-    written.and_then(|()| batch.commit())
+    batch.commit()?;
+    while let Some(keys) = rest.take() {
+        let (mut batch, mut written) = (store.batch(), Ok(()));
+        snapshot.scan(shard, &keys, Timestamp::MAX, false, &mut |key, _, version| {
+            if batch.bytes() >= BYTES_PER_BATCH {
+                rest = Some(Interval::new(key, keys.end().clone()).expect("the key lies in the interval"));
+                return ControlFlow::Break(());
+            }
+            written = batch.put_version(shard, &LogicalKey::plain(key), at, &version);
+            if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        written.and_then(|()| batch.commit())?;
+    }
+    Ok(())
 }
 
 /// Resolves every lock with the step that a running cluster uses.

@@ -129,6 +129,25 @@ fn the_uncommitted_tail_survives_with_its_locks_resolved_and_no_log_to_replay() 
 }
 
 #[test]
+fn a_copy_is_compacted_only_on_request_and_rewritten_in_batches() {
+    let (dir, shard, all) = (stopped_node(), ShardId(9), Interval::all());
+    let replica = open(dir.path(), GROUP);
+    let (store, value) = (&replica.store, drover_mvcc::Stored::Put { value: vec![7; 1 << 20].into(), expire_at: None });
+    for n in 0..30_u8 {
+        let mut batch = store.batch();
+        batch.put_version(shard, &LogicalKey::plain(vec![n % 10]), at(n.into()), &value).unwrap();
+        batch.commit().unwrap();
+        store.flush().unwrap();
+    }
+    assert!(store.stats().flushed_files >= 30);
+    replica.resume_compactions().unwrap();
+    rewrite::keep_newest(store, shard, &all, at(99)).unwrap();
+    let budget = ExportBudget { bytes: usize::MAX, scanned_bytes: usize::MAX };
+    let versions = store.snapshot().export(RowKind::Version, shard, &all, Timestamp::ZERO, b"", budget).unwrap().rows;
+    assert_eq!(Vec::from_iter(versions.iter().map(|row| row.check(&all).unwrap())), [Some(at(99)); 10]);
+}
+
+#[test]
 fn a_replay_ingests_a_table_file_or_stops_before_its_entry() {
     let (source, shard, all) = (stopped_node(), ShardId(1), Interval::all());
     let budget = ExportBudget { bytes: usize::MAX, scanned_bytes: usize::MAX };
