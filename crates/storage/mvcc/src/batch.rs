@@ -22,7 +22,6 @@ use crate::meta::{APPLIED_KEY, COMPARISON_KEY, KEPT_KEY, MetaKey, catalog_key};
 use crate::record::{RecordKind, RecordRow, decode_record_key, kept_key, record_key};
 use crate::row::{RawRow, RowChecksum, RowKind, with_shard, without_shard};
 use crate::scan::{self, Visit, decode_value, version_key, version_stamp};
-use crate::spans::Span;
 use crate::store::GroupStore;
 use crate::tracker::{Tracking, encode_entry, tracker_key, tracker_range};
 use crate::value::Stored;
@@ -613,7 +612,7 @@ impl<'a> Batch<'a> {
     fn update_spans(&self) -> Result<(), StoreError> {
         let mut spans = self.store.spans();
         for (_, range) in self.deleted_ranges.iter().filter(|(family, _)| *family == Family::Data) {
-            spans.add(range, Span::MISCOUNTED);
+            spans.delete(range);
         }
         if let Some(Some(applied)) = self.meta.get(APPLIED_KEY) {
             spans.set_applied(applied);

@@ -60,6 +60,13 @@ pub(crate) struct GcState {
     latest: ArcSwap<SafePoints>,
     /// The rules as of the last flush.
     active: ArcSwap<SafePoints>,
+    holds: Arc<()>,
+}
+
+/// See [`crate::GroupStore::hold_gc`].
+#[derive(Debug)]
+pub struct GcHold {
+    _count: Arc<()>,
 }
 
 impl GcState {
@@ -67,7 +74,7 @@ impl GcState {
     pub fn publish(&self, rules: &GcRules, durable: bool) {
         let points = Arc::new(rules.safe_points(&self.kept.load()));
         if durable {
-            self.active.store(points.clone());
+            self.activate(points.clone());
         }
         self.latest.store(points);
     }
@@ -88,9 +95,15 @@ impl GcState {
         !Arc::ptr_eq(&self.active.load(), &self.latest.load())
     }
 
-    /// Puts rules into effect.
+    /// Puts rules into effect, unless a hold exists.
     pub fn activate(&self, points: Arc<SafePoints>) {
-        self.active.store(points);
+        if Arc::strong_count(&self.holds) == 1 {
+            self.active.store(points);
+        }
+    }
+
+    pub fn hold(&self) -> GcHold {
+        GcHold { _count: Arc::clone(&self.holds) }
     }
 }
 

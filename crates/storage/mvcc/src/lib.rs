@@ -81,7 +81,7 @@ pub use engine::disable_perf_counters;
 pub use env::{StoreEnv, StoreEnvOptions};
 pub use error::StoreError;
 pub use export::{ChecksumScan, ExportBudget, ExportChunk, TrackedChunk};
-pub use gc::{GcRule, GcRules};
+pub use gc::{GcHold, GcRule, GcRules};
 pub use kept::KeptHistory;
 pub use lock::LockVisit;
 pub use marks::{CopyMark, CopyMarks};

@@ -22,14 +22,14 @@ use crate::engine::{self, Db, Family, handle};
 use crate::env::{EnvResources, OpenDir};
 use crate::error::StoreError;
 use crate::format::{self, Contents};
-use crate::gc::{GcRules, GcState};
+use crate::gc::{GcHold, GcRules, GcState};
 use crate::install::{parent, sync_dir};
 use crate::kept::KeptHistory;
 use crate::memtables::{self, Registration};
 use crate::meta::{APPLIED_KEY, COMPARISON_KEY, FORMAT_KEY, KEPT_KEY, MetaKey};
 use crate::row_cache::RowCache;
 use crate::snapshot::StoreSnapshot;
-use crate::spans::Spans;
+use crate::spans::{Span, Spans};
 use crate::stats::{IntervalSize, StoreStats};
 use crate::sweep::{SweepProgress, Sweeper};
 use crate::view::{Caching, View};
@@ -209,7 +209,8 @@ impl GroupStore {
     /// If the disk fails. Data that was already durable remains so.
     pub fn flush(&self) -> Result<Option<Bytes>, StoreError> {
         let _one_at_a_time = self.flushing.lock();
-        self.close_spans()?;
+        // Gives each open span its own bound on disk.
+        self.update_spans(|span| std::mem::take(&mut span.is_open))?;
         // Read these first, because the flush may or may not cover concurrent commits.
         let commits = self.commits.load(Ordering::Acquire);
         let rules = self.gc.latest();
@@ -233,12 +234,19 @@ impl GroupStore {
         Ok(applied)
     }
 
-    /// Writes the exact bounds of the spans, and what sweeps have found since the last commit.
-    fn close_spans(&self) -> Result<(), StoreError> {
-        let _commits = self.lock_for_write()?;
-        self.spans().close();
-        let has_unsaved = self.spans().has_unsaved();
-        if has_unsaved { self.write(WriteBatch::default(), |_, _| ()) } else { Ok(()) }
+    /// Changes all spans, and writes those for which `change` returns true. Also writes what sweeps have found since the
+    /// last commit. Commits run between the steps.
+    pub(crate) fn update_spans(&self, change: impl Fn(&mut Span) -> bool) -> Result<(), StoreError> {
+        let mut next = Some(Vec::new());
+        while let Some(from) = next {
+            let _commits = self.lock_for_write()?;
+            next = self.spans().update_step(&from, &change);
+            let has_unsaved = self.spans().has_unsaved();
+            if has_unsaved {
+                self.write(WriteBatch::default(), |_, _| ())?;
+            }
+        }
+        Ok(())
     }
 
     /// Creates a checkpoint in `dir` using hard links. `dir` must not exist, and its parent must exist on the same file
@@ -305,6 +313,12 @@ impl GroupStore {
     pub fn set_gc(&self, rules: GcRules) {
         let durable = self.durable_commits.load(Ordering::Acquire) == self.commits.load(Ordering::Acquire);
         self.gc.publish(&rules, durable || !guards::on(Guard::CollectBehindFlush));
+    }
+
+    /// Keeps later rules from taking effect until the hold is dropped and the store is flushed again. A snapshot of the
+    /// current state can then be read in steps, without an iterator that keeps replaced files on the disk.
+    pub fn hold_gc(&self) -> GcHold {
+        self.gc.hold()
     }
 
     /// Whether the latest garbage collection rules need another flush to take effect. This can be true even if all

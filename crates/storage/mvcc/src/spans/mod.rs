@@ -2,7 +2,7 @@
 //!
 //! The spans of a store tile its `data` column family. A read of changes skips those without a newer version, and a
 //! sweep reads only those that are due. Writes raise the bounds and cut spans. Only a sweep, which has seen the rows,
-//! lowers a bound or joins spans.
+//! lowers a bound. Sweeps and range deletions join spans.
 //!
 //! # Invariants
 //!
@@ -11,12 +11,15 @@
 //! - Spans differ between replicas. Apply never reads them, and digests omit them.
 //! - Their lock is never held during I/O. It is taken after the store's lock on [`crate::derived::Derived`], which
 //!   orders commits, saves, and both ends of a span's sweep.
+//! - A large store has hundreds of thousands of spans, and commits wait for both locks. Flushes and sweeps therefore
+//!   search and change the spans in steps.
 
 mod span;
 pub(crate) mod stored;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::ops::ControlFlow;
 
 use drover_guards::{self as guards, Guard};
 use drover_types::Timestamp;
@@ -37,6 +40,8 @@ const LAZY_DELAY_MS: u64 = 60_000;
 const LAZY_DELAY_MS_PER_SPAN: u64 = 2_000;
 /// The most adjacent spans that a reader takes at once.
 const MAX_RUN: usize = 64;
+/// The most spans that one step visits, and that a range deletion joins into one.
+const STEP_SPANS: usize = 256;
 /// A crash loses less than this of a span's size.
 const SAVED_BYTES_STEP: u64 = 64 << 10;
 
@@ -79,6 +84,17 @@ impl Spans {
         if change(span) {
             self.disk.mark(lower);
         }
+    }
+
+    /// Like [`Spans::update`], for one step of the spans at or after `from`. Returns where the next step starts.
+    pub fn update_step(&mut self, from: &[u8], change: impl Fn(&mut Span) -> bool) -> Option<Vec<u8>> {
+        let mut spans = self.by_lower.range_mut::<[u8], _>((Included(from), Unbounded));
+        for (lower, span) in spans.by_ref().take(STEP_SPANS) {
+            if change(span) {
+                self.disk.mark(lower);
+            }
+        }
+        spans.next().map(|(lower, _)| lower.clone())
     }
 
     fn insert(&mut self, lower: &[u8], span: Span) {
@@ -151,6 +167,22 @@ impl Spans {
         }
     }
 
+    /// Makes a sweep count `range` again, because a batch deletes it. Joins its spans first, so that the batch need not
+    /// write a row for each. Some boundaries stay, because a sweep may have to step over the deleted rows.
+    pub fn delete(&mut self, range: &PhysicalRange) {
+        let inner = (Excluded(range.lower.clone()), range.upper.clone().map_or(Unbounded, Excluded));
+        let (mut joined, mut seen) = (Span::MISCOUNTED, 0_usize);
+        let is_joined = |lower: &Vec<u8>, _: &mut Span| {
+            seen += 1;
+            !seen.is_multiple_of(STEP_SPANS) && !self.edges.contains(lower)
+        };
+        self.by_lower.extract_if(inner, is_joined).for_each(|(_, span)| joined.add(span));
+        if seen > 0 {
+            self.disk.clear(range);
+        }
+        self.add(range, joined);
+    }
+
     fn overlapping(&self, range: &PhysicalRange) -> Vec<Vec<u8>> {
         self.iter_from(&range.lower)
             .map(|(lower, _)| lower)
@@ -178,13 +210,16 @@ impl Spans {
         self.edges = edges;
     }
 
-    /// Begins to sweep the first span at or after `from` that is due. No commit may be in flight.
-    pub fn begin_sweep(&mut self, from: &[u8], rules: &EffectiveRules) -> Option<PhysicalRange> {
+    /// Searches one step of the spans at or after `from`, and begins to sweep the first that is due. Otherwise returns
+    /// where the next step starts. No commit may be in flight.
+    pub fn begin_sweep(&mut self, from: &[u8], rules: &EffectiveRules) -> ControlFlow<PhysicalRange, Option<Vec<u8>>> {
         let mut spans = self.by_lower.range::<[u8], _>((Included(from), Unbounded));
-        let lower = spans.find(|(lower, span)| span.is_due(|| rules.of(lower)))?.0.clone();
-        let range = PhysicalRange { lower, upper: spans.next().map(|(upper, _)| upper.clone()) };
+        let due = spans.by_ref().take(STEP_SPANS).find(|(lower, span)| span.is_due(|| rules.of(lower)));
+        let upper = spans.next().map(|(upper, _)| upper.clone());
+        let Some((lower, _)) = due else { return ControlFlow::Continue(upper) };
+        let range = PhysicalRange { lower: lower.clone(), upper };
         self.sweeping = Some((range.clone(), Span::EMPTY));
-        Some(range)
+        ControlFlow::Break(range)
     }
 
     /// Replaces what is known about `range`, the start of the span that was begun. No commit may be in flight.
@@ -193,9 +228,8 @@ impl Spans {
         if guards::on(Guard::SpansCatchUp) {
             found.add(written);
         }
-        if let Some(upper) = &range.upper {
-            self.cut(upper, Timestamp::ZERO);
-        }
+        // The pass may have ended early, and a range deletion may have removed either boundary.
+        range.upper.iter().chain([&range.lower]).for_each(|boundary| self.cut(boundary, Timestamp::ZERO));
         self.overlapping(range).iter().for_each(|lower| self.remove(lower));
         self.insert(&range.lower, found);
         range.upper.iter().chain([&range.lower]).for_each(|boundary| self.join(boundary, rules));

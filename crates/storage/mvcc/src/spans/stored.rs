@@ -67,6 +67,8 @@ pub(super) struct Disk {
     is_enabled: bool,
     /// The lower bounds whose rows are outdated, or `None` if all are.
     unsaved: Option<BTreeSet<Vec<u8>>>,
+    /// The ranges whose rows are deleted before the outdated ones are written.
+    cleared: Vec<PhysicalRange>,
 }
 
 impl Disk {
@@ -74,6 +76,11 @@ impl Disk {
         if let Some(unsaved) = &mut self.unsaved {
             unsaved.insert(lower.to_vec());
         }
+    }
+
+    /// Deletes the rows of all spans that start in `range`. The caller marks those that remain.
+    pub fn clear(&mut self, range: &PhysicalRange) {
+        self.cleared.extend(self.unsaved.is_some().then(|| range.clone()));
     }
 }
 
@@ -97,7 +104,7 @@ impl Spans {
             spans.by_lower.insert(key[1..].to_vec(), Span { newest, ..span });
             Ok(ControlFlow::<()>::Continue(()))
         })?;
-        spans.disk = Disk { header, is_enabled: true, unsaved: Some(BTreeSet::new()) };
+        spans.disk = Disk { header, is_enabled: true, unsaved: Some(BTreeSet::new()), cleared: Vec::new() };
         Ok(spans)
     }
 
@@ -109,14 +116,6 @@ impl Spans {
     /// Notes the applied state of the next batch.
     pub fn set_applied(&mut self, state: &[u8]) {
         self.disk.header.applied = xxh3_64(state);
-    }
-
-    /// Gives each open span its own bound in the next batch.
-    pub fn close(&mut self) {
-        for (lower, span) in self.by_lower.iter_mut().filter(|(_, span)| span.is_open) {
-            span.is_open = false;
-            self.disk.mark(lower);
-        }
     }
 
     pub fn has_unsaved(&self) -> bool {
@@ -133,8 +132,12 @@ impl Spans {
             batch.delete_range_cf(meta, [SPAN_TAG], [SPAN_TAG + 1]);
             self.by_lower.keys().cloned().collect()
         });
+        let key_of = |lower: &[u8]| [&[SPAN_TAG], lower].concat();
+        for range in self.disk.cleared.drain(..) {
+            batch.delete_range_cf(meta, key_of(&range.lower), key_of(&range.end()));
+        }
         for lower in unsaved {
-            let key = [&[SPAN_TAG], &lower[..]].concat();
+            let key = key_of(&lower);
             match self.by_lower.get(&lower) {
                 Some(span) => batch.put_cf(meta, key, span.encode()),
                 None => batch.delete_cf(meta, key),

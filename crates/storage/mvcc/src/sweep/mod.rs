@@ -20,6 +20,7 @@ mod merge;
 mod pass;
 mod plan;
 
+use drover_types::Timestamp;
 use parking_lot::Mutex;
 use rocksdb::properties;
 
@@ -30,7 +31,6 @@ use crate::bounds::PhysicalRange;
 use crate::engine::{self, Db, Family};
 use crate::error::StoreError;
 use crate::gc::{EffectiveRules, GcState};
-use crate::spans::Span;
 use crate::stats::TableTotals;
 use crate::store::GroupStore;
 
@@ -59,6 +59,8 @@ pub(crate) struct Sweeper {
 /// What remains of the current sweep: the spans, then the plan, the merges and the other column families.
 #[derive(Default)]
 struct Work {
+    /// The limits of the last step.
+    limits: SpaceLimits,
     pass: Option<Pass>,
     /// Where the search for the next span starts.
     next: Vec<u8>,
@@ -75,22 +77,23 @@ struct Work {
 impl Sweeper {
     /// See [`GroupStore::limit_space`].
     pub fn limit_space(&self, store: &GroupStore, garbage_bytes: u64, free_bytes: u64) {
-        let before = std::mem::replace(&mut *self.limits.lock(), SpaceLimits { garbage_bytes, free_bytes });
-        let mut spans = store.spans();
-        spans.is_urgent = garbage_bytes < u64::MAX;
-        if garbage_bytes < before.garbage_bytes {
-            // The garbage for which sweeps were delayed may exceed the lower limit.
-            spans.add(&PhysicalRange::ALL, Span::MISCOUNTED);
-        }
+        *self.limits.lock() = SpaceLimits { garbage_bytes, free_bytes };
+        store.spans().is_urgent = garbage_bytes < u64::MAX;
     }
 
     /// Scans the next `bytes` of rows, or advances the compactions that follow the scan.
     pub fn advance(&self, store: &GroupStore, gc: &GcState, bytes: usize) -> Result<SweepProgress, StoreError> {
         let mut work = self.work.lock();
         let limits = *self.limits.lock();
+        if limits.garbage_bytes < work.limits.garbage_bytes {
+            // The garbage for which sweeps were delayed may exceed the lower limit. The other spans have exact sizes.
+            recount(store, |due| due != Timestamp::MAX)?;
+            work.is_planned = false;
+        }
+        work.limits = limits;
         let progress = match work.is_compacting() {
             true => work.compact(store),
-            false => work.scan(store, &gc.effective(), limits, bytes),
+            false => work.scan(store, &gc.effective(), bytes),
         };
         let progress = progress.inspect_err(|_| *work = Work::default())?;
         Ok(SweepProgress { more: progress.more || work.is_compacting(), ..progress })
@@ -102,7 +105,6 @@ impl Work {
         &mut self,
         store: &GroupStore,
         rules: &EffectiveRules,
-        limits: SpaceLimits,
         mut budget: usize,
     ) -> Result<SweepProgress, StoreError> {
         let ranges = rules.ranges();
@@ -133,17 +135,17 @@ impl Work {
         self.next.clear();
         self.families = families_to_compact(store.db(), !self.is_planned);
         if !self.is_planned {
-            self.plan_compactions(store, limits);
+            self.plan_compactions(store)?;
         }
         // Compacting garbage changes the files, so merges wait for the next sweep.
         if self.plan.is_done() {
-            self.merges = merge::ranges(store.db(), &ranges, limits.free_bytes);
+            self.merges = merge::ranges(store.db(), &ranges, self.limits.free_bytes);
         }
         Ok(progress)
     }
 
-    fn plan_compactions(&mut self, store: &GroupStore, limits: SpaceLimits) {
-        let db = store.db();
+    fn plan_compactions(&mut self, store: &GroupStore) -> Result<(), StoreError> {
+        let (db, limits) = (store.db(), self.limits);
         // Unflushed rows count as retained, so they may mask as much garbage. Even an empty memtable has a size.
         self.is_planned = engine::property(db, Family::Data, properties::CUR_SIZE_ALL_MEM_TABLES) < MIN_GARBAGE_BYTES;
         let stored = TableTotals::of(db, Family::Data).row_bytes;
@@ -151,15 +153,15 @@ impl Work {
         let garbage = stored.saturating_sub(retained);
         let previous = std::mem::take(&mut self.plan);
         if !limits.is_worth_compacting(garbage, retained) {
-            return;
+            return Ok(());
         }
         if previous.fell_short() {
             // A pin may keep versions that were counted as garbage before it. Compacting again would not free them.
-            store.spans().add(&PhysicalRange::ALL, Span::MISCOUNTED);
-            return;
+            return recount(store, |_| true);
         }
         let spans: Vec<_> = store.spans().iter().map(|(lower, span)| (lower.clone(), span.bytes)).collect();
         self.plan = Plan::new(regions(&spans, |range| engine::file_bytes(db, Family::Data, range)), garbage, limits);
+        Ok(())
     }
 
     fn is_compacting(&self) -> bool {
@@ -191,6 +193,11 @@ impl Work {
         self.running = Some(Compaction::start(store.db(), family, range)?);
         Ok(None)
     }
+}
+
+/// Makes a sweep read the spans whose `due` is selected, even without a safe point.
+fn recount(store: &GroupStore, selects: impl Fn(Timestamp) -> bool) -> Result<(), StoreError> {
+    store.update_spans(|span| selects(span.due) && std::mem::replace(&mut span.due, Timestamp::ZERO) != Timestamp::ZERO)
 }
 
 fn families_to_compact(db: &Db, after_sweep: bool) -> Vec<Family> {

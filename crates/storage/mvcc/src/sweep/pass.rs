@@ -1,5 +1,7 @@
 //! One pass over the versions of a span, in steps. It deletes dead keys and takes the census.
 
+use std::ops::ControlFlow;
+
 use drover_guards::{self as guards, Guard};
 use rocksdb::WriteBatch;
 
@@ -28,9 +30,15 @@ pub(super) struct Pass {
 impl Pass {
     /// Starts a pass over the first span at or after `from` that is due.
     pub fn start(store: &GroupStore, from: &[u8], rules: &EffectiveRules) -> Option<Self> {
-        // A commit that the spans have recorded but the database lacks would escape the census.
-        let _commits = store.derived();
-        let range = store.spans().begin_sweep(from, rules)?;
+        let mut from = from.to_vec();
+        let range = loop {
+            // A commit that the spans have recorded but the database lacks would escape the census.
+            let _commits = store.derived();
+            match store.spans().begin_sweep(&from, rules) {
+                ControlFlow::Break(range) => break range,
+                ControlFlow::Continue(next) => from = next?,
+            }
+        };
         Some(Self { next: range.lower.clone(), range, census: Census::new() })
     }
 

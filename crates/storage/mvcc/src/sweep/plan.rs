@@ -49,18 +49,18 @@ pub(super) struct Region {
     pub retained: u64,
 }
 
-/// Groups adjacent spans, each given by its lower bound and its size.
-pub(super) fn regions(spans: &[(Vec<u8>, u64)], measure: impl Fn(&PhysicalRange) -> u64) -> Vec<Region> {
-    let (mut regions, mut first, mut retained) = (Vec::new(), 0, 0);
-    for (at, (_, bytes)) in spans.iter().enumerate() {
-        let upper = spans.get(at + 1).map(|(lower, _)| lower.clone());
-        let range = PhysicalRange { lower: spans[first].0.clone(), upper };
-        let file_bytes = measure(&range);
-        retained += bytes;
-        if file_bytes >= REGION_BYTES || range.upper.is_none() {
-            regions.push(Region { range, file_bytes, retained });
-            (first, retained) = (at + 1, 0);
-        }
+/// Groups adjacent spans, each given by its lower bound and its size. Bisects, because `measure` may read the disk.
+pub(super) fn regions(mut spans: &[(Vec<u8>, u64)], measure: impl Fn(&PhysicalRange) -> u64) -> Vec<Region> {
+    let mut regions = Vec::new();
+    while let [(lower, _), later @ ..] = spans {
+        let up_to = |next: Option<&(Vec<u8>, u64)>| PhysicalRange {
+            lower: lower.clone(),
+            upper: next.map(|(upper, _)| upper.clone()),
+        };
+        let (own, rest) = spans.split_at(1 + later.partition_point(|next| measure(&up_to(Some(next))) < REGION_BYTES));
+        let (range, retained) = (up_to(rest.first()), own.iter().map(|(_, bytes)| bytes).sum());
+        regions.push(Region { file_bytes: measure(&range), range, retained });
+        spans = rest;
     }
     regions
 }
@@ -146,6 +146,18 @@ mod tests {
         assert_eq!(compacted([100, 0, 90], true), [1]);
         assert_eq!(compacted([40, 100, 10], true), [2, 0]);
         assert_eq!(compacted([40, 100, 10], false), [2, 0, 1], "the plan ends even if nothing is freed");
+    }
+
+    #[test]
+    fn most_spans_of_a_large_store_are_not_measured() {
+        let spans: Vec<_> = (0..128_u32 << 10).map(|mib| (mib.to_be_bytes().to_vec(), 1 << 20)).collect();
+        let (calls, mib) = (std::cell::Cell::new(0), |key: &[u8]| u32::from_be_bytes(key.try_into().unwrap()));
+        let found = regions(&spans, |range| {
+            calls.update(|calls| calls + 1);
+            u64::from(range.upper.as_deref().map_or(128 << 10, mib) - mib(&range.lower)) << 20
+        });
+        assert!(found.iter().all(|one| (one.file_bytes, one.retained) == (REGION_BYTES, REGION_BYTES)));
+        assert!(found.len() == 1_024 && calls.get() < spans.len() / 6, "{calls:?}");
     }
 
     #[test]

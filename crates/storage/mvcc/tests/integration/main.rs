@@ -8,6 +8,7 @@ mod corruption;
 mod derived;
 mod durability;
 mod footprint;
+mod growth;
 mod kill;
 mod memtables;
 mod moving;

@@ -1,0 +1,249 @@
+//! Counts what grows with one store. A backup and a move cost the same per row at any size, and nothing that commits
+//! or a full disk wait for grows with it.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_mvcc::{
+    ChecksumScan, DigestScope, ExportBudget, GcRules, GroupStore, RowKind, Stored, TableBuilder, TableDir,
+};
+use drover_types::{End, Interval, Timestamp};
+use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
+
+use crate::derived::{fill, name, names};
+use crate::support::*;
+
+const MIB: usize = 1 << 20;
+const METRICS: [PerfMetric; 4] = [
+    PerfMetric::UserKeyComparisonCount,
+    PerfMetric::InternalKeySkippedCount,
+    PerfMetric::BlockReadCount,
+    PerfMetric::BlockReadByte,
+];
+
+/// The [`METRICS`] of this thread during `work`.
+fn count(work: impl FnOnce()) -> [u64; 4] {
+    set_perf_stats(PerfStatsLevel::EnableCount);
+    let mut counters = PerfContext::default();
+    counters.reset();
+    work();
+    METRICS.map(|metric| counters.metric(metric))
+}
+
+fn process() -> [u64; 3] {
+    let io = std::fs::read_to_string("/proc/self/io").unwrap();
+    let mut numbers = io.lines().map(|line| line.split_once(' ').unwrap().1.parse().unwrap());
+    let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
+    let ticks: u64 =
+        stat.rsplit_once(')').unwrap().1.split(' ').skip(12).take(2).map(|n| n.parse::<u64>().unwrap()).sum();
+    [numbers.next().unwrap(), numbers.next().unwrap(), ticks * 10_000]
+}
+
+fn wait_for_compactions(store: &GroupStore) {
+    while store.is_busy() || store.stats().pending_compaction_bytes > 0 {
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Flushes and sweeps as a replica does. Returns the bytes that the sweep has scanned or rewritten.
+fn maintain(store: &GroupStore, rules: GcRules) -> usize {
+    store.set_gc(rules);
+    store.flush().unwrap();
+    let mut bytes = 0;
+    loop {
+        let step = store.sweep(MIB).unwrap();
+        bytes += step.bytes;
+        if !step.more {
+            return bytes;
+        }
+    }
+}
+
+/// Writes `rows` values of 1,000 bytes that compress to half, in the order that `stride` gives.
+fn load(store: &GroupStore, rows: u64, stride: u64) {
+    let random = noise(0, 4 * MIB);
+    for first in (0..rows).step_by(1_000) {
+        let mut batch = store.batch();
+        for n in first..first + 1_000 {
+            let at = (n * 500) as usize % (random.len() - 500);
+            let stored = value([&random[at..at + 500], &[0; 500][..]].concat());
+            batch.put_version(SHARD, &key(format!("{:08}", n * stride % rows)), ts(1), &stored).unwrap();
+        }
+        batch.commit().unwrap();
+    }
+    store.flush().unwrap();
+    wait_for_compactions(store);
+}
+
+/// Reads pages of 2 MiB, each from a new snapshot.
+fn back_up(store: &Arc<GroupStore>) {
+    let mut next = Some(Bytes::new());
+    while let Some(start) = next.take() {
+        let (rest, mut rows) = (Interval::new(start, End::Unbounded).unwrap(), 0);
+        let mut visit = |key, _| {
+            rows += 1;
+            next = (rows > 2_000).then_some(key);
+            if next.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        };
+        store.snapshot().scan_live(SHARD, &rest, (ts(1), ts(1)), false, &mut visit).unwrap();
+    }
+}
+
+/// Exports chunks of 256 KiB, each from a new snapshot, and ingests them in tables of 8 MiB.
+fn copy(source: &Arc<GroupStore>, target: &Fixture) {
+    let (all, tables) = (Interval::all(), TableDir::open(target.path("tables")).unwrap());
+    let budget = ExportBudget { bytes: 256 << 10, scanned_bytes: 8 * MIB };
+    let (mut cursor, mut done) = (Bytes::new(), false);
+    while !done {
+        let (from, mut builder) = (cursor.clone(), TableBuilder::new(SHARD, all.clone()).unwrap());
+        while !done && builder.file_bytes() < 8 << 20 {
+            let chunk = source.snapshot().export(RowKind::Version, SHARD, &all, ts(0), &cursor, budget).unwrap();
+            (builder, cursor, done) = (builder.append(&chunk.rows).unwrap(), chunk.cursor, chunk.done);
+        }
+        let Some((id, summary, content)) = builder.finish().unwrap() else { break };
+        tables.append(id, 0, &content).unwrap();
+        tables.ingest_between(id, &target.store, &summary, &all, (&from, (!done).then_some(&cursor[..]))).unwrap();
+        tables.take_unplaced();
+        assert!(tables.remove_one(1).unwrap());
+    }
+}
+
+/// The counts of each phase of a backup and a move, per thousand rows.
+fn costs(megabytes: u64, stride: u64) -> Vec<(&'static str, [u64; 4])> {
+    let (source, target, all) = (Fixture::new(), Fixture::new(), Interval::all());
+    source.env.persist_spans();
+    target.env.persist_spans();
+    let mut costs = Vec::new();
+    let mut phase = |name, work: &dyn Fn()| {
+        let before = process();
+        let counts = count(work).map(|count| count / megabytes);
+        let whole: Vec<_> = process().iter().zip(before).map(|(after, before)| (after - before) / megabytes).collect();
+        let files = [&source, &target].map(|one| one.store.table_files().unwrap().len());
+        println!("{megabytes} MB, stride {stride}, {name}: {counts:?} read, written, us {whole:?} files {files:?}");
+        costs.push((name, counts));
+    };
+    phase("load", &|| load(&source.store, megabytes * 1_000, stride));
+    phase("backup", &|| back_up(&source.store));
+    phase("copy", &|| copy(&source.store, &target));
+    phase("checksum", &|| {
+        let (snapshot, mut scan) = (source.store.snapshot(), ChecksumScan::new(SHARD, &all, ts(0)));
+        while snapshot.advance_checksum(&mut scan, MIB).unwrap().is_none() {}
+    });
+    phase("release", &|| {
+        let mut batch = source.store.batch();
+        batch.delete_range(SHARD, &all);
+        batch.commit().unwrap();
+        maintain(&source.store, GcRules::default());
+        wait_for_compactions(&source.store);
+    });
+    phase("first sweep of the copy", &|| {
+        maintain(&target.store, rule(Interval::all(), 1, false));
+        wait_for_compactions(&target.store);
+    });
+    costs
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn a_backup_and_a_move_cost_the_same_per_row_at_ten_times_the_size() {
+    for stride in [1, 7_919] {
+        assert_eq!(costs(300, stride).len(), costs(3_000, stride).len());
+    }
+}
+
+/// A store that is past its first sweep. Each value is so large that it has a span of its own.
+fn with_spans(spans: u64) -> Fixture {
+    let (fixture, large) = (Fixture::new(), value(vec![7; 700 << 10]));
+    fixture.env.persist_spans();
+    (0..spans).for_each(|n| fill(&fixture.store, [n], 1, &large));
+    maintain(&fixture.store, rule(Interval::all(), 1, false));
+    fixture.store.flush().unwrap();
+    fixture
+}
+
+/// The keys with a version above `after`, and how many rows the search has read.
+fn changes(store: &Arc<GroupStore>, after: u64) -> (Vec<Bytes>, usize) {
+    let (mut keys, mut rows) = (Vec::new(), 0);
+    let mut visit = |key, _, _, version: Option<Stored>| {
+        keys.extend(version.map(|_| key));
+        rows += 1;
+        ControlFlow::Continue(())
+    };
+    store.snapshot().scan_versions(SHARD, &Interval::all(), (ts(after), Timestamp::MAX), None, &mut visit).unwrap();
+    (keys, rows)
+}
+
+fn delete(store: &GroupStore, keys: &Interval) {
+    let mut batch = store.batch();
+    batch.delete_range(SHARD, keys);
+    batch.commit().unwrap();
+}
+
+#[test]
+fn the_release_of_a_range_writes_no_row_for_each_of_its_spans() {
+    let mut fixture = with_spans(600);
+    let [comparisons, ..] = count(|| delete(&fixture.store, &names(1, 599)));
+    assert!(comparisons < 100, "inserting a row takes several comparisons, and there were {comparisons}");
+    fixture.store.flush().unwrap();
+    fixture = fixture.reopen();
+    assert_eq!(changes(&fixture.store, 0).0, [name(0), name(599)]);
+    maintain(&fixture.store, rule(Interval::all(), 1, false));
+    assert!(fixture.store.size_estimator().unwrap().bytes(SHARD, &Interval::all()) < 3 << 20);
+}
+
+#[test]
+fn a_range_that_is_deleted_around_a_sweep_hides_no_change_beside_it() {
+    let Fixture { store, .. } = &with_spans(10);
+    fill(store, [2], 5, &value("changed"));
+    fill(store, [6], 2, &value("changed"));
+    store.set_gc(rule(Interval::all(), 2, false));
+    store.flush().unwrap();
+    // This begins the span of key 6, and ends between its versions.
+    assert!(store.sweep(1).unwrap().more);
+    delete(store, &names(3, 9));
+    while store.sweep(MIB).unwrap().more {}
+    assert_eq!(changes(store, 2).0, [name(2)]);
+}
+
+#[test]
+fn flushes_and_sweeps_reach_the_spans_of_every_step() {
+    let mut fixture = with_spans(600);
+    fill(&fixture.store, 0..600, 2, &value("changed"));
+    fixture.store.flush().unwrap();
+    fill(&fixture.store, [599], 3, &Stored::Tombstone);
+    fixture.store.flush().unwrap();
+    fixture = fixture.reopen();
+    assert_eq!(changes(&fixture.store, 2), (vec![name(599)], 2), "a span that was left open would be read");
+
+    let Fixture { store, .. } = &with_spans(600);
+    fill(store, [599], 2, &Stored::Tombstone);
+    maintain(store, rule(Interval::all(), 2, false));
+    assert_eq!(store.snapshot().newest(SHARD, &key(name(599))).unwrap(), None);
+}
+
+#[test]
+fn a_full_disk_reads_only_the_spans_that_may_have_garbage() {
+    let Fixture { store, .. } = &with_spans(100);
+    fill(store, [50], 2, &value(vec![7; 700 << 10]));
+    store.limit_space(64 << 20, u64::MAX);
+    let scanned = maintain(store, rule(Interval::all(), 1, false));
+    assert!((MIB..4 * MIB).contains(&scanned), "{scanned}");
+}
+
+#[test]
+fn a_hold_keeps_what_a_digest_in_steps_has_yet_to_read() {
+    let Fixture { store, .. } = &Fixture::new();
+    (1..=3).for_each(|at| put(store, &[("k", at, value("v"))]));
+    maintain(store, rule(Interval::all(), 1, false));
+    let scopes = [DigestScope { shard: SHARD, interval: Interval::all(), safe_point: ts(1) }];
+    let (snapshot, hold) = (store.snapshot(), store.hold_gc());
+    let before = snapshot.digest(&scopes, &[]).unwrap();
+    store.set_gc(rule(Interval::all(), 3, false));
+    store.compact().unwrap();
+    assert_eq!((snapshot.digest(&scopes, &[]).unwrap(), store.gc_awaits_flush()), (before, true));
+    drop((snapshot, hold));
+    store.compact().unwrap();
+    assert_eq!(versions(store, "k"), [3]);
+}
