@@ -339,7 +339,10 @@ impl Group {
             })
         });
         let digest = taken.map_err(|_| {
-            let message = format!("timed out waiting for the replica's digest at index {index}; nothing was changed");
+            let message = format!(
+                "timed out waiting for the replica's digest at index {index}; nothing was changed; a digest reads all \
+                 rows, so a large group needs a longer timeout"
+            );
             Error::definite(Reason::Timeout, message)
         })??;
         Ok((index, digest.hash, digest.rows))

@@ -1,9 +1,11 @@
 //! Digests of the state at chosen entries, for comparing replicas.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use drover_guards::{self as guards, Guard};
 use drover_mvcc::{Digest, DigestScope, MetaKey};
+use drover_seams::blocking::aside;
 use drover_types::{Error, Reason};
 use tokio::sync::watch;
 
@@ -13,6 +15,8 @@ use crate::handle::Shared;
 
 /// The number of digests to retain.
 const MAX_DIGESTS: usize = 16;
+/// What the digest of a whole store hashes with one iterator, which keeps all current table files on the disk.
+const STEP_BYTES: usize = 128 << 20;
 
 /// The result of a digest, or `None` while it is being computed.
 type Slot = Option<Result<Digest, Error>>;
@@ -62,25 +66,61 @@ impl DigestCache {
 }
 
 impl Shared {
+    /// Starts computing the digest of `view`, taken right after the entry at `index`.
+    pub(crate) fn take_digest(self: &Arc<Self>, index: u64, view: View) {
+        self.digests.begin(index);
+        self.durable_imports.lock().clear();
+        let (shared, hold) = (Arc::clone(self), self.cell.load().home.store().hold_gc());
+        aside(move || {
+            let hashed = shared.hash_all(index, &view);
+            drop(hold);
+            shared.digests.complete(index, hashed);
+        });
+    }
+
+    /// Hashes a whole view in steps, while garbage collection is held. Blocks.
+    fn hash_all(self: &Arc<Self>, index: u64, view: &View) -> Result<Digest, Error> {
+        let (mut sum, mut cursor) = self.hash(view, (&[], STEP_BYTES))?;
+        while !cursor.is_empty() {
+            // A large store takes many minutes. Each retry after a timeout would otherwise add another scan, and a
+            // replica that has stopped could not close its store.
+            if self.digests.0.borrow().keys().next_back() != Some(&index) || Arc::strong_count(self) == 1 {
+                let message = "a later digest of the group has replaced this one; request one at a time";
+                return Err(Error::definite(Reason::FailedPrecondition, message));
+            }
+            let (step, next) = self.hash_held(view, (&cursor, STEP_BYTES), &mut || ())?;
+            (sum, cursor) = (Digest { hash: sum.hash.wrapping_add(step.hash), rows: sum.rows + step.rows }, next);
+        }
+        Ok(sum)
+    }
+
     /// Hashes a span of a view's data, records, locks and control state, excluding anything GC may drop. Also returns
     /// the next cursor. Blocks.
     pub(crate) fn hash(&self, view: &View, span: (&[u8], usize)) -> Result<(Digest, Vec<u8>), Error> {
         // Compactions ignore snapshots, so a later safe point may have removed versions that this digest counts.
         let mut is_intact = true;
-        let mut check = || {
+        let hashed = self.hash_held(view, span, &mut || {
             let now = self.cell.view();
             is_intact = now.state.owned == view.state.owned && now.snapshot.kept() == view.snapshot.kept();
-        };
-        match view.snapshot.digest_span(&scopes(view), &[MetaKey::GroupState], span, &mut check) {
-            Ok(hashed) if is_intact || !guards::on(Guard::LateDigestAbstains) => Ok(hashed),
-            Ok(_) => {
-                Err(Error::definite(Reason::SnapshotTooOld, "a safe point or a move overtook the digest; try again"))
-            }
-            Err(error) => {
-                self.report_failure(Severity::of(&error), &error.to_string());
-                Err(Error::definite(Reason::ReplicaStopped, format!("the digest failed: {error}")))
-            }
+        })?;
+        if !is_intact && guards::on(Guard::LateDigestAbstains) {
+            let message = "a safe point or a move overtook the digest; try again";
+            return Err(Error::definite(Reason::SnapshotTooOld, message));
         }
+        Ok(hashed)
+    }
+
+    /// Like [`Shared::hash`], but the caller must rule out that garbage collection has passed the view.
+    fn hash_held(
+        &self,
+        view: &View,
+        span: (&[u8], usize),
+        on_pinned: &mut dyn FnMut(),
+    ) -> Result<(Digest, Vec<u8>), Error> {
+        view.snapshot.digest_span(&scopes(view), &[MetaKey::GroupState], span, on_pinned).map_err(|error| {
+            self.report_failure(Severity::of(&error), &error.to_string());
+            Error::definite(Reason::ReplicaStopped, format!("the digest failed: {error}"))
+        })
     }
 }
 

@@ -15,7 +15,7 @@ use drover_types::{Error, GroupId, Interval, JobId, Reason, ShardId, Step};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::cell::{StateCell, View};
+use crate::cell::StateCell;
 use crate::codec::applied::Applied;
 use crate::codec::table;
 use crate::comparison::Compared;
@@ -207,7 +207,7 @@ impl FsmHandle {
     /// never applied, so the caller must set a deadline.
     ///
     /// # Errors
-    /// [`Reason::FailedPrecondition`] if no digest was taken at that entry, or it was evicted;
+    /// [`Reason::FailedPrecondition`] if no digest was taken at that entry, or later ones have replaced it;
     /// [`Reason::SnapshotTooOld`] if garbage collection may have overtaken it.
     pub async fn digest(&self, index: u64) -> Result<Digest, Error> {
         let mut applied = self.applied_log_id();
@@ -348,17 +348,6 @@ impl Shared {
                 *flushed = to;
             }
             rises
-        });
-    }
-
-    /// Starts computing the digest of `view`, taken right after the entry at `index`.
-    pub(crate) fn take_digest(self: &Arc<Self>, index: u64, view: View) {
-        self.digests.begin(index);
-        self.durable_imports.lock().clear();
-        let shared = Arc::clone(self);
-        aside(move || {
-            let hashed = shared.hash(&view, (&[], usize::MAX));
-            shared.digests.complete(index, hashed.map(|(digest, _)| digest));
         });
     }
 }

@@ -104,6 +104,26 @@ fn a_replica_abstains_if_garbage_collection_overtakes_its_digest() {
     });
 }
 
+#[test]
+fn a_large_store_is_hashed_in_steps_and_only_for_the_latest_request() {
+    let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+    runtime.block_on(async {
+        let (mut machine, value) = (Machine::new().await, "v".repeat(512 << 10));
+        for commit_ts in 1..=300 {
+            machine.write(commit_ts, put("k", &value)).await;
+        }
+        let (release, held) = std::sync::mpsc::channel::<()>();
+        let _only_thread = drover_seams::blocking::aside(move || held.recv());
+        let abandoned = apply(&mut machine, TakeDigest { request_id: 0 }).await;
+        let latest = apply(&mut machine, TakeDigest { request_id: 0 }).await;
+        drop(release);
+        let error = machine.handle.digest(abandoned).await.unwrap_err();
+        assert_eq!(error.reason, drover_types::Reason::FailedPrecondition);
+        let at_once = machine.handle.store().snapshot().digest(&[], &[drover_mvcc::MetaKey::GroupState]).unwrap();
+        assert_eq!(machine.handle.digest(latest).await.unwrap(), at_once);
+    });
+}
+
 #[tokio::test]
 async fn a_verdict_stops_only_the_store_whose_digest_differed_and_survives_snapshots_and_restarts() {
     let (env, dirs) = (env(), [(); 3].map(|()| tempfile::tempdir().unwrap()));
