@@ -235,6 +235,7 @@ impl Group {
                 expire_at: Timestamp::MAX,
                 fingerprint: FINGERPRINT,
                 update,
+                leaves_marker: false,
             };
             self.state.locks += u64::from(self.rows.put_lock(shard, &key(), lock));
         }

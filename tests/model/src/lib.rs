@@ -21,6 +21,7 @@
 //! `docs/internals/model.md` describes the coverage, the limits and how to run the model.
 
 pub mod adoption;
+pub mod blind;
 pub mod callers;
 pub mod catalog;
 pub mod client;

@@ -30,7 +30,15 @@ impl Store {
     fn lock(&self, key: Key) -> Option<Lock> {
         let holder = self.locks.get(key)?;
         let (txn, primary, fingerprint) = (holder.txn, holder.primary().into(), holder.fingerprint);
-        Some(Lock { txn, primary, start_ts: holder.start_ts, expire_at: TS, fingerprint, update: TxnUpdate::Delete })
+        Some(Lock {
+            txn,
+            primary,
+            start_ts: holder.start_ts,
+            expire_at: TS,
+            fingerprint,
+            update: TxnUpdate::Delete,
+            leaves_marker: false,
+        })
     }
 
     pub fn rows(&self, key: Key, id: TxnId) -> TxnRows {

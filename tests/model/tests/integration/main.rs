@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "test helpers may panic and print")]
 
 mod adoption;
+mod blind;
 mod callers;
 mod expiry;
 mod guards;

@@ -93,6 +93,7 @@ fn write(batch: &mut Batch<'_>, rows: &mut Rows, write: &Write) {
                 expire_at: Timestamp::MAX,
                 fingerprint: 7,
                 update: TxnUpdate::Delete,
+                leaves_marker: false,
             };
             let logical = LogicalKey::plain(key.clone());
             let was_free = batch.lock(SHARD, &logical).unwrap().is_none();
