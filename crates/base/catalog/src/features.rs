@@ -27,3 +27,5 @@ pub const LEADERSHIP_MARKS: Version = V0_8;
 pub const VOTE_COUNTS: Version = V0_8;
 /// Redis recognizes the popped jobs of Celery, Sidekiq and RQ, and redelivers them without a setting.
 pub const REDIS_AUTO_REDELIVERY: Version = V0_8;
+/// A prepare locks a key that its transaction has not read, even if that has a newer version.
+pub const BLIND_PREPARES: Version = V0_8;

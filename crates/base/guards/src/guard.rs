@@ -511,7 +511,23 @@ guards! {
         "drover-coordinator::integration" "txn::a_change_between_refresh_and_commit_timestamp_is_noticed";
     /// H28: a snapshot that was read before the locks were acquired would change.
     TxnTimestampAfterPrepares:
-        "drover-coordinator::integration" "txn::a_snapshot_read_during_a_commit_is_repeatable";
+        "drover-coordinator::integration" "txn::a_snapshot_read_during_a_commit_is_repeatable",
+        "drover-model::integration" "blind::blind_writes_are_serializable_and_never_deadlock";
+    /// H112: a transaction would overwrite a change to a key that it has read.
+    TxnReadIsNotBlind:
+        "drover-coordinator::integration" "blind::only_an_unread_key_may_have_a_newer_version",
+        "drover-model::integration" "blind::blind_writes_are_serializable_and_never_deadlock";
+    /// H112: a late duplicate of a prepare would lock a key that was resolved before the prepare's first key.
+    TxnPrepareOnce:
+        "drover-fsm::integration" "txn::a_late_blind_prepare_locks_nothing_however_its_keys_were_resolved",
+        "drover-model::integration" "blind::blind_writes_are_serializable_and_never_deadlock";
+    /// H112: a late duplicate of a prepare would lock its keys again if their resolution began at another key.
+    TxnBlindMarker:
+        "drover-fsm::integration" "txn::a_late_blind_prepare_locks_nothing_however_its_keys_were_resolved",
+        "drover-model::integration" "blind::blind_writes_are_serializable_and_never_deadlock";
+    /// H45: two transactions would wait for each other's locks.
+    TxnOnlyOlderWaits:
+        "drover-model::integration" "blind::blind_writes_are_serializable_and_never_deadlock";
     /// H42: an acknowledged transaction would be lost if its coordinator crashed.
     TxnAnswerAfterDecision:
         "drover-coordinator::integration" "txn::a_commit_responds_only_after_its_decision_is_logged";

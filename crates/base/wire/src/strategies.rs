@@ -118,16 +118,10 @@ fn txn_write() -> impl Strategy<Value = TxnWrite> {
         (txn_ref(), any_ts(), mutations(), reads()).prop_map(|(txn, start_ts, mutations, reads)| TxnWrite::Commit(
             TxnCommit { txn, start_ts, mutations, reads }
         )),
-        (txn_ref(), any_ts(), bytes(), any::<(u64, u64, bool)>(), mutations()).prop_map(
-            |(txn, start_ts, primary, (fingerprint, ttl_ms, supersedes), mutations)| TxnWrite::Prepare(TxnPrepare {
-                txn,
-                start_ts,
-                primary,
-                fingerprint,
-                ttl_ms,
-                supersedes,
-                mutations
-            })
+        (txn_ref(), any_ts(), bytes(), any::<(u64, u64, bool, Vec<bool>)>(), mutations()).prop_map(
+            |(txn, start_ts, primary, (fingerprint, ttl_ms, supersedes, blind), mutations)| TxnWrite::Prepare(
+                TxnPrepare { txn, start_ts, primary, fingerprint, ttl_ms, supersedes, mutations, blind }
+            )
         ),
         (txn_ref(), any_ts(), any_ts(), any::<u64>(), keys(), prop::collection::vec(bytes(), 0..3)).prop_map(
             |(txn, start_ts, commit_ts, fingerprint, keys, remote)| TxnWrite::Decide(TxnDecide {

@@ -168,6 +168,7 @@ pub(crate) fn encode_step(step: &TxnWrite) -> pb::operation::Kind {
             ttl_ms: prepare.ttl_ms,
             supersedes: prepare.supersedes,
             mutations: prepare.mutations.iter().map(encode_mutation).collect(),
+            blind: prepare.blind.clone(),
         }),
         TxnWrite::Decide(decide) => Kind::TxnDecide(pb::TxnDecideOp {
             txn: encode_ref(decide.txn),
@@ -226,6 +227,7 @@ pub(crate) fn decode_step(kind: pb::operation::Kind) -> Result<TxnWrite, WireErr
             ttl_ms: op.ttl_ms,
             supersedes: op.supersedes,
             mutations: decode_mutations(op.mutations)?,
+            blind: op.blind,
         }),
         Kind::TxnDecide(op) => TxnWrite::Decide(TxnDecide {
             txn: decode_ref(op.txn)?,

@@ -1,12 +1,14 @@
 //! The entry point for client requests and catalog commands.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
 use drover_catalog::job::JobProgress;
-use drover_catalog::{CatalogCommand, CatalogCommandKind, CatalogReply, CatalogRow, Meta, RequestId};
+use drover_catalog::{
+    CatalogCommand, CatalogCommandKind, CatalogReply, CatalogRow, Meta, RequestId, Version, features,
+};
 use drover_fsm::{decode_catalog_reply, decode_catalog_row, encode_catalog_command};
 use drover_guards::{self as guards, Guard};
 use drover_raftgroup::SharedTimestamps;
@@ -42,6 +44,7 @@ pub struct Coordinator {
     settling: Arc<Semaphore>,
     parking: Parking,
     pub(crate) backlog: Arc<Backlog>,
+    blind_prepares: AtomicBool,
 }
 
 /// Maximum number of transactions that a node settles concurrently after their deadlines. A group without a quorum can
@@ -54,8 +57,17 @@ impl Coordinator {
         let settling = Arc::new(Semaphore::new(MAX_CONCURRENT_SETTLES));
         let parking = Parking::new(options.parking);
         let backlog = Backlog::new(options.txn_cleanup_bytes);
-        let (issued, route_lease) = (AtomicU64::new(0), Mutex::default());
-        Self { dispatcher, timestamps, options, issued, route_lease, settling, parking, backlog }
+        let (issued, route_lease, blind_prepares) = Default::default();
+        Self { dispatcher, timestamps, options, issued, route_lease, settling, parking, backlog, blind_prepares }
+    }
+
+    /// Lets commits use the features of a cluster version that the caller has read.
+    pub fn note_cluster_version(&self, version: Version) {
+        self.blind_prepares.fetch_or(version >= features::BLIND_PREPARES, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_blind_prepares(&self) -> bool {
+        self.blind_prepares.load(Ordering::Relaxed)
     }
 
     /// This node's route cache.

@@ -147,6 +147,20 @@ impl Coordinator {
         }
     }
 
+    /// Waits until the transaction that holds the lock in `error` has ended or expired, and resolves the lock.
+    pub(crate) async fn outwait(
+        &self,
+        error: &Error,
+        backoff: &mut Backoff,
+        attempts: &Attempts,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        while !matches!(self.resolve_blocking_lock(error, backoff, deadline).await, Ok(Resolution::Resolved(_))) {
+            self.back_off(backoff, attempts, deadline).await?;
+        }
+        Ok(())
+    }
+
     /// Resolves the lock in `error` if its transaction has ended or expired.
     pub(crate) async fn resolve_blocking_lock(
         &self,

@@ -295,6 +295,7 @@ mod tests {
             ttl_ms: 1,
             supersedes: false,
             mutations: Vec::new(),
+            blind: Vec::new(),
         };
         let step = |step| WriteKind::Txn(Box::new(step));
         let table = [

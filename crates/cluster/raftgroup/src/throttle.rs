@@ -253,6 +253,7 @@ mod tests {
                 key: key.into(),
                 update: TxnUpdate::Put { value: vec![b'v'; 100 - key.len()].into(), ttl_ms: None },
             }],
+            blind: Vec::new(),
         })))
     }
 

@@ -452,9 +452,19 @@ async fn the_configured_maximum_caps_a_commit_deadline() {
     // hour.
     let long_deadline = v1::TxnCommitRequest { timeout_ms: 3_600_000, ..request(2, start_ts, vec![put(LEFT, "lost")]) };
     refused(this.commit(long_deadline).await, Reason::Timeout, "one group");
-    // A multi-group commit does not wait at all.
-    let long_deadline = v1::TxnCommitRequest { timeout_ms: 3_600_000, ..request(3, start_ts, both("lost")) };
-    refused(this.commit(long_deadline).await, Reason::TxnConflict, "several groups");
+    // A multi-group commit does not wait at all for keys that it has read.
+    let long_deadline = |id| v1::TxnCommitRequest { timeout_ms: 3_600_000, ..request(id, start_ts, both("lost")) };
+    let has_read = v1::TxnCommitRequest { read_keys: vec![LEFT.into(), RIGHT.into()], ..long_deadline(3) };
+    refused(this.commit(has_read).await, Reason::TxnConflict, "several groups");
+    // It waits for blind keys, once the restarted node has read the cluster version.
+    let mut blind = this.commit(long_deadline(4)).await;
+    for id in 5..=u8::MAX {
+        if blind.as_ref().is_err_and(|error| error.reason == Reason::TxnConflict) {
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+            blind = this.commit(long_deadline(id)).await;
+        }
+    }
+    refused(blind, Reason::Timeout, "blind keys in several groups");
     let resolve = |force| v1::TxnResolveRequest { txn_id: txn_id(1), force, timeout_ms: 0 };
     let early = this.txn.resolve(resolve(false)).await.map_err(|status| status_to_error(&status));
     refused(early, Reason::FailedPrecondition, "the coordinator may still be running");

@@ -209,6 +209,16 @@ pub struct TxnPrepare {
     pub supersedes: bool,
     /// At least one mutation, with distinct keys.
     pub mutations: Vec<Mutation>,
+    /// For each mutation, whether its key is *blind*: the transaction has not read it, so a newer version is no conflict.
+    /// Empty if no key is.
+    pub blind: Vec<bool>,
+}
+
+impl TxnPrepare {
+    /// Whether the key of the mutation at `index` is blind.
+    pub fn is_blind(&self, index: usize) -> bool {
+        self.blind.get(index) == Some(&true)
+    }
 }
 
 /// The commit point of a multi-group transaction. Writes the outcome record and turns the locks in the primary's group

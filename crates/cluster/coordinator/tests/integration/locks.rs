@@ -293,6 +293,7 @@ async fn a_lock_holder_does_not_wait_for_an_unavailable_group() {
         ttl_ms: u64::try_from(TTL.as_millis()).unwrap(),
         supersedes: false,
         mutations: vec![set("y", "prepared")],
+        blind: Vec::new(),
     };
     write(fixture.right(), WriteKind::Txn(Box::new(TxnWrite::Prepare(prepare)))).await.unwrap();
     let commit = fixture.commit(request(8, fixture.now().await, vec![set("b", "1"), set("y", "1")], &[]));
@@ -399,6 +400,7 @@ impl Fixture {
                     .iter()
                     .map(|key| Mutation { key: key.clone(), update: update().into() })
                     .collect(),
+                blind: Vec::new(),
             };
             write(&self.groups[&group], WriteKind::Txn(Box::new(TxnWrite::Prepare(prepare)))).await.unwrap();
         }
@@ -507,7 +509,16 @@ async fn a_commit_in_one_group_conflicts_once_the_lock_on_a_key_that_it_read_cha
         let release =
             TxnResolve { txn: first, start_ts, verdict: Verdict::RolledBack, keys: vec!["a".into()], primary: None };
         let (txn, primary, mutations) = (TxnRef { id: TxnId([8; 16]), ..first }, "a".into(), vec![set("a", "")]);
-        let lock = TxnPrepare { txn, start_ts, primary, fingerprint: 0, ttl_ms: 10_000, supersedes: false, mutations };
+        let lock = TxnPrepare {
+            txn,
+            start_ts,
+            primary,
+            fingerprint: 0,
+            ttl_ms: 10_000,
+            supersedes: false,
+            mutations,
+            blind: Vec::new(),
+        };
         let group = Arc::clone(&group);
         async move {
             for step in [TxnWrite::Resolve(release), TxnWrite::Prepare(lock)] {

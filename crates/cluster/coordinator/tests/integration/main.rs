@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests may read the clock")]
 
 mod atomic;
+mod blind;
 mod chunks;
 mod keyspaces;
 mod leaders;

@@ -101,7 +101,16 @@ async fn a_record_that_has_decided_a_lock_outlasts_the_holders_snapshot() {
         let (between, start_ts) = (fixture.now().await, fixture.now().await);
         let txn = TxnRef { id: ID, attempt: Attempt { number: 1, coordinator: 1 } };
         let (primary, mutations) = ("a".into(), vec![set("z", "2")]);
-        let lock = TxnPrepare { txn, start_ts, primary, fingerprint: 0, ttl_ms: 60_000, supersedes: false, mutations };
+        let lock = TxnPrepare {
+            txn,
+            start_ts,
+            primary,
+            fingerprint: 0,
+            ttl_ms: 60_000,
+            supersedes: false,
+            mutations,
+            blind: Vec::new(),
+        };
         write(&fixture.group("z"), WriteKind::Txn(Box::new(TxnWrite::Prepare(lock)))).await.unwrap();
         assert_eq!(fixture.coordinator_value("z", fixture.now().await).await, None);
         let is_collected = |horizon| {

@@ -178,6 +178,7 @@ async fn a_lock_in_an_empty_prefix_delays_the_switch_and_is_copied() {
         ttl_ms: 60_000,
         supersedes: false,
         mutations,
+        blind: Vec::new(),
     };
     fixture.write(WriteKind::Txn(Box::new(TxnWrite::Prepare(prepare))), CatalogVersion::FIRST).await.unwrap();
 
@@ -240,8 +241,16 @@ async fn a_detach_waits_for_a_prepared_transaction_and_fences_older_maps() {
     let txn = TxnRef { id: TxnId([1; 16]), attempt: Attempt { number: 1, coordinator: 1 } };
     let start_ts = fixture.coordinator.next_timestamp(soon()).await.unwrap();
     let mutations = vec![Mutation { key: key(1), update: TxnUpdate::Delete }];
-    let prepare =
-        TxnPrepare { txn, start_ts, primary: key(1), fingerprint: 1, ttl_ms: 60_000, supersedes: false, mutations };
+    let prepare = TxnPrepare {
+        txn,
+        start_ts,
+        primary: key(1),
+        fingerprint: 1,
+        ttl_ms: 60_000,
+        supersedes: false,
+        mutations,
+        blind: Vec::new(),
+    };
     fixture.write(WriteKind::Txn(Box::new(TxnWrite::Prepare(prepare))), attached).await.unwrap();
     fixture.keyspace(KeyspaceCommand::Served(ServedCommand::Detach { name: "a".into() })).await;
     let early = tokio::time::timeout(Duration::from_millis(300), fixture.record(|record| !record.has_work())).await;

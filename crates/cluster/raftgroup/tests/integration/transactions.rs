@@ -265,7 +265,16 @@ async fn a_write_that_waited_for_a_reservation_is_not_refused_by_the_locks_of_it
         fixture.group.serve_reservation(Reservation::new(txn.id, vec![Interval::point("a")], lease), observed(), soon())
     };
     let (primary, mutations) = ("p".into(), vec![Mutation { key: "a".into(), update: TxnUpdate::Delete }]);
-    let prepare = TxnPrepare { txn, start_ts, primary, fingerprint: 0, ttl_ms: 60_000, supersedes: false, mutations };
+    let prepare = TxnPrepare {
+        txn,
+        start_ts,
+        primary,
+        fingerprint: 0,
+        ttl_ms: 60_000,
+        supersedes: false,
+        mutations,
+        blind: Vec::new(),
+    };
     reserve(Reservation::MAX_LEASE).await.unwrap();
     let mut write = Box::pin(fixture.put("a", "new"));
     assert!(write.as_mut().now_or_never().is_none());

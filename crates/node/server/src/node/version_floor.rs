@@ -32,6 +32,7 @@ impl VersionFloor {
             let next_poll = tokio::time::Instant::now() + POLL_INTERVAL;
             if let Ok(version) = read_version(&coordinator, Instant::now() + READ_TIMEOUT).await {
                 *self.0.lock() = version.unwrap_or_default().min(own);
+                coordinator.note_cluster_version(version.unwrap_or_default());
                 on_read(version.unwrap_or_default());
                 if version >= Some(own) {
                     return;

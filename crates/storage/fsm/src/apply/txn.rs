@@ -28,7 +28,7 @@ use crate::fingerprint::txn_fingerprint;
 use crate::gate::fence::{self, Class};
 use crate::gate::primary::TxnRows;
 use crate::gate::txn::{LockStatus, Requester};
-use crate::gate::{composed, conditions, floor, owner, txn as gate};
+use crate::gate::{blind, composed, conditions, floor, owner, txn as gate};
 use crate::holders::LockHolders;
 use crate::state::{GroupState, OwnedInterval};
 
@@ -287,12 +287,13 @@ impl Work<'_, '_> {
         let requester = Requester { txn: *txn, fingerprint, supersedes: *supersedes };
         let (mut to_lock, mut seen) = (Vec::with_capacity(mutations.len()), BTreeSet::new());
         let mut changes_at: Option<Timestamp> = None;
-        for (mutation, owned) in mutations.iter().zip(&footprint.keys) {
+        let mut is_repeated = false;
+        for (index, (mutation, owned)) in mutations.iter().zip(&footprint.keys).enumerate() {
             let lock = self.lock(owned.shard, &mutation.key)?;
             let status = gate::check_lock(&mutation.key, lock.as_ref(), requester)?;
-            let newest = self.newest(owned, &mutation.key)?;
-            // A newer version conflicts even if the transaction never read the key. Otherwise a delayed duplicate of
-            // this prepare could lock the key again after the commit.
+            is_repeated |= index == 0 && blind::is_repeated(prepare, lock.as_ref());
+            // The versions of a blind key do not matter. The commit timestamp is issued later, so it is above them all.
+            let newest = if prepare.is_blind(index) { None } else { self.newest(owned, &mutation.key)? };
             if let Some((changed_at, _)) = newest.as_ref().filter(|(at, _)| at > start_ts) {
                 return Err(Refusal::Conflict { key: mutation.key.clone(), changed_at: *changed_at }.into());
             }
@@ -303,9 +304,8 @@ impl Work<'_, '_> {
             let expiry = newest.and_then(|(_, version)| gate::expiry_after(&version, *start_ts));
             changes_at = changes_at.into_iter().chain(expiry).min();
             let replaces = !seen.insert(&mutation.key) || lock.is_some();
-            match status {
-                LockStatus::Own => {}
-                LockStatus::Free | LockStatus::Superseded => to_lock.push((mutation, owned.shard, replaces)),
+            if status != LockStatus::Own && !is_repeated {
+                to_lock.push((mutation, owned.shard, replaces));
             }
         }
         let has_primary = mutations[0].key == *primary;
@@ -324,6 +324,7 @@ impl Work<'_, '_> {
                 expire_at,
                 fingerprint,
                 update: update.clone(),
+                leaves_marker: blind::leaves_marker(prepare, key),
             };
             let key = LogicalKey::plain(key.clone());
             if replaces {
@@ -367,12 +368,14 @@ impl Work<'_, '_> {
 
     fn resolve(&mut self, resolve: &TxnResolve, footprint: &Footprint<'_>) -> Result<Outcome, Stop> {
         let TxnResolve { txn, start_ts, verdict, keys, primary } = resolve;
-        let mut fingerprint = None;
+        let (mut fingerprint, mut marked) = (None, vec![(footprint.shard(), &keys[0])]);
         for (key, owned) in keys.iter().zip(&footprint.keys) {
             let lock = self.lock(owned.shard, key)?;
             // A resolution can arrive late or twice, when another attempt or transaction holds the key.
             let Some(lock) = lock.filter(|lock| gate::is_holder(lock, *txn)) else { continue };
             fingerprint = Some(lock.fingerprint);
+            // A resolver, a move or a merge may batch the keys differently than their prepares did.
+            marked.extend((lock.leaves_marker && *key != keys[0]).then_some((owned.shard, key)));
             if let Verdict::Committed { commit_ts } = verdict {
                 self.commit_version(owned, key.clone(), &lock.update, *commit_ts)?;
             }
@@ -383,7 +386,9 @@ impl Work<'_, '_> {
             Verdict::RolledBack => None,
         };
         let resolved = TxnMarker { start_ts: *start_ts, attempt: txn.attempt, commit_ts, fingerprint };
-        self.put_marker(footprint.shard(), &keys[0], txn.id, Marker { resolved, primary: primary.clone() })?;
+        for (shard, key) in marked {
+            self.put_marker(shard, key, txn.id, Marker { resolved: resolved.clone(), primary: primary.clone() })?;
+        }
         Ok(Outcome::TxnResolved)
     }
 

@@ -24,6 +24,9 @@ pub struct Lock {
     pub fingerprint: u64,
     /// The update to apply if the holder commits. Never an atomic operation.
     pub update: TxnUpdate,
+    /// Whether resolving the lock writes a marker under its key, which stops a late duplicate of a
+    /// [blind](crate::gate::blind) prepare.
+    pub leaves_marker: bool,
 }
 
 impl Lock {
@@ -40,6 +43,7 @@ impl Lock {
             ttl_ms,
             put_until,
             fingerprint: self.fingerprint,
+            leaves_marker: self.leaves_marker,
         }
         .encode_to_vec()
         .into()
@@ -60,6 +64,7 @@ impl Lock {
             start_ts: Timestamp::from_raw(lock.start_ts),
             expire_at: Timestamp::from_raw(lock.expire_at),
             fingerprint: lock.fingerprint,
+            leaves_marker: lock.leaves_marker,
             update: decode_txn_update(lock.put_value, lock.ttl_ms, lock.put_until)
                 .map_err(|e| corrupt(e.to_string()))?,
         })

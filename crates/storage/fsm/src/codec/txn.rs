@@ -143,7 +143,15 @@ mod tests {
     fn lock_info_does_not_retain_the_locked_value() {
         let txn = TxnRef { id: TxnId([7; 16]), attempt: ATTEMPT };
         let update = TxnUpdate::Put { value: vec![0; 1 << 20].into(), ttl_ms: None };
-        let lock = Lock { txn, primary: "p".into(), start_ts: ts(5), expire_at: ts(6), fingerprint: 9, update };
+        let lock = Lock {
+            txn,
+            primary: "p".into(),
+            start_ts: ts(5),
+            expire_at: ts(6),
+            fingerprint: 9,
+            update,
+            leaves_marker: false,
+        };
         let row = lock.encode();
         let info = Lock::decode(row.clone()).unwrap().info("k".into());
         assert!(row.is_unique(), "{info:?}");
@@ -152,14 +160,24 @@ mod tests {
     #[test]
     fn golden_bytes() {
         let txn = TxnRef { id: TxnId([7; 16]), attempt: ATTEMPT };
-        let lock =
-            |update| Lock { txn, primary: "p".into(), start_ts: ts(5), expire_at: ts(6), fingerprint: 9, update };
+        let lock = |update| Lock {
+            txn,
+            primary: "p".into(),
+            start_ts: ts(5),
+            expire_at: ts(6),
+            fingerprint: 9,
+            update,
+            leaves_marker: false,
+        };
         let head = [&[10, 16][..], &[7; 16], &[18], &GOLDEN_ATTEMPT, &[26, 1, b'p', 32, 5, 40, 6]].concat();
         let put = TxnUpdate::Put { value: "v".into(), ttl_ms: Some(9) };
         for (update, middle) in [(TxnUpdate::Delete, &[][..]), (put, &[50, 1, b'v', 56, 9])] {
             let golden = [&head, middle, &[65, 9, 0, 0, 0, 0, 0, 0, 0]].concat();
             assert_eq!(lock(update.clone()).encode(), golden);
+            let marked = (Lock { leaves_marker: true, ..lock(update.clone()) }, [&golden[..], &[72, 1]].concat());
             assert_eq!(Lock::decode(golden.into()).unwrap(), lock(update));
+            assert_eq!(marked.0.encode(), marked.1);
+            assert_eq!(Lock::decode(marked.1.into()).unwrap(), marked.0);
         }
 
         let committed = |remote: Vec<Bytes>| TxnRecord {

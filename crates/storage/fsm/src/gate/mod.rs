@@ -10,10 +10,12 @@
 //! | [`floor`] | that the commit timestamp is above everything already served | `TimestampTooLow` |
 //! | [`conditions`] | other transactions' locks, compare-and-set expectations | `Locked`, a failed compare |
 //! | [`txn`] | a transaction's outcome, snapshot age, locks and read set | the outcome, `Txn…`, `Locked`, `Conflict` |
+//! | [`blind`] | which keys a prepare locks despite newer versions, and whether it is a duplicate | no new lock |
 //! | `primary` | whether the key that a rollback names is the transaction's primary | the real primary |
 //!
 //! Apply calls the gates in this order. A gate reads only its arguments.
 
+pub mod blind;
 pub mod composed;
 pub mod conditions;
 pub mod fence;

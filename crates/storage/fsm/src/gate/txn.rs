@@ -262,6 +262,7 @@ mod tests {
             expire_at: ts(2),
             fingerprint: 5,
             update: TxnUpdate::Delete,
+            leaves_marker: false,
         };
         let key: bytes::Bytes = "k".into();
         let locked = |lock: &Lock| Err(Refusal::Locked { lock: Box::new(lock.info(key.clone())) });

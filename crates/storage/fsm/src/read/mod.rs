@@ -348,7 +348,15 @@ mod tests {
         batch.put_version(ShardId(1), &LogicalKey::plain("k"), ts(10), &version).unwrap();
         let txn = drover_types::TxnRef { id: drover_types::TxnId([1; 16]), attempt: drover_types::Attempt::default() };
         let update = drover_types::TxnUpdate::Delete;
-        let lock = Lock { txn, primary: "p".into(), start_ts: ts(10), expire_at: ts(99), fingerprint: 0, update };
+        let lock = Lock {
+            txn,
+            primary: "p".into(),
+            start_ts: ts(10),
+            expire_at: ts(99),
+            fingerprint: 0,
+            update,
+            leaves_marker: false,
+        };
         batch.put_lock(ShardId(1), &LogicalKey::plain("k"), lock.encode());
         batch.commit().unwrap();
         let current = handle.shared.cell.load();

@@ -317,6 +317,37 @@ fn a_prepare_that_comes_after_the_resolution_locks_nothing() {
     assert_eq!(locks(&replica), 1);
 }
 
+/// Hazard H112.
+#[test]
+fn a_late_blind_prepare_locks_nothing_however_its_keys_were_resolved() {
+    let this = txn(1, 1);
+    let mut late = prepare(this, 9, "elsewhere", puts(&[("b", "1"), ("n", "1")]));
+    if let TxnWrite::Prepare(prepare) = &mut late {
+        prepare.blind = vec![true; 2];
+    }
+    // The key "a" is from another prepare, and has since moved here.
+    let batchings: [&[&[&str]]; 5] =
+        [&[&["b", "n"]], &[&["n", "b"]], &[&["b"], &["n"]], &[&["n"], &["b"]], &[&["a", "b", "n"]]];
+    for batches in batchings {
+        let (_dir, mut replica) = replica();
+        replica.run(10, commit(txn(2, 1), 9, puts(&[("b", "newer"), ("n", "newer")]), reads(&[], &[]))).unwrap();
+        replica.run(11, late.clone()).unwrap();
+        assert_eq!(locks(&replica), 2);
+        for keys in batches {
+            replica.run(13, resolve(this, 9, Some(12), keys)).unwrap();
+            let left = locks(&replica);
+            replica.run(14, late.clone()).unwrap();
+            assert_eq!(locks(&replica), left, "{batches:?}");
+        }
+        assert_eq!(replica.run(15, late.clone()), committed(12), "{batches:?}");
+        assert_eq!([newest(&replica, "b"), newest(&replica, "n")], [Some((key("1"), 12)), Some((key("1"), 12))]);
+        replica.control(Command::AdvanceTxnHorizon(ts(9)));
+        let marker = TxnRecordName { route_key: key("b"), id: this.id, marker: true };
+        assert_eq!(replica.control(Command::RemoveTxnRecords(vec![marker])), ControlReply::Done);
+        std::assert_matches!(replica.run(16, late.clone()), Err(Refusal::TxnTooOld { .. }));
+    }
+}
+
 #[test]
 fn a_participant_refuses_reuse_of_a_committed_transaction_id() {
     let (_dir, mut replica) = replica();

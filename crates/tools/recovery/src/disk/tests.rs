@@ -47,6 +47,7 @@ fn entries() -> Vec<Entry> {
             ttl_ms: 9,
             supersedes: false,
             mutations,
+            blind: Vec::new(),
         })
     };
     let resolve = TxnResolve {

@@ -71,6 +71,7 @@ fn steps() -> Vec<Case> {
         ttl_ms: 9,
         supersedes: true,
         mutations: mutations(),
+        blind: Vec::new(),
     };
     let decide =
         TxnDecide { txn: TXN, start_ts, commit_ts: ts(6), fingerprint: 8, keys: keys(), remote: vec!["z".into()] };
@@ -82,7 +83,8 @@ fn steps() -> Vec<Case> {
     let heartbeat = TxnHeartbeat { txn: TXN, primary: "p".into(), ttl_ms: 9 };
     vec![
         step("GroupRequest/txn_commit", TxnWrite::Commit(commit)),
-        step("GroupRequest/txn_prepare", TxnWrite::Prepare(prepare)),
+        step("GroupRequest/txn_prepare", TxnWrite::Prepare(prepare.clone())),
+        step("GroupRequest/txn_prepare blind", TxnWrite::Prepare(TxnPrepare { blind: vec![false, true], ..prepare })),
         step("GroupRequest/txn_decide", TxnWrite::Decide(decide)),
         step("GroupRequest/txn_resolve committed", resolve(Verdict::Committed { commit_ts: ts(6) })),
         step("GroupRequest/txn_resolve rolled back", resolve(Verdict::RolledBack)),

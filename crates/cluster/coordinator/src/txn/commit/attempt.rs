@@ -220,7 +220,7 @@ impl CommitAttempt<'_> {
                 self.release_locks(plan).await;
                 return match ended {
                     Ended::Failed(error) => self.end(error, unknown, plan).await,
-                    Ended::Committed(_) | Ended::Again | Ended::Fenced => Err(ended),
+                    Ended::Committed(_) | Ended::Again | Ended::Fenced | Ended::Blocked(_) => Err(ended),
                 };
             }
         };

@@ -3,7 +3,7 @@
 //! If one group owns every key that the transaction wrote or read, a single log entry validates and applies it.
 //! Otherwise the coordinator runs these steps in order:
 //!
-//! 1. *Prepare*: lock the written keys in all their groups concurrently.
+//! 1. *Prepare*: lock the written keys in all their groups concurrently. Only a `blind` write waits for a lock.
 //! 2. Fetch the *commit timestamp*.
 //! 3. *Refresh*: validate the read set at that timestamp.
 //! 4. *Decide*: write one entry in the primary key's group.
@@ -16,6 +16,7 @@
 //! A transaction that exceeds the limits of a request takes these steps in `chunks`.
 
 mod attempt;
+mod blind;
 mod chunks;
 mod cleanup;
 mod decide;
@@ -55,7 +56,8 @@ pub struct OtherKeyspaces {
     pub missing: Vec<String>,
 }
 
-/// How long a lock holder may spend resolving another transaction's lock. Its own locks block others meanwhile.
+/// How long a lock holder may spend resolving another transaction's lock, or waiting for it in a prepare. Its own locks
+/// block others meanwhile.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The conflict error for a transaction that does not wait for `lock`.
@@ -95,6 +97,8 @@ enum Ended {
     Again,
     /// A written range is fenced. The attempt gives up any locks that the fence would wait for.
     Fenced,
+    /// The lock in this error blocks a blind write. The attempt gives up its locks, and the next begins once that is gone.
+    Blocked(Error),
 }
 
 impl From<Error> for Ended {
@@ -291,6 +295,12 @@ impl Coordinator {
                 Err(Ended::Failed(error)) => return Err(error),
                 Err(Ended::Again) => {
                     if let Err(error) = self.newer_routes(plan.version, &mut backoff, &attempts, deadline).await {
+                        return Err(if error.is_unknown() { this.unknown(error, &plan) } else { error });
+                    }
+                }
+                Err(Ended::Blocked(locked)) => {
+                    attempts.note(locked.clone());
+                    if let Err(error) = Box::pin(self.outwait(&locked, &mut backoff, &attempts, deadline)).await {
                         return Err(if error.is_unknown() { this.unknown(error, &plan) } else { error });
                     }
                 }

@@ -10,6 +10,7 @@ use drover_types::{
 };
 use drover_wire::GroupReply;
 
+use super::blind::LockWait;
 use super::chunks::{CHUNK_BYTES, CHUNK_ROWS, split};
 use super::{CommitAttempt, Ended, RESOLVE_TIMEOUT, lock_conflict};
 use crate::coordinator::unexpected_response;
@@ -45,6 +46,7 @@ impl CommitAttempt<'_> {
                 (Err(Ended::Committed(at)), _) | (_, Err(Ended::Committed(at))) => Err(Ended::Committed(at)),
                 (Err(Ended::Failed(error)), _) | (_, Err(Ended::Failed(error))) => Err(Ended::Failed(error)),
                 (Err(Ended::Fenced), _) | (_, Err(Ended::Fenced)) => Err(Ended::Fenced),
+                (Err(Ended::Blocked(error)), _) | (_, Err(Ended::Blocked(error))) => Err(Ended::Blocked(error)),
                 (Err(Ended::Again), _) | (_, Err(Ended::Again)) => Err(Ended::Again),
                 (Ok(a), Ok(b)) => Ok(a.into_iter().chain(b).min()),
             };
@@ -92,14 +94,17 @@ impl CommitAttempt<'_> {
             ttl_ms: self.lock_ttl_ms(),
             supersedes,
             mutations: mutations.to_vec(),
+            blind: self.blind_flags(plan, group, mutations),
         };
+        let has_blind = !prepare.blind.is_empty();
+        let is_blind = |lock: &LockInfo| has_blind && !self.has_read(&lock.key);
         let step = TxnWrite::Prepare(prepare);
         let crash = TxnCrash::of_step(&step);
         reached(crash.point(Moment::Unsent)).await;
         let op = self.write(plan, step);
         let mut attempts = Attempts::default();
         let repeat = if alone { Repeat::Locking } else { Repeat::Holder };
-        let mut park_state = ParkState::default();
+        let (mut park_state, mut lock_wait) = (ParkState::default(), LockWait::default());
         let answer = loop {
             let routes = self.coordinator.routes().current();
             let dispatcher = self.coordinator.dispatcher();
@@ -111,6 +116,9 @@ impl CommitAttempt<'_> {
                     if let Err(error) = parked.await {
                         break Err(CallError::Failed(error));
                     }
+                }
+                Err(CallError::Blocked(error)) if error.lock.as_deref().is_some_and(is_blind) => {
+                    Box::pin(self.wait_for_lock(error, alone, &mut lock_wait)).await?;
                 }
                 answer => break answer,
             }
@@ -141,8 +149,8 @@ impl CommitAttempt<'_> {
         }
     }
 
-    /// Handles a lock that blocks a prepare. A lock holder does not wait: it retries if the blocking lock can be
-    /// resolved, and otherwise reports a conflict.
+    /// Handles a lock on a key that is not blind. Waiting is useless, because the other commit would fail this one. It
+    /// retries if the lock can be resolved, and otherwise reports a conflict.
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     async fn blocked(&self, error: Error) -> Ended {
         let Some(lock) = &error.lock else { return error.into() };

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use bytes::Bytes;
+use drover_fsm::gate::blind;
 use drover_types::{Error, ReadOp, ReadReply, ReadSet, Reason, RefreshRequest, Timestamp};
 use drover_wire::{GroupOp, GroupReply};
 
@@ -90,8 +91,7 @@ impl CommitAttempt<'_> {
     /// Prevents deadlock by wait-die: the older transaction waits and the younger one fails.
     fn may_wait_for(&self, error: &Error) -> Result<(), Ended> {
         let Some(lock) = &error.lock else { return Err(error.clone().into()) };
-        let (ours, theirs) = ((self.request.start_ts, self.request.id), (lock.start_ts, lock.txn.id));
-        if ours < theirs {
+        if blind::may_wait(self.request.start_ts, self.request.id, lock) {
             return Ok(());
         }
         let before = format!("transaction {}, which began earlier, is about to write ", lock.txn.id);
@@ -100,8 +100,9 @@ impl CommitAttempt<'_> {
     }
 }
 
-/// The part of the read set to validate at `commit_ts`. Locked keys are unchanged: the prepares found no newer version,
-/// and the locks exclude other writers. Only expiry can change them, at `changes_at` at the earliest.
+/// The part of the read set to validate at `commit_ts`. Its locked keys are unchanged: they are not blind, so the
+/// prepares found no newer version, and the locks exclude other writers. Only expiry can change them, at `changes_at`
+/// at the earliest.
 fn to_refresh(
     reads: &ReadSet,
     locked: &BTreeSet<&Bytes>,

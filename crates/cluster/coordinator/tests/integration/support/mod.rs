@@ -288,6 +288,7 @@ impl Fixture {
                 ttl_ms: u64::try_from(TTL.as_millis()).unwrap(),
                 supersedes: false,
                 mutations: vec![set(key, "prepared")],
+                blind: Vec::new(),
             };
             let kind = WriteKind::Txn(Box::new(TxnWrite::Prepare(prepare)));
             write(&self.group(key), kind).await.unwrap();

@@ -326,7 +326,16 @@ pub fn commit(txn: TxnRef, start_ts: u64, mutations: Vec<Mutation>, reads: ReadS
 pub fn prepare(txn: TxnRef, start_ts: u64, primary: &str, mutations: Vec<Mutation>) -> TxnWrite {
     let supersedes = txn.attempt.number > 1;
     let (primary, start_ts, fingerprint) = (key(primary), ts(start_ts), start_ts);
-    TxnWrite::Prepare(TxnPrepare { txn, start_ts, primary, fingerprint, ttl_ms: 1, supersedes, mutations })
+    TxnWrite::Prepare(TxnPrepare {
+        txn,
+        start_ts,
+        primary,
+        fingerprint,
+        ttl_ms: 1,
+        supersedes,
+        mutations,
+        blind: Vec::new(),
+    })
 }
 
 pub fn decide(txn: TxnRef, start_ts: u64, commit_ts: u64, keys: &[&str], remote: &[&str]) -> TxnWrite {
