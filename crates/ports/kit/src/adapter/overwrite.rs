@@ -1,12 +1,11 @@
-//! Writes rows without reading them, and so without a job, a queue or a snapshot read.
+//! Writes rows without reading them, and so without a job or a snapshot read.
 //!
-//! Rows of one group take one log entry, which cannot conflict. Rows of several groups take a two-phase commit, which
-//! conflicts with any concurrent write of one of them. They are then *split*: consecutive rows of one group commit
-//! together, after all earlier rows have. That takes more round trips, but no locks. Either way, a reader that sees one
-//! of the writes also sees those before it.
+//! Rows of one group take one log entry, which cannot conflict. Rows of several groups take a two-phase commit, whose
+//! prepares wait for the locks of other nodes. Within a node, it owns its rows in the queue as a batch does. A write that
+//! finds one of them taken runs as a job instead, and shares a commit with the others that wait.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,13 +14,9 @@ use drover_txn::is_conflict;
 use drover_types::{Mutation, Timestamp};
 use tokio::time::Instant;
 
+use crate::adapter::batch::OwnedKeys;
 use crate::adapter::store::BLIND_SNAPSHOT_AGE;
 use crate::adapter::{Result, Store};
-
-/// The most rows that may be split. For more, a batch's retry with a reservation takes fewer round trips.
-const MAX_SPLIT_ROWS: usize = 32;
-/// After a conflict, this many further calls split their rows without trying a two-phase commit.
-const SPLITS_PER_CONFLICT: u32 = 32;
 
 /// A new value for a row, whatever it holds.
 pub struct Overwrite {
@@ -38,37 +33,28 @@ impl Overwrite {
 }
 
 impl Store {
-    /// Writes `rows` in order, and returns how many it wrote; the caller sends the others again. Returns 0 if they
-    /// should run as jobs instead.
+    /// Writes `rows` in one commit. Returns false if it wrote none, and they should run as jobs instead.
     ///
     /// # Errors
     /// After a definite error, no row was written.
-    pub async fn overwrite(&self, session: &Session, rows: &[Overwrite]) -> Result<usize> {
+    pub async fn overwrite(self: &Arc<Self>, session: &Session, rows: &[Overwrite]) -> Result<bool> {
         let (session, group) = (self.attachment().bind(session), |key: &Bytes| self.attachment().group_of(key));
-        let parts: Vec<_> = rows.chunk_by(|a, b| group(&a.key) == group(&b.key)).collect();
-        if parts.len() > 1 && rows.len() > MAX_SPLIT_ROWS {
-            return Ok(0);
+        let all = |now| mutations(rows, now);
+        if rows.chunk_by(|a, b| group(&a.key) == group(&b.key)).nth(1).is_none() {
+            let max_age = if rows.iter().any(|row| row.ttl_ms.is_some()) { Duration::ZERO } else { BLIND_SNAPSHOT_AGE };
+            return self.write_blind(&session, &all, max_age).await.map(|()| true);
         }
-        if parts.len() > 1 && self.splits_left.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_err() {
-            // A prepare refuses any version after the start timestamp, so that must be fresh.
-            let (all, started) = (|now| mutations(rows, now), Instant::now());
-            match pause::retry(|| self.commit_blind(&session, &all, Duration::ZERO, None)).await {
-                Err(error) if !error.is_unknown() && is_conflict(error.reason) => {}
-                Err(error) if self.is_delayed_by_large(&error, started).await => {}
-                result => return result.map(|()| rows.len()),
-            }
-            self.splits_left.store(SPLITS_PER_CONFLICT, Relaxed);
+        // A user must not be able to delay the writers of rows that it may not write.
+        let keys = rows.iter().map(|row| &row.key).filter(|key| self.may_write(&session, key)).cloned().collect();
+        let Some(_owned) = OwnedKeys::try_new(self, keys) else { return Ok(false) };
+        let started = Instant::now();
+        // The start timestamp is fresh, because the locks delay every read above it. Below cluster version 0.8, a prepare
+        // also refuses any newer version. From then on, it conflicts only with a reservation.
+        match pause::retry(|| self.commit_blind(&session, &all, Duration::ZERO, None)).await {
+            Err(error) if !error.is_unknown() && is_conflict(error.reason) => Ok(false),
+            Err(error) if self.is_delayed_by_large(&error, started).await => Ok(false),
+            result => result.map(|()| true),
         }
-        let mut written = 0;
-        for part in parts {
-            let max_age = if part.iter().any(|row| row.ttl_ms.is_some()) { Duration::ZERO } else { BLIND_SNAPSHOT_AGE };
-            match self.write_blind(&session, &|now| mutations(part, now), max_age).await {
-                Ok(()) => written += part.len(),
-                Err(error) if written == 0 || error.is_unknown() => return Err(error),
-                Err(_) => break,
-            }
-        }
-        Ok(written)
     }
 }
 

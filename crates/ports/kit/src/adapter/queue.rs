@@ -32,12 +32,20 @@ impl<T> Default for Queue<T> {
 
 impl<T> Queue<T> {
     pub fn arrive(&mut self, keys: Keys, item: T) -> Option<Ready<T>> {
-        if self.is_blocked(&keys) {
+        if !self.try_own(&keys) {
             self.wait(keys, item);
             return None;
         }
-        self.owned.extend(keys.iter().cloned());
         Some(Ready { keys, items: vec![item] })
+    }
+
+    /// Takes `keys` until [`Queue::finish`], unless an item with those keys would have to wait.
+    pub fn try_own(&mut self, keys: &Keys) -> bool {
+        let is_free = !self.is_blocked(keys);
+        if is_free {
+            self.owned.extend(keys.iter().cloned());
+        }
+        is_free
     }
 
     /// Takes the waiting items that need only keys of the batch that owns `owned`.

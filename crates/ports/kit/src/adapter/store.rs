@@ -1,7 +1,6 @@
 //! One node's access to one served keyspace.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -51,8 +50,6 @@ pub struct Store {
     maintenance_requests: tokio::sync::Mutex<mpsc::Receiver<(Bytes, Bytes)>>,
     /// When a large transaction was last known to run in the keyspace.
     pub(crate) large_seen: Mutex<Option<Instant>>,
-    /// How many more calls of [`Store::overwrite`] avoid a two-phase commit.
-    pub(crate) splits_left: AtomicU32,
     blind_snapshot: Mutex<Option<(Timestamp, Instant)>>,
 }
 
@@ -75,7 +72,6 @@ impl Store {
             maintenance,
             maintenance_requests: maintenance_requests.into(),
             large_seen: Mutex::default(),
-            splits_left: AtomicU32::new(0),
             blind_snapshot: Mutex::default(),
         })
     }

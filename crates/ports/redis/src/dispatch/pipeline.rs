@@ -1,6 +1,7 @@
 //! Runs consecutive data commands of one connection together, usually with one commit.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_kit::adapter::{Overwrite, Store};
@@ -147,10 +148,10 @@ fn overwrites(first: &Single, followers: &[Single]) -> Option<Vec<Overwrite>> {
     [first].into_iter().chain(followers).map(|single| as_overwrite(single.spec.name, &single.command[1..])).collect()
 }
 
-/// Writes some of the leading `rows`. Returns `None` if their commands must run as jobs instead.
+/// Writes `rows`. Returns `None` if their commands must run as jobs instead.
 async fn overwrite(
     client: &Client,
-    store: &Store,
+    store: &Arc<Store>,
     first: &Single,
     rows: &[Overwrite],
 ) -> Result<Option<Vec<Result<Reply>>>> {
@@ -161,7 +162,7 @@ async fn overwrite(
         () = abandonment.happened() => Err(drover_types::Error::unknown(Reason::TimeoutIndefinite, "the client left")),
     };
     match written.map_err(denied("write", "the key", &first.command[1])).map_err(Error::from) {
-        Ok(count) => Ok((count > 0).then(|| vec![Ok(Reply::OK); count])),
+        Ok(is_written) => Ok(is_written.then(|| vec![Ok(Reply::OK); rows.len()])),
         Err(error) if error.is_unknown() || error.is_temporary() => Ok(Some(vec![Err(error); rows.len()])),
         // As jobs, only the commands that caused the refusal fail, and `space` may admit those of a queue's consumer.
         Err(Error::Cluster(error)) if rows.len() > 1 || error.reason == Reason::DiskFull => Ok(None),

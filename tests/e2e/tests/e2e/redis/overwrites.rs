@@ -1,9 +1,13 @@
 //! `SET`s that read nothing, alone and in pipelines.
 
+use std::collections::BTreeSet;
+
 use drover_guards::{CrashPoint, Moment, Place, TxnEntry};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
+use drover_testkit::wait::eventually;
 use drover_types::NodeId;
+use futures::future::join_all;
 
 use super::batches::{release, wait_expired};
 use super::{Redis, head_key, pipeline, text};
@@ -55,32 +59,52 @@ async fn a_refused_set_fails_alone_in_its_pipeline() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_conflict_pipelines_commit_in_order_without_locks_for_a_while() {
+async fn a_pipeline_across_groups_overwrites_a_concurrent_set_in_one_commit_without_reading() {
     let redis = in_two_groups().await;
     let (node, native) = (redis.cluster.node(NodeId(1)), redis.native().await);
     let (client, other) = (&mut redis.client(1).await, &mut redis.client(1).await);
-    let mut write = async || {
-        assert_eq!(pipeline(client, "SET z 1; SET a 1; SET b 1 EX 1000; SET y 1").await, "OK; OK; OK; OK");
-        let mut commits = Vec::new();
-        for name in ["z", "a", "b", "y"] {
-            commits.push(native.get(head_key(name)).await.unwrap().unwrap().commit_ts);
-        }
-        assert!(commits.is_sorted(), "{commits:?}");
-        commits.dedup();
-        commits.len()
-    };
-    assert_eq!(write().await, 1);
-
+    let plain = redis.cluster.client().await.unwrap();
+    eventually("the node to use cluster version 0.8", async || {
+        let txn = plain.begin();
+        txn.get("b").await.unwrap();
+        plain.put("a", "newer").await.unwrap();
+        txn.put("a", "blind");
+        txn.put("z", "blind");
+        txn.commit().await.map_err(|error| error.to_string())
+    })
+    .await;
+    // The first expiry reads the cluster version.
+    assert_eq!(text(client, "SETEX f 1 0").await, "OK");
     node.arm(None, Some(PREPARING)).unwrap();
     let interfere = async {
         node.wait_held(PREPARING, 1, TIMEOUT).await.unwrap();
         assert_eq!(text(other, "SET a 2").await, "OK");
-        release(&redis);
+        // After a conflict, the commands would run as jobs, which read their rows.
+        node.arm(None, Place::ReadProven.into()).unwrap();
     };
-    assert_eq!(tokio::join!(write(), interfere).0, 3);
+    let (replies, ()) = tokio::join!(pipeline(client, "SET z 1; SET a 1; SET b 1 EX 1000; SET y 1"), interfere);
+    assert_eq!(replies, "OK; OK; OK; OK");
+    release(&redis);
+
     assert_eq!(text(other, "GET a").await, "1");
-    for _ in 0..32 {
-        assert_eq!(write().await, 3);
+    let mut commits = BTreeSet::new();
+    for name in ["z", "a", "b", "y"] {
+        commits.insert(native.get(head_key(name)).await.unwrap().unwrap().commit_ts);
     }
-    assert_eq!(write().await, 1);
+    assert_eq!(commits.len(), 1, "{commits:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pipelines_of_the_same_keys_in_two_groups_all_succeed() {
+    let redis = in_two_groups().await;
+    let writers = (0..8).map(async |n| {
+        let client = &mut redis.client(1).await;
+        for round in 0..20 {
+            assert_eq!(pipeline(client, &format!("SET a {n}; SET z {n}; SET z{n} {round}")).await, "OK; OK; OK");
+        }
+    });
+    join_all(writers).await;
+    let client = &mut redis.client(1).await;
+    assert_eq!(text(client, "MGET z0 z7").await, "[19, 19]");
+    assert_eq!(text(client, "GET a").await, text(client, "GET z").await);
 }

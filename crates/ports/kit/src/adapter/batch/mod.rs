@@ -77,10 +77,31 @@ pub(crate) fn start(store: &Arc<Store>, Ready { keys, items }: Ready<Pipeline>) 
     tokio::spawn(batch.drive());
 }
 
+/// Frees `keys`, and starts the batches that have waited for them.
+fn finish(store: &Arc<Store>, keys: &Keys) {
+    let ready = store.queue.lock().finish(keys);
+    ready.into_iter().for_each(|ready| start(store, ready));
+}
+
 impl Drop for Batch {
     fn drop(&mut self) {
-        let ready = self.store.queue.lock().finish(&self.keys);
-        ready.into_iter().for_each(|ready| start(&self.store, ready));
+        finish(&self.store, &self.keys);
+    }
+}
+
+/// Keys that a commit outside the batches owns. The jobs that write them wait until this is dropped.
+pub(crate) struct OwnedKeys<'a>(&'a Arc<Store>, Keys);
+
+impl<'a> OwnedKeys<'a> {
+    pub(crate) fn try_new(store: &'a Arc<Store>, keys: Keys) -> Option<Self> {
+        let is_owned = store.queue.lock().try_own(&keys);
+        is_owned.then(|| Self(store, keys))
+    }
+}
+
+impl Drop for OwnedKeys<'_> {
+    fn drop(&mut self) {
+        finish(self.0, &self.1);
     }
 }
 
