@@ -214,7 +214,8 @@ fn descriptor(family: Family, dir: &Path, env: &EnvResources, gc: Option<&Arc<Gc
     let mut options = family_options(family, Some(&env.block_cache));
     options.set_disable_auto_compactions(env.options.in_step || env.is_paused(dir));
     if let Some(gc) = gc.filter(|_| family == Family::Data) {
-        options.set_compaction_filter_factory(GcFilterFactory(gc.clone()));
+        let pace = (!env.options.in_step).then(|| Arc::clone(&env.memtables.pace));
+        options.set_compaction_filter_factory(GcFilterFactory { state: gc.clone(), pace });
     }
     ColumnFamilyDescriptor::new(family.name(), options)
 }

@@ -24,6 +24,7 @@ use rocksdb::compaction_filter_factory::{CompactionFilterContext, CompactionFilt
 
 use crate::bounds::PhysicalRange;
 use crate::kept::KeptHistory;
+use crate::pace::{CompactionPace, STEP_BYTES};
 use crate::retention::{Rank, Ranker, SafePoints};
 use crate::value::{ABSENT, is_absent_at};
 
@@ -135,15 +136,20 @@ impl EffectiveRules {
 }
 
 /// Creates one filter per compaction.
-pub(crate) struct GcFilterFactory(pub Arc<GcState>);
+pub(crate) struct GcFilterFactory {
+    pub state: Arc<GcState>,
+    pub pace: Option<Arc<CompactionPace>>,
+}
 
 const FILTER_NAME: &CStr = c"drover.gc";
 
 impl CompactionFilterFactory for GcFilterFactory {
     type Filter = GcFilter;
 
-    fn create(&mut self, _context: CompactionFilterContext) -> GcFilter {
-        GcFilter { rules: self.0.effective(), ranker: Ranker::default() }
+    fn create(&mut self, context: CompactionFilterContext) -> GcFilter {
+        // A sweep has a rate of its own, and may be freeing a full disk.
+        let pace = self.pace.clone().filter(|_| !context.is_manual_compaction);
+        GcFilter { rules: self.state.effective(), ranker: Ranker::default(), pace, read_bytes: 0 }
     }
 
     fn name(&self) -> &CStr {
@@ -155,10 +161,17 @@ impl CompactionFilterFactory for GcFilterFactory {
 pub(crate) struct GcFilter {
     rules: EffectiveRules,
     ranker: Ranker,
+    pace: Option<Arc<CompactionPace>>,
+    /// Bytes read since the last pause.
+    read_bytes: usize,
 }
 
 impl CompactionFilter for GcFilter {
     fn filter(&mut self, _level: u32, key: &[u8], value: &[u8]) -> CompactionDecision {
+        self.read_bytes += key.len() + value.len();
+        if let Some(pace) = self.pace.as_ref().filter(|_| self.read_bytes >= STEP_BYTES) {
+            pace.pause(std::mem::take(&mut self.read_bytes));
+        }
         // Keep undecodable rows, so that readers report them.
         let Ok((prefix, raw)) = split_versioned_key(key) else { return CompactionDecision::Keep };
         match self.ranker.rank(prefix, Timestamp::from_raw(raw), |prefix| self.rules.of(prefix)) {
@@ -194,7 +207,7 @@ mod tests {
 
     fn filter(state: &Arc<GcState>) -> GcFilter {
         let context = CompactionFilterContext { is_full_compaction: true, is_manual_compaction: false };
-        GcFilterFactory(state.clone()).create(context)
+        GcFilterFactory { state: state.clone(), pace: None }.create(context)
     }
 
     /// Versions of plain keys.

@@ -54,6 +54,7 @@ mod lock;
 mod marks;
 mod memtables;
 mod meta;
+mod pace;
 mod record;
 mod retention;
 mod row;

@@ -8,7 +8,8 @@
 //! - If flushes fall behind, a store with more than an equal share flushes before its next write. It then stalls on its
 //!   own memtables, so a busy group does not block the others.
 //!
-//! The same thread gives the cache the memory that the row cache leaves. In deterministic mode there is no thread.
+//! The same thread gives the cache the memory that the row cache leaves, and sets the pace of compactions. In
+//! deterministic mode there is no thread.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -23,7 +24,9 @@ use rocksdb::{Cache, FlushOptions, WriteBatch, WriteBufferManager, properties};
 use crate::engine::{self, Db, EMPTY_MEMTABLES_BYTES, Family, MEMTABLES_OVERHEAD_BYTES, handle};
 use crate::env::StoreEnvOptions;
 use crate::error::StoreError;
+use crate::pace::CompactionPace;
 use crate::row_cache::RowTable;
+use crate::stats::StoreStats;
 
 /// What a memtable needs for a row besides its key and value.
 const ROW_OVERHEAD_BYTES: usize = 24;
@@ -52,6 +55,7 @@ impl Blocks {
 
 pub(crate) struct MemtableBudget {
     pub accounting: WriteBufferManager,
+    pub pace: Arc<CompactionPace>,
     bytes: usize,
     blocks: Blocks,
     slots: Arc<Mutex<Vec<Slot>>>,
@@ -67,8 +71,9 @@ impl MemtableBudget {
         let blocks = Blocks { cache: cache.clone(), total_bytes: options.block_cache_bytes, rows: Arc::clone(rows) };
         let (bytes, slots) = (options.write_buffer_bytes, Arc::new(Mutex::new(Vec::<Slot>::new())));
         let (wake, woken) = mpsc::sync_channel::<()>(1);
+        let pace = Arc::new(CompactionPace::new(options.background_bytes_per_second));
         if !options.in_step {
-            let (slots, blocks, began) = (Arc::clone(&slots), blocks.clone(), Instant::now());
+            let (slots, blocks, pace, began) = (Arc::clone(&slots), blocks.clone(), Arc::clone(&pace), Instant::now());
             let run = move || {
                 for second in 1.. {
                     while let Some(wait) = (SECOND * second).checked_sub(began.elapsed()) {
@@ -78,6 +83,7 @@ impl MemtableBudget {
                             Err(RecvTimeoutError::Disconnected) => return,
                         }
                     }
+                    pace.update(|| stats(&slots));
                     blocks.rows.cool(second as usize);
                     let stores = slots.lock();
                     blocks.resize(stores.len());
@@ -89,6 +95,7 @@ impl MemtableBudget {
         Ok(Arc::new(Self {
             // A limit of 0 is none.
             accounting: WriteBufferManager::new_write_buffer_manager_with_cache(0, false, cache.clone()),
+            pace,
             bytes,
             blocks,
             slots,
@@ -116,6 +123,7 @@ impl MemtableBudget {
     pub fn write(&self, db: &Db, batch: WriteBatch) -> Result<(), StoreError> {
         let bytes = batch.size_in_bytes() + batch.len() * ROW_OVERHEAD_BYTES;
         db.write_opt(batch, &engine::without_wal())?;
+        self.pace.count_written(bytes as u64);
         if let Some(wake) = &self.wake
             && self.unchecked_bytes.fetch_add(bytes, Relaxed) + bytes >= self.bytes / CHECKS_PER_BUDGET
         {
@@ -145,6 +153,11 @@ impl Drop for Registration {
         self.budget.change_slots(|slots| slots.retain(|slot| !Arc::ptr_eq(slot, &self.slot)));
         *self.slot.lock() = None;
     }
+}
+
+fn stats(slots: &Mutex<Vec<Slot>>) -> Vec<StoreStats> {
+    let slots = slots.lock().clone();
+    slots.iter().filter_map(|slot| slot.lock().as_deref().map(StoreStats::of)).collect()
 }
 
 /// Flushes stores, largest first, until the others have at most `target_bytes`.

@@ -461,6 +461,11 @@ impl GroupStore {
         self.scanned_keys.fetch_add(keys, Ordering::Relaxed);
     }
 
+    /// Lets compactions keep up with a table file, as with a write.
+    pub(crate) fn count_ingested(&self, bytes: u64) {
+        self.resources.memtables.pace.count_written(bytes);
+    }
+
     pub(crate) fn db(&self) -> &Arc<Db> {
         &self.db
     }

@@ -217,6 +217,7 @@ impl TableDir {
         if self.update(id, |state| state.is_inherited) {
             self.verify(id).map_err(failed)?;
         }
+        store.count_ingested(id.bytes);
         // RocksDB removes the name that it is given.
         fs::hard_link(&path, &link).map_err(failed)?;
         let mut options = IngestExternalFileOptions::default();

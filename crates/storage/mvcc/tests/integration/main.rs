@@ -12,6 +12,7 @@ mod growth;
 mod kill;
 mod memtables;
 mod moving;
+mod pace;
 mod read_cost;
 mod reads;
 mod row_cache;

@@ -1,0 +1,94 @@
+//! Slows compactions down to the rate that a node's writes and backlog need
+//! (`docs/internals/design/0057-large-replicas.md`).
+//!
+//! A compaction at full speed takes a core and much of the disk from clients, even if nothing waits for it. RocksDB's C
+//! API cannot change the rate limit of an open store, so the compaction filter sleeps instead. All stores share one
+//! pace, because they share the threads: an idle store's compaction must hurry if a busy store's waits behind it.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use crate::stats::StoreStats;
+
+/// A compaction pauses after it has read this much.
+pub(crate) const STEP_BYTES: usize = 128 << 10;
+/// The slowest pace is the rate limit divided by this, but at least `MIN_BYTES_PER_SECOND`.
+const IDLE_DIVISOR: u64 = 8;
+const MIN_BYTES_PER_SECOND: u64 = 8 << 20;
+/// Compactions may read this many bytes for each that is written.
+const AMPLIFICATION: u64 = 16;
+/// The pace rises by enough to clear the backlog in this time.
+const BACKLOG_SECONDS: u64 = 120;
+/// Compactions run at full speed from this many L0 files. They start at 8, and writes slow down at 20.
+const URGENT_FILES: u64 = 14;
+/// Time that a compaction may make up for, so that its own work does not add to its pauses.
+const SLACK: Duration = Duration::from_millis(20);
+
+/// The pace of a node's automatic compactions, in uncompressed bytes read per second.
+pub(crate) struct CompactionPace {
+    least: u64,
+    rate: AtomicU64,
+    /// Bytes written to the stores since the last update.
+    written: AtomicU64,
+    /// Whether a compaction has run since the last update.
+    is_used: AtomicBool,
+    /// When the bytes read so far are paid for.
+    due: Mutex<Instant>,
+}
+
+impl CompactionPace {
+    pub fn new(limit_bytes_per_second: u64) -> Self {
+        let least = (limit_bytes_per_second / IDLE_DIVISOR).max(MIN_BYTES_PER_SECOND);
+        Self { least, rate: least.into(), written: 0.into(), is_used: false.into(), due: Instant::now().into() }
+    }
+
+    pub fn count_written(&self, bytes: u64) {
+        self.written.fetch_add(bytes, Relaxed);
+    }
+
+    /// Sets the pace for the next second. Measures the stores only while they compact.
+    pub fn update(&self, measure: impl FnOnce() -> Vec<StoreStats>) {
+        let stores = if self.is_used.swap(false, Relaxed) { measure() } else { Vec::new() };
+        self.rate.store(needed(self.written.swap(0, Relaxed), &stores).saturating_add(self.least), Relaxed);
+    }
+
+    /// Blocks a compaction that has read `bytes` until it is no longer ahead of the pace.
+    pub fn pause(&self, bytes: usize) {
+        self.is_used.store(true, Relaxed);
+        let (now, mut due) = (Instant::now(), self.due.lock());
+        let takes = Duration::from_secs_f64(bytes as f64 / self.rate.load(Relaxed) as f64);
+        *due = (*due).max(now.checked_sub(SLACK).unwrap_or(now)) + takes;
+        let wait = due.saturating_duration_since(now);
+        drop(due);
+        std::thread::sleep(wait);
+    }
+}
+
+/// The bytes per second that keep up with `written` bytes per second, and clear the backlog of `stores`.
+fn needed(written: u64, stores: &[StoreStats]) -> u64 {
+    if stores.iter().any(|store| store.flushed_files >= URGENT_FILES || store.is_stalled()) {
+        return u64::MAX;
+    }
+    written * AMPLIFICATION + stores.iter().map(|store| store.pending_compaction_bytes / BACKLOG_SECONDS).sum::<u64>()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pace_follows_the_writes_and_the_backlog_of_all_stores() {
+        let store = |flushed_files, pending_compaction_bytes| StoreStats {
+            flushed_files,
+            pending_compaction_bytes,
+            ..StoreStats::default()
+        };
+        assert_eq!(needed(0, &[store(13, 0)]), 0);
+        assert_eq!(needed(10, &[store(8, 240), store(0, 120)]), 163);
+        assert_eq!(needed(0, &[store(8, 0), store(14, 0)]), u64::MAX);
+        assert_eq!(needed(0, &[StoreStats { write_stopped: true, ..store(0, 0) }]), u64::MAX);
+    }
+}
