@@ -23,7 +23,7 @@ use crate::service::Snapshot;
 use crate::version::VersionFloor;
 use crate::{CallError, append_stream, snapshot};
 
-/// Verifies the snapshot in a directory.
+/// Verifies a file of a snapshot.
 pub(crate) type SnapshotCheck = Arc<dyn Fn(PathBuf) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
 /// Creates the clients through which a group's Raft reaches the other replicas.
@@ -45,7 +45,7 @@ pub struct GroupNetwork {
     replica: ReplicaId,
     what: Purpose,
     floor: VersionFloor,
-    check: Option<SnapshotCheck>,
+    listing: snapshot::Listing,
     acknowledgements: Arc<Acknowledgements>,
 }
 
@@ -70,7 +70,7 @@ impl GroupNetworkFactory {
         Self { floor: VersionFloor(Arc::new(floor)), ..self }
     }
 
-    /// Sends a snapshot only if `check` accepts its directory.
+    /// Sends a snapshot only if `check` accepts each of its files.
     #[must_use]
     pub fn with_snapshot_check(
         self,
@@ -94,7 +94,7 @@ impl GroupNetworkFactory {
             replica: node.replica,
             what,
             floor: self.floor.clone(),
-            check: self.check.clone(),
+            listing: snapshot::Listing::new(self.check.clone()),
             acknowledgements: self.acknowledgements(),
         }
     }
@@ -256,11 +256,11 @@ impl RaftNetworkV2<TypeConfig> for GroupNetwork {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let (to, check) = ((self.group, self.replica), self.check.as_ref());
+        let to = (self.group, self.replica);
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = snapshot::send(&self.pool, self.node, to, &self.floor, check, vote, snapshot) => {
+            sent = snapshot::send(&self.pool, self.node, to, &self.floor, &mut self.listing, vote, snapshot) => {
                 sent.map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))
             }
         }

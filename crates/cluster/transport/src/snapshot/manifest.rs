@@ -1,8 +1,7 @@
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs::{self, File, Metadata};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use drover_wire::proto::v1;
 use xxhash_rust::xxh3::Xxh3;
@@ -76,22 +75,18 @@ fn plain_path(name: &str) -> Result<PathBuf, String> {
     Ok(name.split('/').collect())
 }
 
-/// Rate limit for checksumming an outgoing snapshot, in bytes per second.
-const READ_RATE: u64 = 256 << 20;
-
-/// Lists the files under `dir` with their checksums, sorted by name. Reads every file, at a rate that leaves disk and
-/// CPU for other work.
+/// Lists the files under `dir`, sorted by name.
 ///
 /// # Errors
 /// If a file cannot be read or is not a regular file. A snapshot contains no symlinks or devices.
-pub(super) fn read(dir: &Path) -> io::Result<Vec<ManifestFile>> {
+pub(super) fn list(dir: &Path) -> io::Result<Vec<(PathBuf, Metadata)>> {
     let mut files = Vec::new();
     walk(dir, Path::new(""), &mut files)?;
-    files.sort_by(|a, b| a.name.cmp(&b.name));
+    files.sort_by(|a, b| a.0.cmp(&b.0));
     Ok(files)
 }
 
-fn walk(root: &Path, below: &Path, files: &mut Vec<ManifestFile>) -> io::Result<()> {
+fn walk(root: &Path, below: &Path, files: &mut Vec<(PathBuf, Metadata)>) -> io::Result<()> {
     for entry in fs::read_dir(root.join(below))? {
         let entry = entry?;
         let name = below.join(entry.file_name());
@@ -99,11 +94,7 @@ fn walk(root: &Path, below: &Path, files: &mut Vec<ManifestFile>) -> io::Result<
         if kind.is_dir() {
             walk(root, &name, files)?;
         } else if kind.is_file() && name.to_str().is_some_and(|name| plain_path(name).is_ok()) {
-            let began = Instant::now();
-            let content = checksum(&root.join(&name))?;
-            let due = Duration::from_secs_f64(content.bytes as f64 / READ_RATE as f64);
-            std::thread::sleep(due.saturating_sub(began.elapsed()));
-            files.push(ManifestFile { name, content });
+            files.push((name, entry.metadata()?));
         } else {
             return Err(io::Error::other(format!("{} cannot be part of a snapshot", name.display())));
         }
@@ -175,13 +166,14 @@ mod tests {
         fs::create_dir(dir.path().join("b")).unwrap();
         fs::write(dir.path().join("b/x"), "").unwrap();
         fs::write(dir.path().join("a"), "content").unwrap();
-        let files = read(dir.path()).unwrap();
+        let file = |name: PathBuf| ManifestFile { content: checksum(&dir.path().join(&name)).unwrap(), name };
+        let files: Vec<_> = list(dir.path()).unwrap().into_iter().map(|(name, _)| file(name)).collect();
         let known = Content { checksum: xxhash_rust::xxh3::xxh3_128(b"content"), bytes: 7 };
         assert_eq!(files[0], ManifestFile { name: "a".into(), content: known });
         assert_eq!((files[1].name.as_path(), files[1].content.bytes), (Path::new("b/x"), 0));
         assert_eq!(decode(encode(&files)), Ok(files));
         std::os::unix::fs::symlink("/etc/passwd", dir.path().join("link")).unwrap();
-        assert!(read(dir.path()).is_err(), "a link is not followed");
+        assert!(list(dir.path()).is_err(), "a link is not followed");
     }
 
     proptest! {

@@ -10,12 +10,14 @@
 //! resumes even from another node, another process or a newer snapshot, as long as the files are identical, which
 //! RocksDB's immutable files are. The receiver removes staged files that the current offer does not list.
 
+mod listing;
 mod manifest;
 mod progress;
 mod receive;
 mod send;
 mod staging;
 
+pub(crate) use listing::Listing;
 pub(crate) use progress::Outgoing;
 pub(crate) use receive::Receiver;
 pub(crate) use send::{TransferLocks, send};

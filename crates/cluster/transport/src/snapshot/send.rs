@@ -17,6 +17,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::listing::Listing;
 use super::manifest::{self, ManifestFile};
 use crate::CallError;
 use crate::connection::Connection;
@@ -32,8 +33,6 @@ const MIN_CHUNK_BYTES: usize = 4 << 10;
 
 /// Maximum number of large snapshots being checksummed concurrently. The read rate limit applies to each separately.
 const MAX_CONCURRENT_LISTINGS: usize = 2;
-/// A snapshot above this many bytes is large. Smaller ones do not wait to be checksummed.
-const LARGE: u64 = 64 << 20;
 
 /// Allows one snapshot transfer at a time per peer and group, and counts the running transfers.
 #[derive(Debug)]
@@ -78,7 +77,7 @@ pub(crate) async fn send(
     node: NodeId,
     (group, replica): (GroupId, ReplicaId),
     floor: &crate::version::VersionFloor,
-    check: Option<&crate::network::SnapshotCheck>,
+    listing: &mut Listing,
     vote: Vote,
     snapshot: Snapshot,
 ) -> Result<SnapshotResponse<TypeConfig>, CallError> {
@@ -94,23 +93,7 @@ pub(crate) async fn send(
     // Building the manifest reads every file, so first check that the peer is up and accepts snapshots.
     transfer().await?.offer(vote, &snapshot, &[]).await?;
     let dir = snapshot.snapshot.path().to_owned();
-    let files = {
-        let dir = dir.clone();
-        let measured = dir.clone();
-        let bytes = blocking::aside(move || dir_bytes(&measured)).await.unwrap_or(u64::MAX);
-        let _turn = match bytes > LARGE {
-            true => Some(pool.transfers.listing.acquire().await),
-            false => None,
-        };
-        if let Some(check) = check {
-            check(dir.clone()).await.map_err(|why| CallError::not_sent(node, Reason::ReplicaStopped, why))?;
-        }
-        let listed = blocking::aside(move || manifest::read(&dir)).await;
-        let unreadable = |error: io::Error| {
-            CallError::not_sent(node, Reason::Internal, format!("the snapshot cannot be read: {error}"))
-        };
-        listed.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(unreadable)?
-    };
+    let files = listing.read(node, &dir, &pool.transfers.listing).await?;
     let mut transfer = transfer().await?;
     let have = transfer.offer(vote, &snapshot, &files).await?;
     let parts = missing(&files, &have);
@@ -118,16 +101,22 @@ pub(crate) async fn send(
     let sent_bytes = total_bytes - parts.iter().map(|part| part.bytes - part.from).sum::<u64>();
     let progress =
         pool.outgoing.track(v1::SnapshotProgress { group_id: group.0, to_node: node.0, sent_bytes, total_bytes });
-    transfer.chunks(dir, parts, &progress).await?;
+    if let Err(error) = transfer.chunks(dir, parts.clone(), &progress).await {
+        // The cause may be a file that was damaged after it was verified, so read those of this attempt again.
+        let (reached, mut start) = (progress.lock().sent_bytes, sent_bytes);
+        for part in parts {
+            if start <= reached {
+                listing.forget(&part.name);
+            }
+            start += part.bytes - part.from;
+        }
+        return Err(error);
+    }
+    // This frees the files that compactions have replaced, and tells the group that the snapshot must not restart.
+    drop(snapshot);
     let response = transfer.install(vote).await?;
     PeerStats::inc(&peer.stats.snapshots_sent);
     Ok(response)
-}
-
-/// Returns the total size of the files in a directory. Ignores read errors, which surface later.
-fn dir_bytes(dir: &Path) -> u64 {
-    let files = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
 }
 
 /// Returns the chunk size when `transfers` transfers share `rate` bytes per second.
@@ -312,7 +301,7 @@ async fn read_files(
     }
 }
 
-async fn pooled<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+pub(super) async fn pooled<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     blocking::aside(work).await.unwrap_or_else(|error| Err(io::Error::other(error)))
 }
 

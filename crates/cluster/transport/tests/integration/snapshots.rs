@@ -156,6 +156,39 @@ async fn an_interrupted_transfer_resumes_even_with_a_newer_snapshot() {
 }
 
 #[tokio::test]
+async fn a_later_round_reads_only_new_files_and_those_of_a_failed_transfer() {
+    let (a, b, recorder) = pair(small_chunks()).await;
+    let checked = Arc::new(std::sync::Mutex::new(Vec::new()));
+    let names = Arc::clone(&checked);
+    let mut factory = a.pool.raft_network(GROUP).with_snapshot_check(move |path| {
+        names.lock().unwrap().push(path.file_name().unwrap().to_str().unwrap().to_owned());
+        Box::pin(async { Ok(()) })
+    });
+    let mut network = factory.new_snapshot_client(2, &drover_rafttypes::Node::new(&b.address, REPLICA)).await;
+    let tables = Files::from([1, 2, 3].map(|n| (format!("{n}.sst"), vec![n; 1_000])));
+    let store = snapshot(a.dir.path(), "store", &tables);
+    let mut round = async |names: &[&str]| {
+        let dir = a.dir.path().join("checkpoint");
+        std::fs::create_dir(&dir).unwrap();
+        for name in names {
+            std::fs::hard_link(store.snapshot.path().join(name), dir.join(name)).unwrap();
+        }
+        let sent = send(&mut network, Snapshot { meta: meta(), snapshot: SnapshotDir::new(dir) }).await;
+        (sent.is_ok(), std::mem::take(&mut *checked.lock().unwrap()).join(" "))
+    };
+    b.service.free_bytes.store(1, Ordering::SeqCst);
+    assert_eq!(round(&["1.sst", "2.sst"]).await, (false, "1.sst 2.sst".to_owned()));
+    assert_eq!(round(&["1.sst", "2.sst", "3.sst"]).await, (false, "3.sst".to_owned()));
+    b.service.free_bytes.store(u64::MAX, Ordering::SeqCst);
+    // The receiver finds damage that came after the check, and the sender then checks again.
+    std::fs::write(store.snapshot.path().join("1.sst"), [0; 1_000]).unwrap();
+    assert_eq!(round(&["1.sst"]).await, (false, String::new()));
+    std::fs::write(store.snapshot.path().join("1.sst"), &tables["1.sst"]).unwrap();
+    assert_eq!(round(&["1.sst", "2.sst", "3.sst"]).await, (true, "1.sst 2.sst 3.sst".to_owned()));
+    assert_eq!(*recorder.installed.lock().unwrap(), [tables]);
+}
+
+#[tokio::test]
 async fn an_installation_outlives_its_connection_and_ends_with_one_success() {
     let (a, b, recorder) = pair(tuning()).await;
     let proxy = Proxy::start(b.address.clone()).await;
@@ -163,6 +196,7 @@ async fn an_installation_outlives_its_connection_and_ends_with_one_success() {
     let held = recorder.installing.lock().await;
     let cutting = async {
         eventually("the installation starts", || !recorder.installed.lock().unwrap().is_empty()).await;
+        assert!(!a.dir.path().join("s").exists(), "the checkpoint is freed before the installation");
         let connects = a.stats_of(b.id).connects;
         proxy.cut();
         eventually("the connection is replaced", || a.stats_of(b.id).connects > connects).await;

@@ -77,22 +77,21 @@ pub(in crate::node) fn verify_control_files(fsm: &FsmHandle, scratch: &Path) -> 
     })
 }
 
-/// Verifies a snapshot before it is sent. Otherwise the receiver would fail on damage that this node has not found yet,
-/// and be blamed for it.
-pub(super) async fn verify_snapshot(group: Option<Arc<Group>>, dir: PathBuf) -> Result<(), String> {
+/// Verifies a file of a snapshot before it is sent. Otherwise the receiver would fail on damage that this node has not
+/// found yet, and be blamed for it.
+pub(super) async fn verify_snapshot_file(group: Option<Arc<Group>>, path: PathBuf) -> Result<(), String> {
     if !guards::on(Guard::SnapshotVerifiedAtSource) {
         return Ok(());
     }
     let fsm = group.ok_or("the replica is not running")?.fsm().clone();
     let known = fsm.failure().borrow().clone();
     known.map_or(Ok(()), Err)?;
+    if path.extension().is_none_or(|extension| extension != "sst") {
+        return Ok(());
+    }
     let verify = move || {
-        let entries = dir.read_dir().and_then(Iterator::collect::<io::Result<Vec<_>>>);
-        let paths = entries.map_err(|error| Failure { path: dir, error })?.into_iter().map(|entry| entry.path());
-        paths.filter(|path| path.extension().is_some_and(|extension| extension == "sst")).try_for_each(|path| {
-            let verified = path.metadata().and_then(|found| verify_table(&path, found.len() as usize));
-            verified.map_err(|error| Failure { path, error })
-        })
+        let verified = path.metadata().and_then(|found| verify_table(&path, found.len() as usize));
+        verified.map_err(|error| Failure { path, error })
     };
     // Report outside the blocking task. A cancelled caller deletes the directory, and the resulting read error must not
     // count as a store failure.

@@ -93,7 +93,7 @@ impl Replicas {
         // Raft's replication tasks can outlive the replica, so the network must not keep its store open.
         let directory = Arc::clone(&self.parts.directory);
         let network =
-            network.with_snapshot_check(move |dir| check::verify_snapshot(directory.running(id), dir).boxed());
+            network.with_snapshot_check(move |file| check::verify_snapshot_file(directory.running(id), file).boxed());
         let (acknowledgements, peers) = (network.acknowledgements(), Arc::clone(&self.parts.peers));
         let network = AnyNetwork::new(network)
             .with_lease_check(peers.lease_check())

@@ -1,0 +1,84 @@
+//! Verifies and checksums the files of an outgoing snapshot. A later attempt reads only the files that are new.
+
+use std::collections::HashMap;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use drover_types::{NodeId, Reason};
+use tokio::sync::Semaphore;
+
+use super::manifest::{self, Content, ManifestFile};
+use super::send::pooled;
+use crate::CallError;
+use crate::network::SnapshotCheck;
+
+/// Rate limit for checksumming, in bytes per second. It leaves disk and CPU for other work.
+const READ_RATE: u64 = 256 << 20;
+/// A listing that reads more than this many bytes waits for its turn.
+const LARGE: u64 = 64 << 20;
+
+/// A file's name, inode and size.
+type FileId = (PathBuf, u64, u64);
+
+/// Lists the snapshots for one replica.
+pub(crate) struct Listing {
+    check: Option<SnapshotCheck>,
+    /// The table files that were read. Checkpoints link to them, and a store never changes one or reuses its name.
+    known: HashMap<FileId, Content>,
+}
+
+impl Listing {
+    pub(crate) fn new(check: Option<SnapshotCheck>) -> Self {
+        Self { check, known: HashMap::new() }
+    }
+
+    /// Lists the files under `dir` for `node`, sorted by name. If it is cancelled, the files that it has read stay known.
+    pub(super) async fn read(
+        &mut self,
+        node: NodeId,
+        dir: &Path,
+        turns: &Semaphore,
+    ) -> Result<Vec<ManifestFile>, CallError> {
+        let unreadable = |error: io::Error| {
+            CallError::not_sent(node, Reason::Internal, format!("the snapshot cannot be read: {error}"))
+        };
+        let root = dir.to_owned();
+        let found = pooled(move || manifest::list(&root)).await.map_err(unreadable)?;
+        let ids: Vec<FileId> = found.into_iter().map(|(name, file)| (name, file.ino(), file.len())).collect();
+        self.known.retain(|id, _| ids.binary_search(id).is_ok());
+        let new_bytes: u64 = ids.iter().filter(|id| !self.known.contains_key(*id)).map(|(_, _, bytes)| bytes).sum();
+        let _turn = if new_bytes > LARGE { Some(turns.acquire().await) } else { None };
+        let mut files = Vec::new();
+        for id in ids {
+            let (name, path) = (id.0.clone(), dir.join(&id.0));
+            if let Some(&content) = self.known.get(&id) {
+                files.push(ManifestFile { name, content });
+                continue;
+            }
+            if let Some(check) = &self.check {
+                check(path.clone()).await.map_err(|why| CallError::not_sent(node, Reason::ReplicaStopped, why))?;
+            }
+            let content = pooled(move || paced_checksum(&path)).await.map_err(unreadable)?;
+            if name.extension().is_some_and(|extension| extension == "sst") {
+                self.known.insert(id, content);
+            }
+            files.push(ManifestFile { name, content });
+        }
+        Ok(files)
+    }
+
+    /// Makes the next listing read a file again.
+    pub(super) fn forget(&mut self, name: &Path) {
+        self.known.retain(|(known, _, _), _| known != name);
+    }
+}
+
+fn paced_checksum(path: &Path) -> io::Result<Content> {
+    let began = Instant::now();
+    let content = manifest::checksum(path)?;
+    let due = Duration::from_secs_f64(content.bytes as f64 / READ_RATE as f64);
+    std::thread::sleep(due.saturating_sub(began.elapsed()));
+    Ok(content)
+}
