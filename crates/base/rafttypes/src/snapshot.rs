@@ -1,20 +1,27 @@
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
 
 /// A directory that holds the files of one snapshot. Dropping it removes the directory.
 #[derive(Debug)]
 pub struct SnapshotDir {
     path: PathBuf,
+    alive: Arc<()>,
 }
 
 impl SnapshotDir {
     /// Takes exclusive ownership of the directory at `path`.
     pub fn new(path: PathBuf) -> Self {
-        Self { path }
+        Self { path, alive: Arc::default() }
     }
 
     /// Returns the directory's path.
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Returns a reference that dangles once the directory is dropped.
+    pub fn lifetime(&self) -> Weak<()> {
+        Arc::downgrade(&self.alive)
     }
 }
 

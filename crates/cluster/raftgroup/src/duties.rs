@@ -164,17 +164,15 @@ impl Group {
         self.raft.trigger().snapshot().await?;
         let known = |metrics: &RaftMetrics<TypeConfig>| index(metrics.snapshot) >= flushed;
         let recorded = self.raft.wait(Some(DUTY_TIMEOUT)).metrics(known, "Raft has recorded the flush").await;
-        // A follower that is receiving a snapshot needs the entries after it. Purging them would force another
-        // snapshot, indefinitely.
-        Ok(recorded.is_ok() && !self.sending.any())
+        Ok(recorded.is_ok())
     }
 
     /// Flushes and purges through an applied entry, even if followers need it. Returns whether the purge has started.
     pub(crate) async fn purge_now(&self, through: u64) -> bool {
         let applied = index(*self.fsm.applied_log_id().borrow());
         through <= applied
-            && !self.sending.any()
             && self.prepare_purge(through).await.unwrap_or(false)
+            && !self.sending.any()
             && self.raft.trigger().purge_log(through).await.is_ok()
     }
 
@@ -193,7 +191,8 @@ impl Group {
             too_long = too_long.max(excess.min(read_by_all));
         }
         self.log.evict(read_by_all);
-        let purge = retention::decide(flushed, self.options.log_keep_entries, too_long, &followers);
+        let held = self.hold_log(&metrics);
+        let purge = retention::decide(flushed, self.options.log_keep_entries, too_long, held, &followers);
         let purged = index(metrics.purged);
         // Do not wait for a full batch if the log is over its size limit: a few large entries take a lot of space.
         let batch = if too_long > purged { 1 } else { self.options.purge_batch_entries };
@@ -217,7 +216,8 @@ impl Group {
             let metrics = self.raft.metrics().borrow_watched().clone();
             let followers = followers(&metrics, &mut LagHistory::default(), Duration::ZERO, Instant::now());
             let through = retention::read_by_all(index(metrics.snapshot), &followers).min(self.log.followed_by(kept));
-            if through <= index(metrics.purged) || self.sending.any() {
+            let through = through.min(self.hold_log(&metrics));
+            if through <= index(metrics.purged) {
                 continue;
             }
             if self.raft.trigger().purge_log(through).await.is_err() {

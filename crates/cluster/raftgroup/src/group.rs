@@ -19,11 +19,12 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::catch_up::Sending;
 use crate::contact::Contact;
 use crate::fair::{Sharing, Tenant};
 use crate::leader_watch::LeaderWatch;
 use crate::leadership::Leadership;
-use crate::network::{AnyNetwork, LeaseCheck, Sending, Streams};
+use crate::network::{AnyNetwork, LeaseCheck, Streams};
 use crate::options::GroupOptions;
 use crate::proof::VoteCounts;
 use crate::proposer::{Proposer, ProposerParts};

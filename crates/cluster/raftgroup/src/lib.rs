@@ -27,6 +27,7 @@
 
 mod arrival;
 mod catalog;
+mod catch_up;
 mod chunk_order;
 mod cold;
 mod compared;
@@ -72,6 +73,7 @@ mod watch;
 mod write;
 mod write_queue;
 
+pub use catch_up::Presence;
 pub use duties::{FloorSource, GrantSource};
 pub use fair::{Sharing, Tenant};
 pub use group::{Group, GroupParts, GroupRaft, OpenError};

@@ -16,8 +16,9 @@ use openraft::raft::{
 use openraft::type_config::alias::SnapshotOf;
 use tokio::sync::Notify;
 
+use crate::catch_up::Sending;
 use crate::contact::{Contact, WITHDRAWAL_POLL};
-use crate::network::{AppendResponses, Link, RpcFuture, Sending};
+use crate::network::{AppendResponses, Link, RpcFuture};
 
 /// The client for one replica, created by [`crate::AnyNetwork`].
 pub struct AnyLink {
@@ -26,6 +27,8 @@ pub struct AnyLink {
     pub(crate) for_heartbeats: bool,
     pub(crate) contact: Arc<Contact>,
     pub(crate) sending: Sending,
+    /// How often the snapshot was restarted. Raft uses one client for all attempts to send a replica a snapshot.
+    pub(crate) restarts: u32,
     /// Notified to end the replication stream to this replica.
     pub(crate) left_behind: Arc<Notify>,
 }
@@ -151,8 +154,15 @@ impl RaftNetworkV2<TypeConfig> for AnyLink {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let _sent = self.sending.track();
-        self.link.full_snapshot(vote, snapshot, Box::pin(cancel), option).await
+        let round = self.sending.track(&snapshot, self.restarts);
+        tokio::select! {
+            biased;
+            sent = self.link.full_snapshot(vote, snapshot, Box::pin(cancel), option) => return sent,
+            () = round.restart.notified() => {}
+        }
+        self.restarts += 1;
+        // Raft retries with a new checkpoint.
+        Err(StreamingError::Unreachable(Unreachable::from_string("the log after the snapshot is being purged")))
     }
 
     async fn transfer_leader(

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use drover_rafttypes::{Acknowledgements, Node, SnapshotDir, TypeConfig, Vote, VoteCount};
@@ -19,6 +18,7 @@ use openraft::type_config::alias::SnapshotOf;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
+use crate::catch_up::Sending;
 use crate::contact::Contact;
 use crate::link::AnyLink;
 use crate::proof::VoteCounts;
@@ -151,31 +151,6 @@ pub struct AnyNetwork {
     pub(crate) vote_counts: Option<VoteCounts>,
 }
 
-/// Counts the snapshots being sent.
-#[derive(Clone, Default)]
-pub(crate) struct Sending(Arc<AtomicUsize>);
-
-impl Sending {
-    /// Whether any snapshot is being sent.
-    pub fn any(&self) -> bool {
-        self.0.load(Ordering::Acquire) > 0
-    }
-
-    /// Counts one snapshot until the returned guard is dropped.
-    pub fn track(&self) -> SendingGuard {
-        self.0.fetch_add(1, Ordering::AcqRel);
-        SendingGuard(self.clone())
-    }
-}
-
-pub(crate) struct SendingGuard(Sending);
-
-impl Drop for SendingGuard {
-    fn drop(&mut self) {
-        self.0.0.fetch_sub(1, Ordering::AcqRel);
-    }
-}
-
 /// The replication streams to the other replicas.
 #[derive(Clone, Default)]
 pub(crate) struct Streams(Arc<Mutex<BTreeMap<u64, Arc<Notify>>>>);
@@ -234,6 +209,7 @@ impl AnyNetwork {
             for_heartbeats: false,
             contact: Arc::clone(&self.contact),
             sending: self.sending.clone(),
+            restarts: 0,
             left_behind: self.streams.to(target),
         }
     }

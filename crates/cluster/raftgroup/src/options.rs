@@ -5,6 +5,7 @@ use drover_fsm::{DeleteBounds, ValidationLimits};
 use drover_guards::{self as guards, Guard};
 use drover_types::Limits;
 
+use crate::catch_up::Presence;
 use crate::watch::WatchBudget;
 
 /// Bulk reads may wait for the disk, so a small machine runs more of them than it has cores.
@@ -67,6 +68,9 @@ pub struct GroupOptions {
     /// Log size in bytes above which entries are no longer kept for slow followers. The state machine is flushed after
     /// half this many bytes.
     pub log_keep_bytes: u64,
+    /// Lets the log exceed both limits for a replica that is behind. The node keeps it current, and sets it to `None`
+    /// while the limits must hold.
+    pub presence: Arc<parking_lot::Mutex<Option<Presence>>>,
     /// Log entries removed at a time.
     pub purge_batch_entries: u64,
     /// How long versions that were overwritten stay readable.
@@ -128,6 +132,7 @@ impl Default for GroupOptions {
             sweeping: Arc::default(),
             log_keep_entries: 50_000,
             log_keep_bytes: 512 << 20,
+            presence: Arc::default(),
             purge_batch_entries: 256,
             retention: Duration::from_secs(600),
             not_after_horizon: None,

@@ -3,7 +3,8 @@
 //! A tail of the log is kept for followers that were down briefly; the others need a snapshot of the whole group.
 //! Entries that a live but slow follower needs are kept until the log exceeds its size limit. A follower that has just
 //! had a snapshot or is otherwise catching up keeps its entries at any log size, or it would need one snapshot after
-//! another. (TiKV's `raft_log_gc_size_limit` and CockroachDB's log truncation also bound the log.)
+//! another. (TiKV's `raft_log_gc_size_limit` and CockroachDB's log truncation also bound the log.) `catch_up` may
+//! keep more.
 //!
 //! All groups of a node share the files of one log. To reclaim the oldest file, the log rewrites the live entries in
 //! it, which takes disk bandwidth from clients. A replica with many such entries purges them instead, as TiKV compacts
@@ -75,8 +76,9 @@ pub fn bytes_kept_on_reclaim(held: u64, keep_bytes: u64) -> Option<u64> {
 }
 
 /// Decides how far to purge. The state machine is durable up to `flushed`. The last `keep_entries` flushed entries are
-/// kept, except those at or below index `too_long`, which put the log over its size limit.
-pub fn decide(flushed: u64, keep_entries: u64, too_long: u64, followers: &BTreeMap<u64, Follower>) -> Purge {
+/// kept, except those at or below index `too_long`, which put the log over its size limit. Nothing after index
+/// `held` is purged.
+pub fn decide(flushed: u64, keep_entries: u64, too_long: u64, held: u64, followers: &BTreeMap<u64, Follower>) -> Purge {
     let needed_by = |counts: fn(&Follower) -> bool| {
         followers
             .values()
@@ -87,7 +89,7 @@ pub fn decide(flushed: u64, keep_entries: u64, too_long: u64, followers: &BTreeM
     };
     let old = flushed.saturating_sub(keep_entries).min(needed_by(|follower| follower.is_live));
     let long = too_long.min(flushed).min(needed_by(|follower| follower.is_live && follower.is_catching_up));
-    let through = old.max(long);
+    let through = old.max(long).min(held);
     let is_left = |follower: &Follower| follower.is_live && follower.matched < through;
     let left_behind = followers.iter().filter(|(_, follower)| is_left(follower)).map(|(node, _)| *node).collect();
     Purge { through, left_behind }
@@ -155,7 +157,7 @@ mod tests {
         for (flushed, too_long, others, through, left_behind) in table {
             let followers = (0..).zip(others.iter().copied()).collect();
             let expect = Purge { through, left_behind: left_behind.to_vec() };
-            assert_eq!(decide(flushed, 200, too_long, &followers), expect, "{flushed} {too_long} {others:?}");
+            assert_eq!(decide(flushed, 200, too_long, u64::MAX, &followers), expect, "{flushed} {too_long} {others:?}");
         }
     }
 }

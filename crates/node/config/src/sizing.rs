@@ -106,8 +106,7 @@ impl Explicit {
 
     /// Whether the number or size has its default, because neither a source nor an embedding program has set it.
     fn is_unset(&self, path: &'static str, value: u64) -> bool {
-        let default = table::find(path).and_then(|setting| setting.default?.parse::<ByteSize>().ok());
-        !self.0.contains(&path) && default == Some(ByteSize(value))
+        !self.0.contains(&path) && default_of(path) == Some(value)
     }
 
     /// Replaces an unset value with a function of its default.
@@ -116,6 +115,11 @@ impl Explicit {
             *value = of_default(*value);
         }
     }
+}
+
+/// The default of a number or size.
+fn default_of(path: &'static str) -> Option<u64> {
+    Some(table::find(path)?.default?.parse::<ByteSize>().ok()?.0)
 }
 
 impl Config {
@@ -134,6 +138,16 @@ impl Config {
         const PATH: &str = "storage.flush_interval_ms";
         let default = table::find(PATH).and_then(|setting| SettingValue::from_text(setting.default?).ok());
         self.explicit.0.contains(&PATH) || default != Some(self.storage.flush_interval)
+    }
+
+    /// Whether a limit of the Raft log is below its default. The log then does not grow for a replica that is behind.
+    pub fn has_short_log(&self) -> bool {
+        let limits = [
+            ("raft.log_retention_entries", self.raft.log_retention_entries),
+            ("raft.log_retention_bytes", self.raft.log_retention_bytes.0),
+            ("storage.raftlog_max_bytes", self.storage.raftlog_max_bytes.0),
+        ];
+        limits.into_iter().any(|(path, value)| Some(value) < default_of(path))
     }
 
     /// Sizes the unset budgets for `machine`. The constraints between settings hold afterwards.

@@ -299,11 +299,11 @@ group = 3
         "max_inflight_bytes" => max_inflight_bytes: ByteSize, default "64MiB", range MIB..=16 * GIB;
         /// Applied entries that trigger a flush ahead of `storage.flush_interval_ms`, so the log can be purged.
         "snapshot_entries" => snapshot_entries: u64, default "200000", range 100..=u64::MAX;
-        /// Flushed entries kept in the log for lagging replicas, subject to `raft.log_retention_bytes` and
-        /// `storage.raftlog_max_bytes`. A replica further behind gets a snapshot.
+        /// Flushed entries kept in the log, subject to `raft.log_retention_bytes` and `storage.raftlog_max_bytes`. Unless
+        /// one of the three is below its default, the log grows further for a replica that is down or slow.
         "log_retention_entries" => log_retention_entries: u64, default "50000", range 0..=u64::MAX;
-        /// Maximum size of the flushed entries kept per replica. Purging waits for a follower that has just received a
-        /// snapshot or is closing its lag.
+        /// Size of the flushed entries kept per replica. A log that grows for another replica may reach the size of its
+        /// store, up to 64 times this. Purging waits for a follower that is closing its lag.
         "log_retention_bytes" => log_retention_bytes: ByteSize, default "512MiB", range MIB..=u64::MAX;
         /// Log entries purged per batch.
         "purge_batch_entries" => purge_batch_entries: u64, default "256", range 1..=1_000_000;
@@ -321,11 +321,11 @@ group = 3
         "write_buffer_bytes" => write_buffer_bytes: ByteSize, default "64MiB", range MIB..=u64::MAX;
         /// Flush and compaction threads per node. If unset, a quarter of the cores, from 2 to 32.
         "background_threads" => background_threads: u64, default "2", range 1..=1024;
-        /// Flush and compaction write rate per node. Use about two thirds of the disk's throughput, divided among the
-        /// nodes that share it. A saturated disk stalls the Raft log.
+        /// Maximum flush and compaction write rate per node. Use about two thirds of the disk's throughput, divided among
+        /// the nodes that share it. Compactions run slower while writes and their backlog allow it.
         "background_bytes_per_second" => background_bytes_per_second: ByteSize, default "100MiB", range MIB..=u64::MAX;
-        /// Maximum open files per replica.
-        "max_open_files" => max_open_files: u64, default "1024", range 64..=1_000_000;
+        /// Maximum open files per replica. A replica that has more tables than about half of this reads more slowly.
+        "max_open_files" => max_open_files: u64, default "16384", range 64..=1_000_000;
         /// Size of one Raft log file.
         "raftlog_file_bytes" => raftlog_file_bytes: ByteSize, default "64MiB", range MIB..=4 * GIB;
         /// Raft log size at which the node reclaims the oldest files. Replicas purge entries kept for absent followers,

@@ -651,3 +651,11 @@ fn unset_budgets_follow_the_memory_and_threads_follow_the_cores() {
     assert_eq!(fit(12_288, true, &[half, ("storage.block_cache_bytes", "32MiB")]), [32, 16, 640]);
     assert_eq!(fit(12_288, true, &[half, (buffers, "1GiB")]), [2_048, 1_024, 640]);
 }
+
+#[test]
+fn only_a_limit_below_its_default_keeps_the_log_short() {
+    let is_short = |flag| parse(&render::example(), &[], &[flag]).unwrap().has_short_log();
+    assert!(is_short(("raft.log_retention_entries", "49999")) && is_short(("raft.log_retention_bytes", "1MiB")));
+    assert!(is_short(("storage.raftlog_max_bytes", "512MiB")));
+    assert!(!is_short(("raft.log_retention_entries", "50000")) && !is_short(("storage.raftlog_max_bytes", "4GiB")));
+}

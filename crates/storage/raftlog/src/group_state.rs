@@ -26,6 +26,8 @@ pub struct GroupState {
     pub committed: Option<LogId>,
     pub cache: EntryCache,
     pub sizes: Sizes,
+    /// See [`crate::GroupLogReader::set_held`].
+    pub is_held: bool,
     /// Incremented whenever entries are removed, so a multi-step read can detect the removal.
     pub generation: u64,
     /// Whether the group was removed from this node, which invalidates its handles.
@@ -42,6 +44,7 @@ impl GroupState {
             committed: recovered.window.committed,
             cache: EntryCache::new(cache_bytes),
             sizes: Sizes::default(),
+            is_held: false,
             generation: 0,
             removed: false,
         }

@@ -416,6 +416,17 @@ impl Shared {
         self.check().err().unwrap_or(LogError::Closed)
     }
 
+    /// See [`GroupLogReader::set_held`].
+    fn is_mostly_held(&self) -> bool {
+        let held_in = |cell: &Arc<GroupCell>| {
+            let state = cell.state.lock();
+            if state.is_held { state.sizes.held() } else { 0 }
+        };
+        let held: u64 = self.cells().iter().map(held_in).sum();
+        let files = self.with_engine(|engine| Ok(engine.files())).unwrap_or_default();
+        held > files.iter().map(|file| file.bytes as u64).sum::<u64>() / 2
+    }
+
     fn reclaim_until_closed(&self) {
         loop {
             let mut state = self.reclaim.state.lock();
@@ -430,6 +441,9 @@ impl Shared {
             drop(state);
             // After a failed round, only a rewrite of the whole log may delete files.
             if self.damage.lock().is_some() {
+                continue;
+            }
+            if self.is_mostly_held() {
                 continue;
             }
             match self.with_engine(|engine| engine.reclaim()) {

@@ -55,6 +55,12 @@ impl GroupLogReader {
         self.cell.state.lock().sizes.held()
     }
 
+    /// Sets whether the group keeps its entries for a replica that is behind. The node reclaims no files while such
+    /// entries are over half of its log, because it would rewrite more than it frees.
+    pub fn set_held(&self, is_held: bool) {
+        self.cell.state.lock().is_held = is_held;
+    }
+
     /// Waits until the log has an entry after `index`. The entry may not be durable yet.
     pub async fn wait_for_entry_after(&self, index: u64) {
         loop {

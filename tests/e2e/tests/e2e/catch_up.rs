@@ -1,4 +1,4 @@
-//! A replica that missed purged log entries catches up by snapshot.
+//! A replica that was down catches up from the log, or by snapshot if that was purged.
 
 use drover_client::Client;
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, http_get};
@@ -60,6 +60,30 @@ async fn a_lagging_replica_catches_up_by_snapshot() {
     write_past(&cluster, &client, last).await;
     lagging.start_and_wait().await.unwrap();
     cluster.assert_replicas_equal().await.unwrap();
+}
+
+/// The log normally keeps 50,000 entries.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_node_that_returns_before_dead_after_needs_no_snapshot_though_writes_exceed_log_retention() {
+    let cluster = Cluster::builder().data_groups(1).set("storage.flush_interval_ms", 2_000).start().await.unwrap();
+    let (client, group) = (cluster.client_of(NodeId(1)).await.unwrap(), cluster.data_groups()[0]);
+    client.set_balance_policy("dead_after", "1h", "test").await.unwrap();
+    let flushed = async || {
+        let status = cluster.node_status(NodeId(1)).await.unwrap();
+        status.replicas.iter().find(|replica| replica.group_id == group.0).unwrap().flushed_index
+    };
+    let away = cluster.node(NodeId(3));
+    away.kill().unwrap();
+    while flushed().await < 52_000 {
+        // Concurrent writes would share entries.
+        for _ in 0..500 {
+            client.put("k", "v").await.unwrap();
+        }
+    }
+    away.start_and_wait().await.unwrap();
+    cluster.assert_replicas_equal().await.unwrap();
+    assert!(!away.log().contains("snapshot installed"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "test helpers may panic and print")]
 
+mod catch_up;
 mod checksums;
 mod duties;
 mod fair;

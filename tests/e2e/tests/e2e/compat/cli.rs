@@ -47,7 +47,10 @@ fn describe_flag(line: &str) -> Vec<String> {
 }
 
 /// Released defaults that have changed. The changelog has an upgrade step for each.
-const CHANGED_DEFAULTS: &[&str] = &["drover server: --raft-read-mode VALUE defaults to lease"];
+const CHANGED_DEFAULTS: &[&str] = &[
+    "drover server: --raft-read-mode VALUE defaults to lease",
+    "drover server: --storage-max-open-files VALUE defaults to 1024",
+];
 
 #[test]
 fn released_commands_and_flags_still_exist() {

@@ -45,6 +45,8 @@ struct Links {
     cut: Mutex<BTreeMap<(u64, u64), bool>>,
     /// How many snapshots were sent.
     snapshots: AtomicUsize,
+    /// Snapshots wait for this lock.
+    snapshot_gate: Arc<tokio::sync::Mutex<()>>,
     delivered: AtomicU64,
     delay: Mutex<Duration>,
 }
@@ -165,6 +167,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let raft = self.links.reach(self.from, self.to)?;
         self.links.snapshots.fetch_add(1, Ordering::Relaxed);
+        drop(self.links.snapshot_gate.lock().await);
         let copy = snapshot.snapshot.path().with_extension(format!("for-{}", self.to));
         copy_files(snapshot.snapshot.path(), &copy).map_err(|error| Unreachable::new(&error))?;
         let copy = SnapshotOf::<TypeConfig, SnapshotDir> { meta: snapshot.meta, snapshot: SnapshotDir::new(copy) };
@@ -326,6 +329,11 @@ impl Cluster {
     #[allow(dead_code, reason = "only some of the tests that share this file use it")]
     pub fn snapshots(&self) -> usize {
         self.links.snapshots.load(Ordering::Relaxed)
+    }
+
+    /// Keeps snapshots in transit until the result is dropped.
+    pub async fn hold_snapshots(&self) -> tokio::sync::OwnedMutexGuard<()> {
+        Arc::clone(&self.links.snapshot_gate).lock_owned().await
     }
 
     /// The gate that can block the fsyncs of a replica's log.

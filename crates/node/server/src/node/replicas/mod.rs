@@ -7,7 +7,9 @@
 //! replica, [`bootstrap`] founds new groups, [`reconcile`] adds and removes replicas, and [`transfer`] moves leadership
 //! to other nodes. [`heal`] handles those that fail, with [`check`], and [`retain`] keeps their files for as long as
 //! they may be needed. [`forked`] sets aside those of a lost history, and [`unreachable`] yields behind a firewall.
+//! [`absences`] tells the replicas for which nodes to keep their logs.
 
+mod absences;
 mod bootstrap;
 pub(super) mod check;
 mod forked;
@@ -117,6 +119,8 @@ pub struct Replicas {
     node: NodeId,
     env: StoreEnv,
     options: GroupOptions,
+    /// See [`Config::has_short_log`].
+    has_short_log: bool,
     sharing: Arc<Sharing>,
     oracle: OracleOptions,
     migrator: MigratorOptions,
@@ -161,6 +165,7 @@ impl Replicas {
             env,
             sharing: Arc::new(Sharing::new(&options)),
             options,
+            has_short_log: config.has_short_log(),
             oracle: OracleOptions {
                 ceiling_ahead_ms: millis(config.oracle.ceiling_ahead),
                 max_clock_step_ms: millis(config.oracle.max_clock_step),
@@ -203,6 +208,9 @@ impl Replicas {
     /// Starts all recorded replicas and finishes interrupted removals. A replica that fails to open is reported as
     /// stopped and does not affect the others.
     pub async fn start(self: &Arc<Self>, stop: &CancellationToken) {
+        if !self.has_short_log {
+            tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(self).follow_absences()));
+        }
         let opened = self.parts.records.all().into_iter().map(|(group, record)| async move {
             match record.state {
                 RecordState::Removing => {
