@@ -333,6 +333,7 @@ fn txn_row_seeds() -> Vec<Vec<u8>> {
         put_value: Some("v".into()),
         ttl_ms: Some(6),
         fingerprint: 8,
+        leaves_marker: true,
     };
     let marker = stored::TxnMarker {
         start_ts: 5,
