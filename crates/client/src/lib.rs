@@ -114,7 +114,7 @@ pub use drover_wire::proto::v1::{
 /// Messages of the planner, generated from `proto/drover/v1/balance.proto`.
 pub use drover_wire::proto::v1::{BalancePlan, BalancePolicy, BalanceSetting, BlockedAction, PlannedAction};
 /// Load and size statistics, generated from `proto/drover/v1/statistics.proto`.
-pub use drover_wire::proto::v1::{GroupStatistics, HotKey, RouteStatistics, SplitPoint};
+pub use drover_wire::proto::v1::{GroupStatistics, HotKey, RouteLink, RouteStatistics, SplitPoint};
 /// Keyspaces, generated from `proto/drover/v1/keyspaces.proto`.
 pub use drover_wire::proto::v1::{
     Keyspace, KeyspaceBootstrap, KeyspacesStatus, NodeDiagnostics, Quota, Revisions, Served, Standby, StandbyProgress,

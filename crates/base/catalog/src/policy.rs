@@ -127,7 +127,7 @@ settings! {
     Paused "paused" Flag 0, 0..=1, "whether the planner starts no new actions";
     Replicas "replicas" Count 3, 1..=9, "replicas per group";
     DeadAfter "dead_after" Millis 5 * MINUTE, SECOND..=MONTH, "silence after which a node's replicas are replaced";
-    GroupBytes "group_bytes" Bytes 8 << 30, 16 << 10..=1 << 50, "size above which a group splits";
+    GroupBytes "group_bytes" Bytes 8 << 30, 16 << 10..=1 << 50, "size above which a group splits; until set, derived from the nodes and their disks";
     GroupLoad "group_load" Rate 5_000, 1..=1_000_000_000, "load above which a group splits, once set; until then, CPU decides";
     MaxReplicasPerNode "max_replicas_per_node" Count 32, 1..=10_000, "replicas at which a node gets no new groups, once set; until then, its memory may raise it";
     ReplicaChanges "replica_changes" Count 2, 1..=1_000, "replica changes at once: in the cluster if set, otherwise per node; repair gets one more";
@@ -135,7 +135,7 @@ settings! {
     Interval "interval" Millis 5 * SECOND, 100..=10 * MINUTE, "time between planning rounds";
     GroupCooldown "group_cooldown" Millis 10 * MINUTE, 0..=MONTH, "wait before a group is rebalanced again";
     LeaderCooldown "leader_cooldown" Millis MINUTE, 0..=MONTH, "wait after a leader transfer or a node's restart";
-    MergeAfter "merge_after" Millis 30 * MINUTE, SECOND..=MONTH, "time that routes stay small and idle before they merge";
+    MergeAfter "merge_after" Millis 30 * MINUTE, SECOND..=MONTH, "wait before small, idle routes merge, and before groups that are not needed are joined";
     JoinTimeout "join_timeout" Millis 10 * MINUTE, SECOND..=MONTH, "time without progress after which a join is cancelled";
     MaxPause "max_pause" Millis SECOND, 10..=MINUTE, "longest projected write pause of the planner's moves, once set; until then, slow commits raise it";
 }

@@ -69,8 +69,16 @@ pub enum Rule {
     LeaderBalance,
     /// Swaps leaders to even out load, or to lead the busiest group beside the oracle.
     LoadBalance,
-    /// Moves part of a large or busy group to another.
+    /// Moves a range back, because its [`Rule::CpuSplit`] did harm.
+    UndoSplit,
+    /// Moves part of a group that exceeds the policy's limits to another.
     Split,
+    /// Moves part of a group that is saturated, or whose leader is short of CPU. Its outcome is checked.
+    CpuSplit,
+    /// Moves a route to the group that its transactions also touch.
+    Gather,
+    /// Empties a group that the planner made into another that can do the work of both.
+    JoinGroups,
     /// Merges small, idle routes and retires empty groups.
     Merge,
 }
@@ -92,14 +100,17 @@ impl Rule {
             Self::ReplicaBalance => "replica-balance",
             Self::LeaderBalance => "leader-balance",
             Self::LoadBalance => "load-balance",
-            Self::Split => "split",
+            Self::UndoSplit => "undo-split",
+            Self::Split | Self::CpuSplit => "split",
+            Self::Gather => "gather",
+            Self::JoinGroups => "join-groups",
             Self::Merge => "merge",
         }
     }
 }
 
 /// A part of the cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
     /// One node.
     Node(NodeId),

@@ -7,17 +7,18 @@ use std::time::Duration;
 use drover_catalog::job::{JobPhase, SplitJob};
 use drover_catalog::{
     BalanceMode, Catalog, GroupDescriptor, GroupPlacement, GroupState, NodeEntry, Policy, PolicySetting, ReplicaRole,
-    ReplicaState, Route,
+    ReplicaState, Route, features,
 };
 use drover_types::protocols::Protocol;
-use drover_types::{GroupId, NodeId, escape};
+use drover_types::{GroupId, NodeId, RouteId, escape};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::replica_status::Suspicion;
 
 use crate::Observations;
 use crate::cpu::Cpu;
-use crate::figures::Figures;
+use crate::figures::{Figures, Limits, group_bytes};
 use crate::observations::{Attempt, GroupRecord};
+use crate::work::Work;
 
 static UNOBSERVED: LazyLock<GroupRecord> = LazyLock::new(GroupRecord::default);
 
@@ -29,6 +30,10 @@ pub(crate) struct Cluster<'a> {
     /// In id order.
     pub nodes: Vec<Node<'a>>,
     pub groups: BTreeMap<GroupId, Group<'a>>,
+    pub routes: BTreeMap<RouteId, &'a Route>,
+    pub limits: Limits,
+    /// For each route, the load of the transactions that also touch each other route.
+    pub links: BTreeMap<RouteId, BTreeMap<RouteId, u64>>,
 }
 
 /// A zone's number. A node without one shares its zone with no other.
@@ -59,6 +64,8 @@ pub(crate) struct Node<'a> {
     pub leads: Vec<GroupId>,
     /// The load of the groups that the node leads.
     pub load: Option<u64>,
+    /// The [cost](Work::cost) of the groups that it leads or follows.
+    pub cost: Option<f64>,
     pub cpu: Option<Cpu>,
     /// The busiest that the CPU has recently been.
     pub peak_percent: u64,
@@ -83,13 +90,16 @@ pub(crate) struct Group<'a> {
     pub failed: Vec<NodeId>,
     pub routes: Vec<&'a Route>,
     pub figures: Figures,
+    pub work: Option<Work>,
     /// The jobs that hold a range which moves from or to the group.
     pub jobs: Vec<&'a SplitJob>,
 }
 
 impl<'a> Cluster<'a> {
     pub fn new(catalog: &'a Catalog, policy: &'a Policy, observations: &'a Observations, now: Duration) -> Self {
-        let mut cluster = Self { catalog, policy, observations, now, nodes: Vec::new(), groups: BTreeMap::new() };
+        let (nodes, groups, limits, links) = (Vec::new(), BTreeMap::new(), Limits::of(policy), BTreeMap::new());
+        let routes = catalog.routes().into_iter().flat_map(|map| map.routes()).map(|route| (route.id, route)).collect();
+        let mut cluster = Self { catalog, policy, observations, now, nodes, groups, routes, limits, links };
         let is_current = observations.are_current(now, policy.duration(PolicySetting::Interval));
         let mut zones = BTreeMap::new();
         for entry in catalog.nodes() {
@@ -107,8 +117,41 @@ impl<'a> Cluster<'a> {
             for id in [job.source, job.target] {
                 cluster.groups.entry(id).and_modify(|group| group.jobs.push(job));
             }
+            // The target's figures lack the range that is on its way.
+            let target = catalog.group(job.target).filter(|_| is_running(job) && !job.is_handed_over());
+            for node in target.iter().flat_map(|target| target.replicas.keys()) {
+                let index = cluster.node(*node).index;
+                cluster.nodes[index].cost = None;
+            }
         }
+        if catalog.at_least(features::FEW_GROUPS) {
+            cluster.limits.bytes = group_bytes(policy, cluster.nodes.iter().filter_map(|node| node.status));
+        }
+        cluster.add_links();
         cluster
+    }
+
+    /// A leader reports a link within its group for both routes. A transaction across groups appears only in the report
+    /// of the group that does not have its primary key.
+    fn add_links(&mut self) {
+        for group in self.groups.values() {
+            for route in &group.routes {
+                for link in group.record.route_statistics(route).iter().flat_map(|statistics| &statistics.links) {
+                    let Some(other) = self.routes.get(&RouteId(link.route_id)) else {
+                        continue;
+                    };
+                    *self.links.entry(route.id).or_default().entry(other.id).or_default() += link.load;
+                    if other.group != route.group {
+                        *self.links.entry(other.id).or_default().entry(route.id).or_default() += link.load;
+                    }
+                }
+            }
+        }
+    }
+
+    /// The other routes that the route's transactions touch, each with their load.
+    pub fn linked(&self, route: RouteId) -> Vec<(&'a Route, u64)> {
+        self.links.get(&route).into_iter().flatten().map(|(other, load)| (self.routes[other], *load)).collect()
     }
 
     fn add_node(&mut self, entry: &'a NodeEntry, is_current: bool, zones: &mut BTreeMap<&'a str, usize>) {
@@ -146,6 +189,7 @@ impl<'a> Cluster<'a> {
             groups: Vec::new(),
             leads: Vec::new(),
             load: status.map(|_| 0),
+            cost: status.map(|_| 0.0),
             cpu: status.and_then(Cpu::of),
             peak_percent: record.map_or(0, |record| record.peak_percent()),
             shortage: record.map_or(Duration::ZERO, |record| record.shortage),
@@ -164,6 +208,8 @@ impl<'a> Cluster<'a> {
             }
             _ => Figures::default(),
         };
+        let writes = if routes.is_empty() { Some(0) } else { record.statistics().and_then(|totals| totals.write_load) };
+        let work = figures.load.zip(writes).map(|(load, writes)| Work::new(load, writes));
         let leader =
             record.leader.as_ref().map(|(node, _)| *node).filter(|node| descriptor.replicas.contains_key(node));
         let replaced = placement.replacement.filter(|(new, old)| new != old).map(|(_, old)| old);
@@ -182,6 +228,8 @@ impl<'a> Cluster<'a> {
             }
             if replica.state != ReplicaState::Leaving && replaced != Some(node.id) {
                 members.push(node.id);
+                let own = work.map(|work| if leader == Some(node.id) { work } else { work.replicated() });
+                node.cost = node.cost.zip(own).map(|(sum, own)| sum + own.cost());
             }
             if node.is_dead || has_failed {
                 failed.push(node.id);
@@ -192,7 +240,21 @@ impl<'a> Cluster<'a> {
         let (catalog, jobs) = (self.catalog, Vec::new());
         self.groups.insert(
             id,
-            Group { id, catalog, descriptor, placement, record, leader, members, live, failed, routes, figures, jobs },
+            Group {
+                id,
+                catalog,
+                descriptor,
+                placement,
+                record,
+                leader,
+                members,
+                live,
+                failed,
+                routes,
+                figures,
+                work,
+                jobs,
+            },
         );
     }
 

@@ -109,6 +109,9 @@ fn describe_node(round: &Round, node: &Node) -> Vec<String> {
     lines.push(format!("replicas: {}", compared(|node| node.groups.len())));
     lines.push(format!("leaders: {}", compared(|node| node.leads.len())));
     lines.push(node.load.map_or("load: unknown".to_owned(), |load| format!("load: {load}/s")));
+    lines.extend(
+        node.cost.map(|cost| format!("work of the groups that it leads or follows: as much as {cost:.0} reads/s")),
+    );
     lines.extend(node.cpu.map(|cpu| {
         let cores = cpu.limit as f64 / 1_000.0;
         format!("CPU: {}% of {cores} cores is busy, {}% with this node", cpu.percent(), cpu.own_percent())
@@ -117,11 +120,11 @@ fn describe_node(round: &Round, node: &Node) -> Vec<String> {
 }
 
 fn describe_group(round: &Round, group: &Group) -> Vec<String> {
-    let (cluster, policy) = (round.cluster, round.cluster.policy);
+    let cluster = round.cluster;
     let pinned =
         if group.placement.pinned { " and pinned, so it is not resized, balanced, split or merged" } else { "" };
     let load_limit = cluster.load_limit(group).map_or("the leader's CPU".to_owned(), |load| format!("load {load}/s"));
-    let limits = format!("size {}, {load_limit}", ByteSize(policy.get(PolicySetting::GroupBytes)));
+    let limits = format!("size {}, {load_limit}", ByteSize(cluster.limits.bytes));
     let mut lines = vec![
         format!("group {} is {}{pinned}", group.id, group.placement.state.name()),
         format!("routes: {}, {} (limits: {limits})", group.routes.len(), group.figures),
@@ -129,6 +132,9 @@ fn describe_group(round: &Round, group: &Group) -> Vec<String> {
     lines.extend(group.record.apply.percent.map(|percent| {
         format!("its leader applies entries {percent}% of the time (limit: {APPLY_SATURATED_PERCENT}%)")
     }));
+    lines.extend(group.work.map(|work| format!("reads: {:.0}/s, writes: {:.0}/s", work.reads, work.writes)));
+    lines.extend(rules::check_split(cluster, group).err().map(|why| format!("it is not split for CPU now: {why}")));
+    lines.extend(rules::describe_join(cluster, group));
     if group.figures.load.is_none() && !group.routes.is_empty() {
         lines.push("the load counts once the leader has measured all its ranges for six statistics windows".to_owned());
     }
@@ -178,14 +184,20 @@ fn describe_route(cluster: &Cluster, route: &Route) -> Vec<String> {
                 .iter()
                 .map(|hot| format!("key \"{}\" takes a load of {}/s", group.label(&hot.key), hot.load)),
         );
+        lines.extend(statistics.txn_load.map(|load| format!("transactions: {load}/s")));
+        for (other, load) in cluster.linked(route.id) {
+            lines.push(format!("{load}/s of them also touch route {} in group {}", other.id, other.group));
+        }
         for (what, point) in [
             ("load", &statistics.load_split),
+            ("load, at more cost than gain,", &statistics.costly_split),
             ("size", &statistics.size_split),
             ("sequential inserts", &statistics.tail_split),
         ] {
-            lines.extend(
-                point.iter().map(|point| format!("a split for {what} would cut at \"{}\"", group.label(&point.key))),
-            );
+            lines.extend(point.iter().map(|point| {
+                let (key, crossing) = (group.label(&point.key), point.crossing_above);
+                format!("a split for {what} would cut at \"{key}\", and {crossing}/s transactions would cross")
+            }));
         }
     }
     let mut bounds = [route.interval.start()].into_iter().chain(route.interval.end().as_key());

@@ -4,6 +4,7 @@ use std::fmt;
 
 use bytesize::ByteSize;
 use drover_catalog::{Policy, PolicySetting};
+use drover_wire::proto::v1;
 
 /// A disk or a group receives data only if it then stays below this percentage of its limit.
 pub(crate) const TARGET_PERCENT: u64 = 75;
@@ -13,6 +14,46 @@ pub(crate) const RELIEVE_PERCENT: u64 = 85;
 pub(crate) const MERGE_PERCENT: u64 = 25;
 /// The least share of a node's or a group's load that is worth an action.
 pub(crate) const GAIN_PERCENT: u64 = 10;
+
+const GIB: u64 = 1 << 30;
+/// The bounds of a derived `group_bytes`. The upper one bounds the time of a replica's repair.
+const MIN_GROUP_BYTES: u64 = 8 * GIB;
+const MAX_GROUP_BYTES: u64 = 128 * GIB;
+/// Replicas are the unit of balancing, so a disk that is filled to [`TARGET_PERCENT`] should have this many.
+const REPLICAS_PER_DISK: u64 = 8;
+
+/// The size above which a group splits: the operator's, or else the largest that lets the nodes balance their disks.
+/// Statuses with an error do not count.
+pub fn group_bytes<'a>(policy: &Policy, statuses: impl IntoIterator<Item = &'a v1::NodeStatus>) -> u64 {
+    let answers = statuses.into_iter().filter(|status| status.error.is_empty());
+    let mut disks: Vec<u64> =
+        answers.map(|status| status.disk_used_bytes.saturating_add(status.disk_free_bytes)).collect();
+    disks.sort_unstable();
+    match policy.values.get(&PolicySetting::GroupBytes) {
+        Some(bytes) => *bytes,
+        None if disks.len() <= policy.count(PolicySetting::Replicas) => MAX_GROUP_BYTES,
+        // The median, so that one small node does not split every group. Whole GiB, so that the figure rarely changes.
+        None => {
+            let gibs = disks[disks.len() / 2] / GIB * TARGET_PERCENT / 100 / REPLICAS_PER_DISK;
+            (gibs * GIB).clamp(MIN_GROUP_BYTES, MAX_GROUP_BYTES)
+        }
+    }
+}
+
+/// The size and the load that a group may have.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Limits {
+    pub bytes: u64,
+    pub load: u64,
+}
+
+impl Limits {
+    /// The policy's own numbers. Routes merge by these and not by a derived size, because a merge copies a route only
+    /// to remove a boundary.
+    pub fn of(policy: &Policy) -> Self {
+        Self { bytes: policy.get(PolicySetting::GroupBytes), load: policy.get(PolicySetting::GroupLoad) }
+    }
+}
 
 /// Whether `value` is less than `percent` of `whole`.
 pub(crate) fn is_below(value: u64, percent: u64, whole: u64) -> bool {
@@ -35,9 +76,9 @@ impl Figures {
     }
 
     /// Whether both figures are below `percent` of a group's limits. `None` if that depends on an unknown figure.
-    pub fn are_below(self, percent: u64, policy: &Policy) -> Option<bool> {
-        let below = |value: Option<u64>, limit| Some(is_below(value?, percent, policy.get(limit)));
-        match (below(self.bytes, PolicySetting::GroupBytes), below(self.load, PolicySetting::GroupLoad)) {
+    pub fn are_below(self, percent: u64, limits: Limits) -> Option<bool> {
+        let below = |value: Option<u64>, limit| Some(is_below(value?, percent, limit));
+        match (below(self.bytes, limits.bytes), below(self.load, limits.load)) {
             (Some(false), _) | (_, Some(false)) => Some(false),
             (bytes, load) => bytes.and(load),
         }

@@ -33,6 +33,7 @@ mod quorum;
 mod round;
 mod rules;
 mod targets;
+mod work;
 
 use std::time::Duration;
 
@@ -40,9 +41,11 @@ pub use action::{Action, Blocked, Plan, Rule, Step, Subject};
 pub use checks::{check_decommission, check_retire, place_group};
 use drover_catalog::{BalanceMode, Catalog, GroupState, PLANNER_ACTOR, Policy};
 pub use explain::explain;
+pub use figures::group_bytes;
 pub use forecast::forecast;
 pub use observations::Observations;
 pub use quorum::Quorum;
+pub use work::split_pays;
 
 /// Plans one round under `policy`, which may differ from the catalog's for a dry run. Ignores `paused`.
 pub fn plan(catalog: &Catalog, policy: &Policy, observations: &Observations, now: Duration) -> Plan {

@@ -19,6 +19,8 @@ pub(crate) struct Round<'a> {
     pub budget: Budget<'a>,
     /// The groups that wait to split.
     pub splitting: BTreeSet<GroupId>,
+    /// The groups between which a route waits to be gathered.
+    pub gathering: BTreeSet<GroupId>,
     usage: Vec<Usage>,
     acted: BTreeSet<GroupId>,
 }
@@ -38,6 +40,7 @@ impl<'a> Round<'a> {
             plan: Plan::default(),
             budget: Budget::new(cluster),
             splitting: BTreeSet::new(),
+            gathering: BTreeSet::new(),
             usage: vec![Usage::default(); cluster.nodes.len()],
             acted: BTreeSet::new(),
         };

@@ -143,6 +143,7 @@ impl<'a> Round<'a> {
     }
 
     /// The nodes for a new group, including `founder`: `replicas` of them if possible, and at least `least`.
+    /// [`Rule::CpuSplit`] prefers the nodes with the least work.
     pub fn choose_first_nodes(
         &self,
         founder: Option<NodeId>,
@@ -160,7 +161,9 @@ impl<'a> Round<'a> {
                 let is_tight = self.check_disk(node, bytes, Rule::Disk).is_err();
                 let delays_split = rule == Rule::Split && self.budget.check_move(&[node.id]).is_err();
                 let place = (zones.sharing(node.zone), is_tight, zones.added_rank(node));
-                (place, delays_split, self.usage(node).replicas, node.leads.len())
+                let work = (rule == Rule::CpuSplit)
+                    .then(|| node.level_with(0.0).map_or(u64::MAX, |level| (1e3 * level) as u64));
+                (place, delays_split, work, self.usage(node).replicas, node.leads.len())
             });
             chosen.extend(best.map(|node| node.id));
         }
@@ -210,7 +213,7 @@ impl<'a> Round<'a> {
 
     /// Whether `target` stays well below the limits with `added`. `None` if that is unknown.
     pub fn fits(&self, target: &Group, added: Figures) -> Option<bool> {
-        target.figures.plus(added).are_below(TARGET_PERCENT, self.cluster.policy)
+        target.figures.plus(added).are_below(TARGET_PERCENT, self.cluster.limits)
     }
 
     /// The best group for a route of a retiring group.

@@ -81,7 +81,7 @@ pub use kept::HistorySource;
 pub use leader_watch::LeaderWatch;
 pub use leadership::Leadership;
 pub use link::AnyLink;
-pub use load::{LOAD_WINDOWS, LoadHistory, LoadRecorder, LoadSample};
+pub use load::{LOAD_WINDOWS, LoadHistory, LoadRecorder, LoadSample, TxnKeys};
 pub use membership::ReplicaPlan;
 pub use network::AnyNetwork;
 pub use options::GroupOptions;

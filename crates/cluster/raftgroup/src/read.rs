@@ -141,7 +141,7 @@ impl Group {
                 let (keys, intervals) = (request.reads.keys.len(), request.reads.intervals.len());
                 let scans = keys > MAX_INLINE_KEYS || intervals > 0;
                 let _turn = self.validation_turn(self.tenant(&request), scans, deadline).await?;
-                self.record_load(&Request::refresh(&request.reads));
+                self.record_load(&Request::refresh(&request.reads, primary.as_ref()));
                 let limits = self.options.validation;
                 self.read_sized((keys, intervals), &request, deadline, move |fsm, request| {
                     fsm.check_refresh(request, primary.as_ref(), limits, observed)

@@ -12,6 +12,7 @@ use drover_wire::proto::v1::replica_status::{Role, Suspicion};
 use super::apply::ApplyShare;
 use crate::figures::Figures;
 use crate::quorum::{MAX_FOLLOWER_SILENCE_MS, Quorum};
+use crate::work::Work;
 
 /// Other replicas also fill a joining node's disk, so its growth counts as progress only up to this many times the
 /// size of the group.
@@ -19,6 +20,8 @@ const MAX_SNAPSHOT_GROWTH: u64 = 4;
 /// A node that cannot measure all its groups in time for one poll reports them in turn. A group's statistics stay
 /// valid for this long meanwhile.
 const MAX_STATISTICS_AGE: Duration = Duration::from_secs(30);
+/// With the default `merge_after`, the longest wait then outlasts a daily cycle of the load.
+const MAX_REVERSALS: u32 = 6;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct GroupRecord {
@@ -46,6 +49,12 @@ pub(crate) struct GroupRecord {
     pub leader_moved: Option<Duration>,
     pub replica_moved: Option<Duration>,
     pub range_moved: Option<Duration>,
+    /// When a split of the group was last undone.
+    pub split_undone: Option<Duration>,
+    /// Whether the planner has moved ranges together here since it last split the group.
+    pub(super) was_joined: bool,
+    /// How often it has split the group after that.
+    pub(super) reversals: u32,
 }
 
 /// A replica that has stopped, is missing or is on a stalled disk.
@@ -170,6 +179,15 @@ impl GroupRecord {
         let change =
             self.change.as_ref().filter(|change| descriptor.replicas.get(&change.node) == Some(&change.replica));
         change.map_or(Duration::ZERO, |change| change.stalled)
+    }
+
+    /// Doubles a wait for each time that the group was joined and split again, so that the two cannot alternate for long.
+    pub fn prolong(&self, wait: Duration) -> Duration {
+        wait * (1 << self.reversals.min(MAX_REVERSALS))
+    }
+
+    pub fn route_work(&self, route: &Route) -> Option<Work> {
+        Some(Work::new(self.route_figures(route).load?, self.route_statistics(route)?.write_load?))
     }
 
     pub fn statistics(&self) -> Option<&v1::GroupStatistics> {

@@ -7,6 +7,7 @@ mod apply;
 mod backoff;
 mod group;
 mod node;
+mod trial;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -22,11 +23,12 @@ use drover_types::{GroupId, JobId, NodeId, RouteId};
 use drover_wire::proto::v1;
 pub(crate) use group::GroupRecord;
 pub(crate) use node::{NodeRecord, shortage_wait};
+use trial::Trial;
 
-use crate::cluster::is_running;
+use crate::cluster::{Cluster, is_running};
 use crate::cpu::{Cpu, SPARE_PERCENT};
-use crate::figures::{Figures, GAIN_PERCENT, MERGE_PERCENT, is_below};
-use crate::{Action, Rule, Step};
+use crate::figures::{Figures, GAIN_PERCENT, Limits, MERGE_PERCENT, is_below};
+use crate::{Action, Rule, Step, Subject, rules};
 
 /// A gap between observations that exceeds two intervals by this much means that the planner was suspended.
 const GAP_MARGIN: Duration = Duration::from_secs(2);
@@ -44,6 +46,10 @@ pub struct Observations {
     pub(crate) jobs: BTreeMap<JobId, JobRecord>,
     /// How long the routes on both sides of a boundary that the planner made have been small and idle.
     pub(crate) cold: BTreeMap<(RouteId, RouteId), Duration>,
+    /// How long each route could have been gathered, and each group joined with another.
+    pub(crate) joinable: BTreeMap<Subject, Duration>,
+    /// The splits for CPU that have not passed their check.
+    pub(crate) trials: Vec<Trial>,
     pub(crate) backoff: Backoff,
     /// `None` stands for the migrator's default.
     pub(crate) jobs_at_once: Option<usize>,
@@ -117,6 +123,24 @@ impl Observations {
         self.observe_jobs(catalog, elapsed);
         self.observe_routes(catalog, elapsed);
         self.observe_departures(catalog);
+        let mut trials = mem::take(&mut self.trials);
+        trials.retain_mut(|trial| trial.observe(catalog, self, elapsed));
+        self.trials = trials;
+        self.observe_joinable(catalog, now, elapsed);
+    }
+
+    /// A timer stands still while a figure is unknown, as it is after each move.
+    fn observe_joinable(&mut self, catalog: &Catalog, now: Duration, elapsed: Duration) {
+        let verdicts = rules::joinable(&Cluster::new(catalog, catalog.policy(), self, now));
+        let before = mem::take(&mut self.joinable);
+        for (subject, is_joinable) in verdicts {
+            let known = before.get(&subject).copied();
+            let time = match is_joinable {
+                Some(holds) => holds.then(|| known.map_or(Duration::ZERO, |time| time + elapsed)),
+                None => known,
+            };
+            self.joinable.extend(time.map(|time| (subject, time)));
+        }
     }
 
     /// A node's CPU says nothing about its future while a range or a replica is leaving it.
@@ -203,7 +227,11 @@ impl Observations {
         let pairs = map.routes().zip(map.routes().skip(1));
         for (left, right) in pairs.filter(|(_, right)| catalog.is_automatic_boundary(right.interval.start())) {
             let known = before.get(&(left.id, right.id)).copied();
-            let time = match self.figures(left).plus(self.figures(right)).are_below(MERGE_PERCENT, catalog.policy()) {
+            let time = match self
+                .figures(left)
+                .plus(self.figures(right))
+                .are_below(MERGE_PERCENT, Limits::of(catalog.policy()))
+            {
                 _ if self.spread_cpu(left, right) => None,
                 Some(true) => Some(known.map_or(Duration::ZERO, |time| time + elapsed)),
                 Some(false) => None,
@@ -242,12 +270,13 @@ impl Observations {
             }
             _ => {}
         }
+        self.record_move(action, now);
         for group in action.step.groups() {
             let record = self.groups.entry(group).or_default();
             match (&action.step, action.rule) {
                 (Step::TransferLeader { .. }, _) => record.leader_moved = Some(now),
                 (Step::AddReplica { .. }, Rule::ReplicaBalance) => record.replica_moved = Some(now),
-                (Step::Move { .. } | Step::MoveIntoNeighbour { .. }, Rule::Split | Rule::Merge) => {
+                (Step::Move { .. } | Step::MoveIntoNeighbour { .. }, rule) if rule >= Rule::UndoSplit => {
                     record.range_moved = Some(now);
                     // A small move can end before the next poll sees it.
                     record.apply = Default::default();
@@ -258,6 +287,33 @@ impl Observations {
                 }
                 _ => {}
             }
+        }
+    }
+
+    fn record_move(&mut self, action: &Action, now: Duration) {
+        let (Step::Move { source, target, .. } | Step::MoveIntoNeighbour { source, target, .. }) = action.step else {
+            return;
+        };
+        if action.rule == Rule::UndoSplit {
+            // Its trial ends once the range is back, so an abandoned move starts again.
+            self.groups.entry(target).or_default().split_undone = Some(now);
+        } else {
+            // The outcome of an earlier split can no longer be told from that of this move.
+            self.trials.retain(|trial| !trial.groups.contains(&source) && !trial.groups.contains(&target));
+        }
+        if let (Rule::CpuSplit, Step::Move { interval, .. }) = (action.rule, &action.step) {
+            let trial = Trial::begin(self, [source, target], interval);
+            self.trials.extend(trial);
+        }
+        match action.rule {
+            Rule::UndoSplit | Rule::Gather | Rule::JoinGroups => {
+                self.groups.entry(target).or_default().was_joined = true
+            }
+            Rule::Split | Rule::CpuSplit => {
+                let record = self.groups.entry(source).or_default();
+                record.reversals += u32::from(mem::take(&mut record.was_joined));
+            }
+            _ => {}
         }
     }
 

@@ -8,8 +8,9 @@ use std::collections::BTreeSet;
 use drover_catalog::{PolicySetting, Route};
 use drover_types::GroupId;
 
+use super::union::neighbour;
 use crate::cluster::{Cluster, Group};
-use crate::figures::{Figures, MERGE_PERCENT};
+use crate::figures::{Figures, Limits, MERGE_PERCENT};
 use crate::round::{Proposal, Round};
 use crate::{Rule, Step, Subject};
 
@@ -41,7 +42,7 @@ fn merge_routes(round: &mut Round) {
         let together = figures(cluster, left).plus(figures(cluster, right));
         let (small, large) =
             if figures(cluster, left).bytes < figures(cluster, right).bytes { (left, right) } else { (right, left) };
-        let proposal = if together.are_below(MERGE_PERCENT, cluster.policy) != Some(true) {
+        let proposal = if together.are_below(MERGE_PERCENT, Limits::of(cluster.policy)) != Some(true) {
             Err("waiting for statistics".to_owned())
         } else if left.shard == right.shard {
             join(round, left, right)
@@ -83,9 +84,7 @@ fn detour(round: &Round, route: &Route) -> Proposal {
         return Err(format!("group {} is too large or busy to take route {} back", route.group, route.id));
     }
     // In the group of its other neighbour, the route would need the next detour.
-    let precedes = |a: &Route, b: &Route| a.interval.end().as_key() == Some(b.interval.start());
-    let is_apart =
-        |target: &&Group| !target.routes.iter().any(|other| precedes(route, other) || precedes(other, route));
+    let is_apart = |target: &&Group| neighbour(route, target).is_none();
     let mut targets = round.other_groups(route.group).filter(|target| round.cluster.manages(target)).filter(is_apart);
     let target = targets.find(|target| check_target(round, route, target).is_ok());
     let target =

@@ -12,6 +12,9 @@
 
 mod assignment;
 mod finish;
+mod gain;
+mod gather;
+mod join;
 mod leader_zones;
 mod leaders;
 mod lifecycle;
@@ -23,9 +26,13 @@ mod replica_balance;
 mod share;
 mod split;
 mod spread;
+mod undo;
+mod union;
 
-use drover_catalog::BalanceMode;
+use drover_catalog::{BalanceMode, features};
 use drover_types::GroupId;
+pub(crate) use join::describe as describe_join;
+pub(crate) use undo::check_split;
 
 use crate::cluster::{Cluster, Node};
 use crate::round::Round;
@@ -70,9 +77,20 @@ fn balance(round: &mut Round) {
         return round.block(Rule::ReplicaBalance, Subject::Cluster, reason);
     }
     // Splits share no budget with balancing, and come first because a change of leader discards their statistics.
+    undo::run(round);
     split::run(round);
+    gather::run(round);
     replica_balance::run(round);
     leaders::run(round);
     relief::run(round);
+    join::run(round);
     merge::run(round);
+}
+
+/// Whether each route could be gathered now, and each group joined with another. `None` if a figure is unknown.
+pub(crate) fn joinable(cluster: &Cluster) -> Vec<(Subject, Option<bool>)> {
+    if !cluster.catalog.at_least(features::FEW_GROUPS) {
+        return Vec::new();
+    }
+    gather::verdicts(cluster).into_iter().chain(join::verdicts(cluster)).collect()
 }

@@ -9,17 +9,24 @@ use drover_wire::proto::v1;
 use crate::Step;
 use crate::cluster::Group;
 use crate::figures::{Figures, GAIN_PERCENT, MERGE_PERCENT, is_below};
+use crate::work::Work;
+
+/// A cut may be this uneven if far fewer transactions cross it.
+const MIN_SIDE_PERCENT: u64 = 25;
 
 /// Part or all of a route.
 pub(super) struct Piece {
     route: RouteId,
     interval: Interval,
     pub figures: Figures,
+    pub work: Option<Work>,
+    /// The load of the transactions that would start to cross groups.
+    pub crossing: u64,
 }
 
 impl Piece {
-    pub fn move_between(self, source: &Group, target: &Group) -> Step {
-        Step::Move { route: self.route, interval: self.interval, source: source.id, target: target.id }
+    pub fn move_between(&self, source: &Group, target: &Group) -> Step {
+        Step::Move { route: self.route, interval: self.interval.clone(), source: source.id, target: target.id }
     }
 }
 
@@ -28,7 +35,13 @@ fn measured<'a>(group: &'a Group) -> impl Iterator<Item = (&'a Route, &'a v1::Ro
 }
 
 fn whole(group: &Group, route: &Route) -> Piece {
-    Piece { route: route.id, interval: route.interval.clone(), figures: group.record.route_figures(route) }
+    let crossing = group.record.route_statistics(route).map_or(0, |statistics| {
+        let inside =
+            statistics.links.iter().filter(|link| group.routes.iter().any(|other| other.id.0 == link.route_id));
+        inside.map(|link| link.load).sum::<u64>().min(statistics.txn_load.unwrap_or(0))
+    });
+    let (figures, work) = (group.record.route_figures(route), group.record.route_work(route));
+    Piece { route: route.id, interval: route.interval.clone(), figures, work, crossing }
 }
 
 /// The parts of a route above and below a key. If the division of the load is unknown, either may have all of it.
@@ -40,11 +53,13 @@ fn sides(group: &Group, route: &Route, point: &v1::SplitPoint) -> Option<[Piece;
     };
     let below =
         Figures { bytes: bytes.and(Some(point.bytes_below)), load: load.map(|load| point.load_below.unwrap_or(load)) };
-    let piece =
-        |start, end, figures| Some(Piece { route: route.id, interval: Interval::new(start, end).ok()?, figures });
+    let piece = |start, end, figures: Figures, crossing| {
+        let work = group.record.route_work(route).zip(figures.load).map(|(work, load)| work.part(load));
+        Some(Piece { route: route.id, interval: Interval::new(start, end).ok()?, figures, work, crossing })
+    };
     Some([
-        piece(point.key.clone(), route.interval.end().clone(), above)?,
-        piece(route.interval.start().clone(), End::Key(point.key.clone()), below)?,
+        piece(point.key.clone(), route.interval.end().clone(), above, point.crossing_above)?,
+        piece(route.interval.start().clone(), End::Key(point.key.clone()), below, point.crossing_below)?,
     ])
 }
 
@@ -53,7 +68,8 @@ fn pieces<'a>(group: &Group, route: &Route, points: impl IntoIterator<Item = &'a
     whole.into_iter().chain(points.into_iter().filter_map(|point| sides(group, route, point)).flatten()).collect()
 }
 
-/// The piece that comes closest to half of `total`, if both it and the rest are worth a move.
+/// The piece that comes closest to half of `total`, if both it and the rest are worth a move. A less even one is better
+/// if under half as many transactions cross it.
 fn most_even(
     group: &Group,
     pieces: impl Iterator<Item = Piece>,
@@ -62,7 +78,12 @@ fn most_even(
 ) -> Option<Piece> {
     let gains =
         pieces.filter_map(|piece| measure(piece.figures).map(|part| (part.min(total.saturating_sub(part)), piece)));
-    let (gain, piece) = gains.min_by_key(|(gain, _)| Reverse(*gain))?;
+    let mut gains: Vec<(u64, Piece)> = gains.collect();
+    gains.sort_by_key(|(gain, _)| Reverse(*gain));
+    let even = gains.first()?.1.crossing;
+    let is_quieter =
+        |(gain, piece): &(u64, Piece)| 2 * piece.crossing < even && !is_below(*gain, MIN_SIDE_PERCENT, total);
+    let (gain, piece) = gains.into_iter().min_by_key(|one| if is_quieter(one) { one.1.crossing } else { even })?;
     // A group of many small routes sheds them one by one.
     let average = total / group.routes.len() as u64;
     (!is_below(gain, GAIN_PERCENT, total) || gain >= average.max(1)).then_some(piece)
@@ -79,7 +100,9 @@ pub(super) fn tail(group: &Group, max_bytes: u64) -> Option<Piece> {
 }
 
 pub(super) fn half_of_size(group: &Group, bytes: u64) -> Result<Piece, String> {
-    let all = measured(group).flat_map(|(route, statistics)| pieces(group, route, statistics.size_split.as_ref()));
+    let all = measured(group).flat_map(|(route, statistics)| {
+        pieces(group, route, statistics.size_split.iter().chain(&statistics.load_quantiles))
+    });
     most_even(group, all, bytes, |figures| figures.bytes).ok_or_else(|| "no key divides its data".to_owned())
 }
 
@@ -87,13 +110,13 @@ pub(super) fn half_of_load(group: &Group, load: u64) -> Result<Piece, String> {
     most_even(group, load_pieces(group).into_iter(), load, |figures| figures.load).ok_or_else(|| indivisible(group))
 }
 
-/// The piece whose load is closest to `wanted`, or to half of the group's if that is less. It has over `least`, and
-/// exceeds the aim by at most half.
-pub(super) fn with_load(group: &Group, wanted: u64, least: u64) -> Result<Piece, String> {
-    let aim = wanted.min(group.figures.load.unwrap_or(0) / 2);
-    let all = load_pieces(group).into_iter().filter_map(|piece| Some((piece.figures.load?, piece)));
-    let useful = all.filter(|(load, _)| *load > least && *load <= aim + aim / 2);
-    useful.min_by_key(|(load, _)| load.abs_diff(aim)).map(|(_, piece)| piece).ok_or_else(|| indivisible(group))
+/// The aim, which is `wanted` or half of the group's load if that is less, and the pieces that may serve, closest first.
+/// Each has over `least`, and exceeds the aim by at most half.
+pub(super) fn with_load(group: &Group, wanted: u64, least: u64) -> Result<(u64, Vec<Piece>), String> {
+    let (aim, mut pieces) = (wanted.min(group.figures.load.unwrap_or(0) / 2), load_pieces(group));
+    pieces.retain(|piece| piece.figures.load.is_some_and(|load| load > least && load <= aim + aim / 2));
+    pieces.sort_by_key(|piece| piece.figures.load.map(|load| load.abs_diff(aim)));
+    if pieces.is_empty() { Err(indivisible(group)) } else { Ok((aim, pieces)) }
 }
 
 /// The key with over half of the group's load. It stays where it is.
@@ -105,7 +128,8 @@ fn hot_key<'a>(group: &'a Group) -> Option<&'a v1::HotKey> {
 fn load_pieces(group: &Group) -> Vec<Piece> {
     let hot = hot_key(group);
     let all = measured(group).flat_map(|(route, statistics)| {
-        let point = statistics.hot_key.as_ref().map_or(statistics.load_split.as_ref(), |hot| hot.split.as_ref());
+        let point = statistics.load_split.as_ref().or(statistics.costly_split.as_ref());
+        let point = statistics.hot_key.as_ref().map_or(point, |hot| hot.split.as_ref());
         let points = point.into_iter().chain(&statistics.load_quantiles);
         pieces(group, route, points.filter(|point| point.load_below.is_some() && statistics.tail_split.is_none()))
     });

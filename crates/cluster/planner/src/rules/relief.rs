@@ -2,15 +2,16 @@
 //!
 //! More groups need more log entries for the same writes. So a range goes to a group that the other node already leads,
 //! and a group is created only for a node that leads no suitable one. Leader swaps are cheaper still, and have had
-//! their turn by the time that a shortage counts.
+//! their turn by the time that a shortage counts. Nothing moves unless the busiest node [gains](super::gain).
 
 use std::cmp::Reverse;
 
 use drover_catalog::{GroupState, PolicySetting};
 
+use super::gain::{self, Destination, Gain};
 use super::piece::{self, Piece};
 use super::share::{Level, Share};
-use super::{replica_balance, split};
+use super::{replica_balance, split, undo};
 use crate::cluster::{Cluster, Group, Node};
 use crate::figures::{Figures, GAIN_PERCENT, TARGET_PERCENT, is_below};
 use crate::observations::shortage_wait;
@@ -42,10 +43,10 @@ pub(super) fn run(round: &mut Round) {
         let offers = spare.clone().filter_map(|one| Some((one.node, donor.share.surplus(one.share, level)?)));
         let offers: Vec<_> = offers.take(SEARCHES).collect();
         let Share { cpu, load, .. } = donor.share;
-        let (rule, proposal) = if !offers.is_empty() && load > 0 {
-            (Rule::Split, check_lasting(round, donor.node).and_then(|()| move_range(round, donor, &offers)))
+        let (rule, outcome) = if !offers.is_empty() && load > 0 {
+            (Rule::CpuSplit, check_lasting(round, donor.node).and_then(|()| move_range(round, donor, &offers)))
         } else if let Some(step) = move_follower(round, donor, spare.map(|one| one.node)) {
-            (Rule::ReplicaBalance, check_lasting(round, donor.node).map(|()| step))
+            (Rule::ReplicaBalance, check_lasting(round, donor.node).map(|()| (String::new(), Ok(step))))
         } else {
             // A node that has shed load may be slower than the others. If it took load back, the moves might never end.
             let takers = nodes.iter().filter(|one| !one.node.has_shed);
@@ -54,11 +55,12 @@ pub(super) fn run(round: &mut Round) {
             if offers.is_empty() {
                 continue;
             }
-            (Rule::Split, check_lasting(round, donor.node).and_then(|()| move_range(round, donor, &offers)))
+            (Rule::CpuSplit, check_lasting(round, donor.node).and_then(|()| move_range(round, donor, &offers)))
         };
         let (id, percent, share) = (donor.node.id, cpu.percent(), level.at(cpu.limit));
+        let (gain, proposal) = outcome.unwrap_or_else(|obstacle| (String::new(), Err(obstacle)));
         let need =
-            format!("the CPU of node {id} is {percent}% busy at a load of {load}/s (an even share is {share}/s)");
+            format!("the CPU of node {id} is {percent}% busy at a load of {load}/s (an even share is {share}/s){gain}");
         round.propose(rule, Subject::Node(id), need, proposal);
     }
 }
@@ -111,52 +113,75 @@ fn move_follower<'a>(round: &Round, donor: Measured, spare: impl Iterator<Item =
 }
 
 /// Moves a range out of the donor's busiest group that can be divided. `offers` has receivers, with a load for each.
-fn move_range(round: &mut Round, donor: Measured, offers: &[(&Node, u64)]) -> Proposal {
+/// Returns the predicted gain too, as the end of a sentence.
+fn move_range(round: &mut Round, donor: Measured, offers: &[(&Node, u64)]) -> Result<(String, Proposal), String> {
     let (cluster, Share { cpu, load, .. }) = (round.cluster, donor.share);
     if !cpu.is_due_to(load) {
         return Err("that load is too low to be the cause".to_owned());
     }
     let cut = |group: &Group, wanted| piece::with_load(group, wanted, load / 20);
-    let (receiver, wanted) = offers[0];
     let led = donor.node.leads.iter().map(|id| &cluster.groups[id]);
     let divisible = led.filter(|group| cluster.manages(group) && !group.routes.is_empty());
-    let cuts = divisible.map(|group| (group, cut(group, wanted)));
+    let cuts = divisible.map(|group| (group, cut(group, offers[0].1)));
     let best = cuts.min_by_key(|(group, piece)| (piece.is_err(), Reverse(group.figures.load)));
     let (source, first) = best.ok_or("the groups that it leads are pinned or retiring")?;
-    let first = first?;
+    first?;
     cluster.check_cooldown(source.record.range_moved, PolicySetting::GroupCooldown)?;
-    round.splitting.insert(source.id);
-    round.check_move_from(source)?;
-    let mut outcome = place(round, source, first, receiver);
-    for &(receiver, wanted) in &offers[1..] {
-        outcome = outcome.or_else(|why| {
-            cut(source, wanted).and_then(|piece| place(round, source, piece, receiver)).map_err(|_| why)
-        });
+    undo::check_split(cluster, source)?;
+    if round.gathering.contains(&source.id) {
+        return Err(format!("group {} is being gathered with another", source.id));
     }
-    outcome.unwrap_or_else(|obstacle| {
-        round.splitting.remove(&source.id);
-        Err(obstacle)
-    })
+    let options = offers.iter().map(|&(receiver, wanted)| {
+        let (aim, pieces) = cut(source, wanted)?;
+        place(round, source, aim, &pieces, receiver)
+    });
+    // A group that exists is better than a new one that gains as much, whichever receiver comes first.
+    let (gain, proposal) = best_of(options)?;
+    round.splitting.insert(source.id);
+    Ok((format!(", and after a split {}", gain.figures), round.check_move_from(source).and(proposal)))
 }
 
-/// Finds or creates a group for the piece, led by `receiver`. The outer error is one that waiting does not remove.
-fn place(round: &Round, source: &Group, piece: Piece, receiver: &Node) -> Result<Proposal, String> {
+/// A move or a new group that gains, and may have to wait. The error is an obstacle that waiting does not remove.
+type Placement = Result<(Gain, Proposal), String>;
+
+/// The option that gains most, or else the first obstacle.
+fn best_of(options: impl Iterator<Item = Placement>) -> Placement {
+    let score = |option: &Placement| option.as_ref().map_or(f64::MAX, |(gain, _)| gain.score);
+    options.min_by(|a, b| score(a).total_cmp(&score(b))).unwrap_or_else(|| Err("no group can take a range".to_owned()))
+}
+
+/// Finds or creates a group for one of the pieces, led by `receiver`.
+fn place(round: &Round, source: &Group, aim: u64, pieces: &[Piece], receiver: &Node) -> Placement {
     let cluster = round.cluster;
-    let bytes = piece.figures.bytes.map_or_else(|| source.replica_bytes(), Ok)?;
-    let is_suitable = |target: &&Group| {
+    let size = |piece: &Piece| piece.figures.bytes.map_or_else(|| source.replica_bytes(), Ok);
+    let try_group = |target: &Group, piece: &Piece| -> Placement {
         let sum = target.figures.plus(piece.figures);
         let limited = Figures { load: sum.load.filter(|_| cluster.load_limit(target).is_some()), ..sum };
-        cluster.manages(target)
-            && (target.is_empty() || limited.are_below(TARGET_PERCENT, cluster.policy) != Some(false))
-            && round.check_target(source, target, bytes, Rule::Split).is_ok()
+        if !target.is_empty() && limited.are_below(TARGET_PERCENT, cluster.limits) == Some(false) {
+            return Err(format!("group {} would be too full", target.id));
+        }
+        round.check_target(source, target, size(piece)?, Rule::Split)?;
+        let to = Destination { members: &target.members, leader: receiver.id, is_new: false };
+        let gain = gain::evaluate(cluster, source, piece, aim, &to)?;
+        Ok((gain, check_ready(round, target).map(|()| piece.move_between(source, target))))
     };
-    // An empty group serves wherever it is led: no other is created while it exists, and leader swaps can move it.
-    let candidates =
-        round.other_groups(source.id).filter(|target| target.is_empty() || target.leader == Some(receiver.id));
-    let best =
-        candidates.filter(is_suitable).min_by_key(|target| (target.leader != Some(receiver.id), target.figures.load));
-    let Some(target) = best else { return split::create(round, source, bytes, Some(receiver)) };
-    Ok(check_ready(round, target).map(|()| piece.move_between(source, target)))
+    // An empty group serves wherever it is led, because leader swaps can move it to the receiver.
+    let is_near = |target: &&Group| {
+        target.leader == Some(receiver.id) || (target.is_empty() && target.members.contains(&receiver.id))
+    };
+    let targets = round.other_groups(source.id).filter(is_near).filter(|target| cluster.manages(target));
+    let pairs = targets.flat_map(|target| pieces.iter().map(move |piece| (target, piece)));
+    best_of(pairs.map(|(target, piece)| try_group(target, piece))).or_else(|_| {
+        // Followers do no reads, so for those the replica counts choose them.
+        let is_replicated = source.work.is_some_and(|work| 10.0 * work.replicated().cost() > work.cost());
+        let (bytes, rule) = (size(&pieces[0])?, if is_replicated { Rule::CpuSplit } else { Rule::Split });
+        let members = split::first_nodes(round, source, bytes, Some(receiver), rule)?;
+        // One empty group on the wrong nodes must not prevent another.
+        let create = Step::CreateGroup { founder: receiver.id, nodes: members.iter().copied().collect() };
+        let proposal = split::pending_group(round, source, bytes, 1)?.map_or(Ok(create), Err);
+        let to = Destination { members: &members, leader: receiver.id, is_new: true };
+        best_of(pieces.iter().map(|piece| Ok((gain::evaluate(cluster, source, piece, aim, &to)?, proposal.clone()))))
+    })
 }
 
 fn check_ready(round: &Round, target: &Group) -> Result<(), String> {

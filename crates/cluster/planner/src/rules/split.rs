@@ -3,26 +3,31 @@
 use std::cmp::Reverse;
 
 use bytesize::ByteSize;
-use drover_catalog::{GroupState, Policy, PolicySetting};
+use drover_catalog::{GroupState, PolicySetting};
+use drover_types::NodeId;
 
 use super::piece::{self, Piece};
+use super::undo;
 use crate::cluster::{Cluster, Group, Node};
 use crate::cpu::SHORT_PERCENT;
-use crate::figures::{Figures, TARGET_PERCENT, is_below};
+use crate::figures::{Figures, Limits, TARGET_PERCENT, is_below};
 use crate::observations::{APPLY_SATURATED_PERCENT, APPLY_SPARE_PERCENT};
 use crate::round::{Proposal, Round};
-use crate::{Rule, Step, Subject};
+use crate::{Rule, Step, Subject, split_pays};
 
 /// The number of groups for which a round searches a target. Each search reads all groups.
 const SEARCHES: usize = 64;
 
+/// Why a group must split, and the piece to move or the reason that none helps.
+type Need = (Rule, String, Result<Piece, String>);
+
 pub(super) fn run(round: &mut Round) {
-    let (cluster, policy) = (round.cluster, round.cluster.policy);
+    let cluster = round.cluster;
     let managed = cluster.groups.values().filter(|group| cluster.manages(group));
     let mut needs: Vec<_> = managed.filter_map(|group| Some((group, need(cluster, group)?))).collect();
-    needs.sort_by_cached_key(|(group, _)| Reverse(fullness(group, policy)));
+    needs.sort_by_cached_key(|(group, _)| Reverse(fullness(group, cluster.limits)));
     let mut searches = 0..SEARCHES;
-    for (group, (need, piece)) in needs {
+    for (group, (rule, need, piece)) in needs {
         let proposal = piece.and_then(|piece| {
             cluster.check_cooldown(group.record.range_moved, PolicySetting::GroupCooldown)?;
             round.splitting.insert(group.id);
@@ -33,38 +38,41 @@ pub(super) fn run(round: &mut Round) {
                 Err(obstacle)
             })
         });
-        round.propose(Rule::Split, Subject::Group(group.id), need, proposal);
+        round.propose(rule, Subject::Group(group.id), need, proposal);
     }
 }
 
 /// The higher of the group's size and load, in thousandths of the limit.
-fn fullness(group: &Group, policy: &Policy) -> Option<u64> {
-    let share = |value: Option<u64>, limit| value?.saturating_mul(1_000).checked_div(policy.get(limit));
-    share(group.figures.bytes, PolicySetting::GroupBytes).max(share(group.figures.load, PolicySetting::GroupLoad))
+fn fullness(group: &Group, limits: Limits) -> Option<u64> {
+    let share = |value: Option<u64>, limit| value?.saturating_mul(1_000).checked_div(limit);
+    share(group.figures.bytes, limits.bytes).max(share(group.figures.load, limits.load))
 }
 
-/// Why the group must split, and the piece to move or the reason that none helps.
-fn need(cluster: &Cluster, group: &Group) -> Option<(String, Result<Piece, String>)> {
-    let (id, max_bytes) = (group.id, cluster.policy.get(PolicySetting::GroupBytes));
+fn need(cluster: &Cluster, group: &Group) -> Option<Need> {
+    let (id, max_bytes) = (group.id, cluster.limits.bytes);
     let max_load = cluster.load_limit(group).unwrap_or(u64::MAX);
     let size = |bytes| format!("group {id} holds {} (group_bytes is {})", ByteSize(bytes), ByteSize(max_bytes));
     let by_tail = group.figures.bytes.filter(|bytes| !is_below(*bytes, TARGET_PERCENT, max_bytes)).and_then(|bytes| {
         let piece = piece::tail(group, max_bytes)?;
-        Some((format!("{} and grows by sequential inserts", size(bytes)), Ok(piece)))
+        Some((Rule::Split, format!("{} and grows by sequential inserts", size(bytes)), Ok(piece)))
     });
     let by_load = group.figures.load.filter(|load| *load > max_load).map(|load| {
-        (format!("group {id} has a load of {load}/s (group_load is {max_load}/s)"), piece::half_of_load(group, load))
+        (
+            Rule::Split,
+            format!("group {id} has a load of {load}/s (group_load is {max_load}/s)"),
+            piece::half_of_load(group, load),
+        )
     });
     let by_size = group
         .figures
         .bytes
         .filter(|bytes| *bytes > max_bytes)
-        .map(|bytes| (size(bytes), piece::half_of_size(group, bytes)));
-    [by_tail, by_load, by_apply(cluster, group), by_size].into_iter().flatten().min_by_key(|(_, piece)| piece.is_err())
+        .map(|bytes| (Rule::Split, size(bytes), piece::half_of_size(group, bytes)));
+    [by_tail, by_load, by_apply(cluster, group), by_size].into_iter().flatten().min_by_key(|(.., piece)| piece.is_err())
 }
 
 /// The need of a group that applies entries nearly as fast as it can, on a node with cores to spare.
-fn by_apply(cluster: &Cluster, group: &Group) -> Option<(String, Result<Piece, String>)> {
+fn by_apply(cluster: &Cluster, group: &Group) -> Option<Need> {
     let percent = group.record.apply.percent.filter(|percent| *percent >= APPLY_SATURATED_PERCENT)?;
     let (node, load) = (cluster.node(group.leader?), group.figures.load?);
     // Waiting for a CPU looks the same, and `relief` handles that.
@@ -72,10 +80,24 @@ fn by_apply(cluster: &Cluster, group: &Group) -> Option<(String, Result<Piece, S
     // So does waiting for an overloaded disk, which no split helps. One busy group per core bounds those splits.
     let node_percent: u64 = node.leads.iter().filter_map(|id| cluster.groups[id].record.apply.percent).sum();
     let piece = match 10 * (node_percent + percent) <= cpu.limit {
-        true => piece::half_of_load(group, load),
+        true => undo::check_split(cluster, group).and_then(|()| piece::half_of_load(group, load)),
         false => Err(format!("node {} has no core for another busy group", node.id)),
     };
-    Some((format!("group {} applies entries {percent}% of the time, at a load of {load}/s", group.id), piece))
+    let piece = piece.and_then(|piece| {
+        let writes = group.work.map_or(0, |work| work.writes as u64);
+        match split_pays(load, writes, piece.figures.load.unwrap_or(0), piece.crossing) {
+            true => Ok(piece),
+            false => Err(format!(
+                "{}/s transactions would cross groups, which costs more than a split gains",
+                piece.crossing
+            )),
+        }
+    });
+    Some((
+        Rule::CpuSplit,
+        format!("group {} applies entries {percent}% of the time, at a load of {load}/s", group.id),
+        piece,
+    ))
 }
 
 /// Finds or creates a group for the piece. The outer error is an obstacle that waiting does not remove.
@@ -99,13 +121,13 @@ fn place(round: &Round, source: &Group, piece: Piece) -> Result<Proposal, String
             && [piece.figures, Figures::ZERO].iter().all(|added| round.fits(target, *added) != Some(false))
     };
     // An empty group takes a piece of any size: the piece can split again from there.
-    let is_small = piece.figures.are_below(TARGET_PERCENT, cluster.policy) != Some(false);
+    let is_small = piece.figures.are_below(TARGET_PERCENT, cluster.limits) != Some(false);
     let mut targets: Vec<&Group> = (round.other_groups(source.id))
         .filter(|target| {
             cluster.manages(target) && target.jobs.is_empty() && (target.is_empty() || (is_small && may_fit(target)))
         })
         .collect();
-    targets.sort_by_cached_key(|target| (!target.is_empty(), fullness(target, cluster.policy)));
+    targets.sort_by_cached_key(|target| (!target.is_empty(), fullness(target, cluster.limits)));
     let mut wait = None;
     for target in targets.into_iter().filter(|target| round.check_target(source, target, bytes, Rule::Split).is_ok()) {
         match check_ready(target) {
@@ -113,32 +135,51 @@ fn place(round: &Round, source: &Group, piece: Piece) -> Result<Proposal, String
             Err(why) => wait = wait.or(Some(why)),
         }
     }
-    wait.map_or_else(|| create(round, source, bytes, None), |why| Ok(Err(why)))
+    if let Some(why) = wait {
+        return Ok(Err(why));
+    }
+    if let Some(why) = pending_group(round, source, bytes, 0)? {
+        return Ok(Err(why));
+    }
+    let nodes = first_nodes(round, source, bytes, None, Rule::Split)?.into_iter().collect();
+    Ok(Ok(Step::CreateGroup { founder: round.choose_founder(&nodes)?, nodes }))
 }
 
-/// Proposes a new group, unless an empty one exists or is on its way. The errors are those of [`place`].
-pub(super) fn create(round: &Round, source: &Group, bytes: u64, founder: Option<&Node>) -> Result<Proposal, String> {
-    let cluster = round.cluster;
+/// What to wait for instead of creating a group: one that is on its way, or more than `spare` empty ones. The error is
+/// that of [`place`].
+pub(super) fn pending_group(round: &Round, source: &Group, bytes: u64, spare: usize) -> Result<Option<String>, String> {
     if round.plan.actions.iter().any(|action| matches!(action.step, Step::CreateGroup { .. })) {
-        return Ok(Err("waiting for a new group".to_owned()));
+        return Ok(Some("waiting for a new group".to_owned()));
     }
     let is_unused = |group: &&Group| {
         group.is_empty() && !group.placement.pinned && group.placement.state != GroupState::Retiring && !group.is_lost()
     };
-    if let Some(unused) = cluster.groups.values().find(is_unused) {
-        if unused.placement.state == GroupState::Active && !unused.is_changing() && !round.has_acted(unused) {
-            round.check_target(source, unused, bytes, Rule::Split)?;
-        }
-        return Ok(Err(format!("waiting for new group {}", unused.id)));
+    let is_settled =
+        |group: &Group| group.placement.state == GroupState::Active && !group.is_changing() && !round.has_acted(group);
+    let mut unused = round.cluster.groups.values().filter(is_unused);
+    let Some(group) = unused.clone().find(|group| !is_settled(group)).or_else(|| unused.nth(spare)) else {
+        return Ok(None);
+    };
+    if is_settled(group) {
+        round.check_target(source, group, bytes, Rule::Split)?;
     }
+    Ok(Some(format!("waiting for new group {}", group.id)))
+}
+
+/// The nodes of a new group for `bytes` of `source`.
+pub(super) fn first_nodes(
+    round: &Round,
+    source: &Group,
+    bytes: u64,
+    founder: Option<&Node>,
+    rule: Rule,
+) -> Result<Vec<NodeId>, String> {
     if let Some(node) = founder {
-        round.check_first_node(node, bytes, Rule::Split).map_err(|why| format!("node {} {why}", node.id))?;
+        round.check_first_node(node, bytes, rule).map_err(|why| format!("node {} {why}", node.id))?;
     }
-    let founder = founder.map(|node| node.id);
-    let nodes = round.choose_first_nodes(founder, source.members.len(), bytes, Rule::Split)?;
-    if cluster.zones(&nodes, None).distinct() < cluster.zones(&source.members, None).distinct() {
-        return Err("the nodes that can take a new group span too few zones".to_owned());
+    let nodes = round.choose_first_nodes(founder.map(|node| node.id), source.members.len(), bytes, rule)?;
+    match round.cluster.zones(&nodes, None).distinct() < round.cluster.zones(&source.members, None).distinct() {
+        true => Err("the nodes that can take a new group span too few zones".to_owned()),
+        false => Ok(nodes),
     }
-    let nodes = nodes.into_iter().collect();
-    Ok(Ok(Step::CreateGroup { founder: founder.map_or_else(|| round.choose_founder(&nodes), Ok)?, nodes }))
 }

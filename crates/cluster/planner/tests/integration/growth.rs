@@ -1,6 +1,6 @@
 //! Clusters whose nodes report their CPU.
 
-use drover_catalog::PolicySetting::{GroupCooldown, GroupLoad, LeaderCooldown, MaxReplicasPerNode, MergeAfter};
+use drover_catalog::PolicySetting::{GroupLoad, MaxReplicasPerNode};
 use drover_types::{GroupId, NodeId};
 use drover_wire::proto::v1;
 use rand::SeedableRng;
@@ -10,38 +10,21 @@ use crate::world::{Costs, Key, World, spread};
 
 const ABC: &[u64] = &[1, 2, 3];
 const READS: Costs = Costs { leader: 100, follower: 0, oracle: 0, unbatched: 1 };
-const WRITES: Costs = Costs { leader: 100, follower: 50, oracle: 3, unbatched: 1 };
+/// A sixth of the load is writes, which are half of the leader's work.
+const MIXED: Costs = Costs { leader: 100, follower: 50, oracle: 3, unbatched: 1 };
 /// A seventh of the load that a node can serve keeps it over 90% busy.
 const BATCHED_READS: Costs = Costs { unbatched: 7, ..READS };
 
 /// Three nodes and one data group, whose leader can serve a load of 10,000/s.
 fn cluster(costs: Costs, load: u64) -> World {
     let mut world = World::new(3, &[&[2, 1, 3], &[2, 1, 3]]);
-    world.costs = Some(costs);
+    (world.costs, world.write_percent) = (Some(costs), if costs.follower > 0 { 17 } else { 0 });
     offer(&mut world, load);
     world
 }
 
 fn offer(world: &mut World, load: u64) {
     world.keys = vec![Key { bytes: 1 << 20, load: load / 200 }; 200];
-}
-
-/// Runs until the planner has been idle for five minutes.
-#[track_caller]
-fn settle(world: &mut World) {
-    let has_settled = (0..12).any(|_| {
-        let before = world.log.len();
-        world.run(5);
-        world.log.len() == before
-    });
-    assert!(has_settled, "{:#?}", &world.log[world.log.len() - 12..]);
-}
-
-/// Cooldowns must not be what ends an oscillation.
-fn hurry(world: &mut World) {
-    world.set(GroupCooldown, 0);
-    world.set(LeaderCooldown, 0);
-    world.set(MergeAfter, 120_000);
 }
 
 fn nothing_to_spare(status: &mut v1::NodeStatus) {
@@ -114,16 +97,16 @@ fn many_saturated_clusters_grow_with_their_nodes() {
 }
 
 fn grow(seed: u64) {
-    let costs = [READS, WRITES, BATCHED_READS][seed as usize % 3];
+    let costs = [READS, MIXED, BATCHED_READS][seed as usize % 3];
     let mut world = cluster(costs, 200_000);
     (world.noise_percent, world.speed, world.rng) = (4, 0.7, StdRng::seed_from_u64(seed));
-    hurry(&mut world);
+    world.hurry();
     for nodes in [3, 6, 9] {
         (world.machines.len() as u64 + 1..=nodes).for_each(|node| world.join(node));
         if seed % 6 >= 3 {
             world.zones(&"abcabcabc"[..nodes as usize]);
         }
-        settle(&mut world);
+        world.settle(5);
         let cores = world.served() * 0.2 * (costs.leader + 2 * costs.follower + costs.oracle) as f64;
         let context =
             format!("seed {seed}: {cores:.2} of {nodes} cores, {}, {} moves", world.layout(), world.count("move"));
@@ -144,8 +127,8 @@ fn busy_nodes_even_out_their_shares_unless_they_share_a_machine() {
             world.load(node + 1, load * 1_000);
             world.machine(node as u64).edit = edit;
         }
-        hurry(&mut world);
-        settle(&mut world);
+        world.hurry();
+        world.settle(5);
         assert_eq!(world.log.len(), moves, "{loads:?}: {:#?}", world.log);
     }
 }
@@ -155,8 +138,8 @@ fn load_does_not_move_back_and_forth_between_a_slow_node_and_fast_ones() {
     for slower_percent in [50, 150, 300] {
         let mut world = cluster(READS, 100_000);
         (world.machine(3).slower_percent, world.noise_percent) = (slower_percent, 4);
-        hurry(&mut world);
-        settle(&mut world);
+        world.hurry();
+        world.settle(5);
         assert!(world.log.len() <= 20, "{slower_percent}: {:#?}", world.log);
     }
 }
@@ -165,19 +148,19 @@ fn load_does_not_move_back_and_forth_between_a_slow_node_and_fast_ones() {
 fn a_larger_node_takes_more_of_the_load() {
     let mut world = cluster(READS, 100_000);
     world.machine(3).millicores = 3_000;
-    hurry(&mut world);
-    settle(&mut world);
+    world.hurry();
+    world.settle(5);
     assert!(world.served() >= 0.4, "{}: {:#?}", world.served(), world.log);
 }
 
 #[test]
 fn routes_on_small_nodes_merge_only_once_one_node_can_serve_them() {
     let mut world = cluster(Costs { leader: 1_000, ..READS }, 1_000);
-    hurry(&mut world);
-    settle(&mut world);
+    world.hurry();
+    world.settle(5);
     assert_eq!((world.count("move"), world.count("merge-routes")), (1, 0));
     offer(&mut world, 400);
-    settle(&mut world);
+    world.settle(5);
     assert_eq!((world.count("move"), world.count("merge-routes")), (1, 1));
 }
 
@@ -197,7 +180,7 @@ fn the_busiest_group_is_led_beside_the_oracle_if_that_node_can_afford_it() {
 
 #[test]
 fn the_only_data_group_returns_to_the_oracle_and_stays_there() {
-    let mut world = cluster(WRITES, 3_000);
+    let mut world = cluster(MIXED, 3_000);
     world.elect(GroupId(2), NodeId(3));
     world.run(5);
     offer(&mut world, 0);

@@ -11,4 +11,6 @@ mod ranges;
 mod replicas;
 mod requests;
 mod scale;
+mod sizes;
+mod together;
 mod world;

@@ -2,7 +2,7 @@
 
 use drover_catalog::PolicySetting::{GroupCooldown, MaxReplicasPerNode, MergeAfter, Mode, Moves};
 use drover_catalog::job::{JobEvent, JobOptions};
-use drover_catalog::{CatalogCommandKind as Kind, StartJob};
+use drover_catalog::{CatalogCommandKind as Kind, StartJob, features};
 use drover_planner::is_idle;
 use drover_types::{GroupId, JobEpoch, JobId, RouteId};
 use drover_wire::proto::v1;
@@ -10,11 +10,6 @@ use drover_wire::proto::v1;
 use crate::world::{GIB, World};
 
 const ABC: &[u64] = &[1, 2, 3];
-
-/// The group of each route.
-fn owners(world: &World) -> Vec<u64> {
-    world.catalog.routes().unwrap().routes().map(|route| route.group.0).collect()
-}
 
 fn hide_statistics(status: &mut v1::NodeStatus) {
     status.replicas.iter_mut().for_each(|replica| replica.statistics = None);
@@ -49,7 +44,7 @@ fn groups_split_when_it_helps() {
         let mut world = World::new(3, &[ABC, &[2, 1, 3], &[3, 1, 2]]);
         event(&mut world);
         world.run(25);
-        assert_eq!(owners(&world), expected, "{name}: {:#?}", world.log);
+        assert_eq!(world.owners(), expected, "{name}: {:#?}", world.log);
         assert_eq!(world.catalog.groups().last().map(|group| &group.id.0), expected.iter().max(), "{name}");
         world.assert_blocked(name, blocked);
     }
@@ -60,7 +55,7 @@ fn a_single_node_splits_and_then_grows() {
     let mut world = World::new(1, &[&[1], &[1]]);
     world.load(2, 9_000);
     world.run(1);
-    assert_eq!(owners(&world), [2, 3]);
+    assert_eq!(world.owners(), [2, 3]);
     world.join(2);
     world.join(3);
     world.run(3);
@@ -73,7 +68,7 @@ fn a_replica_move_does_not_delay_a_split() {
     world.run_until("add-replica");
     world.load(2, 9_000);
     world.run(1);
-    assert_eq!(owners(&world), [2, 3]);
+    assert_eq!(world.owners(), [2, 3]);
 }
 
 #[test]
@@ -130,16 +125,17 @@ fn idle_routes_merge_and_their_group_is_removed() {
         ("a new term halfway", |w| { w.run_until("move-into-neighbour"); w.new_term() }, &[2, 3], 3),
     ];
     for (name, event, expected, groups) in table {
-        let mut world = World::new(3, &[ABC, &[2, 1, 3], &[3, 1, 2]]);
+        // At a later version, a join would also remove the groups that this rule must leave.
+        let mut world = World::at(features::BASELINE, 3, &[ABC, &[2, 1, 3], &[3, 1, 2]]);
         world.set(MergeAfter, 180_000);
         world.set(GroupCooldown, 60_000);
         world.load(2, 9_000);
         world.run(2);
         world.load(2, 0);
         world.run(2);
-        assert_eq!(owners(&world), [2, 4, 3]);
+        assert_eq!(world.owners(), [2, 4, 3]);
         event(&mut world);
         world.run(15);
-        assert_eq!((&owners(&world)[..], world.catalog.groups().count()), (expected, groups), "{name}");
+        assert_eq!((&world.owners()[..], world.catalog.groups().count()), (expected, groups), "{name}");
     }
 }

@@ -4,14 +4,19 @@
 //! uniform sample of its units, so a key is sampled in proportion to its load. A request that is not sampled costs a
 //! clock reading and an addition under a lock. Sampled keys are copied, so that they keep no request buffer alive.
 //!
+//! A sample of a commit's step also has several keys of its transaction, which show what is used together. Every port
+//! commits through these steps.
+//!
 //! Samples name keys, not routes: they stay valid when routes are split, merged or moved away.
 
 mod recorder;
 mod request;
 mod reservoir;
 
+use std::cell::LazyCell;
+
 use drover_types::JobId;
-pub use recorder::{LOAD_WINDOWS, LoadHistory, LoadRecorder, LoadSample};
+pub use recorder::{LOAD_WINDOWS, LoadHistory, LoadRecorder, LoadSample, TxnKeys};
 pub(crate) use request::Request;
 
 use crate::group::Group;
@@ -33,7 +38,9 @@ impl Group {
         }
         let (now, units) = (began.elapsed(), request.units());
         self.stats.add_load(units);
-        recorder.lock().record(now, units, request.is_write, |random| request.key(random % request.key_count()));
+        let txn_keys = LazyCell::new(|| request.txn_keys());
+        let keys = |random: usize| (request.key(random % request.key_count()), (*txn_keys).clone());
+        recorder.lock().record(now, units, request.is_write, keys);
     }
 
     /// Restarts the measurement of the range that `job` is about to activate here. A range that an earlier leader

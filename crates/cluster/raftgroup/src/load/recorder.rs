@@ -1,6 +1,7 @@
 //! The windows of one leadership. Times are durations since it began.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +13,10 @@ use super::reservoir::Reservoir;
 
 /// The number of windows that a complete history covers.
 pub const LOAD_WINDOWS: u32 = 6;
+
+/// Some route keys of a transaction, in order: its lowest and highest in this group, a few others, and its primary key,
+/// which may be in another group. Long keys are truncated.
+pub type TxnKeys = Arc<[Bytes]>;
 
 /// Samples load. Equal seeds and calls give equal histories.
 #[derive(Debug)]
@@ -28,6 +33,7 @@ struct Unit {
     key: Bytes,
     at: Duration,
     is_write: bool,
+    txn: Option<TxnKeys>,
 }
 
 /// The load of the last [`LOAD_WINDOWS`] windows.
@@ -54,6 +60,8 @@ pub struct LoadSample {
     pub units: f64,
     /// Whether the request was a write.
     pub is_write: bool,
+    /// Set if the request was a step of a commit that names the transaction's keys.
+    pub txn: Option<TxnKeys>,
 }
 
 impl LoadRecorder {
@@ -62,18 +70,24 @@ impl LoadRecorder {
         Self { window, windows: VecDeque::new(), arrivals: Vec::new(), random: SmallRng::seed_from_u64(seed) }
     }
 
-    /// Records a request. For each unit that is sampled, `key` selects one of the request's keys by a random number.
-    pub fn record<'k>(&mut self, now: Duration, units: u64, is_write: bool, key: impl Fn(usize) -> &'k [u8]) {
+    /// Records a request. For each unit that is sampled, `keys` selects one of the request's keys by a random number,
+    /// and returns it with those of its transaction.
+    pub fn record<'k>(
+        &mut self,
+        now: Duration,
+        units: u64,
+        is_write: bool,
+        keys: impl Fn(usize) -> (&'k [u8], Option<TxnKeys>),
+    ) {
         if self.windows.back().is_none_or(|(end, _)| *end <= now) {
             let oldest = now.saturating_sub(self.span());
             self.windows.retain(|(end, _)| *end > oldest);
             self.windows.push_back((now + self.window, Reservoir::new()));
         }
         let (_, sample) = self.windows.back_mut().expect("a window is open");
-        sample.offer(units, &mut self.random, |random| Unit {
-            key: Bytes::copy_from_slice(key(random.random::<u32>() as usize)),
-            at: now,
-            is_write,
+        sample.offer(units, &mut self.random, |random| {
+            let (key, txn) = keys(random.random::<u32>() as usize);
+            Unit { key: Bytes::copy_from_slice(key), at: now, is_write, txn }
         });
     }
 
@@ -87,11 +101,12 @@ impl LoadRecorder {
     /// The history that ends at `now`.
     pub fn history(&self, now: Duration) -> LoadHistory {
         let units = self.windows.iter().flat_map(|(_, sample)| sample.weighted());
-        let samples = units.map(|(Unit { key, at, is_write }, units)| LoadSample {
+        let samples = units.map(|(Unit { key, at, is_write, txn }, units)| LoadSample {
             key: key.clone(),
             age: now.saturating_sub(*at),
             units,
             is_write: *is_write,
+            txn: txn.clone(),
         });
         LoadHistory {
             window: self.window,
@@ -116,7 +131,7 @@ mod tests {
             let mut recorder = LoadRecorder::new(Duration::from_secs(1), seed);
             for ms in 0..20_000_u64 {
                 let key = ms.to_be_bytes();
-                recorder.record(Duration::from_millis(ms), 1, true, |_| &key);
+                recorder.record(Duration::from_millis(ms), 1, true, |_| (&key[..], None));
                 assert!(recorder.windows.len() <= 7);
             }
             assert_eq!(recorder.history(Duration::from_secs(26)).samples, []);

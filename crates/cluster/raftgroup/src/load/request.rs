@@ -1,18 +1,35 @@
 //! The load and the keys of each kind of request.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use drover_types::{
-    Change, ChangesPage, ChangesQuery, Entry, Mutation, ReadSet, ScanPage, ScanRequest, TxnWrite, Versioned, WriteKind,
+    Change, ChangesPage, ChangesQuery, Entry, Interval, Mutation, ReadSet, ScanPage, ScanRequest, TxnWrite, Versioned,
+    WriteKind,
 };
+
+use super::TxnKeys;
 
 /// The payload that counts as much as a request.
 const UNIT_BYTES: usize = 4 << 10;
+/// A sample keeps this many keys of a transaction, besides its lowest, its highest and its primary.
+const INNER_TXN_KEYS: usize = 5;
+/// And this much of each.
+const TXN_KEY_BYTES: usize = 256;
 
 /// A request, whose load is spread evenly over its keys.
 pub(crate) struct Request<'a> {
     keys: Keys<'a>,
     bytes: usize,
     pub is_write: bool,
+    txn: Option<Txn<'a>>,
+}
+
+/// What one step of a commit knows of its transaction.
+struct Txn<'a> {
+    mutations: &'a [Mutation],
+    reads: Option<&'a ReadSet>,
+    primary: Option<&'a Bytes>,
 }
 
 enum Keys<'a> {
@@ -37,7 +54,7 @@ impl<'a> Request<'a> {
             },
             kind => Keys::One(kind.record_key()),
         };
-        Self { keys, bytes: kind.payload_bytes(), is_write: true }
+        Self { keys, bytes: kind.payload_bytes(), is_write: true, txn: Txn::of(kind) }
     }
 
     pub fn get(key: &'a Bytes, version: Option<&Versioned>) -> Self {
@@ -61,12 +78,13 @@ impl<'a> Request<'a> {
         Self::read(keys, page.changes.iter().map(Change::page_bytes).sum())
     }
 
-    pub fn refresh(reads: &'a ReadSet) -> Self {
-        Self::read(Keys::Reads(reads), reads.payload_bytes())
+    pub fn refresh(reads: &'a ReadSet, primary: Option<&'a Bytes>) -> Self {
+        let txn = Some(Txn { mutations: &[], reads: Some(reads), primary });
+        Self { txn, ..Self::read(Keys::Reads(reads), reads.payload_bytes()) }
     }
 
     fn read(keys: Keys<'a>, bytes: usize) -> Self {
-        Self { keys, bytes, is_write: false }
+        Self { keys, bytes, is_write: false, txn: None }
     }
 
     pub fn units(&self) -> u64 {
@@ -96,4 +114,42 @@ impl<'a> Request<'a> {
         };
         key
     }
+
+    pub fn txn_keys(&self) -> Option<TxnKeys> {
+        let Txn { mutations, reads, primary } = self.txn.as_ref()?;
+        let intervals = reads.iter().flat_map(|reads| &reads.intervals);
+        let last_keys: Vec<Bytes> = intervals.clone().map(last_key).collect();
+        let mut all: Vec<&Bytes> = mutations.iter().map(|mutation| &mutation.key).collect();
+        all.extend(reads.iter().flat_map(|reads| &reads.keys));
+        all.extend(intervals.map(Interval::start).chain(&last_keys));
+        let inner = all.iter().step_by(all.len().div_ceil(INNER_TXN_KEYS).max(1));
+        let kept = inner.chain(all.iter().min()).chain(all.iter().max()).copied().chain(*primary);
+        let kept: BTreeSet<&[u8]> = kept.map(|key| &key[..key.len().min(TXN_KEY_BYTES)]).collect();
+        Some(kept.into_iter().map(Bytes::copy_from_slice).collect())
+    }
+}
+
+impl<'a> Txn<'a> {
+    fn of(kind: &'a WriteKind) -> Option<Self> {
+        let WriteKind::Txn(step) = kind else { return None };
+        match &**step {
+            TxnWrite::Commit(commit) => {
+                Some(Self { mutations: &commit.mutations, reads: Some(&commit.reads), primary: None })
+            }
+            TxnWrite::Prepare(prepare) => {
+                Some(Self { mutations: &prepare.mutations, reads: None, primary: Some(&prepare.primary) })
+            }
+            _ => None,
+        }
+    }
+}
+
+/// A key at the top of the interval. Its end would not do, because that may be the first key of the next route.
+fn last_key(interval: &Interval) -> Bytes {
+    let key = match interval.end().as_key().and_then(|end| end.split_last()) {
+        Some((0, rest)) => rest.to_vec(),
+        Some((last, rest)) => [rest, &[last - 1, u8::MAX]].concat(),
+        None => vec![u8::MAX],
+    };
+    Bytes::from(key).max(interval.start().clone())
 }

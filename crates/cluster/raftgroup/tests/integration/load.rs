@@ -54,11 +54,14 @@ async fn client_requests_count_by_their_size_and_housekeeping_does_not() {
         txn: TxnRef { id: TxnId([1; 16]), attempt: Attempt { number: 1, coordinator: 1 } },
         start_ts: read_ts,
         mutations: ["x", "y"].map(|key| Mutation { key: key.into(), update: update.clone().into() }).into(),
-        reads: ReadSet::default(),
+        reads: ReadSet { keys: vec!["m".into()], intervals: vec![Interval::prefix("z/")] },
     };
     fixture.write(WriteKind::Txn(Box::new(TxnWrite::Commit(commit))), None).await.unwrap();
     let samples = group.load_history().unwrap().samples;
     assert_eq!(samples.len(), 15 + 51);
+    let transactions: Vec<_> = samples.iter().filter_map(|sample| sample.txn.as_deref()).collect();
+    let keys = [&b"m"[..], b"x", b"y", b"z/", b"z/\xff"].map(Bytes::from_static);
+    assert_eq!(transactions, [&keys[..]; 51], "only the commit has a transaction, with its reads and writes");
     let written: BTreeSet<_> = samples.into_iter().filter(|sample| sample.is_write).map(|sample| sample.key).collect();
     assert_eq!(written, ["a", "x", "y"].map(Bytes::from).into());
     fixture.close().await;

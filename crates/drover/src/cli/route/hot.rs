@@ -71,9 +71,16 @@ fn or_unknown(figure: Option<impl ToString>) -> String {
 }
 
 fn pattern(statistics: &RouteStatistics, keys: &RouteKeys) -> String {
+    let cut = |split: &SplitPoint| match statistics.txn_load.filter(|load| *load > 0) {
+        Some(load) => {
+            format!("{} ({}% of transactions cross)", keys.format(&split.key), split.crossing_above * 100 / load)
+        }
+        None => keys.format(&split.key),
+    };
     match (&statistics.hot_key, &statistics.load_split, &statistics.tail_split) {
         (Some(hot), _, _) => format!("hot key {} ({}/s)", keys.format(&hot.key), hot.load),
-        (_, Some(split), _) => format!("divides at {}", keys.format(&split.key)),
+        (_, Some(split), _) => format!("divides at {}", cut(split)),
+        _ if let Some(split) = &statistics.costly_split => format!("too costly to split at {}", cut(split)),
         (_, _, Some(tail)) => format!("sequential at {}", keys.format(&tail.key)),
         (None, None, None) => "-".to_owned(),
     }
@@ -85,7 +92,12 @@ fn json_route(hot: &HotRoute, keys: &RouteKeys) -> Value {
         object
     };
     let split = |split: SplitPoint| {
-        with_key(json!({ "load_below": split.load_below, "bytes_below": split.bytes_below }), "key", &split.key)
+        let SplitPoint { key, load_below, bytes_below, crossing_above, .. } = split;
+        with_key(
+            json!({ "load_below": load_below, "bytes_below": bytes_below, "crossing": crossing_above }),
+            "key",
+            &key,
+        )
     };
     let hot_key = |hot: HotKey| with_key(json!({ "load": hot.load, "split": hot.split.map(split) }), "key", &hot.key);
     let (route, statistics) = (&hot.route, hot.statistics.clone().unwrap_or_default());
@@ -98,6 +110,8 @@ fn json_route(hot: &HotRoute, keys: &RouteKeys) -> Value {
         "complete": hot.complete,
         "bytes": statistics.bytes,
         "load_split": statistics.load_split.map(split),
+        "costly_split": statistics.costly_split.map(split),
+        "txn_load": statistics.txn_load,
         "size_split": statistics.size_split.map(split),
         "tail_split": statistics.tail_split.map(split),
         "hot_key": statistics.hot_key.map(hot_key),

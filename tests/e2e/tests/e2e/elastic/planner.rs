@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use drover_client::{Client, GroupInfo, NodeId, Role};
+use drover_client::{Client, GroupInfo, NodeId, Role, Transaction};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::load::random_value;
@@ -133,4 +133,46 @@ async fn a_large_group_splits_and_merges_again_once_it_is_small() {
     let no_empty_group = |groups: &[GroupInfo]| groups.iter().all(|group| [1, 2, owner].contains(&group.group_id));
     converged(&client, "the planner to remove its empty groups", no_empty_group).await;
     assert!(cluster.all_rows(NodeId(1)).await.unwrap() == rows);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_and_its_index_end_in_one_group_unless_one_is_pinned() {
+    let cluster = Cluster::builder().nodes(1).data_groups(2).set("statistics.window_ms", 500).start().await.unwrap();
+    let (client, cli) = (cluster.client().await.unwrap().with_deadline(TIMEOUT), Cli::of(&cluster));
+    assert_eq!(cli.json("balance show").await["group_bytes"], 128_u64 << 30);
+    set_policy(&client, QUICK).await;
+    cli.text("group pin 3").await;
+    set_policy(&client, &[("mode", "full")]).await;
+    let write = async {
+        for n in (0..100).cycle() {
+            let both = async |txn: Transaction| {
+                txn.put(format!("index/{n}"), "v");
+                txn.put(format!("table/{n}"), "v");
+                Ok::<_, drover_client::Error>(())
+            };
+            client.transaction(both).await.unwrap();
+        }
+    };
+    let owners = async || client.routes().await.unwrap().routes.iter().map(|route| route.group_id).collect::<Vec<_>>();
+    let stages = async {
+        let is_linked = async || {
+            let text = cli.text("balance why route 1").await;
+            if text.contains("also touch route 2 in group 3") { Ok(()) } else { Err(text) }
+        };
+        eventually("the link", is_linked).await;
+        // Longer than the statistics and the planner's timers need.
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        assert_eq!(owners().await, [2, 3]);
+        cli.text("group pin 3 --undo").await;
+        wait_until("one group", 2 * TIMEOUT, async || {
+            let owners = owners().await;
+            if owners[0] == owners[1] { Ok(()) } else { Err(format!("{:?}", client.balance_plan(None).await)) }
+        })
+        .await
+        .unwrap();
+    };
+    tokio::select! {
+        () = write => unreachable!("the writes never end"),
+        () = stages => {}
+    }
 }

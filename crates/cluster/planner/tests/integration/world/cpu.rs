@@ -24,7 +24,7 @@ impl World {
         let Some(costs) = self.costs else { return demand };
         let leader = |group| self.leaders.get(&group).map(|(node, _)| *node);
         for route in self.catalog.routes().unwrap().routes() {
-            let load: u64 = self.keys[self.keys_of(&route.interval)].iter().map(|key| key.load).sum();
+            let load: u64 = self.loads(route).iter().sum();
             let cost = |node| if leader(route.group) == Some(node) { costs.leader } else { costs.follower };
             let replicas = self.catalog.group(route.group).unwrap().replicas.keys().map(|node| (*node, cost(*node)));
             for (node, cost) in replicas.chain(leader(GroupId::DEFAULT).map(|node| (node, costs.oracle))) {
@@ -38,7 +38,7 @@ impl World {
     pub(super) fn apply_demand(&self) -> BTreeMap<GroupId, f64> {
         let mut demand = BTreeMap::new();
         for route in self.catalog.routes().unwrap().routes().filter(|_| self.apply_us > 0) {
-            let load: u64 = self.keys[self.keys_of(&route.interval)].iter().map(|key| key.load).sum();
+            let load: u64 = self.loads(route).iter().sum();
             *demand.entry(route.group).or_default() += (load * self.apply_us) as f64 / 1e6;
         }
         demand

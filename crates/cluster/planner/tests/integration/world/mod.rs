@@ -4,6 +4,7 @@ mod cpu;
 mod invariants;
 mod nodes;
 mod status;
+mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -13,13 +14,15 @@ pub use cpu::Costs;
 use drover_catalog::job::JobOptions;
 use drover_catalog::{
     Bootstrap, BootstrapNode, CHANGES_REPLICAS, Catalog, CatalogCommand, CatalogCommandKind as Kind, CatalogSettings,
-    MOVES_RANGES, PLANNER_ACTOR, PlacementCommand, PolicySetting, RegisterNode, RequestId, Route, RouteState, features,
+    Heartbeat, MOVES_RANGES, PLANNER_ACTOR, PlacementCommand, PolicySetting, RegisterNode, RequestId, Route,
+    RouteState, Version, features,
 };
 use drover_planner::{Action, Observations, Plan, Step, plan};
 use drover_types::{End, GroupId, Interval, NodeId, ReplicaId, RouteId, ShardId, StoreId};
 use drover_wire::proto::v1;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+pub use transactions::Flow;
 
 pub const GIB: u64 = 1 << 30;
 pub const MINUTE: Duration = Duration::from_secs(60);
@@ -59,6 +62,10 @@ pub struct World {
     pub leaders: BTreeMap<GroupId, (NodeId, Duration)>,
     pub stopped: BTreeSet<(GroupId, ReplicaId)>,
     pub keys: Vec<Key>,
+    /// The share of the load that is writes.
+    pub write_percent: u64,
+    /// Transactions, which add to the keys' own load.
+    pub flows: Vec<Flow>,
     /// The key that sequential inserts have reached.
     pub tail: Option<usize>,
     /// Whether loads are steady enough to offer a split point.
@@ -76,6 +83,7 @@ pub struct World {
     pub time: Duration,
     pub term: u64,
     pub rng: StdRng,
+    version: Version,
     term_began: Duration,
     requests: u128,
     /// The time that each group has spent applying.
@@ -91,11 +99,38 @@ impl World {
     pub fn new(nodes: u64, groups: &[&[u64]]) -> Self {
         let mut world = Self::upgraded(nodes, groups);
         world.set(PolicySetting::Mode, 2);
+        // The tests' sizes are scaled to this limit.
+        world.set(PolicySetting::GroupBytes, 8 * GIB);
         world
     }
 
-    /// The same without a policy.
+    /// The same at a cluster version, with no setting but the mode.
+    pub fn at(version: Version, nodes: u64, groups: &[&[u64]]) -> Self {
+        let mut world = Self::found(version, nodes, groups);
+        world.set(PolicySetting::Mode, 2);
+        world
+    }
+
+    /// Raises the cluster version.
+    pub fn upgrade(&mut self) {
+        self.version = features::FEW_GROUPS;
+        let settle_ms = self.catalog.settings().unwrap().settle_ms;
+        let nodes: Vec<NodeId> = self.machines.keys().copied().collect();
+        for (n, node) in nodes.iter().chain(&nodes[..1]).enumerate() {
+            let (store, version) = (StoreId(u128::from(node.0).to_be_bytes()), self.version);
+            let capabilities = [CHANGES_REPLICAS, MOVES_RANGES].map(str::to_owned).into();
+            let heartbeat = Heartbeat { node: *node, store, version, capabilities, serving: true };
+            self.apply_as("node", if n == nodes.len() { settle_ms } else { 0 }, Kind::Heartbeat(heartbeat));
+        }
+        assert!(self.catalog.at_least(self.version));
+    }
+
+    /// A cluster without a policy.
     pub fn upgraded(nodes: u64, groups: &[&[u64]]) -> Self {
+        Self::found(features::FEW_GROUPS, nodes, groups)
+    }
+
+    fn found(version: Version, nodes: u64, groups: &[&[u64]]) -> Self {
         let (ids, count) = ((1..).map(GroupId).zip(groups), groups.len() - 1);
         let route = |n: usize| {
             let end = if n == count { End::Unbounded } else { End::Key(key(n * KEYS).into()) };
@@ -110,6 +145,9 @@ impl World {
             leaders: ids.clone().map(|(id, nodes)| (id, (NodeId(nodes[0]), Duration::ZERO))).collect(),
             stopped: BTreeSet::new(),
             keys: vec![Key { bytes: GIB / KEYS as u64, load: 0 }; count * KEYS],
+            write_percent: 0,
+            flows: Vec::new(),
+            version,
             tail: None,
             is_steady: true,
             costs: None,
@@ -164,7 +202,7 @@ impl World {
             store: StoreId(u128::from(node).to_be_bytes()),
             address: format!("node-{address}"),
             admin_address: String::new(),
-            version: features::BASELINE,
+            version: self.version,
             capabilities: [CHANGES_REPLICAS, MOVES_RANGES].map(str::to_owned).into(),
         };
         self.apply_as("node", after_ms, Kind::RegisterNode(request));
@@ -293,6 +331,34 @@ impl World {
             assert!(self.time < end, "no {step}: {:#?}", self.plan());
             self.round();
         }
+    }
+
+    /// Runs until the planner has been idle for `minutes`, which must take at most twelve times as long.
+    #[track_caller]
+    pub fn settle(&mut self, minutes: u32) {
+        let has_settled = (0..12).any(|_| {
+            let before = self.log.len();
+            self.run(minutes);
+            self.log.len() == before
+        });
+        assert!(has_settled, "{:#?}", &self.log[self.log.len().saturating_sub(12)..]);
+    }
+
+    /// The group of each route.
+    pub fn owners(&self) -> Vec<u64> {
+        self.catalog.routes().unwrap().routes().map(|route| route.group.0).collect()
+    }
+
+    /// The number of groups that have routes.
+    pub fn data_groups(&self) -> usize {
+        BTreeSet::from_iter(self.owners()).len()
+    }
+
+    /// Cooldowns must not be what ends an oscillation.
+    pub fn hurry(&mut self) {
+        self.set(PolicySetting::GroupCooldown, 0);
+        self.set(PolicySetting::LeaderCooldown, 0);
+        self.set(PolicySetting::MergeAfter, 120_000);
     }
 
     pub fn count(&self, step: &str) -> usize {

@@ -36,6 +36,7 @@ impl World {
                         status.follower_lag = group.replicas.keys().map(|node| (node.0, 0)).collect();
                         status.statistics = Some(v1::GroupStatistics {
                             load: routes.iter().map(|route| route.load).sum(),
+                            write_load: routes.iter().map(|route| route.write_load).sum(),
                             bytes: Some(bytes),
                             routes: std::mem::take(&mut routes),
                             complete: self.time >= *complete_at,
@@ -85,20 +86,23 @@ impl World {
         // Entry `n` has the sums of the route's first `n` keys.
         let (mut below, mut total) = (Vec::new(), Key { bytes: 0, load: 0 });
         let mut hottest = (0, 0);
-        for key in &self.keys[range.clone()] {
-            let load = (key.load as f64 * percent) as u64 / 100;
+        for (key, load) in self.keys[range.clone()].iter().zip(self.loads(route)) {
+            let load = (load as f64 * percent) as u64 / 100;
             if load > hottest.1 {
                 hottest = (below.len(), load);
             }
             below.push(total);
             total = Key { bytes: total.bytes + key.bytes, load: total.load + load };
         }
+        let scaled = |rate: f64| (rate * percent / 100.0) as u64;
         let point = |n: usize| {
             let sum = below.get(n).filter(|_| n > 0)?;
             Some(v1::SplitPoint {
                 key: key(range.start + n).into(),
                 load_below: Some(sum.load),
                 bytes_below: sum.bytes,
+                crossing_below: scaled(self.crossing(route, range.start..range.start + n)),
+                crossing_above: scaled(self.crossing(route, range.start + n..range.end)),
             })
         };
         let tail = self.tail.filter(|tail| range.contains(tail));
@@ -110,8 +114,14 @@ impl World {
         let is_divisible = self.is_steady && tail.is_none() && hot_key.is_none();
         let twelfths = (1..12).filter(|_| is_divisible && self.costs.is_some());
         let quantiles = twelfths.filter_map(|n| point(below.partition_point(|sum| 12 * sum.load < n * total.load)));
+        // A leader moves its quantiles to where few transactions cross.
+        let starts =
+            self.flows.iter().flat_map(|flow| &flow.keys).filter_map(|keys| keys.start.checked_sub(range.start));
         v1::RouteStatistics {
-            load_quantiles: quantiles.collect(),
+            load_quantiles: quantiles.chain(starts.filter_map(point)).collect(),
+            write_load: Some(total.load * self.write_percent / 100),
+            txn_load: Some(scaled(self.txn_load(&range))),
+            links: self.links(route, percent / 100.0),
             route_id: route.id.0,
             start: route.interval.start().clone(),
             end: route.interval.end().as_key().cloned(),

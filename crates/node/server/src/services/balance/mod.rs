@@ -20,10 +20,10 @@ use std::time::Instant;
 
 use drover_catalog::{
     Catalog, CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow, LEADER_ZONES,
-    PlacementCommand, Policy, PolicySetting, RequestId,
+    PlacementCommand, Policy, PolicySetting, RequestId, Version, features,
 };
 use drover_front::Front;
-use drover_planner::{Subject, check_decommission, check_retire, explain, place_group, plan};
+use drover_planner::{Subject, check_decommission, check_retire, explain, group_bytes, place_group, plan};
 use drover_types::{Error, GroupId, NodeId, Reason, RouteId};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::explain_request;
@@ -41,7 +41,14 @@ pub(crate) struct BalanceService {
 
 impl BalanceService {
     pub async fn policy(&self, request: v1::GetPolicyRequest) -> Result<v1::BalancePolicy, Error> {
-        let policy = read_policy(&self.nodes.view().front, deadline(request.timeout_ms)).await?;
+        let (mut policy, version) = read_meta(&self.nodes.view().front, deadline(request.timeout_ms)).await?;
+        if version >= Some(features::FEW_GROUPS) && !policy.values.contains_key(&PolicySetting::GroupBytes) {
+            // The disks matter only with more nodes than replicas, and a poll waits for nodes that are down.
+            let has_spare_nodes = self.nodes.others().len() >= policy.count(PolicySetting::Replicas);
+            let statuses = if has_spare_nodes { self.nodes.all().await } else { Vec::new() };
+            let bytes = group_bytes(&policy, &statuses);
+            policy.values.insert(PolicySetting::GroupBytes, bytes);
+        }
         let setting = |&setting: &PolicySetting| v1::BalanceSetting {
             name: setting.name().to_owned(),
             value: policy_text::format(setting, policy.get(setting)),
@@ -189,12 +196,20 @@ impl BalanceService {
 
 /// Reads the balance policy.
 pub(crate) async fn read_policy(front: &Front, deadline: Instant) -> Result<Policy, Error> {
-    let rows = front.coordinator().catalog_rows(CatalogPart::Meta, u32::MAX, deadline).await?;
-    let policy = rows.into_iter().find_map(|row| match row {
-        CatalogRow::Policy(policy) => Some(policy),
-        _ => None,
-    });
-    Ok(policy.unwrap_or_default())
+    Ok(read_meta(front, deadline).await?.0)
+}
+
+/// Reads the balance policy and the cluster version.
+async fn read_meta(front: &Front, deadline: Instant) -> Result<(Policy, Option<Version>), Error> {
+    let (mut policy, mut version) = (Policy::default(), None);
+    for row in front.coordinator().catalog_rows(CatalogPart::Meta, u32::MAX, deadline).await? {
+        match row {
+            CatalogRow::Policy(stored) => policy = stored,
+            CatalogRow::Meta(meta) => version = meta.cluster_version,
+            _ => {}
+        }
+    }
+    Ok((policy, version))
 }
 
 /// Returns the catalog's refusal of `command`, or else whether it is a new change that the planner should check too.

@@ -76,7 +76,7 @@ mod tests {
             }
             let row = format!("| `{}` | `{}` |", setting.name(), format(setting, default));
             assert!(
-                setting == PolicySetting::Mode
+                [PolicySetting::Mode, PolicySetting::GroupBytes].contains(&setting)
                     || include_str!("../../../../../../docs/operating/balancing.md").contains(&row),
                 "{row}"
             );

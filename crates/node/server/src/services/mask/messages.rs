@@ -43,7 +43,7 @@ fields! {
     NodeStatus: replicas;
     ReplicaStatus: error, damage, statistics;
     GroupStatistics: routes;
-    RouteStatistics: start, end, load_split, size_split, tail_split, hot_key, load_quantiles;
+    RouteStatistics: start, end, load_split, costly_split, size_split, tail_split, hot_key, load_quantiles;
     HotKey: key, split;
     SplitPoint: key;
     CompareDigestsResponse: digests;

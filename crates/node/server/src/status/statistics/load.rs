@@ -19,7 +19,7 @@ const MIN_HOT_KEY_SAMPLES: usize = 30;
 /// Load is bursty if a window has less than this part of the average.
 const MIN_STEADY: f64 = 0.25;
 /// A cut must leave this share on each side in the newer windows together.
-const MIN_SIDE: f64 = 0.25;
+pub(super) const MIN_SIDE: f64 = 0.25;
 /// And this share in each of them, or the load has just shifted.
 const MIN_WINDOW_SIDE: f64 = 0.1;
 /// Writes are sequential if this share of them lies above the same share of the previous window's.
@@ -61,6 +61,20 @@ impl<'a> Load<'a> {
 
     pub fn only(&self, keep: impl Fn(&LoadSample) -> bool) -> Self {
         Self { samples: self.samples.iter().copied().filter(|sample| keep(sample)).collect(), ..*self }
+    }
+
+    pub fn samples(&self) -> impl Iterator<Item = &'a LoadSample> {
+        self.samples.iter().copied()
+    }
+
+    /// Other samples, over the same time.
+    pub fn with(&self, mut samples: Vec<&'a LoadSample>) -> Self {
+        samples.retain(|sample| sample.age <= self.covered);
+        Self { samples, ..*self }
+    }
+
+    pub fn writes(&self) -> Self {
+        self.only(|sample| sample.is_write)
     }
 
     pub fn below(&self, key: &[u8]) -> Self {
@@ -106,7 +120,7 @@ impl<'a> Load<'a> {
     /// A key near the latest writes, if writes have ascended through the newer windows. Quantiles stand in for the
     /// highest keys, so that a few writes elsewhere do not hide the pattern.
     pub fn sequential_front(&self) -> Option<&'a Bytes> {
-        let windows: Vec<Self> = self.only(|sample| sample.is_write).each(NEWER).collect();
+        let windows: Vec<Self> = self.writes().each(NEWER).collect();
         let ascends = |pair: &[Self]| pair[0].quantile(1.0 - SEQUENTIAL) > pair[1].quantile(SEQUENTIAL);
         let is_sequential =
             windows.iter().all(|window| window.samples.len() >= MIN_WINDOW_SAMPLES) && windows.windows(2).all(ascends);
@@ -114,7 +128,7 @@ impl<'a> Load<'a> {
     }
 
     pub fn is_mostly_writes(&self) -> bool {
-        self.only(|sample| sample.is_write).units() >= self.units() / 2.0
+        self.writes().units() >= self.units() / 2.0
     }
 
     fn units(&self) -> f64 {

@@ -11,6 +11,7 @@ mod size;
 mod summary;
 #[cfg(test)]
 mod tests;
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -117,5 +118,5 @@ fn measure(group: &Group, map: &RouteMap) -> Option<v1::GroupStatistics> {
     let sizes = size::Sizes::new(state.owned.iter().map(|owned| (owned.shard, &owned.interval)), &estimate);
     // The catalog keeps the limit that the cluster was founded with, even if the setting has been raised since.
     let max_key_bytes = group.options().limits.key_bytes.min(drover_types::Limits::default().key_bytes);
-    Some(summary::summarize(history, &routes, map.keyspaces(), &sizes, max_key_bytes))
+    Some(summary::summarize(history, &routes, map, &sizes, max_key_bytes))
 }

@@ -1,15 +1,17 @@
 //! Builds a group's statistics message.
 
 use bytes::Bytes;
-use drover_catalog::Route;
 use drover_catalog::keyspace::Keyspaces;
+use drover_catalog::{Route, RouteMap};
+use drover_planner::split_pays;
 use drover_raftgroup::LoadHistory;
 use drover_types::Interval;
 use drover_wire::proto::v1::{GroupStatistics, HotKey, RouteStatistics, SplitPoint};
 use prost::Message;
 
-use super::load::{Load, truncated};
+use super::load::{Load, MIN_SIDE, truncated};
 use super::size::Sizes;
+use super::transactions::{self, Transactions};
 use super::{collection, selection};
 
 /// No route is added to a message of this size.
@@ -25,29 +27,33 @@ const QUANTILE_KEY_BYTES: usize = 256;
 pub(super) fn summarize(
     mut history: LoadHistory,
     routes: &[&Route],
-    keyspaces: &Keyspaces,
+    map: &RouteMap,
     sizes: &Sizes<'_>,
     max_key_bytes: usize,
 ) -> GroupStatistics {
     history.samples.retain(|sample| sizes.owns_part_of(&Interval::point(sample.key.clone())));
+    let keyspaces: &Keyspaces = map.keyspaces();
     // A collection counts as one key: its first row in the sample's route.
+    let first_row = |key: &Bytes| match collection::around(keyspaces, key) {
+        Some(rows) => rows.start().max(map.route_of(key).interval.start()).clone(),
+        None => key.clone(),
+    };
     for sample in &mut history.samples {
-        let Some(rows) = collection::around(keyspaces, &sample.key) else { continue };
-        let index = routes.partition_point(|route| !route.interval.end().is_above(&sample.key));
-        if let Some(route) = routes.get(index).filter(|route| route.interval.contains(&sample.key)) {
-            sample.key = rows.start().max(route.interval.start()).clone();
-        }
+        sample.key = first_row(&sample.key);
+        sample.txn = sample.txn.as_ref().map(|keys| keys.iter().map(first_row).collect());
     }
     history.samples.sort_by(|a, b| a.key.cmp(&b.key));
     history.arrivals.retain(|(range, _)| sizes.owns_part_of(range));
 
     let largest = selection::largest(routes, sizes);
+    let mut touching = transactions::by_route(&history.samples, map);
     let (mut reported, mut message_bytes) = (Vec::new(), 0);
     for index in selection::by_priority(routes, &history.samples, &largest) {
         let route = routes[index];
         let (load, bytes) = (Load::of(&history, &route.interval), sizes.bytes(&route.interval));
         let bisect = largest.iter().take(BISECTED_ROUTES).any(|large| *large == index);
-        let statistics = MeasuredRoute { route, keyspaces, load, bytes, sizes, max_key_bytes }.statistics(bisect);
+        let txns = Transactions::new(route, map, load.with(touching.remove(&route.id).unwrap_or_default()));
+        let statistics = MeasuredRoute { route, keyspaces, load, txns, bytes, sizes, max_key_bytes }.statistics(bisect);
         message_bytes += statistics.encoded_len();
         reported.push(statistics);
         if message_bytes >= FULL_MESSAGE_BYTES {
@@ -61,6 +67,7 @@ pub(super) fn summarize(
         bytes: Some(sizes.bytes(&Interval::all())),
         routes: reported,
         complete: load.is_complete(),
+        write_load: load.writes().rate(),
     }
 }
 
@@ -68,6 +75,7 @@ struct MeasuredRoute<'a> {
     route: &'a Route,
     keyspaces: &'a Keyspaces,
     load: Load<'a>,
+    txns: Transactions<'a>,
     bytes: u64,
     sizes: &'a Sizes<'a>,
     max_key_bytes: usize,
@@ -80,16 +88,25 @@ impl MeasuredRoute<'_> {
         let is_indivisible = hot_key.is_some() || (front.is_some() && load.is_mostly_writes());
         let load_cut = if is_indivisible { None } else { load.steady_cut(self.max_key_bytes) };
         let size_cut = if bisect { self.sizes.middle(interval, self.bytes, self.max_key_bytes) } else { None };
-        let load_split = load_cut.and_then(|key| self.split_at(key, load));
+        let split = load_cut.and_then(|key| self.split_at(self.quiet_near(key, 0.5, 0.5 - MIN_SIDE), load));
+        let (total, write_load) = (load.rate(), load.writes().rate());
+        let pays = split.as_ref().is_some_and(|split| {
+            let [total, writes, below] = [total, write_load, split.load_below].map(Option::unwrap_or_default);
+            split_pays(total, writes, below, split.crossing_above.min(split.crossing_below))
+        });
         RouteStatistics {
             route_id: self.route.id.0,
             start: interval.start().clone(),
             end: interval.end().as_key().cloned(),
-            load: load.rate(),
+            load: total,
+            write_load,
+            txn_load: self.txns.load.rate(),
+            links: self.txns.links(),
             recent_load: load.recent().rate(),
             bytes: Some(self.bytes),
-            load_quantiles: if load_split.is_some() { self.load_quantiles() } else { Vec::new() },
-            load_split,
+            load_quantiles: if split.is_some() { self.load_quantiles() } else { Vec::new() },
+            load_split: split.clone().filter(|_| pays),
+            costly_split: split.filter(|_| !pays),
             size_split: size_cut.and_then(|key| self.size_split(key)),
             tail_split: front.and_then(|front| self.tail(front)),
             hot_key,
@@ -97,10 +114,20 @@ impl MeasuredRoute<'_> {
     }
 
     fn load_quantiles(&self) -> Vec<SplitPoint> {
-        let keys = (1..LOAD_PARTS).filter_map(|part| self.load.quantile(f64::from(part) / f64::from(LOAD_PARTS)));
-        let mut keys: Vec<Bytes> = keys.map(|key| truncated(key, self.max_key_bytes.min(QUANTILE_KEY_BYTES))).collect();
+        let step = f64::from(LOAD_PARTS).recip();
+        let keys = (1..LOAD_PARTS).map(|part| f64::from(part) * step).filter_map(|share| {
+            let key = truncated(self.load.quantile(share)?, self.max_key_bytes.min(QUANTILE_KEY_BYTES));
+            Some(self.quiet_near(key, share, step / 2.0))
+        });
+        let mut keys: Vec<Bytes> = keys.collect();
         keys.dedup();
         keys.into_iter().filter_map(|key| self.split_at(key, &self.load)).collect()
+    }
+
+    /// Moves a cut that has `share` of the load below it to where fewer transactions cross, by at most `slack`.
+    fn quiet_near(&self, cut: Bytes, share: f64, slack: f64) -> Bytes {
+        let near = self.load.quantile(share - slack).zip(self.load.quantile(share + slack));
+        near.and_then(|(low, high)| self.txns.quieter_cut(&cut, low..=high, self.max_key_bytes)).unwrap_or(cut)
     }
 
     /// Cuts inside a collection only if neither of its ends leaves a quarter of the bytes on each side.
@@ -138,6 +165,8 @@ impl MeasuredRoute<'_> {
         (interval.contains(&key) && key != interval.start()).then(|| SplitPoint {
             load_below: load.below(&key).rate(),
             bytes_below: self.sizes.below(interval, &key).min(self.bytes),
+            crossing_below: self.txns.crossing(|other| *other < key),
+            crossing_above: self.txns.crossing(|other| *other >= key),
             key,
         })
     }

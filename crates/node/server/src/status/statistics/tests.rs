@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_catalog::keyspace::{Keyspace, KeyspaceState, Keyspaces, Served};
-use drover_catalog::{Route, RouteState};
+use drover_catalog::{Route, RouteMap, RouteState};
 use drover_raftgroup::LoadRecorder;
 use drover_types::{CatalogVersion, End, GroupId, Interval, KeyspaceId, Marker, RouteId, ShardId};
 use drover_wire::proto::v1::{GroupStatistics, RouteStatistics};
@@ -36,6 +36,19 @@ fn keyspaces() -> Keyspaces {
 
 fn redis_row(row: &str) -> Bytes {
     [&Marker::new([7; 16]).prefix_of(KeyspaceId(1))[..], row.as_bytes()].concat().into()
+}
+
+/// A map of these adjacent routes. Another group has the keys before and after them, as routes 20000 and 20001.
+fn map_around(routes: &[Route]) -> RouteMap {
+    let start = routes.first().map_or(End::Unbounded, |first| End::Key(first.interval.start().clone()));
+    let end = routes.last().and_then(|last| last.interval.end().as_key().cloned());
+    let around = [Interval::new("", start).ok(), end.and_then(|end| Interval::new(end, End::Unbounded).ok())];
+    let (group, shard, state) = (GroupId(3), ShardId(2), RouteState::Active);
+    let others = (20_000..)
+        .zip(around)
+        .filter_map(|(id, interval)| Some(Route { id: RouteId(id), interval: interval?, group, shard, state }));
+    let all = others.chain(routes.iter().cloned()).collect();
+    RouteMap::new(CatalogVersion(1), all).unwrap().with_keyspaces(keyspaces().into())
 }
 
 #[track_caller]
@@ -69,7 +82,7 @@ impl Leader {
     }
 
     fn request(&mut self, key: &[u8], units: u64, is_write: bool) {
-        self.recorder.record(Duration::from_millis(self.now_ms), units, is_write, |_| key);
+        self.recorder.record(Duration::from_millis(self.now_ms), units, is_write, |_| (key, None));
         self.now_ms += 1;
     }
 
@@ -78,6 +91,16 @@ impl Leader {
         for _ in 0..ms {
             let number = choose(self.now_ms, self.random.random_range(0..1_000));
             self.request(&key(number), 1, true);
+        }
+    }
+
+    /// Commits a transaction each millisecond. `choose` turns two random numbers below 900 into its keys.
+    fn commit(&mut self, choose: impl Fn(u64, u64) -> [u64; 2]) {
+        for _ in 0..6_500 {
+            let keys = choose(self.random.random_range(0..900), self.random.random_range(0..900)).map(key);
+            let sample = |_| (&keys[0][..], Some(keys.iter().cloned().collect()));
+            self.recorder.record(Duration::from_millis(self.now_ms), 1, true, sample);
+            self.now_ms += 1;
         }
     }
 
@@ -93,12 +116,14 @@ impl Leader {
         };
         let sizes = Sizes::new([(shard, &self.owned)].into_iter(), &estimate);
         let history = self.recorder.history(Duration::from_millis(self.now_ms));
-        let summary = summarize(history, &routes.iter().collect::<Vec<_>>(), &keyspaces(), &sizes, self.max_key_bytes);
+        let summary =
+            summarize(history, &routes.iter().collect::<Vec<_>>(), &map_around(&routes), &sizes, self.max_key_bytes);
         assert!(summary.routes.is_sorted_by_key(|route| &route.start));
         for route in &summary.routes {
             let beside = route.hot_key.clone().and_then(|hot| hot.split);
             let splits = [&route.load_split, &route.size_split, &route.tail_split, &beside].into_iter().flatten();
-            assert!(route.load_split.is_some() || route.load_quantiles.is_empty(), "{route:?}");
+            let is_steady = route.load_split.is_some() || route.costly_split.is_some();
+            assert!(is_steady || route.load_quantiles.is_empty(), "{route:?}");
             for split in splits.chain(&route.load_quantiles) {
                 assert!(route.start < split.key && route.end.as_ref().is_none_or(|end| split.key < end), "{route:?}");
                 assert!(split.key.len() <= self.max_key_bytes, "{route:?}");
@@ -129,6 +154,38 @@ fn a_uniform_load_is_cut_in_the_middle_once_all_windows_are_full() {
         assert_eq!(route.load_quantiles.len(), 11);
         assert_near(route.load_quantiles[3].load_below, 333);
     }
+}
+
+#[test]
+fn three_tenants_are_cut_between_two_and_random_transfers_nowhere() {
+    for mut leader in SEEDS.map(Leader::new) {
+        leader.commit(|first, second| [first, first / 300 * 300 + second % 300]);
+        let (route, bounds) = (leader.route(), ["user/0003", "user/0006"].map(Bytes::from));
+        let split = route.load_split.unwrap();
+        assert!(bounds.contains(&split.key) && split.crossing_above == 0, "{split:?}");
+        assert!(route.load_quantiles.iter().any(|point| bounds.contains(&point.key)));
+
+        leader.commit(|first, second| [first, second]);
+        let route = leader.route();
+        assert_eq!(route.load_split, None);
+        assert_near(route.txn_load, 1_000);
+        assert_near(route.costly_split.map(|split| split.crossing_above), 500);
+    }
+}
+
+#[test]
+fn a_route_reports_the_routes_that_its_transactions_touch() {
+    let mut leader = Leader { owned: range(0..600), ..Leader::new(0) };
+    // Half of the first route's transactions touch the second, and half another group.
+    leader.commit(|first, second| [first % 300, 300 + second * 2 / 3]);
+    let routes = leader.summary([range(0..300), range(300..600)]).routes;
+    for (route, others) in routes.iter().zip([&[1, 20_001][..], &[0]]) {
+        assert_eq!(route.links.len(), others.len(), "{route:?}");
+        for other in others {
+            assert_near(route.links.iter().find(|link| link.route_id == *other).map(|link| link.load), 500);
+        }
+    }
+    assert_near(routes[0].costly_split.as_ref().map(|split| split.crossing_above), 250);
 }
 
 #[test]

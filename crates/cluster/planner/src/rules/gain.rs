@@ -1,0 +1,79 @@
+//! Predicts what moving a piece does for a node that is short of CPU.
+
+use drover_types::NodeId;
+
+use super::piece::Piece;
+use crate::cluster::{Cluster, Group, Node};
+use crate::work::{Shift, Work};
+
+/// A move to a group that exists must leave the busiest node with less than this share of the donor's work.
+const MAX_RATIO: f64 = 0.95;
+/// A new group must gain more, because the same writes then need more log entries.
+const MAX_RATIO_IF_NEW: f64 = 0.9;
+/// A node whose work grows by less than this share of the donor's is not made busier.
+const NEGLIGIBLE: f64 = 0.025;
+
+/// The nodes that would serve a piece.
+pub(super) struct Destination<'a> {
+    pub members: &'a [NodeId],
+    pub leader: NodeId,
+    pub is_new: bool,
+}
+
+/// A move that gains.
+pub(super) struct Gain {
+    /// Lower is better.
+    pub score: f64,
+    pub figures: String,
+}
+
+/// Refuses unless the busiest node does less once `piece` has left `source`. `aim` is the load that should move.
+pub(super) fn evaluate(
+    cluster: &Cluster,
+    source: &Group,
+    piece: &Piece,
+    aim: u64,
+    to: &Destination,
+) -> Result<Gain, String> {
+    let unknown = "waiting for statistics of the groups on the nodes involved";
+    let ((donor, peak), work) = ratios(cluster, source, piece, to).zip(source.work).ok_or(unknown)?;
+    let (percent, writes) = (100.0 * peak, 100.0 * work.writes / (work.reads + work.writes).max(1.0));
+    let figures = format!(
+        "the busiest node would do {percent:.0}% of that work, with {writes:.0}% writes and {}/s more transactions across groups",
+        piece.crossing
+    );
+    if peak >= if to.is_new { MAX_RATIO_IF_NEW } else { MAX_RATIO } {
+        return Err(format!("no split gains enough: {figures}"));
+    }
+    // What exceeds the aim would have to move again. It counts twice, because it has also lowered the peak.
+    let excess = (1.0 - aim as f64 / piece.figures.load.unwrap_or(0).max(1) as f64).max(0.0) * (1.0 - donor);
+    let replicated = work.replicated().cost() / work.cost().max(1.0);
+    let price = if to.is_new { (MAX_RATIO - MAX_RATIO_IF_NEW) * (1.0 + replicated) } else { 0.0 };
+    Ok(Gain { score: peak + 2.0 * excess + price, figures })
+}
+
+/// The work of the donor and of the busiest node after the move, as shares of the donor's work now.
+fn ratios(cluster: &Cluster, source: &Group, piece: &Piece, to: &Destination) -> Option<(f64, f64)> {
+    let donor: &Node = cluster.node(source.leader?);
+    let (cost, level, percent) = (donor.cost?.max(1.0), donor.level_with(0.0)?, donor.cpu?.own_percent().max(1));
+    let (mut shift, crossing) = (Shift::default(), Work::crossing(piece.crossing));
+    shift.add(&source.members, donor.id, crossing - piece.work?);
+    shift.add(to.members, to.leader, crossing + piece.work?);
+    let (mut relieved, mut peak) = (1.0, 0.0);
+    for (node, change) in shift.nodes(cluster) {
+        let modelled = node.level_with(change).map(|after| after / level);
+        let ratio = if node.id == donor.id {
+            relieved = modelled?;
+            relieved
+        } else if change > NEGLIGIBLE * cost {
+            // Its own requests may be cheaper than the donor's, which only its CPU shows.
+            modelled?.min(node.percent_with(change, donor)? as f64 / percent as f64)
+        } else {
+            // A node that is busy with other groups gets its own relief, and must not prevent the donor's. It counts as
+            // no busier than the donor would be as a follower.
+            modelled.unwrap_or(f64::MAX).min((cost - source.work?.reads + change) / cost)
+        };
+        peak = f64::max(peak, ratio);
+    }
+    Some((relieved, peak))
+}

@@ -1,0 +1,108 @@
+//! The number of groups when no operator has set their size.
+
+use std::collections::BTreeMap;
+
+use drover_catalog::PolicySetting::{GroupBytes, GroupCooldown, MergeAfter};
+use drover_catalog::{Policy, features};
+use drover_planner::{Rule, Step, group_bytes};
+use drover_types::{GroupId, NodeId};
+use drover_wire::proto::v1;
+
+use crate::world::{GIB, Key, World, spread};
+
+const ABC: &[u64] = &[1, 2, 3];
+const TB: u64 = 1_000_000_000_000;
+/// The default of `raft.snapshot_bytes_per_second`.
+const SENT_PER_SECOND: u64 = 32 << 20;
+
+#[test]
+fn the_size_of_a_group_follows_the_nodes_and_their_disks() {
+    let table: [(&[u64], u64); 6] = [
+        (&[10], 128),
+        (&[10; 3], 128),
+        (&[10; 4], 8),
+        (&[640; 9], 60),
+        (&[10, 640, 640, 640], 60),
+        (&[4_000; 50], 128),
+    ];
+    for (disks, expected) in table {
+        let node = |gibs: &u64| v1::NodeStatus {
+            disk_used_bytes: GIB,
+            disk_free_bytes: (gibs - 1) * GIB,
+            ..Default::default()
+        };
+        let silent = v1::NodeStatus { error: "unreachable".to_owned(), ..Default::default() };
+        let statuses: Vec<_> = disks.iter().map(node).chain([silent]).collect();
+        assert_eq!(group_bytes(&Policy::default(), &statuses), expected * GIB, "{disks:?}");
+        assert_eq!(group_bytes(&Policy::default().with(GroupBytes, GIB), &statuses), GIB);
+    }
+}
+
+#[test]
+fn an_upgraded_cluster_joins_its_small_groups_busy_ones_first() {
+    let mut world = World::at(features::BASELINE, 3, &[ABC, ABC]);
+    world.set(GroupCooldown, 60_000);
+    world.size(2, 64 * GIB);
+    world.settle(20);
+    assert_eq!(world.data_groups(), 8);
+    // Neither the first nor the last group by any other order.
+    let busy = world.catalog.routes().unwrap().routes().find(|route| route.group == GroupId(6)).unwrap().clone();
+    let keys = world.keys_of(&busy.interval);
+    world.keys[keys].iter_mut().for_each(|key| key.load = 100);
+    world.log.clear();
+    world.upgrade();
+    world.run(25);
+    assert!(world.log.iter().all(|action| action.rule != Rule::JoinGroups), "merge_after: {:#?}", world.log);
+    world.settle(40);
+    let joins: Vec<_> = world.log.iter().filter(|action| action.rule == Rule::JoinGroups).collect();
+    assert_eq!(joins[0].step.groups()[0], busy.group, "{joins:#?}");
+    assert!(joins.len() <= 14, "{joins:#?}");
+    assert_eq!((world.data_groups(), world.catalog.groups().count()), (1, 2));
+}
+
+/// Prints the table of `sizing.md`.
+#[test]
+#[ignore = "deep tier"]
+fn nodes_of_a_terabyte_have_few_replicas_and_repair_them() {
+    for nodes in [3, 9, 50] {
+        let mut world = World::at(features::FEW_GROUPS, nodes, &[ABC, ABC]);
+        (1..=nodes).for_each(|node| world.machine(node).capacity = 2 * TB);
+        world.set(GroupCooldown, 0);
+        world.set(MergeAfter, 300_000);
+        let (keys, mut bytes) = (100 * nodes, 100 * GIB);
+        while bytes < nodes * TB / 3 {
+            bytes = (bytes + bytes / 4).min(nodes * TB / 3);
+            world.keys = vec![Key { bytes: bytes / keys, load: 0 }; keys as usize];
+            world.settle(10);
+        }
+        let (groups, counts) = (world.data_groups(), world.replica_counts());
+        let sizes: BTreeMap<GroupId, u64> =
+            world.catalog.routes().unwrap().routes().fold(BTreeMap::new(), |mut sizes, route| {
+                *sizes.entry(route.group).or_default() +=
+                    world.keys_of(&route.interval).len() as u64 * world.keys[0].bytes;
+                sizes
+            });
+        assert!(sizes.values().all(|bytes| *bytes <= 128 * GIB), "{:#?}", world.plan());
+        assert!(spread(&counts) <= 1 && counts.iter().all(|count| (8..=16).contains(count)), "{counts:?}");
+
+        world.kill(3);
+        if nodes == 3 {
+            world.join(4);
+            world.machine(4).capacity = 2 * TB;
+        }
+        let mut sent: BTreeMap<NodeId, u64> = BTreeMap::new();
+        for _ in 0..12 * 30 {
+            let before = world.log.len();
+            world.round();
+            for action in world.log[before..].iter().filter(|action| action.rule == Rule::Repair) {
+                if let Step::AddReplica { group, .. } = action.step {
+                    *sent.entry(world.leaders[&group].0).or_default() += sizes.get(&group).unwrap_or(&0);
+                }
+            }
+        }
+        assert_eq!(world.replica_counts()[2], 0, "{:#?}", world.plan());
+        let hours = (sent.values().max().unwrap() / SENT_PER_SECOND) as f64 / 3_600.0;
+        let (low, high) = (counts.iter().min().unwrap(), counts.iter().max().unwrap());
+        eprintln!("| {nodes} | {groups} | {low} to {high} | {} | {hours:.1} h |", sent.len());
+    }
+}

@@ -1,0 +1,233 @@
+//! Loads of writes and transactions, for which a split may cost more than it gains.
+
+use std::ops::Range;
+
+use drover_catalog::PolicySetting::{GroupBytes, GroupLoad};
+use drover_planner::{Rule, Subject, explain};
+use drover_types::{GroupId, RouteId};
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
+use crate::world::{Costs, Flow, GIB, KEYS, Key, World};
+
+const ABC: &[u64] = &[1, 2, 3];
+/// A follower has enough to spare that the CPU alone would ask for a split.
+const WRITES: Costs = Costs { leader: 100, follower: 78, oracle: 0, unbatched: 1 };
+const READS: Costs = Costs { follower: 0, ..WRITES };
+const ALL: Range<usize> = 0..216;
+
+fn within(keys: Range<usize>, rate: u64) -> Flow {
+    Flow { keys: [keys.clone(), keys], rate }
+}
+
+fn tenants(count: usize, rate: u64) -> Vec<Flow> {
+    let size = ALL.len() / count;
+    (0..count).map(|n| within(n * size..(n + 1) * size, rate / count as u64)).collect()
+}
+
+fn of_writes(nodes: u64, groups: &[&[u64]]) -> World {
+    let mut world = World::new(nodes, groups);
+    (world.costs, world.write_percent, world.noise_percent) = (Some(WRITES), 100, 3);
+    world.hurry();
+    world
+}
+
+/// One data group, which can serve 10,000 writes a second.
+fn cluster(nodes: u64, puts: u64, flows: Vec<Flow>) -> World {
+    let mut world = of_writes(nodes, &[ABC, ABC]);
+    (world.keys, world.flows) = (vec![Key { bytes: 1 << 20, load: puts / ALL.len() as u64 }; ALL.len()], flows);
+    world
+}
+
+fn by(world: &World, rule: Rule) -> usize {
+    world.log.iter().filter(|action| action.rule == rule && action.step.name().starts_with("move")).count()
+}
+
+fn cuts(world: &World) -> Vec<usize> {
+    world.catalog.routes().unwrap().routes().skip(1).map(|route| world.keys_of(&route.interval).start).collect()
+}
+
+fn why(world: &World, subject: Subject) -> String {
+    explain(&world.catalog, world.catalog.policy(), &world.observations, world.now(), subject).unwrap().join("\n")
+}
+
+#[test]
+fn more_nodes_never_serve_less_and_nine_serve_much_more() {
+    (0..2).for_each(grow);
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn more_nodes_never_serve_less_whatever_the_noise() {
+    (2..20).for_each(grow);
+}
+
+fn grow(seed: u64) {
+    // Columns: the load, and the least gain on nine nodes.
+    for (name, puts, flows, gain) in [
+        ("puts", 216_000, Vec::new(), 2.5),
+        ("tenants", 0, tenants(18, 216_000), 2.0),
+        ("transfers", 0, tenants(1, 216_000), 1.0),
+    ] {
+        let mut world = cluster(3, puts, flows);
+        (world.speed, world.rng) = (0.7, StdRng::seed_from_u64(seed));
+        let base = world.served();
+        for nodes in [3, 4, 6, 9] {
+            (world.machines.len() as u64 + 1..=nodes).for_each(|node| world.join(node));
+            world.settle(10);
+            let (ratio, groups) = (world.served() / base, world.data_groups());
+            let context =
+                format!("{name}, seed {seed}, {nodes} nodes: {ratio:.2} with {groups} groups on {}", world.layout());
+            assert!(ratio >= if nodes == 9 { gain } else { 1.0 }, "{context}: {:#?} {:#?}", world.log, world.plan());
+            assert!(groups == 1 || (nodes > 4 && name != "transfers"), "{context}: {:#?}", world.log);
+            assert!(name != "tenants" || cuts(&world).iter().all(|cut| cut % 12 == 0), "{context}: {:?}", cuts(&world));
+        }
+        assert_eq!(by(&world, Rule::UndoSplit), 0, "{name}, seed {seed}: {:#?}", world.log);
+    }
+}
+
+#[test]
+fn three_tenants_are_cut_between_two_whatever_asks_for_the_split() {
+    type Case = (&'static str, u64, u64, fn(&mut World));
+    let table: [Case; 4] = [
+        ("CPU", 6, 12_960, |_| {}),
+        ("size", 3, 2_160, |w| w.set(GroupBytes, 200 << 20)),
+        ("load", 3, 2_160, |w| w.set(GroupLoad, 2_000)),
+        ("apply", 3, 2_160, |w| {
+            w.apply_us = 370;
+            (1..=3).for_each(|node| w.machine(node).millicores = 8_000);
+        }),
+    ];
+    for (name, nodes, rate, event) in table {
+        let mut world = cluster(nodes, 0, tenants(3, rate));
+        event(&mut world);
+        world.settle(10);
+        assert!(matches!(cuts(&world)[..], [72 | 144] | [72, 144]), "{name}: {:?} {:#?}", cuts(&world), world.log);
+    }
+}
+
+#[test]
+fn a_refused_split_is_explained_with_its_figures() {
+    for (nodes, puts, flows, words) in [
+        (3, 21_600, Vec::new(), "would do 100% of that work, with 100% writes"),
+        (6, 0, tenants(1, 21_600), "transactions across groups"),
+    ] {
+        let mut world = cluster(nodes, puts, flows);
+        world.noise_percent = 0;
+        world.settle(5);
+        world.assert_blocked("refused", "no split gains enough");
+        world.assert_blocked("figures", words);
+    }
+    let mut world = cluster(3, 0, tenants(1, 2_160));
+    world.apply_us = 370;
+    (1..=3).for_each(|node| world.machine(node).millicores = 8_000);
+    world.run(5);
+    world.assert_blocked("saturated", "which costs more than a split gains");
+}
+
+#[test]
+fn a_harmful_split_is_undone_and_tried_ever_more_rarely() {
+    let mut world = cluster(3, 21_600, Vec::new());
+    (world.costs, world.write_percent) = (Some(READS), 0);
+    let mut splits = Vec::new();
+    for _ in 0..12 * 120 {
+        // A cost that the planner's model does not know.
+        let slower_percent = if world.data_groups() > 1 { 200 } else { 0 };
+        (1..=3).for_each(|node| world.machine(node).slower_percent = slower_percent);
+        world.round();
+        splits.resize(by(&world, Rule::CpuSplit), world.time);
+    }
+    assert!((3..=7).contains(&splits.len()) && by(&world, Rule::UndoSplit) + 1 >= splits.len(), "{:#?}", world.log);
+    assert!(splits.windows(2).map(|pair| pair[1] - pair[0]).is_sorted(), "{splits:?}");
+    assert!(why(&world, Subject::Group(GroupId(2))).contains("it is not split for CPU now"));
+}
+
+#[test]
+fn a_split_stays_if_the_clients_merely_ask_for_less() {
+    let mut world = cluster(3, 21_600, Vec::new());
+    (world.costs, world.write_percent) = (Some(READS), 0);
+    world.run_until("move");
+    world.keys.iter_mut().for_each(|key| key.load = 35);
+    world.run(10);
+    assert_eq!((by(&world, Rule::UndoSplit), world.data_groups()), (0, 2), "{:#?}", world.log);
+}
+
+#[test]
+#[rustfmt::skip]
+fn an_index_moves_to_its_table_unless_a_limit_forbids_it() {
+    // An operator has put the table in group 2, and its smaller index in group 4.
+    type Case = (&'static str, fn(&mut World), [u64; 3], &'static str);
+    let table: [Case; 7] = [
+        ("together", |_| {}, [2, 3, 2], ""),
+        ("pinned index", |w| w.pin(4), [2, 3, 4], ""),
+        ("pinned table", |w| w.pin(2), [2, 3, 4], ""),
+        ("few cross", |w| w.flows.extend([within(0..KEYS, 1_920), within(2 * KEYS..3 * KEYS, 1_920)]), [2, 3, 4], ""),
+        ("size", |w| w.size(2, 6 * GIB), [2, 3, 4], "over 75% of group_bytes"),
+        ("load", |w| w.set(GroupLoad, 3_000), [2, 3, 4], "over 75% of group_load"),
+        ("apply", |w| { w.apply_us = 100; w.load(2, 2_880); w.load(4, 2_880) }, [2, 3, 4], "and apply entries"),
+    ];
+    for (name, event, owners, blocked) in table {
+        let mut world = of_writes(3, &[ABC, ABC, &[2, 1, 3], &[3, 1, 2]]);
+        (1..=3).for_each(|node| world.machine(node).millicores = 8_000);
+        world.size(4, GIB / 2);
+        world.flows = vec![Flow { keys: [0..KEYS, 2 * KEYS..3 * KEYS], rate: 640 }];
+        event(&mut world);
+        world.settle(10);
+        assert_eq!(world.owners(), owners, "{name}: {:#?}", world.log);
+        world.assert_blocked(name, blocked);
+        assert!(why(&world, Subject::Route(RouteId(1))).contains("of them also touch route 3"), "{name}");
+    }
+}
+
+#[test]
+fn random_transfers_over_nine_groups_end_in_one() {
+    let ring: Vec<_> = (0..10).map(|group| [0, 1, 2].map(|n| (group + n) % 9 + 1)).collect();
+    for seed in 0..3 {
+        let mut world = of_writes(9, &ring.iter().map(|group| &group[..]).collect::<Vec<_>>());
+        world.keys.iter_mut().for_each(|key| key.bytes = 1 << 20);
+        (world.flows, world.rng) = (vec![within(0..9 * KEYS, 288_000)], StdRng::seed_from_u64(seed));
+        let before = world.served();
+        world.settle(15);
+        assert_eq!((world.data_groups(), by(&world, Rule::CpuSplit)), (1, 0), "seed {seed}: {:#?}", world.log);
+        assert!(world.served() > before && by(&world, Rule::Gather) <= 16, "seed {seed}: {:#?}", world.log);
+    }
+}
+
+#[test]
+fn groups_are_joined_only_if_no_node_and_no_apply_thread_then_does_too_much() {
+    // Columns: the costs, the load, the time to apply a unit, and why the second group stays.
+    for (costs, load, apply_us, stays) in [
+        (WRITES, 21_600, 0, ""),
+        (READS, 4_320, 0, ""),
+        (READS, 8_640, 0, "% of its CPU"),
+        (WRITES, 4_320, 120, "and apply entries"),
+    ] {
+        let mut world = cluster(3, load, Vec::new());
+        (world.costs, world.write_percent, world.apply_us) =
+            (Some(costs), 100 * u64::from(costs.follower > 0), apply_us);
+        world.set(GroupBytes, 200 << 20);
+        world.run_until("move");
+        world.run(2);
+        world.set(GroupBytes, GIB);
+        world.settle(10);
+        assert_eq!(world.data_groups(), if stays.is_empty() { 1 } else { 2 }, "{load}: {:#?}", world.log);
+        assert!(stays.is_empty() || why(&world, Subject::Group(GroupId(3))).contains(stays), "{load}");
+    }
+}
+
+#[test]
+fn a_load_that_comes_and_goes_is_not_followed_forever() {
+    let mut world = cluster(3, 0, Vec::new());
+    (world.costs, world.write_percent) = (Some(READS), 0);
+    // Too large for its routes to merge.
+    world.keys.iter_mut().for_each(|key| key.bytes = 24 << 20);
+    let cycle = |world: &mut World| {
+        for load in [45, 0] {
+            world.keys.iter_mut().for_each(|key| key.load = load);
+            world.run(10);
+        }
+        by(world, Rule::CpuSplit) + by(world, Rule::JoinGroups)
+    };
+    let moves: Vec<usize> = (0..10).map(|_| cycle(&mut world)).collect();
+    assert!(moves[0] >= 2 && moves[6] == moves[9], "{moves:?}: {:#?}", world.log);
+}
