@@ -1,10 +1,10 @@
-# Grows one cluster under saturating load, with the same CPU quota for each node and only the planner acting. At each
-# size, it runs each workload until the planner rests, and then measures it. A fresh etcd cluster of each size gets the
-# same quota and clients. Needs the right to create cgroups.
+# Grows a cluster for each workload under saturating load, with the same CPU quota for each node and only the planner
+# acting. At each size, it runs the workload until the planner rests, and then compares its rate with that of three nodes
+# and one data group. A fresh etcd cluster of each size gets the same quota and clients. Needs the right to create cgroups.
 #
 #   SIZES="3 6 9"          numbers of nodes, ascending from 3 to at most 9
 #   MILLICORES=100         each node's quota; all nodes and the clients must fit the machine
-#   ROWS="get put bank"    mixes of `drover bench`
+#   ROWS="get put tenants bank"    mixes of `drover bench`; `tenants` is `bank` within each of TENANTS=36 ranges
 #   ROUNDS=3               measurements of each figure, of SECONDS_EACH=4
 #   REST_SECONDS=20        time without a change after which the cluster counts as settled
 #   SETTLE_SECONDS=300     time after which a workload is measured although the cluster has not settled
@@ -15,7 +15,7 @@
 
 SIZES="${SIZES:-3 6 9}"
 MILLICORES="${MILLICORES:-100}"
-ALL_ROWS="get put bank"
+ALL_ROWS="get put tenants bank"
 ROWS="${ROWS:-$ALL_ROWS}"
 ROUNDS="${ROUNDS:-3}"
 SECONDS_EACH="${SECONDS_EACH:-4}"
@@ -25,20 +25,24 @@ POLICY="${POLICY:-interval=2s group_cooldown=10s leader_cooldown=5s}"
 CLIENTS_PER_NODE="${CLIENTS_PER_NODE:-64}"
 KEYS="${KEYS:-20000}"
 ACCOUNTS="${ACCOUNTS:-5000}"
+TENANTS="${TENANTS:-36}"
 export DROVER_STATISTICS_WINDOW_MS="${WINDOW:-1500ms}"
 source "$ROOT/scripts/benchmarks/lib/results.sh"
 source "$ROOT/scripts/benchmarks/lib/quota.sh"
-declare -A LABELS=([get]=gets [put]=puts [bank]=transfers)
+declare -A LABELS=([get]=gets [put]=puts [tenants]="transfers within a tenant" [bank]="random transfers")
+# The least gain on nine nodes. At every size, it is 0.9.
+declare -A MARKS=([get]=2.5 [put]=2.5 [tenants]=2 [bank]=0.9)
 # By ROW:NODES, the data groups, and whether the planner was still acting.
 declare -A LAYOUT
 
 # Replaces the calling subshell with the load generator.
 #   exec_load SYSTEM ROW SECONDS NODES
 exec_load() {
-    local clients=$((CLIENTS_PER_NODE * $4))
+    local clients=$((CLIENTS_PER_NODE * $4)) mix=(--mix "$2")
+    [[ "$2" != tenants ]] || mix=(--mix bank --tenants "$TENANTS")
     # A transfer costs many times as much as a put, and more clients would only queue and conflict.
-    [[ "$2" != bank ]] || clients=$(((clients + 3) / 4))
-    exec "$DROVER" --timeout 60s --json bench --target "$1" --mix "$2" --seconds "$3" --warm-up 2s --no-prefill \
+    [[ "${mix[1]}" != bank ]] || clients=$(((clients + 3) / 4))
+    exec "$DROVER" --timeout 60s --json bench --target "$1" "${mix[@]}" --seconds "$3" --warm-up 2s --no-prefill \
         --clients "$clients" --keys "$KEYS" --accounts "$ACCOUNTS"
 }
 
@@ -53,10 +57,11 @@ fill() {
     set_quota "$MILLICORES"
 }
 
+#   measure SYSTEM ROW [VARIANT]
 measure() {
     local round
     for ((round = 1; round <= ROUNDS; round++)); do
-        record "$1-$2:${#PIDS[@]}" generate "$1" "$2" "$SECONDS_EACH"
+        record "$1-$2:${3:-${#PIDS[@]}}" generate "$1" "$2" "$SECONDS_EACH"
     done
 }
 
@@ -97,15 +102,19 @@ settle() {
 
 run_drover() {
     local size row
-    start_planned
-    fill drover
-    for size in $SIZES; do
-        for row in $ROWS; do
+    for row in $ROWS; do
+        start_planned
+        fill drover
+        eventually drover balance pause >&2
+        [[ "$(data_groups)" == 1 ]] || die "the planner split the only group before the first measurement"
+        measure drover "$row" base
+        eventually drover balance resume >&2
+        for size in $SIZES; do
             settle "$row" "$size"
             measure drover "$row"
         done
+        remove_nodes
     done
-    remove_nodes
 }
 
 run_etcd() {
@@ -115,41 +124,54 @@ run_etcd() {
         # shellcheck disable=SC2034  # Exported by cluster.sh.
         DROVER_ENDPOINTS="$(seq -s , -f '127.0.0.1:%.0f' 12471 $((12470 + size)))"
         fill etcd
-        for row in ${ROWS/bank/}; do measure etcd "$row"; done
+        for row in get put; do ! has_row "$row" || measure etcd "$row"; done
         remove_nodes
     done
 }
 
-# Prints Drover's rate at a size, divided by that at the first.
+# Prints Drover's rate at a size, divided by that of three nodes and one group.
 #   gain ROW NODES
 gain() {
-    ratio "$(median "drover-$1:$2.per_second")" "$(median "drover-$1:${SIZES%% *}.per_second")"
+    ratio "$(median "drover-$1:$2.per_second")" "$(median "drover-$1:base.per_second")"
 }
 
 print_table() {
     local row size etcd
     begin_table growth Workload Nodes "etcd, per second" "Drover, per second" Gain "Data groups"
     for row in $ROWS; do
+        printf '| %s | 3 | | %s | 1.00 | 1, with the planner paused |\n' "${LABELS[$row]^}" "$(cell "drover-$row:base.per_second" 0)"
         for size in $SIZES; do
             etcd="$(cell "etcd-$row:$size.per_second" 0)"
-            [[ "$row" != bank ]] || etcd=–
+            [[ "$row" =~ ^(get|put)$ ]] || etcd=–
             printf '| %s | %s | %s | %s | %.2f | %s |\n' "${LABELS[$row]^}" "$size" "$etcd" \
                 "$(cell "drover-$row:$size.per_second" 0)" "$(gain "$row" "$size")" "${LAYOUT[$row:$size]}"
         done
     done
-    end_table "Median (range) of $ROUNDS measurements on one cluster with $(ratio "$MILLICORES" 1000) cores per node, against $(etcd_version)."
+    end_table "Median (range) of $ROUNDS measurements on one cluster for each workload, with $(ratio "$MILLICORES" 1000) cores per node, against $(etcd_version)."
 }
 
 print_headline() {
-    local row size columns=()
+    local row size columns=("3 nodes, one group")
     for size in $SIZES; do columns+=("$size nodes"); done
     begin_table "growth headline" "requests per second" "${columns[@]}"
     for row in $ROWS; do
         printf '| %s |' "${LABELS[$row]}"
-        for size in $SIZES; do printf ' %s |' "$(cell "drover-$row:$size.per_second" 0 | cut -d ' ' -f 1)"; done
+        for size in base $SIZES; do printf ' %s |' "$(cell "drover-$row:$size.per_second" 0 | cut -d ' ' -f 1)"; done
         echo
     done
-    end_table "Medians of $ROUNDS measurements on one new cluster with $(ratio "$MILLICORES" 1000) cores per node."
+    end_table "Medians of $ROUNDS measurements on a new cluster for each workload, with $(ratio "$MILLICORES" 1000) cores per node."
+}
+
+report_marks() {
+    local row size mark
+    for row in $ROWS; do
+        for size in $SIZES; do
+            mark=0.9
+            ((size < 9)) || mark="${MARKS[$row]}"
+            awk -v gain="$(gain "$row" "$size")" -v mark="$mark" 'BEGIN { exit gain < mark }' ||
+                echo "warning: ${LABELS[$row]} on $size nodes miss the mark of $mark times three nodes with one group" >&2
+        done
+    done
 }
 
 check_rows
@@ -161,4 +183,5 @@ run_drover
 run_etcd
 print_table
 print_headline
+report_marks
 check_failures

@@ -1,14 +1,14 @@
-# Loads more data than one group holds into three nodes at default settings. The planner splits it, a node is lost and
+# Loads more data than one group holds into three nodes. The planner splits it, a node is lost and
 # replaced, and a backup is restored into a new cluster. Until then, a client writes, reads and watches other keys.
 # Needs 15 GB of disk.
 #
 #   MEGABYTES=12000    total size of the values, which have 1,000 bytes and compress about fivefold
-#   POLICY=""          for a trial with MEGABYTES=200: "group_bytes=130MB dead_after=10s"
+#   POLICY="group_bytes=8GiB"    so that the data must split; for a trial with MEGABYTES=200: "group_bytes=130MB dead_after=10s"
 
 # shellcheck shell=bash
 
 MEGABYTES="${MEGABYTES:-12000}"
-POLICY="${POLICY:-}"
+POLICY="${POLICY:-group_bytes=8GiB}"
 [[ "$MEGABYTES" =~ ^[1-9][0-9]*$ ]] || die "MEGABYTES must be a positive whole number"
 KEYS=$((MEGABYTES * 1000))
 # A request that starts this close to the kill may fail.
@@ -95,7 +95,7 @@ run_step() {
     echo "| $1 | $((SECONDS - began)) | $(data_groups) | $disk | $(peak_mib) |" | with_commas | tee -a "$WORK/steps" >&2
 }
 
-((MEGABYTES > 8600)) || [[ "$POLICY" == *group_bytes=* ]] || die "one group holds $MEGABYTES MB; set a lower group_bytes in POLICY"
+((MEGABYTES > 8600)) || [[ "$POLICY" == *group_bytes=* && "$POLICY" != *group_bytes=8GiB* ]] || die "one group holds $MEGABYTES MB; set a lower group_bytes in POLICY"
 # Three replicas and the backup take a quarter of the size each. The rest is for compactions, Raft logs and the reserve.
 require_space $((MEGABYTES + 3000))
 start_planned

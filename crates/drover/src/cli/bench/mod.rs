@@ -72,6 +72,9 @@ pub struct Args {
     /// Number of accounts for --mix bank, spread evenly over the keys
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(2..))]
     accounts: u64,
+    /// Divide the accounts into this many ranges, and keep each transfer within one
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
+    tenants: u64,
     /// Size of each value
     #[arg(long, default_value_t = 256)]
     value_bytes: usize,
@@ -109,6 +112,7 @@ impl Args {
         let mut plan = Plan::new(self.mix, self.keys, self.value_bytes);
         plan.distribution = self.distribution.unwrap_or(plan.distribution);
         plan.accounts = self.accounts;
+        plan.tenants = self.tenants;
         plan.clients = self.clients;
         plan.seed = self.seed;
         plan
@@ -125,6 +129,9 @@ pub async fn run(global: &Global, mut args: Args, output: &mut Output) -> anyhow
     if args.mix.has_two_keys() && !(is_native && matches!(args.distribution, None | Some(Distribution::Uniform))) {
         let message = "this mix needs --target drover, --client native and uniform keys; nothing was sent";
         return Err(UsageError(message.to_owned()).into());
+    }
+    if args.tenants > args.accounts / 2 {
+        return Err(UsageError("each tenant needs two accounts; raise --accounts; nothing was sent".to_owned()).into());
     }
     if args.mix == Mix::Increment && !is_native {
         return Err(

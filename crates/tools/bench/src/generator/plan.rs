@@ -10,6 +10,8 @@ pub struct Plan {
     pub value_bytes: usize,
     /// The number of accounts of [`Mix::Bank`]; at least 2.
     pub accounts: u64,
+    /// The accounts form this many equal ranges, and a transfer stays within one. At most half of `accounts`.
+    pub tenants: u64,
     /// Each client has one request in flight.
     pub clients: u32,
     pub seed: u64,
@@ -18,6 +20,15 @@ pub struct Plan {
 impl Plan {
     /// A plan for one client, with the mix's usual distribution.
     pub fn new(mix: Mix, keys: u64, value_bytes: usize) -> Plan {
-        Plan { mix, distribution: mix.default_distribution(), keys, value_bytes, accounts: 2, clients: 1, seed: 1 }
+        Plan {
+            mix,
+            distribution: mix.default_distribution(),
+            keys,
+            value_bytes,
+            accounts: 2,
+            tenants: 1,
+            clients: 1,
+            seed: 1,
+        }
     }
 }

@@ -10,6 +10,7 @@ use drover_client::{Client, Error, GroupId, Transaction};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
+use super::Plan;
 use super::keys::{Keys, key};
 use super::report::Kind;
 
@@ -110,12 +111,14 @@ pub struct Transactions {
     placement: Arc<Placement>,
     keys: u64,
     accounts: u64,
+    tenants: u64,
 }
 
 impl Transactions {
-    pub async fn on(client: Client, keys: u64, accounts: u64) -> anyhow::Result<Transactions> {
+    pub async fn on(client: Client, plan: &Plan) -> anyhow::Result<Transactions> {
+        let Plan { keys, accounts, tenants, .. } = *plan;
         let placement = Arc::new(Placement::of(&client, keys).await?);
-        Ok(Transactions { client, placement, keys, accounts })
+        Ok(Transactions { client, placement, keys, accounts, tenants })
     }
 
     /// Draws a transaction's key numbers, or its account numbers for the bank workload.
@@ -124,8 +127,10 @@ impl Transactions {
             Kind::TxnOne => Ok(self.placement.within_a_group(random)?.to_vec()),
             Kind::TxnTwo => Ok(self.placement.across_groups(random)?.to_vec()),
             Kind::Bank => {
-                let from = random.random_range(0..self.accounts);
-                Ok(vec![from, (from + random.random_range(1..self.accounts)) % self.accounts])
+                let tenant = random.random_range(0..self.tenants);
+                let [first, end] = [tenant, tenant + 1].map(|tenant| tenant * self.accounts / self.tenants);
+                let (from, count) = (random.random_range(0..end - first), end - first);
+                Ok(vec![first + from, first + (from + random.random_range(1..count)) % count])
             }
             _ => Ok(vec![keys.draw(random)]),
         }

@@ -33,7 +33,7 @@ impl Workload {
     pub async fn prepare(target: Target, plan: &Plan) -> anyhow::Result<Workload> {
         let transactions = match &target {
             Target::Drover(client) if plan.mix.has_transactions() => {
-                Some(Transactions::on(client.clone(), plan.keys, plan.accounts).await?)
+                Some(Transactions::on(client.clone(), plan).await?)
             }
             _ => None,
         };
