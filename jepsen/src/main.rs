@@ -132,6 +132,9 @@ struct RunArgs {
     /// Run among deleted and expired keys, under a hold. Use it with the workloads set, clear and predicate.
     #[arg(long, conflicts_with_all = ["watch", "etcd", "redis", "aws", "s3"])]
     aged: bool,
+    /// Make the fault planner also gather routes and join groups. Use it with the workloads bank and set.
+    #[arg(long, conflicts_with_all = ["etcd", "redis", "aws", "s3"])]
+    gather: bool,
     /// Keep a standby, kill its follower and nodes, and compare it with the backups. Use it without expiry and delete.
     #[arg(long, conflicts_with_all = ["etcd", "redis", "aws", "s3"])]
     standby: bool,
@@ -324,6 +327,7 @@ impl RunArgs {
             covers_moves: self.covers_moves,
             watch: self.watch || self.etcd,
             aged: self.aged,
+            gather: self.gather,
             standby: self.standby,
             etcd: self.etcd,
             redis: self.redis,

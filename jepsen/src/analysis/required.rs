@@ -79,7 +79,7 @@ pub(super) fn planner_work(history: &[Event]) -> BTreeMap<Work, u64> {
 fn never_planned(test: &Test, history: &[Event]) -> Option<String> {
     let done = planner_work(history);
     let missing: Vec<_> =
-        Work::ON_NODES.iter().chain(Work::ON_RANGES).filter(|work| !done.contains_key(work)).collect();
+        Work::ON_NODES.iter().chain(Work::on_ranges(test.gather)).filter(|work| !done.contains_key(work)).collect();
     (test.nemeses.contains(&Fault::Planner) && !missing.is_empty())
         .then(|| format!("the audit log lacks this work of the planner: {missing:?}"))
 }
@@ -127,12 +127,14 @@ mod tests {
 
     #[test]
     fn the_planner_must_do_every_kind_of_work() {
-        let (test, recorder) = (Test { nemeses: vec![Fault::Planner], ..Test::default() }, Recorder::new());
-        for work in Work::ON_NODES.iter().chain(Work::ON_RANGES) {
-            assert!(never_planned(&test, &recorder.history()).unwrap().contains(&format!("[{work:?}")));
-            recorder.nemesis(AUDIT, json!({"work": work}));
+        for gather in [false, true] {
+            let (test, recorder) = (Test { nemeses: vec![Fault::Planner], gather, ..Test::default() }, Recorder::new());
+            for work in Work::ON_NODES.iter().chain(Work::on_ranges(gather)) {
+                assert!(never_planned(&test, &recorder.history()).unwrap().contains(&format!("[{work:?}")));
+                recorder.nemesis(AUDIT, json!({"work": work}));
+            }
+            assert_eq!(never_planned(&test, &recorder.history()), None);
         }
-        assert_eq!(never_planned(&test, &recorder.history()), None);
     }
 
     #[test]

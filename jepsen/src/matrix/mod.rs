@@ -90,6 +90,13 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
                 net: Some("loopback".to_owned()),
                 ..cell(&[Kind::Append, Kind::Bank], &[Planner, Kill, Partition], 40)
             };
+            let gather = Test {
+                gather: true,
+                rate: 60,
+                clients: 4,
+                net: Some("loopback".to_owned()),
+                ..cell(&[Kind::Bank, Kind::Set], &[Planner, Kill, Partition], 60)
+            };
             let tls = Test {
                 nodes: 3,
                 rate: 60,
@@ -162,7 +169,7 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
                 .chain(ports)
                 .chain([idle])
                 .chain(disks)
-                .chain([aged, standby, frozen])
+                .chain([aged, standby, frozen, gather])
                 .collect()
         }
         Tier::Nightly => {

@@ -179,6 +179,8 @@ pub struct Nemesis {
     pub turns: Arc<AtomicUsize>,
     /// The faults of the run.
     pub faults: Vec<Fault>,
+    /// Whether the planner is also made to gather routes and join groups.
+    pub gather: bool,
     /// The duration and spacing of faults.
     pub pace: Pace,
     /// Returns keys in current use, as split points.

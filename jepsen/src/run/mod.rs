@@ -70,6 +70,9 @@ pub struct Test {
     /// Whether the workloads run among dead keys, under a hold. It excludes `watch` and the ports.
     #[serde(default)]
     pub aged: bool,
+    /// Whether the fault `planner` must also gather routes and join groups.
+    #[serde(default)]
+    pub gather: bool,
     /// Whether a standby follows the cluster's backups. Its keys must not expire, and it excludes the ports.
     #[serde(default)]
     pub standby: bool,
@@ -133,7 +136,7 @@ impl Test {
         let workloads: Vec<&str> = self.workloads.iter().map(String::as_str).collect();
         let faults: Vec<&str> = self.nemeses.iter().map(|fault| fault.name()).collect();
         let mode = self.protocol().or(self.watch.then_some("watch")).or(self.aged.then_some("aged"));
-        let mode = mode.or(self.standby.then_some("standby"));
+        let mode = mode.or(self.standby.then_some("standby")).or(self.gather.then_some("gather"));
         let mode = mode.map_or(String::new(), |mode| format!("{mode}-"));
         format!("{mode}{}-{}", short(&workloads, "workloads"), short(&faults, "faults"))
     }
@@ -193,6 +196,7 @@ impl Test {
                 self.nemeses.iter().filter(|fault| [Certificates, Clock, Damage, Probe, Replace].contains(fault));
             ensure!(conflicting.count() == 1, "run certificates once, and without clock, damage, probe and replace");
         }
+        ensure!(!self.gather || self.nemeses.contains(&Fault::Planner), "--gather needs the fault planner");
         if self.nemeses.contains(&Fault::Planner) {
             use Fault::{Damage, Membership, Planner, Probe, Replace};
             let placing =
@@ -529,6 +533,7 @@ async fn drive(
             sampled: sampled.clone(),
             prefix_turns: Arc::default(),
             faults: test.nemeses.clone(),
+            gather: test.gather,
             tried: Arc::default(),
             traffic: Arc::clone(&traffic),
         };

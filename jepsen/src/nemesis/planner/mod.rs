@@ -5,6 +5,7 @@
 //! the audit log. A loop outlasts the other faults until each kind of its work has happened, so a slow machine makes the
 //! run longer and not invalid.
 
+mod gather;
 mod policy;
 mod work;
 
@@ -48,7 +49,7 @@ impl Nemesis {
         let loops = Loops { nemesis: self, stop, done: Mutex::default() };
         let both = async {
             tokio::join!(
-                loops.until_covered(Work::ON_RANGES, loops.ranges()),
+                loops.until_covered(Work::on_ranges(self.gather), loops.ranges()),
                 loops.until_covered(Work::ON_NODES, loops.nodes(rng))
             )
         };
@@ -76,6 +77,9 @@ struct Loops<'a> {
 
 impl Loops<'_> {
     async fn ranges(&self) {
+        if self.nemesis.gather {
+            return self.gather_ranges().await;
+        }
         let client = &self.nemesis.client;
         // A split by load may move a whole route, which leaves nothing to merge.
         for thresholds in [policy::SPLIT_BY_SIZE, policy::SPLIT].into_iter().cycle() {
@@ -90,7 +94,8 @@ impl Loops<'_> {
             self.stage("lose-node", Work::ReplicaMove, self.lose_a_node(rng)).await;
             self.stage("skew-leaders", Work::LeaderTransfer, self.skew_leaders(rng)).await;
             // Splits and merges wait while a node is silent, so give them a turn.
-            self.stop.run_until_cancelled(self.wait_above(Work::Merge, self.count(Work::Merge))).await;
+            let last = if self.nemesis.gather { Work::Gather } else { Work::Merge };
+            self.stop.run_until_cancelled(self.wait_above(last, self.count(last))).await;
         }
     }
 

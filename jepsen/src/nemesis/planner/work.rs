@@ -26,13 +26,23 @@ pub enum Work {
     Merge,
     /// A group was removed.
     GroupRemoval,
+    /// A route reached the group that its transactions also touch.
+    Gather,
+    /// A route left a group that was not needed.
+    Join,
 }
 
 impl Work {
     /// The work that follows the loss and return of a node.
     pub const ON_NODES: &[Work] = &[Work::Repair, Work::ReplicaMove, Work::LeaderTransfer];
-    /// The work that follows changes of the thresholds.
-    pub const ON_RANGES: &[Work] = &[Work::GroupCreation, Work::Split, Work::Merge, Work::GroupRemoval];
+
+    /// The work that follows changes of the thresholds, in a run with or without `--gather`.
+    pub fn on_ranges(gather: bool) -> &'static [Work] {
+        match gather {
+            true => &[Work::GroupCreation, Work::Split, Work::Join, Work::Gather],
+            false => &[Work::GroupCreation, Work::Split, Work::Merge, Work::GroupRemoval],
+        }
+    }
 }
 
 /// Matches the planner's commands with the later events that complete them.
@@ -56,6 +66,8 @@ impl Started {
             "add-replica" if details.contains("(repair: node ") => Work::Repair,
             "add-replica" if details.contains("(replica-balance: ") => Work::ReplicaMove,
             "start-job" if details.contains("(split: ") => Work::Split,
+            "start-job" if details.contains("(gather: ") => Work::Gather,
+            "start-job" if details.contains("(join-groups: ") => Work::Join,
             _ => return None,
         };
         self.0.insert(subject.clone(), started);
