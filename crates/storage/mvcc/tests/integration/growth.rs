@@ -16,29 +16,17 @@ use crate::derived::{fill, name, names};
 use crate::support::*;
 
 const MIB: usize = 1 << 20;
-const METRICS: [PerfMetric; 4] = [
-    PerfMetric::UserKeyComparisonCount,
-    PerfMetric::InternalKeySkippedCount,
-    PerfMetric::BlockReadCount,
-    PerfMetric::BlockReadByte,
-];
+/// The versions that iterators pass, and the blocks and bytes that they read from table files.
+const READS: [PerfMetric; 3] =
+    [PerfMetric::InternalKeySkippedCount, PerfMetric::BlockReadCount, PerfMetric::BlockReadByte];
 
-/// The [`METRICS`] of this thread during `work`.
-fn count(work: impl FnOnce()) -> [u64; 4] {
+/// This thread's counters during `work`.
+fn count<const N: usize>(metrics: [PerfMetric; N], work: impl FnOnce()) -> [u64; N] {
     set_perf_stats(PerfStatsLevel::EnableCount);
     let mut counters = PerfContext::default();
     counters.reset();
     work();
-    METRICS.map(|metric| counters.metric(metric))
-}
-
-fn process() -> [u64; 3] {
-    let io = std::fs::read_to_string("/proc/self/io").unwrap();
-    let mut numbers = io.lines().map(|line| line.split_once(' ').unwrap().1.parse().unwrap());
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
-    let ticks: u64 =
-        stat.rsplit_once(')').unwrap().1.split(' ').skip(12).take(2).map(|n| n.parse::<u64>().unwrap()).sum();
-    [numbers.next().unwrap(), numbers.next().unwrap(), ticks * 10_000]
+    metrics.map(|metric| counters.metric(metric))
 }
 
 fn wait_for_compactions(store: &GroupStore) {
@@ -61,15 +49,15 @@ fn maintain(store: &GroupStore, rules: GcRules) -> usize {
     }
 }
 
-/// Writes `rows` values of 1,000 bytes that compress to half, in the order that `stride` gives.
-fn load(store: &GroupStore, rows: u64, stride: u64) {
+/// Writes `rows` values of 1,000 bytes that compress to half, in scattered order.
+fn load(store: &GroupStore, rows: u64) {
     let random = noise(0, 4 * MIB);
     for first in (0..rows).step_by(1_000) {
         let mut batch = store.batch();
         for n in first..first + 1_000 {
             let at = (n * 500) as usize % (random.len() - 500);
             let stored = value([&random[at..at + 500], &[0; 500][..]].concat());
-            batch.put_version(SHARD, &key(format!("{:08}", n * stride % rows)), ts(1), &stored).unwrap();
+            batch.put_version(SHARD, &key(format!("{:08}", n * 7_919 % rows)), ts(1), &stored).unwrap();
         }
         batch.commit().unwrap();
     }
@@ -110,46 +98,34 @@ fn copy(source: &Arc<GroupStore>, target: &Fixture) {
     }
 }
 
-/// The counts of each phase of a backup and a move, per thousand rows.
-fn costs(megabytes: u64, stride: u64) -> Vec<(&'static str, [u64; 4])> {
+/// The [`READS`] of each phase of a backup and a move, per megabyte.
+fn costs(megabytes: u64) -> [(&'static str, [u64; 3]); 4] {
     let (source, target, all) = (Fixture::new(), Fixture::new(), Interval::all());
-    source.env.persist_spans();
-    target.env.persist_spans();
-    let mut costs = Vec::new();
-    let mut phase = |name, work: &dyn Fn()| {
-        let before = process();
-        let counts = count(work).map(|count| count / megabytes);
-        let whole: Vec<_> = process().iter().zip(before).map(|(after, before)| (after - before) / megabytes).collect();
-        let files = [&source, &target].map(|one| one.store.table_files().unwrap().len());
-        println!("{megabytes} MB, stride {stride}, {name}: {counts:?} read, written, us {whole:?} files {files:?}");
-        costs.push((name, counts));
-    };
-    phase("load", &|| load(&source.store, megabytes * 1_000, stride));
-    phase("backup", &|| back_up(&source.store));
-    phase("copy", &|| copy(&source.store, &target));
-    phase("checksum", &|| {
+    load(&source.store, megabytes * 1_000);
+    let checksum = || {
         let (snapshot, mut scan) = (source.store.snapshot(), ChecksumScan::new(SHARD, &all, ts(0)));
         while snapshot.advance_checksum(&mut scan, MIB).unwrap().is_none() {}
-    });
-    phase("release", &|| {
-        let mut batch = source.store.batch();
-        batch.delete_range(SHARD, &all);
-        batch.commit().unwrap();
-        maintain(&source.store, GcRules::default());
-        wait_for_compactions(&source.store);
-    });
-    phase("first sweep of the copy", &|| {
-        maintain(&target.store, rule(Interval::all(), 1, false));
-        wait_for_compactions(&target.store);
-    });
-    costs
+    };
+    let clean_up = || {
+        delete(&source.store, &all);
+        let bytes = maintain(&source.store, GcRules::default()) + maintain(&target.store, rule(all.clone(), 1, false));
+        assert!(bytes < 2 * megabytes as usize * MIB, "the copy is scanned once and merged once, not {bytes} bytes");
+    };
+    let costs = [
+        ("backup", count(READS, || back_up(&source.store))),
+        ("copy", count(READS, || copy(&source.store, &target))),
+        ("checksum", count(READS, checksum)),
+        ("cleanup", count(READS, clean_up)),
+    ];
+    costs.map(|(phase, counts)| (phase, counts.map(|count| count / megabytes)))
 }
 
 #[test]
 #[ignore = "deep tier"]
 fn a_backup_and_a_move_cost_the_same_per_row_at_ten_times_the_size() {
-    for stride in [1, 7_919] {
-        assert_eq!(costs(300, stride).len(), costs(3_000, stride).len());
+    for ((phase, small), (_, large)) in costs(300).into_iter().zip(costs(3_000)) {
+        println!("{phase}: {small:?} per MB of 300, and {large:?} per MB of 3,000");
+        assert!(small.into_iter().zip(large).all(|(small, large)| (1..small * 3 / 2).contains(&large)), "{phase}");
     }
 }
 
@@ -184,7 +160,7 @@ fn delete(store: &GroupStore, keys: &Interval) {
 #[test]
 fn the_release_of_a_range_writes_no_row_for_each_of_its_spans() {
     let mut fixture = with_spans(600);
-    let [comparisons, ..] = count(|| delete(&fixture.store, &names(1, 599)));
+    let [comparisons] = count([PerfMetric::UserKeyComparisonCount], || delete(&fixture.store, &names(1, 599)));
     assert!(comparisons < 100, "inserting a row takes several comparisons, and there were {comparisons}");
     fixture.store.flush().unwrap();
     fixture = fixture.reopen();
