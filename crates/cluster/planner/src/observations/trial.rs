@@ -7,7 +7,7 @@ use drover_types::{GroupId, Interval};
 use drover_wire::proto::v1;
 
 use super::Observations;
-use crate::cpu::Cpu;
+use crate::cpu::{Cpu, GAP_PERCENT};
 use crate::figures::is_below;
 use crate::work::CROSSING_WRITES;
 
@@ -61,7 +61,17 @@ impl Trial {
         let Some(route) = self.route(catalog).filter(|_| catalog.group(self.groups[0]).is_some()) else { return false };
         let Some((now, percent)) = self.measure(catalog, observations, route) else { return true };
         self.harm = Some((now, self.harm.map_or(Duration::ZERO, |(_, time)| time + elapsed)));
-        is_below(now, HARM_PERCENT, self.before) && percent + EASED_PERCENT > self.percent
+        is_below(now, HARM_PERCENT, self.before)
+            && percent + EASED_PERCENT > self.percent
+            && !self.is_lopsided(observations)
+    }
+
+    /// Whether the target's leader is short of CPU while the source's has some to spare, as on a slower machine. It
+    /// then sheds a part of the range, which gains more than moving all of it back.
+    fn is_lopsided(&self, observations: &Observations) -> bool {
+        let cpu = |group: GroupId| Cpu::of(observations.nodes.get(&observations.leader(group)?)?.status()?);
+        let [Some(source), Some(target)] = self.groups.map(cpu) else { return false };
+        target.is_short() && source.percent() + GAP_PERCENT <= target.percent()
     }
 
     /// What the groups serve, and how busy their busiest node is.

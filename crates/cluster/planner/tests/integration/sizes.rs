@@ -83,7 +83,7 @@ fn nodes_of_a_terabyte_have_few_replicas_and_repair_them() {
                 sizes
             });
         assert!(sizes.values().all(|bytes| *bytes <= 128 * GIB), "{:#?}", world.plan());
-        assert!(spread(&counts) <= 1 && counts.iter().all(|count| (8..=16).contains(count)), "{counts:?}");
+        assert!(spread(&counts) <= 1 && counts.iter().all(|count| (7..=16).contains(count)), "{counts:?}");
 
         world.kill(3);
         if nodes == 3 {
