@@ -21,23 +21,27 @@ const MIN_GROUP_BYTES: u64 = 8 * GIB;
 const MAX_GROUP_BYTES: u64 = 128 * GIB;
 /// Replicas are the unit of balancing, so a disk that is filled to [`TARGET_PERCENT`] should have this many.
 const REPLICAS_PER_DISK: u64 = 8;
+/// A replica that receives a snapshot keeps its old copy meanwhile. A second copy of this share of a disk fits above
+/// [`TARGET_PERCENT`], beside the reserve.
+const COPY_PERCENT: u64 = 20;
 
-/// The size above which a group splits: the operator's, or else the largest that lets the nodes balance their disks.
-/// Statuses with an error do not count.
+/// The size above which a group splits: the operator's, or else the largest that lets the nodes balance their disks
+/// and receive snapshots. Statuses with an error do not count.
 pub fn group_bytes<'a>(policy: &Policy, statuses: impl IntoIterator<Item = &'a v1::NodeStatus>) -> u64 {
     let answers = statuses.into_iter().filter(|status| status.error.is_empty());
     let mut disks: Vec<u64> =
         answers.map(|status| status.disk_used_bytes.saturating_add(status.disk_free_bytes)).collect();
     disks.sort_unstable();
-    match policy.values.get(&PolicySetting::GroupBytes) {
-        Some(bytes) => *bytes,
-        None if disks.len() <= policy.count(PolicySetting::Replicas) => MAX_GROUP_BYTES,
-        // The median, so that one small node does not split every group. Whole GiB, so that the figure rarely changes.
-        None => {
-            let gibs = disks[disks.len() / 2] / GIB * TARGET_PERCENT / 100 / REPLICAS_PER_DISK;
-            (gibs * GIB).clamp(MIN_GROUP_BYTES, MAX_GROUP_BYTES)
-        }
-    }
+    // Whole GiB, so that the figure rarely changes.
+    let gibs = if disks.len() <= policy.count(PolicySetting::Replicas) {
+        // Every node holds every group.
+        disks.first().map_or(MAX_GROUP_BYTES / GIB, |smallest| smallest / GIB * COPY_PERCENT / 100)
+    } else {
+        // The median, so that one small node does not split every group.
+        disks[disks.len() / 2] / GIB * TARGET_PERCENT / 100 / REPLICAS_PER_DISK
+    };
+    let derived = (gibs * GIB).clamp(MIN_GROUP_BYTES, MAX_GROUP_BYTES);
+    policy.values.get(&PolicySetting::GroupBytes).copied().unwrap_or(derived)
 }
 
 /// The size and the load that a group may have.

@@ -17,9 +17,13 @@ const SENT_PER_SECOND: u64 = 32 << 20;
 
 #[test]
 fn the_size_of_a_group_follows_the_nodes_and_their_disks() {
-    let table: [(&[u64], u64); 6] = [
-        (&[10], 128),
-        (&[10; 3], 128),
+    let table: [(&[u64], u64); 10] = [
+        (&[], 128),
+        (&[640], 128),
+        (&[4_000; 3], 128),
+        (&[100; 3], 20),
+        (&[640, 200, 640], 40),
+        (&[10; 3], 8),
         (&[10; 4], 8),
         (&[640; 9], 60),
         (&[10, 640, 640, 640], 60),
@@ -35,6 +39,21 @@ fn the_size_of_a_group_follows_the_nodes_and_their_disks() {
         let statuses: Vec<_> = disks.iter().map(node).chain([silent]).collect();
         assert_eq!(group_bytes(&Policy::default(), &statuses), expected * GIB, "{disks:?}");
         assert_eq!(group_bytes(&Policy::default().with(GroupBytes, GIB), &statuses), GIB);
+    }
+}
+
+#[test]
+fn three_small_disks_keep_space_for_a_second_copy_of_any_group() {
+    let mut world = World::at(features::FEW_GROUPS, 3, &[ABC, ABC]);
+    (1..=3).for_each(|node| world.machine(node).capacity = 100 * GIB);
+    world.set(GroupCooldown, 0);
+    for gibs in (10..=70).step_by(5) {
+        world.size(2, gibs * GIB);
+        world.settle(5);
+        for status in world.statuses() {
+            let largest = status.replicas.iter().map(|replica| replica.state_bytes).max().unwrap();
+            assert!(largest + status.disk_reserve_bytes < status.disk_free_bytes, "{gibs}: {:#?}", world.plan());
+        }
     }
 }
 
