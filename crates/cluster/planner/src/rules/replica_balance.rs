@@ -1,6 +1,8 @@
 //! Evens out replica counts. Each move lowers the sum of their squares, so the moves end.
 //!
 //! The default group stays: a node with two replicas more than another has a second group that the other lacks.
+//!
+//! Counts say nothing of work. They stay uneven while every move would give a node more writes than its CPU can serve.
 
 use std::collections::{BTreeMap, BinaryHeap};
 
@@ -8,12 +10,16 @@ use drover_catalog::{GroupState, PolicySetting};
 use drover_types::GroupId;
 
 use super::spread::can_relocate;
-use crate::cluster::{Group, Node, Zone};
+use crate::cluster::{Cluster, Group, Node, Zone};
+use crate::cpu::Cpu;
 use crate::observations::Attempt;
 use crate::round::{Proposal, Round};
 use crate::{Rule, Step, Subject};
 
 const RULE: Rule = Rule::ReplicaBalance;
+/// A replica's writes may take its new node to this share of its CPU. It is above 100 so that a replica that saturates
+/// one node can still move to an idle one, whatever the noise.
+const MAX_CPU_PERCENT: u64 = 105;
 
 pub(super) fn run(round: &mut Round) {
     let cluster = round.cluster;
@@ -73,18 +79,43 @@ fn relocation(round: &Round, donor: &Node, receivers: &[&Node]) -> Option<Propos
         let allowed = by_zone
             .entry(node.zone)
             .or_insert_with(|| groups.iter().filter(|(_, zones, _)| zones.allow_move(donor, node)).collect());
-        let found = allowed.iter().find(|(group, ..)| accepts(round, node, group));
-        match found {
-            Some((group, _, Ok(()))) if !node.is_warming => {
-                return Some(Ok(Step::AddReplica { group: group.id, node: node.id, replaces: Some(donor.id) }));
+        for (group, _, ready) in allowed.iter().filter(|(group, ..)| accepts(round, node, group)) {
+            match ready.clone().and_then(|()| check_receiver(cluster, group, donor, node)) {
+                Ok(()) => {
+                    return Some(Ok(Step::AddReplica { group: group.id, node: node.id, replaces: Some(donor.id) }));
+                }
+                Err(why) => obstacle = obstacle.or(Some(why)),
             }
-            Some((_, _, ready)) if obstacle.is_none() => {
-                obstacle = Some(ready.clone().err().unwrap_or_else(|| format!("node {} has just restarted", node.id)));
+            // The groups that are ready come first.
+            if ready.is_err() || node.is_warming {
+                break;
             }
-            _ => {}
         }
     }
     obstacle.map(Err)
+}
+
+/// Refuses a move that would slow the clients, or may do so while a node is short of CPU.
+fn check_receiver(cluster: &Cluster, group: &Group, donor: &Node, node: &Node) -> Result<(), String> {
+    if node.is_warming {
+        return Err(format!("node {} has just restarted", node.id));
+    }
+    let cost = group.work.map(|work| work.replicated().cost());
+    let percent = cost.and_then(|cost| if cost > 0.0 { node.percent_with(cost, donor) } else { Some(0) });
+    let is_short = || cluster.nodes.iter().filter_map(|node| node.cpu).any(Cpu::is_short);
+    match percent {
+        // A split for CPU has chosen its nodes.
+        _ if group.is_empty() && group.placement.automatic && is_short() => {
+            Err(format!("group {} may be about to receive a range", group.id))
+        }
+        Some(percent) if percent > MAX_CPU_PERCENT => {
+            Err(format!("with the writes of group {}, node {} would need {percent}% of its CPU", group.id, node.id))
+        }
+        None if node.cpu.is_some() && is_short() => {
+            Err(format!("waiting for statistics of the groups on node {}", donor.id))
+        }
+        Some(_) | None => Ok(()),
+    }
 }
 
 /// Whether the node can take a replica of the group, zones aside.

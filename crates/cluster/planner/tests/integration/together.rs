@@ -8,7 +8,7 @@ use drover_types::{GroupId, RouteId};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use crate::world::{Costs, Flow, GIB, KEYS, Key, World};
+use crate::world::{Costs, Flow, GIB, KEYS, Key, World, spread};
 
 const ABC: &[u64] = &[1, 2, 3];
 /// A follower has enough to spare that the CPU alone would ask for a split.
@@ -53,37 +53,64 @@ fn why(world: &World, subject: Subject) -> String {
 
 #[test]
 fn more_nodes_never_serve_less_and_nine_serve_much_more() {
-    (0..2).for_each(grow);
+    grow(0..2);
 }
 
 #[test]
 #[ignore = "deep tier"]
 fn more_nodes_never_serve_less_whatever_the_noise() {
-    (2..20).for_each(grow);
+    grow(2..20);
 }
 
-fn grow(seed: u64) {
+/// Prints a line for each case, and the actions of those that fail.
+fn grow(seeds: Range<u64>) {
     // Columns: the load, and the least gain on nine nodes.
-    for (name, puts, flows, gain) in [
+    let table = [
         ("puts", 216_000, Vec::new(), 2.5),
         ("tenants", 0, tenants(18, 216_000), 2.0),
         ("transfers", 0, tenants(1, 216_000), 1.0),
-    ] {
+    ];
+    let mut failures = Vec::new();
+    for (seed, (name, puts, flows, gain)) in seeds.flat_map(|seed| table.clone().map(|case| (seed, case))) {
         let mut world = cluster(3, puts, flows);
         (world.speed, world.rng) = (0.7, StdRng::seed_from_u64(seed));
-        let base = world.served();
+        let (base, failed, mut line) = (world.served(), failures.len(), format!("{name}, seed {seed}:"));
         for nodes in [3, 4, 6, 9] {
             (world.machines.len() as u64 + 1..=nodes).for_each(|node| world.join(node));
-            world.settle(10);
+            let has_settled = world.settles(10);
             let (ratio, groups) = (world.served() / base, world.data_groups());
-            let context =
-                format!("{name}, seed {seed}, {nodes} nodes: {ratio:.2} with {groups} groups on {}", world.layout());
-            assert!(ratio >= if nodes == 9 { gain } else { 1.0 }, "{context}: {:#?} {:#?}", world.log, world.plan());
-            assert!(groups == 1 || (nodes > 4 && name != "transfers"), "{context}: {:#?}", world.log);
-            assert!(name != "tenants" || cuts(&world).iter().all(|cut| cut % 12 == 0), "{context}: {:?}", cuts(&world));
+            line += &format!(" {ratio:.2}");
+            let checks = [
+                (has_settled, "does not settle"),
+                (ratio >= if nodes == 9 { gain } else { 1.0 }, "serves too little"),
+                (groups == 1 || (nodes > 4 && name != "transfers"), "has too many groups"),
+                (name != "tenants" || cuts(&world).iter().all(|cut| cut % 12 == 0), "has cut a tenant"),
+                (by(&world, Rule::UndoSplit) == 0, "has undone a split"),
+            ];
+            let faults = checks.into_iter().filter(|(holds, _)| !holds);
+            failures.extend(faults.map(|(_, fault)| format!("{line} on {nodes} nodes {fault}")));
         }
-        assert_eq!(by(&world, Rule::UndoSplit), 0, "{name}, seed {seed}: {:#?}", world.log);
+        eprintln!("{line} on {}, cut at {:?}, in groups {:?}", world.layout(), cuts(&world), world.owners());
+        if failures.len() > failed {
+            world.log.iter().for_each(|action| eprintln!("  {}: {}", action.step, action.reason));
+            world.plan().blocked.iter().for_each(|blocked| eprintln!("  blocked: {}", blocked.reason));
+        }
     }
+    assert!(failures.is_empty(), "{failures:#?}");
+}
+
+#[test]
+fn replica_counts_stay_uneven_while_a_move_would_overload_a_node() {
+    // Node 4 has one replica, of the busiest group. Each of the others would add a half to its work.
+    let mut world = of_writes(6, &[ABC, &[4, 5, 6], &[2, 1, 3], &[3, 1, 2]]);
+    world.pin(2);
+    [(2, 9_600), (3, 4_800), (4, 4_800)].into_iter().for_each(|(group, load)| world.load(group, load));
+    world.settle(5);
+    assert_eq!((world.layout().as_str(), world.served()), ("123 456 123 123", 1.0), "{:#?}", world.log);
+    world.assert_blocked("busy", "% of its CPU");
+    world.load(2, 0);
+    world.settle(5);
+    assert!(spread(&world.replica_counts()) <= 1, "{}", world.layout());
 }
 
 #[test]

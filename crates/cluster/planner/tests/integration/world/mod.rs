@@ -336,12 +336,16 @@ impl World {
     /// Runs until the planner has been idle for `minutes`, which must take at most twelve times as long.
     #[track_caller]
     pub fn settle(&mut self, minutes: u32) {
-        let has_settled = (0..12).any(|_| {
+        assert!(self.settles(minutes), "{:#?}", &self.log[self.log.len().saturating_sub(12)..]);
+    }
+
+    /// The same, but returns whether the planner became idle.
+    pub fn settles(&mut self, minutes: u32) -> bool {
+        (0..12).any(|_| {
             let before = self.log.len();
             self.run(minutes);
             self.log.len() == before
-        });
-        assert!(has_settled, "{:#?}", &self.log[self.log.len().saturating_sub(12)..]);
+        })
     }
 
     /// The group of each route.
