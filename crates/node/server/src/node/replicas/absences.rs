@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use drover_catalog::{Policy, PolicySetting};
 use drover_raftgroup::Presence;
+use drover_seams::blocking;
 use drover_types::NodeId;
 
 use super::Replicas;
@@ -29,7 +30,10 @@ impl Replicas {
             let is_dead = |node: &NodeId| away_since.entry(*node).or_insert_with(Instant::now).elapsed() > dead_after;
             let dead: BTreeSet<_> = away.iter().copied().filter(is_dead).collect();
             let is_waiting = dead.len() < away.len();
-            let has_space = disk.has_space(disk.reserve_bytes.saturating_add(disk.used_bytes / SPARE_DIVISOR));
+            // To reclaim its files, the log may copy all entries that it keeps, and a failed copy stops the node.
+            let log_bytes: u64 = blocking::here(|| self.parts.log.files()).iter().map(|file| file.bytes as u64).sum();
+            let spare = disk.reserve_bytes.saturating_add(disk.used_bytes / SPARE_DIVISOR);
+            let has_space = disk.has_space(spare.saturating_add(log_bytes));
             *self.options.presence.lock() = has_space.then_some(Presence { connected, dead });
             tokio::time::sleep(POLL_INTERVAL).await;
             if is_waiting {
