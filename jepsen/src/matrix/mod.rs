@@ -95,7 +95,7 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
                 rate: 60,
                 clients: 4,
                 net: Some("loopback".to_owned()),
-                ..cell(&[Kind::Bank, Kind::Set], &[Planner, Kill, Partition], 60)
+                ..cell(&[Kind::Bank, Kind::Set], &[Planner, Kill, Partition], 55)
             };
             let tls = Test {
                 nodes: 3,
@@ -384,7 +384,7 @@ mod tests {
     #[test]
     fn tiers_have_the_documented_cells() {
         let ci = cells(Tier::Ci, 1, None);
-        assert_eq!(ci.len(), 42);
+        assert_eq!(ci.len(), 43);
         assert!(ci.iter().map(|test| test.time_s).sum::<u64>() <= 20 * 60);
         let nightly = cells(Tier::Nightly, 1, None);
         assert_eq!(nightly.len(), 168);
@@ -412,7 +412,7 @@ mod tests {
         let soak = cells(Tier::Soak, 1, Some(5));
         assert_eq!((soak.len(), soak[0].time_s, soak[0].workloads.len()), (1, 5, Kind::NATIVE.len()));
         assert_eq!([&ci, &nightly, &soak].map(|cells| requires_move_coverage(cells)), [false, true, false]);
-        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=42).collect::<Vec<_>>());
+        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=43).collect::<Vec<_>>());
         // Cell names become directory names.
         assert!(nightly.iter().chain(&soak).all(|test| test.name().len() <= 64));
     }
@@ -428,7 +428,7 @@ mod tests {
     async fn cells_that_did_not_run_count_as_failed() {
         let (paths, stop) = (Paths { drover: "".into(), store: "".into(), work: "".into() }, CancellationToken::new());
         stop.cancel();
-        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, Options::default(), &stop).await, 42);
+        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, Options::default(), &stop).await, 43);
     }
 
     /// Returns the results of an empty run.
