@@ -49,7 +49,9 @@ pub(super) fn evaluate(
     let excess = (1.0 - aim as f64 / piece.figures.load.unwrap_or(0).max(1) as f64).max(0.0) * (1.0 - donor);
     let replicated = work.replicated().cost() / work.cost().max(1.0);
     let price = if to.is_new { (MAX_RATIO - MAX_RATIO_IF_NEW) * (1.0 + replicated) } else { 0.0 };
-    Ok(Gain { score: peak + 2.0 * excess + price, figures })
+    // The peak has only one node's part of the commits that cross. They also cost the other nodes, and take longer.
+    let crossing = 2.0 * Work::crossing(piece.crossing).writes / piece.figures.load.unwrap_or(0).max(1) as f64;
+    Ok(Gain { score: peak + 2.0 * excess + price + crossing, figures })
 }
 
 /// The work of the donor and of the busiest node after the move, as shares of the donor's work now.
@@ -62,10 +64,13 @@ fn ratios(cluster: &Cluster, source: &Group, piece: &Piece, to: &Destination) ->
     let (mut relieved, mut peak) = (1.0, 0.0);
     for (node, change) in shift.nodes(cluster) {
         let modelled = node.level_with(change).map(|after| after / level);
+        // Commits that start to cross must not make a node look like a receiver, whose estimate may be lower.
+        let groups = u8::from(source.members.contains(&node.id)) + u8::from(to.members.contains(&node.id));
+        let received = change - f64::from(groups) * crossing.cost();
         let ratio = if node.id == donor.id {
             relieved = modelled?;
             relieved
-        } else if change > NEGLIGIBLE * cost {
+        } else if received > NEGLIGIBLE * cost {
             // Its own requests may be cheaper than the donor's, which only its CPU shows.
             modelled?.min(node.percent_with(change, donor)? as f64 / percent as f64)
         } else {

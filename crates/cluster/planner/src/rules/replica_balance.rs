@@ -2,7 +2,7 @@
 //!
 //! The default group stays: a node with two replicas more than another has a second group that the other lacks.
 //!
-//! Counts say nothing of work. They stay uneven while every move would give a node more writes than its CPU can serve.
+//! Counts say nothing of work. Under a load of mostly writes, they stay uneven while every move would overload a node.
 
 use std::collections::{BTreeMap, BinaryHeap};
 
@@ -99,6 +99,11 @@ fn relocation(round: &Round, donor: &Node, receivers: &[&Node]) -> Option<Propos
 fn check_receiver(cluster: &Cluster, group: &Group, donor: &Node, node: &Node) -> Result<(), String> {
     if node.is_warming {
         return Err(format!("node {} has just restarted", node.id));
+    }
+    // Under other loads the leaders decide how busy a node is, and even counts let them spread.
+    let mut totals = cluster.groups.values().filter_map(|group| group.record.statistics());
+    if !totals.any(|totals| totals.write_load.zip(totals.load).is_some_and(|(writes, load)| writes > load / 2)) {
+        return Ok(());
     }
     let cost = group.work.map(|work| work.replicated().cost());
     let percent = cost.and_then(|cost| if cost > 0.0 { node.percent_with(cost, donor) } else { Some(0) });
