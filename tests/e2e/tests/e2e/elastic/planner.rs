@@ -139,7 +139,9 @@ async fn a_large_group_splits_and_merges_again_once_it_is_small() {
 async fn a_table_and_its_index_end_in_one_group_unless_one_is_pinned() {
     let cluster = Cluster::builder().nodes(1).data_groups(2).set("statistics.window_ms", 500).start().await.unwrap();
     let (client, cli) = (cluster.client().await.unwrap().with_deadline(TIMEOUT), Cli::of(&cluster));
-    assert_eq!(cli.json("balance show").await["group_bytes"], 128_u64 << 30);
+    // It depends on the size of this machine's disk.
+    let group_bytes = cli.json("balance show").await["group_bytes"].as_u64().unwrap();
+    assert!((8 << 30..=128 << 30).contains(&group_bytes), "{group_bytes}");
     set_policy(&client, QUICK).await;
     cli.text("group pin 3").await;
     set_policy(&client, &[("mode", "full")]).await;
