@@ -43,7 +43,10 @@ fn values(path: &str, value: &Value) -> Vec<String> {
 }
 
 fn assert_values_kept(line: &str, released: &[Value], current: &[Value]) {
-    assert_kept("0.3", &values(line, &released.into()), &values(line, &current.into()));
+    let mut kept = values(line, &released.into());
+    // The release printed its default. Now the planner derives that size from the disks.
+    kept.retain(|value| value != "balance show[0].group_bytes = 8589934592");
+    assert_kept("0.3", &kept, &values(line, &current.into()));
 }
 
 impl Site {
