@@ -5,10 +5,11 @@
 #   SIZES="3 6 9"          numbers of nodes, ascending from 3 to at most 9
 #   MILLICORES=100         each node's quota; all nodes and the clients must fit the machine
 #   ROWS="get put tenants bank"    mixes of `drover bench`; `tenants` is `bank` within each of TENANTS=36 ranges
-#   ROUNDS=3               measurements of each figure, of SECONDS_EACH=4
-#   REST_SECONDS=20        time without a change after which the cluster counts as settled
-#   SETTLE_SECONDS=300     time after which a workload is measured although the cluster has not settled
-#   POLICY="interval=2s group_cooldown=10s leader_cooldown=5s"    and statistics windows of WINDOW=1500ms
+#   ROUNDS=3               measurements of each figure, of SECONDS_EACH=3
+#   REST_SECONDS=15        time without a change after which the cluster counts as settled
+#   SETTLE_SECONDS=150     time after which a workload is measured although the cluster has not settled
+#   POLICY="interval=2s group_cooldown=6s leader_cooldown=5s"    and statistics windows of WINDOW=1s
+#   WITH_ETCD=true         `false` omits etcd
 #   CLIENTS_PER_NODE=64   KEYS=20000   ACCOUNTS=5000   PERIOD_US=20000   CGROUP_PARENT=/sys/fs/cgroup
 
 # shellcheck shell=bash
@@ -18,15 +19,16 @@ MILLICORES="${MILLICORES:-100}"
 ALL_ROWS="get put tenants bank"
 ROWS="${ROWS:-$ALL_ROWS}"
 ROUNDS="${ROUNDS:-3}"
-SECONDS_EACH="${SECONDS_EACH:-4}"
-REST_SECONDS="${REST_SECONDS:-20}"
-SETTLE_SECONDS="${SETTLE_SECONDS:-300}"
-POLICY="${POLICY:-interval=2s group_cooldown=10s leader_cooldown=5s}"
+SECONDS_EACH="${SECONDS_EACH:-3}"
+REST_SECONDS="${REST_SECONDS:-15}"
+SETTLE_SECONDS="${SETTLE_SECONDS:-150}"
+POLICY="${POLICY:-interval=2s group_cooldown=6s leader_cooldown=5s}"
 CLIENTS_PER_NODE="${CLIENTS_PER_NODE:-64}"
 KEYS="${KEYS:-20000}"
 ACCOUNTS="${ACCOUNTS:-5000}"
 TENANTS="${TENANTS:-36}"
-export DROVER_STATISTICS_WINDOW_MS="${WINDOW:-1500ms}"
+WITH_ETCD="${WITH_ETCD:-true}"
+export DROVER_STATISTICS_WINDOW_MS="${WINDOW:-1s}"
 source "$ROOT/scripts/benchmarks/lib/results.sh"
 source "$ROOT/scripts/benchmarks/lib/quota.sh"
 declare -A LABELS=([get]=gets [put]=puts [tenants]="transfers within a tenant" [bank]="random transfers")
@@ -42,7 +44,7 @@ exec_load() {
     [[ "$2" != tenants ]] || mix=(--mix bank --tenants "$TENANTS")
     # A transfer costs many times as much as a put, and more clients would only queue and conflict.
     [[ "${mix[1]}" != bank ]] || clients=$(((clients + 3) / 4))
-    exec "$DROVER" --timeout 60s --json bench --target "$1" "${mix[@]}" --seconds "$3" --warm-up 2s --no-prefill \
+    exec "$DROVER" --timeout 60s --json bench --target "$1" "${mix[@]}" --seconds "$3" --warm-up 1s --no-prefill \
         --clients "$clients" --keys "$KEYS" --accounts "$ACCOUNTS"
 }
 
@@ -70,33 +72,33 @@ idle_ms() {
     awk '/^cpu / { printf "%.0f\n", 10 * ($5 + $6) }' /proc/stat
 }
 
-planner_actions() {
-    cat "$NODES"/node-*.log | sed -n 's/ .*\(the planner started an action\|commits are slow;\)//p' | sort
+# Prints the planner's actions since the last call, and fails if there are none.
+has_acted() {
+    cat "$NODES"/node-*.log | sed -n 's/ .*\(the planner started an action\|commits are slow;\)//p' | sort >"$NODES/actions"
+    touch "$NODES/printed"
+    comm -23 "$NODES/actions" "$NODES/printed" | grep . >&2 && mv "$NODES/actions" "$NODES/printed"
 }
 
 # Adds nodes under a workload, and keeps it running until nothing has changed for REST_SECONDS.
 #   settle ROW NODES
 settle() {
-    local began="$SECONDS" changed seen idle
+    local began="$SECONDS" changed idle
     idle="$(idle_ms)"
-    seen="$(planner_actions | wc -l)"
     exec_load drover "$1" $((SETTLE_SECONDS + 600)) "$2" >/dev/null &
     HELPERS=("$!")
     while ((${#PIDS[@]} < $2)); do add_node; done
     changed="$SECONDS"
     while ((SECONDS - changed < REST_SECONDS && changed - began <= SETTLE_SECONDS)); do
-        sleep 3
+        sleep 2
         kill -0 "${HELPERS[0]}" || die "the load generator has failed"
-        planner_actions | tail -n "+$((seen + 1))" | tee "$WORK/actions" >&2
-        seen=$((seen + $(wc -l <"$WORK/actions")))
-        [[ ! -s "$WORK/actions" ]] && is_at_rest || changed="$SECONDS"
+        ! has_acted && is_at_rest || changed="$SECONDS"
     done
     LAYOUT[$1:$2]="$(data_groups)"
     ((changed - began <= SETTLE_SECONDS)) || LAYOUT[$1:$2]+=", not settled"
     say "$1, $2 nodes: the last change came after $((changed - began)) s; data groups: ${LAYOUT[$1:$2]}"
     # With under a fifth of a core idle, no node has CPU to spare, and the planner stops.
     (($(idle_ms) - idle > 200 * (SECONDS - began))) || echo "warning: the machine is full, so the quotas are not the limit" >&2
-    drover route hot --limit 1000 >&2 || true
+    { drover route hot --limit 1000 && drover group list && drover balance plan; } >&2 || true
     stop_helpers
 }
 
@@ -105,13 +107,14 @@ run_drover() {
     for row in $ROWS; do
         start_planned
         fill drover
-        eventually drover balance pause >&2
+        eventually drover balance pause
         [[ "$(data_groups)" == 1 ]] || die "the planner split the only group before the first measurement"
         measure drover "$row" base
-        eventually drover balance resume >&2
+        eventually drover balance resume
         for size in $SIZES; do
             settle "$row" "$size"
             measure drover "$row"
+            ! has_acted || [[ "${LAYOUT[$row:$size]}" == *settled ]] || LAYOUT[$row:$size]+=", not settled"
         done
         remove_nodes
     done
@@ -136,18 +139,18 @@ gain() {
 }
 
 print_table() {
-    local row size etcd
+    local row size etcd against=""
+    ! "$WITH_ETCD" || against=", against $(etcd_version)"
     begin_table growth Workload Nodes "etcd, per second" "Drover, per second" Gain "Data groups"
     for row in $ROWS; do
-        printf '| %s | 3 | | %s | 1.00 | 1, with the planner paused |\n' "${LABELS[$row]^}" "$(cell "drover-$row:base.per_second" 0)"
+        printf '| %s | 3 | – | %s | 1.00 | 1, with the planner paused |\n' "${LABELS[$row]^}" "$(cell "drover-$row:base.per_second" 0)"
         for size in $SIZES; do
             etcd="$(cell "etcd-$row:$size.per_second" 0)"
-            [[ "$row" =~ ^(get|put)$ ]] || etcd=–
-            printf '| %s | %s | %s | %s | %.2f | %s |\n' "${LABELS[$row]^}" "$size" "$etcd" \
+            printf '| %s | %s | %s | %s | %.2f | %s |\n' "${LABELS[$row]^}" "$size" "${etcd:-–}" \
                 "$(cell "drover-$row:$size.per_second" 0)" "$(gain "$row" "$size")" "${LAYOUT[$row:$size]}"
         done
     done
-    end_table "Median (range) of $ROUNDS measurements on one cluster for each workload, with $(ratio "$MILLICORES" 1000) cores per node, against $(etcd_version)."
+    end_table "Median (range) of $ROUNDS measurements on one cluster for each workload, with $(ratio "$MILLICORES" 1000) cores per node$against."
 }
 
 print_headline() {
@@ -177,10 +180,12 @@ report_marks() {
 check_rows
 [[ "$SIZES " =~ ^(3 )?(4 )?(5 )?(6 )?(7 )?(8 )?(9 )?$ ]] || die "SIZES must ascend from 3 to at most 9"
 ((${SIZES##* } * MILLICORES <= 500 * $(nproc))) || die "the nodes would leave the clients under half of the CPUs; lower MILLICORES"
-scripts/setup --etcd
+[[ "$WITH_ETCD" =~ ^(true|false)$ ]] || die "WITH_ETCD must be true or false"
+has_row get || has_row put || WITH_ETCD=false
+! "$WITH_ETCD" || scripts/setup --etcd
 create_cgroups "${SIZES##* }"
 run_drover
-run_etcd
+! "$WITH_ETCD" || run_etcd
 print_table
 print_headline
 report_marks
