@@ -130,8 +130,12 @@ impl MeasuredRoute<'_> {
         near.and_then(|(low, high)| self.txns.quieter_cut(&cut, low..=high, self.max_key_bytes)).unwrap_or(cut)
     }
 
-    /// Cuts inside a collection only if neither of its ends leaves a quarter of the bytes on each side.
+    /// Leaves a quarter of the bytes on each side. Within that, it cuts where few transactions cross, and outside a
+    /// collection.
     fn size_split(&self, middle: Bytes) -> Option<SplitPoint> {
+        let near =
+            self.txns.cuts_with(|key| self.sizes.below(&self.route.interval, key), self.bytes / 4..self.bytes / 4 * 3);
+        let middle = near.and_then(|near| self.txns.quieter_cut(&middle, near, self.max_key_bytes)).unwrap_or(middle);
         let rows = collection::around(self.keyspaces, &middle);
         let ends = rows.iter().flat_map(|rows| [Some(rows.start()), rows.end().as_key()]).flatten();
         let mut splits = ends.filter_map(|end| self.split_at(end.clone(), &self.load));

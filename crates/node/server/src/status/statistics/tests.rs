@@ -164,6 +164,10 @@ fn three_tenants_are_cut_between_two_and_random_transfers_nowhere() {
         let split = route.load_split.unwrap();
         assert!(bounds.contains(&split.key) && split.crossing_above == 0, "{split:?}");
         assert!(route.load_quantiles.iter().any(|point| bounds.contains(&point.key)));
+        // A load that is not steady has no quantiles, but a split for size must still respect it.
+        leader.now_ms += 3_000;
+        let route = leader.route();
+        assert!(route.load_quantiles.is_empty() && bounds.contains(&route.size_split.unwrap().key));
 
         leader.commit(|first, second| [first, second]);
         let route = leader.route();

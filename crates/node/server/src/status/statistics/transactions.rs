@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
 use drover_catalog::{Route, RouteMap};
@@ -79,6 +79,14 @@ impl<'a> Transactions<'a> {
         let stays = |key: &Bytes| !leaves(key) && self.map.route_of(key).group == self.route.group;
         let crosses = |sample: &LoadSample| keys(sample).iter().any(leaves) && keys(sample).iter().any(stays);
         self.load.only(crosses).rate().unwrap_or(0)
+    }
+
+    /// The first and the last cut for which `position`, which must ascend with the key, is in `wanted`.
+    pub fn cuts_with(&self, position: impl Fn(&Bytes) -> u64, wanted: Range<u64>) -> Option<RangeInclusive<&Bytes>> {
+        let [first, end] =
+            [wanted.start, wanted.end].map(|at| self.cuts.partition_point(|(key, _)| position(key) < at));
+        let cuts = self.cuts.get(first..end)?;
+        Some(&cuts.first()?.0..=&cuts.last()?.0)
     }
 
     /// The key in `near` that the fewest transactions cross, if under half as many cross it as `wanted`. A smaller
