@@ -59,7 +59,7 @@ pub enum Rule {
     Replicas,
     /// Spreads a group over zones.
     Zones,
-    /// Relieves a disk that is nearly full.
+    /// Relieves a disk that is nearly full, or too small for one of its replicas.
     Disk,
     /// Keeps a voter of each group, and its leader, in the policy's `leader_zones`.
     LeaderZones,

@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use drover_catalog::job::{JobPhase, SplitJob};
+use drover_catalog::keyspace::KeyspaceState;
 use drover_catalog::{
     BalanceMode, Catalog, GroupDescriptor, GroupPlacement, GroupState, NodeEntry, Policy, PolicySetting, ReplicaRole,
     ReplicaState, Route, features,
@@ -16,7 +17,7 @@ use drover_wire::proto::v1::replica_status::Suspicion;
 
 use crate::Observations;
 use crate::cpu::Cpu;
-use crate::figures::{Figures, Limits, group_bytes};
+use crate::figures::{Figures, Limits, group_bytes, max_replica_bytes};
 use crate::observations::{Attempt, GroupRecord};
 use crate::work::Work;
 
@@ -71,8 +72,8 @@ pub(crate) struct Node<'a> {
     pub peak_percent: u64,
     /// How long the node has been short of CPU.
     pub shortage: Duration,
-    /// Whether the node has given up a range since it last had CPU to spare.
-    pub has_shed: bool,
+    /// Whether the node has been busy since it shed load of which it had no more than its share.
+    pub may_be_slow: bool,
 }
 
 pub(crate) struct Group<'a> {
@@ -133,11 +134,20 @@ impl<'a> Cluster<'a> {
 
     /// A leader reports a link within its group for both routes. A transaction across groups appears only in the report
     /// of the group that does not have its primary key.
+    ///
+    /// An adoption links a prefix with its keyspace only until it ends, which is no reason to move either for good.
     fn add_links(&mut self) {
+        let Some(keyspaces) = self.catalog.routes().map(|map| map.keyspaces()) else { return };
+        let copying = keyspaces.iter().filter(|keyspace| keyspace.state == KeyspaceState::Copying);
+        let adoptions: Vec<_> = copying.filter_map(|one| one.fallback().zip(keyspaces.primary(one.id))).collect();
+        let adopts = |from: &Route, to: &Route| {
+            adoptions.iter().any(|(prefix, primary)| prefix.overlaps(&from.interval) && primary.overlaps(&to.interval))
+        };
         for group in self.groups.values() {
             for route in &group.routes {
                 for link in group.record.route_statistics(route).iter().flat_map(|statistics| &statistics.links) {
-                    let Some(other) = self.routes.get(&RouteId(link.route_id)) else {
+                    let other = self.routes.get(&RouteId(link.route_id));
+                    let Some(other) = other.filter(|other| !adopts(route, other) && !adopts(other, route)) else {
                         continue;
                     };
                     *self.links.entry(route.id).or_default().entry(other.id).or_default() += link.load;
@@ -152,6 +162,11 @@ impl<'a> Cluster<'a> {
     /// The other routes that the route's transactions touch, each with their load.
     pub fn linked(&self, route: RouteId) -> Vec<(&'a Route, u64)> {
         self.links.get(&route).into_iter().flatten().map(|(other, load)| (self.routes[other], *load)).collect()
+    }
+
+    /// The load of the route's transactions that also touch another route of `group`.
+    pub fn linked_load(&self, route: &Route, group: GroupId) -> u64 {
+        self.linked(route.id).iter().filter(|(other, _)| other.group == group).map(|(_, load)| load).sum()
     }
 
     fn add_node(&mut self, entry: &'a NodeEntry, is_current: bool, zones: &mut BTreeMap<&'a str, usize>) {
@@ -193,7 +208,7 @@ impl<'a> Cluster<'a> {
             cpu: status.and_then(Cpu::of),
             peak_percent: record.map_or(0, |record| record.peak_percent()),
             shortage: record.map_or(Duration::ZERO, |record| record.shortage),
-            has_shed: record.is_some_and(|record| record.has_shed),
+            may_be_slow: record.is_some_and(|record| record.may_be_slow),
         });
     }
 
@@ -290,6 +305,13 @@ impl<'a> Cluster<'a> {
         let applies = self.policy.values.contains_key(&PolicySetting::GroupLoad)
             || leader.is_some_and(|status| status.resources.is_none());
         applies.then(|| self.policy.get(PolicySetting::GroupLoad))
+    }
+
+    /// The size of the largest replica that the node should have, if its disk is too small for the derived `group_bytes`.
+    pub fn small_disk_limit(&self, node: &Node) -> Option<u64> {
+        let is_derived =
+            self.catalog.at_least(features::FEW_GROUPS) && !self.policy.values.contains_key(&PolicySetting::GroupBytes);
+        node.status.map(max_replica_bytes).filter(|limit| is_derived && *limit < self.limits.bytes)
     }
 
     /// The number of replicas that the group may lose without replacement.

@@ -6,6 +6,8 @@ use drover_wire::proto::v1;
 pub(crate) const SHORT_PERCENT: u64 = 85;
 /// A node takes load from one that is short only if it is this many points less busy.
 pub(crate) const GAP_PERCENT: u64 = 20;
+/// A node this many points busier than another sheds load whatever their shares, because its requests cost more.
+pub(crate) const WIDE_GAP_PERCENT: u64 = 50;
 /// Load is concentrated on a node only while it stays less busy than this.
 pub(crate) const SPARE_PERCENT: u64 = 60;
 /// A process that uses less of its limit does not cause a shortage.

@@ -1,5 +1,6 @@
 //! The size and load of a range, and the thresholds that apply to them.
 
+use std::cmp::Reverse;
 use std::fmt;
 
 use bytesize::ByteSize;
@@ -16,32 +17,49 @@ pub(crate) const MERGE_PERCENT: u64 = 25;
 pub(crate) const GAIN_PERCENT: u64 = 10;
 
 const GIB: u64 = 1 << 30;
-/// The bounds of a derived `group_bytes`. The upper one bounds the time of a replica's repair.
-const MIN_GROUP_BYTES: u64 = 8 * GIB;
+/// The largest derived `group_bytes`, which bounds the time of a replica's repair.
 const MAX_GROUP_BYTES: u64 = 128 * GIB;
+/// Balancing alone makes it no smaller than this.
+const MIN_BALANCED_BYTES: u64 = 8 * GIB;
+/// The smallest, for a disk that has hardly more than its reserve.
+const MIN_GROUP_BYTES: u64 = 64 << 20;
 /// Replicas are the unit of balancing, so a disk that is filled to [`TARGET_PERCENT`] should have this many.
 const REPLICAS_PER_DISK: u64 = 8;
 /// A replica that receives a snapshot keeps its old copy meanwhile. A second copy of this share of a disk fits above
-/// [`TARGET_PERCENT`], beside the reserve.
+/// [`TARGET_PERCENT`], also if the group has grown while it waited to split.
 const COPY_PERCENT: u64 = 20;
 
 /// The size above which a group splits: the operator's, or else the largest that lets the nodes balance their disks
 /// and receive snapshots. Statuses with an error do not count.
 pub fn group_bytes<'a>(policy: &Policy, statuses: impl IntoIterator<Item = &'a v1::NodeStatus>) -> u64 {
-    let answers = statuses.into_iter().filter(|status| status.error.is_empty());
-    let mut disks: Vec<u64> =
-        answers.map(|status| status.disk_used_bytes.saturating_add(status.disk_free_bytes)).collect();
-    disks.sort_unstable();
-    // Whole GiB, so that the figure rarely changes.
-    let gibs = if disks.len() <= policy.count(PolicySetting::Replicas) {
-        // Every node holds every group.
-        disks.first().map_or(MAX_GROUP_BYTES / GIB, |smallest| smallest / GIB * COPY_PERCENT / 100)
-    } else {
-        // The median, so that one small node does not split every group.
-        disks[disks.len() / 2] / GIB * TARGET_PERCENT / 100 / REPLICAS_PER_DISK
-    };
-    let derived = (gibs * GIB).clamp(MIN_GROUP_BYTES, MAX_GROUP_BYTES);
-    policy.values.get(&PolicySetting::GroupBytes).copied().unwrap_or(derived)
+    let replicas = policy.count(PolicySetting::Replicas);
+    let mut nodes: Vec<_> = statuses.into_iter().filter(|status| status.error.is_empty()).collect();
+    nodes.sort_by_key(|status| Reverse(usable_bytes(status)));
+    let mut bytes = MAX_GROUP_BYTES;
+    if nodes.len() > replicas {
+        let median = usable_bytes(nodes[(nodes.len() - 1) / 2]);
+        bytes = (median / REPLICAS_PER_DISK * TARGET_PERCENT / 100).clamp(MIN_BALANCED_BYTES, bytes);
+    }
+    // A group must fit the best nodes that it can have: the largest of each zone first. Any node that is smaller than
+    // those gets only small replicas, so that it does not split every group.
+    let larger_in_zone =
+        |n: usize| nodes[..n].iter().filter(|one| !one.zone.is_empty() && one.zone == nodes[n].zone).count();
+    let mut best: Vec<usize> = (0..nodes.len()).collect();
+    best.sort_by_cached_key(|n| larger_in_zone(*n));
+    bytes = best.iter().take(replicas).map(|n| usable_bytes(nodes[*n]) / 100 * COPY_PERCENT).fold(bytes, u64::min);
+    // A round figure rarely changes.
+    let step = if bytes < MIN_BALANCED_BYTES { MIN_GROUP_BYTES / 4 } else { GIB };
+    let derived = (bytes + step / 2) / step * step;
+    policy.values.get(&PolicySetting::GroupBytes).copied().unwrap_or(derived.max(MIN_GROUP_BYTES))
+}
+
+/// The largest replica of which a node that is filled to [`TARGET_PERCENT`] can store a second copy.
+pub(crate) fn max_replica_bytes(status: &v1::NodeStatus) -> u64 {
+    (usable_bytes(status) / 100 * (100 - TARGET_PERCENT)).max(MIN_GROUP_BYTES)
+}
+
+fn usable_bytes(status: &v1::NodeStatus) -> u64 {
+    status.disk_used_bytes.saturating_add(status.disk_free_bytes).saturating_sub(status.disk_reserve_bytes)
 }
 
 /// The size and the load that a group may have.

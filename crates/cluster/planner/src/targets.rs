@@ -42,6 +42,10 @@ impl<'a> Round<'a> {
         if rule > Rule::Replicas && !is_below(status.disk_used_bytes.saturating_add(added), TARGET_PERCENT, capacity) {
             return Err("would use over 75% of its disk");
         }
+        let limit = self.cluster.small_disk_limit(node).filter(|_| rule > Rule::Replicas);
+        if limit.is_some_and(|limit| !is_below(bytes, TARGET_PERCENT, limit)) {
+            return Err("has too small a disk for a second copy of so large a replica");
+        }
         Ok(())
     }
 

@@ -34,6 +34,8 @@ use crate::{Action, Rule, Step, Subject, rules};
 const GAP_MARGIN: Duration = Duration::from_secs(2);
 /// A poll that is older than two intervals by this much says nothing about the present.
 const STALE_MARGIN: Duration = Duration::from_secs(10);
+/// A node with this percentage of another's load sheds some even if the two are equally fast.
+const SHARE_PERCENT: u64 = 125;
 
 /// The planner's memory. Create a new one for each term.
 #[derive(Debug, Clone, Default)]
@@ -263,11 +265,7 @@ impl Observations {
         }
         match action.step {
             Step::TransferLeader { from, .. } => self.reset_shortage(Some(from)),
-            Step::Move { source, .. } => {
-                if let Some(record) = self.leader(source).and_then(|node| self.nodes.get_mut(&node)) {
-                    (record.shortage, record.has_shed) = (Duration::ZERO, true);
-                }
-            }
+            Step::Move { source, .. } => self.reset_shortage(self.leader(source)),
             _ => {}
         }
         self.record_move(action, now);
@@ -304,6 +302,10 @@ impl Observations {
         if let (Rule::CpuSplit, Step::Move { interval, .. }) = (action.rule, &action.step) {
             let trial = Trial::begin(self, [source, target], interval);
             self.trials.extend(trial);
+            let is_slow = self.had_its_share(source, target).unwrap_or(true);
+            if let Some(donor) = self.leader(source).and_then(|node| self.nodes.get_mut(&node)) {
+                donor.may_be_slow = is_slow;
+            }
         }
         match action.rule {
             Rule::UndoSplit | Rule::Gather | Rule::JoinGroups => {
@@ -315,6 +317,20 @@ impl Observations {
             }
             _ => {}
         }
+    }
+
+    /// Whether the leader of `source` has little more load for its cores than that of `target`, or than the average
+    /// node. Uneven load then does not explain why it is short of CPU.
+    fn had_its_share(&self, source: GroupId, target: GroupId) -> Option<bool> {
+        let level = |only: Option<NodeId>| {
+            let counts = |node: NodeId| only.is_none_or(|only| only == node);
+            let led = self.groups.values().filter(|group| group.leader.as_ref().is_some_and(|(node, _)| counts(*node)));
+            let load: u64 = led.filter_map(|group| group.statistics()?.load).sum();
+            let cpus = self.nodes.iter().filter(|(id, _)| counts(**id)).filter_map(|(_, node)| Cpu::of(node.status()?));
+            load.saturating_mul(1_000).checked_div(cpus.map(|cpu| cpu.limit).sum())
+        };
+        let other = level(Some(self.leader(target)?))?.max(level(None)?);
+        Some(is_below(level(Some(self.leader(source)?))?, SHARE_PERCENT, other))
     }
 
     /// Whether the last poll is recent enough to act on.

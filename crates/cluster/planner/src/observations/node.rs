@@ -32,8 +32,8 @@ pub(crate) struct NodeRecord {
     pub has_restarted: bool,
     /// The time for which the node was short of CPU, less the time for which it was not, since it last shed load.
     pub shortage: Duration,
-    /// Whether the node has given up a range since it last had CPU to spare.
-    pub has_shed: bool,
+    /// Whether the node has been busy since it shed load of which it had no more than its share.
+    pub may_be_slow: bool,
     /// The time since the node last missed a poll or had a stalled or full disk, if that was in this term.
     pub answering: Option<Duration>,
     /// How busy the CPU was at the last polls, oldest first.
@@ -71,7 +71,7 @@ impl NodeRecord {
         if self.busy_percents.len() > SPARE_POLLS {
             self.busy_percents.pop_front();
         }
-        self.has_shed &= self.peak_percent() >= SPARE_PERCENT;
+        self.may_be_slow &= self.peak_percent() >= SPARE_PERCENT;
         self.shortage = match cpu.is_some_and(Cpu::is_short) {
             true => (self.shortage + elapsed).min(2 * shortage_wait(policy)),
             false => self.shortage.saturating_sub(elapsed),

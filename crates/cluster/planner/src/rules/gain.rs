@@ -4,6 +4,7 @@ use drover_types::NodeId;
 
 use super::piece::Piece;
 use crate::cluster::{Cluster, Group, Node};
+use crate::cpu::WIDE_GAP_PERCENT;
 use crate::work::{Shift, Work};
 
 /// A move to a group that exists must leave the busiest node with less than this share of the donor's work.
@@ -71,8 +72,10 @@ fn ratios(cluster: &Cluster, source: &Group, piece: &Piece, to: &Destination) ->
             relieved = modelled?;
             relieved
         } else if received > NEGLIGIBLE * cost {
-            // Its own requests may be cheaper than the donor's, which only its CPU shows.
-            modelled?.min(node.percent_with(change, donor)? as f64 / percent as f64)
+            // Its own requests may be cheaper than the donor's, which only its CPU shows. A narrow gap proves nothing,
+            // because every follower has one, and a join would undo a split that relies on it.
+            let measured = node.percent_with(change, donor)? as f64 / percent as f64;
+            if node.cpu?.own_percent() + WIDE_GAP_PERCENT <= percent { modelled?.min(measured) } else { modelled? }
         } else {
             // A node that is busy with other groups gets its own relief, and must not prevent the donor's. It counts as
             // no busier than the donor would be as a follower.

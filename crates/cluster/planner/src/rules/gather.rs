@@ -16,7 +16,7 @@ use crate::work::Work;
 use crate::{Rule, Subject};
 
 /// Fewer crossing transactions a second are not worth a move, and their share is mostly chance.
-const MIN_CROSSING: u64 = 5;
+pub(super) const MIN_CROSSING: u64 = 5;
 /// Nor are those that add less than this share to their route's work.
 const MIN_COST_SHARE: f64 = 0.05;
 /// The most routes that are evaluated together.
@@ -39,7 +39,9 @@ pub(super) fn run(round: &mut Round) {
     for Tie { route, target, need } in ties {
         let (subject, source) = (Subject::Route(route.id), &cluster.groups[&route.group]);
         let lasting = union::check_lasting(cluster, subject, [source, target], wait);
-        if lasting.is_ok() {
+        // A move that disks or zones forbid may never start, and must not hold back splits.
+        let is_allowed = |bytes| round.check_target(source, target, bytes, Rule::Gather).is_ok();
+        if lasting.is_ok() && source.route_bytes(route).is_ok_and(is_allowed) {
             round.gathering.extend([source.id, target.id]);
         }
         let verdict = evaluate(cluster, route, target).unwrap_or_else(|| Err("waiting for statistics".to_owned()));

@@ -23,9 +23,11 @@ pub(super) fn run(round: &mut Round) {
     let is_due =
         |group: &&Group| cluster.observations.joinable.get(&Subject::Group(group.id)).is_some_and(|time| *time >= wait);
     for source in groups.iter().copied().filter(is_due).take(SEARCHES) {
-        let (subject, route) = (Subject::Group(source.id), source.routes[0]);
+        let subject = Subject::Group(source.id);
         let options = targets(cluster, &groups, source).into_iter().filter_map(|(target, verdict)| {
             let need = format!("group {} is not needed: with its routes, {}", source.id, verdict?.ok()?);
+            // A route follows those that share its transactions at once, or `gather` would move them back.
+            let route = source.routes.iter().min_by_key(|route| Reverse(cluster.linked_load(route, target.id)))?;
             let lasting = union::check_lasting(cluster, subject, [source, target], wait);
             Some((need, lasting.and_then(|()| union::move_route(round, route, target, Rule::JoinGroups))))
         });

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use drover_catalog::{PolicySetting, Route};
 use drover_types::GroupId;
 
+use super::gather::MIN_CROSSING;
 use super::union::neighbour;
 use crate::cluster::{Cluster, Group};
 use crate::figures::{Figures, Limits, MERGE_PERCENT};
@@ -102,6 +103,11 @@ fn check_target(round: &Round, route: &Route, target: &Group) -> Result<(), Stri
     let source = &round.cluster.groups[&route.group];
     if target.id == GroupId::DEFAULT {
         return Err(format!("group {} takes no ranges", target.id));
+    }
+    // Once merged, the route could no longer be gathered with those that it has left.
+    let [torn, joined] = [source, target].map(|group| round.cluster.linked_load(route, group.id));
+    if torn >= joined + MIN_CROSSING {
+        return Err(format!("{torn}/s transactions of route {} would start to cross groups", route.id));
     }
     if round.fits(target, figures(round.cluster, route)) != Some(true) {
         return Err(format!("group {} might not stay below 75% of its limits", target.id));

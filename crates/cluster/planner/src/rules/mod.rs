@@ -53,6 +53,7 @@ pub(crate) fn run(cluster: &Cluster) -> Plan {
         spread::resize(&mut round);
         spread::zones(&mut round);
         spread::disks(&mut round);
+        spread::small_disks(&mut round);
         leader_zones::leaders(&mut round);
         leader_zones::voters(&mut round);
         balance(&mut round);

@@ -37,25 +37,31 @@ pub(super) fn run(round: &mut Round) {
     let share = |node: &Node| Some(Share { cpu: node.cpu?, peak_percent: node.peak_percent, load: node.load? });
     let mut nodes: Vec<Measured> = fit.filter_map(|node| Some(Measured { node, share: share(node)? })).collect();
     let Some(level) = nodes.iter().map(|one| one.share.level()).reduce(Level::plus) else { return };
+    // Under writes, only one node in three leads a busy group. Their shares are even if they equal each other.
+    let leaders = nodes.iter().filter(|one| one.share.is_serving()).map(|one| one.share.level()).reduce(Level::plus);
     nodes.sort_by_key(|one| (one.share.level().at(1_000), one.node.leads.len(), round.usage(one.node).replicas));
     for &donor in nodes.iter().rev().filter(|one| one.share.cpu.is_short()).take(SEARCHES) {
         let spare = nodes.iter().copied().filter(|one| donor.share.is_busier_than(one.share));
         let offers = spare.clone().filter_map(|one| Some((one.node, donor.share.surplus(one.share, level)?)));
         let offers: Vec<_> = offers.take(SEARCHES).collect();
         let Share { cpu, load, .. } = donor.share;
+        // If a slow node took load back, the moves might never end.
+        let takers = nodes.iter().filter(|one| !one.node.may_be_slow);
+        let uneven = takers.filter_map(|one| Some((one.node, donor.share.imbalance(one.share, leaders?)?)));
+        let uneven: Vec<_> = uneven.take(SEARCHES).collect();
+        let shed = |round: &mut Round, offers| {
+            check_lasting(round, donor.node).and_then(|()| move_range(round, donor, offers))
+        };
         let (rule, outcome) = if !offers.is_empty() && load > 0 {
-            (Rule::CpuSplit, check_lasting(round, donor.node).and_then(|()| move_range(round, donor, &offers)))
+            // Under writes, the followers have CPU to spare but gain nothing by leading. Another leader may.
+            let outcome = shed(round, &offers[..]);
+            (Rule::CpuSplit, outcome.or_else(|why| if uneven.is_empty() { Err(why) } else { shed(round, &uneven[..]) }))
         } else if let Some(step) = move_follower(round, donor, spare.map(|one| one.node)) {
             (Rule::ReplicaBalance, check_lasting(round, donor.node).map(|()| (String::new(), Ok(step))))
+        } else if !uneven.is_empty() {
+            (Rule::CpuSplit, shed(round, &uneven[..]))
         } else {
-            // A node that has shed load may be slower than the others. If it took load back, the moves might never end.
-            let takers = nodes.iter().filter(|one| !one.node.has_shed);
-            let offers = takers.filter_map(|one| Some((one.node, donor.share.imbalance(one.share, level)?)));
-            let offers: Vec<_> = offers.take(SEARCHES).collect();
-            if offers.is_empty() {
-                continue;
-            }
-            (Rule::CpuSplit, check_lasting(round, donor.node).and_then(|()| move_range(round, donor, &offers)))
+            continue;
         };
         let (id, percent, share) = (donor.node.id, cpu.percent(), level.at(cpu.limit));
         let (gain, proposal) = outcome.unwrap_or_else(|obstacle| (String::new(), Err(obstacle)));
@@ -154,6 +160,7 @@ fn best_of(options: impl Iterator<Item = Placement>) -> Placement {
 fn place(round: &Round, source: &Group, aim: u64, pieces: &[Piece], receiver: &Node) -> Placement {
     let cluster = round.cluster;
     let size = |piece: &Piece| piece.figures.bytes.map_or_else(|| source.replica_bytes(), Ok);
+    let replicated = source.work.map_or(0.0, |work| work.replicated().cost() / work.cost().max(1.0));
     let try_group = |target: &Group, piece: &Piece| -> Placement {
         let sum = target.figures.plus(piece.figures);
         let limited = Figures { load: sum.load.filter(|_| cluster.load_limit(target).is_some()), ..sum };
@@ -161,24 +168,32 @@ fn place(round: &Round, source: &Group, aim: u64, pieces: &[Piece], receiver: &N
             return Err(format!("group {} would be too full", target.id));
         }
         round.check_target(source, target, size(piece)?, Rule::Split)?;
-        let to = Destination { members: &target.members, leader: receiver.id, is_new: false };
+        let leader = target.leader.filter(|_| !target.is_empty()).unwrap_or(receiver.id);
+        let to = Destination { members: &target.members, leader, is_new: false };
         let gain = gain::evaluate(cluster, source, piece, aim, &to)?;
         Ok((gain, check_ready(round, target).map(|()| piece.move_between(source, target))))
     };
-    // An empty group serves wherever it is led, because leader swaps can move it to the receiver.
+    // An empty group serves wherever it is led, because leader swaps can move it to the receiver. So does any group if
+    // its followers do nearly as much as its leader.
     let is_near = |target: &&Group| {
-        target.leader == Some(receiver.id) || (target.is_empty() && target.members.contains(&receiver.id))
+        target.leader == Some(receiver.id)
+            || ((target.is_empty() || replicated > 0.75) && target.members.contains(&receiver.id))
     };
     let targets = round.other_groups(source.id).filter(is_near).filter(|target| cluster.manages(target));
     let pairs = targets.flat_map(|target| pieces.iter().map(move |piece| (target, piece)));
     best_of(pairs.map(|(target, piece)| try_group(target, piece))).or_else(|_| {
         // Followers do no reads, so for those the replica counts choose them.
-        let is_replicated = source.work.is_some_and(|work| 10.0 * work.replicated().cost() > work.cost());
-        let (bytes, rule) = (size(&pieces[0])?, if is_replicated { Rule::CpuSplit } else { Rule::Split });
+        let (bytes, rule) = (size(&pieces[0])?, if replicated > 0.1 { Rule::CpuSplit } else { Rule::Split });
         let members = split::first_nodes(round, source, bytes, Some(receiver), rule)?;
-        // One empty group on the wrong nodes must not prevent another.
-        let create = Step::CreateGroup { founder: receiver.id, nodes: members.iter().copied().collect() };
-        let proposal = split::pending_group(round, source, bytes, 1)?.map_or(Ok(create), Err);
+        let growing =
+            members.iter().map(|id| cluster.node(*id)).find(|node| round.usage(node).replicas > node.groups.len());
+        let growing = growing.map(|node| format!("waiting for the work of a new replica on node {}", node.id));
+        // An empty group may be on the wrong nodes, because the load has changed. A second one makes way for the next.
+        let step = match split::unused_groups(cluster).filter(|group| group.placement.automatic).nth(1) {
+            Some(useless) => Step::RetireGroup { group: useless.id },
+            None => Step::CreateGroup { founder: receiver.id, nodes: members.iter().copied().collect() },
+        };
+        let proposal = split::pending_group(round).or(growing).map_or(Ok(step), Err);
         let to = Destination { members: &members, leader: receiver.id, is_new: true };
         best_of(pieces.iter().map(|piece| Ok((gain::evaluate(cluster, source, piece, aim, &to)?, proposal.clone()))))
     })

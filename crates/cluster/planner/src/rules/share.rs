@@ -4,11 +4,9 @@
 //! it can, so a tenth of the load may take most of the CPU time that all of it would. Nodes therefore aim at shares of
 //! the load in proportion to their limits.
 
-use crate::cpu::{Cpu, GAP_PERCENT, SPARE_PERCENT};
+use crate::cpu::{Cpu, GAP_PERCENT, SPARE_PERCENT, WIDE_GAP_PERCENT};
 use crate::figures::{GAIN_PERCENT, is_below};
 
-/// A node this many points busier than another sheds load whatever their shares, because its requests cost more.
-const WIDE_GAP_PERCENT: u64 = 50;
 /// Nodes within this many points of each other are equally busy.
 const NOISE_PERCENT: u64 = 5;
 
@@ -59,14 +57,18 @@ impl Share {
         Some(self.surplus_by_load(receiver, cluster)).filter(is_worthwhile).or_else(by_cpu)
     }
 
+    /// Whether the node is busy with the load that it leads, and not with other processes or compactions.
+    pub fn is_serving(self) -> bool {
+        self.cpu.own_percent() >= SPARE_PERCENT && self.cpu.is_due_to(self.load)
+    }
+
     /// The load to hand to a `receiver` that leads less than its share, yet looks as busy. Requests cost less in larger
-    /// batches, so it can serve more. That does not hold if other processes or compactions keep either node busy.
-    pub fn imbalance(self, receiver: Self, cluster: Level) -> Option<u64> {
-        let is_serving = |node: Self| node.cpu.own_percent() >= SPARE_PERCENT && node.cpu.is_due_to(node.load);
-        let can_take = receiver.load < cluster.at(receiver.cpu.limit)
+    /// batches, so it can serve more. `leaders` is the level of the nodes that [serve](Self::is_serving).
+    pub fn imbalance(self, receiver: Self, leaders: Level) -> Option<u64> {
+        let can_take = receiver.load < leaders.at(receiver.cpu.limit)
             && receiver.cpu.percent() <= self.cpu.percent() + NOISE_PERCENT;
-        let load = self.excess(receiver, cluster);
-        (is_serving(self) && is_serving(receiver) && can_take && !is_below(load, GAIN_PERCENT, self.load))
+        let load = self.excess(receiver, leaders);
+        (self.is_serving() && receiver.is_serving() && can_take && !is_below(load, GAIN_PERCENT, self.load))
             .then_some(load)
     }
 

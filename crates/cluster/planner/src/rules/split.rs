@@ -138,32 +138,32 @@ fn place(round: &Round, source: &Group, piece: Piece) -> Result<Proposal, String
     if let Some(why) = wait {
         return Ok(Err(why));
     }
-    if let Some(why) = pending_group(round, source, bytes, 0)? {
+    if let Some(why) = pending_group(round) {
         return Ok(Err(why));
+    }
+    if let Some(group) = unused_groups(cluster).next() {
+        round.check_target(source, group, bytes, Rule::Split)?;
+        return Ok(Err(format!("waiting for new group {}", group.id)));
     }
     let nodes = first_nodes(round, source, bytes, None, Rule::Split)?.into_iter().collect();
     Ok(Ok(Step::CreateGroup { founder: round.choose_founder(&nodes)?, nodes }))
 }
 
-/// What to wait for instead of creating a group: one that is on its way, or more than `spare` empty ones. The error is
-/// that of [`place`].
-pub(super) fn pending_group(round: &Round, source: &Group, bytes: u64, spare: usize) -> Result<Option<String>, String> {
-    if round.plan.actions.iter().any(|action| matches!(action.step, Step::CreateGroup { .. })) {
-        return Ok(Some("waiting for a new group".to_owned()));
-    }
-    let is_unused = |group: &&Group| {
+/// The empty groups that a split may use, now or soon.
+pub(super) fn unused_groups<'a>(cluster: &'a Cluster<'a>) -> impl Iterator<Item = &'a Group<'a>> {
+    cluster.groups.values().filter(|group| {
         group.is_empty() && !group.placement.pinned && group.placement.state != GroupState::Retiring && !group.is_lost()
-    };
-    let is_settled =
-        |group: &Group| group.placement.state == GroupState::Active && !group.is_changing() && !round.has_acted(group);
-    let mut unused = round.cluster.groups.values().filter(is_unused);
-    let Some(group) = unused.clone().find(|group| !is_settled(group)).or_else(|| unused.nth(spare)) else {
-        return Ok(None);
-    };
-    if is_settled(group) {
-        round.check_target(source, group, bytes, Rule::Split)?;
+    })
+}
+
+/// The group that is on its way, to wait for instead of creating another.
+pub(super) fn pending_group(round: &Round) -> Option<String> {
+    if round.plan.actions.iter().any(|action| matches!(action.step, Step::CreateGroup { .. })) {
+        return Some("waiting for a new group".to_owned());
     }
-    Ok(Some(format!("waiting for new group {}", group.id)))
+    let is_pending =
+        |group: &&Group| group.placement.state != GroupState::Active || group.is_changing() || round.has_acted(group);
+    unused_groups(round.cluster).find(is_pending).map(|group| format!("waiting for new group {}", group.id))
 }
 
 /// The nodes of a new group for `bytes` of `source`.

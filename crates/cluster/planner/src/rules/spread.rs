@@ -1,8 +1,9 @@
-//! Keeps each group at `replicas`, in separate zones and off full disks.
+//! Keeps each group at `replicas`, in separate zones and off full or small disks.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use bytesize::ByteSize;
 use drover_catalog::PolicySetting;
 use drover_types::GroupId;
 
@@ -73,6 +74,20 @@ pub(super) fn disks(round: &mut Round) {
         }
         let need = format!("the disk of node {} is {percent}% full", node.id);
         round.propose(Rule::Disk, Subject::Node(node.id), need, proposal);
+    }
+}
+
+/// Moves a replica that has outgrown a small disk, on which it could not receive a snapshot.
+pub(super) fn small_disks(round: &mut Round) {
+    let cluster = round.cluster;
+    for (node, limit) in cluster.nodes.iter().filter_map(|node| Some((node, cluster.small_disk_limit(node)?))) {
+        for group in cluster.groups_on(node) {
+            if group.record.state_bytes.is_some_and(|bytes| bytes > limit) && can_relocate(round, group) {
+                let (id, limit) = (group.id, ByteSize(limit));
+                let need = format!("group {id} holds over {limit}, which is a quarter of the disk of node {}", node.id);
+                round.propose(Rule::Disk, Subject::Group(id), need, round.addition(group, Some(node.id), Rule::Disk));
+            }
+        }
     }
 }
 

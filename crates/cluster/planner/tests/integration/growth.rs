@@ -110,9 +110,9 @@ fn grow(seed: u64) {
         let cores = world.served() * 0.2 * (costs.leader + 2 * costs.follower + costs.oracle) as f64;
         let context =
             format!("seed {seed}: {cores:.2} of {nodes} cores, {}, {} moves", world.layout(), world.count("move"));
-        assert!(cores >= if costs.unbatched > 1 { 0.8 } else { 0.75 } * nodes as f64, "{context}: {:#?}", world.plan());
+        assert!(cores >= if costs.unbatched > 1 { 0.8 } else { 0.75 } * nodes as f64, "{context}: {}", world.history());
         assert!(world.catalog.groups().count() as u64 <= nodes + 3, "{context}");
-        assert!(world.count("move") as u64 <= 3 * nodes, "{context}");
+        assert!(world.count("move") as u64 <= 3 * nodes, "{context}: {}", world.history());
         assert!(spread(&world.replica_counts()) <= 1 && spread(&world.leader_counts()) <= 1, "{context}");
     }
 }

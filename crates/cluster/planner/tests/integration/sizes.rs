@@ -17,43 +17,65 @@ const SENT_PER_SECOND: u64 = 32 << 20;
 
 #[test]
 fn the_size_of_a_group_follows_the_nodes_and_their_disks() {
-    let table: [(&[u64], u64); 10] = [
-        (&[], 128),
-        (&[640], 128),
-        (&[4_000; 3], 128),
-        (&[100; 3], 20),
-        (&[640, 200, 640], 40),
-        (&[10; 3], 8),
-        (&[10; 4], 8),
-        (&[640; 9], 60),
-        (&[10, 640, 640, 640], 60),
-        (&[4_000; 50], 128),
+    // Columns: the disks in GiB, a letter for each one's zone, and the size in GiB.
+    let table: [(&[u64], &str, f64); 15] = [
+        (&[], "", 128.0),
+        (&[640], "", 128.0),
+        (&[4_000; 3], "", 128.0),
+        (&[100; 3], "", 20.0),
+        (&[640, 200, 640], "", 40.0),
+        (&[11; 3], "", 2.0),
+        (&[11; 4], "", 2.0),
+        (&[1; 3], "", 0.0625),
+        (&[50; 9], "", 8.0),
+        (&[640; 9], "", 60.0),
+        (&[11, 640, 640, 640], "", 60.0),
+        (&[11, 11, 640, 640], "", 2.0),
+        (&[100, 100, 640, 640, 640, 640], "aabbcc", 20.0),
+        (&[100, 640, 100, 640, 640, 640], "aabbcc", 60.0),
+        (&[4_000; 50], "", 128.0),
     ];
-    for (disks, expected) in table {
-        let node = |gibs: &u64| v1::NodeStatus {
+    for (disks, zones, expected) in table {
+        let node = |(n, gibs): (usize, &u64)| v1::NodeStatus {
             disk_used_bytes: GIB,
             disk_free_bytes: (gibs - 1) * GIB,
+            disk_reserve_bytes: GIB,
+            zone: zones.get(n..=n).unwrap_or_default().to_owned(),
             ..Default::default()
         };
         let silent = v1::NodeStatus { error: "unreachable".to_owned(), ..Default::default() };
-        let statuses: Vec<_> = disks.iter().map(node).chain([silent]).collect();
-        assert_eq!(group_bytes(&Policy::default(), &statuses), expected * GIB, "{disks:?}");
+        let statuses: Vec<_> = disks.iter().enumerate().map(node).chain([silent]).collect();
+        assert_eq!(group_bytes(&Policy::default(), &statuses) as f64 / GIB as f64, expected, "{disks:?}");
         assert_eq!(group_bytes(&Policy::default().with(GroupBytes, GIB), &statuses), GIB);
     }
 }
 
 #[test]
-fn three_small_disks_keep_space_for_a_second_copy_of_any_group() {
-    let mut world = World::at(features::FEW_GROUPS, 3, &[ABC, ABC]);
-    (1..=3).for_each(|node| world.machine(node).capacity = 100 * GIB);
-    world.set(GroupCooldown, 0);
-    for gibs in (10..=70).step_by(5) {
-        world.size(2, gibs * GIB);
-        world.settle(5);
-        for status in world.statuses() {
-            let largest = status.replicas.iter().map(|replica| replica.state_bytes).max().unwrap();
-            assert!(largest + status.disk_reserve_bytes < status.disk_free_bytes, "{gibs}: {:#?}", world.plan());
+fn disks_of_any_size_keep_space_for_a_second_copy_of_any_group() {
+    // Columns: the disks in GiB, their zones, and the data in GiB.
+    let table: [(&[u64], &str, u64); 6] = [
+        (&[100; 3], "", 70),
+        (&[10; 3], "", 7),
+        (&[10; 5], "", 9),
+        (&[640, 20, 640], "", 14),
+        (&[640, 40, 640, 640], "", 300),
+        (&[640, 640, 50, 640, 640, 50], "abcabc", 50),
+    ];
+    for (disks, zones, gibs) in table {
+        let mut world = World::at(features::FEW_GROUPS, disks.len() as u64, &[ABC, ABC]);
+        (1..).zip(disks).for_each(|(node, gibs)| world.machine(node).capacity = gibs * GIB);
+        world.zones(zones);
+        world.set(GroupCooldown, 0);
+        for step in 1..=20 {
+            world.size(2, gibs * GIB * step / 20);
+            world.settle(2);
+            for status in world.statuses() {
+                let largest = status.replicas.iter().map(|replica| replica.state_bytes).max().unwrap_or(0);
+                let fits = largest + status.disk_reserve_bytes < status.disk_free_bytes;
+                assert!(fits, "{disks:?}, step {step}, node {}: {:#?}", status.node_id, world.plan());
+            }
         }
+        assert!(world.data_groups() <= 10, "{disks:?}: {}", world.layout());
     }
 }
 

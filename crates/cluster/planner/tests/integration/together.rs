@@ -3,8 +3,10 @@
 use std::ops::Range;
 
 use drover_catalog::PolicySetting::{GroupBytes, GroupLoad};
-use drover_planner::{Rule, Subject, explain};
-use drover_types::{GroupId, RouteId};
+use drover_catalog::keyspace::{KeyspaceCommand, KeyspaceEvent};
+use drover_catalog::{CatalogCommandKind as Kind, features};
+use drover_planner::{Rule, Step, Subject, explain};
+use drover_types::{GroupId, Marker, NodeId, RouteId, Timestamp};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
@@ -13,6 +15,8 @@ use crate::world::{Costs, Flow, GIB, KEYS, Key, World, spread};
 const ABC: &[u64] = &[1, 2, 3];
 /// A follower has enough to spare that the CPU alone would ask for a split.
 const WRITES: Costs = Costs { leader: 100, follower: 78, oracle: 0, unbatched: 1 };
+/// A group with a third of the load that it could serve keeps its leader 90% busy.
+const BATCHED_WRITES: Costs = Costs { unbatched: 3, ..WRITES };
 const READS: Costs = Costs { follower: 0, ..WRITES };
 const ALL: Range<usize> = 0..216;
 
@@ -64,16 +68,17 @@ fn more_nodes_never_serve_less_whatever_the_noise() {
 
 /// Prints a line for each case, and the actions of those that fail.
 fn grow(seeds: Range<u64>) {
-    // Columns: the load, and the least gain on nine nodes.
+    // Columns: the load, its costs, and the least gain on nine nodes.
     let table = [
-        ("puts", 216_000, Vec::new(), 2.5),
-        ("tenants", 0, tenants(18, 216_000), 2.0),
-        ("transfers", 0, tenants(1, 216_000), 1.0),
+        ("puts", 216_000, Vec::new(), WRITES, 2.5),
+        ("batched puts", 216_000, Vec::new(), BATCHED_WRITES, 2.5),
+        ("tenants", 0, tenants(18, 216_000), WRITES, 2.0),
+        ("transfers", 0, tenants(1, 216_000), WRITES, 1.0),
     ];
     let mut failures = Vec::new();
-    for (seed, (name, puts, flows, gain)) in seeds.flat_map(|seed| table.clone().map(|case| (seed, case))) {
+    for (seed, (name, puts, flows, costs, gain)) in seeds.flat_map(|seed| table.clone().map(|case| (seed, case))) {
         let mut world = cluster(3, puts, flows);
-        (world.speed, world.rng) = (0.7, StdRng::seed_from_u64(seed));
+        (world.costs, world.speed, world.rng) = (Some(costs), 0.7, StdRng::seed_from_u64(seed));
         let (base, failed, mut line) = (world.served(), failures.len(), format!("{name}, seed {seed}:"));
         for nodes in [3, 4, 6, 9] {
             (world.machines.len() as u64 + 1..=nodes).for_each(|node| world.join(node));
@@ -84,6 +89,7 @@ fn grow(seeds: Range<u64>) {
                 (has_settled, "does not settle"),
                 (ratio >= if nodes == 9 { gain } else { 1.0 }, "serves too little"),
                 (groups == 1 || (nodes > 4 && name != "transfers"), "has too many groups"),
+                (groups as u64 <= nodes / 3 + 1 && world.count("move") as u64 <= nodes, "has split too much"),
                 (name != "tenants" || cuts(&world).iter().all(|cut| cut % 12 == 0), "has cut a tenant"),
                 (by(&world, Rule::UndoSplit) == 0, "has undone a split"),
             ];
@@ -92,8 +98,7 @@ fn grow(seeds: Range<u64>) {
         }
         eprintln!("{line} on {}, cut at {:?}, in groups {:?}", world.layout(), cuts(&world), world.owners());
         if failures.len() > failed {
-            world.log.iter().for_each(|action| eprintln!("  {}: {}", action.step, action.reason));
-            world.plan().blocked.iter().for_each(|blocked| eprintln!("  blocked: {}", blocked.reason));
+            eprintln!("{}", world.history());
         }
     }
     assert!(failures.is_empty(), "{failures:#?}");
@@ -204,6 +209,50 @@ fn an_index_moves_to_its_table_unless_a_limit_forbids_it() {
         world.assert_blocked(name, blocked);
         assert!(why(&world, Subject::Route(RouteId(1))).contains("of them also touch route 3"), "{name}");
     }
+}
+
+#[test]
+fn an_adoption_gathers_nothing() {
+    let mut world = of_writes(3, &[ABC, ABC, &[2, 1, 3]]);
+    let marker = || Marker::new([7; 16]).as_bytes().to_vec().into();
+    for command in [
+        KeyspaceCommand::DrawMarker { marker: marker() },
+        KeyspaceCommand::MarkerReserved { marker: marker() },
+        KeyspaceCommand::Create { name: "old".to_owned(), prefix: Some("00001".into()), adopt: Some(true) },
+    ] {
+        world.apply(Kind::Keyspace(command));
+    }
+    let at = Timestamp::from_raw(1);
+    for event in [KeyspaceEvent::Pause, KeyspaceEvent::Switch { at, is_empty: false }] {
+        let version = world.catalog.routes().unwrap().keyspaces().get(1).unwrap().version;
+        world.apply(Kind::Keyspace(KeyspaceCommand::Advance { id: 1, version, event }));
+    }
+    // The prefix is in the first route, and the keyspace in the last.
+    world.flows = vec![Flow { keys: [10..20, KEYS..2 * KEYS], rate: 640 }];
+    world.settle(10);
+    assert_eq!(world.owners(), [2, 3]);
+}
+
+#[test]
+fn a_merge_does_not_take_a_route_from_those_that_share_its_transactions() {
+    let mut world = of_writes(3, &[ABC, ABC, &[2, 1, 3], &[3, 1, 2]]);
+    // The last keys of the first route are an index of the table in group 4, and have moved there.
+    world.flows = vec![Flow { keys: [2 * KEYS..3 * KEYS, 24..KEYS], rate: 64 }, within(0..24, 240)];
+    world.split_off(24..KEYS, 4);
+    world.settle(10);
+    assert_eq!(world.owners(), [4, 3, 4], "{:#?}", world.log);
+}
+
+#[test]
+fn gathering_does_not_undo_a_join_of_several_routes() {
+    let mut world = World::at(features::FEW_GROUPS, 3, &[ABC, ABC]);
+    // Too large for the routes to merge.
+    world.size(2, 32 * GIB);
+    world.take(Step::CreateGroup { founder: NodeId(1), nodes: [1, 2, 3].map(NodeId).into() });
+    [4..6, 12..16, 20..24].into_iter().for_each(|keys| world.split_off(keys, 3));
+    (world.flows, world.write_percent) = (vec![Flow { keys: [4..6, 20..24], rate: 64 }], 100);
+    world.settle(40);
+    assert_eq!((world.data_groups(), by(&world, Rule::JoinGroups), by(&world, Rule::Gather)), (1, 3, 0));
 }
 
 #[test]

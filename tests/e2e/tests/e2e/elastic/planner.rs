@@ -139,9 +139,13 @@ async fn a_large_group_splits_and_merges_again_once_it_is_small() {
 async fn a_table_and_its_index_end_in_one_group_unless_one_is_pinned() {
     let cluster = Cluster::builder().nodes(1).data_groups(2).set("statistics.window_ms", 500).start().await.unwrap();
     let (client, cli) = (cluster.client().await.unwrap().with_deadline(TIMEOUT), Cli::of(&cluster));
-    // It depends on the size of this machine's disk.
-    let group_bytes = cli.json("balance show").await["group_bytes"].as_u64().unwrap();
-    assert!((8 << 30..=128 << 30).contains(&group_bytes), "{group_bytes}");
+    // It depends on this machine's disk, whose free space may change between the two commands.
+    let same_size = async || {
+        let gibs = cli.json("balance show").await["group_bytes"].as_f64().unwrap() / f64::from(1 << 30);
+        let (limit, text) = (format!("limits: size {gibs:.1} GiB,"), cli.text("balance why group 2").await);
+        if text.contains(&limit) { Ok(()) } else { Err(format!("{limit} is not in {text}")) }
+    };
+    eventually("the size that the planner uses", same_size).await;
     set_policy(&client, QUICK).await;
     cli.text("group pin 3").await;
     set_policy(&client, &[("mode", "full")]).await;

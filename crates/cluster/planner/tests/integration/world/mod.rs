@@ -17,7 +17,7 @@ use drover_catalog::{
     Heartbeat, MOVES_RANGES, PLANNER_ACTOR, PlacementCommand, PolicySetting, RegisterNode, RequestId, Route,
     RouteState, Version, features,
 };
-use drover_planner::{Action, Observations, Plan, Step, plan};
+use drover_planner::{Action, Observations, Plan, Rule, Step, plan};
 use drover_types::{End, GroupId, Interval, NodeId, ReplicaId, RouteId, ShardId, StoreId};
 use drover_wire::proto::v1;
 use rand::SeedableRng;
@@ -265,6 +265,19 @@ impl World {
         self.keys[(group - 2) * KEYS..][..KEYS].iter_mut().for_each(|key| key.bytes = bytes / KEYS as u64);
     }
 
+    /// Takes a step as the planner would for a split.
+    pub fn take(&mut self, step: Step) {
+        let action = Action { rule: Rule::Split, step, reason: "a test".to_owned() };
+        self.execute(&Plan { actions: vec![action], blocked: Vec::new() });
+        self.run(1);
+    }
+
+    pub fn split_off(&mut self, keys: Range<usize>, target: u64) {
+        let interval = Interval::new(key(keys.start), End::Key(key(keys.end).into())).unwrap();
+        let route = self.catalog.routes().unwrap().route_of(interval.start());
+        self.take(Step::Move { route: route.id, interval, source: route.group, target: GroupId(target) });
+    }
+
     pub fn keys_of(&self, interval: &Interval) -> Range<usize> {
         let index = |key: &[u8]| key.iter().fold(0, |index, digit| 10 * index + usize::from(digit - b'0'));
         index(interval.start())..interval.end().as_key().map_or(self.keys.len(), |end| index(end))
@@ -363,6 +376,12 @@ impl World {
         self.set(PolicySetting::GroupCooldown, 0);
         self.set(PolicySetting::LeaderCooldown, 0);
         self.set(PolicySetting::MergeAfter, 120_000);
+    }
+
+    /// The actions so far and the present obstacles, one on each line.
+    pub fn history(&self) -> String {
+        let actions = self.log.iter().map(|action| format!("\n  {}: {}", action.step, action.reason));
+        actions.chain(self.plan().blocked.iter().map(|blocked| format!("\n  blocked: {}", blocked.reason))).collect()
     }
 
     pub fn count(&self, step: &str) -> usize {

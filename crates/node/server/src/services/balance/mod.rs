@@ -43,10 +43,7 @@ impl BalanceService {
     pub async fn policy(&self, request: v1::GetPolicyRequest) -> Result<v1::BalancePolicy, Error> {
         let (mut policy, version) = read_meta(&self.nodes.view().front, deadline(request.timeout_ms)).await?;
         if version >= Some(features::FEW_GROUPS) && !policy.values.contains_key(&PolicySetting::GroupBytes) {
-            // The disks matter only with more nodes than replicas, and a poll waits for nodes that are down.
-            let has_spare_nodes = self.nodes.others().len() >= policy.count(PolicySetting::Replicas);
-            let statuses = if has_spare_nodes { self.nodes.all().await } else { Vec::new() };
-            let bytes = group_bytes(&policy, &statuses);
+            let bytes = group_bytes(&policy, &self.nodes.all().await);
             policy.values.insert(PolicySetting::GroupBytes, bytes);
         }
         let setting = |&setting: &PolicySetting| v1::BalanceSetting {
