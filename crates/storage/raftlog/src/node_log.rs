@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use drover_rafttypes::VoteCounter;
 use drover_seams::files::{Anchor, Displaced};
@@ -17,11 +18,17 @@ use crate::engine::{self, LogEngine, LogFile, MemoryDisk, Recovered, rewrite};
 use crate::error::{LogError, Place};
 use crate::group_log::GroupLog;
 use crate::group_state::{GroupCell, GroupState};
+use crate::inherited;
 use crate::options::LogOptions;
 use crate::queue::{Queue, Request, Work};
 use crate::reader::GroupLogReader;
 use crate::stats::{Counters, LogStats};
 use crate::writer::{Pace, Writer};
+
+/// A log that takes more than this many times `reclaim_bytes` has *outgrown* its usual size.
+const OUTGROWN_FACTOR: u64 = 2;
+/// The pause between the rounds that reclaim an outgrown log. It lets the groups purge what blocks the next round.
+const RECLAIM_PAUSE: Duration = Duration::from_secs(1);
 
 /// A node's log store. Dropping it writes the queued requests and closes the files. Group handles that outlive it
 /// return [`LogError::Closed`].
@@ -87,11 +94,19 @@ impl NodeLog {
 
     pub(crate) fn with_engine(engine: Box<dyn LogEngine>, options: LogOptions) -> Result<Self, LogError> {
         let (shared, writer) = Self::parts(engine, options, Queue::default())?;
-        let reclaimer = shared.clone();
-        let threads = vec![
-            spawn("raftlog-write", move || writer.run())?,
-            spawn("raftlog-reclaim", move || reclaimer.reclaim_until_closed())?,
-        ];
+        let with_range = |cell: Arc<GroupCell>| (Arc::clone(&cell), cell.state.lock().range());
+        let unmeasured = if shared.is_outgrown() { shared.cells() } else { Vec::new() };
+        let (reclaimer, unmeasured) = (shared.clone(), Vec::from_iter(unmeasured.into_iter().map(with_range)));
+        let reclaim = move || {
+            // This comes first, because the sizes decide whether reclaiming is worthwhile.
+            for (cell, range) in unmeasured {
+                if let Err(error) = inherited::measure(&reclaimer, &cell, range) {
+                    tracing::warn!(group = %cell.id, %error, "cannot measure the log; its size limit counts only new entries");
+                }
+            }
+            reclaimer.reclaim_until_closed();
+        };
+        let threads = vec![spawn("raftlog-write", move || writer.run())?, spawn("raftlog-reclaim", reclaim)?];
         Ok(Self { shared, threads, dir: None })
     }
 
@@ -408,6 +423,11 @@ impl Shared {
         self.reclaim.state.lock().running
     }
 
+    /// Whether the store is closing or has stopped.
+    pub fn is_closed(&self) -> bool {
+        self.reclaim.state.lock().closed
+    }
+
     fn is_reclaim_due(&self, state: &ReclaimState) -> bool {
         state.written_bytes.max(state.removed_bytes) >= self.options.file_bytes
     }
@@ -423,17 +443,30 @@ impl Shared {
             if state.is_held { state.sizes.held() } else { 0 }
         };
         let held: u64 = self.cells().iter().map(held_in).sum();
-        let files = self.with_engine(|engine| Ok(engine.files())).unwrap_or_default();
-        held > files.iter().map(|file| file.bytes as u64).sum::<u64>() / 2
+        held > self.file_bytes() / 2
+    }
+
+    fn file_bytes(&self) -> u64 {
+        self.with_engine(|engine| Ok(engine.files().iter().map(|file| file.bytes as u64).sum())).unwrap_or(0)
+    }
+
+    fn is_outgrown(&self) -> bool {
+        self.file_bytes() / OUTGROWN_FACTOR > self.options.reclaim_bytes
     }
 
     fn reclaim_until_closed(&self) {
+        let mut repeat_at = None;
         loop {
             let mut state = self.reclaim.state.lock();
             state.running = false;
             while !self.is_reclaim_due(&state) && !state.closed {
-                self.reclaim.changed.wait(&mut state);
+                match repeat_at {
+                    Some(at) if Instant::now() >= at => break,
+                    Some(at) => _ = self.reclaim.changed.wait_until(&mut state, at),
+                    None => self.reclaim.changed.wait(&mut state),
+                }
             }
+            repeat_at = None;
             if state.closed {
                 return;
             }
@@ -446,8 +479,13 @@ impl Shared {
             if self.is_mostly_held() {
                 continue;
             }
+            let bytes_before = self.file_bytes();
             match self.with_engine(|engine| engine.reclaim()) {
                 Ok(blocking_groups) => {
+                    // Freeing a long log takes many rounds, and an idle node has no writes that would start them.
+                    if self.is_outgrown() && (!blocking_groups.is_empty() || self.file_bytes() < bytes_before) {
+                        repeat_at = Some(Instant::now() + RECLAIM_PAUSE);
+                    }
                     let cells = self.cells.lock();
                     blocking_groups
                         .iter()

@@ -39,15 +39,15 @@ enum Step {
 }
 
 impl GroupLogReader {
-    /// Returns the index of the last entry that is followed by at least `bytes` of log, or zero if there is none. Only
-    /// counts entries written since the node started.
+    /// Returns the index of the last entry that is followed by at least `bytes` of log, or zero if there is none.
+    /// Entries from before the node's start count only if the log was then over twice `reclaim_bytes`.
     pub fn followed_by(&self, bytes: u64) -> u64 {
         self.cell.state.lock().sizes.followed_by(bytes)
     }
 
     /// Waits until this group's old entries keep the node from reclaiming log files. Unless they are purged soon, the
     /// engine rewrites them along with all of the group's other data in the older files. Returns the approximate size
-    /// of the group's log in bytes, counting only entries written since the node started.
+    /// of the group's log in bytes, counted as for [`GroupLogReader::followed_by`].
     ///
     /// While the condition lasts, one caller is woken about once per file written or purged. Cancel safe.
     pub async fn wait_until_blocking_reclaim(&self) -> u64 {

@@ -1,13 +1,15 @@
 //! Approximate size accounting for a group's log.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 /// Bytes between two marks.
 const STEP: u64 = 1 << 20;
 
 /// Maps log indexes to cumulative bytes, sampled every [`STEP`] bytes.
 ///
-/// Only covers entries written since the node started. Truncated entries keep counting until a purge passes them.
+/// Covers the entries written since the node started, and those that `inherited` has measured. Truncated entries keep
+/// counting until a purge passes them.
 #[derive(Debug, Default)]
 pub struct Sizes {
     written: u64,
@@ -28,6 +30,14 @@ impl Sizes {
         if self.written - self.marks.back().map_or(0, |mark| mark.written) >= STEP {
             self.marks.push_back(Mark { index, written: self.written });
         }
+    }
+
+    /// Records the entries that precede all known ones. Those outside `present` have been removed since.
+    pub fn prepend(&mut self, mut earlier: Self, present: &Range<u64>) {
+        let end = self.marks.front().map_or(u64::MAX, |first| first.index);
+        earlier.marks.retain(|mark| present.contains(&mark.index) && mark.index < end);
+        earlier.marks.extend(self.marks.drain(..).map(|mark| Mark { written: earlier.written + mark.written, ..mark }));
+        *self = Self { written: earlier.written + self.written, marks: earlier.marks };
     }
 
     /// Records that the entries after `index` were removed, or all entries if it is `None`.

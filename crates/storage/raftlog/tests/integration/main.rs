@@ -7,6 +7,7 @@ mod damage;
 mod model;
 mod omitted;
 mod openraft_suite;
+mod outgrown;
 mod rewrite;
 mod support;
 mod syncs;
