@@ -234,6 +234,14 @@ impl GroupStore {
         Ok(applied)
     }
 
+    /// Visits all spans in key order, each with its lower bound. Commits run between the steps.
+    pub(crate) fn visit_spans(&self, mut visit: impl FnMut(&[u8], &Span)) {
+        let mut next = Some(Vec::new());
+        while let Some(from) = next {
+            next = self.spans().visit_step(&from, &mut visit);
+        }
+    }
+
     /// Changes all spans, and writes those for which `change` returns true. Also writes what sweeps have found since the
     /// last commit. Commits run between the steps.
     pub(crate) fn update_spans(&self, change: impl Fn(&mut Span) -> bool) -> Result<(), StoreError> {
@@ -330,15 +338,16 @@ impl GroupStore {
 
     /// Whether a flush would write few rows, and would let a sweep at `safe_point` free few. Reads only memory.
     pub fn can_defer_flush(&self, safe_point: Timestamp) -> bool {
-        let rows = memtables::row_bytes(&self.db) as u64;
-        let spans = self.spans();
-        let due = spans.iter().map(|(_, span)| span).filter(|span| span.due <= safe_point);
-        // The size of a span that is due at zero is unknown, as after a range deletion.
-        let garbage: u64 =
-            due.map(|span| if span.due == Timestamp::ZERO { SMALL_FLUSH_BYTES } else { span.bytes }).sum();
+        let mut bytes = memtables::row_bytes(&self.db) as u64;
+        self.visit_spans(|_, span| match span.due {
+            // The size of a span that is due at zero is unknown, as after a range deletion.
+            Timestamp::ZERO => bytes += SMALL_FLUSH_BYTES,
+            due if due <= safe_point => bytes += span.bytes,
+            _ => {}
+        });
         self.resources.defers_small_flushes.load(Ordering::Relaxed)
-            && !spans.is_urgent
-            && rows + garbage < SMALL_FLUSH_BYTES
+            && !self.spans().is_urgent
+            && bytes < SMALL_FLUSH_BYTES
     }
 
     /// Whether a sweep would have rows to read if all rules had this safe point. Ignores the ranges that are pinned or
@@ -346,7 +355,9 @@ impl GroupStore {
     pub fn has_garbage_at(&self, safe_point: Timestamp) -> bool {
         let rules = self.gc.effective();
         let follows_rule = |lower: &[u8]| rules.of(lower).is_some() && rules.kept_range(lower).is_none();
-        self.spans().iter().any(|(lower, span)| span.due <= safe_point && follows_rule(lower))
+        let mut found = false;
+        self.visit_spans(|lower, span| found = found || (span.due <= safe_point && follows_rule(lower)));
+        found
     }
 
     /// Scans about `bytes` of rows from where the previous call stopped, and removes deleted and expired keys as the

@@ -66,12 +66,14 @@ impl Spans {
         Self { by_lower: BTreeMap::from([(Vec::new(), whole)]), edges, sweeping, deleted_at, is_urgent, disk }
     }
 
-    /// The spans by lower bound, in key order.
-    pub fn iter(&self) -> impl Iterator<Item = (&Vec<u8>, &Span)> {
-        self.by_lower.iter()
+    /// Visits one step of the spans at or after `from`, each with its lower bound. Returns where the next step starts.
+    pub fn visit_step(&self, from: &[u8], mut visit: impl FnMut(&[u8], &Span)) -> Option<Vec<u8>> {
+        let mut spans = self.by_lower.range::<[u8], _>((Included(from), Unbounded));
+        spans.by_ref().take(STEP_SPANS).for_each(|(lower, span)| visit(lower, span));
+        spans.next().map(|(lower, _)| lower.clone())
     }
 
-    /// Likewise, from the one that contains `key`.
+    /// The spans by lower bound, in key order, from the one that contains `key`.
     fn iter_from(&self, key: &[u8]) -> impl Iterator<Item = (&Vec<u8>, &Span)> + use<'_> {
         let first = self.by_lower.range::<[u8], _>((Unbounded, Included(key))).next_back();
         first.into_iter().chain(self.by_lower.range::<[u8], _>((Excluded(key), Unbounded)))

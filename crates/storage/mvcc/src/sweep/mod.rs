@@ -149,7 +149,8 @@ impl Work {
         // Unflushed rows count as retained, so they may mask as much garbage. Even an empty memtable has a size.
         self.is_planned = engine::property(db, Family::Data, properties::CUR_SIZE_ALL_MEM_TABLES) < MIN_GARBAGE_BYTES;
         let stored = TableTotals::of(db, Family::Data).row_bytes;
-        let retained: u64 = store.spans().iter().map(|(_, span)| span.bytes).sum();
+        let mut retained = 0;
+        store.visit_spans(|_, span| retained += span.bytes);
         let garbage = stored.saturating_sub(retained);
         let previous = std::mem::take(&mut self.plan);
         if !limits.is_worth_compacting(garbage, retained) {
@@ -159,7 +160,8 @@ impl Work {
             // A pin may keep versions that were counted as garbage before it. Compacting again would not free them.
             return recount(store, |_| true);
         }
-        let spans: Vec<_> = store.spans().iter().map(|(lower, span)| (lower.clone(), span.bytes)).collect();
+        let mut spans = Vec::new();
+        store.visit_spans(|lower, span| spans.push((lower.to_vec(), span.bytes)));
         self.plan = Plan::new(regions(&spans, |range| engine::file_bytes(db, Family::Data, range)), garbage, limits);
         Ok(())
     }

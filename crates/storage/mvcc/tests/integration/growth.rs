@@ -194,7 +194,9 @@ fn flushes_and_sweeps_reach_the_spans_of_every_step() {
     assert_eq!(changes(&fixture.store, 2), (vec![name(599)], 2), "a span that was left open would be read");
 
     let Fixture { store, .. } = &with_spans(600);
+    assert!(!store.has_garbage_at(ts(2)));
     fill(store, [599], 2, &Stored::Tombstone);
+    assert!(store.has_garbage_at(ts(2)));
     maintain(store, rule(Interval::all(), 2, false));
     assert_eq!(store.snapshot().newest(SHARD, &key(name(599))).unwrap(), None);
 }
