@@ -59,7 +59,8 @@ impl InternalServer {
     pub fn new(pool: Arc<PeerPool>, service: Arc<dyn NodeService>) -> TonicInternalServer<Self> {
         let limit = pool.options().tuning.max_message_bytes;
         let keep = Duration::from_millis(pool.options().tuning.snapshot_keep_ms);
-        let snapshots = Arc::new(Receiver::new(Arc::clone(&service), keep));
+        let stall = Duration::from_millis(pool.options().tuning.snapshot_stall_ms);
+        let snapshots = Arc::new(Receiver::new(Arc::clone(&service), stall, keep));
         TonicInternalServer::new(Self {
             pool,
             service,

@@ -28,6 +28,8 @@ pub(crate) struct Receiver {
     groups: Mutex<HashMap<GroupId, Slot>>,
     /// Bytes still expected, across all offers.
     expected: Arc<AtomicU64>,
+    /// How long space stays reserved for a transfer without new data.
+    stall: Duration,
     /// How long a partial snapshot is kept without new data.
     keep: Duration,
 }
@@ -69,8 +71,8 @@ impl Expected {
         Self { bytes: AtomicU64::new(bytes), all: Arc::clone(all) }
     }
 
-    /// Records that `bytes` have arrived. The chunks of one offer are handled sequentially.
-    fn record_received(&self, bytes: u64) {
+    /// Stops expecting `bytes`. The caller holds the lock of the offer's slot.
+    fn release(&self, bytes: u64) {
         let bytes = bytes.min(self.bytes.load(Ordering::Acquire));
         self.bytes.fetch_sub(bytes, Ordering::AcqRel);
         self.all.fetch_sub(bytes, Ordering::AcqRel);
@@ -84,8 +86,8 @@ impl Drop for Expected {
 }
 
 impl Receiver {
-    pub(crate) fn new(service: Arc<dyn NodeService>, keep: Duration) -> Self {
-        Self { service, groups: Mutex::default(), expected: Arc::default(), keep }
+    pub(crate) fn new(service: Arc<dyn NodeService>, stall: Duration, keep: Duration) -> Self {
+        Self { service, groups: Mutex::default(), expected: Arc::default(), stall: stall.min(keep), keep }
     }
 
     /// The group's slot.
@@ -135,7 +137,7 @@ impl Receiver {
             Ok(have)
         })
         .await?;
-        tokio::spawn(expire(Arc::downgrade(&slot), self.keep));
+        tokio::spawn(expire(Arc::downgrade(&slot), self.stall, self.keep));
         Ok(have)
     }
 
@@ -192,7 +194,7 @@ impl Receiver {
                 return Err(invalid(format!("a chunk starts at offset {}, expected {}", chunk.offset, part.length)));
             }
             part.write(&chunk.data).map_err(|e| disk(&e))?;
-            offer.expected.record_received(chunk.data.len() as u64);
+            offer.expected.release(chunk.data.len() as u64);
             Ok((part.length < content.bytes).then_some(part))
         })
         .await
@@ -271,19 +273,23 @@ fn prepare(dir: PathBuf, fresh: bool, files: &[ManifestFile]) -> std::io::Result
     Ok((staging, have))
 }
 
-/// Removes a partial snapshot after `keep` without new data. The sender has given up or no longer needs the transfer.
-async fn expire(slot: Weak<tokio::sync::Mutex<Progress>>, keep: Duration) {
-    let mut wake = Instant::now() + keep;
+/// Ends the reservation of a transfer that has had no new data for `stall`, because its sender offers again before it
+/// continues. Removes the partial snapshot after `keep`: the sender has given up or no longer needs the transfer.
+async fn expire(slot: Weak<tokio::sync::Mutex<Progress>>, stall: Duration, keep: Duration) {
+    let mut wake = Instant::now() + stall;
     loop {
         tokio::time::sleep_until(wake).await;
         let Some(slot) = slot.upgrade() else { return };
         let progress = slot.lock_owned().await;
         let (Some(offer), Some(touched)) = (progress.offer.clone(), progress.touched) else { return };
-        wake = touched + keep;
-        if wake > Instant::now() {
-            continue;
-        }
-        return discard(progress, offer).await;
+        wake = match touched.elapsed() {
+            idle if idle >= keep => return discard(progress, offer).await,
+            idle if idle >= stall => {
+                offer.expected.release(u64::MAX);
+                touched + keep
+            }
+            _ => touched + stall,
+        };
     }
 }
 

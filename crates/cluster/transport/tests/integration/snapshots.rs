@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_rafttypes::{SnapshotDir, SnapshotMeta, StoredMembership, TypeConfig, encode_snapshot_meta, encode_vote};
 use drover_transport::{GroupNetwork, Snapshot, Tuning};
-use drover_types::Reason;
+use drover_types::{GroupId, Reason};
 use drover_wire::proto::v1;
 use drover_wire::status_to_error;
 use futures::stream;
@@ -414,4 +414,30 @@ async fn an_abandoned_transfer_expires() {
     let late = peer.request(stream::iter([chunk(5, b" world")]));
     let mut client = peer.client();
     assert_eq!(reason(client.send_snapshot(late)).await, Reason::FailedPrecondition);
+}
+
+#[tokio::test]
+async fn an_abandoned_transfer_stops_reserving_space_and_keeps_its_files() {
+    let b = TestNode::start_with(options(2, 1, 2, Tuning { snapshot_stall_ms: 1_000, ..tuning() })).await;
+    let other = GroupId(GROUP.0 + 1);
+    for group in [GROUP, other] {
+        b.set_group(group, Arc::new(Recorder::new(Appends::Never)));
+    }
+    b.service.free_bytes.store(12, Ordering::SeqCst);
+    let peer = RawPeer::connect_as(&b, 1).await;
+    let offer_to = async |group: GroupId| {
+        let request = v1::OfferSnapshotRequest { group_id: group.0, ..offer(&["f"], b"hello world") };
+        peer.client().offer_snapshot(peer.request(request)).await.map(|response| response.into_inner().have_bytes)
+    };
+    offer_to(GROUP).await.unwrap();
+    peer.client().send_snapshot(peer.request(stream::iter([chunk(0, b"hello")]))).await.unwrap();
+    assert_eq!(reason(offer_to(other)).await, Reason::DiskFull);
+    let admitted = async {
+        while offer_to(other).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), admitted).await.unwrap();
+    b.service.free_bytes.store(u64::MAX, Ordering::SeqCst);
+    assert_eq!(offer_to(GROUP).await.unwrap(), [5]);
 }
