@@ -8,7 +8,7 @@ use drover_guards::{self as guards, Guard, Place};
 use drover_raftlog::{GroupLog, GroupLogReader};
 use drover_rafttypes::{CommandBytes, ControlReply, Node, TypeConfig};
 use drover_types::advice::REPLACE_NODE;
-use drover_types::{Error, GroupId, JobId, NodeId, Reason};
+use drover_types::{Error, GroupId, NodeId, Reason};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::catch_up::Sending;
+use crate::checksum::Checksums;
 use crate::contact::Contact;
 use crate::fair::{Sharing, Tenant};
 use crate::leader_watch::LeaderWatch;
@@ -100,8 +101,8 @@ pub struct Group {
     pub(crate) notice_until: Mutex<Option<Instant>>,
     /// Cancelled when the replica stops, to release callers that would otherwise wait forever for an entry to apply.
     pub(crate) closed: CancellationToken,
-    /// Cancels running range checksums. Holds the latest request for each job.
-    pub(crate) checksums: Mutex<BTreeMap<JobId, CancellationToken>>,
+    /// The running and finished checksums of outgoing ranges.
+    pub(crate) checksums: Mutex<Checksums>,
 }
 
 impl Group {
@@ -431,7 +432,6 @@ fn raft_config(group: GroupId, options: &GroupOptions) -> Result<openraft::Confi
         // Each commit notification occupies a channel slot until it is applied. With a full channel the replica stops
         // responding, even to heartbeats, so the channel must be large enough to outlast a RocksDB write stall.
         state_machine_channel_size: Some(APPLY_BACKLOG),
-        install_snapshot_timeout: options.snapshot_timeout.as_millis() as u64,
         ..Default::default()
     }
     .validate()

@@ -28,6 +28,7 @@
 mod arrival;
 mod catalog;
 mod catch_up;
+mod checksum;
 mod chunk_order;
 mod cold;
 mod compared;

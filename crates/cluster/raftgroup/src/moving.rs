@@ -3,16 +3,14 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use drover_catalog::job::BaseChecksum;
 use drover_fsm::moving::{ChunkRows, ExportRequest, ExportRows, Exported, ImportJob, MoveFacts, MoveStep};
-use drover_fsm::{Command, MoveCommand, MoveCrash, MoveView, ReadError};
+use drover_fsm::{Command, MoveCommand, MoveCrash, ReadError};
 use drover_guards::Moment;
 use drover_mvcc::ExportBudget;
 use drover_rafttypes::ControlReply;
 use drover_seams::blocking;
 use drover_types::{Error, Interval, JobId, Reason};
 use futures::{Stream, stream};
-use tokio_util::sync::CancellationToken;
 
 use crate::chunk_order::Turn;
 use crate::group::Group;
@@ -24,8 +22,6 @@ use crate::step::reached;
 const MAX_CHUNK_BYTES: usize = 4 << 20;
 /// Cap on the row bytes scanned for one chunk, regardless of the request.
 const MAX_SCANNED_BYTES: usize = 64 << 20;
-/// Bytes of rows checksummed in one step.
-const CHECKSUM_STEP_BYTES: usize = 1 << 20;
 
 impl Group {
     /// Proposes a step of a move and waits until it is applied. Returns whether it changed anything.
@@ -136,47 +132,6 @@ impl Group {
         Ok(MoveFacts { store_is_busy: facts.store_is_busy || self.log.is_reclaiming(), ..facts })
     }
 
-    /// Computes the checksum of an outgoing range as of log index `armed_at`, on any replica that has applied that
-    /// entry. Reads the whole range from one snapshot. Stops when the future is dropped, a newer request replaces it,
-    /// or the job no longer needs it.
-    ///
-    /// # Errors
-    /// [`Reason::FailedPrecondition`] if the range is not armed here at `armed_at`, or a newer request replaced this
-    /// one.
-    pub async fn base_checksum(&self, job: JobId, armed_at: u64) -> Result<BaseChecksum, Error> {
-        let superseded = CancellationToken::new();
-        if let Some(before) = self.checksums.lock().insert(job, superseded.clone()) {
-            // The earlier caller may be gone; a caller on another node gives no notice.
-            before.cancel();
-        }
-        let begin = move |view: MoveView| Ok((view.start_checksum(job, armed_at)?, view));
-        let (mut checksum_scan, mut view) = self.with_move_view(begin).await?;
-        loop {
-            let is_armed = self.fsm.state().moves.source(job).is_some_and(|source| source.armed_at == armed_at);
-            if superseded.is_cancelled() || !is_armed {
-                let message = "the range checksum was superseded by a newer request or is no longer needed";
-                return Err(Error::definite(Reason::FailedPrecondition, message));
-            }
-            let began = Instant::now();
-            let read = move || {
-                let base = view.base_checksum(job, armed_at, &mut checksum_scan, CHECKSUM_STEP_BYTES);
-                base.map(|base| (base, checksum_scan, view))
-            };
-            let base;
-            (base, checksum_scan, view) = self.read_blocking(read).await?;
-            if let Some(base) = base {
-                let mut checksums = self.checksums.lock();
-                // If a newer request has replaced this one, the map now holds that request's token.
-                if !superseded.is_cancelled() {
-                    checksums.remove(&job);
-                }
-                return Ok(base);
-            }
-            // Leave half the time to clients. This is also a cancellation point.
-            tokio::time::sleep(began.elapsed()).await;
-        }
-    }
-
     /// Streams an outgoing range in chunks, from any replica that has applied the requested state. The stream ends
     /// after the last chunk or the first error.
     pub fn export_chunks(
@@ -207,7 +162,7 @@ impl Group {
         })
     }
 
-    async fn with_move_view<T: Send + 'static>(
+    pub(crate) async fn with_move_view<T: Send + 'static>(
         &self,
         read: impl FnOnce(drover_fsm::MoveView) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, Error> {
@@ -215,7 +170,7 @@ impl Group {
         self.read_blocking(move || fsm.move_view().and_then(read)).await
     }
 
-    async fn read_blocking<T: Send + 'static>(
+    pub(crate) async fn read_blocking<T: Send + 'static>(
         &self,
         read: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, Error> {

@@ -51,11 +51,13 @@ pub struct ClusterParts {
     pub here: Arc<dyn NodeService>,
 }
 
-/// Which replicas to try first for an export.
+/// Which replicas to try first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Prefer {
     /// Followers, which carry less load.
     Followers,
+    /// Followers, in an order that does not depend on the node that asks.
+    SameFollower,
     /// The leader, which has the newest data.
     Leader,
 }
@@ -160,7 +162,8 @@ impl Cluster {
         resolved.await
     }
 
-    /// Fetches the moving range's checksum from the first source replica that can compute it.
+    /// Fetches the moving range's checksum from the first source replica that can compute it. A later driver asks the
+    /// same replica, whose scan has continued meanwhile.
     pub(crate) async fn checksum(
         &self,
         group: GroupId,
@@ -169,7 +172,7 @@ impl Cluster {
         deadline: Instant,
     ) -> Result<BaseChecksum, Error> {
         let mut last = no_replica(group);
-        for node in self.reachable_first(group, Prefer::Followers, &Lag::new()) {
+        for node in self.reachable_first(group, Prefer::SameFollower, &Lag::new()) {
             let op = GroupOp::SumRange { job, armed_at };
             let tried: BoxFuture<'_, _> =
                 Box::pin(self.parts.coordinator.dispatcher().send_to(node, group, op, deadline));
@@ -372,10 +375,10 @@ fn in_order(
     nodes.sort_by_key(|node| {
         let leads = Some(*node) == leader;
         let last = match prefer {
-            Prefer::Followers => leads,
+            Prefer::Followers | Prefer::SameFollower => leads,
             Prefer::Leader => !leads,
         };
-        (lag.get(node), !reachable(*node), last, *node != me)
+        (lag.get(node), !reachable(*node), last, prefer != Prefer::SameFollower && *node != me)
     });
     nodes
 }

@@ -279,6 +279,15 @@ fn nodes_are_ordered_by_reachability_preference_and_locality() {
 }
 
 #[test]
+fn every_driver_asks_the_same_follower_for_a_checksum() {
+    for me in [1, 2, 3].map(NodeId) {
+        let order =
+            in_order([1, 2, 3].map(NodeId).into(), Prefer::SameFollower, me, Some(NodeId(1)), |_| true, &Lag::new());
+        assert_eq!(order, [2, 3, 1].map(NodeId));
+    }
+}
+
+#[test]
 fn a_lagging_replica_is_tried_last() {
     let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
     // Unreachable nodes, lagging nodes in order of detection, expected order. The local node is 3 and node 1 leads.

@@ -61,8 +61,7 @@ impl Driver {
                             state.measures.track_stall(false, Instant::now().into());
                         }
                     })?,
-                    // Unlike a copy, ignore option changes: a checksum has no rate limit, and a restart would lose its
-                    // progress.
+                    // Unlike a copy, ignore option changes, because a checksum has no rate limit.
                     () = until(catalog.clone(), |known| is_interrupted(job, known)) => return Ok(StepResult::Next),
                 };
                 self.event(job, JobEvent::Scanned(checksum)).await?;

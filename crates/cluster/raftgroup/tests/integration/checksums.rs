@@ -1,5 +1,7 @@
 //! The checksum of an outgoing range.
 
+use std::time::{Duration, Instant};
+
 use drover_fsm::MoveCommand;
 use drover_fsm::moving::MoveStep;
 use drover_types::{GroupId, Interval, JobEpoch, JobId, Reason};
@@ -10,23 +12,29 @@ use crate::support::{Fixture, soon};
 const JOB: JobId = JobId(1);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_checksum_stops_when_superseded_or_on_shutdown() {
+async fn a_checksum_outlives_its_callers_but_not_its_epoch() {
     let fixture = Fixture::new().await;
-    // Write more than one checksum step reads, so that the checksum cannot finish unless the test polls it.
     for key in ["k", "l"] {
         fixture.put(key, &"v".repeat(5 << 20)).await.unwrap();
     }
     let arm = MoveStep::ArmMigration { interval: Interval::all(), target: GroupId(9) };
     fixture.group.propose_move_step(MoveCommand { job: JOB, epoch: JobEpoch(1), step: arm }, soon()).await.unwrap();
     let armed_at = fixture.group.fsm().state().moves.source(JOB).unwrap().armed_at;
-    let mut first = Box::pin(fixture.group.base_checksum(JOB, armed_at));
-    assert!(first.as_mut().now_or_never().is_none());
-    let sum = fixture.group.base_checksum(JOB, armed_at).await.unwrap();
+    // Each caller gives up at once, like a driver whose node stops leading the default group.
+    let deadline = soon();
+    let sum = loop {
+        assert!(Instant::now() < deadline, "every caller has started the scan again");
+        match fixture.group.base_checksum(JOB, armed_at).now_or_never() {
+            Some(sum) => break sum.unwrap(),
+            None => tokio::time::sleep(Duration::from_millis(1)).await,
+        }
+    };
     assert_eq!(sum.rows, 2);
-    assert_eq!(first.await.unwrap_err().reason, Reason::FailedPrecondition);
+    assert_eq!(fixture.group.base_checksum(JOB, armed_at + 1).await.unwrap_err().reason, Reason::FailedPrecondition);
 
-    let mut last = Box::pin(fixture.group.base_checksum(JOB, armed_at));
-    assert!(last.as_mut().now_or_never().is_none());
+    let clear = MoveCommand { job: JOB, epoch: JobEpoch(2), step: MoveStep::Clear };
+    fixture.group.propose_move_step(clear, soon()).await.unwrap();
     fixture.group.shutdown().await;
-    assert_eq!(last.await.unwrap_err().reason, Reason::ReplicaStopped);
+    let again = fixture.group.base_checksum(JOB, armed_at).await;
+    assert_eq!(again.unwrap_err().reason, Reason::ReplicaStopped, "a new epoch needs a new scan");
 }
