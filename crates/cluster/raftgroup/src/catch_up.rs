@@ -6,9 +6,11 @@
 //! unreachable, because one of them may lead when it returns.
 //!
 //! A snapshot whose log outgrows the limit starts again from a newer checkpoint. The transport then sends only the new
-//! files. Each such round may keep twice the log of the one before, so that the rounds end at any write rate.
+//! files. Each such round may keep twice the log of the one before, so that the rounds end at any write rate,
+//! provided that the disk has the space.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use drover_rafttypes::{SnapshotDir, TypeConfig};
@@ -87,13 +89,16 @@ impl Group {
         };
         let needs = presence.map(|presence| needs(metrics, &presence)).unwrap_or_default();
         let mut held = needs.into_iter().filter(|needed| can_keep_after(*needed, 1)).min().unwrap_or(u64::MAX);
+        let has_space = !self.options.is_out_of_log_space.load(Ordering::Relaxed);
         for round in self.sending.rounds() {
             // The receiver drops its staged files when it installs them, so a restart would now send everything again.
             let is_installing = round.checkpoint.strong_count() == 0;
-            if is_installing || can_keep_after(round.index, 2_u64.saturating_pow(round.restarts)) {
+            let factor = if has_space { 2_u64.saturating_pow(round.restarts) } else { 1 };
+            if (is_installing && has_space) || can_keep_after(round.index, factor) {
                 held = held.min(round.index);
-            } else {
-                tracing::info!(group = %self.id, "log is over its size limit; a snapshot continues from a newer checkpoint");
+            } else if !is_installing {
+                let why = if has_space { "log is over its size limit" } else { "disk has no space for more log" };
+                tracing::info!(group = %self.id, "{why}; a snapshot continues from a newer checkpoint");
                 round.restart.notify_one();
             }
         }

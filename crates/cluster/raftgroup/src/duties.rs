@@ -114,18 +114,19 @@ impl Group {
                 }
             }
             deferred = 0;
-            if index(*applied.borrow()) <= durable && !self.fsm.store().gc_awaits_flush() {
-                continue;
-            }
-            reached(Place::StoreFlush).await;
             let is_skipped = is_injected(InjectedBug::PurgeUnflushed);
-            if !is_skipped && let Err(error) = self.fsm.flush().await {
-                tracing::warn!(group = %self.id, %error, "failed to flush the state machine; keeping the log");
-                tokio::time::sleep(Duration::from_secs(1)).await;
-                continue;
+            let is_idle = index(*applied.borrow()) <= durable && !self.fsm.store().gc_awaits_flush();
+            if !is_idle {
+                reached(Place::StoreFlush).await;
+                if !is_skipped && let Err(error) = self.fsm.flush().await {
+                    tracing::warn!(group = %self.id, %error, "failed to flush the state machine; keeping the log");
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                    continue;
+                }
             }
+            // An idle replica purges too, because the member for which it has kept the log may be back or dead.
             let durable = index(if is_skipped { *applied.borrow() } else { *flushed.borrow() });
-            if self.purge(durable, &mut lag_history).await.is_err() {
+            if self.purge(durable, is_idle, &mut lag_history).await.is_err() {
                 return;
             }
         }
@@ -161,8 +162,11 @@ impl Group {
 
     /// Reports the durable index to Raft, which purges only up to its last snapshot. Returns whether a purge may follow.
     async fn prepare_purge(&self, flushed: u64) -> Result<bool, Fatal<TypeConfig>> {
-        self.raft.trigger().snapshot().await?;
         let known = |metrics: &RaftMetrics<TypeConfig>| index(metrics.snapshot) >= flushed;
+        if known(&self.raft.metrics().borrow_watched()) {
+            return Ok(true);
+        }
+        self.raft.trigger().snapshot().await?;
         let recorded = self.raft.wait(Some(DUTY_TIMEOUT)).metrics(known, "Raft has recorded the flush").await;
         Ok(recorded.is_ok())
     }
@@ -177,13 +181,17 @@ impl Group {
     }
 
     /// Purges log entries that are no longer needed. The state machine is durable up to index `flushed`.
-    async fn purge(&self, flushed: u64, lag_history: &mut LagHistory) -> Result<(), Fatal<TypeConfig>> {
+    async fn purge(&self, flushed: u64, is_idle: bool, lag_history: &mut LagHistory) -> Result<(), Fatal<TypeConfig>> {
         if !self.prepare_purge(flushed).await? {
             return Ok(());
         }
         let metrics = self.raft.metrics().borrow_watched().clone();
         let followers = followers(&metrics, lag_history, self.options.flush_interval, Instant::now());
         let (keep_bytes, read_by_all) = (self.options.log_keep_bytes, retention::read_by_all(flushed, &followers));
+        // A log that does not grow can wait for a live follower, however slow it is.
+        if is_idle && read_by_all < flushed {
+            return Ok(());
+        }
         let mut too_long = self.log.followed_by(keep_bytes).max(self.fsm.tables().excess_through(keep_bytes));
         if self.fsm.state().moves.imports.is_empty() {
             // No limit covers the files of all groups together, so a group keeps few once its moves have ended.

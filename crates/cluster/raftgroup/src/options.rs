@@ -1,4 +1,5 @@
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use drover_fsm::{DeleteBounds, ValidationLimits};
@@ -71,6 +72,8 @@ pub struct GroupOptions {
     /// Lets the log exceed both limits for a replica that is behind. The node keeps it current, and sets it to `None`
     /// while the limits must hold.
     pub presence: Arc<parking_lot::Mutex<Option<Presence>>>,
+    /// Whether the disk has no space for more log, even during a snapshot. The node keeps it current.
+    pub is_out_of_log_space: Arc<AtomicBool>,
     /// Log entries removed at a time.
     pub purge_batch_entries: u64,
     /// How long versions that were overwritten stay readable.
@@ -86,8 +89,6 @@ pub struct GroupOptions {
     pub hold_arriving: Duration,
     /// Maximum number of requests held for an activation. Further requests are refused, and their coordinators retry.
     pub max_held_requests: usize,
-    /// Longest time that a snapshot may take to send.
-    pub snapshot_timeout: Duration,
     /// A learner may vote when it is at most this many entries behind.
     pub learner_max_lag: u64,
     /// How long a leadership transfer may block admission while the target catches up.
@@ -133,6 +134,7 @@ impl Default for GroupOptions {
             log_keep_entries: 50_000,
             log_keep_bytes: 512 << 20,
             presence: Arc::default(),
+            is_out_of_log_space: Arc::default(),
             purge_batch_entries: 256,
             retention: Duration::from_secs(600),
             not_after_horizon: None,
@@ -142,7 +144,6 @@ impl Default for GroupOptions {
             housekeeping_interval: Duration::from_secs(10),
             hold_arriving: Duration::from_millis(500),
             max_held_requests: 10_000,
-            snapshot_timeout: Duration::from_secs(600),
             learner_max_lag: 1_000,
             transfer_catch_up: Duration::from_millis(500),
             load_window: Some(Duration::from_secs(10)),

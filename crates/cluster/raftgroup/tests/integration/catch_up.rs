@@ -1,5 +1,6 @@
 //! The log that is kept for a replica that is down, or that receives a snapshot.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use drover_raftgroup::{GroupOptions, Presence};
@@ -123,7 +124,22 @@ async fn no_log_is_held_for_a_dead_node_or_on_a_disk_that_is_short_of_space() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_restarts_when_its_log_is_too_long_and_each_round_may_keep_more() {
+async fn a_group_without_writes_purges_the_log_that_it_held_for_a_dead_node() {
+    let mut cluster = found().await;
+    let ([leader, other, away], had) = fill_and_stop_one(&mut cluster).await;
+    write(&cluster, leader, MIB).await;
+    tokio::time::sleep(10 * cluster.options.flush_interval).await;
+    assert!(purged(&cluster, leader).max(purged(&cluster, other)) <= had);
+    set_presence(&cluster, &[leader, other], &[away]);
+    for id in [leader, other] {
+        let wait = cluster.group(id).raft().wait(Some(Duration::from_secs(30)));
+        wait.metrics(|metrics| metrics.purged.is_some_and(|purged| purged.index > had), "a purge").await.unwrap();
+    }
+    cluster.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_restarts_when_its_log_is_too_long_and_each_round_may_keep_more_while_there_is_space() {
     let mut cluster = found().await;
     let [leader, _, late] = cluster.roles();
     let had = applied(&cluster, late);
@@ -140,9 +156,14 @@ async fn a_snapshot_restarts_when_its_log_is_too_long_and_each_round_may_keep_mo
     // The limits are 2, 4 and 8 MiB, and the log is measured to within one.
     assert!(rounds[0] < 5 * MIB && rounds[1] > 3 * MIB && rounds[2] > 7 * MIB, "{rounds:?}");
     assert!(purged(&cluster, leader) > began_at);
+    // The fourth round could keep 16 MiB.
+    cluster.options.is_out_of_log_space.store(true, Ordering::Relaxed);
+    let values = write_until(&cluster, leader, || cluster.snapshots() > 4).await;
+    assert!(values < 6 * MIB, "{values}");
+    cluster.options.is_out_of_log_space.store(false, Ordering::Relaxed);
     write(&cluster, leader, 4 * MIB).await;
     drop(in_transit);
     cluster.caught_up(leader).await;
-    assert_eq!(cluster.snapshots(), 4, "the log after the last round was kept");
+    assert_eq!(cluster.snapshots(), 5, "the log after the last round was kept");
     cluster.close().await;
 }

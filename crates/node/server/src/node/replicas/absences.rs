@@ -1,7 +1,9 @@
-//! Tells the replicas which nodes are away, so that they keep their logs for them until `dead_after`.
+//! Tells the replicas which nodes are away, so that they keep their logs for them until `dead_after`, and whether the
+//! disk has space for that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use drover_catalog::{Policy, PolicySetting};
@@ -14,7 +16,7 @@ use crate::services::balance::read_policy;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
-/// Logs grow only while the node's data divided by this is free, and a second reserve. That leaves time to purge them.
+/// Logs grow for an absent node only while this node's data divided by this is free. A snapshot may use that space.
 const SPARE_DIVISOR: u64 = 8;
 
 impl Replicas {
@@ -29,12 +31,15 @@ impl Replicas {
             let dead_after = policy.duration(PolicySetting::DeadAfter);
             let is_dead = |node: &NodeId| away_since.entry(*node).or_insert_with(Instant::now).elapsed() > dead_after;
             let dead: BTreeSet<_> = away.iter().copied().filter(is_dead).collect();
-            let is_waiting = dead.len() < away.len();
+            let is_waiting = dead.len() < away.len() && !self.has_short_log;
             // To reclaim its files, the log may copy all entries that it keeps, and a failed copy stops the node.
             let log_bytes: u64 = blocking::here(|| self.parts.log.files()).iter().map(|file| file.bytes as u64).sum();
-            let spare = disk.reserve_bytes.saturating_add(disk.used_bytes / SPARE_DIVISOR);
-            let has_space = disk.has_space(spare.saturating_add(log_bytes));
-            *self.options.presence.lock() = has_space.then_some(Presence { connected, dead });
+            // A second reserve leaves time to purge the logs.
+            let needed = disk.reserve_bytes.saturating_add(log_bytes);
+            let may_grow =
+                !self.has_short_log && disk.has_space(needed.saturating_add(disk.used_bytes / SPARE_DIVISOR));
+            *self.options.presence.lock() = may_grow.then_some(Presence { connected, dead });
+            self.options.is_out_of_log_space.store(!disk.has_space(needed), Ordering::Relaxed);
             tokio::time::sleep(POLL_INTERVAL).await;
             if is_waiting {
                 // While the catalog is unavailable, the last known policy applies.

@@ -208,9 +208,7 @@ impl Replicas {
     /// Starts all recorded replicas and finishes interrupted removals. A replica that fails to open is reported as
     /// stopped and does not affect the others.
     pub async fn start(self: &Arc<Self>, stop: &CancellationToken) {
-        if !self.has_short_log {
-            tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(self).follow_absences()));
-        }
+        tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(self).follow_absences()));
         let opened = self.parts.records.all().into_iter().map(|(group, record)| async move {
             match record.state {
                 RecordState::Removing => {
