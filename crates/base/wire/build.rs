@@ -35,6 +35,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "drover/v1/statistics.proto",
         "drover/v1/merge.proto",
         "drover/v1/objects.proto",
+        "drover/v1/transactions.proto",
         "drover/v1/txn.proto",
         "drover/v1/watch.proto",
         "drover/storage/v1/raft.proto",

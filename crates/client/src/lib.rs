@@ -139,7 +139,7 @@ pub use scan::{Page, Scan, ScanQuery};
 pub use statistics::HotRoute;
 pub use token::read_token_file;
 pub use txn::{
-    PreparedPage, PreparedTransaction, Snapshot, Transaction, TransactionContents, TransactionOptions,
+    PreparedPage, PreparedTransaction, ScanOptions, Snapshot, Transaction, TransactionContents, TransactionOptions,
     TransactionStatus,
 };
 pub use update::{Edit, Updated, WriteId};

@@ -27,7 +27,8 @@ pub const LEADERSHIP_MARKS: Version = V0_8;
 pub const VOTE_COUNTS: Version = V0_8;
 /// Redis recognizes the popped jobs of Celery, Sidekiq and RQ, and redelivers them without a setting.
 pub const REDIS_AUTO_REDELIVERY: Version = V0_8;
-/// A prepare locks a key that its transaction has not read, even if that has a newer version.
+/// A prepare locks a key that its transaction has not read, even if that has a newer version. A transaction can
+/// also increment a key.
 pub const BLIND_PREPARES: Version = V0_8;
 /// The planner derives `group_bytes`, joins groups and gathers ranges. A planner of 0.7 would split them again.
 pub const FEW_GROUPS: Version = V0_8;

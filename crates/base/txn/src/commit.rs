@@ -31,8 +31,7 @@ impl Transaction {
     }
 
     pub(crate) async fn commit_run(&self) -> RunOutcome {
-        let first = self.inner.lock().order.first().cloned();
-        let Some(primary) = first else { return self.read_only_outcome() };
+        let Some(primary) = self.primary() else { return self.read_only_outcome() };
         // Wait for concurrent commits by clones, and for the read that takes the snapshot.
         let locks = async { (self.committing.lock().await, self.read_at().await) };
         let Ok((_commit_lock, (begun, _first_read))) = tokio::time::timeout(self.timeout(), locks).await else {
@@ -81,7 +80,7 @@ impl Transaction {
     /// Returns the mutations, in order of first write, and the read set.
     fn to_commit(&self) -> (Vec<Mutation>, ReadSet) {
         let inner = self.inner.lock();
-        let mutation = |key: &Bytes| Mutation { key: key.clone(), update: inner.update_of(key) };
+        let mutation = |key: &Bytes| Mutation { key: key.clone(), update: inner.writes[key].clone() };
         let mutations = inner.order.iter().map(mutation).collect();
         let (keys, intervals) = (inner.read_keys.iter().cloned().collect(), inner.read_intervals.clone());
         (mutations, ReadSet { keys, intervals })

@@ -9,7 +9,8 @@
 //! ```text
 //! run ── Transaction ── commit ── Backend
 //!  │        ├ buffer    the read set and the buffered writes
-//!  │        └ merge     snapshot rows overlaid with buffered writes
+//!  │        └ reads     snapshot rows overlaid with buffered writes, by `merge` for a scan
+//!  ├ held               the reservation of one run
 //!  └ conflicts          whether to run again, and whether to reserve (pure)
 //! ```
 //!
@@ -26,8 +27,10 @@ mod backend;
 mod buffer;
 mod commit;
 mod conflicts;
+mod held;
 mod merge;
 mod options;
+mod reads;
 mod request;
 mod run;
 mod snapshot;
@@ -38,6 +41,7 @@ mod transaction;
 pub use backend::{Backend, Reply, ScanPage};
 pub use commit::is_conflict;
 pub use options::TransactionOptions;
+pub use reads::ScanOptions;
 pub use request::{Commit, CommitAttempts};
 pub use run::run;
 pub use snapshot::{Snapshot, snapshot};

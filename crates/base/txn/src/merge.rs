@@ -1,38 +1,54 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use drover_types::Interval;
+use drover_types::{End, Interval};
+
+use crate::ScanOptions;
+
+/// The memory of a row besides its key and value.
+const ROW_BYTES: usize = 64;
 
 /// Merges snapshot rows with the transaction's buffered writes, in scan order.
 #[derive(Debug)]
 pub(crate) struct Merge {
     /// The buffered writes in the interval, in scan order. `None` is a delete.
-    pub own: VecDeque<(Bytes, Option<Bytes>)>,
+    own: VecDeque<(Bytes, Option<Bytes>)>,
     pub rows: Vec<(Bytes, Bytes)>,
-    pub reverse: bool,
-    /// Maximum number of rows, or zero for no limit.
-    pub limit: usize,
+    bytes: usize,
+    options: ScanOptions,
 }
 
 impl Merge {
+    pub fn new(own: Vec<(Bytes, Option<Bytes>)>, options: ScanOptions) -> Self {
+        Self { own: own.into(), rows: Vec::new(), bytes: 0, options }
+    }
+
     pub fn is_full(&self) -> bool {
-        self.limit > 0 && self.rows.len() >= self.limit
+        let ScanOptions { rows, bytes, .. } = self.options;
+        (rows > 0 && self.rows.len() >= rows) || (bytes > 0 && self.bytes >= bytes)
+    }
+
+    fn push(&mut self, key: Bytes, value: Option<Bytes>) {
+        if let Some(value) = value {
+            self.bytes += key.len() + value.len() + ROW_BYTES;
+            self.rows.push((key, value));
+        }
     }
 
     /// Merges the next snapshot row.
     pub fn row(&mut self, key: Bytes, value: Bytes) {
         while !self.is_full()
             && let Some((own, written)) =
-                self.own.pop_front_if(|(own, _)| *own == key || before(self.reverse, own, &key))
+                self.own.pop_front_if(|(own, _)| *own == key || before(self.options.reverse, own, &key))
         {
             let replaced = own == key;
-            self.rows.extend(written.map(|value| (own, value)));
+            self.push(own, written);
             if replaced {
                 return;
             }
         }
         if !self.is_full() {
-            self.rows.push((key, value));
+            self.push(key, Some(value));
         }
     }
 
@@ -41,18 +57,18 @@ impl Merge {
         while !self.is_full()
             && let Some((own, written)) = self.own.pop_front()
         {
-            self.rows.extend(written.map(|value| (own, value)));
+            self.push(own, written);
         }
     }
 
-    /// The interval that the scan read: up to the last row if it hit the limit, otherwise the whole interval.
-    pub fn seen(&self, interval: &Interval) -> Interval {
-        let Some((last, _)) = self.rows.last().filter(|_| self.is_full()) else { return interval.clone() };
-        let seen = match self.reverse {
-            false => Interval::new(interval.start().clone(), Interval::point(last.clone()).end().clone()),
-            true => Interval::new(last.clone(), interval.end().clone()),
-        };
-        seen.unwrap_or_else(|_| interval.clone())
+    /// Divides `interval` into the part that the scan has read, and the rest. There is a rest only after a limit.
+    pub fn split(&self, interval: &Interval) -> (Interval, Option<Interval>) {
+        let Some((last, _)) = self.rows.last().filter(|_| self.is_full()) else { return (interval.clone(), None) };
+        let bound = if self.options.reverse { last.clone() } else { [&last[..], &[0]].concat().into() };
+        let lower = Interval::new(interval.start().clone(), End::Key(bound.clone())).ok();
+        let upper = Interval::new(bound, interval.end().clone()).ok();
+        let (seen, rest) = if self.options.reverse { (upper, lower) } else { (lower, upper) };
+        (seen.expect("it has the last row"), rest)
     }
 }
 
@@ -67,10 +83,13 @@ fn before(reverse: bool, a: &Bytes, b: &Bytes) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use drover_types::End;
     use proptest::prelude::*;
 
     use super::*;
+
+    fn options(reverse: bool, rows: usize) -> ScanOptions {
+        ScanOptions { reverse, rows, ..ScanOptions::default() }
+    }
 
     proptest! {
         /// Compares the merge with a map that holds the snapshot with the writes applied.
@@ -100,7 +119,7 @@ mod tests {
             if limit > 0 {
                 expect.truncate(limit);
             }
-            let mut merge = Merge { own: own.into(), rows: Vec::new(), reverse, limit };
+            let mut merge = Merge::new(own, options(reverse, limit));
             for (key, value) in rows {
                 if !merge.is_full() {
                     merge.row(key, value);
@@ -110,7 +129,8 @@ mod tests {
             prop_assert_eq!(&merge.rows, &expect);
             // The read interval covers every returned row, and shrinks only if the scan hit the limit.
             let whole = Interval::all();
-            let seen = merge.seen(&whole);
+            let (seen, rest) = merge.split(&whole);
+            prop_assert!((0..20).all(|key| seen.contains(&[key]) != rest.as_ref().is_some_and(|rest| rest.contains(&[key]))));
             prop_assert!(merge.rows.iter().all(|(key, _)| seen.contains(key)));
             let full = limit > 0 && expect.len() == limit;
             prop_assert_eq!(full, seen != whole || (reverse && expect.last().is_some_and(|(k, _)| k.is_empty())));
@@ -123,28 +143,28 @@ mod tests {
         for limit in [usize::MAX - 1, usize::MAX] {
             assert_eq!(page_rows(limit, 2), u64::MAX);
             let own = [("b".into(), Some("own".into())), ("c".into(), None)];
-            let mut merge = Merge { own: own.into(), rows: Vec::new(), reverse: false, limit };
+            let mut merge = Merge::new(own.into(), options(false, limit));
             for key in ["a", "c", "d"] {
                 merge.row(key.into(), "old".into());
             }
             merge.finish();
             let rows = [("a", "old"), ("b", "own"), ("d", "old")];
             assert_eq!(merge.rows, rows.map(|(key, value)| (Bytes::from(key), Bytes::from(value))));
-            assert_eq!(merge.seen(&Interval::all()), Interval::all());
+            assert_eq!(merge.split(&Interval::all()), (Interval::all(), None));
         }
     }
 
     #[test]
     fn the_read_interval_of_a_limited_scan_ends_at_its_last_row() {
-        let merge = |reverse| Merge {
-            own: Default::default(),
-            rows: vec![("c".into(), "1".into()), ("d".into(), "1".into())],
-            reverse,
-            limit: 2,
+        let range = |start: &'static str, end: &'static str| Interval::new(start, End::Key(end.into())).unwrap();
+        let seen = |options| {
+            let mut merge = Merge::new(Vec::new(), options);
+            ["c", "d"].into_iter().for_each(|key| merge.row(key.into(), "1".into()));
+            merge.split(&range("a", "z")).0
         };
-        let interval = Interval::new("a", End::Key("z".into())).unwrap();
-        assert_eq!(merge(false).seen(&interval), Interval::new("a", End::Key("d\0".into())).unwrap());
-        assert_eq!(merge(true).seen(&interval), Interval::new("d", End::Key("z".into())).unwrap());
-        assert_eq!(Merge { limit: 3, ..merge(false) }.seen(&interval), interval);
+        assert_eq!(seen(options(false, 2)), range("a", "d\0"));
+        assert_eq!(seen(options(true, 2)), range("d", "z"));
+        assert_eq!(seen(options(false, 3)), range("a", "z"));
+        assert_eq!(seen(ScanOptions { bytes: 1, ..ScanOptions::default() }), range("a", "c\0"));
     }
 }

@@ -1,18 +1,15 @@
 //! The loop that runs a transaction again after a conflict.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use drover_types::{Error, Reason, Reservation};
+use drover_types::{Error, Reason};
 use rand::RngExt;
 use tokio::time::Instant;
 
 use crate::commit::RunOutcome;
 use crate::conflicts::Conflicts;
+use crate::held::Held;
 use crate::{Backend, Transaction, TransactionOptions};
-
-/// Timeout for releasing a reservation, which otherwise ends with its lease.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a run did not commit.
 enum RunError<E> {
@@ -41,17 +38,15 @@ where
     let (mut conflicts, mut last_conflict, mut wanted) = (Conflicts::default(), None, None);
     let conflict = loop {
         let transaction = Transaction::new(Arc::clone(&backend), None, Some(due));
-        let reservation = wanted.take().map(|(keys, lease)| Reservation::new(transaction.id, keys, lease));
-        let reserved = reservation.is_some();
-        if let Some(reservation) = &reservation {
-            // Reservations are advisory, so a failure does not end the run.
-            let _ = backend.reserve(reservation.clone(), remaining()).await;
-        }
-        let started = Instant::now();
+        let held = match wanted.take() {
+            Some((keys, lease)) => Some(Held::take(&backend, transaction.id, keys, lease, remaining()).await),
+            None => None,
+        };
+        let (started, reserved) = (Instant::now(), held.is_some());
         let result = transaction.finish_run(work(transaction.clone())).await;
         let took = started.elapsed();
-        if let Some(reservation) = reservation {
-            let _ = backend.reserve(reservation.release(), remaining().min(RELEASE_TIMEOUT)).await;
+        if let Some(held) = held {
+            held.release(remaining()).await;
         }
         let conflict = match (result, last_conflict) {
             (Ok(done), _) => return Ok(done),

@@ -3,17 +3,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drover_types::{Error, Interval, Timestamp};
 
-use crate::{Backend, Transaction, begin};
+use crate::{Backend, ScanOptions, Transaction, begin};
 
 /// A read-only view at one timestamp.
 #[derive(Debug, Clone)]
-pub struct Snapshot(Transaction);
+pub struct Snapshot(pub(crate) Transaction);
 
 /// Returns a read-only view at `at`, or at the timestamp of its first read. It keeps no read set.
 pub fn snapshot(backend: Arc<dyn Backend>, at: Option<Timestamp>) -> Snapshot {
-    let transaction = begin(backend, at);
-    transaction.inner.lock().read_only = true;
-    Snapshot(transaction)
+    begin(backend, at).snapshot()
 }
 
 impl Snapshot {
@@ -47,5 +45,17 @@ impl Snapshot {
     /// See [`Snapshot::get`].
     pub async fn scan(&self, interval: Interval, reverse: bool, limit: usize) -> Result<Vec<(Bytes, Bytes)>, Error> {
         self.0.scan(interval, reverse, limit).await
+    }
+
+    /// See [`Transaction::scan_part`].
+    ///
+    /// # Errors
+    /// See [`Snapshot::get`].
+    pub async fn scan_part(
+        &self,
+        interval: Interval,
+        options: ScanOptions,
+    ) -> Result<(Vec<(Bytes, Bytes)>, Option<Interval>), Error> {
+        self.0.scan_part(interval, options).await
     }
 }

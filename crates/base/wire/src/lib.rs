@@ -71,7 +71,9 @@ pub use lineage::{
 pub use operation::{decode_operation, encode_operation};
 pub use range::{WireError, decode_key_range, decode_range, encode_key_range, encode_range};
 pub use refusal::refusal_to_error;
-pub use request::{CommitRequest, IdempotencyKey, ReadOptions, Request, ScanPageRequest, WriteOptions, checked_put};
+pub use request::{
+    CommitRequest, IdempotencyKey, ReadOptions, Request, ScanPageRequest, WriteOptions, checked_put, decode_mutation,
+};
 pub use reservation::{decode_reservation, encode_reservation};
 pub use response::{
     batch_get_response, compare_and_set_response, delete_range_response, delete_response, get_response,

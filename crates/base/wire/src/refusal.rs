@@ -48,6 +48,7 @@ pub fn refusal_to_error(refusal: &Refusal) -> Error {
             );
             Error::naming_key(Reason::TxnConflict, "", key, &after)
         }
+        Refusal::Counter { key, error } => error.naming(key),
         Refusal::TxnTooOld { start_ts, oldest } => Error::definite(
             Reason::TxnTooOld,
             format!(

@@ -288,11 +288,16 @@ pub fn checked_put(value: Bytes, ttl_ms: Option<u64>, expire_at: Option<Timestam
     }
 }
 
-fn mutation(mutation: v1::Mutation) -> Result<Mutation, WireError> {
+/// Decodes a transaction's write to one key.
+///
+/// # Errors
+/// If the update is missing, or its expiry cannot be represented.
+pub fn decode_mutation(mutation: v1::Mutation) -> Result<Mutation, WireError> {
     let update = match mutation.update.ok_or(WireError::Missing("update"))? {
         v1::mutation::Update::Put(put) => checked_put(put.value, ttl(put.ttl_ms), None)?,
         v1::mutation::Update::PutUntil(put) => checked_put(put.value, None, Some(Timestamp::from_raw(put.expire_at)))?,
         v1::mutation::Update::Delete(_) => TxnUpdate::Delete,
+        v1::mutation::Update::Increment(by) => TxnUpdate::increment(by),
     };
     Ok(Mutation { key: mutation.key, update })
 }
@@ -310,7 +315,7 @@ impl TryFrom<v1::TxnCommitRequest> for Request {
                 number => number,
             },
             start_ts: optional_ts(request.start_ts).ok_or(WireError::Missing("start_ts"))?,
-            mutations: request.mutations.into_iter().map(mutation).collect::<Result<_, _>>()?,
+            mutations: request.mutations.into_iter().map(decode_mutation).collect::<Result<_, _>>()?,
             reads: ReadSet { keys: request.read_keys, intervals: intervals.collect::<Result<_, _>>()? },
             timeout_ms: timeout(request.timeout_ms),
         })

@@ -8,7 +8,7 @@ mod status;
 
 use std::sync::Arc;
 
-pub use drover_txn::{Snapshot, Transaction, TransactionContents, TransactionOptions};
+pub use drover_txn::{ScanOptions, Snapshot, Transaction, TransactionContents, TransactionOptions};
 use drover_types::{Error, Timestamp};
 pub use status::{PreparedPage, PreparedTransaction, TransactionStatus};
 
@@ -20,7 +20,7 @@ impl Client {
     /// have no side effects outside the transaction.
     ///
     /// After three conflicts, each run first reserves the keys of the previous run, which holds off other writers for
-    /// up to three seconds.
+    /// up to twice the time that a run takes.
     ///
     /// # Errors
     /// An error from `work`, in which case nothing is committed; `TXN_CONFLICT` if the runs or the deadline are

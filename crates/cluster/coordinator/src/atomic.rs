@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use drover_types::atomic::{AtomicOp, Change, Evaluation};
+use drover_types::atomic::{AtomicOp, Change, CounterError, Evaluation};
 use drover_types::{Error, Idempotency, KeyspaceId, Outcome, Reason, WriteKind};
 
 use crate::answer::Hold;
@@ -53,10 +53,10 @@ impl Coordinator {
 fn failure(op: &AtomicOp, evaluation: &Evaluation) -> Option<Error> {
     let (reason, why) = match (evaluation, &op.change) {
         (Evaluation::Mismatch, Change::Increment(_)) => {
-            (Reason::FailedPrecondition, "the value is not a decimal 64-bit integer without whitespace".to_owned())
+            (Reason::FailedPrecondition, CounterError::NotACounter.to_string())
         }
         (Evaluation::Overflow(count), Change::Increment(by)) => {
-            (Reason::FailedPrecondition, format!("adding {by} to {count} overflows 64 bits"))
+            (Reason::FailedPrecondition, CounterError::Overflow { count: *count, by: *by }.to_string())
         }
         (Evaluation::TooLarge { bytes, limit }, _) => {
             (Reason::ValueTooLarge, format!("the value would have {bytes} bytes, the limit is {limit} bytes"))

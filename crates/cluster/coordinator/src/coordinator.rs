@@ -30,6 +30,7 @@ use crate::retry::Repeat;
 use crate::route_cache::RouteCache;
 use crate::standby::{check_latest, check_present, unset_read_ts};
 use crate::txn::Backlog;
+use drover_raftgroup::KeyQueues;
 
 /// Routes client requests to the groups that own their keys.
 pub struct Coordinator {
@@ -45,6 +46,8 @@ pub struct Coordinator {
     parking: Parking,
     pub(crate) backlog: Arc<Backlog>,
     blind_prepares: AtomicBool,
+    /// The commits across groups that take turns on a contended key.
+    pub(crate) contended: KeyQueues,
 }
 
 /// Maximum number of transactions that a node settles concurrently after their deadlines. A group without a quorum can
@@ -57,8 +60,19 @@ impl Coordinator {
         let settling = Arc::new(Semaphore::new(MAX_CONCURRENT_SETTLES));
         let parking = Parking::new(options.parking);
         let backlog = Backlog::new(options.txn_cleanup_bytes);
-        let (issued, route_lease, blind_prepares) = Default::default();
-        Self { dispatcher, timestamps, options, issued, route_lease, settling, parking, backlog, blind_prepares }
+        let (issued, route_lease, blind_prepares, contended) = Default::default();
+        Self {
+            dispatcher,
+            timestamps,
+            options,
+            issued,
+            route_lease,
+            settling,
+            parking,
+            backlog,
+            blind_prepares,
+            contended,
+        }
     }
 
     /// Lets commits use the features of a cluster version that the caller has read.

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::chunk_order::ChunkOrder;
+use crate::key_queues::KeyQueues;
 use crate::load::LoadRecorder;
 use crate::pending::PendingRegistry;
 use crate::proven::Proven;
@@ -33,6 +34,8 @@ pub struct Leadership {
     pub(crate) throttle: Throttle,
     /// Keys reserved by starved transactions.
     pub(crate) reservations: Reservations,
+    /// The writes that wait for a lock.
+    pub(crate) lock_waits: KeyQueues,
     /// Range copy chunks in flight.
     pub(crate) chunks: ChunkOrder,
     pub(crate) activity: watch::Sender<Activity>,
@@ -69,6 +72,7 @@ impl Leadership {
             proven: Proven::default(),
             throttle: Throttle::default(),
             reservations: Reservations::default(),
+            lock_waits: KeyQueues::default(),
             chunks: ChunkOrder::default(),
             activity: watch::Sender::new(Activity::Used),
             txn_horizon: Mutex::default(),

@@ -18,14 +18,22 @@ impl Group {
     /// The error is definite if the write was not and will not be proposed, and unknown otherwise.
     pub fn serve_write(&self, op: WriteOp, deadline: Instant) -> BoxFuture<'_, Result<Outcome, Error>> {
         async move {
-            if !self.has_pending_activation() {
-                return self.write_now(op, deadline).await;
+            if self.may_contend(&op) {
+                return Box::pin(self.write_in_turn(op, deadline)).await;
             }
-            let touched = arrival::written(&op.kind);
-            let attempt = || self.write_now(op.clone(), deadline);
-            Box::pin(self.after_activation(&touched, op.observed_version, deadline, attempt)).await
+            self.write_when_active(op, deadline).await
         }
         .boxed()
+    }
+
+    /// Holds the write while this leader is about to acquire its range.
+    pub(crate) async fn write_when_active(&self, op: WriteOp, deadline: Instant) -> Result<Outcome, Error> {
+        if !self.has_pending_activation() {
+            return self.write_now(op, deadline).await;
+        }
+        let touched = arrival::written(&op.kind);
+        let attempt = || self.write_now(op.clone(), deadline);
+        Box::pin(self.after_activation(&touched, op.observed_version, deadline, attempt)).await
     }
 
     async fn write_now(&self, mut op: WriteOp, deadline: Instant) -> Result<Outcome, Error> {

@@ -25,7 +25,7 @@ pub struct Args {
 }
 
 impl Args {
-    fn interval(&self, notation: Notation) -> Result<Interval, UsageError> {
+    pub fn interval(&self, notation: Notation) -> Result<Interval, UsageError> {
         let interval = self.range.interval(notation)?;
         // An empty bound does not limit the range, and may come from an unset variable in a script.
         let why = match self.all {

@@ -32,6 +32,9 @@ pub enum Command {
     ///   scan START [END] [LIMIT]   prints rows from START up to END (- for no bound)
     ///   put KEY VALUE              writes
     ///   delete KEY                 deletes
+    ///   delete-range START END     deletes the keys from START up to END (- for no bound)
+    ///   increment KEY [BY]         adds to a counter without reading it
+    ///   snapshot get|scan ...      reads without conflicting with other writes
     ///   expect KEY VALUE           aborts with exit code 1 unless the key has this value
     ///   expect-absent KEY          aborts with exit code 1 unless the key is absent
     #[command(verbatim_doc_comment)]
@@ -65,6 +68,10 @@ enum Operation {
     Scan(Interval, usize),
     Put(Bytes, Bytes),
     Delete(Bytes),
+    DeleteRange(Interval),
+    Increment(Bytes, i64),
+    SnapshotGet(Bytes),
+    SnapshotScan(Interval, usize),
     Expect(Bytes, Expectation),
 }
 
@@ -119,6 +126,11 @@ fn parse(text: &str, notation: Notation) -> Result<Vec<Operation>, UsageError> {
 
 fn parse_line(words: &[&str], notation: Notation) -> Result<Operation, UsageError> {
     let bytes = |text: &str| notation.parse(text);
+    let interval = |start: &str, end: &str| {
+        let start = if start == "-" { Bytes::new() } else { bytes(start)? };
+        let end = if end == "-" { Bound::Unbounded } else { Bound::Key(bytes(end)?) };
+        Interval::new(start, end).map_err(|error| UsageError(error.to_string()))
+    };
     Ok(match words {
         ["get", key] => Operation::Get(bytes(key)?),
         ["put", key, value] => Operation::Put(bytes(key)?, bytes(value)?),
@@ -127,26 +139,33 @@ fn parse_line(words: &[&str], notation: Notation) -> Result<Operation, UsageErro
         ["expect", key, value] => Operation::Expect(bytes(key)?, Expectation::Value(bytes(value)?)),
         ["expect-absent", key] => Operation::Expect(bytes(key)?, Expectation::Absent),
         ["scan", start, rest @ ..] if rest.len() <= 2 => {
-            let start = if *start == "-" { Bytes::new() } else { bytes(start)? };
-            let end = match rest.first() {
-                None | Some(&"-") => Bound::Unbounded,
-                Some(end) => Bound::Key(bytes(end)?),
-            };
             let limit = match rest.get(1) {
                 None => 0,
                 Some(text) => text.parse().map_err(|_| UsageError(format!("{text:?} is not a number of rows")))?,
             };
-            let interval = Interval::new(start, end).map_err(|error| UsageError(error.to_string()))?;
-            Operation::Scan(interval, limit)
+            Operation::Scan(interval(start, rest.first().unwrap_or(&"-"))?, limit)
         }
+        // An empty bound may come from an unset variable.
+        ["delete-range", "", _] => return Err(UsageError("START is empty; use - for no bound".to_owned())),
+        ["delete-range", start, end] => Operation::DeleteRange(interval(start, end)?),
+        ["increment", key] => Operation::Increment(bytes(key)?, 1),
+        ["increment", key, by] => {
+            let by = by.parse().map_err(|_| UsageError(format!("{by:?} is not a 64-bit integer")))?;
+            Operation::Increment(bytes(key)?, by)
+        }
+        ["snapshot", read @ ..] => match parse_line(read, notation)? {
+            Operation::Get(key) => Operation::SnapshotGet(key),
+            Operation::Scan(interval, limit) => Operation::SnapshotScan(interval, limit),
+            _ => return Err(UsageError("only get and scan can follow snapshot".to_owned())),
+        },
         ["begin" | "commit" | "abort" | "rollback"] => {
             let why = "the whole script is one transaction, which commits at its end; nothing was changed";
             return Err(UsageError(format!("{why}; use `drover shell` for {}", words[0])));
         }
         [] => return Err(UsageError("nothing to do".to_owned())),
         [name, ..] => {
-            let known =
-                "get KEY, scan START [END] [LIMIT], put KEY VALUE, delete KEY, expect KEY VALUE, expect-absent KEY";
+            let known = "get KEY, scan START [END] [LIMIT], put KEY VALUE, delete KEY, delete-range START END, \
+                         increment KEY [BY], snapshot get|scan ..., expect KEY VALUE, expect-absent KEY";
             return Err(UsageError(format!(
                 "{name:?} with {} words after it; expected one of: {known}",
                 words.len() - 1
@@ -201,7 +220,7 @@ async fn commit(client: &Client, operations: &[Operation]) -> anyhow::Result<Scr
     let done = signals.run_cancellable(runs).await.unwrap_or_else(|| Err(interrupted_error()));
     in_flight.clear();
     done.map_err(|error| {
-        let written = last.take().and_then(|txn| Some((txn.id(), txn.contents().writes.first()?.0.clone())));
+        let written = last.take().and_then(|txn| Some((txn.id(), txn.primary()?)));
         match written {
             Some((id, primary)) => Settle::Txn { id, primary }.add_to(error),
             None => error.into(),
@@ -211,13 +230,17 @@ async fn commit(client: &Client, operations: &[Operation]) -> anyhow::Result<Scr
 
 async fn perform(txn: &Transaction, operations: &[Operation]) -> Result<ScriptResult, Error> {
     let mut rows = Vec::new();
+    let present = |(key, value)| (key, Some(value));
     for operation in operations {
         match operation.clone() {
             Operation::Get(key) => rows.push((key.clone(), txn.get(key).await?)),
-            Operation::Scan(interval, limit) => {
-                let found = txn.scan(interval, false, limit).await?;
-                rows.extend(found.into_iter().map(|(key, value)| (key, Some(value))));
+            Operation::SnapshotGet(key) => rows.push((key.clone(), txn.snapshot().get(key).await?)),
+            Operation::Scan(range, limit) => rows.extend(txn.scan(range, false, limit).await?.into_iter().map(present)),
+            Operation::SnapshotScan(range, limit) => {
+                rows.extend(txn.snapshot().scan(range, false, limit).await?.into_iter().map(present));
             }
+            Operation::DeleteRange(range) => drop(txn.delete_range(range).await?),
+            Operation::Increment(key, by) => txn.increment(key, by)?,
             Operation::Put(key, value) => txn.put(key, value),
             Operation::Delete(key) => txn.delete(key),
             Operation::Expect(key, expect) => {

@@ -17,10 +17,10 @@ use super::{Global, kv, notice};
 pub struct IncrementArgs {
     /// The amount, which may be negative
     #[arg(default_value_t = 1, allow_negative_numbers = true)]
-    by: i64,
+    pub by: i64,
     /// If this creates the counter, expire it after this long: 500ms, 10s, 2m, 1h
     #[arg(long, value_parser = parse_period, value_name = "DURATION")]
-    ttl: Option<Duration>,
+    pub ttl: Option<Duration>,
 }
 
 #[derive(Debug, clap::Args)]

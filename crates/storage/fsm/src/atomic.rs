@@ -4,8 +4,8 @@
 
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
-use drover_types::atomic::{AtomicOp, Change, Evaluation, Replace, Rule};
-use drover_types::{Outcome, Versioned, WriteKind};
+use drover_types::atomic::{AtomicOp, Change, CounterError, Evaluation, Replace, Rule, add_to_counter};
+use drover_types::{Outcome, Refusal, TxnUpdate, Versioned, WriteKind};
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 
 const MAX_FIELD: u64 = i64::MAX as u64;
@@ -15,10 +15,10 @@ pub fn evaluate(op: &AtomicOp, current: Option<&Versioned>) -> Result<(Bytes, Ev
     let old = current.map(|current| current.value.clone()).unwrap_or_default();
     let (head, result) = match &op.change {
         Change::Increment(by) => {
-            let count = current
-                .map_or(Some(0), |_| str::from_utf8(&old).ok()?.parse::<i64>().ok())
-                .ok_or(Evaluation::Mismatch)?;
-            let sum = count.checked_add(*by).ok_or(Evaluation::Overflow(count))?;
+            let sum = add_to_counter(current.map(|_| &old[..]), *by).map_err(|error| match error {
+                CounterError::NotACounter => Evaluation::Mismatch,
+                CounterError::Overflow { count, .. } => Evaluation::Overflow(count),
+            })?;
             (sum.to_string().into(), Evaluation::Count(sum))
         }
         Change::Append => (old.clone(), Evaluation::Length((old.len() + op.value.len()) as u64)),
@@ -35,6 +35,16 @@ pub fn evaluate(op: &AtomicOp, current: Option<&Versioned>) -> Result<(Bytes, Ev
         check_reserved(&old, op.reserved_bytes as usize)?;
     }
     Ok(([head, op.value.clone()].concat().into(), result))
+}
+
+/// The put that a transaction's increment of `key` amounts to. It keeps the expiry of the `current` value.
+pub(crate) fn sum(key: &Bytes, current: Option<Versioned>, by: i64) -> Result<TxnUpdate, Refusal> {
+    let sum = add_to_counter(current.as_ref().map(|current| &current.value[..]), by);
+    let value = sum.map_err(|error| Refusal::Counter { key: key.clone(), error })?.to_string().into();
+    Ok(match current.and_then(|current| current.expire_at) {
+        Some(expire_at) => TxnUpdate::PutUntil { value, expire_at },
+        None => TxnUpdate::Put { value, ttl_ms: None },
+    })
 }
 
 /// The reply to a retry or a settle of an operation with the outcome `recorded`.

@@ -310,6 +310,7 @@ const SERVICES: &[&str] = &[
     "drover.v1.Merge",
     "drover.v1.Objects",
     "drover.v1.Reservations",
+    "drover.v1.Transactions",
     "drover.v1.Txn",
     "drover.v1.Watch",
     "grpc.health.v1.Health",

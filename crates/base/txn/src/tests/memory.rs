@@ -38,7 +38,7 @@ impl State {
                 Some(Versioned { value: value.clone(), commit_ts, expire_at: None })
             }
             (_, TxnUpdate::Delete) => None,
-            (_, TxnUpdate::Atomic(_)) => unreachable!("a `Transaction` buffers no atomic operation"),
+            (_, TxnUpdate::Atomic(_)) => unreachable!("no test reads an increment after its commit"),
         }
     }
 

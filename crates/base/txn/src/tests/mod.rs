@@ -81,6 +81,23 @@ async fn an_insert_conflicts_only_with_the_part_of_a_range_that_was_scanned() {
 }
 
 #[tokio::test]
+async fn an_increment_reads_nothing_and_folds_into_the_keys_own_write() {
+    let store = store(&["text"]);
+    store.put("n", "5");
+    let txn = begin(store.clone(), None);
+    txn.put("put", "1");
+    txn.delete("text");
+    ["n", "n", "put", "text", "new"].into_iter().try_for_each(|key| txn.increment(key, 2)).unwrap();
+    assert_eq!((txn.start_ts(), txn.increments()), (None, vec![("n".into(), 4), ("new".into(), 2)]));
+    let rows = [("n", "9"), ("new", "2"), ("put", "3"), ("text", "2")].map(|(key, sum)| (key.into(), sum.into()));
+    assert_eq!(txn.snapshot().scan(Interval::all(), false, 0).await.unwrap(), rows);
+    assert_eq!(txn.snapshot().get("n").await, Ok(Some("9".into())));
+    assert!(txn.contents().read_keys.is_empty() && txn.contents().read_intervals.is_empty());
+    assert_eq!((txn.get("n").await, txn.contents().read_keys), (Ok(Some("9".into())), vec!["n".into()]));
+    assert_eq!(txn.increment("n", i64::MAX).unwrap_err().reason, Reason::FailedPrecondition);
+}
+
+#[tokio::test]
 async fn the_fourth_run_reserves_its_keys_and_releases_them() {
     let store = store(&[]);
     let options = TransactionOptions { max_runs: 4, ..TransactionOptions::default() };

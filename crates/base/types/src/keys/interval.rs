@@ -132,6 +132,18 @@ impl Interval {
         Interval { start: self.start.clone().min(other.start.clone()), end: self.end.clone().max(other.end.clone()) }
     }
 
+    /// Sorts `intervals`, and joins those that overlap.
+    pub fn join_overlapping(intervals: &mut Vec<Interval>) {
+        intervals.sort_by(|a, b| a.start().cmp(b.start()));
+        intervals.dedup_by(|next, kept| {
+            let overlaps = kept.overlaps(next);
+            if overlaps {
+                *kept = kept.hull(next);
+            }
+            overlaps
+        });
+    }
+
     /// The intersection, or `None` if the intervals are disjoint.
     pub fn intersection(&self, other: &Interval) -> Option<Interval> {
         if !self.overlaps(other) {

@@ -1,9 +1,11 @@
 //! Atomic operations: writes whose value apply computes from the current one. See
 //! `docs/internals/design/0028-atomic.md`.
 
+use std::fmt;
+
 use bytes::Bytes;
 
-use crate::{Timestamp, Versioned};
+use crate::{Error, Reason, Timestamp, Versioned};
 
 /// An atomic operation on one key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -73,6 +75,43 @@ pub enum Evaluation {
     TooLarge { bytes: u64, limit: u64 },
     /// `reserved_bytes` is below this. The only result that is not final, and is never recorded.
     NeedsBytes(u32),
+}
+
+/// Why an increment fails.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CounterError {
+    /// The value is not a counter.
+    NotACounter,
+    /// The sum does not fit.
+    Overflow { count: i64, by: i64 },
+}
+
+/// Adds `by` to a counter, which is a decimal 64-bit integer. An absent value counts as zero. Logs replay through this
+/// rule, so it must never change.
+///
+/// # Errors
+/// If the value is not a counter, or the sum overflows.
+pub fn add_to_counter(value: Option<&[u8]>, by: i64) -> Result<i64, CounterError> {
+    let count = value.map_or(Some(0), |value| str::from_utf8(value).ok()?.parse::<i64>().ok());
+    let count = count.ok_or(CounterError::NotACounter)?;
+    count.checked_add(by).ok_or(CounterError::Overflow { count, by })
+}
+
+impl CounterError {
+    /// The error of a transaction that increments `key`.
+    pub fn naming(self, key: &Bytes) -> Error {
+        let after = format!(": {self}; nothing was changed");
+        Error::naming_key(Reason::FailedPrecondition, "cannot increment ", key, &after)
+    }
+}
+
+impl fmt::Display for CounterError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NotACounter => f.write_str("the value is not a decimal 64-bit integer without whitespace"),
+            Self::Overflow { count, by } => write!(f, "adding {by} to {count} overflows 64 bits"),
+        }
+    }
 }
 
 impl AtomicOp {

@@ -57,6 +57,8 @@ pub enum Refusal {
     Locked { lock: Box<LockInfo> },
     /// The key was written or expired after the transaction's snapshot.
     Conflict { key: Bytes, changed_at: Timestamp },
+    /// The transaction's increment of the key fails.
+    Counter { key: Bytes, error: crate::atomic::CounterError },
     /// The transaction's snapshot is no longer retained, or is so old that its record may have been removed.
     TxnTooOld { start_ts: Timestamp, oldest: Timestamp },
     /// The attempt was rolled back or superseded and will never commit.

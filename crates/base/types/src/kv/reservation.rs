@@ -27,14 +27,7 @@ impl Reservation {
     /// Creates a reservation for transaction `id`. Caps the lease, and joins neighbouring intervals until they fit the
     /// limits.
     pub fn new(id: TxnId, mut intervals: Vec<Interval>, lease: Duration) -> Self {
-        intervals.sort_by(|a, b| a.start().cmp(b.start()));
-        intervals.dedup_by(|next, kept| {
-            let overlaps = kept.overlaps(next);
-            if overlaps {
-                *kept = kept.hull(next);
-            }
-            overlaps
-        });
+        Interval::join_overlapping(&mut intervals);
         while intervals.len() > Self::MAX_INTERVALS || (intervals.len() > 1 && bytes(&intervals) > Self::MAX_BYTES) {
             intervals = intervals.chunks(2).map(|pair| pair[0].hull(&pair[pair.len() - 1])).collect();
         }

@@ -7,7 +7,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::kv::atomic::AtomicOp;
+use crate::kv::atomic::{AtomicOp, Change};
 use crate::{Interval, Timestamp, Update};
 
 /// A transaction id: 16 random bytes, chosen when the transaction begins.
@@ -103,14 +103,25 @@ pub enum TxnUpdate {
     PutUntil { value: Bytes, expire_at: Timestamp },
     /// Delete the key.
     Delete,
-    /// Derive the value from the current one. A protocol may commit this within one group.
-    /// Across groups, or if the operation fails, the transaction has a conflict.
+    /// Derive the value from the current one. Any transaction may [increment](TxnUpdate::increment). A protocol may
+    /// commit the other operations within one group; across groups, or if one fails, the transaction has a conflict.
     Atomic(Box<AtomicOp>),
 }
 
 impl TxnUpdate {
     /// The raw timestamps that every release accepts as an absolute expiry. They end in the year 4199.
     pub const EXPIRIES: std::ops::Range<u64> = 1..1 << 62;
+
+    /// Adds `by` to a counter. It has no limit on the sum's size, which would make the fingerprint depend on settings.
+    pub fn increment(by: i64) -> Self {
+        Self::Atomic(Box::new(AtomicOp::new(Change::Increment(by), Bytes::new())))
+    }
+
+    /// The amount, if this is an increment.
+    pub fn increments_by(&self) -> Option<i64> {
+        let Self::Atomic(op) = self else { return None };
+        if let Change::Increment(by) = op.change { Some(by) } else { None }
+    }
 
     /// The bytes that the update brings along. A deletion has none.
     pub fn value(&self) -> &[u8] {

@@ -94,16 +94,22 @@ impl Reader<'_> {
         }
         let Some((fallback, switch_ts)) = location.fallback().zip(location.switch_ts()) else { return Ok(()) };
         match kind {
-            WriteKind::CompareAndSet { key, .. } | WriteKind::Atomic { key, .. }
-                if guards::on(Guard::WriteReadsBothSides)
-                    && !self.has_version(&target.mapping.route_key(key)).await? =>
-            {
-                self.backfill(&target.mapping, &fallback, &Interval::point(key.clone()), switch_ts).await?;
+            WriteKind::CompareAndSet { key, .. } | WriteKind::Atomic { key, .. } => {
+                self.copy_value(location, key).await?;
             }
             WriteKind::DeleteRange { .. } => {
                 target.end = self.backfill(&target.mapping, &fallback, &target.keys(), switch_ts).await?;
             }
             _ => {}
+        }
+        Ok(())
+    }
+
+    /// Copies the value of a key from the fallback unless the primary has a version, so that apply can read it there.
+    pub(crate) async fn copy_value(&mut self, location: &Location<'_>, key: &Bytes) -> Result<(), CallError> {
+        let Some((fallback, switch_ts)) = location.fallback().zip(location.switch_ts()) else { return Ok(()) };
+        if guards::on(Guard::WriteReadsBothSides) && !self.has_version(&location.mapping.route_key(key)).await? {
+            self.backfill(&location.mapping, &fallback, &Interval::point(key.clone()), switch_ts).await?;
         }
         Ok(())
     }

@@ -6,6 +6,7 @@
 mod atomic;
 mod blind;
 mod chunks;
+mod increments;
 mod keyspaces;
 mod leaders;
 mod load;

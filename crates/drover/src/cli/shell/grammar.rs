@@ -16,7 +16,7 @@ Keys and values are written as for `drover kv`: \\xNN, \\\\, \\n, \\r, \\t and \
 quote words that contain spaces; \\\" and \\' are literal quotes. Lines that begin with # are skipped. In scan and \
 count, - means no bound. A JSON object or array needs no quotes, and is kept exactly.
 Other `drover` commands work too, such as `health`, `kv delete-range` and `route list --json`.
-get, scan, count, put, delete and cas run in the open transaction, if any. See `help COMMAND` for details.";
+get, scan, count, put, delete, del, increment and cas run in the open transaction, if any. See `help COMMAND` for details.";
 
 /// Read and write keys, run transactions and inspect the cluster
 #[derive(Debug, Parser)]
@@ -54,7 +54,7 @@ pub enum Command {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Delete a key, or a range outside a transaction
+    /// Delete a key or a range
     Del {
         #[command(flatten)]
         keys: Keys,

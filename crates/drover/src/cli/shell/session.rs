@@ -59,7 +59,7 @@ impl Session {
     /// Aborts the open transaction, if any, and returns a message for the user.
     pub fn abandon(&mut self) -> Option<String> {
         let open = self.open.take()?;
-        let writes = open.txn.contents().writes.len();
+        let writes = open.writes();
         Some(format!("transaction {} was aborted; {} discarded", open.txn.id(), count(writes, "write", "writes")))
     }
 
@@ -68,6 +68,11 @@ impl Session {
     /// # Errors
     /// If the action is not allowed, fails or is interrupted. A negative result is not an error.
     pub async fn perform(&mut self, action: Action, output: &mut Output) -> anyhow::Result<Exit> {
+        if let Action::External(words) = &action
+            && let Some(exit) = self.buffer_external(words, output).await?
+        {
+            return Ok(exit);
+        }
         let after = self.state().after(&action).map_err(|refusal| UsageError(refusal.to_string()))?;
         let end = match action {
             Action::Get { key, at } => self.get(key, at, output).await,
@@ -149,7 +154,7 @@ impl Session {
     }
 
     fn abort(&mut self, output: &mut Output) -> anyhow::Result<Exit> {
-        let dropped = self.open.as_ref().map(|open| (open.txn.id(), open.txn.contents().writes.len()));
+        let dropped = self.open.as_ref().map(|open| (open.txn.id(), open.writes()));
         if let (Some((id, writes)), Some(text)) = (dropped, self.abandon()) {
             self.global.print(output, &text, json!({ "aborted": id.to_string(), "writes_dropped": writes }))?;
         }
@@ -159,8 +164,7 @@ impl Session {
     /// Commits and closes the transaction whatever the outcome, because a refused commit cannot be sent again.
     async fn commit(&mut self, output: &mut Output) -> anyhow::Result<Exit> {
         let Some(open) = self.open.take() else { return Ok(Exit::Done) };
-        let (id, contents) = (open.txn.id(), open.txn.contents());
-        let primary = contents.writes.first().map(|(key, _)| key.clone());
+        let (id, primary) = (open.txn.id(), open.txn.primary());
         if let Some(primary) = &primary {
             self.known.txn(id, primary.clone());
         }

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use drover_client::{End, Interval, Transaction, TransactionContents, TxnId, Update};
 use drover_report::json::extend;
 use serde_json::{Value, json};
@@ -33,13 +34,26 @@ impl OpenTransaction {
         if self.read_only { State::Reading } else { State::Writing }
     }
 
+    /// The number of keys that it has written.
+    pub fn writes(&self) -> usize {
+        self.txn.contents().writes.len() + self.txn.increments().len()
+    }
+
     /// Prints the transaction's writes and reads so far.
     pub fn show(&self, as_json: bool, notation: Notation, output: &mut Output) -> std::io::Result<()> {
         let (id, contents, age) = (self.txn.id(), self.txn.contents(), self.since.elapsed());
+        let increments = self.txn.increments();
         if as_json {
-            return output.json(&contents_json(notation, id, self.read_only, &contents, age));
+            let increment = |(key, by): &(Bytes, i64)| extend(notation.entry_json(key, None), json!({ "by": by }));
+            let mut object = contents_json(notation, id, self.read_only, &contents, age);
+            object["increments"] = increments.iter().map(increment).collect();
+            return output.json(&object);
         }
-        contents_lines(notation, id, self.read_only, &contents, age).iter().try_for_each(|line| output.line(line))
+        contents_lines(notation, id, self.read_only, &contents, age).iter().try_for_each(|line| output.line(line))?;
+        if !increments.is_empty() {
+            output.line(&count(increments.len(), "increment", "increments"))?;
+        }
+        increments.iter().try_for_each(|(key, by)| output.line(&format!("  increment {} {by}", word(notation, key))))
     }
 }
 
@@ -97,7 +111,7 @@ fn contents_json(
     contents: &TransactionContents,
     age: Duration,
 ) -> Value {
-    let write = |(key, update): &(bytes::Bytes, Update)| match update {
+    let write = |(key, update): &(Bytes, Update)| match update {
         Update::Put { value, ttl_ms: None } => notation.entry_json(key, Some(value)).into(),
         Update::Put { value, ttl_ms: Some(ms) } => {
             extend(notation.entry_json(key, Some(value)), json!({ "ttl_ms": ms }))

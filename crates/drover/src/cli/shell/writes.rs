@@ -1,6 +1,7 @@
 //! Write commands: sent immediately, or buffered in the open transaction.
 
 use bytes::Bytes;
+use clap::Parser;
 use drover_client::{Error, Expectation, Update, WriteKind, WriteOptions};
 use serde_json::json;
 
@@ -11,7 +12,7 @@ use super::super::output::Output;
 use super::super::settle::Settle;
 use super::interrupt::Interrupted;
 use super::session::Session;
-use super::transaction::count;
+use super::transaction::{OpenTransaction, count};
 
 impl Session {
     /// Puts or deletes.
@@ -28,8 +29,35 @@ impl Session {
         self.buffered(output)
     }
 
+    /// Buffers an increment or a range delete, which the command line runs outside a transaction. Returns `None` for
+    /// any other command.
+    pub(super) async fn buffer_external(
+        &mut self,
+        words: &[String],
+        output: &mut Output,
+    ) -> anyhow::Result<Option<Exit>> {
+        #[derive(Parser)]
+        struct Kv {
+            #[command(subcommand)]
+            command: kv::Command,
+        }
+        let Some(open) = self.open.as_ref().filter(|open| !open.read_only && words[0] == "kv") else { return Ok(None) };
+        let notation = self.global.notation();
+        match Kv::try_parse_from(words).map(|kv| kv.command) {
+            Ok(kv::Command::Increment { key, args }) if args.ttl.is_none() => {
+                open.txn.increment(notation.parse_key(&key)?, args.by)?;
+            }
+            Ok(kv::Command::DeleteRange(args)) if !args.dry_run => {
+                let deleted = open.txn.delete_range(args.interval(notation)?);
+                self.interrupts.run_cancellable(deleted).await.ok_or(Interrupted)??;
+            }
+            _ => return Ok(None),
+        }
+        self.buffered(output).map(Some)
+    }
+
     fn buffered(&self, output: &mut Output) -> anyhow::Result<Exit> {
-        let writes = self.open.as_ref().map_or(0, |open| open.txn.contents().writes.len());
+        let writes = self.open.as_ref().map_or(0, OpenTransaction::writes);
         let text = format!("buffered until commit, {} so far", count(writes, "write", "writes"));
         self.global.print(output, &text, json!({ "kept": true, "writes": writes }))?;
         Ok(Exit::Done)

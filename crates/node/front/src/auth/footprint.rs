@@ -71,6 +71,9 @@ fn check_keys(keys: Keys<'_>, read: &Right<'_>, write: &Right<'_>) -> Result<(),
         },
         Keys::Commit(mutations, reads) => {
             mutations.iter().try_for_each(|mutation| write.key(&mutation.key))?;
+            // The failure of an increment reveals the value.
+            let mut increments = mutations.iter().filter(|mutation| mutation.update.increments_by().is_some());
+            increments.try_for_each(|mutation| read.key(&mutation.key))?;
             reads.keys.iter().try_for_each(|key| read.key(key))?;
             reads.intervals.iter().try_for_each(|interval| read.range(interval))
         }

@@ -32,7 +32,7 @@ use std::num::NonZeroU64;
 use std::sync::{Arc, OnceLock};
 
 use drover_datadir::disk::DiskUse;
-use drover_types::Error;
+use drover_types::{Error, Limits};
 pub use execute::Reply;
 pub use reader::{Page, Reader};
 
@@ -90,6 +90,14 @@ impl Session {
     /// The memory of the session's connection.
     pub fn memory(&self) -> &Memory {
         &self.memory
+    }
+
+    /// The size limits of requests.
+    ///
+    /// # Errors
+    /// If the node is still starting.
+    pub fn limits(&self) -> Result<Limits, Error> {
+        Ok(*self.front()?.coordinator().limits())
     }
 
     /// Completes once the stopping node has finished all admitted requests. The protocol then closes its streams.

@@ -55,6 +55,8 @@ pub const RULES: &[(&str, Rule)] = &[
     ("/drover.v1.Txn/Heartbeat", Keys),
     ("/drover.v1.Txn/Status", Keys),
     ("/drover.v1.Reservations/Reserve", Keys),
+    ("/drover.v1.Transactions/Run", Keys),
+    ("/drover.v1.Transactions/Settle", Keys),
     ("/drover.v1.Txn/ListPrepared", MONITOR),
     ("/drover.v1.Txn/Resolve", OPERATOR),
     // What a client needs to reach the leader of a key.

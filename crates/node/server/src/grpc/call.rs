@@ -86,6 +86,7 @@ async fn route(
         let direct = |messages| DirectCall { connection, session, timeout, messages };
         match head.uri.path() {
             "/drover.v1.Kv/Session" => return Ok(direct(messages).multiplex()),
+            "/drover.v1.Transactions/Run" => return Ok(direct(messages).transaction()),
             "/drover.v1.Watch/Watch" => return direct(messages).watch(),
             "/drover.v1.Watch/WatchOne" => return Box::pin(direct(messages).watch_one()).await,
             "/drover.v1.Kv/Get" => {

@@ -16,7 +16,7 @@ use tonic::Status;
 use super::connection::Connection;
 use super::inbound::Messages;
 use super::outbound;
-use crate::services::{multiplex, unread, watch};
+use crate::services::{multiplex, transactions, unread, watch};
 
 /// An admitted call whose messages are still unread.
 pub(super) struct DirectCall<'a> {
@@ -46,6 +46,11 @@ impl DirectCall<'_> {
     pub(super) fn multiplex(self) -> Response<Outbound> {
         let front = Arc::clone(&self.connection.server.front);
         outbound::streamed(self.connection, multiplex::serve(front, self.session.clone(), self.messages.into_session()))
+    }
+
+    pub(super) fn transaction(self) -> Response<Outbound> {
+        let responses = transactions::run(self.session.clone(), self.messages.into_stream(), self.timeout);
+        outbound::streamed(self.connection, responses)
     }
 
     pub(super) fn watch(self) -> Result<Response<Outbound>, Status> {

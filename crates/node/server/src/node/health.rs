@@ -22,6 +22,7 @@ const SERVICES: [&str; 16] = [
     "drover.v1.Keyspaces",
     "drover.v1.Kv",
     "drover.v1.Txn",
+    "drover.v1.Transactions",
     "drover.v1.History",
     "drover.v1.Objects",
     "drover.v1.Reservations",

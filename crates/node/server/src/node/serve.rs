@@ -26,6 +26,7 @@ use drover_wire::proto::v1::kv_server::KvServer;
 use drover_wire::proto::v1::merge_server::MergeServer;
 use drover_wire::proto::v1::objects_server::ObjectsServer;
 use drover_wire::proto::v1::reservations_server::ReservationsServer;
+use drover_wire::proto::v1::transactions_server::TransactionsServer;
 use drover_wire::proto::v1::txn_server::TxnServer;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -51,6 +52,7 @@ use crate::services::keyspaces::KeyspacesService;
 use crate::services::merge::MergeService;
 use crate::services::objects::ObjectsService;
 use crate::services::reservations::ReservationService;
+use crate::services::transactions::TransactionsService;
 use crate::services::{ClusterService, CompatService, DistributionService, KvService, TxnService};
 use crate::status::{leads_majority, sample};
 
@@ -109,6 +111,7 @@ pub fn start(
         .add_service(compat)
         .add_service(txn)
         .add_service(reservations)
+        .add_service(TransactionsServer::new(TransactionsService).max_decoding_message_size(message_bytes))
         .add_service(HistoryServer::new(HistoryService(Arc::clone(&front), config.cluster.id)))
         .add_service(ObjectsServer::new(ObjectsService::new(Arc::clone(&front), Arc::clone(ingress))))
         .add_service(internal)

@@ -248,6 +248,10 @@ pub fn unary_request(bytes: &[u8]) -> bool {
         63 => read(bytes, |request: v1::RecordDescentRequest| {
             drover_wire::decode_descent(request.ancestors, request.ranges, None).is_ok()
         }),
+        64 => read(bytes, |request: v1::SettleRunRequest| {
+            let token = super::transactions::token::RunToken::decode(&request.token);
+            token.is_ok_and(|token| token.is_none_or(|token| token.encode() == request.token))
+        }),
         _ => false,
     }
 }
@@ -480,6 +484,7 @@ pub fn unary_requests() -> Vec<Vec<u8>> {
             ..Default::default()
         }
         .encode_to_vec(),
+        v1::SettleRunRequest { token: vec![7; 29].into(), timeout_ms: 50 }.encode_to_vec(),
     ];
     (0u8..).zip(requests).map(|(call, request)| [&[call][..], &request].concat()).collect()
 }

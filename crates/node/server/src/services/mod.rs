@@ -4,7 +4,7 @@
 //!
 //! | services | kind | acts through |
 //! |---|---|---|
-//! | `kv`, `multiplex`, `objects`, `txn`, `reservations`, `activity`, `watch`, and `Changes` in `history` | data | the caller's session |
+//! | `kv`, `multiplex`, `objects`, `txn`, `transactions`, `reservations`, `activity`, `watch`, and `Changes` in `history` | data | the caller's session |
 //! | `auth`, `balance`, `cluster`, `compat`, `distribution`, `history`, `keyspaces`, `merge` | management | the node's `Front` |
 //!
 //! A data method only translates between protobuf and a session. A management method reads the catalog, or validates its
@@ -45,6 +45,7 @@ pub(crate) mod objects;
 mod ranges;
 pub(crate) mod reservations;
 pub(crate) mod succession;
+pub(crate) mod transactions;
 mod txn;
 pub mod unread;
 pub(crate) mod versions;

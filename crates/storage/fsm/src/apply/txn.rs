@@ -19,7 +19,6 @@ use drover_types::{
 };
 
 use super::write::{StateDelta, Stop, stored};
-use crate::ApplyError;
 use crate::codec::entry::TimedWrite;
 use crate::codec::lock::Lock;
 use crate::codec::marker::Marker;
@@ -31,6 +30,7 @@ use crate::gate::txn::{LockStatus, Requester};
 use crate::gate::{blind, composed, conditions, floor, owner, txn as gate};
 use crate::holders::LockHolders;
 use crate::state::{GroupState, OwnedInterval};
+use crate::{ApplyError, atomic};
 
 /// Runs a step. Checks the owner gate, the recorded outcome, the composed gate and the fence, in that order, before the
 /// checks specific to the step.
@@ -216,7 +216,10 @@ impl Work<'_, '_> {
     fn derive(&self, owned: &OwnedInterval, Mutation { key, update }: &Mutation) -> Result<Option<Stored>, Stop> {
         let TxnUpdate::Atomic(op) = update else { return Ok(None) };
         let current = conditions::live(self.newest(owned, key)?, self.now);
-        match crate::atomic::evaluate(op, current.as_ref()) {
+        if let Some(by) = update.increments_by() {
+            return Ok(Some(stored(&atomic::sum(key, current, by)?, self.now)));
+        }
+        match atomic::evaluate(op, current.as_ref()) {
             Ok((value, _)) => Ok(Some(Stored::Put { value, expire_at: None })),
             Err(_) => Err(Refusal::Conflict { key: key.clone(), changed_at: self.now }.into()),
         }
@@ -297,15 +300,30 @@ impl Work<'_, '_> {
             if let Some((changed_at, _)) = newest.as_ref().filter(|(at, _)| at > start_ts) {
                 return Err(Refusal::Conflict { key: mutation.key.clone(), changed_at: *changed_at }.into());
             }
-            // A lock cannot hold an atomic operation, and no coordinator prepares one.
-            if let TxnUpdate::Atomic(_) = mutation.update {
-                return Err(Refusal::Conflict { key: mutation.key.clone(), changed_at: self.now }.into());
-            }
             let expiry = newest.and_then(|(_, version)| gate::expiry_after(&version, *start_ts));
-            changes_at = changes_at.into_iter().chain(expiry).min();
             let replaces = !seen.insert(&mutation.key) || lock.is_some();
-            if status != LockStatus::Own && !is_repeated {
-                to_lock.push((mutation, owned.shard, replaces));
+            let own = lock.filter(|_| status == LockStatus::Own);
+            let takes_lock = own.is_none() && !is_repeated;
+            let update = match (&mutation.update, mutation.update.increments_by(), own) {
+                // A duplicate reports the expiry of the sum that was locked, although the counter may have expired since.
+                (_, Some(_), Some(own)) => own.update,
+                (_, Some(_), None) if is_repeated => continue,
+                (_, Some(by), None) => {
+                    atomic::sum(&mutation.key, conditions::live(self.newest(owned, &mutation.key)?, self.now), by)?
+                }
+                // A lock cannot hold another atomic operation, and no coordinator prepares one.
+                (TxnUpdate::Atomic(_), None, _) => {
+                    return Err(Refusal::Conflict { key: mutation.key.clone(), changed_at: self.now }.into());
+                }
+                (update, None, _) => update.clone(),
+            };
+            let sum_expiry = match (&mutation.update, &update) {
+                (TxnUpdate::Atomic(_), TxnUpdate::PutUntil { expire_at, .. }) => Some(*expire_at),
+                _ => None,
+            };
+            changes_at = changes_at.into_iter().chain(expiry).chain(sum_expiry).min();
+            if takes_lock {
+                to_lock.push((&mutation.key, update, owned.shard, replaces));
             }
         }
         let has_primary = mutations[0].key == *primary;
@@ -316,14 +334,14 @@ impl Work<'_, '_> {
             let record = TxnRecord { start_ts: *start_ts, state: TxnState::RolledBack { through } };
             self.put_record(footprint.shard(), primary, txn.id, record)?;
         }
-        for (Mutation { key, update }, shard, replaces) in to_lock {
+        for (key, update, shard, replaces) in to_lock {
             let lock = Lock {
                 txn: *txn,
                 primary: primary.clone(),
                 start_ts: *start_ts,
                 expire_at,
                 fingerprint,
-                update: update.clone(),
+                update,
                 leaves_marker: blind::leaves_marker(prepare, key),
             };
             let key = LogicalKey::plain(key.clone());

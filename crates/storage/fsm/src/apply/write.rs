@@ -145,7 +145,7 @@ pub(super) fn stored(update: &TxnUpdate, commit_ts: Timestamp) -> Stored {
             Stored::Put { value: value.clone(), expire_at: Some(*expire_at) }
         }
         TxnUpdate::PutUntil { .. } | TxnUpdate::Delete => Stored::Tombstone,
-        TxnUpdate::Atomic(_) => unreachable!("a commit evaluates its atomic operations, and a prepare refuses them"),
+        TxnUpdate::Atomic(_) => unreachable!("a commit evaluates its atomic operations, and no lock holds one"),
     }
 }
 

@@ -26,12 +26,14 @@ fn allowed(service: &str, method: &str) -> &'static str {
         | ("Distribution", "ListRoutes" | "WatchRoutes" | "GetIntersectingRoutes")
         | ("Kv", "Session")
         | ("Watch", "Watch")
+        | ("Transactions", "Run")
         | ("Txn", "Begin") => USERS,
         ("Kv", "Get" | "BatchGet" | "Scan" | "LatestCommitTs") | ("History", "Changes") | ("Watch", "WatchOne") => {
             "reader owner bearer admin root node"
         }
         ("Kv", "Put" | "Delete" | "Settle")
         | ("Txn", "Commit" | "Abort" | "Heartbeat" | "Status")
+        | ("Transactions", "Settle")
         | ("Reservations", "Reserve") => "writer owner bearer admin root node",
         ("Kv", "CompareAndSet" | "DeleteRange" | "Increment" | "Append" | "Swap") => "owner bearer admin root node",
         ("Activity", "ListSlow" | "ListClients")
@@ -104,6 +106,9 @@ fn request(service: &str, method: &str) -> Vec<u8> {
         }
         ("Txn", "Abort" | "Heartbeat" | "Status") => {
             v1::TxnStatusRequest { txn_id, primary: key, timeout_ms: 0, keyspace_id: 0 }.encode_to_vec()
+        }
+        ("Transactions", "Settle") => {
+            v1::SettleRunRequest { token: [&txn_id[..], &[0; 12], &key].concat().into(), timeout_ms: 0 }.encode_to_vec()
         }
         ("Reservations", "Reserve") => {
             let reservation = Some(v1::Reservation { txn_id, ranges: Vec::from_iter(range), lease_ms: 0 });

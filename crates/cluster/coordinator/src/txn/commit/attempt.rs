@@ -205,6 +205,7 @@ impl CommitAttempt<'_> {
             if guards::on(Guard::TxnRefresh) && guards::on(Guard::TxnRefreshAtCommitTimestamp) {
                 self.refresh(commit_ts, changes_at).await?;
             }
+            self.check_sums(commit_ts, changes_at)?;
             self.coordinator.check_missing(&self.origin.missing, self.step_deadline()).await?;
             reached(Place::TxnRefreshed).await;
             Ok::<_, Ended>(commit_ts)

@@ -1,9 +1,12 @@
 //! Lets a commit across groups wait for the lock on a [blind](drover_fsm::gate::blind) key, where it would otherwise
 //! fail with a conflict.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
+use bytes::Bytes;
 use drover_fsm::gate::blind;
+use drover_raftgroup::{KeyQueues, KeyTurn};
 use drover_types::{Error, GroupId, Mutation};
 
 use super::{CommitAttempt, Ended, RESOLVE_TIMEOUT};
@@ -17,6 +20,39 @@ use crate::txn::resolve::Resolution;
 pub(super) struct LockWait {
     backoff: Backoff,
     until: Option<Instant>,
+}
+
+/// The most keys for which one commit queues.
+const MAX_QUEUED_KEYS: usize = 16;
+
+/// A commit's turns among those of its node that want the same keys. Only one of them then competes for a lock, and the
+/// others cost nothing until it has ended. Turns are advisory, and a commit holds no locks while it waits for them.
+#[derive(Default)]
+pub(super) struct Turns<'a> {
+    wanted: BTreeSet<Bytes>,
+    held: Vec<KeyTurn<'a>>,
+}
+
+impl<'a> Turns<'a> {
+    /// Notes a key that other commits probably want too.
+    pub(super) fn want(&mut self, key: &Bytes) {
+        if self.wanted.len() < MAX_QUEUED_KEYS {
+            self.wanted.insert(key.clone());
+        }
+    }
+
+    /// Waits for the turns on all wanted keys. Returns false if the deadline passes first.
+    pub(super) async fn take(&mut self, queues: &'a KeyQueues, deadline: Instant) -> bool {
+        if self.held.len() < self.wanted.len() {
+            // Start again, because only key order rules out a deadlock.
+            self.held.clear();
+            for key in &self.wanted {
+                let Ok(turn) = tokio::time::timeout_at(deadline.into(), queues.turn(key)).await else { return false };
+                self.held.push(turn);
+            }
+        }
+        true
+    }
 }
 
 impl CommitAttempt<'_> {

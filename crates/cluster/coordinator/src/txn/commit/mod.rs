@@ -20,6 +20,7 @@ mod blind;
 mod chunks;
 mod cleanup;
 mod decide;
+mod increments;
 mod prepare;
 mod refresh;
 
@@ -32,14 +33,16 @@ use drover_catalog::keyspace::Keyspaces;
 use drover_fsm::txn_fingerprint;
 use drover_guards::{self as guards, Guard};
 use drover_types::{
-    Attempt, Error, Idempotency, KeyRole, KeyspaceId, Limits, LockInfo, Mutation, Reason, RollbackCause, Timestamp,
-    TxnRef, TxnRollback, TxnUpdate, TxnWrite, WriteKind, WriteOp,
+    Attempt, Error, Idempotency, Interval, KeyRole, KeyspaceId, Limits, LockInfo, Mutation, Reason, RollbackCause,
+    Timestamp, TxnRef, TxnRollback, TxnUpdate, TxnWrite, WriteKind, WriteOp,
 };
 use drover_wire::{CommitRequest, GroupOp};
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use rand::RngExt;
 
+use self::blind::Turns;
+use self::increments::counters;
 use crate::coordinator::Coordinator;
 use crate::dispatch::Attempts;
 use crate::keyspace::{Layout, Sender, StoredCommit, with_user_keys};
@@ -78,8 +81,9 @@ fn too_late() -> Error {
     Error::definite(Reason::TxnConflict, message)
 }
 
-fn is_atomic(mutation: &Mutation) -> bool {
-    matches!(mutation.update, TxnUpdate::Atomic(_))
+/// Whether only a commit in one entry can apply the mutation. A lock holds a value, and a prepare derives only sums.
+fn needs_one_group(mutation: &Mutation) -> bool {
+    matches!(mutation.update, TxnUpdate::Atomic(_)) && mutation.update.increments_by().is_none()
 }
 
 fn spans_groups() -> Error {
@@ -192,10 +196,12 @@ impl Coordinator {
         self: &Arc<Self>,
         sender: Sender,
         keyspace: KeyspaceId,
-        request: CommitRequest,
+        mut request: CommitRequest,
         not_after: Option<Timestamp>,
         deadline: Instant,
     ) -> Result<Timestamp, Error> {
+        // Validation would scan and count the rows of each range, such as each page of a scan that starts over.
+        Interval::join_overlapping(&mut request.reads.intervals);
         self.limits().check_txn(&request.mutations, &request.reads)?;
         self.commit_checked((sender, keyspace), request, &OtherKeyspaces::default(), not_after, false, deadline).await
     }
@@ -213,6 +219,7 @@ impl Coordinator {
         for mutation in others.parts.iter().flat_map(|(_, part)| &part.mutations).chain(&request.mutations) {
             match mutation.update {
                 TxnUpdate::Put { ttl_ms, .. } => self.check_ttl_ms(ttl_ms)?,
+                TxnUpdate::Atomic(_) if mutation.update.increments_by().is_some() => self.check_increments_allowed()?,
                 TxnUpdate::Atomic(_) if !matches!(sender, Sender::Protocol { .. }) => {
                     let message = "only a protocol may commit an atomic operation; nothing was changed";
                     return Err(Error::definite(Reason::InvalidArgument, message));
@@ -247,10 +254,18 @@ impl Coordinator {
         let (mut park_state, mut wake_reason) = (ParkState::default(), WakeReason::RoutesChanged);
         // The fingerprint in the locks that earlier attempts may have left. No other one can replace them.
         let mut locked_as = None;
+        let mut turns = Turns::default();
         loop {
             let (routes, stored) = self
                 .translate(((sender, keyspace), request), others, is_chunked, &mut park_state, &mut attempts, deadline)
                 .await?;
+            if counters(&request.mutations).next().is_some()
+                && let Err(error) = self.copy_counters(&routes, keyspace, &request.mutations, deadline).await
+            {
+                let retry = self.before_retry(error, routes.version(), &mut backoff, &mut attempts, deadline);
+                Box::pin(retry).await.map_err(|error| attempts.failed_before_sending(error))?;
+                continue;
+            }
             let primary = request.mutations[0].key.clone();
             let (keyspaces, missing) = (Arc::clone(routes.keyspaces()), others.missing.clone());
             let origin = Origin { sender, keyspace, primary, keyspaces, missing };
@@ -277,11 +292,15 @@ impl Coordinator {
                     Err(Ended::Fenced)
                 }
                 Some(_) => this.commit_single_group(&plan, &mut attempts).await,
-                // A lock holds a value, which an atomic operation does not have before its commit.
-                None if request.mutations.iter().any(is_atomic) => {
+                None if request.mutations.iter().any(needs_one_group) => {
                     Box::pin(this.end(spans_groups(), attempts.is_unknown(), &plan)).await
                 }
                 None => {
+                    counters(&request.mutations).for_each(|key| turns.want(key));
+                    if !turns.take(&self.contended, deadline).await {
+                        let late = attempts.timed_out();
+                        return Err(if late.is_unknown() { this.unknown(late, &plan) } else { late });
+                    }
                     locked_as = Some(fingerprint);
                     this.commit_multi_group(&plan, first && request.number <= 1, attempts.is_unknown()).await
                 }
@@ -300,6 +319,7 @@ impl Coordinator {
                 }
                 Err(Ended::Blocked(locked)) => {
                     attempts.note(locked.clone());
+                    locked.lock.iter().for_each(|lock| turns.want(&lock.key));
                     if let Err(error) = Box::pin(self.outwait(&locked, &mut backoff, &attempts, deadline)).await {
                         return Err(if error.is_unknown() { this.unknown(error, &plan) } else { error });
                     }

@@ -15,6 +15,7 @@ use futures::FutureExt;
 use futures::future::join_all;
 
 use super::adoption::*;
+use crate::increments::add;
 use crate::support::{Native, request, set, soon};
 
 async fn put_expiring(adoption: &Adoption, key: &'static str) {
@@ -224,4 +225,23 @@ async fn an_increment_counts_once_on_either_side_of_the_switch() {
     assert_eq!([count(once()).await, count(first).await], [2, 1]);
     adoption.copy(100).await;
     assert_eq!(count(once()).await, 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_increments_a_counter_that_is_only_in_the_fallback() {
+    let adoption = Adoption::new("app/").await;
+    adoption.coordinator.note_cluster_version(drover_catalog::features::BLIND_PREPARES);
+    for key in ["m", "n"] {
+        adoption.run(APP, put(key, "40")).await.unwrap();
+    }
+    adoption.pause_and_switch().await;
+    // The second transaction spans groups.
+    for (id, keyspace, writes) in [(1, APP, vec![add("m", 2)]), (2, DEFAULT, vec![set("b", "row"), add("app/n", 2)])] {
+        adoption.run(keyspace, Request::Commit(request(id, adoption.now().await, writes, &[]))).await.unwrap();
+    }
+    adoption.unlocked().await;
+    adoption.complete().await;
+    for key in ["m", "n"] {
+        assert_eq!(adoption.value(APP, key).await.unwrap(), "42");
+    }
 }

@@ -1,0 +1,56 @@
+//! What a commit needs besides for its increments, which depend on values that the transaction has not read.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use drover_catalog::RouteMap;
+use drover_types::{Error, KeyspaceId, Mutation, Reason, Timestamp};
+
+use super::CommitAttempt;
+use crate::coordinator::Coordinator;
+use crate::dispatch::{Attempts, CallError};
+use crate::keyspace::Layout;
+
+/// The keys that `mutations` increment.
+pub(super) fn counters(mutations: &[Mutation]) -> impl Iterator<Item = &Bytes> {
+    mutations.iter().filter(|mutation| mutation.update.increments_by().is_some()).map(|mutation| &mutation.key)
+}
+
+impl Coordinator {
+    /// Refuses an increment while a replica may run a release that applies it differently.
+    pub(super) fn check_increments_allowed(&self) -> Result<(), Error> {
+        let message = "an increment in a transaction needs cluster version 0.8; nothing was changed; finish the \
+                       upgrade (see `drover compat show`), or read and put the key";
+        if self.has_blind_prepares() { Ok(()) } else { Err(Error::definite(Reason::FailedPrecondition, message)) }
+    }
+
+    /// Copies the counters that an adoption has not reached yet. Apply would count them as zero otherwise.
+    pub(super) async fn copy_counters(
+        &self,
+        routes: &RouteMap,
+        keyspace: KeyspaceId,
+        mutations: &[Mutation],
+        deadline: Instant,
+    ) -> Result<(), CallError> {
+        let (layout, mut attempts) = (Layout::new(routes, keyspace).map_err(CallError::Failed)?, Attempts::default());
+        for key in counters(mutations) {
+            let location = layout.locate(key);
+            if location.fallback().is_some() {
+                Box::pin(self.reader(routes, &mut attempts, deadline).copy_value(&location, key)).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl CommitAttempt<'_> {
+    /// Refuses a commit timestamp at which a counter may have expired. The locked sum would expire with it, although
+    /// the increment must then start a new counter. `changes_at` is the earliest expiry that the prepares found.
+    pub(super) fn check_sums(&self, commit_ts: Timestamp, changes_at: Option<Timestamp>) -> Result<(), Error> {
+        if changes_at.is_some_and(|expiry| expiry <= commit_ts) && counters(&self.request.mutations).next().is_some() {
+            let message = "a key expired while the transaction committed; nothing was changed; run it again";
+            return Err(Error::definite(Reason::TxnConflict, message));
+        }
+        Ok(())
+    }
+}

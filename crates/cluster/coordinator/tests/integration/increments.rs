@@ -1,0 +1,130 @@
+//! Increments within transactions. The keys below `m` are in one group, and the rest in the other.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use drover_catalog::features;
+use drover_types::{
+    Attempt, Mutation, Outcome, Reason, Timestamp, TxnId, TxnPrepare, TxnRef, TxnUpdate, TxnWrite, WriteKind,
+};
+use futures::future::join_all;
+
+use crate::support::*;
+
+pub fn add(key: &'static str, by: i64) -> Mutation {
+    Mutation { key: key.into(), update: TxnUpdate::increment(by) }
+}
+
+async fn upgraded() -> Fixture {
+    let fixture = Fixture::new().await;
+    fixture.coordinator.note_cluster_version(features::BLIND_PREPARES);
+    fixture
+}
+
+async fn put_expiring(fixture: &Fixture, key: &'static str, ttl_ms: u64) -> Timestamp {
+    let put = WriteKind::Put { key: key.into(), value: "10".into(), ttl_ms: Some(ttl_ms) };
+    let Ok(Outcome::Written { commit_ts }) = write(&fixture.group(key), put).await else { panic!() };
+    commit_ts
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_increment_waits_for_the_cluster_version() {
+    let fixture = Fixture::new().await;
+    let error = fixture.commit(request(1, fixture.now().await, vec![add("a", 1)], &[])).await.unwrap_err();
+    assert_eq!((error.reason, error.is_unknown()), (Reason::FailedPrecondition, false), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_increments_in_one_group_and_across_groups_all_count_once() {
+    let fixture = upgraded().await;
+    let start_ts = fixture.now().await;
+    let shapes = [
+        vec![add("a", 1)],
+        vec![add("a", 1), add("z", 1)],
+        vec![add("z", 1), add("a", 1)],
+        vec![set("y", "row"), add("a", 1)],
+    ];
+    let commit = async |id: u8| {
+        let request = request(id, start_ts, shapes[usize::from(id) % 4].clone(), &[]);
+        let commit_ts = fixture.commit(request.clone()).await.unwrap();
+        assert_eq!(fixture.commit(drover_wire::CommitRequest { number: 2, ..request }).await, Ok(commit_ts));
+        commit_ts
+    };
+    let mut commits = join_all((0..24).map(&commit)).await;
+    commits.sort();
+    for (count, commit_ts) in (1..).zip(commits) {
+        assert_eq!(fixture.coordinator_value("a", commit_ts).await.unwrap(), format!("{count}"));
+    }
+    assert_eq!(fixture.coordinator_value("z", fixture.now().await).await.unwrap(), "12");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_increment_fails_the_whole_transaction() {
+    let fixture = upgraded().await;
+    let cases = [("text", "b"), ("text", "z"), ("9223372036854775807", "b"), ("9223372036854775807", "z")];
+    for (id, (value, other)) in (1..).zip(cases) {
+        fixture.put("a", value).await.unwrap();
+        let commit = request(id, fixture.now().await, vec![set(other, "lost"), add("a", 1)], &[]);
+        let error = fixture.commit(commit).await.unwrap_err();
+        assert_eq!((error.reason, error.is_unknown()), (Reason::FailedPrecondition, false), "{error}");
+        assert!(error.message.starts_with("cannot increment a: "), "{error}");
+        assert_eq!(fixture.coordinator_value(other, fixture.now().await).await, None);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_counter_keeps_its_expiry_and_then_starts_again() {
+    for (id, other) in [(1, "b"), (3, "z")] {
+        let fixture = upgraded().await;
+        put_expiring(&fixture, "a", 50).await;
+        let increment =
+            async |id| fixture.commit(request(id, fixture.now().await, vec![set(other, ""), add("a", 1)], &[])).await;
+        assert_eq!(fixture.coordinator_value("a", increment(id).await.unwrap()).await.unwrap(), "11");
+        fixture.clock.advance(Duration::from_millis(51));
+        assert_eq!(fixture.coordinator_value("a", fixture.now().await).await, None);
+        assert_eq!(fixture.coordinator_value("a", increment(id + 1).await.unwrap()).await.unwrap(), "1");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sum_whose_counter_expires_before_the_commit_is_not_committed() {
+    let (fixture, mut conflicts) = (upgraded().await, 0);
+    // The prepare and the commit take about one timestamp each, so the expiry falls between them in one of the rounds.
+    for ahead in 0..6 {
+        let (put_at, start_ts) = (put_expiring(&fixture, "a", 50).await, fixture.now().await);
+        let expire_at = Timestamp::new(put_at.physical().saturating_add_ms(50), u16::MAX);
+        fixture.clock.next.store(expire_at.raw() - u64::from(ahead), Ordering::SeqCst);
+        match fixture.commit(request(ahead, start_ts, vec![add("a", 1)], &["z"])).await {
+            Ok(at) => {
+                assert_eq!(fixture.coordinator_value("a", at).await.unwrap(), if at < expire_at { "11" } else { "1" })
+            }
+            Err(error) => {
+                assert_eq!(error.reason, Reason::TxnConflict, "{error}");
+                fixture.outcome(ahead, "a").await;
+                conflicts += 1;
+            }
+        }
+        fixture.unlocked().await;
+        fixture.clock.advance(Duration::from_millis(1));
+    }
+    assert!(conflicts > 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_duplicate_prepare_reports_the_expiry_of_the_locked_sum() {
+    let fixture = upgraded().await;
+    put_expiring(&fixture, "a", 50).await;
+    let txn = TxnRef { id: TxnId([1; 16]), attempt: Attempt { number: 1, coordinator: 1 } };
+    let (start_ts, mutations, blind) = (fixture.now().await, vec![add("a", 1)], vec![true]);
+    let (primary, fingerprint, ttl_ms, supersedes) = ("z".into(), 0, 10_000, false);
+    let prepare = TxnPrepare { txn, start_ts, primary, fingerprint, ttl_ms, supersedes, mutations, blind };
+    let expiry =
+        async || match write(&fixture.group("a"), WriteKind::Txn(Box::new(TxnWrite::Prepare(prepare.clone())))).await {
+            Ok(Outcome::TxnLocked { changes_at, .. }) => changes_at,
+            other => panic!("{other:?}"),
+        };
+    let first = expiry().await;
+    fixture.clock.advance(Duration::from_millis(51));
+    assert!(first.is_some());
+    assert_eq!(expiry().await, first);
+}
