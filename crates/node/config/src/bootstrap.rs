@@ -10,7 +10,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::read::{Reader, nearest};
 use super::table::Bootstrap;
-use super::tiling::{self, TilingError};
+use super::tiling;
 use super::value::{Address, BadValue, Kind, SettingValue};
 
 const NODES: &str = "bootstrap.nodes";
@@ -178,15 +178,8 @@ impl Bootstrap {
             }
         }
         let intervals: Vec<&Interval> = self.routes.iter().map(|route| &route.interval).collect();
-        for error in tiling::check(&intervals) {
-            let field = match error {
-                TilingError::Empty => ROUTES.to_owned(),
-                TilingError::FirstStart { index, .. }
-                | TilingError::Gap { index, .. }
-                | TilingError::Overlap { index, .. }
-                | TilingError::LastEnd { index, .. } => format!("bootstrap.routes[{index}]"),
-            };
-            reader.refuse(field, error.to_string());
+        for (index, why) in tiling::check(&intervals) {
+            reader.refuse(format!("bootstrap.routes[{index}]"), why);
         }
     }
 }

@@ -53,7 +53,6 @@ pub use remembered::Remembered;
 pub use sizing::{Machine, Memory};
 pub use startup::{SHORT_FLAGS, ShortFlag, Startup, WithoutIds};
 pub use table::{Config, Log, Node, SECTIONS, Section, Server, Setting, all};
-pub use tiling::TilingError;
 pub use tls::{TlsStage, TlsVersion};
 pub use value::{Address, Addresses, Kind, LogFilter, LogFormat, ReadMode, Zone};
 

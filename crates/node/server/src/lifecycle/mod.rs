@@ -4,7 +4,6 @@
 //! or a second request cuts short, so stopping never waits for a peer or a client indefinitely. A panic aborts the
 //! process instead, because a task that ended halfway may have left shared state inconsistent.
 
-mod drain;
 mod logging;
 mod panic;
 mod rlimit;
@@ -12,7 +11,6 @@ mod shutdown;
 mod stderr;
 mod warnings;
 
-pub use drain::{Event, Phase, step};
 pub use logging::{LoggingError, start_logging};
 pub use panic::abort_on_panic;
 pub use rlimit::raise_open_files;

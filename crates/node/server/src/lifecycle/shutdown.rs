@@ -1,4 +1,3 @@
-use std::future::Future;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -12,7 +11,6 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 use super::FORCED_EXIT_STATUS;
-use super::drain::{Event, Phase, step};
 
 /// Graceful shutdown. The node implements it.
 pub trait Drain: Send + Sync {
@@ -101,33 +99,21 @@ impl Shutdown {
     /// Waits for a stop request, drains the node and returns the outcome. `failure` completes on a fatal error.
     pub async fn run<E>(self, node: &dyn Drain, failure: impl Future<Output = E>) -> Ended<E> {
         let mut failure = pin!(failure);
-        let first = tokio::select! {
+        tokio::select! {
             biased;
-            error = &mut failure => Err(error),
-            () = at_least(self.requests.clone(), 1) => Ok(Event::StopRequested),
-        };
-        let phase = match first {
-            Ok(event) => step(Phase::Running, event),
-            Err(error) => return Ended::Failed(error),
-        };
-        debug_assert_eq!(phase, Phase::Draining);
+            error = &mut failure => return Ended::Failed(error),
+            () = at_least(self.requests.clone(), 1) => {}
+        }
         tracing::info!(timeout_ms = self.drain_timeout.as_millis() as u64, "draining");
-        let last = tokio::select! {
+        tokio::select! {
             biased;
-            () = at_least(self.requests.clone(), 2) => Ok(Event::StopRequested),
-            () = node.drain() => Ok(Event::DrainComplete),
-            error = &mut failure => Err(error),
-            () = tokio::time::sleep(self.drain_timeout) => Ok(Event::DrainTimeout),
-        };
-        let end = last.map(|event| step(phase, event));
-        match end {
-            Ok(Phase::Forced) => Ended::Forced,
-            Ok(Phase::TimedOut) => {
+            () = at_least(self.requests.clone(), 2) => Ended::Forced,
+            () = node.drain() => Ended::Drained,
+            error = &mut failure => Ended::Failed(error),
+            () = tokio::time::sleep(self.drain_timeout) => {
                 tracing::warn!("drain timed out; aborting unfinished requests");
                 Ended::TimedOut
             }
-            Ok(_) => Ended::Drained,
-            Err(error) => Ended::Failed(error),
         }
     }
 }
