@@ -317,8 +317,8 @@ mod tests {
             assert_eq!(bootstrap.groups.len() as u64, groups + 1);
             let owners: Vec<u64> = bootstrap.assigned_routes().iter().map(|route| route.group.0).collect();
             assert_eq!(owners, (2..=groups + 1).collect::<Vec<_>>(), "group 1 owns nothing, each other one route");
-            let most = plan.node_ids().map(|id| bootstrap.groups_of(id).count()).max().unwrap();
-            let least = plan.node_ids().map(|id| bootstrap.groups_of(id).count()).min().unwrap();
+            let held = |id| bootstrap.groups.iter().filter(|group| group.replicas.contains(&id)).count();
+            let (least, most) = (plan.node_ids().map(held).min().unwrap(), plan.node_ids().map(held).max().unwrap());
             assert!(most - least <= 2, "{least} to {most} replicas");
         }
     }

@@ -65,11 +65,6 @@ impl Bootstrap {
         self.nodes.iter().find(|node| node.id == id)
     }
 
-    /// The groups that have a replica on the given node.
-    pub fn groups_of(&self, id: NodeId) -> impl Iterator<Item = &BootstrapGroup> {
-        self.groups.iter().filter(move |group| group.replicas.contains(&id))
-    }
-
     /// The routes in key order. The n-th gets route id n and shard id n, so nodes agree on the ids even if their files
     /// list the routes in different orders.
     pub fn assigned_routes(&self) -> Vec<BootstrapRoute> {

@@ -104,7 +104,7 @@ impl Config {
     }
 
     /// Every address that the node listens on, with its setting.
-    pub(super) fn listeners(&self) -> Vec<(&'static str, SocketAddr)> {
+    pub fn listeners(&self) -> Vec<(&'static str, SocketAddr)> {
         let own = [("node.grpc_listen", self.node.grpc_listen), ("node.admin_listen", self.node.admin_listen)];
         own.into_iter().chain(self.ports().map(|(port, listen)| (port.setting, listen))).collect()
     }

@@ -386,11 +386,6 @@ impl SettingValue for Zone {
 pub struct LogFilter(String);
 
 impl LogFilter {
-    /// The filter as text.
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-
     /// Builds the `EnvFilter`.
     pub fn to_env_filter(&self) -> EnvFilter {
         EnvFilter::new(&self.0)

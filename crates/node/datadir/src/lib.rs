@@ -149,7 +149,7 @@ impl DataDir {
                     return Err(DataDirError::NothingToGoOnWith { root: root.to_owned() });
                 }
                 home.check_root()?;
-                (create_identity(root, cluster, node)?, true)
+                (write_identity(root, cluster, node, StoreId(rand::random()))?, true)
             }
         };
         identity.check_owner(cluster, node).map_err(|error| DataDirError::identity(root, error))?;
@@ -264,7 +264,8 @@ impl DataDir {
         founding: impl IntoIterator<Item = (GroupId, ReplicaId)>,
         log: LogDir,
     ) -> Result<ReplicaRecords, DataDirError> {
-        let is_initialized = self.is_initialized()?;
+        // Whether a first start has created the log and recorded the replicas.
+        let is_initialized = self.has(IDENTITY)?;
         let used = is_initialized || log == LogDir::Used || !self.groups()?.is_empty();
         let mut founding = founding.into_iter().peekable();
         if !self.may_be_new && !used && founding.peek().is_some() && !self.has(REPLICAS)? {
@@ -278,11 +279,6 @@ impl DataDir {
                 .map_err(|source| DataDirError::Io { doing: "write", path, source })?;
         }
         Ok(records)
-    }
-
-    /// Whether a first start has created the log and recorded the replicas.
-    fn is_initialized(&self) -> Result<bool, DataDirError> {
-        self.has(IDENTITY)
     }
 
     fn has(&self, name: &str) -> Result<bool, DataDirError> {
@@ -410,12 +406,6 @@ fn read_first_identity(root: &Path, names: &[&str]) -> Result<Option<Identity>, 
         }
     }
     Ok(None)
-}
-
-/// Writes a new identity into an empty directory.
-fn create_identity(root: &Path, cluster: ClusterId, node: NodeId) -> Result<Identity, DataDirError> {
-    refuse_foreign(root, &[])?;
-    write_identity(root, cluster, node, StoreId(rand::random()))
 }
 
 fn write_identity(root: &Path, cluster: ClusterId, node: NodeId, store: StoreId) -> Result<Identity, DataDirError> {

@@ -109,13 +109,9 @@ pub struct Args {
 
 impl Args {
     fn plan(&self) -> Plan {
-        let mut plan = Plan::new(self.mix, self.keys, self.value_bytes);
-        plan.distribution = self.distribution.unwrap_or(plan.distribution);
-        plan.accounts = self.accounts;
-        plan.tenants = self.tenants;
-        plan.clients = self.clients;
-        plan.seed = self.seed;
-        plan
+        let Self { mix, keys, value_bytes, accounts, tenants, clients, seed, .. } = *self;
+        let distribution = self.distribution.unwrap_or(mix.default_distribution());
+        Plan { mix, distribution, keys, value_bytes, accounts, tenants, clients, seed }
     }
 }
 

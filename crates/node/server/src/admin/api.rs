@@ -72,7 +72,7 @@ impl Api {
                 cluster: ClusterService::new(config.cluster.id, nodes(), front(), Arc::clone(peers)),
                 distribution: DistributionService::new(config.cluster.id, front(), nodes(), config.job_options()),
                 balance: BalanceService { nodes: nodes(), planner: Arc::clone(planner) },
-                compat: CompatService::new(front()),
+                compat: CompatService(front()),
                 keyspaces: KeyspacesService(front()),
                 objects: ObjectsService::new(front(), Arc::clone(&self.ingress)),
                 last_known: LastKnown::default(),

@@ -30,7 +30,6 @@ mod probes;
 mod router;
 mod v1;
 
-use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;

@@ -76,7 +76,7 @@ pub fn start(
     let front = Arc::clone(&nodes.view().front);
     let tls = Arc::clone(&nodes.view().tls);
     let message_bytes = config.message_bytes();
-    let kv = KvServer::new(KvService::new(Arc::clone(&front)))
+    let kv = KvServer::new(KvService(Arc::clone(&front)))
         .max_decoding_message_size(message_bytes)
         .max_encoding_message_size(usize::MAX);
     let cluster = ClusterService::new(config.cluster.id, Arc::clone(&nodes), Arc::clone(&front), Arc::clone(&peers));
@@ -84,7 +84,7 @@ pub fn start(
     let merge = MergeServer::new(MergeService::new(Arc::clone(&front), Arc::clone(&nodes), config.job_options()));
     let distribution = DistributionService::new(config.cluster.id, Arc::clone(&front), nodes, config.job_options());
     let distribution = DistributionServer::new(distribution).max_decoding_message_size(message_bytes);
-    let compat = CompatServer::new(CompatService::new(Arc::clone(&front))).max_decoding_message_size(message_bytes);
+    let compat = CompatServer::new(CompatService(Arc::clone(&front))).max_decoding_message_size(message_bytes);
     let reservations = ReservationsServer::new(ReservationService);
     let txn = TxnServer::new(TxnService::new(Arc::clone(&front))).max_decoding_message_size(message_bytes);
     let internal = InternalServer::new(Arc::clone(&peers), peer_service);

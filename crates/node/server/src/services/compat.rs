@@ -16,16 +16,9 @@ use super::call::{Reply, respond};
 use super::command::{actor, deadline, request_id, unexpected_reply};
 
 /// `drover.v1.Compat`.
-pub struct CompatService {
-    front: Arc<Front>,
-}
+pub struct CompatService(pub(crate) Arc<Front>);
 
 impl CompatService {
-    /// Creates the service.
-    pub fn new(front: Arc<Front>) -> Self {
-        Self { front }
-    }
-
     /// Runs one command and returns the resulting state. The command is a single log entry, so it is atomic. A separate
     /// read adds the nodes' capabilities.
     pub(crate) async fn execute(
@@ -35,8 +28,8 @@ impl CompatService {
     ) -> Result<v1::CompatResponse, Error> {
         let deadline = deadline(request.timeout_ms);
         let id = request_id(&request.request_id)?;
-        let coordinator = self.front.coordinator();
-        let (outcome, state) = match self.front.run_catalog(id, actor(request.actor), kind, deadline).await? {
+        let coordinator = self.0.coordinator();
+        let (outcome, state) = match self.0.run_catalog(id, actor(request.actor), kind, deadline).await? {
             CatalogReply::Compat { outcome, state } => (outcome, state),
             other => return Err(unexpected_reply(&other)),
         };
@@ -108,7 +101,7 @@ impl Compat for CompatService {
         if !request.version_only {
             return respond(self.execute(request, CatalogCommandKind::ReadCompat).await);
         }
-        let version = source::read_version(self.front.coordinator(), deadline(request.timeout_ms)).await;
+        let version = source::read_version(self.0.coordinator(), deadline(request.timeout_ms)).await;
         respond(version.map(|version| v1::CompatResponse {
             outcome: Outcome::Read.into(),
             cluster_version: version.map(software_version),

@@ -14,15 +14,7 @@ use super::call::{self, Reply, ReplyStream};
 use super::multiplex;
 
 /// `drover.v1.Kv`.
-pub struct KvService {
-    front: Arc<Front>,
-}
-
-impl KvService {
-    pub(crate) fn new(front: Arc<Front>) -> Self {
-        Self { front }
-    }
-}
+pub struct KvService(pub(crate) Arc<Front>);
 
 /// The error for a response of the wrong type, which is always a bug.
 pub(super) fn unexpected_reply(answer: &Answer) -> Error {
@@ -166,7 +158,7 @@ impl Kv for KvService {
         let session = call::session_of(&request)?;
         let requests = request.into_inner().map_ok(|request| (request, None)).boxed();
         Ok(Response::new(
-            multiplex::serve(Arc::clone(&self.front), session, requests).map_ok(|(response, _)| response).boxed(),
+            multiplex::serve(Arc::clone(&self.0), session, requests).map_ok(|(response, _)| response).boxed(),
         ))
     }
 }

@@ -59,7 +59,7 @@ pub fn check(startup: Startup, options: StartOptions) -> BoxFuture<'static, Resu
             None if config.cluster.join.0.is_empty() => "start with an empty data directory".to_owned(),
             None => format!("start with an empty data directory, and join {}", decide::list(&config.cluster.join.0)),
         };
-        let listens = listens(&config);
+        let listens = config.listeners();
         check_distinct(&listens)?;
         warnings.extend(saved.into_iter().flat_map(|saved| saved.omitted(&config)));
         Ok(Checked { action, listens, warnings })
@@ -74,11 +74,6 @@ fn with_ids(config: &Config, options: StartOptions) -> Result<Option<Inspected>,
         None if node::is_founder(config) && !options.found => Err(DataDirError::NothingToGoOnWith { root }.into()),
         found => Ok(found),
     }
-}
-
-fn listens(config: &Config) -> Vec<(&'static str, SocketAddr)> {
-    let always = [("node.grpc_listen", config.node.grpc_listen), ("node.admin_listen", config.node.admin_listen)];
-    always.into_iter().chain(config.ports().map(|(port, address)| (port.setting, address))).collect()
 }
 
 /// The settings were checked against each other before the recorded addresses were known.

@@ -50,7 +50,7 @@ impl Mix {
         self.has_two_keys() || matches!(self, Mix::Rmw | Mix::YcsbF)
     }
 
-    pub(super) fn default_distribution(self) -> Distribution {
+    pub fn default_distribution(self) -> Distribution {
         match self {
             Mix::YcsbA | Mix::YcsbB | Mix::YcsbC | Mix::YcsbE | Mix::YcsbF => Distribution::Zipfian,
             Mix::YcsbD => Distribution::Latest,

@@ -16,19 +16,3 @@ pub struct Plan {
     pub clients: u32,
     pub seed: u64,
 }
-
-impl Plan {
-    /// A plan for one client, with the mix's usual distribution.
-    pub fn new(mix: Mix, keys: u64, value_bytes: usize) -> Plan {
-        Plan {
-            mix,
-            distribution: mix.default_distribution(),
-            keys,
-            value_bytes,
-            accounts: 2,
-            tenants: 1,
-            clients: 1,
-            seed: 1,
-        }
-    }
-}
