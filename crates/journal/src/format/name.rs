@@ -1,20 +1,14 @@
 //! Segment names, `MILLIS-WRITER-SEQ`, and positions in each writer's sequence.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 /// A random id, as 32 hex digits. It changes at every open and after every unknown outcome.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, derive_more::Display)]
 #[serde(into = "String", try_from = "String")]
+#[display("{_0:032x}")]
 pub(crate) struct WriterId(pub u128);
-
-impl fmt::Display for WriterId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", self.0)
-    }
-}
 
 impl From<WriterId> for String {
     fn from(id: WriterId) -> Self {
@@ -31,8 +25,9 @@ impl TryFrom<String> for WriterId {
 }
 
 /// The fields have fixed widths, so names and their text sort alike.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, derive_more::Display)]
 #[serde(into = "String", try_from = "String")]
+#[display("{millis:020}-{writer}-{seq:020}")]
 pub(crate) struct SegmentName {
     pub millis: u64,
     pub writer: WriterId,
@@ -52,12 +47,6 @@ impl SegmentName {
         let writer = WriterId(u128::from_str_radix(writer, 16).ok()?);
         let name = Self { millis: millis.parse().ok()?, writer, seq: seq.parse().ok()? };
         (name.seq > 0 && name.to_string() == text).then_some(name)
-    }
-}
-
-impl fmt::Display for SegmentName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:020}-{}-{:020}", self.millis, self.writer, self.seq)
     }
 }
 

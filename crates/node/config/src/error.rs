@@ -2,9 +2,10 @@ use std::fmt;
 use std::path::PathBuf;
 
 /// Where the value of a setting comes from.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
 pub enum Origin {
     /// A position in the configuration file. Line and column start at 1.
+    #[display("{}:{line}:{column}", path.display())]
     File {
         /// The file.
         path: PathBuf,
@@ -14,28 +15,20 @@ pub enum Origin {
         column: usize,
     },
     /// An environment variable.
+    #[display("variable {_0}")]
     Variable(String),
     /// A command line flag, without the dashes.
+    #[display("flag --{_0}")]
     Flag(String),
     /// The data directory's record of the last start.
+    #[display("last start")]
     LastStart,
     /// The setting is unset and uses its default.
+    #[display("default")]
     Default,
     /// The setting is unset and has no default.
+    #[display("not given")]
     Missing,
-}
-
-impl fmt::Display for Origin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Origin::File { path, line, column } => write!(f, "{}:{line}:{column}", path.display()),
-            Origin::Variable(name) => write!(f, "variable {name}"),
-            Origin::Flag(name) => write!(f, "flag --{name}"),
-            Origin::LastStart => f.write_str("last start"),
-            Origin::Default => f.write_str("default"),
-            Origin::Missing => f.write_str("not given"),
-        }
-    }
 }
 
 /// One error in the configuration.

@@ -1,12 +1,11 @@
 //! The meaning of the `[etcd]` section.
 
-use std::fmt;
-
 use super::value::{Address, Kind, SettingValue};
 use crate::Config;
 
 /// A release of etcd. It has exactly three numbers, because Patroni parses them as integers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
+#[display("{}.{}.{}", _0[0], _0[1], _0[2])]
 pub struct EtcdVersion([u16; 3]);
 
 impl EtcdVersion {
@@ -14,13 +13,6 @@ impl EtcdVersion {
     #[must_use]
     pub fn of_cluster(self) -> Self {
         Self([self.0[0], self.0[1], 0])
-    }
-}
-
-impl fmt::Display for EtcdVersion {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [major, minor, patch] = self.0;
-        write!(f, "{major}.{minor}.{patch}")
     }
 }
 

@@ -380,7 +380,7 @@ fn placeholder<T: SettingValue>(setting: &Setting) -> T {
 
 /// The known name closest to `name`, if it is close enough to suggest a typo.
 pub(super) fn nearest<'n>(name: &str, known: impl Iterator<Item = &'n str>) -> Option<&'n str> {
-    let (distance, other) = known.map(|other| (distance(name, other), other)).min()?;
+    let (distance, other) = known.map(|other| (strsim::levenshtein(name, other), other)).min()?;
     (distance <= 1 + name.len() / 4).then_some(other)
 }
 
@@ -390,21 +390,6 @@ pub(super) fn unknown(what: &str, name: &str, nearest: Option<&str>) -> String {
         Some(other) => format!("there is no {what} {name}; did you mean {other}?"),
         None => format!("there is no {what} {name}"),
     }
-}
-
-/// Levenshtein distance.
-fn distance(a: &str, b: &str) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.bytes().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.bytes().enumerate() {
-            let change = diagonal + usize::from(x != y);
-            diagonal = row[j + 1];
-            row[j + 1] = change.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
 }
 
 /// Formats a number with the unit of its kind.

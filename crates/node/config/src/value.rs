@@ -1,6 +1,5 @@
 //! The types of settings and their parsers.
 
-use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 use std::path::PathBuf;
@@ -14,33 +13,25 @@ use toml::de::DeValue;
 use tracing_subscriber::EnvFilter;
 
 /// The syntax of a setting's value.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
 pub enum Kind {
     /// A whole number.
+    #[display("number")]
     Number,
     /// A whole number of bytes, or text with a unit.
+    #[display("size")]
     Size,
     /// A whole number of milliseconds, or text with a unit.
+    #[display("duration")]
     Duration,
     /// Text, with a description of the expected content.
     Text(&'static str),
     /// One of a fixed set of words.
+    #[display("{}", _0.join(" or "))]
     Choice(&'static [&'static str]),
     /// A list of tables. The setting's description names the fields.
+    #[display("list of tables")]
     List,
-}
-
-impl fmt::Display for Kind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Kind::Number => f.write_str("number"),
-            Kind::Size => f.write_str("size"),
-            Kind::Duration => f.write_str("duration"),
-            Kind::Text(what) => f.write_str(what),
-            Kind::Choice(words) => f.write_str(&words.join(" or ")),
-            Kind::List => f.write_str("list of tables"),
-        }
-    }
 }
 
 /// A parse error in a value.
@@ -226,7 +217,9 @@ impl SettingValue for ClusterId {
 }
 
 /// An advertised address: a host name or IP address, and a port.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize, derive_more::Display,
+)]
 #[serde(try_from = "String", into = "String")]
 pub struct Address(String);
 
@@ -254,12 +247,6 @@ impl Address {
 
     pub fn host_and_port(&self) -> (&str, &str) {
         self.0.rsplit_once(':').expect("an address has a port")
-    }
-}
-
-impl fmt::Display for Address {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
     }
 }
 

@@ -83,7 +83,7 @@ impl Call {
 }
 
 /// The JSON text of a successful response.
-#[derive(Debug)]
+#[derive(Debug, derive_more::From)]
 pub struct Reply(pub Vec<u8>);
 
 impl Reply {
@@ -96,11 +96,5 @@ impl Reply {
 impl From<Value> for Reply {
     fn from(value: Value) -> Self {
         Self(serde_json::to_vec(&value).expect("a value has only string keys"))
-    }
-}
-
-impl From<Vec<u8>> for Reply {
-    fn from(json: Vec<u8>) -> Self {
-        Self(json)
     }
 }

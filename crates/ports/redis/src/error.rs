@@ -15,11 +15,12 @@ pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 /// Celery and RQ exit on any other. `TRYAGAIN` is known only to clients of Redis Cluster.
 const TEMPORARY: &str = "LOADING";
 
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, derive_more::From)]
 pub(crate) enum Error {
     /// An error that Redis has too. The text starts with its code.
     Redis(Cow<'static, str>),
     /// A denial, a limit or a failure of the cluster.
+    #[from]
     Cluster(drover_types::Error),
 }
 
@@ -98,12 +99,6 @@ impl Error {
             (true, Self::Cluster(error)) => Err(error),
             (_, error) => Ok(error.into()),
         }
-    }
-}
-
-impl From<drover_types::Error> for Error {
-    fn from(error: drover_types::Error) -> Self {
-        Self::Cluster(error)
     }
 }
 

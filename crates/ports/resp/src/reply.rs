@@ -3,19 +3,22 @@
 use bytes::Bytes;
 
 /// A reply. Each variant says how RESP2 shows it, if that differs.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, derive_more::From)]
 pub enum Reply {
     /// One line of text.
     Simple(Bytes),
     /// One line that starts with a code, such as `ERR`.
     Error(Bytes),
     /// A signed integer.
+    #[from]
     Integer(i64),
     /// Any bytes.
+    #[from]
     Bulk(Bytes),
     /// Text for people. A bulk string in RESP2.
     Verbatim(Bytes),
     /// A bulk string in RESP2.
+    #[from]
     Double(f64),
     /// Decimal digits. A bulk string in RESP2.
     BigNumber(Bytes),
@@ -74,18 +77,6 @@ impl Reply {
     }
 }
 
-impl From<Bytes> for Reply {
-    fn from(bytes: Bytes) -> Self {
-        Self::Bulk(bytes)
-    }
-}
-
-impl From<i64> for Reply {
-    fn from(integer: i64) -> Self {
-        Self::Integer(integer)
-    }
-}
-
 impl From<u64> for Reply {
     fn from(count: u64) -> Self {
         Self::Integer(count.try_into().unwrap_or(i64::MAX))
@@ -102,12 +93,6 @@ impl From<usize> for Reply {
 impl From<bool> for Reply {
     fn from(yes: bool) -> Self {
         Self::Integer(yes.into())
-    }
-}
-
-impl From<f64> for Reply {
-    fn from(double: f64) -> Self {
-        Self::Double(double)
     }
 }
 

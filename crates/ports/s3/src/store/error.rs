@@ -4,9 +4,10 @@
 pub(crate) type Result<T> = std::result::Result<T, Error>;
 
 /// A failure of the store. Only `Cluster` can have an unknown outcome.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::From)]
 pub(crate) enum Error {
     /// Includes missing grants, quotas and a lack of memory.
+    #[from]
     Cluster(drover_types::Error),
     InvalidBucketName,
     /// The key is empty, or longer than 1,024 bytes.
@@ -37,10 +38,4 @@ pub(crate) enum Error {
     Collected,
     /// A chunk is missing at its object's own snapshot, as after a recovery.
     Damaged,
-}
-
-impl From<drover_types::Error> for Error {
-    fn from(error: drover_types::Error) -> Self {
-        Self::Cluster(error)
-    }
 }

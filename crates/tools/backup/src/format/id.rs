@@ -1,6 +1,5 @@
 //! The names of backups and restores.
 
-use std::fmt;
 use std::str::FromStr;
 
 use chrono::DateTime;
@@ -8,7 +7,7 @@ use drover_client::Timestamp;
 use serde::{Deserialize, Serialize};
 
 /// Names a backup or a restore, as in `20261228-073443-5f0c9a1e`. Always safe as a file name.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, derive_more::Display)]
 #[serde(try_from = "String")]
 pub struct Id(String);
 
@@ -41,11 +40,5 @@ impl FromStr for Id {
 
     fn from_str(text: &str) -> Result<Self, String> {
         text.to_owned().try_into()
-    }
-}
-
-impl fmt::Display for Id {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
     }
 }
