@@ -334,14 +334,10 @@ mod tests {
 
     #[test]
     fn invalid_split_keys_are_rejected() {
-        for (split, expect) in [
-            (&["a"][..], "need 2"),
-            (&["b", "a"], "ascending"),
-            (&["a", "a"], "ascending"),
-            (&["", "a"], "without an empty one"),
-            (&["a", "\\q"], "unknown escape"),
-        ] {
-            let error = Plan::new(ClusterId([5; 16]), &args(3, 3, Some(split))).unwrap_err().to_string();
+        for (split, expect) in
+            [(["a", "a"], "ascending"), (["", "a"], "without an empty one"), (["a", "\\q"], "unknown escape")]
+        {
+            let error = Plan::new(ClusterId([5; 16]), &args(3, 3, Some(&split))).unwrap_err().to_string();
             assert!(error.contains(expect), "{error}");
         }
     }

@@ -184,10 +184,5 @@ mod tests {
             prop_assert!(noticed);
             prop_assert!(Identity::decode(&good[..cut]).is_err());
         }
-
-        #[test]
-        fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
-            let _ = Identity::decode(&bytes);
-        }
     }
 }

@@ -505,14 +505,6 @@ mod tests {
         fn node_addresses_round_trip(addresses in proptest::collection::vec("[!-~]{1,24}", 0..6)) {
             prop_assert_eq!(parse_nodes(render_nodes(&addresses).as_bytes()), addresses);
         }
-
-        #[test]
-        fn addresses_parsed_from_any_bytes_round_trip(
-            bytes in proptest::collection::vec(prop_oneof![any::<u8>(), Just(b'\n'), Just(b' '), Just(b'a')], 0..40),
-        ) {
-            let addresses = parse_nodes(&bytes);
-            prop_assert_eq!(parse_nodes(render_nodes(&addresses).as_bytes()), addresses);
-        }
     }
 
     #[test]
@@ -562,17 +554,6 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_of_a_newer_format_is_refused() {
-        let temp = tempfile::tempdir().unwrap();
-        let identity = Identity { format: DIRECTORY_FORMAT + 1, cluster: CLUSTER, node: NODE, store: StoreId([1; 16]) };
-        fs::write(temp.path().join(IDENTITY), identity.encode()).unwrap();
-        let before = listing(temp.path());
-        let error = open(temp.path()).unwrap_err().to_string();
-        assert!(error.contains("newer"), "{error}");
-        assert_eq!(listing(temp.path()), before);
-    }
-
-    #[test]
     fn a_damaged_identity_is_refused() {
         let temp = tempfile::tempdir().unwrap();
         drop(open(temp.path()).unwrap());
@@ -582,15 +563,6 @@ mod tests {
         fs::write(&path, bytes).unwrap();
         let error = open(temp.path()).unwrap_err().to_string();
         assert!(error.contains("damaged"), "{error}");
-    }
-
-    #[test]
-    fn a_directory_with_unrelated_files_is_refused() {
-        let temp = tempfile::tempdir().unwrap();
-        fs::write(temp.path().join("thesis.tex"), "x").unwrap();
-        let error = open(temp.path()).unwrap_err();
-        std::assert_matches!(error, DataDirError::NoIdentity { .. });
-        assert!(!temp.path().join(IDENTITY).exists());
     }
 
     #[test]

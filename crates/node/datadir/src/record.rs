@@ -262,48 +262,25 @@ join = ["a:1", "b:1"]
     }
 
     #[test]
-    fn the_etcd_port_is_restored_with_the_addresses_and_its_keyspace_always() {
-        let first = config(&[("etcd.listen", "0.0.0.0:1"), ("etcd.keyspace", "k8s"), ("tls.insecure", "true")]);
-        let saved = toml::to_string(&StartRecord::of(Role::Founder, &first)).unwrap();
-        for (mut next, has_addresses, port, insecure) in [
-            (config(&[]), false, Some(1), true),
-            (config(&[("tls.insecure", "false")]), false, Some(1), false),
-            (config(&[("etcd.listen", "0.0.0.0:2")]), false, Some(2), false),
-            (config(&[]), true, None, false),
-        ] {
-            toml::from_str::<StartRecord>(&saved).unwrap().fill_in(&mut next, has_addresses);
-            assert_eq!((next.etcd.listen.map(|listen| listen.port()), next.tls.insecure), (port, insecure));
-            assert_eq!(next.etcd_keyspace(), "k8s");
-        }
-    }
-
-    #[test]
-    fn the_redis_port_is_restored_beside_a_new_etcd_port() {
-        let first = config(&[("redis.listen", "0.0.0.0:1"), ("redis.keyspace", "jobs"), ("tls.insecure", "true")]);
-        for (mut next, has_addresses, port, insecure) in [
-            (config(&[]), false, Some(1), true),
-            (config(&[("etcd.listen", "0.0.0.0:2")]), false, Some(1), false),
-            (config(&[("redis.listen", "0.0.0.0:2")]), false, Some(2), false),
-            (config(&[]), true, None, false),
-        ] {
-            StartRecord::of(Role::Founder, &first).fill_in(&mut next, has_addresses);
-            assert_eq!((next.redis.listen.map(|listen| listen.port()), next.tls.insecure), (port, insecure));
-            assert_eq!(next.redis.keyspace.unwrap().as_str(), "jobs");
-        }
-    }
-
-    #[test]
-    fn the_aws_port_keeps_its_keyspaces_and_a_new_address_needs_insecure_again() {
-        let first = config(&[
-            ("aws.listen", "0.0.0.0:1"),
-            ("dynamodb.keyspace", "a"),
-            ("sqs.keyspace", "b"),
-            ("tls.insecure", "true"),
-        ]);
-        for (mut next, port, insecure) in [(config(&[]), 1, true), (config(&[("aws.listen", "0.0.0.0:2")]), 2, false)] {
-            StartRecord::of(Role::Founder, &first).fill_in(&mut next, false);
-            assert_eq!((next.aws.listen.unwrap().port(), next.tls.insecure), (port, insecure));
-            assert_eq!((next.dynamodb.keyspace.unwrap().as_str(), next.sqs.keyspace.unwrap().as_str()), ("a", "b"));
+    fn a_port_is_restored_with_the_addresses_and_its_keyspaces_always() {
+        for port in drover_config::PORTS {
+            let mut flags = vec![(port.setting, "0.0.0.0:1"), ("tls.insecure", "true")];
+            flags.extend(port.serves.iter().zip(["a", "b"]).map(|(served, name)| (served.setting, name)));
+            let first = config(&flags);
+            let saved = toml::to_string(&StartRecord::of(Role::Founder, &first)).unwrap();
+            let other = drover_config::PORTS.iter().find(|other| other.name != port.name).unwrap();
+            // A new address needs `tls.insecure` again.
+            for (mut next, has_addresses, number, insecure) in [
+                (config(&[]), false, Some(1), true),
+                (config(&[("tls.insecure", "false")]), false, Some(1), false),
+                (config(&[(other.setting, "0.0.0.0:2")]), false, Some(1), false),
+                (config(&[(port.setting, "0.0.0.0:2")]), false, Some(2), false),
+                (config(&[]), true, None, false),
+            ] {
+                toml::from_str::<StartRecord>(&saved).unwrap().fill_in(&mut next, has_addresses);
+                assert_eq!(((port.listen)(&next).map(|listen| listen.port()), next.tls.insecure), (number, insecure));
+                assert!(port.serves.iter().all(|served| served.name(&next) == served.name(&first)), "{}", port.name);
+            }
         }
     }
 

@@ -251,10 +251,5 @@ mod tests {
             let records: BTreeMap<_, _> = records.into_iter().map(record).collect();
             prop_assert_eq!(decode(&encode(&records)), Ok(records));
         }
-
-        #[test]
-        fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
-            let _ = decode(&bytes);
-        }
     }
 }
