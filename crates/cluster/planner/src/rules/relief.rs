@@ -20,6 +20,8 @@ use crate::{Rule, Step, Subject};
 
 /// The number of nodes for which a round searches relief, and of receivers that it tries for each.
 const SEARCHES: usize = 16;
+/// A move that leaves more than this share of the work waits until all receivers are known.
+const SMALL_GAIN_SCORE: f64 = 0.7;
 
 /// A node whose CPU and load are known. After it gains a range or a leadership, its load is not.
 #[derive(Clone, Copy)]
@@ -143,6 +145,11 @@ fn move_range(round: &mut Round, donor: Measured, offers: &[(&Node, u64)]) -> Re
     });
     // A group that exists is better than a new one that gains as much, whichever receiver comes first.
     let (gain, proposal) = best_of(options)?;
+    // A node that has just received a range may be able to take more, and one move would then do for two.
+    let is_unmeasured = |node: &&Node| node.load.is_none() && node.unfit.is_none();
+    if let Some(node) = cluster.nodes.iter().find(is_unmeasured).filter(|_| gain.score > SMALL_GAIN_SCORE) {
+        return Err(format!("waiting for statistics of node {}, which may take more", node.id));
+    }
     round.splitting.insert(source.id);
     Ok((format!(", and after a split {}", gain.figures), round.check_move_from(source).and(proposal)))
 }

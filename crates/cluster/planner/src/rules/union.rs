@@ -14,7 +14,7 @@ use crate::round::{Proposal, Round};
 use crate::work::{Shift, Work};
 use crate::{Rule, Step, Subject};
 
-/// A node without CPU to spare may end with this much of the work that the busiest one has now.
+/// A node without CPU to spare may end with this much of its present work, or of the busiest node's.
 const MAX_RATIO: f64 = 1.03;
 /// Commits that no longer cross save at most this share of the writes: three in four.
 const MAX_SAVING: f64 = 0.75;
@@ -42,7 +42,11 @@ pub(super) fn evaluate(cluster: &Cluster, routes: &[&Route], target: &Group) -> 
         let nodes = shift.nodes(cluster);
         let levels: Option<Vec<_>> = nodes.iter().map(|(node, _)| Some((*node, node.level_with(0.0)?))).collect();
         let (busiest, level) = levels?.into_iter().max_by(|a, b| a.1.total_cmp(&b.1))?;
+        // Only fewer crossing commits justify more work for a busy node. Otherwise its next split would undo the move.
+        let saves =
+            routes.iter().any(|route| cluster.linked(route.id).iter().any(|(other, _)| other.group != route.group));
         for (node, change) in nodes {
+            let level = if saves { level } else { node.level_with(0.0)? };
             let percent = node.percent_with(change, busiest)?;
             if node.level_with(change)? > MAX_RATIO * level && percent >= SPARE_PERCENT {
                 return refuse(format!("and node {} would need {percent}% of its CPU", node.id));

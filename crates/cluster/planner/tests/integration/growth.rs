@@ -1,5 +1,7 @@
 //! Clusters whose nodes report their CPU.
 
+use std::ops::Range;
+
 use drover_catalog::PolicySetting::{GroupLoad, MaxReplicasPerNode};
 use drover_types::{GroupId, NodeId};
 use drover_wire::proto::v1;
@@ -87,16 +89,21 @@ fn a_node_that_idles_briefly_takes_no_load() {
 
 #[test]
 fn a_saturated_cluster_grows_with_its_nodes() {
-    (0..3).for_each(grow);
+    grow_all(0..3);
 }
 
 #[test]
 #[ignore = "deep tier"]
 fn many_saturated_clusters_grow_with_their_nodes() {
-    (3..60).for_each(grow);
+    grow_all(3..60);
 }
 
-fn grow(seed: u64) {
+fn grow_all(seeds: Range<u64>) {
+    let failures: Vec<String> = seeds.filter_map(|seed| grow(seed).err()).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+fn grow(seed: u64) -> Result<(), String> {
     let costs = [READS, MIXED, BATCHED_READS][seed as usize % 3];
     let mut world = cluster(costs, 200_000);
     (world.noise_percent, world.speed, world.rng) = (4, 0.7, StdRng::seed_from_u64(seed));
@@ -110,11 +117,18 @@ fn grow(seed: u64) {
         let cores = world.served() * 0.2 * (costs.leader + 2 * costs.follower + costs.oracle) as f64;
         let context =
             format!("seed {seed}: {cores:.2} of {nodes} cores, {}, {} moves", world.layout(), world.count("move"));
-        assert!(cores >= if costs.unbatched > 1 { 0.8 } else { 0.75 } * nodes as f64, "{context}: {}", world.history());
-        assert!(world.catalog.groups().count() as u64 <= nodes + 3, "{context}");
-        assert!(world.count("move") as u64 <= 3 * nodes, "{context}: {}", world.history());
-        assert!(spread(&world.replica_counts()) <= 1 && spread(&world.leader_counts()) <= 1, "{context}");
+        eprintln!("{context}");
+        let checks = [
+            (cores >= if costs.unbatched > 1 { 0.8 } else { 0.75 } * nodes as f64, "uses too few cores"),
+            (world.catalog.groups().count() as u64 <= nodes + 3, "has too many groups"),
+            (world.count("move") as u64 <= 3 * nodes, "has moved too often"),
+            (spread(&world.replica_counts()) <= 1 && spread(&world.leader_counts()) <= 1, "is uneven"),
+        ];
+        if let Some((_, fault)) = checks.iter().find(|(holds, _)| !holds) {
+            return Err(format!("{context}: {fault}{}", world.history()));
+        }
     }
+    Ok(())
 }
 
 #[test]

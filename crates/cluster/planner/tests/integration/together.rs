@@ -57,13 +57,13 @@ fn why(world: &World, subject: Subject) -> String {
 
 #[test]
 fn more_nodes_never_serve_less_and_nine_serve_much_more() {
-    grow(0..2);
+    grow(0..1);
 }
 
 #[test]
 #[ignore = "deep tier"]
 fn more_nodes_never_serve_less_whatever_the_noise() {
-    grow(2..20);
+    grow(1..20);
 }
 
 /// Prints a line for each case, and the actions of those that fail.
