@@ -119,6 +119,26 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'drover_feed_lag_limit_seconds{job="drover", instance="a"}', values: '604800x30'}
+      - {series: 'drover_feed_lag_seconds{job="drover", instance="a", owner="ada", feed="slow"}', values: '160000+60x30'}
+      - {series: 'drover_feed_lag_seconds{job="drover", instance="a", owner="ada", feed="fast"}', values: '40x30'}
+      - {series: 'drover_feed_broken{job="drover", instance="a", owner="ada", feed="fast"}', values: '0x30'}
+      - {series: 'drover_feed_broken{job="drover", instance="a", owner="ada", feed="lost"}', values: '1x30'}
+    alert_rule_test:
+      - {alertname: DroverFeedBehind, eval_time: 4m, exp_alerts: []}
+      - alertname: DroverFeedBehind
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover, owner: ada, feed: slow}
+            exp_annotations: {summary: "Feed slow has used a quarter of the lag at which it breaks. Run `drover feed list`."}
+      - alertname: DroverFeedBroken
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover, owner: ada, feed: lost}
+            exp_annotations: {summary: "Feed lost cannot continue. Run `drover feed list` for the cause."}
+
+  - interval: 1m
+    input_series:
       - {series: 'drover_adoptions_stalled{job="drover", instance="a"}', values: '1x30'}
       - {series: 'drover_adoptions_stalled{job="drover-other", instance="c"}', values: '0x30'}
     alert_rule_test:

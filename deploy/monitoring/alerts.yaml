@@ -58,6 +58,20 @@ groups:
         annotations:
           summary: "A hold keeps over two days of old versions. Run `drover hold list`."
 
+      - alert: DroverFeedBehind
+        expr: max by (job, owner, feed) (drover_feed_lag_seconds) > on (job) group_left min by (job) (drover_feed_lag_limit_seconds) / 4
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Feed {{ $labels.feed }} has used a quarter of the lag at which it breaks. Run `drover feed list`."
+
+      - alert: DroverFeedBroken
+        expr: max by (job, owner, feed) (drover_feed_broken) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Feed {{ $labels.feed }} cannot continue. Run `drover feed list` for the cause."
+
       - alert: DroverAdoptionStalled
         expr: max by (job) (drover_adoptions_stalled) > 0
         for: 5m

@@ -24,6 +24,11 @@ async function run(page) {
   await shows(card("Resilience"), /Last backup \d.* ago nightly Next/);
   assert.equal(await card("Standby").count(), 0);
 
+  assert.equal(await card("Feeds").count(), 0);
+  drover("drover feed read indexer --prefix files/ --drain");
+  await page.reload();
+  await shows(card("Feeds"), /indexer root default \d.* OK$/);
+
   // The states below take a second cluster or hours to reach, so the test supplies the responses.
   const at = "1795178560529.0";
   await answer("standby", {

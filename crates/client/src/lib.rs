@@ -61,6 +61,7 @@ mod credentials;
 mod diagnosis;
 mod drive;
 mod failover;
+mod feed;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -113,6 +114,8 @@ pub use drover_wire::proto::v1::{
 };
 /// Messages of the planner, generated from `proto/drover/v1/balance.proto`.
 pub use drover_wire::proto::v1::{BalancePlan, BalancePolicy, BalanceSetting, BlockedAction, PlannedAction};
+/// Feeds, generated from `proto/drover/v1/feed.proto`.
+pub use drover_wire::proto::v1::{FeedInfo, ListFeedsResponse};
 /// Load and size statistics, generated from `proto/drover/v1/statistics.proto`.
 pub use drover_wire::proto::v1::{GroupStatistics, HotKey, RouteLink, RouteStatistics, SplitPoint};
 /// Keyspaces, generated from `proto/drover/v1/keyspaces.proto`.
@@ -124,6 +127,7 @@ pub use drover_wire::proto::v1::{
 /// Users and tokens, generated from `proto/drover/v1/auth.proto`.
 pub use drover_wire::proto::v1::{TokenInfo, UserInfo};
 pub use drover_wire::{Ancestor, ClusterHistory, Descent};
+pub use feed::{Feed, FeedBatch, FeedQuery};
 pub use holds::{Hold, HoldKeeper, Holds};
 pub use init::Initialized;
 pub use jobs::{JobAction, JobFilter, JobWatch, MoveRequest, MoveWhat, has_ended};

@@ -15,6 +15,7 @@ use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::proto::v1::compat_client::CompatClient;
 use drover_wire::proto::v1::diagnostics_client::DiagnosticsClient;
 use drover_wire::proto::v1::distribution_client::DistributionClient;
+use drover_wire::proto::v1::feeds_client::FeedsClient;
 use drover_wire::proto::v1::history_client::HistoryClient;
 use drover_wire::proto::v1::init_client::InitClient;
 use drover_wire::proto::v1::keyspaces_client::KeyspacesClient;
@@ -300,6 +301,10 @@ impl Node {
 
     pub(crate) fn txn(&self) -> TxnClient<Link> {
         TxnClient::new(self.connection.link()).max_decoding_message_size(MAX_MESSAGE_BYTES)
+    }
+
+    pub(crate) fn feeds(&self) -> FeedsClient<Link> {
+        FeedsClient::new(self.connection.link()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn history(&self) -> HistoryClient<Link> {

@@ -216,7 +216,7 @@ impl Worker {
             read_keys: counters.iter().map(|key| key.clone().into()).collect(),
             read_ranges: Vec::new(),
             timeout_ms: u32::try_from(TIMEOUT.as_millis()).unwrap_or(u32::MAX),
-            keyspace_id: 0,
+            ..Default::default()
         };
         let primary = counters[0].clone();
         let increment = Increment { marker: id.to_string(), counters, outcome: Outcome::Unknown };

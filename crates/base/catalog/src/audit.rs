@@ -23,7 +23,7 @@ impl Audit {
         "create-user", "change-user", "delete-user", "create-role", "change-role", "delete-role",
         "create-token", "extend-token", "import-tokens", "revoke-token",
         "begin-standby", "cancel-standby", "begin-promotion", "cancel-promotion", "promote",
-        "stop-writes", "resume-writes",
+        "stop-writes", "resume-writes", "create-feed", "drop-feed",
     ];
 
     /// Whether a stored event with this action was reported by a node.

@@ -9,6 +9,7 @@ use drover_types::{
 };
 
 use crate::access::AccessCommand;
+use crate::feed::FeedCommand;
 use crate::history::HistoryCommand;
 use crate::job::{JobEvent, JobOptions, MAX_FAILURE_REASON_BYTES};
 use crate::keyspace::KeyspaceCommand;
@@ -349,6 +350,7 @@ impl CatalogCommandKind {
             Self::Hold(HoldCommand::Renew { .. } | HoldCommand::AdvanceFloor { .. } | HoldCommand::RecordBackup(_)) => {
                 false
             }
+            Self::Hold(HoldCommand::Feed(FeedCommand::Update(_) | FeedCommand::Inherit(_))) => false,
             Self::Keyspace(command) => !command.is_internal(),
             Self::History(command) => matches!(command, HistoryCommand::Descend { .. }),
             _ => true,
@@ -372,6 +374,7 @@ impl CatalogCommandKind {
     pub fn required_version(&self) -> Option<Version> {
         match self {
             Self::Hold(HoldCommand::RecordBackup(last)) if last.scope.is_some() => Some(features::BACKUP_SCOPES),
+            Self::Hold(HoldCommand::Feed(_)) => Some(features::FEEDS),
             Self::History(_) => Some(features::HISTORY_IDS),
             Self::Standby(command) => Some(command.since()),
             Self::StopWrites(_) => Some(features::STOP_WRITES),

@@ -32,3 +32,5 @@ pub const REDIS_AUTO_REDELIVERY: Version = V0_8;
 pub const BLIND_PREPARES: Version = V0_8;
 /// The planner derives `group_bytes`, joins groups and gathers ranges. A planner of 0.7 would split them again.
 pub const FEW_GROUPS: Version = V0_8;
+/// The catalog has [feeds](crate::feed), and the groups their positions.
+pub const FEEDS: Version = V0_8;

@@ -13,6 +13,7 @@ use drover_types::{End, Interval, NodeId};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::access::{AccessCommand, Edit};
+use crate::feed::{FeedCommand, FeedName};
 use crate::history::HistoryCommand;
 use crate::job::{HandoverTerms, JobEvent};
 use crate::keyspace::{KeyspaceCommand, ServedCommand};
@@ -181,8 +182,16 @@ impl Canonical {
             HoldCommand::Set { name, at, or_later: false, lease_ms, .. } => self.named([2, at.raw(), *lease_ms], name),
             HoldCommand::Release { name } => self.named([3], name),
             HoldCommand::RetireRepository(label) => self.named([4], label),
+            HoldCommand::Feed(FeedCommand::Create(feed)) => self.numbers([5, feed.id]),
+            HoldCommand::Feed(FeedCommand::Drop(FeedName { owner, name })) => {
+                self.named([6], owner);
+                self.field(name.as_bytes());
+            }
             // Their replies are not recorded.
-            HoldCommand::RecordBackup(_) | HoldCommand::Renew { .. } | HoldCommand::AdvanceFloor { .. } => {}
+            HoldCommand::RecordBackup(_)
+            | HoldCommand::Renew { .. }
+            | HoldCommand::AdvanceFloor { .. }
+            | HoldCommand::Feed(FeedCommand::Update(_) | FeedCommand::Inherit(_)) => {}
         }
     }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use drover_types::{PhysicalMs, Timestamp};
 
 use crate::access::check_name;
+use crate::feed::{Feed, FeedCommand, FeedName};
 use crate::{Catalog, CatalogRefusal, CatalogRow, LastBackup, keyspace};
 
 /// Maximum number of unexpired holds.
@@ -52,7 +53,7 @@ impl Hold {
     }
 }
 
-/// Changes a hold, the floor or the record of a backup. The sender must have seen the cluster version that the command
+/// Changes a hold, a feed, the floor or the record of a backup. The sender must have seen the cluster version that the command
 /// requires, and every timestamp must have been issued.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HoldCommand {
@@ -69,6 +70,8 @@ pub enum HoldCommand {
     RecordBackup(LastBackup),
     /// Deletes the record of the repository with this label.
     RetireRepository(String),
+    /// Changes the feeds.
+    Feed(FeedCommand),
 }
 
 impl HoldCommand {
@@ -95,6 +98,7 @@ impl HoldCommand {
                 return LastBackup::check_label(&last.repository).and(check_name("backup", &last.id)).map_err(bad);
             }
             Self::RetireRepository(label) => return LastBackup::check_label(label).map_err(bad),
+            Self::Feed(command) => return command.check().map_err(bad),
         };
         let why = if name.is_empty() || name.len() > MAX_NAME_BYTES {
             format!("the hold's name has {} bytes; 1 to {MAX_NAME_BYTES} are allowed", name.len())
@@ -109,7 +113,7 @@ impl HoldCommand {
     }
 }
 
-/// The holds, the floor and the last backups.
+/// The holds, the floor, the last backups and the feeds.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Holds {
     /// Includes those that expired after the last [`HoldCommand`].
@@ -118,6 +122,7 @@ pub(crate) struct Holds {
     pub(crate) floor: Option<Timestamp>,
     /// By the label of the repository.
     pub(crate) backups: BTreeMap<String, LastBackup>,
+    pub(crate) feeds: BTreeMap<FeedName, Arc<Feed>>,
 }
 
 impl Holds {
@@ -127,7 +132,8 @@ impl Holds {
 
     pub(crate) fn rows(&self) -> impl Iterator<Item = CatalogRow> {
         let backups = self.backups.values().cloned().map(CatalogRow::LastBackup);
-        self.by_name.values().cloned().map(CatalogRow::Hold).chain(self.floor.map(CatalogRow::GcFloor)).chain(backups)
+        let holds = self.by_name.values().cloned().map(CatalogRow::Hold).chain(self.floor.map(CatalogRow::GcFloor));
+        holds.chain(backups).chain(self.feeds.values().cloned().map(CatalogRow::Feed))
     }
 }
 

@@ -38,6 +38,7 @@ mod audit;
 mod catalog;
 mod command;
 pub mod features;
+pub mod feed;
 mod fingerprint;
 mod group;
 pub mod history;

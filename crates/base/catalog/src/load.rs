@@ -78,6 +78,7 @@ impl Catalog {
                 CatalogRow::Hold(hold) => drop(holds.by_name.insert(hold.name.clone(), hold)),
                 CatalogRow::GcFloor(floor) => holds.floor = Some(floor),
                 CatalogRow::LastBackup(last) => drop(holds.backups.insert(last.repository.clone(), last)),
+                CatalogRow::Feed(feed) => drop(holds.feeds.insert(feed.name.clone(), feed)),
                 CatalogRow::Registry(registry) => keyspaces.registry = Some(registry),
                 CatalogRow::Keyspace(record) => drop(keyspaces.records.insert(record.keyspace.id, record)),
                 CatalogRow::Policy(policy) => placement.policy = Some(policy),

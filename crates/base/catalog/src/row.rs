@@ -6,6 +6,7 @@ use bytes::Bytes;
 use drover_types::{CatalogVersion, GroupId, JobId, NodeId, PhysicalMs, RouteId, ShardId, Timestamp};
 
 use crate::access::{AccessKey, AccessRow};
+use crate::feed::{Feed, FeedName};
 use crate::job::SplitJob;
 use crate::keyspace::{KeyspaceRecord, Registry};
 use crate::{
@@ -52,6 +53,8 @@ pub enum CatalogRow {
     GcFloor(Timestamp),
     /// The last backup in a repository.
     LastBackup(LastBackup),
+    /// A feed.
+    Feed(Arc<Feed>),
     /// The state that all keyspaces share.
     Registry(Arc<Registry>),
     /// A keyspace.
@@ -106,6 +109,8 @@ pub enum RowKey {
     GcFloor,
     /// A last backup, by the label of its repository.
     LastBackup(String),
+    /// A feed, by owner and name.
+    Feed(FeedName),
     /// The single keyspace registry.
     Registry,
     /// A keyspace, by id.
@@ -199,6 +204,7 @@ impl CatalogRow {
             CatalogRow::Hold(hold) => RowKey::Hold(hold.name.clone()),
             CatalogRow::GcFloor(_) => RowKey::GcFloor,
             CatalogRow::LastBackup(last) => RowKey::LastBackup(last.repository.clone()),
+            CatalogRow::Feed(feed) => RowKey::Feed(feed.name.clone()),
             CatalogRow::Registry(_) => RowKey::Registry,
             CatalogRow::Keyspace(record) => RowKey::Keyspace(record.keyspace.id),
         }

@@ -13,6 +13,8 @@ pub(crate) struct Buffer {
     pub writes: BTreeMap<Bytes, TxnUpdate>,
     /// The written keys, in order of first write. The first key is the primary.
     pub order: Vec<Bytes>,
+    /// The tokens of the feeds' batches that the commit acknowledges.
+    pub feed_acks: Vec<Bytes>,
     pub read_keys: BTreeSet<Bytes>,
     pub read_intervals: Vec<Interval>,
     /// A read error that a newer snapshot may avoid.

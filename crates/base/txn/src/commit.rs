@@ -31,7 +31,7 @@ impl Transaction {
     }
 
     pub(crate) async fn commit_run(&self) -> RunOutcome {
-        let Some(primary) = self.primary() else { return self.read_only_outcome() };
+        let Some(primary) = self.commit_key() else { return self.read_only_outcome() };
         // Wait for concurrent commits by clones, and for the read that takes the snapshot.
         let locks = async { (self.committing.lock().await, self.read_at().await) };
         let Ok((_commit_lock, (begun, _first_read))) = tokio::time::timeout(self.timeout(), locks).await else {
@@ -41,7 +41,8 @@ impl Transaction {
         };
         // Collect the read set only now, so that it includes that read.
         let (mutations, reads) = self.to_commit();
-        let Some(primary) = mutations.first().map(|first| first.key.clone()) else { return self.read_only_outcome() };
+        let Some(primary) = self.commit_key() else { return self.read_only_outcome() };
+        let feed_acks = self.inner.lock().feed_acks.clone();
         // Once an attempt may have committed, a later local failure says nothing about the outcome.
         if !self.sent.may_be_committed() {
             if let Some(stale) = self.inner.lock().stale.take() {
@@ -64,7 +65,7 @@ impl Transaction {
                            run it again with a newer snapshot";
             return RunOutcome::Conflict(Error::definite(Reason::TxnTooOld, message));
         }
-        let commit = Commit { id: self.id, start_ts, mutations, reads, attempts: Arc::clone(&self.sent) };
+        let commit = Commit { id: self.id, start_ts, mutations, reads, feed_acks, attempts: Arc::clone(&self.sent) };
         let response = self.backend.commit(commit, self.timeout()).await;
         if response.as_ref().is_err_and(|error| !error.is_unknown()) {
             self.sent.mark_failed();
@@ -75,6 +76,11 @@ impl Transaction {
             Err(error) if is_conflict(error.reason) => RunOutcome::Conflict(error),
             Err(error) => RunOutcome::Failed(error),
         }
+    }
+
+    /// The primary, or the empty key if the commit only acknowledges feeds. `None` if there is nothing to commit.
+    fn commit_key(&self) -> Option<Bytes> {
+        self.primary().or_else(|| (!self.inner.lock().feed_acks.is_empty()).then(Bytes::new))
     }
 
     /// Returns the mutations, in order of first write, and the read set.
@@ -95,6 +101,11 @@ impl Transaction {
 
     /// Reports an unknown outcome, adding the id and primary key that the caller needs to query the status.
     fn unknown_outcome(&self, primary: &Bytes, error: Error) -> RunOutcome {
+        if primary.is_empty() {
+            return RunOutcome::Failed(
+                error.reworded(|message| format!("{message}; it only acknowledges, so repeat it")),
+            );
+        }
         let (id, primary) = (self.id, drover_types::escape(primary));
         RunOutcome::Failed(error.reworded(|message| format!("{message}; transaction {id}, primary {primary}")))
     }

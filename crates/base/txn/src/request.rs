@@ -4,6 +4,7 @@ use std::mem::take;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
+use bytes::Bytes;
 use drover_types::{Error, Mutation, ReadSet, Reason, Timestamp, TxnId, TxnUpdate};
 use drover_wire::{CommitRequest, checked_put};
 
@@ -15,10 +16,12 @@ pub struct Commit {
     pub id: TxnId,
     /// The snapshot timestamp. Never zero.
     pub start_ts: Timestamp,
-    /// The writes, of which there is at least one. The first key is the primary.
+    /// The writes, of which there is at least one unless it acknowledges a feed. The first key is the primary.
     pub mutations: Vec<Mutation>,
     /// The read set.
     pub reads: ReadSet,
+    /// The tokens of the feeds' batches that it acknowledges.
+    pub feed_acks: Vec<Bytes>,
     /// The attempts so far.
     pub attempts: Arc<CommitAttempts>,
 }
@@ -39,7 +42,7 @@ impl Commit {
     }
 
     fn next_attempt(self) -> Result<CommitRequest, Error> {
-        let Self { id, start_ts, mut mutations, reads, attempts } = self;
+        let Self { id, start_ts, mut mutations, reads, feed_acks, attempts } = self;
         for Mutation { update, .. } in &mut mutations {
             *update = match update {
                 TxnUpdate::Put { value, ttl_ms } => checked_put(take(value), ttl_ms.map(|ms| ms.max(1)), None)?,
@@ -49,7 +52,7 @@ impl Commit {
         }
         let number = attempts.count() + 1;
         attempts.record(number);
-        Ok(CommitRequest { id, number, start_ts, mutations, reads, timeout_ms: None })
+        Ok(CommitRequest { id, number, start_ts, mutations, reads, feed_acks, timeout_ms: None })
     }
 }
 

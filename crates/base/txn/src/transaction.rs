@@ -192,9 +192,16 @@ impl Transaction {
         Ok(rows.len())
     }
 
-    /// Discards all buffered writes.
+    /// Acknowledges the batch of a feed that came with `token`, if and only if the transaction commits. The commit fails
+    /// with `FEED_TAKEN_OVER` if the feed has another consumer, and with `FEED_ACKNOWLEDGED` if it would apply a batch twice.
+    pub fn ack_feed(&self, token: Bytes) {
+        self.inner.lock().feed_acks.push(token);
+    }
+
+    /// Discards all buffered writes and acknowledgements.
     pub fn discard(&self) {
         let mut inner = self.inner.lock();
+        inner.feed_acks.clear();
         inner.writes.clear();
         inner.order.clear();
     }

@@ -14,7 +14,14 @@ const DETAIL: &str = "detail";
 const MAJORITY_FIELDS: [&str; 4] = ["node", "reached", "replicas", "group"];
 
 /// The details that travel as a name alone.
-const NAMED: [Detail; 2] = [Detail::RightsUnconfirmed, Detail::OverQuota];
+const NAMED: [Detail; 6] = [
+    Detail::RightsUnconfirmed,
+    Detail::OverQuota,
+    Detail::FeedNotFound,
+    Detail::FeedBroken,
+    Detail::FeedTakenOver,
+    Detail::FeedAcknowledged,
+];
 
 pub(crate) fn encode(error: &Error, metadata: &mut HashMap<String, String>) {
     if let Some(Detail::NoMajority(lost)) = error.detail() {

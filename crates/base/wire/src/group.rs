@@ -82,7 +82,7 @@ pub enum CatalogPart {
     Nodes,
     /// The groups.
     Groups,
-    /// The garbage collection floor, then the holds, oldest first.
+    /// The garbage collection floor, then the holds, oldest first, then the feeds.
     Holds,
     /// The last backup in each repository.
     LastBackups,

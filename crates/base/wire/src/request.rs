@@ -103,6 +103,8 @@ pub struct CommitRequest {
     pub mutations: Vec<Mutation>,
     /// The read set.
     pub reads: ReadSet,
+    /// The tokens of the feeds' batches that it acknowledges.
+    pub feed_acks: Vec<Bytes>,
     /// The caller's timeout in milliseconds, or `None` for the server's default.
     pub timeout_ms: Option<u32>,
 }
@@ -317,6 +319,7 @@ impl TryFrom<v1::TxnCommitRequest> for Request {
             start_ts: optional_ts(request.start_ts).ok_or(WireError::Missing("start_ts"))?,
             mutations: request.mutations.into_iter().map(decode_mutation).collect::<Result<_, _>>()?,
             reads: ReadSet { keys: request.read_keys, intervals: intervals.collect::<Result<_, _>>()? },
+            feed_acks: request.feed_acks,
             timeout_ms: timeout(request.timeout_ms),
         })
         .in_keyspace(keyspace))
@@ -450,6 +453,7 @@ mod tests {
     fn a_commit_requires_id_attempt_snapshot_and_updates() {
         let put = v1::mutation::Update::Put(v1::PutUpdate { value: "v".into(), ttl_ms: 0 });
         let good = v1::TxnCommitRequest {
+            feed_acks: Vec::new(),
             txn_id: vec![7; 16].into(),
             attempt: 2,
             start_ts: 5,
@@ -460,6 +464,7 @@ mod tests {
             keyspace_id: 0,
         };
         let expect = CommitRequest {
+            feed_acks: Vec::new(),
             id: TxnId([7; 16]),
             number: 2,
             start_ts: Timestamp::from_raw(5),

@@ -55,7 +55,7 @@ impl Backend for Client {
     }
 
     fn commit(&self, commit: Commit, timeout: Duration) -> Reply<'_, Timestamp> {
-        let Commit { id, start_ts, mutations, reads, attempts, .. } = commit;
+        let Commit { id, start_ts, mutations, reads, feed_acks, attempts, .. } = commit;
         let call = Call::Commit(TxnCommitRequest {
             txn_id: encode_txn_id(id),
             attempt: 1,
@@ -65,8 +65,9 @@ impl Backend for Client {
             read_ranges: reads.intervals.iter().map(encode_key_range).collect(),
             timeout_ms: 0,
             keyspace_id: self.keyspace_id(),
+            feed_acks,
         });
-        let key = mutations[0].key.clone();
+        let key = mutations.first().map(|first| first.key.clone()).unwrap_or_default();
         let pending = PendingCall { call, key, class: Class::NamedWrite, foreign_key: false, sent: Some(attempts) };
         let response = self.inner.drive(self.in_keyspace(pending), self.with_deadline(timeout).due());
         Box::pin(async move {

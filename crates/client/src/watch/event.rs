@@ -61,7 +61,7 @@ impl WatchEvent {
         Self { kind: EventKind::Initial, key, timestamp: version.commit_ts, version: Some(version), previous: None }
     }
 
-    pub(super) fn decode(event: v1::WatchEvent) -> Self {
+    pub(crate) fn decode(event: v1::WatchEvent) -> Self {
         Self {
             kind: if event.version.is_some() { EventKind::Put } else { EventKind::Delete },
             key: event.key,

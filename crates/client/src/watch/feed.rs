@@ -22,8 +22,8 @@ use crate::{Client, RetryPolicy};
 const MIN_TIMEOUT: Duration = Duration::from_secs(3);
 const MISSED_NOTICES: u32 = 3;
 /// The timeout doubles with each stall. A long catch-up looks like a stall, and would otherwise restart forever.
-const MAX_DOUBLINGS: u32 = 8;
-const RECONNECT: RetryPolicy =
+pub(crate) const MAX_DOUBLINGS: u32 = 8;
+pub(crate) const RECONNECT: RetryPolicy =
     RetryPolicy { max_attempts: None, first_backoff: Duration::from_millis(10), max_backoff: Duration::from_secs(1) };
 
 #[derive(Debug)]

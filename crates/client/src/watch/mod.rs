@@ -26,6 +26,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 pub use self::event::{EventKind, WatchBatch, WatchEvent};
 use self::expiries::Expiries;
 use self::feed::Feed;
+pub(crate) use self::feed::{MAX_DOUBLINGS, RECONNECT};
 pub(crate) use self::multiplexer::Multiplexer;
 pub use self::query::WatchQuery;
 use crate::retry::is_temporary;

@@ -28,6 +28,7 @@ impl Coordinator {
             match row {
                 CatalogRow::GcFloor(at) => floor = at,
                 CatalogRow::Hold(hold) => holds.push(hold),
+                CatalogRow::Feed(_) => break,
                 other => return Err(unexpected_response(&other).for_read()),
             }
         }

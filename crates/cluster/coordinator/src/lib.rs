@@ -37,6 +37,7 @@ mod coordinator;
 pub mod cursor;
 mod directory;
 mod dispatch;
+pub mod feeds;
 mod history;
 mod job_board;
 mod join;

@@ -61,13 +61,14 @@ pub async fn fetch(client: &Client) -> Result<Report, Error> {
     });
     let failed = JobFilter { phases: vec![JobPhase::Failed], ..JobFilter::default() };
     let recent = JobFilter { limit: Some(RECENT_JOBS), ..JobFilter::default() };
-    let (policy, groups, jobs, recent, keyspaces, holds, history, reached) = tokio::join!(
+    let (policy, groups, jobs, recent, keyspaces, holds, feeds, history, reached) = tokio::join!(
         client.balance_policy(),
         client.cached_groups(),
         client.jobs(&failed),
         client.jobs(&recent),
         client.keyspaces(false),
         client.holds(),
+        client.feeds(),
         client.history(),
         join_all(silent)
     );
@@ -84,6 +85,7 @@ pub async fn fetch(client: &Client) -> Result<Report, Error> {
         standby: keyspaces.as_ref().and_then(|status| status.standby.clone()),
         keyspaces: keyspaces.map(|status| status.keyspaces),
         holds: holds.ok().map(|found| found.holds.into_iter().map(encode).collect()),
+        feeds: feeds.ok(),
         clock_unix_ms: SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64),
     };
     let history = history.ok().as_ref().map(History::from);
@@ -152,6 +154,6 @@ pub fn print(output: &mut Output, health: &Health) -> std::io::Result<()> {
     health.healing.lines().iter().try_for_each(|line| output.line(&format!("under-replicated: {line}")))?;
     let mut zoned = health.survives.iter().filter(|survival| !survival.zones.is_empty());
     zoned.try_for_each(|survival| output.line(&format!("survives: {}", survival.summary)))?;
-    health.verified_line().iter().try_for_each(|line| output.line(line))?;
+    health.verified_line().iter().chain(&health.feeds_line()).try_for_each(|line| output.line(line))?;
     health.warnings.iter().try_for_each(|warning| output.line(&format!("warning: {warning}")))
 }

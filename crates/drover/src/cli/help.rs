@@ -9,7 +9,7 @@ const TASKS: &[(&str, &[&str])] = &[
         "Read and write",
         &["put", "get", "del", "scan", "increment", "append", "swap", "touch", "kv", "objects", "txn", "shell"],
     ),
-    ("Coordinate", &["watch", "lock", "elect"]),
+    ("Coordinate", &["watch", "feed", "lock", "elect"]),
     ("Undo", &["history", "revert"]),
     ("Import and export", &["load", "dump", "backup", "restore", "standby", "hold", "etcd", "redis", "dynamodb"]),
     ("Start a cluster", &["server", "init", "cert", "dev"]),

@@ -33,6 +33,7 @@ mod dynamodb;
 mod etcd;
 mod exit;
 mod failure;
+mod feed;
 mod group;
 mod health;
 pub mod help;
@@ -253,6 +254,9 @@ pub enum Command {
     /// Show or pin the cluster version
     #[command(subcommand)]
     Compat(compat::Command),
+    /// Read changes from a position that the cluster keeps
+    #[command(subcommand)]
+    Feed(feed::Command),
     /// Keep old snapshots from garbage collection
     #[command(subcommand)]
     Hold(hold::Command),
@@ -336,6 +340,7 @@ async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
         Command::Group(command) => group::run(global, command, &mut output).await,
         Command::Node(command) => node::run(global, command, &mut output).await,
         Command::Compat(command) => compat::run(global, command, &mut output).await,
+        Command::Feed(command) => feed::run(global, command, &mut output).await,
         Command::Hold(command) => hold::run(global, command, &mut output).await,
         Command::User(command) => access::user::run(global, command, &mut output).await,
         Command::Role(command) => access::role::run(global, command, &mut output).await,

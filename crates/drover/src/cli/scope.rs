@@ -24,6 +24,7 @@ const COMMANDS: &[&str] = &[
     "txn status",
     "shell",
     "watch",
+    "feed read",
     "lock",
     "elect",
     "load",

@@ -172,7 +172,7 @@ async fn reader_gone() -> io::Error {
 }
 
 /// Timestamp, type, key, value and previous value. Absent fields at the end are omitted.
-fn event_line(notation: Notation, names: KeyNames, event: &WatchEvent) -> String {
+pub fn event_line(notation: Notation, names: KeyNames, event: &WatchEvent) -> String {
     let [value, previous] =
         [&event.version, &event.previous].map(|version| Some(notation.format(&version.as_ref()?.value)));
     let line = format!("{}\t{}\t{}", event.timestamp, event.kind.as_str(), names.format(notation, &event.key));
@@ -183,7 +183,7 @@ fn event_line(notation: Notation, names: KeyNames, event: &WatchEvent) -> String
     }
 }
 
-fn event_json(notation: Notation, names: KeyNames, event: &WatchEvent) -> Value {
+pub fn event_json(notation: Notation, names: KeyNames, event: &WatchEvent) -> Value {
     let row = |version| row_json(notation, &event.key, version, false);
     let mut object = event.version.as_ref().map_or_else(|| no_value_json(notation, &event.key), row);
     names.add_json(notation, object.as_object_mut().expect("a row is an object"), &event.key);

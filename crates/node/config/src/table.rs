@@ -405,6 +405,9 @@ group = 3
         "index_bytes" => index_bytes: ByteSize, default "64MiB", range 64 * KIB..=1024 * GIB;
         /// How long a client may leave a stream unread before it ends with `OVERLOADED`.
         "stall_timeout_ms" => stall_timeout: Duration, default "30s", range SECOND..=DAY;
+        /// The lag above which a feed breaks and frees its history; at least `storage.gc_retention_ms`. The leader of
+        /// group 1 enforces it, so use the same value on all nodes.
+        "feed_max_lag_ms" => feed_max_lag: Duration, default "7days", range SECOND..=3650 * DAY;
     }
 
     /// Range moves. The leader of group 1 drives all jobs, so use the same values on all nodes.

@@ -73,11 +73,12 @@ pub(crate) fn describe(request: &mut Request) -> Result<Description<'_>, Error> 
             let keys = cursor.as_ref().map_or(Keys::Write(key), Keys::WriteAtCursor);
             named("Settle", keys).writing(true, Some(RetryId::IdempotencyKey(idempotency_key)))
         }
-        Request::Commit(CommitRequest { id, mutations, reads, .. }) => {
+        Request::Commit(CommitRequest { id, mutations, reads, feed_acks, .. }) => {
             let only_deletes = mutations.iter().all(|one| one.update == TxnUpdate::Delete);
             let commit =
                 named("Commit", Keys::Commit(mutations, reads)).writing(only_deletes, Some(RetryId::Transaction(id)));
-            let disk = if mutations.is_empty() { DiskUse::Negligible } else { commit.disk };
+            let without_writes = if feed_acks.is_empty() { DiskUse::Negligible } else { DiskUse::Finishing };
+            let disk = if mutations.is_empty() { without_writes } else { commit.disk };
             Description { disk, value_bytes: mutations.iter().map(|one| one.update.value().len()).sum(), ..commit }
         }
         // As in the coordinator, the outermost keyspace counts.

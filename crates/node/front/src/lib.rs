@@ -37,6 +37,7 @@ mod auditor;
 mod auth;
 pub mod budget;
 mod describe;
+mod feeds;
 mod front;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
@@ -56,6 +57,7 @@ pub use auth::{
 };
 pub use drover_coordinator::Answer;
 pub use drover_wire::Request;
+pub use feeds::{FeedBatch, FeedBatches, FeedRequest};
 pub use front::{DISPUTED, FOLLOWER, Front, FrontParts, disk_full};
 pub use ingress::Ingress;
 pub use memory::{Memory, Received};

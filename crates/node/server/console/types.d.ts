@@ -25,8 +25,18 @@ type Status = {
   warnings: string[];
   refusals: string[];
   survives: { summary: string } | null;
+  feeds: Feed[] | null;
   healing: { down_nodes: { node_id: number; replace_in_ms: number | null }[]; under_replicated: Repair[] };
   nodes: NodeStatus[];
+};
+type Feed = {
+  name: string;
+  owner: string | null;
+  keyspace: string | null;
+  lag_seconds: number;
+  initial: boolean;
+  overdue: boolean;
+  broken: string | null;
 };
 type LastBackup = { label: string; age_seconds: number; overdue: boolean; partial: boolean | null };
 type Standby = {

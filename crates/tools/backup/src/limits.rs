@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use drover_client::{Keyspace, KeyspaceState, Reason};
+use drover_wire::proto::v1::FeedName;
 
 use crate::cluster::{is_temporary, retry};
 use crate::format::limits::Limits;
@@ -23,6 +24,25 @@ impl Connection {
         Ok(limits)
     }
 
+    /// The names of all feeds. A cluster without a history id is too old to have any.
+    pub(crate) async fn feed_names(&self) -> Result<Vec<FeedName>> {
+        if retry!(self.client.history())?.id.is_none() {
+            return Ok(Vec::new());
+        }
+        let feeds = retry!(self.client.feeds())?.feeds;
+        Ok(feeds.into_iter().map(|feed| FeedName { owner: feed.owner, name: feed.name }).collect())
+    }
+
+    /// Lists the feeds of another cluster's backup as broken. Their consumers would otherwise create them again at the
+    /// present, and miss what the backup has lost.
+    pub(crate) async fn inherit_feeds(&self, settings: &Settings) -> Result<()> {
+        let feeds = recorded(settings)?.unwrap_or_default().feeds;
+        if retry!(self.client.history())?.id.is_some() && feeds != self.feed_names().await? {
+            retry!(self.client.inherit_feeds(&feeds))?;
+        }
+        Ok(())
+    }
+
     /// Removes the quotas of these keyspaces.
     pub(crate) async fn lift_quotas(&self, names: &BTreeSet<String>) -> Result<()> {
         for name in self.limits().await?.quotas.keys().filter(|name| names.contains(*name)) {
@@ -34,7 +54,7 @@ impl Connection {
     /// Runs after the rows are written, because they may exceed their quota. Returns warnings about what was left out.
     /// `filled` has the named keyspaces that got rows, and whether each is served.
     pub(crate) async fn set_limits(&self, settings: &Settings, filled: &BTreeMap<String, bool>) -> Result<Vec<String>> {
-        let Some(Limits { quotas, without_history }) = recorded(settings)? else {
+        let Some(Limits { quotas, without_history, .. }) = recorded(settings)? else {
             let warning = "a backup from before release 0.6 has no quotas; set any again with `drover keyspace quota`";
             return Ok(Vec::from_iter((!filled.is_empty()).then(|| warning.to_owned())));
         };

@@ -8,6 +8,7 @@ use drover_client::Interval;
 
 use crate::cluster::{is_temporary, retry};
 use crate::error::refuse;
+use crate::format::limits::Limits;
 use crate::{BackupJob, Cluster, Connection, CreateOptions, Result, Runner, Settings};
 
 impl Runner {
@@ -47,7 +48,7 @@ impl Runner {
             settings.access = self.export_tokens().await?;
         }
         if let Some(connection) = self.cluster.connection() {
-            connection.limits().await?.add_to(&mut settings);
+            Limits { feeds: connection.feed_names().await?, ..connection.limits().await? }.add_to(&mut settings);
         }
         Ok(settings)
     }

@@ -63,6 +63,13 @@ fn carry_over(mut row: CatalogRow, old: &Catalog, plan: &Plan, meta: &Meta) -> O
         CatalogRow::Job(_) | CatalogRow::Request(_) | CatalogRow::Decommission(_) => false,
         // History may have gaps now, so no backup may continue from a hold.
         CatalogRow::Hold(_) | CatalogRow::GcFloor(_) => false,
+        // Positions and history may be lost. The name stays, or its consumer would start again at the present.
+        CatalogRow::Feed(feed) => {
+            Arc::make_mut(feed)
+                .broken
+                .get_or_insert_with(|| "the cluster was recovered after a loss of quorum".to_owned());
+            true
+        }
         // A schedule that does not follow to the new cluster must raise its alert.
         CatalogRow::LastBackup(_) => true,
         CatalogRow::Access(AccessRow::Revision(_)) | CatalogRow::Policy(_) | CatalogRow::RemovedGroup(_) => true,

@@ -35,6 +35,7 @@ mod draining;
 mod elastic;
 mod etcd;
 mod examples;
+mod feeds;
 mod forks;
 mod fresh_values;
 mod handover;

@@ -302,6 +302,7 @@ const SERVICES: &[&str] = &[
     "drover.v1.Compat",
     "drover.v1.Diagnostics",
     "drover.v1.Distribution",
+    "drover.v1.Feeds",
     "drover.v1.History",
     "drover.v1.Init",
     "drover.v1.Internal",

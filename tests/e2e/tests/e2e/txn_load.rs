@@ -148,7 +148,7 @@ async fn validating_ranges_of_large_values_stays_within_the_memory_bound() {
             read_keys: Vec::new(),
             read_ranges: vec![range.clone()],
             timeout_ms: 60_000,
-            keyspace_id: 0,
+            ..Default::default()
         };
         service.clone().commit(request).await.unwrap();
     };

@@ -57,6 +57,9 @@ impl Evaluator<'_> {
         let mut plan = self.plan(PendingReply::Ready(CatalogReply::Done { changed }), changed.then_some(note));
         plan.visible = changed;
         plan.rows = rows;
+        if let AccessCommand::User(name, Edit::Delete) = command {
+            plan.rows.extend(self.drop_feeds_of(name));
+        }
         plan.rows.extend(changed.then(|| put(AccessRow::Revision(access.revision + 1))));
         plan.decided()
     }

@@ -23,6 +23,7 @@ impl Evaluator<'_> {
             HoldCommand::AdvanceFloor { to } => self.advance_floor(*to),
             HoldCommand::RecordBackup(backup) => self.record_backup(backup)?,
             HoldCommand::RetireRepository(label) => self.retire_repository(label),
+            HoldCommand::Feed(command) => self.feed(command)?,
         }
         .decided()
     }
@@ -120,7 +121,7 @@ impl Evaluator<'_> {
     }
 
     /// Starts a plan that drops the expired holds and stores `floor`.
-    fn hold_plan(&self, floor: Timestamp, reply: CatalogReply, note: Option<AuditNote>) -> Plan {
+    pub(super) fn hold_plan(&self, floor: Timestamp, reply: CatalogReply, note: Option<AuditNote>) -> Plan {
         let expired = self.contents.holds.by_name.values().filter(|hold| !hold.is_live(self.now));
         let rows = expired.map(|hold| CatalogChange::Delete(RowKey::Hold(hold.name.clone()))).collect();
         Plan { rows, visible: false, ..self.plan(PendingReply::Ready(reply), note) }.put(CatalogRow::GcFloor(floor))

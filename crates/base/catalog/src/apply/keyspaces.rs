@@ -100,7 +100,7 @@ impl Evaluator<'_> {
         }
         let mut record = self.new_keyspace(&mut registry, name, prefix)?;
         if prefix.is_some() && adopt.unwrap_or(registry.adopt) {
-            self.start_adoption(&mut registry, &mut record);
+            self.start_adoption(&mut registry, &mut record)?;
         }
         let note = note("create-keyspace", &record, &with_prefix(&record.keyspace, audited_key));
         Ok(self.put_keyspace(registry, record, note))
@@ -113,7 +113,7 @@ impl Evaluator<'_> {
         name: &str,
         prefix: Option<&Bytes>,
     ) -> Result<KeyspaceRecord, CatalogRefusal> {
-        if self.contents.keyspaces.records.len() >= MAX_KEYSPACES || registry.last_id == u32::MAX {
+        if self.contents.keyspaces.records.len() >= MAX_KEYSPACES || registry.last_id >= KeyspaceId::FEEDS.0 - 1 {
             return refuse(format!("the limit of {MAX_KEYSPACES} keyspaces is reached, so one must be dropped first"));
         }
         registry.last_id += 1;
@@ -126,7 +126,7 @@ impl Evaluator<'_> {
     fn adopt(&self, mut registry: Registry, mut record: KeyspaceRecord, limits: &JobAdjustment) -> Evaluated {
         check_has_prefix(&record)?;
         match record.keyspace.state {
-            KeyspaceState::Alias => self.start_adoption(&mut registry, &mut record),
+            KeyspaceState::Alias => self.start_adoption(&mut registry, &mut record)?,
             KeyspaceState::Complete => return Ok(self.put_keyspace(registry, record, None)),
             _ => check_not_dropping(&record)?,
         }
@@ -136,10 +136,12 @@ impl Evaluator<'_> {
         Ok(self.put_keyspace(registry, record, note))
     }
 
-    fn start_adoption(&self, registry: &mut Registry, record: &mut KeyspaceRecord) {
+    fn start_adoption(&self, registry: &mut Registry, record: &mut KeyspaceRecord) -> Result<(), CatalogRefusal> {
+        self.check_feeds_allow_adoption(&record.keyspace)?;
         (record.keyspace.state, record.keyspace.history_start) = (KeyspaceState::Switching, self.gc_floor());
         (record.holds_gc, record.progressed_at) = (true, self.now);
         (registry.bootstrap_pending, registry.bootstrap_tries) = (true, Tries::default());
+        Ok(())
     }
 
     fn set_legacy(&self, mut registry: Registry, mut record: KeyspaceRecord, refuse: bool) -> Evaluated {

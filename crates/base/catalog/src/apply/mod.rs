@@ -8,6 +8,7 @@ mod audit;
 mod backups;
 mod bootstrap;
 mod compat;
+mod feeds;
 mod grants;
 mod groups;
 mod history;

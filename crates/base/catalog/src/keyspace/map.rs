@@ -251,7 +251,7 @@ impl Keyspaces {
         }
         let marker = Marker::from_bytes(self.marker().filter(|_| self.is_reserved)?)?;
         let served = match marker.decode(key)? {
-            (KeyspaceId::DEFAULT, _) => None,
+            (KeyspaceId::DEFAULT | KeyspaceId::FEEDS, _) => None,
             (KeyspaceId(id), _) => self.get(id)?.served.as_ref(),
         };
         Some(served.and_then(|served| served.revisions).map_or(1, |revisions| revisions.step))

@@ -27,6 +27,8 @@ pub struct KeyspaceId(pub u32);
 impl KeyspaceId {
     /// The keyspace of requests that name none.
     pub const DEFAULT: KeyspaceId = KeyspaceId(0);
+    /// Holds the positions of the feeds. It has no name, and only nodes read or write it.
+    pub const FEEDS: KeyspaceId = KeyspaceId(u32::MAX - 1);
 }
 
 impl fmt::Display for KeyspaceId {

@@ -15,6 +15,14 @@ pub enum Detail {
     RightsUnconfirmed,
     /// The keyspace is over its quota, so every other node would refuse the write too.
     OverQuota,
+    /// The feed does not exist.
+    FeedNotFound,
+    /// The feed cannot deliver its next change, and never will.
+    FeedBroken,
+    /// Another consumer has opened the feed.
+    FeedTakenOver,
+    /// A transaction acknowledges a batch of a feed that is already acknowledged.
+    FeedAcknowledged,
     /// A protocol's rows are missing or cannot be decoded.
     DamagedRows,
     /// A client reached none of its endpoints.
@@ -31,6 +39,10 @@ impl Detail {
         match self {
             Self::RightsUnconfirmed => Some("RIGHTS_UNCONFIRMED"),
             Self::OverQuota => Some("OVER_QUOTA"),
+            Self::FeedNotFound => Some("FEED_NOT_FOUND"),
+            Self::FeedBroken => Some("FEED_BROKEN"),
+            Self::FeedTakenOver => Some("FEED_TAKEN_OVER"),
+            Self::FeedAcknowledged => Some("FEED_ACKNOWLEDGED"),
             Self::NoMajority(_) => Some("NO_MAJORITY"),
             Self::Unauthenticated
             | Self::PermissionDenied

@@ -1,5 +1,7 @@
 //! Where the keys of one keyspace are stored, according to one route map.
 
+use std::sync::LazyLock;
+
 use bytes::Bytes;
 use drover_catalog::RouteMap;
 use drover_catalog::history::Break;
@@ -11,6 +13,9 @@ use super::location::{Location, Span, is_refused, paused, refusal};
 
 /// The lowest key of a named keyspace. The empty key would be the adopted prefix itself, which stays in `default`.
 static FIRST_KEY: Bytes = Bytes::from_static(&[0]);
+/// No map lists this keyspace, so no listing, backup or quota covers it. Sessions refuse its id.
+static FEED_POSITIONS: LazyLock<Keyspace> =
+    LazyLock::new(|| Keyspace::new(KeyspaceId::FEEDS.0, String::new(), None, KeyspaceState::Complete));
 
 /// How to interpret the keys of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,7 +49,8 @@ impl<'a> Layout<'a> {
         if id == KeyspaceId::DEFAULT {
             return Ok(Self(marker.map_or(Kind::Plain, |marker| Kind::Default(keyspaces, marker)), keyspaces.breaks()));
         }
-        let Some(keyspace) = keyspaces.get(id.0).filter(|found| found.state != KeyspaceState::Dropping) else {
+        let found = if id == KeyspaceId::FEEDS { Some(&*FEED_POSITIONS) } else { keyspaces.get(id.0) };
+        let Some(keyspace) = found.filter(|found| found.state != KeyspaceState::Dropping) else {
             let message = format!(
                 "there is no keyspace with id {id}; it may have been dropped; nothing was changed; run `drover \
                  keyspace list`"

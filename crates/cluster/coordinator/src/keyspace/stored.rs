@@ -88,7 +88,10 @@ impl<'r> StoredCommit<'r> {
                 }
             }
         }
-        Ok(Self { request: Cow::Owned(CommitRequest { mutations, reads, ..*request }), is_pinned })
+        Ok(Self {
+            request: Cow::Owned(CommitRequest { mutations, reads, feed_acks: Vec::new(), ..*request }),
+            is_pinned,
+        })
     }
 
     /// Adds the same transaction's part in another keyspace.
@@ -149,7 +152,15 @@ mod tests {
         let (routes, limits) = (routes(), Limits { batch_bytes: 1 << 20, ..Limits::default() });
         let reads = ReadSet { keys: vec!["k".into(); 70_000], intervals: Vec::new() };
         let (id, start_ts) = (TxnId([1; 16]), Timestamp::ZERO);
-        let request = CommitRequest { id, number: 1, start_ts, mutations: Vec::new(), reads, timeout_ms: None };
+        let request = CommitRequest {
+            id,
+            number: 1,
+            start_ts,
+            mutations: Vec::new(),
+            reads,
+            feed_acks: Vec::new(),
+            timeout_ms: None,
+        };
         let translate = |id| StoredCommit::new(&Layout::new(&routes, KeyspaceId(id))?, &request, &limits);
         assert!(matches!(translate(0), Ok(StoredCommit { request: Cow::Borrowed(_), .. })));
         assert!(matches!(translate(1), Err(Error { reason: Reason::BatchTooLarge, .. })));

@@ -41,7 +41,11 @@ impl Task {
     fn is_due(self, catalog: &Catalog) -> bool {
         let is_reserved = catalog.keyspace_registry().is_some_and(|registry| registry.is_reserved);
         match self {
-            Task::Marker => !is_reserved && catalog.keyspaces().next().is_some(),
+            // The positions of feeds lie under the marker too.
+            Task::Marker => {
+                !is_reserved
+                    && (catalog.keyspaces().next().is_some() || catalog.feeds().any(|feed| feed.broken.is_none()))
+            }
             Task::Keyspace(id) => is_reserved && catalog.keyspace(id).is_some_and(|record| record.has_work()),
             Task::Breaks => catalog.routes().is_some_and(|map| map.keyspaces().breaks().iter().any(Break::is_pending)),
             Task::Bootstrap => catalog.is_keyspace_bootstrap_due(),

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use drover_catalog::access::{ADMIN, Grant, TokenId};
-use drover_types::{Detail, Error, PhysicalMs, Reason};
+use drover_types::{Detail, Error, KeyspaceId, PhysicalMs, Reason};
 use tokio::time::Instant;
 
 use super::authority::Authority;
@@ -75,6 +75,11 @@ impl Caller {
     }
 
     fn confine<'a>(&self, footprint: Footprint<'a>) -> Result<Footprint<'a>, Error> {
+        // Not even an administrator may edit a position, which could make a feed skip.
+        if footprint.keyspace() == KeyspaceId::FEEDS {
+            let message = format!("the keyspace id {} is reserved; nothing was changed", KeyspaceId::FEEDS);
+            return Err(Error::definite(Reason::InvalidArgument, message));
+        }
         self.binding().map_or(Ok(footprint), |binding| binding.confine(footprint))
     }
 
@@ -232,7 +237,7 @@ impl Caller {
 
     /// Replaces a message that may quote a failure of storage, which can name any row. Other errors of a key-value
     /// request name only keys in its footprint.
-    pub(crate) fn redact(&self, error: Error) -> Error {
+    pub fn redact(&self, error: Error) -> Error {
         if let Some(&Detail::NoMajority(lost)) = error.detail() {
             return if self.sees_all_routes() { error } else { lost.explain(error) };
         }

@@ -67,6 +67,11 @@ impl Permissions {
         self.has(Monitor)
     }
 
+    /// Whether the principal may list the feeds of all users. A backup records their names.
+    pub fn sees_all_feeds(&self) -> bool {
+        self.has(Monitor) || self.has(Backup)
+    }
+
     /// Whether the principal may see the name of any key.
     pub fn sees_all_keys(&self) -> bool {
         self.keys.reads_everything

@@ -11,6 +11,7 @@
 
 mod admission;
 mod auth;
+mod feeds;
 mod holds;
 mod jobs;
 mod leases;
@@ -65,6 +66,8 @@ pub struct Metrics {
     pub jobs: JobMetrics,
     /// Garbage collection holds.
     pub holds: holds::HoldMetrics,
+    /// Feeds.
+    pub feeds: feeds::FeedMetrics,
     /// Served keyspaces.
     pub served: served::ServedMetrics,
     /// The backlogs of queues.
@@ -222,6 +225,7 @@ impl Metrics {
             holds: holds::HoldMetrics::register(&families),
             queues: queues::QueueMetrics::register(&families),
             quotas: quotas::QuotaMetrics::register(&families),
+            feeds: feeds::FeedMetrics::register(&families),
             served: served::ServedMetrics::register(&families),
             port_ready: families.gauges("drover_port_ready", "1 while the port can serve", &["port", "protocol"]),
             leases: leases::LeaseMetrics::register(&families),

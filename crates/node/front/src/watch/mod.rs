@@ -121,6 +121,11 @@ impl Watches {
         watches
     }
 
+    /// How long the groups keep history that nothing holds.
+    pub(crate) fn retention(&self) -> Duration {
+        self.limits.retention
+    }
+
     /// Validates a request, and counts its watch until the permit is dropped.
     fn admit(&self, request: WatchRequest, caller: &Caller) -> Result<(Create, OwnedSemaphorePermit), Error> {
         self.front.check_serving()?;

@@ -4,6 +4,7 @@
 //! the catalog is down. Anything that it could not check becomes a warning.
 
 mod cluster;
+mod feeds;
 mod fixes;
 mod forks;
 mod healing;
@@ -27,7 +28,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use cluster::Cluster;
 pub use cluster::leader_of;
-use drover_wire::proto::v1::{BalancePolicy, GroupTopology, Hold, Keyspace, NodeStatus, SplitJob, SplitJobStatus};
+use drover_wire::proto::v1::{
+    BalancePolicy, GroupTopology, Hold, Keyspace, ListFeedsResponse, NodeStatus, SplitJob, SplitJobStatus,
+};
 pub use healing::{DownNode, GroupRepair, Healing, RepairState};
 pub use links::are_linked;
 use serde::Serialize;
@@ -35,6 +38,8 @@ pub use stop::{Obstacle, StopCheck, StopRequest};
 pub use survival::{Departure, Survival, ZoneLoss, departure_warnings};
 use utoipa::ToSchema;
 pub use verification::Verification;
+
+use crate::json::Feed;
 
 /// What an observer has learned about a cluster. `None` means that the request failed.
 #[derive(Debug, Clone, Default)]
@@ -59,6 +64,8 @@ pub struct Observation {
     pub writes_stopped: bool,
     /// The garbage collection holds.
     pub holds: Option<Vec<Hold>>,
+    /// The feeds.
+    pub feeds: Option<ListFeedsResponse>,
     /// The observer's clock, which breaks a tie between the nodes' clocks.
     pub clock_unix_ms: u64,
 }
@@ -178,6 +185,8 @@ pub struct Health {
     pub verification: Vec<Verification>,
     /// What the cluster can still lose. Null if it cannot be reached.
     pub survives: Option<Survival>,
+    /// The feeds and their lags. Null if they could not be read.
+    pub feeds: Option<Vec<Feed>>,
 }
 
 impl Health {
@@ -203,6 +212,16 @@ impl Health {
         (all > 0).then(|| format!("verified: {} of {all} replicas {when}", times.len()))
     }
 
+    /// The lag of each feed that is not broken, longest first. `None` if there is none.
+    pub fn feeds_line(&self) -> Option<String> {
+        const SHOWN: usize = 10;
+        let mut live = Vec::from_iter(self.feeds.iter().flatten().filter(|feed| feed.broken.is_none()));
+        live.sort_by_key(|feed| Reverse(feed.lag_seconds));
+        let lags = Vec::from_iter(live.iter().take(SHOWN).map(|feed| format!("{} {}", feed.title(), feed.lag())));
+        let more = if live.len() > SHOWN { format!(", and {} more", live.len() - SHOWN) } else { String::new() };
+        (!live.is_empty()).then(|| format!("feed lag: {}{more}", lags.join(", ")))
+    }
+
     fn new(mut problems: Vec<Problem>, warnings: Vec<String>) -> Self {
         problems.sort_by_key(|problem| Reverse(problem.kind.verdict()));
         Self {
@@ -213,6 +232,7 @@ impl Health {
             healing: Healing::default(),
             verification: Vec::new(),
             survives: None,
+            feeds: None,
         }
     }
 }
@@ -223,13 +243,9 @@ pub fn assess(observation: &Observation) -> Health {
     let (healing, refusals) = (Healing::of(&cluster), refusals::find(&cluster));
     let verification = verification::replicas(&cluster);
     let survives = Some(Survival::new(&cluster));
-    Health {
-        healing,
-        refusals,
-        verification,
-        survives,
-        ..Health::new(problems::find(&cluster), problems::warnings(&cluster))
-    }
+    let (feeds, mut warnings) = (observation.feeds.as_ref().map(Feed::all), problems::warnings(&cluster));
+    warnings.extend(feeds::warnings(feeds.as_deref().unwrap_or_default()));
+    Health { healing, refusals, verification, survives, feeds, ..Health::new(problems::find(&cluster), warnings) }
 }
 
 /// The groups in which no majority follows one leader. Their replicas may still name their last one.

@@ -9,6 +9,7 @@
 
 mod activity;
 mod cluster;
+mod feed;
 mod history;
 mod job;
 mod key;
@@ -18,6 +19,7 @@ mod standby;
 pub use activity::{Clients, SlowLog};
 pub use cluster::{NodeReport, ReplicaStatus, group_state};
 use drover_wire::proto::v1;
+pub use feed::Feed;
 pub use history::History;
 pub use job::{MovePlan, Progress};
 pub use key::Key;

@@ -4,6 +4,7 @@ import { current, groups, hotRanges, liveJobs, routes, status, traffic } from ".
 import { h } from "../app/dom.js";
 import { bytes, capitalize, duration, number, rate, total } from "../app/format.js";
 import { chart } from "../parts/chart.js";
+import { feedsCard } from "../parts/feeds.js";
 import { repairCard } from "../parts/healing.js";
 import { liveJob } from "../parts/job.js";
 import { keyMap } from "../parts/key-map.js";
@@ -48,6 +49,7 @@ export function overviewPage() {
     resilienceCard(),
     h("div.pair", {}, charts()),
     clusterPorts(),
+    feedsCard(),
     keyMap(),
     moves > 0 && card("Live moves", liveJobs, ({ jobs }) => jobs.slice(-MOVES_SHOWN).map(liveJob), { aside }),
     nodeTable(),

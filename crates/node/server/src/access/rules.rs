@@ -48,6 +48,12 @@ pub const RULES: &[(&str, Rule)] = &[
     ("/drover.v1.Objects/RevertObjects", Keys),
     ("/drover.v1.Watch/Watch", Keys),
     ("/drover.v1.Watch/WatchOne", Keys),
+    // Feeds. A token is the right to acknowledge. Dropping another user's feed needs role operator.
+    ("/drover.v1.Feeds/Read", Keys),
+    ("/drover.v1.Feeds/Ack", User),
+    ("/drover.v1.Feeds/List", User),
+    ("/drover.v1.Feeds/Drop", User),
+    ("/drover.v1.Feeds/Inherit", BACKUP),
     // Transactions. Only the last two methods reach those of other users.
     ("/drover.v1.Txn/Begin", User),
     ("/drover.v1.Txn/Commit", Keys),

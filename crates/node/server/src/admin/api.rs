@@ -15,6 +15,7 @@ use super::compat::LastKnown;
 use super::origin::OriginPolicy;
 use crate::planner::PlannerDriver;
 use crate::services::balance::BalanceService;
+use crate::services::feeds::FeedsService;
 use crate::services::keyspaces::KeyspacesService;
 use crate::services::objects::ObjectsService;
 use crate::services::{ClusterService, CompatService, DistributionService};
@@ -38,6 +39,7 @@ pub struct Services {
     pub distribution: DistributionService,
     pub balance: BalanceService,
     pub compat: CompatService,
+    pub feeds: FeedsService,
     pub keyspaces: KeyspacesService,
     pub objects: ObjectsService,
     pub last_known: LastKnown,
@@ -73,6 +75,7 @@ impl Api {
                 distribution: DistributionService::new(config.cluster.id, front(), nodes(), config.job_options()),
                 balance: BalanceService { nodes: nodes(), planner: Arc::clone(planner) },
                 compat: CompatService(front()),
+                feeds: FeedsService::new(config, front()),
                 keyspaces: KeyspacesService(front()),
                 objects: ObjectsService::new(front(), Arc::clone(&self.ingress)),
                 last_known: LastKnown::default(),

@@ -42,6 +42,7 @@ static ASSETS: &[(&str, &str)] = embed![
     "parts/chart.js",
     "parts/dialog.js",
     "parts/explain.js",
+    "parts/feeds.js",
     "parts/healing.js",
     "parts/job.js",
     "parts/key-editor.js",

@@ -13,7 +13,7 @@ use utoipa_axum::routes;
 use super::error::ApiError;
 use super::gate::{self, GET_STATUS, Rule};
 use super::probes::{self, Probes};
-use super::v1::{activity, backups, balance, cluster, jobs, keyspaces, kv, moves, ranges, status, traffic};
+use super::v1::{activity, backups, balance, cluster, feeds, jobs, keyspaces, kv, moves, ranges, status, traffic};
 use super::{Api, compat, console, openapi};
 
 /// Fits a move between two keys of the largest size, fully escaped.
@@ -55,6 +55,7 @@ pub(super) fn table() -> Vec<(UtoipaMethodRouter, Rule)> {
         (routes!(activity::list_clients), Rpc("/drover.v1.Activity/ListClients")),
         (routes!(backups::list_last_backups), Rpc("/drover.v1.History/ListLastBackups")),
         (routes!(backups::get_standby), Rpc("/drover.v1.Keyspaces/Status")),
+        (routes!(feeds::list_feeds), Rpc("/drover.v1.Feeds/List")),
         (routes!(cluster::list_nodes), Rpc("/drover.v1.Cluster/ListNodes")),
         (routes!(cluster::can_stop_nodes), Rpc(GET_STATUS)),
         (routes!(cluster::list_groups), Rpc("/drover.v1.Cluster/ListGroups")),

@@ -89,6 +89,7 @@ async fn route(
             "/drover.v1.Transactions/Run" => return Ok(direct(messages).transaction()),
             "/drover.v1.Watch/Watch" => return direct(messages).watch(),
             "/drover.v1.Watch/WatchOne" => return Box::pin(direct(messages).watch_one()).await,
+            "/drover.v1.Feeds/Read" => return Box::pin(direct(messages).read_feed()).await,
             "/drover.v1.Kv/Get" => {
                 return Box::pin(direct(messages).unary::<GetRequest, _>(kv::get)).await;
             }

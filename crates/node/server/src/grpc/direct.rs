@@ -16,7 +16,7 @@ use tonic::Status;
 use super::connection::Connection;
 use super::inbound::Messages;
 use super::outbound;
-use crate::services::{multiplex, transactions, unread, watch};
+use crate::services::{feeds, multiplex, transactions, unread, watch};
 
 /// An admitted call whose messages are still unread.
 pub(super) struct DirectCall<'a> {
@@ -55,6 +55,13 @@ impl DirectCall<'_> {
 
     pub(super) fn watch(self) -> Result<Response<Outbound>, Status> {
         Ok(outbound::streamed(self.connection, watch::watch(self.session, self.messages.into_stream())?))
+    }
+
+    pub(super) async fn read_feed(self) -> Result<Response<Outbound>, Status> {
+        let request =
+            self.messages.into_stream().try_next().await?.ok_or_else(|| unread::malformed("it is missing"))?;
+        let batches = feeds::read(&self.connection.server.front, self.session, request, self.timeout).await;
+        Ok(outbound::streamed(self.connection, batches.map_err(|error| error_to_status(&error))?))
     }
 
     pub(super) async fn watch_one(self) -> Result<Response<Outbound>, Status> {

@@ -14,7 +14,7 @@ const HEALTH_INTERVAL: Duration = Duration::from_millis(250);
 const READY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The service names in the gRPC health service. The empty name is the whole node.
-const SERVICES: [&str; 16] = [
+const SERVICES: [&str; 18] = [
     "",
     "drover.v1.Activity",
     "drover.v1.Auth",
@@ -31,6 +31,7 @@ const SERVICES: [&str; 16] = [
     "drover.v1.Distribution",
     "drover.v1.Merge",
     "drover.v1.Compat",
+    "drover.v1.Feeds",
     "drover.v1.Watch",
 ];
 

@@ -1,4 +1,5 @@
-//! Tells a group's leader which history its keyspaces and their holds keep (`docs/internals/design/0032-kept-history.md`).
+//! Tells a group's leader which history its keyspaces, their holds and the feeds keep
+//! (`docs/internals/design/0032-kept-history.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,6 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use drover_coordinator::Coordinator;
+use drover_coordinator::keyspace::Layout;
 use drover_datadir::disk::DiskState;
 use drover_guards::{self as guards, Guard};
 use drover_mvcc::KeptHistory;
@@ -56,13 +58,33 @@ impl Source {
     async fn wanted(self: Arc<Self>, deadline: Instant) -> Result<KeptHistory, Error> {
         let coordinator =
             self.coordinator.upgrade().ok_or_else(|| Error::definite(Reason::ShuttingDown, "this node is stopping"))?;
-        let (registry, records) = coordinator.read_keyspaces(deadline).await?;
-        if records.is_empty() {
-            return Ok(KeptHistory::default());
+        let mut wanted = self.of_keyspaces(&coordinator, deadline).await?;
+        // No safe point passes the floor, so a feed that keeps up needs no item.
+        let (floor, mut feeds) = coordinator.read_feeds(deadline).await?;
+        feeds.retain(|feed| feed.broken.is_none() && feed.at < floor);
+        if feeds.is_empty() || self.lacks_space(&coordinator) {
+            return Ok(wanted);
         }
+        // An adoption holds the floor below every feed of its keys, so the side that receives writes is enough.
+        let routes = coordinator.confirmed_routes(deadline).await?;
+        for feed in feeds {
+            // This fails if the feed's keys are gone, which breaks it.
+            let spans = Layout::new(&routes, feed.keyspace).and_then(|layout| layout.spans(&feed.keys));
+            for span in spans.unwrap_or_default() {
+                wanted.extend(wanted.pieces(&span.stored(), feed.at));
+            }
+        }
+        Ok(wanted)
+    }
+
+    async fn of_keyspaces(&self, coordinator: &Coordinator, deadline: Instant) -> Result<KeptHistory, Error> {
+        let (registry, records) = coordinator.read_keyspaces(deadline).await?;
         let mut wanted = KeptHistory::default();
+        if records.is_empty() {
+            return Ok(wanted);
+        }
         let has_own = records.iter().filter_map(|it| it.keyspace.served.as_ref()).any(|served| served.has_own_history);
-        if has_own && !self.lacks_space(&coordinator) {
+        if has_own && !self.lacks_space(coordinator) {
             let now = self.timestamps.timestamps(1, deadline).await?.physical();
             wanted.extend(records.iter().filter_map(|record| record.own_history(&registry, now)));
         }
@@ -83,7 +105,7 @@ impl Source {
         let was_short = self.was_short.swap(short.is_some(), Ordering::Relaxed);
         if let Some(node) = short.filter(|_| !was_short) {
             let group = self.group;
-            tracing::info!(%group, %node, "space is short; etcd's history is kept only for storage.gc_retention_ms");
+            tracing::info!(%group, %node, "space is short; etcd's history is kept only for storage.gc_retention_ms, as is that of feeds");
         }
         short.is_some()
     }

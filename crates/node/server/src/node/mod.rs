@@ -22,6 +22,7 @@ mod duplicate;
 mod endpoint;
 mod environment;
 mod error;
+mod feeds;
 mod forks;
 mod forwarded;
 mod full_disk;
@@ -414,6 +415,9 @@ pub(crate) async fn run_node(
     tokio::spawn(Arc::clone(&replicas).reconcile_loop(stop.clone()));
     let sweeping = locks::sweep_loop(Arc::clone(front.coordinator()), config.txn.lock_ttl, stop.clone());
     tokio::spawn(stop.clone().run_until_cancelled_owned(gate.clone().then(sweeping)));
+    let following =
+        feeds::run(Arc::clone(&front), crate::services::feeds::max_lag(&config), config.storage.gc_retention);
+    tokio::spawn(stop.clone().run_until_cancelled_owned(gate.clone().then(following)));
     let measuring = quotas::run(Arc::clone(&front), Arc::clone(&pool));
     tokio::spawn(stop.clone().run_until_cancelled_owned(gate.then(measuring)));
     let scrubber = scrub::Scrubber {

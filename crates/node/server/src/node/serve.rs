@@ -19,6 +19,7 @@ use drover_wire::proto::v1::balance_server::BalanceServer;
 use drover_wire::proto::v1::cluster_server::ClusterServer;
 use drover_wire::proto::v1::compat_server::CompatServer;
 use drover_wire::proto::v1::distribution_server::DistributionServer;
+use drover_wire::proto::v1::feeds_server::FeedsServer;
 use drover_wire::proto::v1::history_server::HistoryServer;
 use drover_wire::proto::v1::init_server::InitServer;
 use drover_wire::proto::v1::keyspaces_server::KeyspacesServer;
@@ -47,6 +48,7 @@ use crate::services::activity::ActivityService;
 use crate::services::auth::AuthService;
 use crate::services::balance::BalanceService;
 use crate::services::diagnostics::DiagnosticsService;
+use crate::services::feeds::FeedsService;
 use crate::services::history::HistoryService;
 use crate::services::keyspaces::KeyspacesService;
 use crate::services::merge::MergeService;
@@ -112,6 +114,7 @@ pub fn start(
         .add_service(txn)
         .add_service(reservations)
         .add_service(TransactionsServer::new(TransactionsService).max_decoding_message_size(message_bytes))
+        .add_service(FeedsServer::new(FeedsService::new(config, Arc::clone(&front))))
         .add_service(HistoryServer::new(HistoryService(Arc::clone(&front), config.cluster.id)))
         .add_service(ObjectsServer::new(ObjectsService::new(Arc::clone(&front), Arc::clone(ingress))))
         .add_service(internal)
@@ -157,11 +160,13 @@ pub fn export(
                 catalog.groups().map(|one| one.id).filter(is_created).for_each(list_group);
                 metrics.jobs.observe(catalog.jobs().map(|job| &**job));
                 metrics.holds.observe(&catalog);
+                metrics.feeds.observe(&catalog);
                 metrics.served.observe(&catalog);
             }
             None => {
                 metrics.jobs.forget();
                 metrics.holds.forget();
+                metrics.feeds.forget();
                 metrics.served.forget();
             }
         }

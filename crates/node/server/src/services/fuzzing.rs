@@ -302,6 +302,7 @@ pub fn unary_requests() -> Vec<Vec<u8>> {
         v1::LatestCommitTsRequest { key: key(), options: None }.encode_to_vec(),
         v1::SettleRequest { key: key(), options: options(), ..Default::default() }.encode_to_vec(),
         v1::TxnCommitRequest {
+            feed_acks: Vec::new(),
             txn_id: id(),
             attempt: 1,
             start_ts: 5,

@@ -4,7 +4,7 @@
 //!
 //! | services | kind | acts through |
 //! |---|---|---|
-//! | `kv`, `multiplex`, `objects`, `txn`, `transactions`, `reservations`, `activity`, `watch`, and `Changes` in `history` | data | the caller's session |
+//! | `kv`, `multiplex`, `objects`, `txn`, `transactions`, `reservations`, `activity`, `watch`, `feeds`, and `Changes` in `history` | data | the caller's session |
 //! | `auth`, `balance`, `cluster`, `compat`, `distribution`, `history`, `keyspaces`, `merge` | management | the node's `Front` |
 //!
 //! A data method only translates between protobuf and a session. A management method reads the catalog, or validates its
@@ -30,6 +30,7 @@ mod compat;
 pub(crate) mod diagnostics;
 mod distribution;
 pub(crate) mod failed_attempt;
+pub(crate) mod feeds;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 pub(crate) mod history;

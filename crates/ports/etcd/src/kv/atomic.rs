@@ -60,7 +60,15 @@ pub(super) async fn commit(
     mutations: Vec<Mutation>,
     reads: ReadSet,
 ) -> Result<Option<Timestamp>> {
-    let commit = CommitRequest { id: TxnId(rand::random()), number: 1, start_ts, mutations, reads, timeout_ms: None };
+    let commit = CommitRequest {
+        id: TxnId(rand::random()),
+        number: 1,
+        start_ts,
+        mutations,
+        reads,
+        feed_acks: Vec::new(),
+        timeout_ms: None,
+    };
     match call.execute(Request::Commit(commit)).await {
         Ok(Answer::Committed(commit_ts)) => Ok(Some(commit_ts)),
         Ok(_) => Err(Error::unexpected()),

@@ -85,7 +85,8 @@ async fn attempt<'a>(
     let mutations: Vec<_> =
         mutations.into_iter().map(|(key, update)| Mutation { key, update: update.into() }).collect();
     check_space(call, &mutations)?;
-    let commit = CommitRequest { id, number: 1, start_ts: view.at, mutations, reads, timeout_ms: None };
+    let commit =
+        CommitRequest { id, number: 1, start_ts: view.at, mutations, reads, feed_acks: Vec::new(), timeout_ms: None };
     Ok(Ok((plan, large.commit(commit, None).await?)))
 }
 

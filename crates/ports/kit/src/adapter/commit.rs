@@ -25,7 +25,7 @@ pub(crate) async fn commit(
 ) -> Result<()> {
     let Some(primary) = mutations.first().map(|first| first.key.clone()) else { return Ok(()) };
     let not_after = not_after.filter(|_| guards::on(Guard::LeaseBoundsCommit));
-    let request = CommitRequest { id, number: 1, start_ts, mutations, reads, timeout_ms: None };
+    let request = CommitRequest { id, number: 1, start_ts, mutations, reads, feed_acks: Vec::new(), timeout_ms: None };
     let result = match large {
         Some(large) => Box::pin(large.commit(request, not_after)).await.map(drop),
         None => Box::pin(session.commit(store.attachment().id(), request, not_after, None)).await.map(drop),

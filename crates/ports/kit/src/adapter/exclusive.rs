@@ -166,7 +166,10 @@ impl Exclusive {
         let mut requests = Vec::new();
         for (store, txn) in self.stores.iter().zip(parts) {
             let ((mutations, reads), start_ts) = (txn.take_changes()?, txn.now());
-            requests.push((store, CommitRequest { id, number: 1, start_ts, mutations, reads, timeout_ms: None }));
+            requests.push((
+                store,
+                CommitRequest { id, number: 1, start_ts, mutations, reads, feed_acks: Vec::new(), timeout_ms: None },
+            ));
         }
         // A transaction that writes nothing is serialized at its snapshot.
         let Some(writer) = requests.iter().position(|(_, part)| !part.mutations.is_empty()) else {

@@ -1,10 +1,11 @@
-//! The quotas of keyspaces, and which of them keep no history.
+//! The quotas of keyspaces, which of them keep no history, and the names of the feeds.
 //!
 //! They are one more field of the protobuf message in [`Settings::access`]. Earlier releases skip an unknown field
 //! there, but refuse a manifest that has one, so a cluster that rolls back can still use its backups.
 
 use std::collections::BTreeMap;
 
+use drover_wire::proto::v1::FeedName;
 use prost::Message;
 
 use crate::Settings;
@@ -17,6 +18,9 @@ pub struct Limits {
     /// The keyspaces that keep no history, although a new one of their protocol would.
     #[prost(string, repeated, tag = "2")]
     pub without_history: Vec<String>,
+    /// Another cluster lists them as broken. Their positions are not in the backup.
+    #[prost(message, repeated, tag = "3")]
+    pub feeds: Vec<FeedName>,
 }
 
 /// `drover.v1.ListAccessResponse` reserves the number.

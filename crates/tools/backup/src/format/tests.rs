@@ -125,7 +125,7 @@ fn a_history_and_hidden_bounds_have_their_golden_bytes() {
 
 #[test]
 fn limits_have_their_golden_bytes() {
-    let limits = Limits { quotas: [("q".into(), 7)].into(), without_history: vec!["e".into()] };
+    let limits = Limits { quotas: [("q".into(), 7)].into(), without_history: vec!["e".into()], feeds: Vec::new() };
     let mut settings = Manifest::decode(MANIFEST).unwrap().settings.unwrap();
     assert_eq!(Limits::read(&settings.access), Ok(None));
     limits.clone().add_to(&mut settings);

@@ -186,6 +186,12 @@ impl Runner {
         let catalog = self.repository.catalog().await?;
         let Record { ancestors, ranges } =
             descent::of_restore(&own, &found, &catalog.backup(&job.backup)?.job, job, pieces)?;
+        if !ancestors.is_empty() {
+            let manifest = self.repository.manifest(catalog.backup(&job.backup)?).await?;
+            if let Some(settings) = manifest.read_settings(&self.repository.identities)? {
+                connection.inherit_feeds(&settings).await?;
+            }
+        }
         if own.id.is_some() && !ranges.is_empty() {
             connection.record_descent(&ancestors, &ranges).await?;
         }

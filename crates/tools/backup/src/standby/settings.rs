@@ -75,6 +75,7 @@ impl Update {
         }
         let filled = backup.keyspaces.iter().map(|one| (one.name.clone(), one.served.is_some())).collect();
         let mut warnings = connection.set_limits(&settings, &filled).await?;
+        connection.inherit_feeds(&settings).await?;
         let written = write_settings(connection, backup.tokens, &settings).await;
         warnings.extend(written.map_err(|error| explain_limit(error, backup))?);
         // Delete roles last, because the catalog refuses while a user has the role. A role that one of the standby's

@@ -4,6 +4,7 @@ mod access_keys;
 mod audit;
 mod aws;
 mod etcd;
+mod feeds;
 mod hidden;
 mod isolation;
 mod keyspaces;

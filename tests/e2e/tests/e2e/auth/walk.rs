@@ -64,6 +64,10 @@ fn allowed(service: &str, method: &str) -> &'static str {
         ("History", "RecordBackup" | "RecordDescent" | "GetBackupSecret") => "backup admin root node",
         ("History", "ListLastBackups") => "backup monitor operator admin root node",
         ("History", "RetireRepository") => "operator admin root node",
+        ("Feeds", "Read") => "reader owner bearer admin root node",
+        ("Feeds", "Ack" | "List" | "Drop") => USERS,
+        // The grant `backup` is not enough without one to write all keys.
+        ("Feeds", "Inherit") => "admin root node",
         ("Keyspaces", "Get") | ("History", "GetHistory") => USERS,
         // Their grants need a served keyspace: see `objects.rs`.
         ("Objects", "ListObjects" | "ReadObject" | "ObjectHistory" | "RevertObjects") => USERS,
@@ -99,6 +103,10 @@ fn request(service: &str, method: &str) -> Vec<u8> {
         }
         ("Watch", "WatchOne") => {
             v1::WatchCreate { keys: range.map(v1::watch_create::Keys::Range), ..Default::default() }.encode_to_vec()
+        }
+        ("Feeds", "Read") => {
+            let keys = range.map(v1::read_feed_request::Keys::Range);
+            v1::ReadFeedRequest { name: "walk".to_owned(), keys, ..Default::default() }.encode_to_vec()
         }
         ("Txn", "Commit") => {
             let mutations = vec![v1::Mutation { key, update: Some(v1::mutation::Update::Delete(v1::DeleteUpdate {})) }];

@@ -61,6 +61,8 @@ kinds! {
     Audit(_) => OWN_PAST, KEPT, [["hold set audited --lease 1h", "audit --limit 1000", "audited"]];
     LastBackup(_) => Err("no backup of the target exists yet"), KEPT,
         [["backup create REPO-2 --label nightly", "backup status", "nightly"]];
+    // Only the name is kept, and the feed is broken.
+    Feed(_) => KEPT, KEPT, [["feed read indexer --prefix files/ --drain", "feed list", "indexer"]];
     Keyspace(_) => KEPT, KEPT, [
         ["keyspace create shop --from-prefix shop/", "keyspace list", "shop/"],
         ["keyspace quota shop --bytes 123456", "keyspace status shop --json", r#""bytes":123456"#],

@@ -4,6 +4,7 @@ mod catalog_rows;
 mod commands;
 mod drill;
 mod encrypted;
+mod feeds;
 mod follower;
 mod history;
 mod keyspaces;

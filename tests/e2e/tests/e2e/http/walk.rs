@@ -52,6 +52,7 @@ const RULES: &[(&str, Level, u16)] = &[
     ("GET /v1/audit", Monitor, 200),
     ("GET /v1/backups", Monitor, 200),
     ("GET /v1/standby", Monitor, 200),
+    ("GET /v1/feeds", User, 200),
     ("GET /v1/jobs", Monitor, 200),
     ("POST /v1/jobs", Operator, 400),
     ("POST /v1/jobs/dry-run", Operator, 400),

@@ -203,7 +203,11 @@ impl Coordinator {
         // Validation would scan and count the rows of each range, such as each page of a scan that starts over.
         Interval::join_overlapping(&mut request.reads.intervals);
         self.limits().check_txn(&request.mutations, &request.reads)?;
-        self.commit_checked((sender, keyspace), request, &OtherKeyspaces::default(), not_after, false, deadline).await
+        let positions = match request.feed_acks.is_empty() {
+            true => OtherKeyspaces::default(),
+            false => self.feed_acks_of(keyspace, &request, deadline).await?,
+        };
+        self.commit_checked((sender, keyspace), request, &positions, not_after, false, deadline).await
     }
 
     async fn commit_checked(

@@ -172,8 +172,15 @@ impl Workload {
         let (key, interval) = (self.key(id), self.interval(id));
         let view = |model: &Model, at| (model.get(id, &key, at), model.scan(id, &interval, at));
         let reads = ReadSet { keys: vec![key.clone()], intervals: vec![interval.clone()] };
-        let commit =
-            CommitRequest { id: TxnId(self.rng.random()), number: 1, start_ts, mutations, reads, timeout_ms: None };
+        let commit = CommitRequest {
+            feed_acks: Vec::new(),
+            id: TxnId(self.rng.random()),
+            number: 1,
+            start_ts,
+            mutations,
+            reads,
+            timeout_ms: None,
+        };
         match self.send_write(id, Request::Commit(commit.clone())).await {
             Ok(Answer::Committed(at)) => {
                 assert_eq!(view(&self.model, start_ts), view(&self.model, at));

@@ -363,6 +363,7 @@ pub fn set(key: &'static str, value: &'static str) -> Mutation {
 
 pub fn request(id: u8, start_ts: Timestamp, mutations: Vec<Mutation>, reads: &[&'static str]) -> CommitRequest {
     CommitRequest {
+        feed_acks: Vec::new(),
         id: TxnId([id; 16]),
         number: 1,
         start_ts,

@@ -32,6 +32,7 @@ fn cluster(nodes: u64, groups: &[&[u64]]) -> Observation {
     });
     let settings = vec![BalanceSetting { name: "dead_after".into(), value: "5m".into(), ..Default::default() }];
     Observation {
+        feeds: None,
         nodes: (1..=nodes).map(node).collect(),
         reached_directly: Vec::new(),
         standby: None,

@@ -9,6 +9,7 @@ pub(super) mod backups;
 pub(super) mod balance;
 mod body;
 pub(super) mod cluster;
+pub(super) mod feeds;
 pub(super) mod fields;
 pub(super) mod jobs;
 pub(super) mod keyspaces;

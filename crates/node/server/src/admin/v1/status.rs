@@ -74,13 +74,14 @@ pub async fn get_status(Extension(call): Extension<Call>) -> Reply<Status> {
     let failed = v1::ListSplitJobsRequest { phases: vec![Phase::Failed.into()], timeout_ms, ..Default::default() };
     let view = services.nodes.view();
     let service = HistoryService(view.front.clone(), services.cluster_id);
-    let (status, policy, jobs, recent, keyspaces, holds, history) = tokio::join!(
+    let (status, policy, jobs, recent, keyspaces, holds, feeds, history) = tokio::join!(
         services.cluster.status(Default::default()),
         services.balance.policy(v1::GetPolicyRequest { timeout_ms }),
         services.distribution.jobs.list(failed),
         services.distribution.jobs.list(v1::ListSplitJobsRequest { timeout_ms, ..Default::default() }),
         services.keyspaces.list(call.session.caller(), false, call.deadline(timeout_ms)),
         service.list(call.deadline(timeout_ms)),
+        services.feeds.list(call.session.caller(), call.deadline(timeout_ms)),
         lineage::read(&view.front, services.cluster_id, call.deadline(timeout_ms)),
     );
     let mask = call.mask()?;
@@ -97,6 +98,7 @@ pub async fn get_status(Extension(call): Extension<Call>) -> Reply<Status> {
         standby: keyspaces.as_ref().and_then(|status| status.standby.clone()),
         keyspaces: keyspaces.map(|status| status.keyspaces),
         holds: holds.ok().map(|found| found.holds),
+        feeds: feeds.ok(),
         clock_unix_ms: view.clock.wall().unix_ms(),
     };
     let (health, nodes) = (assess(&observed), observed.nodes.into_iter().map(node).collect());

@@ -121,7 +121,7 @@ impl Dialog<'_> {
                 Step::DeleteRange(range) => deleted = self.delete_range(txn, decode_key_range(Some(range))?).await?,
                 Step::FeedAck(token) => {
                     self.keep(1, bytes)?;
-                    let _ = token;
+                    txn.ack_feed(token);
                 }
                 Step::Commit(_) => return Ok(()),
             }

@@ -52,7 +52,8 @@ async fn execute(store: Arc<Store>, users: Vec<Session>, request: Bytes) -> Opti
         return Some(Reply { outcome: Some(short_response((plan, view)).await?) });
     }
     let mutations = mutations.into_iter().map(|(key, update)| Mutation { key, update: update.into() }).collect();
-    let commit = CommitRequest { id, number: 1, start_ts: view.at, mutations, reads, timeout_ms: None };
+    let commit =
+        CommitRequest { id, number: 1, start_ts: view.at, mutations, reads, feed_acks: Vec::new(), timeout_ms: None };
     // The origin fences this commit with a rollback record, which is kept only for a limited time. So the commit must
     // not happen later than this.
     let not_after =

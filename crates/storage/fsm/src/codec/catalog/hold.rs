@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use drover_catalog::feed::FeedCommand;
 use drover_catalog::{Hold, HoldCommand, LastBackup};
 use drover_types::Timestamp;
 use drover_wire::proto::storage::v1 as pb;
 use pb::catalog_command::Kind;
 use pb::hold_command::Command;
 
+use super::feed;
 use super::parts::{missing, time};
 
 pub(super) fn encode_command(command: &HoldCommand) -> Kind {
@@ -26,6 +28,7 @@ pub(super) fn encode_command(command: &HoldCommand) -> Kind {
         HoldCommand::AdvanceFloor { to } => Command::AdvanceFloor(to.raw()),
         HoldCommand::RecordBackup(last) => Command::RecordBackup(encode_backup(&last)),
         HoldCommand::RetireRepository(label) => Command::RetireRepository(label),
+        HoldCommand::Feed(command) => feed::encode_command(command),
     };
     Kind::Hold(pb::HoldCommand { command: Some(command) })
 }
@@ -40,6 +43,14 @@ pub(super) fn decode_command(command: pb::HoldCommand) -> Result<HoldCommand, St
         Command::AdvanceFloor(to) => HoldCommand::AdvanceFloor { to: Timestamp::from_raw(to) },
         Command::RecordBackup(last) => HoldCommand::RecordBackup(decode_backup(last)),
         Command::RetireRepository(label) => HoldCommand::RetireRepository(label),
+        Command::CreateFeed(new) => HoldCommand::Feed(FeedCommand::Create(feed::decode(new)?)),
+        Command::DropFeed(name) => HoldCommand::Feed(FeedCommand::Drop(feed::decode_name(name))),
+        Command::UpdateFeeds(all) => {
+            HoldCommand::Feed(FeedCommand::Update(all.updates.into_iter().map(feed::decode_update).collect()))
+        }
+        Command::InheritFeeds(all) => {
+            HoldCommand::Feed(FeedCommand::Inherit(all.names.into_iter().map(feed::decode_name).collect()))
+        }
     })
 }
 

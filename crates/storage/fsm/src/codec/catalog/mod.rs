@@ -6,6 +6,7 @@
 
 mod access;
 pub mod command;
+mod feed;
 mod hold;
 mod job;
 mod keyspace;
@@ -76,7 +77,14 @@ pub fn catalog_rows(catalog: &Catalog, part: CatalogPart, limit: usize) -> Vec<(
             let mut holds: Vec<_> = catalog.holds().cloned().collect();
             holds.sort_by_key(|hold| (!hold.keyspaces.is_empty(), hold.at));
             let floor = catalog.gc_floor().map(CatalogRow::GcFloor);
-            floor.into_iter().chain(holds.into_iter().map(CatalogRow::Hold)).map(stored).take(limit).collect()
+            let feeds = catalog.feeds().cloned().map(CatalogRow::Feed);
+            floor
+                .into_iter()
+                .chain(holds.into_iter().map(CatalogRow::Hold))
+                .chain(feeds)
+                .map(stored)
+                .take(limit)
+                .collect()
         }
         CatalogPart::LastBackups => {
             catalog.last_backups().cloned().map(CatalogRow::LastBackup).map(stored).take(limit).collect()

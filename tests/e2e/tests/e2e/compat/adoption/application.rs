@@ -162,7 +162,7 @@ impl Application {
                 read_keys: keys.clone(),
                 read_ranges: vec![KeyRange::default()],
                 timeout_ms: TIMEOUT_MS,
-                keyspace_id: 0,
+                ..Default::default()
             };
             match call!(self, TxnClient.commit(request)) {
                 Ok(TxnCommitResponse { commit_ts }) => {

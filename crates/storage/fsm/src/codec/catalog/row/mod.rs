@@ -12,6 +12,7 @@
 //!     | 50 | name               a hold
 //!     | 51                      the garbage collection floor
 //!     | 52 | label              the last backup in a repository
+//!     | 53 | owner | 0 | name    a feed
 //!     | 80                      the keyspace registry
 //!     | 81 | id (8, BE)         a keyspace
 //! ```
@@ -33,7 +34,7 @@ use super::parts::{
     bytes16, decode_freeze, decode_group, decode_known_version, decode_route, decode_routes, decode_settings,
     decode_version, encode_freeze, encode_group, encode_route, encode_settings, encode_version, missing, set, time,
 };
-use super::{access, hold, job, keyspace, placement, reply};
+use super::{access, feed, hold, job, keyspace, placement, reply};
 use crate::ApplyError;
 
 /// Encodes a row's storage key.
@@ -58,6 +59,7 @@ pub fn encode_key(key: &RowKey) -> Vec<u8> {
         RowKey::Hold(name) => [&[50][..], name.as_bytes()].concat(),
         RowKey::GcFloor => vec![51],
         RowKey::LastBackup(label) => [&[52][..], label.as_bytes()].concat(),
+        RowKey::Feed(feed) => [&[53][..], feed.owner.as_bytes(), &[0], feed.name.as_bytes()].concat(),
         RowKey::Registry => vec![80],
         RowKey::Keyspace(id) => numbered(81, (*id).into()),
     }
@@ -104,6 +106,7 @@ pub fn encode(row: &CatalogRow) -> Bytes {
         CatalogRow::Hold(row) => Row::Hold(hold::encode(row)),
         CatalogRow::GcFloor(floor) => Row::GcFloor(floor.raw()),
         CatalogRow::LastBackup(row) => Row::LastBackup(hold::encode_backup(row)),
+        CatalogRow::Feed(row) => Row::Feed(feed::encode(row)),
         CatalogRow::Registry(registry) => Row::Registry(keyspace::encode_registry(registry)),
         CatalogRow::Keyspace(record) => Row::Keyspace(keyspace::encode(record)),
     };
@@ -167,6 +170,7 @@ fn decode_row(row: Row) -> Result<CatalogRow, String> {
         Row::Hold(row) => CatalogRow::Hold(hold::decode(row)?),
         Row::GcFloor(floor) => CatalogRow::GcFloor(Timestamp::from_raw(floor)),
         Row::LastBackup(row) => CatalogRow::LastBackup(hold::decode_backup(row)),
+        Row::Feed(row) => CatalogRow::Feed(Arc::new(feed::decode(row)?)),
         Row::Registry(registry) => CatalogRow::Registry(keyspace::decode_registry(registry)?),
         Row::Keyspace(record) => CatalogRow::Keyspace(keyspace::decode(record)?),
     })

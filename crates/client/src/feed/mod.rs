@@ -1,0 +1,201 @@
+//! Feeds: named watches whose position the cluster keeps.
+//!
+//! The node cuts the batches and issues their tokens. `stream` reopens a broken stream after the last token, and this
+//! file joins the responses and has the other calls.
+
+mod stream;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_types::{Certainty, Error, Interval, Timestamp};
+use drover_wire::proto::v1::{self, ListFeedsResponse, read_feed_request::Keys};
+use drover_wire::{encode_key_range, watch_event_cost};
+use futures::FutureExt;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use self::stream::Stream;
+use crate::retry::is_temporary;
+use crate::{Client, EventKind, WatchEvent};
+
+/// Responses that have already arrived are joined up to this size, which saves acknowledgements.
+const JOINED_BYTES: u64 = 256 << 10;
+/// The pause after every node has failed an acknowledgement.
+const ACK_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// Which feed to open.
+#[derive(Debug, Clone, PartialEq)]
+pub struct FeedQuery(v1::ReadFeedRequest);
+
+impl FeedQuery {
+    /// The feed of this name, which is created at the present if it does not exist. Otherwise it must have these keys.
+    pub fn new(name: &str, keys: Interval) -> Self {
+        Self(v1::ReadFeedRequest { keys: Some(Keys::Range(encode_key_range(&keys))), ..Self::existing(name).0 })
+    }
+
+    /// The feed of this name, which must exist.
+    pub fn existing(name: &str) -> Self {
+        Self(v1::ReadFeedRequest { name: name.to_owned(), ..Default::default() })
+    }
+
+    /// Makes a new feed begin with the current rows.
+    #[must_use]
+    pub fn initial(self) -> Self {
+        Self(v1::ReadFeedRequest { initial: true, ..self.0 })
+    }
+
+    /// Includes the value that each event replaced.
+    #[must_use]
+    pub fn previous(self) -> Self {
+        Self(v1::ReadFeedRequest { previous: true, ..self.0 })
+    }
+}
+
+/// Consecutive events of a feed. A transaction is never divided between batches.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FeedBatch {
+    /// Initial rows in key order, and then changes by timestamp and key. Empty if the batch only reports progress.
+    pub events: Vec<WatchEvent>,
+    /// Every change up to this timestamp has been returned. Zero while initial rows remain.
+    pub resolved_ts: Timestamp,
+    /// Acknowledges this batch and all before it, with [`Client::ack_feed`] or `Transaction::ack_feed`.
+    pub token: Bytes,
+}
+
+/// The consumer of a feed. Dropping it leaves the feed at its last acknowledgement.
+#[derive(Debug)]
+pub struct Feed {
+    client: Client,
+    stream: Stream,
+    created: bool,
+    /// The token of the last batch that had events, until [`Feed::ack`] has sent it.
+    token: Option<Bytes>,
+}
+
+impl Client {
+    /// Creates or opens a feed, and takes it over from its previous consumer. It continues after the last acknowledgement.
+    ///
+    /// # Errors
+    /// `FAILED_PRECONDITION` if the feed has other keys, or with the detail `FEED_BROKEN` or `FEED_NOT_FOUND`. Safe to repeat.
+    pub async fn feed(&self, FeedQuery(mut request): FeedQuery) -> Result<Feed, Error> {
+        let client = self.pinned();
+        request.keyspace_id = client.keyspace_id();
+        let mut stream = Stream::new(client.clone(), request);
+        let Ok(first) = timeout_at(self.due(), stream.next()).await else {
+            return Err(stream.interruption().cloned().unwrap_or_else(stream::stalled));
+        };
+        Ok(Feed { client, stream, created: first?.created, token: None })
+    }
+
+    /// Acknowledges the batch that came with `token`, and all before it. Safe to repeat.
+    ///
+    /// # Errors
+    /// `FAILED_PRECONDITION` with the detail `FEED_TAKEN_OVER`, `FEED_BROKEN` or `FEED_NOT_FOUND`. Unknown at the deadline.
+    pub async fn ack_feed(&self, token: &Bytes) -> Result<(), Error> {
+        let due = self.due();
+        loop {
+            let client = self.with_deadline(due.saturating_duration_since(Instant::now()));
+            let call = client.read_any_node(|node, timeout_ms| async move {
+                node.feeds().ack(v1::AckFeedRequest { token: token.clone(), timeout_ms }).await
+            });
+            match call.await {
+                Err(error) if is_temporary(&error) && Instant::now() + ACK_RETRY_DELAY < due => {
+                    sleep(ACK_RETRY_DELAY).await
+                }
+                Err(error) if is_temporary(&error) => {
+                    let reword =
+                        |why: &str| format!("the acknowledgement may have applied; repeat it; last error: {why}");
+                    return Err(error.with_certainty(Certainty::Unknown).reworded(reword));
+                }
+                result => return result.map(drop),
+            }
+        }
+    }
+
+    /// Lists the user's feeds, or for role `monitor` those of all users.
+    ///
+    /// # Errors
+    /// Always definite.
+    pub async fn feeds(&self) -> Result<ListFeedsResponse, Error> {
+        self.read_any_node(
+            |node, timeout_ms| async move { node.feeds().list(v1::ListFeedsRequest { timeout_ms }).await },
+        )
+        .await
+    }
+
+    /// Deletes a feed, and returns whether it existed. Another `owner` than the user needs role `operator`.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT`. Unknown if a response was lost.
+    pub async fn drop_feed(&self, name: &str, owner: Option<&str>, actor: &str) -> Result<bool, Error> {
+        let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
+            let (name, owner) = (name.to_owned(), owner.map(str::to_owned));
+            node.feeds().drop(v1::DropFeedRequest { name, owner, request_id, actor, timeout_ms }).await
+        });
+        Ok(call.await?.dropped)
+    }
+
+    /// Records the feeds of the cluster whose backup is restored here as broken. Safe to repeat.
+    #[doc(hidden)]
+    pub async fn inherit_feeds(&self, feeds: &[v1::FeedName]) -> Result<(), Error> {
+        let call = self.call_any_node(|node, timeout_ms| async move {
+            node.feeds().inherit(v1::InheritFeedsRequest { feeds: feeds.to_vec(), timeout_ms }).await
+        });
+        call.await.map(drop)
+    }
+}
+
+impl Feed {
+    /// Whether opening it has created the feed.
+    pub fn is_new(&self) -> bool {
+        self.created
+    }
+
+    /// Why the feed is reconnecting, if it is.
+    pub fn interruption(&self) -> Option<&Error> {
+        self.stream.interruption()
+    }
+
+    /// Waits for the next batch. An idle feed returns an empty one about every second. If the node fails or stalls, the
+    /// feed resumes on any node. Cancelling the call loses nothing.
+    ///
+    /// # Errors
+    /// A denial, `WRONG_CLUSTER` after a failover, or `FAILED_PRECONDITION`, whose detail may be `FEED_TAKEN_OVER`,
+    /// `FEED_BROKEN` or `FEED_NOT_FOUND`.
+    pub async fn next(&mut self) -> Result<FeedBatch, Error> {
+        let (mut batch, mut bytes) = (FeedBatch::default(), 0);
+        let mut next = Some(self.stream.next().await?);
+        while let Some(v1::FeedBatch { events, token, resolved_ts, initial, .. }) = next {
+            // Prefer the token of a response with events. The node refuses to commit only such a token twice.
+            if batch.events.is_empty() || !events.is_empty() {
+                batch.token = token;
+            }
+            bytes += events.iter().map(watch_event_cost).sum::<u64>();
+            batch.resolved_ts = Timestamp::from_raw(resolved_ts);
+            let events = events.into_iter().map(WatchEvent::decode);
+            batch.events.extend(
+                events.map(|event| if initial { WatchEvent { kind: EventKind::Initial, ..event } } else { event }),
+            );
+            // A final error comes again in the next call.
+            next = if bytes < JOINED_BYTES { self.stream.next().now_or_never().and_then(Result::ok) } else { None };
+        }
+        if !batch.events.is_empty() {
+            self.token = Some(batch.token.clone());
+        }
+        Ok(batch)
+    }
+
+    /// Acknowledges every event that [`Feed::next`] has returned. To do that in a transaction, pass a batch's token to
+    /// [`Transaction::ack_feed`](crate::Transaction::ack_feed) instead.
+    ///
+    /// # Errors
+    /// As [`Client::ack_feed`].
+    pub async fn ack(&mut self) -> Result<(), Error> {
+        if let Some(token) = &self.token {
+            self.client.ack_feed(token).await?;
+        }
+        self.token = None;
+        Ok(())
+    }
+}

@@ -1,0 +1,240 @@
+//! Reads and writes the rows of feeds: takeovers and acknowledgements.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use drover_catalog::feed::Feed;
+use drover_types::{
+    Detail, Error, Interval, KeyspaceId, Mutation, ReadSet, Reason, ScanLimits, Timestamp, TxnId, TxnUpdate,
+};
+use drover_wire::{CommitRequest, ReadOptions, Request, ScanPageRequest};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use prost::Message;
+use rand::RngExt;
+
+use super::position::{Position, Row, Token};
+use super::{broken, not_found};
+use crate::coordinator::unexpected_response;
+use crate::dispatch::Attempts;
+use crate::keyspace::Sender;
+use crate::{Answer, Coordinator, OtherKeyspaces};
+
+const SCOPE: (Sender, KeyspaceId) = (Sender::Native, KeyspaceId::FEEDS);
+/// The most tokens in one commit.
+const MAX_ACKS: usize = 16;
+
+/// By the id of their feed.
+pub(super) type Rows = BTreeMap<u64, Row>;
+/// The new row of each feed that changes, or `None` to delete it.
+pub(super) type Changes = BTreeMap<u64, Option<Row>>;
+
+impl Coordinator {
+    /// Makes a new consumer the only one of `feed`, and returns its token at the acknowledged position.
+    ///
+    /// # Errors
+    /// If the feed was dropped or has broken meanwhile, or as any write.
+    pub fn take_feed<'a>(
+        self: &'a Arc<Self>,
+        feed: &'a Feed,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Token, Error>> {
+        async move {
+            // The first feed of a cluster waits here for the marker.
+            self.routes_for(KeyspaceId::FEEDS, deadline).await?;
+            let (consumer, mut position) = (rand::rng().random::<u64>(), Position::default());
+            let take = |rows: &Rows| {
+                position = rows.get(&feed.id).map_or_else(|| Position::first(feed), |row| row.position.clone());
+                Ok(Changes::from([(feed.id, Some(Row { consumer, position: position.clone() }))]))
+            };
+            let opened_ts = self.change_rows(&[feed.id], take, deadline).await?.raw();
+            // A missing row may have been deleted with its feed, which must not start over.
+            self.check_live(&[feed.id], deadline).await?;
+            Ok(Token { feed: feed.id, consumer, opened_ts, last_events: position.clone(), position, has_events: false })
+        }
+        .boxed()
+    }
+
+    /// Checks that the consumer of `token` still has its feed, and returns the acknowledged position.
+    ///
+    /// # Errors
+    /// `FEED_TAKEN_OVER`, `FEED_BROKEN` or `FEED_NOT_FOUND`, or as any read.
+    pub fn feed_position<'a>(
+        self: &'a Arc<Self>,
+        token: &'a Token,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Position, Error>> {
+        async move {
+            let rows = self.read_rows(Some(&[token.feed]), self.next_timestamp(deadline).await?, deadline).await?;
+            self.explain(token.acknowledged(rows.get(&token.feed)).cloned(), &[token.feed], deadline).await
+        }
+        .boxed()
+    }
+
+    /// Acknowledges batches atomically. Safe to repeat.
+    ///
+    /// # Errors
+    /// As [`Coordinator::feed_position`], or as any write.
+    pub fn ack_feeds<'a>(
+        self: &'a Arc<Self>,
+        tokens: &'a [Token],
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        async move {
+            let ids = Vec::from_iter(tokens.iter().map(|token| token.feed));
+            let result = self.change_rows(&ids, |rows| acknowledge(tokens, rows, None), deadline).await;
+            self.explain(result.map(drop), &ids, deadline).await
+        }
+        .boxed()
+    }
+
+    /// The reads and writes that a commit's `feed_acks` add to it. They depend only on the request and its snapshot, so
+    /// every attempt gets the same ones. A commit without writes has no primary, and is acknowledged here instead.
+    pub(crate) fn feed_acks_of<'a>(
+        self: &'a Arc<Self>,
+        keyspace: KeyspaceId,
+        commit: &'a CommitRequest,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<OtherKeyspaces, Error>> {
+        async move {
+            if commit.feed_acks.len() > MAX_ACKS {
+                let message =
+                    format!("a commit has at most {MAX_ACKS} feed_acks; nothing was changed; send each feed's last");
+                return Err(Error::definite(Reason::BatchTooLarge, message));
+            }
+            let tokens = commit.feed_acks.iter().map(|bytes| Token::parse(bytes, self.limits().key_bytes));
+            let tokens = tokens.collect::<Result<Vec<_>, _>>()?;
+            if commit.mutations.is_empty() {
+                // Run the checks of a read-only commit first. They must not fail once something has changed.
+                self.admit(Some(commit.start_ts), deadline).await?;
+                self.routes_for(keyspace, deadline).await?;
+                return self.ack_feeds(&tokens, deadline).await.map(|()| OtherKeyspaces::default());
+            }
+            let ids = Vec::from_iter(tokens.iter().map(|token| token.feed));
+            let rows = self.read_rows(Some(&ids), commit.start_ts, deadline).await.map_err(|error| {
+                let is_old = error.reason == Reason::SnapshotTooOld;
+                let error = if is_old { error.with_reason(Reason::TxnTooOld) } else { error };
+                Attempts::after(commit.number > 1).failed_before_sending(error)
+            })?;
+            let changes = self.explain(acknowledge(&tokens, &rows, Some(commit.start_ts)), &ids, deadline).await?;
+            let part = request(commit.id, commit.start_ts, &ids, changes);
+            Ok(OtherKeyspaces { parts: vec![(SCOPE, part)], missing: Vec::new() })
+        }
+        .boxed()
+    }
+
+    /// Runs a transaction on the rows of `ids` until it has no conflict, and returns its commit timestamp.
+    pub(super) async fn change_rows(
+        self: &Arc<Self>,
+        ids: &[u64],
+        mut change: impl FnMut(&Rows) -> Result<Changes, Error>,
+        deadline: Instant,
+    ) -> Result<Timestamp, Error> {
+        loop {
+            let start_ts = self.next_timestamp(deadline).await?;
+            let changes = change(&self.read_rows(Some(ids), start_ts, deadline).await?)?;
+            let commit = request(TxnId(rand::rng().random()), start_ts, ids, changes);
+            match self.run(Request::Commit(commit), deadline).await {
+                Ok(Answer::Committed(commit_ts)) => return Ok(commit_ts),
+                Ok(other) => return Err(unexpected_response(&other)),
+                Err(error) if matches!(error.reason, Reason::TxnConflict | Reason::TxnAborted) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Reads the rows of `ids`, or all.
+    pub(super) async fn read_rows(
+        self: &Arc<Self>,
+        ids: Option<&[u64]>,
+        at: Timestamp,
+        deadline: Instant,
+    ) -> Result<Rows, Error> {
+        // Without the marker there are no rows, and a read would wait for it.
+        let is_reserved = self.routes().peek().keyspaces().is_reserved();
+        if !is_reserved && !Box::pin(self.confirmed_routes(deadline)).await?.keyspaces().is_reserved() {
+            return Ok(Rows::new());
+        }
+        let options = ReadOptions { read_ts: Some(at), timeout_ms: None };
+        if let Some(ids) = ids {
+            let keys = Vec::from_iter(ids.iter().copied().map(key));
+            return match self.run(Request::BatchGet { keys: keys.clone(), options }, deadline).await? {
+                Answer::BatchGet { versions, .. } => {
+                    keys.iter().zip(versions).filter_map(|(key, found)| Some(decode(key, &found?.value))).collect()
+                }
+                other => Err(unexpected_response(&other).for_read()),
+            };
+        }
+        let (mut rows, mut cursor) = (Rows::new(), None);
+        loop {
+            let (interval, limits) = (Interval::all(), ScanLimits::default());
+            let [reverse, keys_only, prefixes_only, count_only] = [false; 4];
+            let scan =
+                ScanPageRequest { interval, reverse, keys_only, prefixes_only, count_only, limits, cursor, options };
+            match self.run(Request::Scan(scan), deadline).await? {
+                Answer::Scan { entries, cursor: next, .. } => {
+                    let page = entries.iter().map(|entry| decode(&entry.key, &entry.version.value));
+                    rows.extend(page.collect::<Result<Rows, _>>()?);
+                    cursor = next;
+                }
+                other => return Err(unexpected_response(&other).for_read()),
+            }
+            if cursor.is_none() {
+                return Ok(rows);
+            }
+        }
+    }
+
+    async fn run(self: &Arc<Self>, request: Request, deadline: Instant) -> Result<Answer, Error> {
+        self.execute(SCOPE.0, request.in_keyspace(SCOPE.1), None, deadline, &|_| Ok(())).await
+    }
+
+    /// A broken feed has no row either. Only the catalog can tell it from a dropped one.
+    async fn explain<T>(&self, result: Result<T, Error>, ids: &[u64], deadline: Instant) -> Result<T, Error> {
+        if result.as_ref().is_err_and(|error| error.is(Detail::FeedNotFound)) {
+            self.check_live(ids, deadline).await?;
+        }
+        result
+    }
+
+    /// Checks that the catalog has these feeds, and that none is broken.
+    pub(super) async fn check_live(&self, ids: &[u64], deadline: Instant) -> Result<(), Error> {
+        let (_, feeds) = self.read_feeds(deadline).await?;
+        ids.iter().try_for_each(|id| {
+            let feed = feeds.iter().find(|feed| feed.id == *id).ok_or_else(not_found)?;
+            feed.broken.as_ref().map_or(Ok(()), |why| Err(broken(feed, why)))
+        })
+    }
+}
+
+/// Of several tokens of one feed, the furthest counts.
+fn acknowledge(tokens: &[Token], rows: &Rows, with_writes: Option<Timestamp>) -> Result<Changes, Error> {
+    let (mut tokens, mut changes) = (Vec::from_iter(tokens), Changes::new());
+    tokens.sort_by_key(|token| &token.position);
+    for token in tokens {
+        changes.extend(token.next_row(rows.get(&token.feed), with_writes)?.map(|row| (token.feed, Some(row))));
+    }
+    Ok(changes)
+}
+
+fn request(id: TxnId, start_ts: Timestamp, read: &[u64], changes: Changes) -> CommitRequest {
+    let put = |row: Row| TxnUpdate::Put { value: row.encode_to_vec().into(), ttl_ms: None };
+    let mutation =
+        |(id, row): (u64, Option<Row>)| Mutation { key: key(id), update: row.map_or(TxnUpdate::Delete, put) };
+    let mutations = changes.into_iter().map(mutation).collect();
+    let reads = ReadSet { keys: read.iter().copied().map(key).collect(), intervals: Vec::new() };
+    CommitRequest { id, number: 1, start_ts, mutations, reads, feed_acks: Vec::new(), timeout_ms: None }
+}
+
+fn key(id: u64) -> Bytes {
+    Bytes::copy_from_slice(&id.to_be_bytes())
+}
+
+fn decode(key: &[u8], value: &[u8]) -> Result<(u64, Row), Error> {
+    let row = key.try_into().ok().map(u64::from_be_bytes).zip(Row::decode(value).ok());
+    row.ok_or_else(|| {
+        Error::definite(Reason::Internal, "the position of a feed cannot be decoded; nothing was changed")
+    })
+}

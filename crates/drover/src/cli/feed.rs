@@ -1,0 +1,134 @@
+//! `drover feed`: lists, consumes and drops feeds.
+
+use clap::Subcommand;
+use drover_client::{Feed, FeedInfo, FeedQuery, Interval};
+use drover_report::json;
+use drover_wire::decode_key_range;
+use serde_json::json;
+
+use super::exit::Exit;
+use super::interrupt::change;
+use super::key_names::KeyNames;
+use super::notation::RangeArgs;
+use super::output::Output;
+use super::settle::Settle;
+use super::watch::{Waiter, event_json, event_line};
+use super::{Global, notice};
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// List your feeds and their lags, or all for role monitor
+    List,
+    /// Take over a feed, and print and acknowledge its changes; with a range, create it if needed
+    Read(ReadArgs),
+    /// Delete a feed, and free its history; safe to repeat
+    Drop {
+        /// Name of the feed
+        name: String,
+        /// The user that it belongs to, or "" for none; needs role operator [default: you]
+        #[arg(long, value_name = "USER")]
+        owner: Option<String>,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub struct ReadArgs {
+    /// Name of the feed
+    name: String,
+    #[command(flatten)]
+    range: RangeArgs,
+    /// Begin a new feed with the current rows
+    #[arg(long)]
+    initial: bool,
+    /// Also print the value that each change replaced
+    #[arg(long)]
+    previous: bool,
+    /// Acknowledge no change, so that the next consumer gets them again
+    #[arg(long)]
+    no_ack: bool,
+    /// Exit after the changes up to the present
+    #[arg(long)]
+    drain: bool,
+}
+
+pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
+    match command {
+        Command::List => list(global, output).await?,
+        Command::Read(args) => read(global, args, output).await?,
+        Command::Drop { name, owner } => {
+            let (client, settle) = (global.connect().await?, Settle::Check("feed list".to_owned()));
+            let dropped = change(settle, client.drop_feed(&name, owner.as_deref(), &global.actor())).await?;
+            let text = if dropped {
+                format!("dropped {name}")
+            } else {
+                format!("there is no feed {name}; nothing was changed")
+            };
+            global.print(output, &text, json!({ "name": name, "dropped": dropped }))?;
+        }
+    }
+    Ok(Exit::Done)
+}
+
+async fn list(global: &Global, output: &mut Output) -> anyhow::Result<()> {
+    let (listed, notation) = (global.connect().await?.feeds().await?, global.notation());
+    let range = |info: &FeedInfo| decode_key_range(Some(info.range.clone()?)).ok();
+    let feeds = json::Feed::all(&listed).into_iter().zip(listed.feeds.iter().map(range));
+    if global.json {
+        let object = |(feed, keys): (json::Feed, Option<Interval>)| {
+            json::extend(feed, json!({ "range": keys.map(|keys| notation.range_json(&keys)) }))
+        };
+        let feeds = Vec::from_iter(feeds.map(object));
+        return Ok(output.json(&json!({ "feeds": feeds, "max_lag_seconds": listed.max_lag_ms / 1_000 }))?);
+    }
+    let row = |(feed, keys): (json::Feed, Option<Interval>)| {
+        let keys = keys.map(|keys| {
+            let end = keys.end().as_key().map_or("the end".to_owned(), |end| format!("\"{}\"", notation.format(end)));
+            format!("\"{}\" to {end}", notation.format(keys.start()))
+        });
+        let state = match &feed.broken {
+            Some(why) => format!("broken: {why}"),
+            None if feed.overdue => "overdue".to_owned(),
+            None => if feed.initial { "initial rows" } else { "ok" }.to_owned(),
+        };
+        let lag = feed.broken.is_none().then(|| feed.lag());
+        let cells = [Some(feed.name), feed.owner, feed.keyspace, keys, lag, Some(state)];
+        Vec::from(cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned())))
+    };
+    Ok(output.table(&["name", "owner", "keyspace", "keys", "lag", "state"], feeds.map(row).collect())?)
+}
+
+async fn read(global: &Global, args: ReadArgs, output: &mut Output) -> anyhow::Result<()> {
+    let ReadArgs { name, range, initial, previous, no_ack, drain } = args;
+    let notation = global.notation();
+    let keys = (!range.is_unbounded()).then(|| range.interval(notation)).transpose()?;
+    let client = global.connect().await?;
+    let names = KeyNames::fetch(&client).await?;
+    let mut query =
+        keys.map_or_else(|| FeedQuery::existing(&name), |keys| FeedQuery::new(&name, names.protocol.rows(&keys)));
+    query = if initial { query.initial() } else { query };
+    query = if previous { query.previous() } else { query };
+    let (mut feed, mut waiter) = (client.feed(query).await?, Waiter::default());
+    if feed.is_new() {
+        notice(&format!("created feed {name}, which keeps history until it is read or dropped"));
+    }
+    let until = if drain { Some(client.now().await?) } else { None };
+    loop {
+        let batch = waiter.next(&mut feed, Feed::next, Feed::interruption).await?;
+        for event in &batch.events {
+            match global.json {
+                true => output.json(&event_json(notation, names, event))?,
+                false => output.line(&event_line(notation, names, event))?,
+            }
+        }
+        // Print first, so that a kill repeats events instead of losing them.
+        output.flush()?;
+        let is_last = until.is_some_and(|until| batch.resolved_ts >= until);
+        // The last batch counts even if it is empty, or a feed that is drained now and then would reach its limit.
+        if !no_ack && (is_last || !batch.events.is_empty()) {
+            client.ack_feed(&batch.token).await?;
+        }
+        if is_last {
+            return Ok(());
+        }
+    }
+}

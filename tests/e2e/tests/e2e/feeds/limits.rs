@@ -1,0 +1,142 @@
+//! What breaks a feed, and what must not.
+
+use drover_testkit::cluster::build_with_version;
+use drover_testkit::wait_for_match;
+
+use super::*;
+use crate::watch_service::metric;
+
+fn forgetful_node() -> ClusterBuilder {
+    one_node().set("storage.gc_retention_ms", "2s").set("limits.default_deadline_ms", "2s")
+}
+
+async fn wait_collected(client: &Client, key: &'static str, at: Timestamp) {
+    wait_for_match!("the history to go", 2 * TIMEOUT, client.get_at(key, at).await,
+        Err(error) if error.reason == Reason::SnapshotTooOld);
+}
+
+async fn wait_broken(client: &Client, name: &str, cause: &str) {
+    wait_for_match!("the feed to break", 2 * TIMEOUT, client.feeds().await,
+        Ok(listed) if listed.feeds.iter().any(|feed| feed.name == name && feed.broken.contains(cause)));
+    let error = client.feed(FeedQuery::existing(name)).await.unwrap_err();
+    assert!(error.is(Detail::FeedBroken) && error.message.contains(cause), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forgotten_feed_breaks_and_frees_its_history_while_an_idle_one_goes_on() {
+    let (cluster, client, cli) = start(forgetful_node().set("watch.feed_max_lag_ms", "5s")).await;
+    let mut idle = client.feed(query("idle", "quiet/")).await.unwrap();
+    // This consumer runs, but never acknowledges its event.
+    let mut stuck = client.feed(query("stuck", "a")).await.unwrap();
+    let written = client.put("a", "1").await.unwrap();
+    let token = next_events(&mut stuck).await.token;
+
+    wait_broken(&client, "stuck", "watch.feed_max_lag_ms").await;
+    assert_eq!(end_of(&mut stuck).await.detail(), Some(&Detail::FeedBroken));
+    assert_eq!(detail(apply(&client, "b", &token).await), Detail::FeedBroken);
+    wait_collected(&client, "a", written).await;
+    assert_eq!(metric(&cluster, r#"drover_feed_broken{feed="stuck""#).await, 1.0);
+    assert!(metric(&cluster, r#"drover_feed_lag_seconds{feed="idle""#).await < 5.0);
+    client.put("quiet/1", "1").await.unwrap();
+    assert_eq!(keys(&next_events(&mut idle).await.events), ["quiet/1"]);
+
+    assert!(cli.run("health").await.out.contains(r#"run `drover feed drop stuck --owner ""`"#));
+    cli.text("feed drop stuck --owner=").await;
+    assert!(client.feed(query("stuck", "a")).await.unwrap().is_new());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_adoption_waits_for_a_feed_that_is_behind_and_a_drop_breaks_it() {
+    let (_cluster, client, cli) = start(forgetful_node()).await;
+    cli.text("keyspace create shop --from-prefix shop/").await;
+    let shop = client.keyspace("shop").await.unwrap();
+    let queries = [(&shop, query("inside", "")), (&client, query("outside", "shop/"))];
+    let mut feeds = Vec::new();
+    for (client, query) in &queries {
+        feeds.push(client.feed(query.clone()).await.unwrap());
+    }
+    let written = shop.put("old", "1").await.unwrap();
+    wait_collected(&client, "other", written).await;
+    let refused = cli.run("keyspace adopt shop").await;
+    assert!(refused.code == 4 && refused.err.contains("feed inside needs older changes"), "{}", refused.err);
+
+    for feed in &mut feeds {
+        next_events(feed).await;
+        feed.ack().await.unwrap();
+    }
+    // With this hold, the floor stays below the feeds although they stop again.
+    let held = client.set_hold("h", None, TIMEOUT * 4, "test").await.unwrap().at;
+    wait_for_match!("the idle feeds to advance", TIMEOUT, client.feeds().await,
+        Ok(listed) if listed.feeds.iter().all(|feed| feed.position_ts > held.raw()));
+    drop(feeds);
+    shop.put("before", "1").await.unwrap();
+    wait_for_match!("the adoption", TIMEOUT, cli.run("keyspace adopt shop --wait --timeout 1m").await.code, 0);
+    client.release_hold("h", "test").await.unwrap();
+    let written = shop.put("after", "1").await.unwrap();
+    client.create_keyspace("neighbour", KeyspaceOptions::default(), "test").await.unwrap();
+    wait_collected(&client.keyspace("neighbour").await.unwrap(), "k", written).await;
+    for ((client, query), expected) in queries.iter().zip([["before", "after"], ["shop/before", "shop/after"]]) {
+        assert_eq!(keys(&drain(client, &mut client.feed(query.clone()).await.unwrap()).await), expected);
+    }
+
+    let mut inside = shop.feed(query("inside", "")).await.unwrap();
+    drain(&shop, &mut inside).await;
+    cli.run("keyspace legacy shop refuse --timeout 1m").await;
+    wait_broken(&client, "outside", "adopted prefix").await;
+    cli.run("keyspace drop shop --yes --timeout 1m").await;
+    assert_eq!(end_of(&mut inside).await.detail(), Some(&Detail::FeedBroken));
+    wait_broken(&client, "inside", "keyspace was dropped").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_quota_refuses_no_acknowledgement_and_a_served_keyspace_has_feeds_too() {
+    let (cluster, client, cli) = start(one_node().redis()).await;
+    crate::port::wait_all_serving(&cluster).await;
+    cli.text("keyspace create small").await;
+    let (small, redis) = (client.keyspace("small").await.unwrap(), client.keyspace("redis").await.unwrap());
+    let mut feed = small.feed(query("f", "")).await.unwrap();
+    small.put("k", "value").await.unwrap();
+    cli.text("keyspace quota small --bytes 1").await;
+    wait_for_match!("the quota", TIMEOUT, small.put("k", "value").await, Err(error) if error.is(Detail::OverQuota));
+    let token = next_events(&mut feed).await.token;
+    assert_eq!(detail(apply(&small, "more", &token).await), Detail::OverQuota);
+    let txn = small.begin();
+    txn.ack_feed(token.clone());
+    txn.commit().await.unwrap();
+    assert_eq!(detail(apply(&client, "more", &token).await), Detail::FeedAcknowledged);
+
+    let mut served = redis.feed(query("rows", "")).await.unwrap();
+    let mut socket = tokio::net::TcpStream::connect(cluster.node(NodeId(1)).redis_address()).await.unwrap();
+    tokio::io::AsyncWriteExt::write_all(&mut socket, b"SET greeting hello\r\n").await.unwrap();
+    while !next_events(&mut served).await.events.iter().any(|event| event.key.starts_with(b"greeting")) {}
+    served.ack().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_short_disk_breaks_only_the_feed_that_is_behind() {
+    let (cluster, client, _) = start(forgetful_node()).await;
+    drop(client.feed(query("behind", "a")).await.unwrap());
+    let written = client.put("a", "1").await.unwrap();
+    wait_collected(&client, "b", written).await;
+    client.get_at("a", written).await.unwrap();
+
+    let (node, status) = (cluster.node(NodeId(1)), cluster.node_status(NodeId(1)).await.unwrap());
+    node.set_flags(&["--disk-reserve-bytes", &(status.disk_free_bytes / 4 * 3).to_string()]);
+    node.restart().unwrap();
+    let mut current = client.feed(query("current", "a")).await.unwrap();
+    wait_broken(&client, "behind", "short of space").await;
+    client.put("a", "2").await.unwrap();
+    assert_eq!(keys(&next_events(&mut current).await.events), ["a"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_at_version_0_7_refuses_feeds() {
+    let cluster = one_node().prepare().unwrap();
+    cluster.nodes()[0].set_binary(Some(build_with_version("0.7", cluster.dir()).unwrap()));
+    cluster.start_all(TIMEOUT).await.unwrap();
+    let (client, _) = connect(&cluster, "0.7").await;
+    let error = client.feed(query("f", "")).await.unwrap_err();
+    assert!(error.reason == Reason::FailedPrecondition && error.message.contains("0.8"), "{error}");
+    assert_eq!(client.feeds().await.unwrap().feeds, []);
+}
