@@ -46,6 +46,13 @@ def db(api, cluster):
 
 
 @pytest.fixture
+def no_feeds(cluster):
+    with cluster.connect() as db:
+        for feed in db.feeds():
+            db.drop_feed(feed.name)
+
+
+@pytest.fixture
 def proxy(cluster):
     with closing(Proxy(cluster.endpoints[0])) as proxy:
         yield proxy

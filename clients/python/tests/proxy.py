@@ -27,10 +27,11 @@ def lack_call(forward, context):
     context.abort(grpc.StatusCode.UNIMPLEMENTED, "")
 
 
-def refuse(reason, certainty="definite", message="refused"):
+def refuse(reason, certainty="definite", message="refused", **metadata):
     def fault(forward, context):
         status = Status()
-        status.details.add().Pack(ErrorInfo(reason=reason, domain="drover.v1", metadata={"certainty": certainty}))
+        info = ErrorInfo(reason=reason, domain="drover.v1", metadata={"certainty": certainty, **metadata})
+        status.details.add().Pack(info)
         context.set_trailing_metadata([("grpc-status-details-bin", status.SerializeToString())])
         context.abort(grpc.StatusCode.FAILED_PRECONDITION, message)
 

@@ -155,7 +155,7 @@ async def test_a_cancelled_transaction_writes_nothing_and_ends_its_reservation(c
         txn.put("k", "v")
         await txn.get("z")
 
-    monkeypatch.setattr("drover._transaction._RELEASE_TIMEOUT", TIMEOUT)
+    monkeypatch.setattr("drover._reservation._TIMEOUT", TIMEOUT)
     proxy.faults.update(Commit=[refuse("TXN_CONFLICT")] * 3, BatchGet=[deliver] * 3)
     await cancel(await hold(proxy, "BatchGet", applied=True).start(client.transaction(work)))
     assert [ReserveRequest.FromString(sent).reservation.lease_ms > 0 for sent in proxy.requests["Reserve"]] == [1, 0]
@@ -214,6 +214,28 @@ async def test_cancelled_reads_of_a_watch_lose_nothing_even_while_it_reconnects(
         writes = asyncio.gather(*(direct.put("k", "v") for _ in range(10)))
         assert [(await read_impatiently(watch)).commit_ts for _ in range(10)] == sorted(await writes)
         assert await direct.delete("k") == (await read_impatiently(watch)).commit_ts
+
+
+@pytest.mark.usefixtures("no_feeds")
+@on_loop
+async def test_cancelled_reads_of_a_feed_lose_nothing(client, direct, proxy):
+    proxy.faults["Read"] = [lambda forward, _: itertools.islice(forward(), 2), lose_request]
+    async with client.feed("f", prefix="k") as feed:
+        writes = asyncio.gather(*(direct.put("k", "v") for _ in range(10)))
+        assert [(await read_impatiently(feed)).commit_ts for _ in range(10)] == sorted(await writes)
+
+
+@pytest.mark.usefixtures("no_feeds")
+@on_loop
+async def test_an_ack_that_is_not_awaited_still_commits_with_its_transaction(direct):
+    async with direct.feed("f", prefix="k") as feed:
+        await direct.put("k", "old")
+        assert await feed.poll(TIMEOUT)
+        async with direct.begin() as txn:
+            feed.ack(txn)
+    await direct.put("k", "new")
+    async with direct.feed("f") as feed:
+        assert (await anext(feed)).value == b"new"
 
 
 @on_loop

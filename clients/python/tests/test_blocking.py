@@ -25,7 +25,7 @@ def members(cls):
 
 def test_both_clients_have_the_same_members_and_parameters():
     assert parameters(drover.connect) == parameters(drover.aio.connect)
-    for name in ("Client", "Transaction", "Watch", "Lock"):
+    for name in ("Client", "Transaction", "Watch", "Feed", "Lock"):
         assert members(getattr(drover, name)) == members(getattr(drover.aio, name))
 
 

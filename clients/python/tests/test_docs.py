@@ -7,19 +7,16 @@ from pathlib import Path
 import pytest
 
 import drover
-from cluster import TIMEOUT
-
-ROOT = Path(__file__).parents[3]
+from manual import program_of
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/using/python.md", "docs/using/asyncio.md"])
+@pytest.mark.usefixtures("no_feeds")
+@pytest.mark.parametrize("page", ["README.md", *(f"docs/using/{name}.md" for name in ("python", "asyncio", "recipes"))])
 def test_the_examples_print_what_their_comments_show(cluster, page):
     with cluster.connect() as db:
         db.delete_range("")
-    program = "".join(re.findall(r"^```python\n(.*?)^```", (ROOT / page).read_text(), re.DOTALL | re.MULTILINE))
-    program, connects = re.subn(r'connect\("[^"]*"', f"connect({cluster.endpoints}, timeout={TIMEOUT}", program)
+    program = program_of(page, cluster)
     shown = re.findall(r"print\(.*\)  # (.*)", program)
-    assert connects == program.count("connect(") == 1
     assert shown
     ended = subprocess.run([sys.executable, "-c", program], text=True, capture_output=True)
     assert (ended.returncode, ended.stdout.splitlines()) == (0, shown), ended.stderr

@@ -57,7 +57,7 @@ def test_a_watch_leaves_a_node_that_makes_no_progress(proxied, proxy, monkeypatc
         while not ended.wait(0.02):
             yield first
 
-    monkeypatch.setattr("drover._watch._STALL_TIMEOUT", 0.2)
+    monkeypatch.setattr("drover._subscription._STALL_TIMEOUT", 0.2)
     proxy.faults["WatchOne"] = [repeat_first]
     with proxied.watch(prefix="") as watch:
         assert write_pair(proxied) == watch.poll(TIMEOUT)

@@ -6,17 +6,15 @@ from contextlib import suppress
 from ._errors import DroverError, UnknownOutcomeError
 from ._runtime import M
 from ._session import Atomic, Session
-from ._types import Duration, to_ttl_ms
+from ._types import Duration, check_increment, to_ttl_ms
 from .v1 import kv_pb2 as kv
 
-_INT64 = range(-(2**63), 2**63)
 # These may be the recorded result of an earlier attempt, or come from a node that knows nothing of that attempt.
 _AMBIGUOUS = ("FAILED_PRECONDITION", "VALUE_TOO_LARGE")
 
 
 async def increment(session: Session, key: bytes, by: int, ttl: Duration | None) -> int:
-    if type(by) is not int or by not in _INT64:
-        raise ValueError(f"by must be a 64-bit integer, not {by!r}")
+    check_increment(by)
     request = kv.IncrementRequest(key=key, by=by, ttl_ms=to_ttl_ms(ttl))
     return (await _send(session, "Kv/Increment", request, kv.IncrementResponse)).count
 

@@ -7,14 +7,16 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from typing import TypeVar
 
-from . import _atomic, _history, _holder, _lock, _scan, _transaction, _update
+from . import _atomic, _feed, _history, _holder, _lock, _scan, _transaction, _update
 from ._errors import DefiniteError, DroverError, UnknownOutcomeError
+from ._feed import Feed, FeedInfo
 from ._holder import Holder
 from ._lock import Lock
 from ._observer import Observer
 from ._opening import Opening
 from ._pool import REPLACED
 from ._session import Session
+from ._subscription import Event
 from ._transaction import Transaction
 from ._types import (
     DAY,
@@ -31,8 +33,9 @@ from ._types import (
     to_timestamp,
     to_ttl_ms,
 )
-from ._watch import Event, Watch, open_watch
+from ._watch import Watch, open_watch
 from .v1 import kv_pb2 as kv
+from .v1.feed_pb2 import ReadFeedRequest
 from .v1.keyspaces_pb2 import GetKeyspaceRequest, Keyspace
 from .v1.watch_pb2 import WatchCreate
 
@@ -84,7 +87,7 @@ class Client:
         return Client(replace(self._session, timeout=to_seconds("timeout", timeout, 0.001, DAY)))
 
     async def close(self) -> None:
-        """Releases the locks and closes the connections, for all clients that share them. Watches fail."""
+        """Releases the locks and closes the connections, for all clients that share them. Watches and feeds fail."""
         pool, deadline = self._session.pool, time.monotonic() + self._session.timeout
         try:
             # Acquisitions in flight may add locks, and those that were cancelled then start their own release.
@@ -252,6 +255,33 @@ class Client:
         else:
             raise ValueError("pass either a key or a range")
         return Opening(open_watch(self._session, request))
+
+    def feed(
+        self,
+        name: str,
+        *,
+        prefix: Data | None = None,
+        start: Data | None = None,
+        end: Data | None = None,
+        initial: bool = False,
+        previous: bool = False,
+    ) -> Opening[Feed]:
+        """Becomes the only consumer of a feed, a watch whose position the cluster keeps.
+
+        Given a range, it creates a missing feed at the present. With `initial`, that begins with the current rows.
+        """
+        request = ReadFeedRequest(name=name, initial=initial, previous=previous)
+        if (prefix, start, end) != (None, None, None):
+            request.range.CopyFrom(Span.explicit(prefix, start, end).encode())
+        return Opening(_feed.open_feed(self._session, request))
+
+    async def feeds(self) -> list[FeedInfo]:
+        """Lists the user's feeds in all keyspaces. For a monitor, operator or admin, it lists those of all users."""
+        return await self._single(_feed.list_feeds)
+
+    async def drop_feed(self, name: str, *, owner: str | None = None) -> bool:
+        """Deletes a feed, and returns whether it existed. Another `owner` needs the role operator or admin."""
+        return await self._single(lambda session: _feed.drop_feed(session, name, owner))
 
     def lock(self, name: Data, *, ttl: Duration = 15, wait: Duration | None = None) -> Opening[Lock]:
         """Waits for the lock in the key `name`. Raises `LockBusyError` after `wait`. It is not reentrant."""

@@ -1,7 +1,9 @@
 """The exceptions. Each is either definite or has an unknown outcome."""
 
-from .v1.kv_pb2 import SettleRequest
+from .v1.kv_pb2 import SettleRequest, TxnCommitRequest
 from .v1.txn_pb2 import TxnAbortRequest
+
+SETTLE_ADVICE = "; an attempt may have applied: call Client.settle"
 
 
 class DroverError(Exception):
@@ -22,8 +24,8 @@ class DroverError(Exception):
 class UnknownOutcomeError(DroverError):
     """The write may have applied, or may still apply. Pass this error to `Client.settle` to find out."""
 
-    request: SettleRequest | TxnAbortRequest
-    """The request that settles the write."""
+    request: SettleRequest | TxnAbortRequest | TxnCommitRequest | None = None
+    """The request that settles the write. `None` for the calls of feeds, which are safe to repeat instead."""
 
 
 class DefiniteError(DroverError):
@@ -50,6 +52,27 @@ class LockLostError(DefiniteError):
     """The lock has expired or was taken away, so another client may hold it."""
 
 
+class FeedError(DefiniteError):
+    """The state of a feed forbids the request."""
+
+
+class FeedNotFoundError(FeedError):
+    """The feed does not exist, or was dropped."""
+
+
+class FeedBrokenError(FeedError):
+    """The feed cannot deliver its next change. Drop it, and rebuild what was derived from it."""
+
+
+class FeedTakenOverError(FeedError):
+    """Another consumer has opened the feed."""
+
+
+class FeedAcknowledgedError(FeedError):
+    """The transaction did not commit, because its events are already acknowledged. Go on to the next ones."""
+
+
+# By detail or by reason.
 _CLASSES: dict[str, type[DefiniteError]] = {
     "TXN_CONFLICT": ConflictError,
     "TXN_ABORTED": ConflictError,
@@ -57,8 +80,14 @@ _CLASSES: dict[str, type[DefiniteError]] = {
     "SNAPSHOT_TOO_OLD": SnapshotTooOldError,
     "UNAUTHENTICATED": AccessDeniedError,
     "PERMISSION_DENIED": AccessDeniedError,
+    "FEED_NOT_FOUND": FeedNotFoundError,
+    "FEED_BROKEN": FeedBrokenError,
+    "FEED_TAKEN_OVER": FeedTakenOverError,
+    "FEED_ACKNOWLEDGED": FeedAcknowledgedError,
 }
 
 
-def definite(reason: str, message: str) -> DefiniteError:
-    return _CLASSES.get(reason, DefiniteError)(reason, message)
+def definite(reason: str, message: str, detail: str | None = None) -> DefiniteError:
+    error = _CLASSES.get(detail or "", _CLASSES.get(reason, DefiniteError))(reason, message)
+    error.detail = detail
+    return error

@@ -4,8 +4,8 @@ import time
 
 from ._errors import SnapshotTooOldError
 from ._session import Session
+from ._subscription import Event
 from ._types import Span
-from ._watch import Event
 from .v1.history_pb2 import ChangesRequest, ChangesResponse
 
 

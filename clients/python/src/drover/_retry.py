@@ -5,7 +5,7 @@ Once one attempt of a write has an unknown outcome, so has the write, until a re
 
 from dataclasses import dataclass
 
-from ._errors import DroverError, UnknownOutcomeError, definite
+from ._errors import SETTLE_ADVICE, DroverError, UnknownOutcomeError, definite
 
 _TIMEOUTS = {"TIMEOUT", "TIMEOUT_INDEFINITE"}
 _TRANSIENT = _TIMEOUTS | {
@@ -102,9 +102,7 @@ class Retry:
             self.lost_majority = None
         may_have_space = failure.is_disk_full and self.full_disks < self.endpoints
         if not (failure.is_transient or may_have_space or 0 < self.bad_endpoints < self.endpoints):
-            error = self._error(failure.reason, failure.message)
-            error.detail = failure.detail
-            raise error
+            raise self._error(failure.reason, failure.message, failure.detail)
 
         pause = max(failure.retry_after, min(0.005 * 2.0 ** min(self.attempts - 1, 20), 0.5) * (1 + jitter) / 2)
         if not failure.unknown and failure.reason not in _TIMEOUTS:
@@ -127,7 +125,9 @@ class Retry:
             return definite(reason, f"{self.refusal.message}; {summary}, of which none applied{advice}")
         return self._error(reason, f"{summary}, last with {last.reason}: {last.message}")
 
-    def _error(self, reason: str, message: str) -> DroverError:
-        if self.unknown:
-            return UnknownOutcomeError(reason, f"{message}; an attempt may have applied: call Client.settle")
-        return definite(reason, message)
+    def _error(self, reason: str, message: str, detail: str | None = None) -> DroverError:
+        if not self.unknown:
+            return definite(reason, message, detail)
+        error = UnknownOutcomeError(reason, message + SETTLE_ADVICE)
+        error.detail = detail
+        return error

@@ -11,6 +11,7 @@ from ._pool import Pool
 from ._retry import Failure
 from ._runtime import M
 from ._types import TICKS_PER_SECOND, Entry, to_entry
+from .v1 import feed_pb2 as feeds
 from .v1 import keyspaces_pb2 as keyspaces
 from .v1 import kv_pb2 as kv
 from .v1 import txn_pb2 as txn
@@ -22,7 +23,10 @@ _Write = _KeyWrite | kv.DeleteRangeRequest
 _Read = kv.GetRequest | kv.LatestCommitTsRequest | kv.BatchGetRequest | kv.ScanRequest
 _WithOptions = _Write | _Read | kv.SettleRequest
 _TxnRequest = kv.TxnCommitRequest | txn.TxnBeginRequest | txn.TxnAbortRequest | txn.ReserveRequest
-_Request = _WithOptions | _TxnRequest | keyspaces.GetKeyspaceRequest | ChangesRequest
+_FeedWrite = feeds.AckFeedRequest | feeds.DropFeedRequest
+_Request = (
+    _WithOptions | _TxnRequest | _FeedWrite | feeds.ListFeedsRequest | keyspaces.GetKeyspaceRequest | ChangesRequest
+)
 _OneKey = _KeyWrite | kv.GetRequest | kv.LatestCommitTsRequest
 
 # Seconds after its timeout for which a write can be settled.
@@ -79,7 +83,7 @@ class Session:
             return await self.pool.send(node, method, request, response, timeout)
 
         slow = size > _LARGE_BYTES or isinstance(request, txn.ReserveRequest)
-        is_write = isinstance(request, (_Write, kv.TxnCommitRequest))
+        is_write = isinstance(request, (_Write, _FeedWrite, kv.TxnCommitRequest))
         return await self.pool.run(attempt, self.timeout, leader=self._leader(request), is_write=is_write, slow=slow)
 
     async def timestamp(self) -> int:
@@ -124,17 +128,25 @@ class Session:
         try:
             return (await self.call("Txn/Commit", request, kv.TxnCommitResponse)).commit_ts
         except UnknownOutcomeError as error:
-            primary = request.mutations[0].key
-            error.request = txn.TxnAbortRequest(
-                txn_id=request.txn_id, primary=primary, start_ts=request.start_ts, keyspace_id=self.keyspace_id
-            )
+            if request.mutations:
+                primary = request.mutations[0].key
+                error.request = txn.TxnAbortRequest(
+                    txn_id=request.txn_id, primary=primary, start_ts=request.start_ts, keyspace_id=self.keyspace_id
+                )
+            else:
+                # It only acknowledges feeds, so repeating it settles it.
+                error.request = request
             raise
 
-    async def settle(self, request: kv.SettleRequest | txn.TxnAbortRequest) -> int | None:
+    async def settle(self, request: kv.SettleRequest | txn.TxnAbortRequest | kv.TxnCommitRequest | None) -> int | None:
+        if request is None:
+            raise ValueError("this call of a feed cannot be settled; repeat it instead")
         write_id = request.options.idempotency_key if isinstance(request, kv.SettleRequest) else request.txn_id
         try:
             if self.pool.is_of_predecessor(write_id):
                 raise DefiniteError("WRONG_CLUSTER", "the write's cluster has been replaced; read its keys instead")
+            if isinstance(request, kv.TxnCommitRequest):
+                return await self.commit(request)
             if isinstance(request, kv.SettleRequest):
                 request.sent_here = self.pool.has_made(write_id)
                 response = await self.call("Kv/Settle", request, kv.SettleResponse)
@@ -184,7 +196,7 @@ def _routing_key(request: _Request) -> bytes | None:
     match request:
         case kv.BatchGetRequest() if request.keys:
             return request.keys[0]
-        case kv.TxnCommitRequest():
+        case kv.TxnCommitRequest() if request.mutations:
             return request.mutations[0].key
         case kv.ScanRequest(reverse=True) if request.range.end:
             return request.range.end

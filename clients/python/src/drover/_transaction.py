@@ -3,26 +3,40 @@
 import random
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
-from dataclasses import replace
+from contextlib import contextmanager, nullcontext
+from itertools import takewhile
 from typing import TypeVar
 
-from ._errors import ConflictError, DefiniteError, SnapshotTooOldError
+from ._buffer import Buffer, overlay
+from ._errors import ConflictError, DefiniteError, FeedAcknowledgedError, SnapshotTooOldError
+from ._reservation import Reservation
 from ._scan import Scan
 from ._session import Session
-from ._types import Data, Duration, Entry, Span, awaited, check_limit, to_bytes, to_keys, to_timestamp, to_ttl_ms
+from ._types import (
+    Data,
+    Duration,
+    Entry,
+    Span,
+    awaited,
+    check_increment,
+    check_limit,
+    to_bytes,
+    to_keys,
+    to_timestamp,
+    to_ttl_ms,
+)
 from .v1 import kv_pb2 as kv
-from .v1.txn_pb2 import Reservation, ReserveRequest, ReserveResponse
 
 T = TypeVar("T")
 
 _RESERVE_AFTER_CONFLICTS = 3
-_MAX_RESERVED_SPANS = 512
-_RELEASE_TIMEOUT = 1.0
 
 
 class Transaction:
-    """Reads one snapshot plus its own writes. Reads may run concurrently, and writes are only buffered."""
+    """Reads one snapshot plus its own writes. Reads may run concurrently, and writes are only buffered.
+
+    A read with `snapshot=True` sees the same, but causes no conflict if its keys change before the commit.
+    """
 
     commit_ts: int | None = None
     """Set once the transaction has committed a write."""
@@ -31,25 +45,35 @@ class Transaction:
         self._session = session
         self._id = session.pool.new_id()
         self._start_ts = 0
-        self._writes: dict[bytes, kv.Mutation] = {}
+        self._buffer = Buffer()
+        # Tokens by the name of their feed.
+        self._feed_acks: dict[str, bytes] = {}
+        self._has_acknowledged = False
         self._read_keys: set[bytes] = set()
         self._read_spans: list[Span] = []
+        # For a scan's range and direction, what is left after the leading rows that this transaction has deleted.
+        self._undeleted: dict[tuple[Span, bool], Span] = {}
         self._ended = False
         self._unfinished_checks = 0
         # Set if a newer snapshot may help. The same errors from the caller's other requests cause no rerun.
         self._conflict: DefiniteError | None = None
 
-    async def get(self, key: Data) -> bytes | None:
+    @property
+    def start_ts(self) -> int | None:
+        """The timestamp of the snapshot, which the first read or the commit takes."""
+        return self._start_ts or None
+
+    async def get(self, key: Data, *, snapshot: bool = False) -> bytes | None:
         """Returns the value, or `None` if the key is absent."""
-        return (await self.get_many([key]))[0]
+        return (await self.get_many([key], snapshot=snapshot))[0]
 
-    async def get_entry(self, key: Data) -> Entry | None:
+    async def get_entry(self, key: Data, *, snapshot: bool = False) -> Entry | None:
         """Like `get`, with the timestamps."""
-        return (await self._entries([to_bytes(key)]))[0]
+        return (await self._entries([to_bytes(key)], snapshot))[0]
 
-    async def get_many(self, keys: Iterable[Data]) -> list[bytes | None]:
+    async def get_many(self, keys: Iterable[Data], *, snapshot: bool = False) -> list[bytes | None]:
         """Returns the values in the order of `keys`."""
-        return [entry.value if entry else None for entry in await self._entries(to_keys(keys))]
+        return [entry.value if entry else None for entry in await self._entries(to_keys(keys), snapshot)]
 
     async def scan(
         self,
@@ -59,23 +83,20 @@ class Transaction:
         end: Data | None = None,
         reverse: bool = False,
         limit: int | None = None,
+        snapshot: bool = False,
     ) -> list[Entry]:
         """Like `Client.scan`. With a limit, only the range up to the last row counts as read."""
         span = Span.of(prefix, start, end)
         check_limit(limit)
         if limit == 0:
             return []
-        own = {key: _written(mutation) for key, mutation in self._writes.items() if key in span}
-        with self._request():
-            # Each buffered write may delete one of the stored rows.
-            wanted = None if limit is None else limit + len(own)
-            stored = Scan(self._session, span, await self._snapshot(), wanted, reverse=reverse, keys_only=False)
-            merged = {entry.key: entry async for entry in stored} | own
-        rows = sorted(filter(None, merged.values()), key=lambda entry: entry.key, reverse=reverse)[:limit]
-        if len(rows) == limit:
-            span = Span(rows[-1].key, span.end) if reverse else Span(span.start, rows[-1].key + b"\0")
-        self._read_spans.append(span)
-        return rows
+        written = self._buffer.written(span, limit, reverse=reverse)
+        stored = await self._stored(span, limit, reverse=reverse, keys_only=False)
+        keys = sorted(stored | written, reverse=reverse)[:limit]
+        if not snapshot:
+            self._read_spans.append(span.up_to(keys[-1], reverse=reverse) if len(keys) == limit else span)
+        rows = (overlay(written[key], stored.get(key)) if key in written else stored[key] for key in keys)
+        return list(filter(None, rows))
 
     def put(self, key: Data, value: Data, *, ttl: Duration | None = None, expire_at: int | None = None) -> None:
         """Buffers a write, which expires `ttl` after the commit or at the cluster timestamp `expire_at`."""
@@ -90,6 +111,24 @@ class Transaction:
     def delete(self, key: Data) -> None:
         """Buffers a delete."""
         self._write(kv.Mutation(key=to_bytes(key), delete=kv.DeleteUpdate()))
+
+    def increment(self, key: Data, by: int = 1) -> None:
+        """Buffers an addition to a counter, as in `Client.increment`. It reads nothing, so it causes no conflict."""
+        check_increment(by)
+        self._write(kv.Mutation(key=to_bytes(key), increment=by))
+
+    async def delete_range(
+        self, prefix: Data | None = None, *, start: Data | None = None, end: Data | None = None
+    ) -> int:
+        """Reads the keys of a range, buffers a delete of each, and returns their number."""
+        span = Span.explicit(prefix, start, end)
+        written = self._buffer.written(span, None, reverse=False)
+        keys = await self._stored(span, None, reverse=False, keys_only=True) | written
+        self._read_spans.append(span)
+        delete = kv.DeleteUpdate()
+        for key in keys:
+            self._buffer.add(kv.Mutation(key=key, delete=delete))
+        return len(keys)
 
     def _put_until(self, key: bytes, value: bytes, expire_at: int) -> None:
         self._write(kv.Mutation(key=key, put_until=kv.PutUntilUpdate(value=value, expire_at=expire_at)))
@@ -117,49 +156,70 @@ class Transaction:
             self._start_ts = self._start_ts or now
         return self._start_ts
 
-    async def _entries(self, keys: list[bytes]) -> list[Entry | None]:
-        found = {key: _written(self._writes[key]) for key in keys if key in self._writes}
+    async def _stored(self, span: Span, limit: int | None, *, reverse: bool, keys_only: bool) -> dict[bytes, Entry]:
+        """The snapshot's rows that this transaction has not deleted: all, or at least the first `limit`.
+
+        It omits some that were deleted and then written again. The buffer has their values.
+        """
+        rest = self._undeleted.get((span, reverse), span)
+        deleted = self._buffer.deleted(rest)
         with self._request():
-            if missing := [key for key in keys if key not in found]:
+            wanted = None if limit is None else limit + len(deleted)
+            scan = Scan(self._session, rest, await self._snapshot(), wanted, reverse=reverse, keys_only=keys_only)
+            rows = {entry.key: entry async for entry in scan}
+        # Otherwise a loop that deletes the first page would read all earlier pages again each time.
+        if leading := list(takewhile(deleted.__contains__, rows)):
+            self._undeleted[span, reverse] = span.up_to(leading[-1], reverse=not reverse)
+        for key in deleted:
+            rows.pop(key, None)
+        return rows
+
+    async def _entries(self, keys: list[bytes], snapshot: bool) -> list[Entry | None]:
+        own = {key: mutation for key in keys if (mutation := self._buffer.mutations.get(key))}
+        stored: dict[bytes, Entry | None] = {}
+        with self._request():
+            if missing := [key for key in keys if key not in own or own[key].HasField("increment")]:
                 entries, read_ts = await self._session.get_many(missing, self._start_ts)
                 self._start_ts = self._start_ts or read_ts
                 if read_ts != self._start_ts:
                     # A concurrent read has chosen the snapshot meanwhile.
                     entries, _ = await self._session.get_many(missing, self._start_ts)
-                found.update(zip(missing, entries, strict=True))
-                self._read_keys.update(missing)
-        return [found[key] for key in keys]
+                stored.update(zip(missing, entries, strict=True))
+                if not snapshot:
+                    self._read_keys.update(missing)
+        return [overlay(own[key], stored.get(key)) if key in own else stored[key] for key in keys]
 
     def _write(self, mutation: kv.Mutation) -> None:
         self._check_open()
-        self._writes[mutation.key] = mutation
+        self._buffer.add(mutation)
 
     async def _commit(self) -> None:
         if self._conflict:
             raise self._conflict
         if self._unfinished_checks:
             raise RuntimeError("a lock's check has not finished; nothing was written; use `await lock.check(txn)`")
-        if self._writes:
+        if self._buffer.mutations or self._feed_acks:
             request = kv.TxnCommitRequest(
                 txn_id=self._id,
                 start_ts=await self._snapshot(),
-                mutations=self._writes.values(),
+                mutations=self._buffer.mutations.values(),
                 read_keys=sorted(self._read_keys),
                 read_ranges=[span.encode() for span in self._read_spans],
+                feed_acks=self._feed_acks.values(),
             )
             try:
                 self.commit_ts = await self._session.commit(request)
             except (ConflictError, SnapshotTooOldError) as error:
                 self._conflict = error
                 raise
+            except FeedAcknowledgedError:
+                self._has_acknowledged = True
+                raise
+            self._has_acknowledged = True
 
     def _footprint(self) -> list[Span]:
-        """Spans that cover the reads and writes, few enough to reserve."""
-        points = [Span(key, key + b"\0") for key in self._read_keys | self._writes.keys()]
-        spans = sorted(points + self._read_spans, key=lambda span: span.start)
-        step = len(spans) // _MAX_RESERVED_SPANS + 1
-        chunks = (spans[at : at + step] for at in range(0, len(spans), step))
-        return [Span(c[0].start, max((span.end for span in c), key=lambda end: (end is None, end))) for c in chunks]
+        """Spans that cover the reads and writes."""
+        return [Span(key, key + b"\0") for key in self._read_keys | self._buffer.mutations.keys()] + self._read_spans
 
 
 class Committing:
@@ -186,7 +246,8 @@ async def run(session: Session, work: Callable[[Transaction], Awaitable[T]]) -> 
     while True:
         txn, began = Transaction(session), time.monotonic()
         try:
-            return await _run_once(txn, work, spans, lease)
+            async with Reservation(session, txn._id, spans, lease) if spans else nullcontext(), Committing(txn):
+                return await awaited(work(txn))
         except Exception as error:
             if not (txn._conflict and _is_only(txn._conflict, error)):
                 raise
@@ -196,31 +257,10 @@ async def run(session: Session, work: Callable[[Transaction], Awaitable[T]]) -> 
                 raise txn._conflict from None
         took = time.monotonic() - began
         lease = lease + 0.1 if spans else max(lease, 2 * took + 0.1)
-        if conflicts >= _RESERVE_AFTER_CONFLICTS:
+        # A slow transaction reserves earlier, while there is time for another run.
+        if conflicts >= _RESERVE_AFTER_CONFLICTS or (conflicts > 1 and deadline - time.monotonic() < 4 * took):
             spans = txn._footprint()
         await session.pool.runtime.sleep(random.uniform(0, min(0.001 * 2 ** min(conflicts, 8), 0.2)))
-
-
-async def _run_once(
-    txn: Transaction, work: Callable[[Transaction], Awaitable[T]], spans: list[Span], lease: float
-) -> T:
-    """Reserves `spans` meanwhile. That holds off other writers, so that a hot key cannot starve the transaction."""
-
-    async def reserve(session: Session, lease_ms: int) -> None:
-        reservation = Reservation(txn_id=txn._id, ranges=[span.encode() for span in spans], lease_ms=lease_ms)
-        request = ReserveRequest(reservation=reservation, keyspace_id=session.keyspace_id)
-        # A reservation is advisory, and ends with its lease. The commit is validated either way.
-        with suppress(DefiniteError):
-            await session.call("Reservations/Reserve", request, ReserveResponse)
-
-    try:
-        if spans:
-            await reserve(txn._session, int(lease * 1000))
-        async with Committing(txn):
-            return await awaited(work(txn))
-    finally:
-        if spans:
-            await txn._session.pool.runtime.shield(reserve(replace(txn._session, timeout=_RELEASE_TIMEOUT), 0))
 
 
 def _is_only(conflict: DefiniteError, error: BaseException) -> bool:
@@ -229,9 +269,3 @@ def _is_only(conflict: DefiniteError, error: BaseException) -> bool:
     if isinstance(grouped, tuple) and grouped:
         return all(_is_only(conflict, one) for one in grouped)
     return error is conflict
-
-
-def _written(mutation: kv.Mutation) -> Entry | None:
-    if mutation.HasField("put_until"):
-        return Entry(mutation.key, mutation.put_until.value, 0, mutation.put_until.expire_at)
-    return Entry(mutation.key, mutation.put.value, 0) if mutation.HasField("put") else None

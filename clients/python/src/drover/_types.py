@@ -15,6 +15,7 @@ Data = bytes | bytearray | memoryview | str
 Duration = float | timedelta
 
 DAY = 86_400.0
+INT64 = range(-(2**63), 2**63)
 TICKS_PER_SECOND = 1000 << 16
 """A timestamp is Unix milliseconds followed by a 16-bit counter."""
 # The years 2000 to 2453. Unix time in microseconds or coarser units is below this range, and in nanoseconds above it.
@@ -70,8 +71,9 @@ class Span:
             raise ValueError('no key or bound was given; nothing was sent; pass a range, or prefix="" for all keys')
         return span
 
-    def __contains__(self, key: bytes) -> bool:
-        return self.start <= key and (self.end is None or key < self.end)
+    def up_to(self, key: bytes, *, reverse: bool) -> "Span":
+        """The part that a scan has covered once it has returned `key`."""
+        return Span(key, self.end) if reverse else Span(self.start, key + b"\0")
 
     def encode(self) -> kv.KeyRange:
         return kv.KeyRange(start=self.start, end=self.end)
@@ -135,6 +137,11 @@ async def awaited(result: Awaitable[T] | T) -> T:
     """Like `completed`, for a callback that may be asynchronous."""
     value: T = await result if inspect.isawaitable(result) else result
     return completed(value, "await each call, do not yield")
+
+
+def check_increment(by: int) -> None:
+    if type(by) is not int or by not in INT64:
+        raise ValueError(f"by must be a 64-bit integer, not {by!r}")
 
 
 def check_limit(limit: int | None) -> None:

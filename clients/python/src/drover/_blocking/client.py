@@ -12,7 +12,7 @@ from .._runtime import T
 from .._types import Data, Duration, Entry
 from .._update import Edited
 from .adapt import Wrapper, blocking, call_back, iterate, returning, run
-from .handles import Lock, Transaction, Watch
+from .handles import Feed, Lock, Transaction, Watch
 from .runtime import BlockingRuntime
 
 
@@ -102,9 +102,12 @@ class Client(Wrapper[core.Client]):
     touch = blocking(core.Client.touch)
     settle = blocking(core.Client.settle)
     holder = blocking(core.Client.holder)
+    feeds = blocking(core.Client.feeds)
+    drop_feed = blocking(core.Client.drop_feed)
     scan = returning(core.Client.scan, _entries)
     observe = returning(core.Client.observe, _holders)
     watch = returning(core.Client.watch, lambda opening: Watch(run(opening)))
+    feed = returning(core.Client.feed, lambda opening: Feed(run(opening)))
     lock = returning(core.Client.lock, lambda opening: Lock(run(opening)))
     elect = returning(core.Client.elect, lambda opening: Lock(run(opening)))
 

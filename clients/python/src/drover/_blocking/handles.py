@@ -1,23 +1,36 @@
 """The blocking forms of what a client returns."""
 
 import threading
+from typing import Any, TypeVar
 
-from .. import _lock, _transaction, _watch
+from .. import _feed, _lock, _transaction, _watch
 from .._errors import DefiniteError
+from .._subscription import Event, S
 from .._types import Duration
-from .._watch import Event
 from .adapt import Wrapper, blocking, plain, run
+
+H = TypeVar("H", bound="_Subscription[Any]")
 
 
 class Transaction(Wrapper[_transaction.Transaction]):
-    """Reads one snapshot plus its own writes. Use it from one thread."""
+    """Reads one snapshot plus its own writes. Use it from one thread.
+
+    A read with `snapshot=True` sees the same, but causes no conflict if its keys change before the commit.
+    """
 
     get = blocking(_transaction.Transaction.get)
     get_entry = blocking(_transaction.Transaction.get_entry)
     get_many = blocking(_transaction.Transaction.get_many)
     scan = blocking(_transaction.Transaction.scan)
+    delete_range = blocking(_transaction.Transaction.delete_range)
     put = plain(_transaction.Transaction.put)
     delete = plain(_transaction.Transaction.delete)
+    increment = plain(_transaction.Transaction.increment)
+
+    @property
+    def start_ts(self) -> int | None:
+        """The timestamp of the snapshot, which the first read or the commit takes."""
+        return self._core.start_ts
 
     @property
     def commit_ts(self) -> int | None:
@@ -25,31 +38,26 @@ class Transaction(Wrapper[_transaction.Transaction]):
         return self._core.commit_ts
 
 
-class Watch(Wrapper[_watch.Watch]):
-    """Iterates over events in order of commit timestamp, then key. Read it from one thread; any thread may close it."""
-
-    def __init__(self, watch: _watch.Watch) -> None:
-        super().__init__(watch)
+class _Subscription(Wrapper[S]):
+    def __init__(self, core: S) -> None:
+        super().__init__(core)
         self._reading = threading.Lock()
-
-    close = blocking(_watch.Watch.close)
 
     @property
     def interruption(self) -> DefiniteError | None:
-        """Why the watch is reconnecting, or `None` once it makes progress again. Only reading the watch updates it."""
+        """Why it is reconnecting, or `None` once it makes progress again. Only a read updates this."""
         return self._core.interruption
 
-    @property
-    def resolved_ts(self) -> int:
-        """Every event up to this timestamp has been returned. Pass it as `after` to resume."""
-        return self._core.resolved_ts
+    def close(self) -> None:
+        """Cancels the stream and ends the iteration."""
+        run(self._core.close())
 
     def poll(self, timeout: Duration | None = None) -> list[Event]:
         """Returns the events of one or more whole transactions, or none after the timeout. Raises once it is closed."""
         with self._reading:
             return run(self._core.poll(timeout))
 
-    def __iter__(self) -> "Watch":
+    def __iter__(self: H) -> H:
         return self
 
     def __next__(self) -> Event:
@@ -59,11 +67,41 @@ class Watch(Wrapper[_watch.Watch]):
         except StopAsyncIteration:
             raise StopIteration from None
 
-    def __enter__(self) -> "Watch":
+    def __enter__(self: H) -> H:
         return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+class Watch(_Subscription[_watch.Watch]):
+    """Iterates over events in order of commit timestamp, then key. Read it from one thread; any thread may close it."""
+
+    @property
+    def resolved_ts(self) -> int:
+        """Every event up to this timestamp has been returned. Pass it as `after` to resume."""
+        return self._core.resolved_ts
+
+
+class Feed(_Subscription[_feed.Feed]):
+    """Iterates over the events after the last acknowledgement, as a `Watch` does. Closing it acknowledges nothing."""
+
+    @property
+    def is_new(self) -> bool:
+        """Whether opening it has created the feed. False if the response that said so was lost."""
+        return self._core.is_new
+
+    @property
+    def resolved_ts(self) -> int:
+        """Every change up to this timestamp has been returned. Zero until all initial rows have been."""
+        return self._core.resolved_ts
+
+    def ack(self, txn: Transaction | None = None) -> None:
+        """Acknowledges the events returned so far, so that no consumer gets them again.
+
+        With `txn`, it does so if and only if that commits. After iterating, it covers only whole batches.
+        """
+        run(self._core.ack(None if txn is None else txn._core))
 
 
 class Lock(Wrapper[_lock.Lock]):

@@ -1,7 +1,7 @@
 """The client for asyncio. It has the API of `drover`, and uses its errors and value types. Start with `connect`.
 
 Any call may be cancelled. A cancelled write may still apply, but at most once. A cancelled `lock` leaves no lock held,
-and a cancelled read of a watch, a scan or an observer loses nothing.
+and a cancelled read of a watch, a feed, a scan or an observer loses nothing.
 """
 
 from collections.abc import Iterable
@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from .._client import Client
 from .._connect import open_client
 from .._dial import File
+from .._feed import Feed
 from .._lock import Lock
 from .._observer import Observer
 from .._opening import Opening
@@ -17,7 +18,7 @@ from .._types import Duration
 from .._watch import Watch
 from ._runtime import AsyncioRuntime
 
-__all__ = ["Client", "Lock", "Observer", "Opening", "Transaction", "Watch", "connect"]
+__all__ = ["Client", "Feed", "Lock", "Observer", "Opening", "Transaction", "Watch", "connect"]
 
 
 def connect(
