@@ -1,4 +1,5 @@
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 
@@ -61,6 +62,23 @@ def test_a_watch_leaves_a_node_that_makes_no_progress(proxied, proxy, monkeypatc
     proxy.faults["WatchOne"] = [repeat_first]
     with proxied.watch(prefix="") as watch:
         assert write_pair(proxied) == watch.poll(TIMEOUT)
+
+
+def test_a_late_read_is_not_taken_for_a_stall(proxied, proxy, monkeypatch):
+    def repeat_first_then_pause(forward, context):
+        responses = forward()
+        yield from [next(responses)] * 2
+        time.sleep(1)
+        yield from responses
+
+    monkeypatch.setattr("drover._subscription._STALL_TIMEOUT", 0)
+    monkeypatch.setattr("drover._subscription._GRACE", TIMEOUT)
+    proxy.faults["WatchOne"] = [repeat_first_then_pause]
+    with proxied.watch(prefix="") as watch:
+        monkeypatch.setattr("drover._subscription._STALL_TIMEOUT", TIMEOUT)
+        time.sleep(0.5)
+        assert write_pair(proxied) == watch.poll(TIMEOUT)
+    assert len(proxy.requests["WatchOne"]) == 1
 
 
 def test_a_watch_behind_the_safe_point_fails_for_good(proxied, proxy):

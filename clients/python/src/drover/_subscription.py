@@ -29,6 +29,8 @@ _log = logging.getLogger("drover")
 
 # Seconds without progress before the next endpoint is tried. It doubles, so that a long catch-up can finish.
 _STALL_TIMEOUT = 5.0
+# Seconds that a caller who reads late gets for the queued responses, of which the first may show no progress.
+_GRACE = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +46,8 @@ class Event:
 
 class Subscription(ABC, Generic[M]):
     _stream: Stream[M]
+    _stalled_at: float
+    _has_grace: bool
 
     interruption: DefiniteError | None = None
     """Why it is reconnecting, or `None` once it makes progress again. Only a read updates this."""
@@ -146,6 +150,8 @@ class Subscription(ABC, Generic[M]):
         if isinstance(result, Failure):
             self._failure = result
         elif result:
+            if self._has_grace and time.monotonic() >= self._stalled_at:
+                self._has_grace, self._stalled_at = False, time.monotonic() + _GRACE
             self._accept(result)
             return True
         elif time.monotonic() >= self._stalled_at:
@@ -161,7 +167,7 @@ class Subscription(ABC, Generic[M]):
 
     def _reset_timers(self) -> None:
         self._retry = Retry(is_write=False, endpoints=len(self._pool.usable()))
-        self._stall_timeout = _STALL_TIMEOUT
+        self._stall_timeout, self._has_grace = _STALL_TIMEOUT, True
         self._stalled_at = time.monotonic() + _STALL_TIMEOUT
 
     def _interrupt(self, failure: Failure) -> float:
