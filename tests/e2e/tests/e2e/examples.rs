@@ -1,8 +1,12 @@
-//! The client's example programs succeed and print output.
+//! The example programs of the Rust client, and those that use generated stubs alone.
+
+use std::time::Duration;
 
 use drover_testkit::Cluster;
-use drover_testkit::cluster::built_program;
+use drover_testkit::cluster::{built_program, drover_binary};
 use tokio::process::Command;
+
+use crate::programs::{Process, script};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_example_succeeds() {
@@ -22,4 +26,12 @@ async fn every_example_succeeds() {
         assert!(output.status.success() && !out.is_empty(), "{name}: {out}{err}");
     }
     cluster.assert_replicas_equal().await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "deep tier"]
+async fn go_and_typescript_transfer_once_and_see_every_change_through_kills_as_root() {
+    let (dir, mut command) = (tempfile::tempdir().unwrap(), std::process::Command::new(script("examples.sh")));
+    command.arg(drover_binary().unwrap());
+    Process::start(command, dir.path().join("output")).succeeds(Duration::from_mins(15)).await;
 }
