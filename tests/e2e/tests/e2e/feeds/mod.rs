@@ -106,7 +106,7 @@ async fn apply(client: &Client, key: &'static str, token: &Bytes) -> Result<(), 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_feed_keeps_only_its_own_history_through_a_move_a_merge_and_a_restart() {
-    let (cluster, client, cli) = start(forgetful().set("limits.default_deadline_ms", "10s")).await;
+    let (cluster, client, cli) = start(forgetful()).await;
     client.put("m/before", "1").await.unwrap();
     let range = || FeedQuery::new("indexer", Interval::new("m", drover_client::End::Key("o".into())).unwrap());
     let mut feed = client.feed(range().previous()).await.unwrap();
