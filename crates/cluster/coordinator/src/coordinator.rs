@@ -287,6 +287,8 @@ impl Coordinator {
                 }
             }
         }
+        // Each combinator below would copy the whole future twice.
+        .boxed()
         // Maps only get newer. If the current one still has the sender's epoch, so had the map of every attempt.
         .map(move |answer| {
             if is_protocol_read {

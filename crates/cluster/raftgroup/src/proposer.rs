@@ -21,7 +21,7 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, FuturesUnordered};
 use futures::{FutureExt, StreamExt, TryFutureExt};
 use openraft::impls::ProgressResponder;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use crate::contact::Contact;
 use crate::fair::{Sharing, Tenant, Turns, Window};
@@ -99,22 +99,11 @@ impl Proposer {
         // A write that exceeds its lane's capacity takes all of it and runs alone.
         let size = u32::try_from(bytes + 256).unwrap_or(u32::MAX).min(lane.capacity(self.max_bytes));
         let free = &self.capacity[lane as usize];
-        let capacity = Arc::clone(free).acquire_many_owned(size);
-        let capacity = match lane {
-            Lane::New if free.available_permits() < self.max_bytes as usize / 2 => {
-                Box::pin(self.turns.wait(tenant, capacity)).left_future()
-            }
-            _ => capacity.right_future(),
+        let needs_turn = matches!(lane, Lane::New) && free.available_permits() < self.max_bytes as usize / 2;
+        let capacity = match (!needs_turn).then(|| Arc::clone(free).try_acquire_many_owned(size)) {
+            Some(Ok(capacity)) => capacity,
+            _ => Box::pin(self.wait_for_capacity(free, size, needs_turn.then_some(tenant), deadline)).await?,
         };
-        let capacity = self
-            .contact
-            .wait(deadline, capacity)
-            .await
-            .ok_or_else(|| {
-                let message = "the group has too many writes in flight; nothing happened, try again later";
-                Error::definite(Reason::Overloaded, message).retry_after_ms(50)
-            })?
-            .map_err(|_| stopped())?;
         let (stage, cost) = (Arc::new(AtomicU8::new(QUEUED)), cost(&op.kind, bytes));
         let (reply, outcome) = oneshot::channel();
         self.queue
@@ -134,6 +123,26 @@ impl Proposer {
             }
             Err(_) => unknown(&format!("{cause} while the write was being replicated")),
         })
+    }
+
+    /// Waits for `size` bytes of a lane, in the tenant's `turn` if there is one.
+    async fn wait_for_capacity(
+        &self,
+        free: &Arc<Semaphore>,
+        size: u32,
+        turn: Option<Tenant>,
+        deadline: Instant,
+    ) -> Result<OwnedSemaphorePermit, Error> {
+        let capacity = Arc::clone(free).acquire_many_owned(size);
+        let capacity = match turn {
+            Some(tenant) => self.turns.wait(tenant, capacity).left_future(),
+            None => capacity.right_future(),
+        };
+        let Some(capacity) = self.contact.wait(deadline, capacity).await else {
+            let message = "the group has too many writes in flight; nothing happened, try again later";
+            return Err(Error::definite(Reason::Overloaded, message).retry_after_ms(50));
+        };
+        capacity.map_err(|_| stopped())
     }
 }
 

@@ -209,7 +209,7 @@ impl Queue {
 
     /// Takes one entry's worth of writes, skipping cancelled ones.
     pub fn entry(&mut self, options: &GroupOptions) -> Vec<Queued> {
-        let (mut writes, mut bytes, mut cost) = (Vec::new(), 0, 0);
+        let (mut writes, mut bytes, mut cost) = (Vec::with_capacity(self.len().min(options.max_entry_ops)), 0, 0);
         while bytes < options.max_entry_bytes as usize
             && cost < self.entry_cost(options)
             && writes.len() < options.max_entry_ops

@@ -98,29 +98,30 @@ impl StateCell {
     /// # Errors
     /// If RocksDB fails. Nothing is published.
     pub(crate) fn commit_batch(&self, prepared: Prepared<'_>) -> Result<Committed, ApplyError> {
-        let (records, holders) = (prepared.batch.written_records(), Arc::clone(&prepared.holders));
+        let holders = Arc::clone(&prepared.holders);
         let differs = prepared.state.differs_for_readers(&self.state());
         // Index the batch before writing it, so that no view has a version that the index lacks. Wake the watchers only
         // after publishing, so that the reads that a hint triggers find the version.
         let has_hints = self.watch.record(&prepared.batch, prepared.state.max_commit_ts)?;
-        let committed = self.publish(differs, |before_write| prepared.commit_after(before_write))?;
+        let (committed, records) = self.publish(differs, |before_write| prepared.commit_after(before_write))?;
         if has_hints {
             self.watch.wake();
         }
-        self.due.written(&records);
+        self.due.written(records);
         *self.holders.lock() = (holders, committed.state.locks);
         Ok(committed)
     }
 
     /// Runs `write` and publishes the result. If `differs` is set, blocks new views from when `write` calls its
     /// argument until both are done. Readers thus do not wait while `write` reads the disk.
-    fn publish(
+    fn publish<T>(
         &self,
         differs: bool,
-        write: impl FnOnce(&mut dyn FnMut()) -> Result<Committed, StoreError>,
-    ) -> Result<Committed, ApplyError> {
+        write: impl FnOnce(&mut dyn FnMut()) -> Result<(Committed, T), StoreError>,
+    ) -> Result<(Committed, T), ApplyError> {
         let mut guard = None;
-        let committed = write(&mut || guard = (differs && guards::on(Guard::OneView)).then(|| self.current.write()))?;
+        let (committed, records) =
+            write(&mut || guard = (differs && guards::on(Guard::OneView)).then(|| self.current.write()))?;
         if differs {
             drover_seams::blocking::reached(Place::ApplyWritten);
         }
@@ -128,7 +129,7 @@ impl StateCell {
         current.state = Arc::clone(&committed.state);
         current.catalog = Arc::clone(&committed.catalog);
         current.applied = committed.applied.clone();
-        Ok(committed)
+        Ok((committed, records))
     }
 
     /// Publishes a new store and its state, and returns the previous value.
@@ -172,13 +173,13 @@ mod tests {
                 assert!(cell.current.try_read().is_some());
                 before_write();
                 assert_eq!(cell.current.try_read().is_none(), differs, "only a reader-visible change blocks readers");
-                Ok(committed())
+                Ok((committed(), ()))
             };
             cell.publish(differs, write).unwrap();
             assert_eq!(cell.view().state, after);
         }
 
-        let failed = cell.publish(true, |_| Err(StoreError::Io { message: "disk".into() }));
+        let failed = cell.publish::<()>(true, |_| Err(StoreError::Io { message: "disk".into() }));
         assert!(failed.is_err());
         assert_eq!(cell.state(), after, "a failed write publishes nothing");
     }

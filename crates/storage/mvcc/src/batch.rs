@@ -458,15 +458,6 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// Lists the records that the batch writes. Like a scan, it skips the record of [`Batch::pack_kept`].
-    pub fn written_records(&self) -> Vec<RecordRow> {
-        let rows = self.records.iter().filter_map(|(key, value)| {
-            let (value, (route_key, kind, name)) = (value.clone()?, decode_record_key(key).ok()?);
-            Some(RecordRow { route_key: route_key.into(), kind, name: Bytes::copy_from_slice(name), value })
-        });
-        rows.collect()
-    }
-
     /// Deletes a record if it exists.
     pub fn delete_record(
         &mut self,
@@ -554,15 +545,19 @@ impl<'a> Batch<'a> {
     /// # Errors
     /// Disk errors from this write or from an earlier background flush. None of the batch's writes become visible.
     pub fn commit(self) -> Result<(), StoreError> {
-        self.commit_after(&mut || ())
+        self.commit_after(&mut || ()).map(drop)
     }
 
     /// Like [`Batch::commit`], but calls `before_write` after the last read of the disk. It may lock readers out, and
-    /// must not use the store.
+    /// must not use the store. Returns the written records, and decodes only those that the caller takes. Like a scan,
+    /// it skips the record of [`Batch::pack_kept`].
     ///
     /// # Errors
     /// See [`Batch::commit`].
-    pub fn commit_after(self, before_write: &mut dyn FnMut()) -> Result<(), StoreError> {
+    pub fn commit_after(
+        mut self,
+        before_write: &mut dyn FnMut(),
+    ) -> Result<impl Iterator<Item = RecordRow> + use<>, StoreError> {
         let db = self.store.db();
         let mut batch = WriteBatch::with_capacity_bytes(self.bytes + 64 * self.data.len() + CONTROL_BYTES);
         let data = handle(db, Family::Data);
@@ -606,7 +601,10 @@ impl<'a> Batch<'a> {
         derived.written(&self.data, sequence);
         let has_cleared = self.deleted_ranges.iter().any(|(family, _)| *family == Family::Locks);
         derived.locked(&self.locks, has_cleared, self.lock_count, sequence);
-        Ok(())
+        Ok(std::mem::take(&mut self.records).into_iter().filter_map(|(key, value)| {
+            let (value, (route_key, kind, name)) = (value?, decode_record_key(&key).ok()?);
+            Some(RecordRow { route_key: route_key.into(), kind, name: Bytes::copy_from_slice(name), value })
+        }))
     }
 
     fn update_spans(&self) -> Result<(), StoreError> {

@@ -268,18 +268,24 @@ pub(crate) fn family_options(family: Family, block_cache: Option<&Cache>) -> Opt
     options.set_max_bytes_for_level_base(BASE_LEVEL_BYTES);
     options.set_target_file_size_base(FILE_BYTES);
     options.set_target_file_size_multiplier(FILE_GROWTH);
-    options.set_compression_type(DBCompressionType::Lz4);
-    options.set_bottommost_compression_type(DBCompressionType::Zstd);
-    options.set_bottommost_compression_options(WINDOW_BITS, ZSTD_LEVEL, 0, 0, true);
+    if family == Family::Records {
+        // Records last minutes, and consist mostly of random names and hashes.
+        options.set_compression_type(DBCompressionType::None);
+    } else {
+        options.set_compression_type(DBCompressionType::Lz4);
+        options.set_bottommost_compression_type(DBCompressionType::Zstd);
+        options.set_bottommost_compression_options(WINDOW_BITS, ZSTD_LEVEL, 0, 0, true);
+    }
     // A write's idempotency record is looked up first, and is normally absent.
     if matches!(family, Family::Data | Family::Records) {
         options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_BYTES as f64 / MEMTABLE_BYTES as f64);
-        options.set_memtable_whole_key_filtering(true);
+        // Versions are filtered by their row's prefix. A second entry for each would only fill the filter.
+        options.set_memtable_whole_key_filtering(family == Family::Records);
     }
     if family == Family::Data {
-        // Bloom filters cover row prefixes, because a point read seeks any version of its key. They also cover whole
-        // keys, because a version that is imported or written to a moving range is looked up first and is normally
-        // absent.
+        // Bloom filters cover row prefixes, because a point read seeks any version of its key. Those of files also
+        // cover whole keys, because a version that is imported or written to a moving range is looked up first and is
+        // normally absent.
         options.set_prefix_extractor(SliceTransform::create("drover.row", strip_stamp, Some(has_stamp)));
     }
     options.set_block_based_table_factory(&table);

@@ -29,6 +29,8 @@ pub(crate) struct View<'a> {
     /// Lazily created iterators that point reads reuse: one reads only the cache, and one also the disk. Declared first
     /// because they refer to the snapshot and must be dropped before it.
     point: [Mutex<Option<RawIter<'a>>>; 2],
+    /// The options that lookups of exact keys reuse.
+    exact: Mutex<Option<ReadOptions>>,
     snapshot: Option<Snapshot<'a>>,
     db: &'a Db,
 }
@@ -37,12 +39,12 @@ impl<'a> View<'a> {
     /// Creates a snapshot view that ignores later commits.
     pub fn frozen(db: &'a Db) -> Self {
         let snapshot = guards::on(Guard::SnapshotsHeld).then(|| db.snapshot());
-        Self { point: Default::default(), snapshot, db }
+        Self { point: Default::default(), exact: Mutex::default(), snapshot, db }
     }
 
     /// Creates a view of the latest state. Its reads are only consistent if there are no concurrent writes.
     pub fn latest(db: &'a Db) -> Self {
-        Self { point: Default::default(), snapshot: None, db }
+        Self { point: Default::default(), exact: Mutex::default(), snapshot: None, db }
     }
 
     /// The last write that the view contains.
@@ -71,10 +73,11 @@ impl<'a> View<'a> {
     /// Like [`View::get`]. A caller that reads many rows once each should bypass the block cache.
     pub fn get_with(&self, family: Family, key: &[u8], caching: Caching) -> Result<Option<Bytes>, StoreError> {
         look_up(|tier| {
-            let mut options = self.read_options();
+            let mut options = self.exact.lock().take().unwrap_or_else(|| self.read_options());
             options.set_read_tier(tier);
             options.fill_cache(caching == Caching::Fill);
             let found = self.db.get_pinned_cf_opt(handle(self.db, family), key, &options)?;
+            *self.exact.lock() = Some(options);
             Ok(found.map(|value| Bytes::copy_from_slice(&value)))
         })
     }

@@ -26,7 +26,7 @@ use std::sync::Arc;
 pub use control::advance_safe_point;
 use drover_catalog::Catalog;
 use drover_guards::{self as guards, Guard};
-use drover_mvcc::{Batch, GroupStore, KeptHistory, MetaKey, StoreError, TableId};
+use drover_mvcc::{Batch, GroupStore, KeptHistory, MetaKey, RecordRow, StoreError, TableId};
 use drover_rafttypes::{ApplyReply, ControlReply, Entry, LogId, Membership, Payload, StoredMembership};
 use drover_types::Interval;
 pub use keyspace::check_keyspace_step;
@@ -134,16 +134,19 @@ impl Prepared<'_> {
     /// # Panics
     /// If a table file was not taken.
     pub fn commit(self) -> Result<Committed, StoreError> {
-        self.commit_after(&mut || ())
+        self.commit_after(&mut || ()).map(|(committed, _)| committed)
     }
 
     /// See [`Batch::commit_after`].
-    pub(crate) fn commit_after(mut self, before_write: &mut dyn FnMut()) -> Result<Committed, StoreError> {
+    pub(crate) fn commit_after(
+        mut self,
+        before_write: &mut dyn FnMut(),
+    ) -> Result<(Committed, impl Iterator<Item = RecordRow> + use<>), StoreError> {
         assert!(self.table.is_none(), "a table file is ingested before its entry counts as applied");
         self.batch.set_lock_count(self.state.locks);
-        self.batch.commit_after(before_write)?;
+        let records = self.batch.commit_after(before_write)?;
         let Self { state, catalog, applied, replies, .. } = self;
-        Ok(Committed { state: Arc::new(state), catalog, applied, replies })
+        Ok((Committed { state: Arc::new(state), catalog, applied, replies }, records))
     }
 }
 
@@ -235,7 +238,11 @@ impl Prepared<'_> {
                 Ok(wrong_term(*admitted_term, entry_term, command))
             }
             Body::Command { command: Command::Write(writes), .. } => {
-                writes.iter().map(|op| self.write(op)).collect::<Result<_, _>>().map(ApplyReply::Writes)
+                let mut results = Vec::with_capacity(writes.len());
+                for write in writes {
+                    results.push(self.write(write)?);
+                }
+                Ok(ApplyReply::Writes(results))
             }
             Body::Command { command: Command::Catalog(command), .. } => {
                 Ok(self.catalog_command(entry_term, entry.log_id.index, command))

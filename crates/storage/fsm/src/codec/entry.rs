@@ -122,7 +122,7 @@ impl Command {
     pub fn encode(&self, admitted_term: u64) -> Result<CommandBytes, Error> {
         let body = match self {
             Command::Write(writes) => {
-                let operations = writes.iter().map(encode_write).collect::<Result<_, _>>()?;
+                let operations = try_map(writes.iter().collect(), encode_write)?;
                 Body::WriteBatch(pb::WriteBatch { operations })
             }
             Command::GrantRange(grants) => {

@@ -199,16 +199,17 @@ impl DueLists {
     }
 
     /// Lists the records that a batch has written.
-    pub fn written(&self, rows: &[RecordRow]) {
+    pub fn written(&self, rows: impl Iterator<Item = RecordRow>) {
         let mut lists = self.0.lock();
         lists.retain(|(_, list)| list.strong_count() > 0);
         if lists.is_empty() {
             return;
         }
         // Only an imported record can be unreadable. The scan at the end of its move reports it.
-        for (row, (class, due)) in rows.iter().filter_map(|row| Some((row, classify(row).ok()?))) {
+        for ((class, due), row) in rows.filter_map(|row| Some((classify(&row).ok()?, row))) {
+            let at = RecordPosition { route_key: row.route_key, kind: row.kind, name: row.name };
             for list in lists.iter().filter(|(of, _)| *of == class).filter_map(|(_, list)| list.upgrade()) {
-                list.lock().push(due, &row.position());
+                list.lock().push(due, &at);
             }
         }
     }
