@@ -3,10 +3,13 @@
     python counts.py PROFILE_DIR PID...
 
 Each row runs in several windows. A window's counts, less those of an idle one, are divided by its requests.
+A row whose name ends in -64 sends that many at once, so that they share log entries as they do under load.
 """
 
 import itertools
 import os
+import queue
+import random
 import re
 import shutil
 import socket
@@ -15,12 +18,13 @@ import subprocess
 import sys
 import time
 import urllib.request
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import grpc
 
 import drover
+from drover.v1 import kv_pb2, kv_pb2_grpc
 
 BUDGETS = Path(__file__).with_name("counts.txt")
 COLUMNS = ["instructions", "allocations", "polls", "messages", "operations", "syscalls"]
@@ -38,6 +42,8 @@ DEADLINE_SECONDS = 900
 VALUE = b"v" * 256
 # Group 2 has the first key, and group 3 the second.
 KEYS = ["bench/000000000000", "bench/000000000001"]
+BATCH = 64
+ATTEMPTS = 40
 
 Request = Callable[[], object]
 
@@ -63,10 +69,50 @@ def native(row: str) -> Request:
     return requests[row]
 
 
-def etcd_put() -> Request:
-    channel = grpc.insecure_channel("127.0.0.1:12477")
+def random_rows() -> Iterator[tuple[bytes, bytes]]:
+    """Yields new keys of group 3 in no order, with values that do not compress."""
+    source = random.Random(1)
+    while True:
+        yield b"bench/%012d" % source.randrange(10**11, 10**12), source.randbytes(len(VALUE))
+
+
+def native_batch() -> Request:
+    """Sends puts as the Rust client does: in one message of a session, each with an idempotency key."""
+    outgoing: queue.SimpleQueue[kv_pb2.SessionRequest] = queue.SimpleQueue()
+    incoming = kv_pb2_grpc.KvStub(grpc.insecure_channel("127.0.0.1:12491")).Session(iter(outgoing.get, None))
+    rows, not_after = random_rows(), int((time.time() + DEADLINE_SECONDS) * 1000) << 16
+    answers = itertools.chain.from_iterable(response.answers for response in incoming)
+
+    def put_all() -> None:
+        calls = {}
+        for number, (key, value) in enumerate(itertools.islice(rows, BATCH)):
+            options = kv_pb2.Options(idempotency_key=value[:16], not_after=not_after)
+            calls[number] = kv_pb2.SessionCall(id=number, put=kv_pb2.PutRequest(key=key, value=value, options=options))
+        # A dump pauses a node, which then briefly refuses a session's writes.
+        for _ in range(ATTEMPTS):
+            outgoing.put(kv_pb2.SessionRequest(calls=calls.values()))
+            failed = [answer for answer in [next(answers) for _ in calls] if not answer.HasField("put")]
+            if not failed:
+                return
+            calls = {answer.id: calls[answer.id] for answer in failed}
+            time.sleep(0.5)
+        sys.exit(f"a put keeps failing: {failed[0]}")
+
+    return put_all
+
+
+def etcd(row: str) -> Request:
+    channel, rows = grpc.insecure_channel("127.0.0.1:12477"), random_rows()
     put: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/etcdserverpb.KV/Put")
-    return lambda: put(b"\n\x03key\x12\x80\x02" + VALUE, timeout=DEADLINE_SECONDS)
+
+    def encode(key: bytes, value: bytes) -> bytes:
+        return b"\n%c%s\x12\x80\x02%s" % (len(key), key, value)
+
+    def put_all() -> None:
+        for call in [put.future(encode(*next(rows)), timeout=DEADLINE_SECONDS) for _ in range(BATCH)]:
+            call.result()
+
+    return put_all if row == "etcd-put-64" else lambda: put(encode(b"key", VALUE), timeout=DEADLINE_SECONDS)
 
 
 def redis(row: str) -> Request:
@@ -101,10 +147,13 @@ ROWS: dict[str, Callable[[], Request]] = {
     "get": lambda: native("get"),
     "put": lambda: native("put"),
     "transfer": lambda: native("transfer"),
-    "etcd-put": etcd_put,
+    "etcd-put": lambda: etcd("etcd-put"),
     "redis-get": lambda: redis("redis-get"),
     "redis-set": lambda: redis("redis-set"),
     "bullmq": bullmq,
+    # These come last, because their rows make every later insert more expensive.
+    "put-64": native_batch,
+    "etcd-put-64": lambda: etcd("etcd-put-64"),
 }
 
 
@@ -159,13 +208,13 @@ class Nodes:
         instructions, allocations, polls, syscalls = map(sum, zip(*profiles, strict=True))
         return [instructions, allocations, polls, messages, operations, syscalls], requests
 
-    def measure(self, request: Request, idle: list[float]) -> list[list[float]]:
-        """Returns the counts per request in each window."""
+    def measure(self, request: Request, batch: int, idle: list[float]) -> list[list[float]]:
+        """Returns the counts per request in each window. One call of `request` sends `batch` of them."""
         # Translating new code is slow, and makes the first requests take other paths.
         for _ in range(30):
             request()
         windows = [self.window(request) for _ in range(WINDOWS)]
-        return [[(n - rest) / requests for n, rest in zip(all, idle, strict=True)] for all, requests in windows]
+        return [[(n - rest) / (calls * batch) for n, rest in zip(all, idle, strict=True)] for all, calls in windows]
 
     def keep_profiles(self, name: str) -> None:
         if directory := os.environ.get("PROFILES"):
@@ -179,7 +228,7 @@ def medians(rows: list[list[float]]) -> list[float]:
 
 
 def line(name: str, cells: list[str]) -> str:
-    return f"{name:10}" + "".join(f"{cell:>14}" for cell in cells)
+    return f"{name:12}" + "".join(f"{cell:>14}" for cell in cells)
 
 
 def format_counts(name: str, counts: list[float]) -> str:
@@ -195,13 +244,16 @@ def main() -> None:
     nodes.keep_profiles("idle")
     print(line("request", [*COLUMNS, "spread"]), format_counts("idle, 10 s", idle), sep="\n", flush=True)
     for name in os.environ.get("ROWS", " ".join(ROWS)).split():
-        windows = nodes.measure(ROWS[name](), idle)
+        windows = nodes.measure(ROWS[name](), BATCH if name.endswith(f"-{BATCH}") else 1, idle)
         nodes.keep_profiles(name)
         counts = medians(windows)
         spread = max(abs(window[0] / counts[0] - 1) for window in windows)
         print(format_counts(name, counts) + f"{spread:14.1%}", flush=True)
         if os.environ.get("UPDATE"):
             budgets[name] = counts
+        elif name not in budgets:
+            excesses.append(f"{name} has no budget")
+            continue
         for column, count, budget, (share, amount) in zip(COLUMNS, counts, budgets[name], TOLERANCES, strict=True):
             if count > budget * (1 + share) + amount:
                 excesses.append(f"{name}: {count:.1f} {column} exceed the budget of {budget:.1f}")

@@ -1,7 +1,7 @@
-# Counts what one client's requests cost three nodes under callgrind, and compares that with the budgets in
-# scripts/benchmarks/counts.txt. Fails if a count exceeds its budget. The budgets are those of --quick.
+# Counts what a request costs three nodes under callgrind, alone or in a batch of 64, and compares that with the budgets
+# in scripts/benchmarks/counts.txt. Fails if a count exceeds its budget. The budgets are those of --quick.
 #
-#   ROWS="get put transfer etcd-put redis-get redis-set bullmq"    a selection
+#   ROWS="get put transfer etcd-put redis-get redis-set bullmq put-64 etcd-put-64"    a selection
 #   WINDOWS=3         how many windows of 10 s each row takes; the result is their median
 #   UPDATE=1          write the counts as the new budgets
 #   PROFILES=DIR      keep the profiles of each row's last window there, for callgrind_annotate
