@@ -24,7 +24,7 @@ from pathlib import Path
 import grpc
 
 import drover
-from drover.v1 import kv_pb2, kv_pb2_grpc
+from drover.v1 import kv_pb2
 
 BUDGETS = Path(__file__).with_name("counts.txt")
 COLUMNS = ["instructions", "allocations", "polls", "messages", "operations", "syscalls"]
@@ -79,7 +79,10 @@ def random_rows() -> Iterator[tuple[bytes, bytes]]:
 def native_batch() -> Request:
     """Sends puts as the Rust client does: in one message of a session, each with an idempotency key."""
     outgoing: queue.SimpleQueue[kv_pb2.SessionRequest] = queue.SimpleQueue()
-    incoming = kv_pb2_grpc.KvStub(grpc.insecure_channel("127.0.0.1:12491")).Session(iter(outgoing.get, None))
+    session = grpc.insecure_channel("127.0.0.1:12491").stream_stream(
+        "/drover.v1.Kv/Session", kv_pb2.SessionRequest.SerializeToString, kv_pb2.SessionResponse.FromString
+    )
+    incoming = session(iter(outgoing.get, None))
     rows, not_after = random_rows(), int((time.time() + DEADLINE_SECONDS) * 1000) << 16
     answers = itertools.chain.from_iterable(response.answers for response in incoming)
 
