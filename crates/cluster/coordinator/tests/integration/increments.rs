@@ -29,7 +29,7 @@ async fn put_expiring(fixture: &Fixture, key: &'static str, ttl_ms: u64) -> Time
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_increment_waits_for_the_cluster_version() {
-    let fixture = Fixture::new().await;
+    let fixture = Fixture::new().await.with_catalog().await;
     let error = fixture.commit(request(1, fixture.now().await, vec![add("a", 1)], &[])).await.unwrap_err();
     assert_eq!((error.reason, error.is_unknown()), (Reason::FailedPrecondition, false), "{error}");
 }

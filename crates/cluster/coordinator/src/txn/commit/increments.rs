@@ -18,7 +18,13 @@ pub(super) fn counters(mutations: &[Mutation]) -> impl Iterator<Item = &Bytes> {
 
 impl Coordinator {
     /// Refuses an increment while a replica may run a release that applies it differently.
-    pub(super) fn check_increments_allowed(&self) -> Result<(), Error> {
+    pub(super) async fn check_increments_allowed(&self, deadline: Instant) -> Result<(), Error> {
+        // A node that has just started, or whose cluster has just been upgraded, may not have read the version yet.
+        if !self.has_blind_prepares()
+            && let Some(version) = Box::pin(self.read_meta(deadline)).await?.and_then(|meta| meta.cluster_version)
+        {
+            self.note_cluster_version(version);
+        }
         let message = "an increment in a transaction needs cluster version 0.8; nothing was changed; finish the \
                        upgrade (see `drover compat show`), or read and put the key";
         if self.has_blind_prepares() { Ok(()) } else { Err(Error::definite(Reason::FailedPrecondition, message)) }

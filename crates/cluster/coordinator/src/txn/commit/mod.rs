@@ -223,7 +223,9 @@ impl Coordinator {
         for mutation in others.parts.iter().flat_map(|(_, part)| &part.mutations).chain(&request.mutations) {
             match mutation.update {
                 TxnUpdate::Put { ttl_ms, .. } => self.check_ttl_ms(ttl_ms)?,
-                TxnUpdate::Atomic(_) if mutation.update.increments_by().is_some() => self.check_increments_allowed()?,
+                TxnUpdate::Atomic(_) if mutation.update.increments_by().is_some() => {
+                    self.check_increments_allowed(deadline).await?
+                }
                 TxnUpdate::Atomic(_) if !matches!(sender, Sender::Protocol { .. }) => {
                     let message = "only a protocol may commit an atomic operation; nothing was changed";
                     return Err(Error::definite(Reason::InvalidArgument, message));
