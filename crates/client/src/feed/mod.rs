@@ -147,7 +147,7 @@ impl Client {
 }
 
 impl Feed {
-    /// Whether opening it has created the feed.
+    /// Whether nothing had been acknowledged since the feed was created, when it was opened.
     pub fn is_new(&self) -> bool {
         self.created
     }

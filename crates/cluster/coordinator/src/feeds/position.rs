@@ -58,6 +58,13 @@ pub(super) struct Row {
     /// The end of the last acknowledged batch.
     #[prost(message, required, tag = "2")]
     pub position: Position,
+    /// The token's position in this consumer's last commit that had writes and acknowledged events. That token may be of
+    /// a later batch without events.
+    #[prost(message, optional, tag = "3")]
+    pub applied: Option<Position>,
+    /// Whether nothing has been acknowledged yet.
+    #[prost(bool, tag = "4")]
+    pub is_new: bool,
 }
 
 /// A consumer's state after one batch. Only the feed's owner learns its two random numbers, so holding a token is the
@@ -122,10 +129,13 @@ impl Token {
             let message = "the feed was opened after the snapshot; nothing was changed; run the transaction again";
             return Err(Error::definite(Reason::TxnConflict, message));
         }
-        if *self.acknowledged(row)? < self.position {
-            return Ok(Some(Row { consumer: self.consumer, position: self.position.clone() }));
+        let (acknowledged, applied) = (self.acknowledged(row)?, row.and_then(|row| row.applied.as_ref()));
+        if *acknowledged < self.position {
+            let applies_events = with_writes.is_some() && *acknowledged < self.last_events;
+            let applied = if applies_events { Some(&self.position) } else { applied }.cloned();
+            return Ok(Some(Row { consumer: self.consumer, position: self.position.clone(), applied, is_new: false }));
         }
-        if self.has_events && with_writes.is_some() {
+        if with_writes.is_some() && (self.has_events || Some(&self.position) <= applied) {
             let message = "this batch of the feed is already acknowledged; nothing was changed; go on to the next";
             return Err(refusal(Detail::FeedAcknowledged, message));
         }
@@ -141,11 +151,24 @@ mod tests {
     fn golden_bytes_and_the_order_of_positions() {
         let at = |ts, key: Option<&'static str>| Position::new(Timestamp::from_raw(ts), key.map(Bytes::from));
         assert!([at(5, Some("")), at(5, Some("k")), at(5, None), at(6, None)].is_sorted_by(|a, b| a < b));
-        let row = Row { consumer: 2, position: at(5, Some("k")) };
+        let row = Row { consumer: 2, position: at(5, Some("k")), applied: None, is_new: false };
         assert_eq!(row.encode_to_vec(), b"\t\x02\0\0\0\0\0\0\0\x12\x05\x08\x05\x12\x01k");
         let (position, last_events) = (at(6, None), at(5, None));
         let token = Token { feed: 0, consumer: 0, opened_ts: 4, position, last_events, has_events: true };
         assert_eq!(token.to_bytes(), b"\x18\x04\"\x02\x08\x06*\x02\x08\x050\x01"[..]);
         assert_eq!(Token::parse(&token.to_bytes(), 1), Ok(token));
+    }
+
+    #[test]
+    fn writes_commit_once_with_the_token_of_an_empty_batch_that_follows_events() {
+        let at = |ts| Position::new(Timestamp::from_raw(ts), None);
+        let idle =
+            |ts| Token { feed: 0, consumer: 2, opened_ts: 1, position: at(ts), last_events: at(6), has_events: false };
+        let writes = Some(Timestamp::MAX);
+        let row = Row { consumer: 2, position: at(5), applied: None, is_new: true };
+        let row = idle(7).next_row(Some(&row), writes).unwrap().unwrap();
+        let row = idle(9).next_row(Some(&row), None).unwrap().unwrap();
+        assert!(idle(7).next_row(Some(&row), writes).unwrap_err().is(Detail::FeedAcknowledged));
+        assert_eq!((idle(8).next_row(Some(&row), writes), row.is_new), (Ok(None), false));
     }
 }

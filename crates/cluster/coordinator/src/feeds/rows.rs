@@ -32,7 +32,8 @@ pub(super) type Rows = BTreeMap<u64, Row>;
 pub(super) type Changes = BTreeMap<u64, Option<Row>>;
 
 impl Coordinator {
-    /// Makes a new consumer the only one of `feed`, and returns its token at the acknowledged position.
+    /// Makes a new consumer the only one of `feed`, and returns its token at the acknowledged position. Also returns
+    /// whether the feed is new. That lasts until an acknowledgement, because the response to its creation may be lost.
     ///
     /// # Errors
     /// If the feed was dropped or has broken meanwhile, or as any write.
@@ -40,19 +41,22 @@ impl Coordinator {
         self: &'a Arc<Self>,
         feed: &'a Feed,
         deadline: Instant,
-    ) -> BoxFuture<'a, Result<Token, Error>> {
+    ) -> BoxFuture<'a, Result<(Token, bool), Error>> {
         async move {
             // The first feed of a cluster waits here for the marker.
             self.routes_for(KeyspaceId::FEEDS, deadline).await?;
-            let (consumer, mut position) = (rand::rng().random::<u64>(), Position::default());
+            let (consumer, mut position, mut is_new) = (rand::rng().random::<u64>(), Position::default(), false);
             let take = |rows: &Rows| {
                 position = rows.get(&feed.id).map_or_else(|| Position::first(feed), |row| row.position.clone());
-                Ok(Changes::from([(feed.id, Some(Row { consumer, position: position.clone() }))]))
+                is_new = rows.get(&feed.id).is_none_or(|row| row.is_new);
+                let row = Row { consumer, position: position.clone(), applied: None, is_new };
+                Ok(Changes::from([(feed.id, Some(row))]))
             };
             let opened_ts = self.change_rows(&[feed.id], take, deadline).await?.raw();
             // A missing row may have been deleted with its feed, which must not start over.
             self.check_live(&[feed.id], deadline).await?;
-            Ok(Token { feed: feed.id, consumer, opened_ts, last_events: position.clone(), position, has_events: false })
+            let last_events = position.clone();
+            Ok((Token { feed: feed.id, consumer, opened_ts, last_events, position, has_events: false }, is_new))
         }
         .boxed()
     }

@@ -58,7 +58,7 @@ pub struct FeedBatch {
     pub resolved: Timestamp,
     /// Whether the events are initial rows.
     pub initial: bool,
-    /// Whether opening the stream has created the feed.
+    /// Whether this is the first response of a feed that has never been acknowledged.
     pub created: bool,
 }
 
@@ -80,7 +80,7 @@ impl Session {
             let name = FeedName { owner: self.caller().name().unwrap_or_default().to_owned(), name: request.name };
             name.check().map_err(|why| Error::definite(Reason::InvalidArgument, format!("{why}; nothing was changed")))?;
             let resumed = request.resume.map(|bytes| Token::parse(&bytes, coordinator.limits().key_bytes)).transpose()?;
-            let (wanted, new_id) = (request.keys.filter(|_| resumed.is_none()), rand::random());
+            let wanted = request.keys.filter(|_| resumed.is_none());
             // A standby has no position to store, and a stopped cluster may have been replaced.
             if coordinator.check_sender(Sender::Native, KeyspaceId::FEEDS).is_err() {
                 Sender::Native.check_standby(coordinator.confirmed_routes(deadline).await?.keyspaces().standby())?;
@@ -88,7 +88,7 @@ impl Session {
             let mut found = find(front, &name, deadline).await?;
             if let (None, Some((keyspace, keys))) = (&found, wanted.clone()) {
                 let at = coordinator.next_timestamp(deadline).await?;
-                let new = Feed { name: name.clone(), id: new_id, keyspace, keys, at, initial: request.initial, broken: None };
+                let new = Feed { name: name.clone(), id: rand::random(), keyspace, keys, at, initial: request.initial, broken: None };
                 self.create_feed(front, new, deadline).await?;
                 found = find(front, &name, deadline).await?;
             }
@@ -102,16 +102,15 @@ impl Session {
                 return Err(Error::definite(Reason::FailedPrecondition, message));
             }
             self.caller().authorize(footprint(&feed), deadline).await?;
-            let token = match resumed {
+            let (token, is_new) = match resumed {
                 None => coordinator.take_feed(&feed, deadline).await?,
                 Some(token) if token.feed != feed.id => return Err(feeds::not_found()),
                 Some(mut token) => {
                     // The node may have advanced an idle feed, and its history, beyond the last token that arrived.
                     token.position = coordinator.feed_position(&token, deadline).await?.max(token.position);
-                    token
+                    (token, false)
                 }
             };
-            let is_new = feed.id == new_id;
             Ok(Reader::new(self.clone(), feed, token, request.previous)?.into_stream(is_new))
         }))
     }
