@@ -109,7 +109,7 @@ async fn read(global: &Global, args: ReadArgs, output: &mut Output) -> anyhow::R
     query = if previous { query.previous() } else { query };
     let (mut feed, mut waiter) = (client.feed(query).await?, Waiter::default());
     if feed.is_new() {
-        notice(&format!("created feed {name}, which keeps history until it is read or dropped"));
+        notice(&format!("feed {name} is new, and keeps history until it is read or dropped"));
     }
     let until = if drain { Some(client.now().await?) } else { None };
     loop {

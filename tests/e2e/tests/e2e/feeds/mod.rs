@@ -314,7 +314,7 @@ async fn the_commands_create_drain_list_and_drop_a_feed() {
     client.put("files/a", "1").await.unwrap();
     assert_eq!(cli.run("feed read indexer").await.code, 4);
     let created = cli.run("feed read indexer --prefix files/ --initial --drain").await;
-    assert!(created.err.contains("created feed indexer") && created.out.ends_with("\tinitial\tfiles/a\t1\n"));
+    assert!(created.err.contains("feed indexer is new") && created.out.ends_with("\tinitial\tfiles/a\t1\n"));
     client.delete("files/a").await.unwrap();
     for flags in ["--no-ack", ""] {
         assert_eq!(cli.json(&format!("feed read indexer --drain {flags}")).await["type"], "delete");
