@@ -375,6 +375,9 @@ impl CatalogCommandKind {
         match self {
             Self::Hold(HoldCommand::RecordBackup(last)) if last.scope.is_some() => Some(features::BACKUP_SCOPES),
             Self::Hold(HoldCommand::Feed(_)) => Some(features::FEEDS),
+            Self::Placement(PlacementCommand::SetPolicy { setting, value }) if setting.is_derived_by(*value) => {
+                Some(features::FEW_GROUPS)
+            }
             Self::History(_) => Some(features::HISTORY_IDS),
             Self::Standby(command) => Some(command.since()),
             Self::StopWrites(_) => Some(features::STOP_WRITES),

@@ -127,7 +127,7 @@ settings! {
     Paused "paused" Flag 0, 0..=1, "whether the planner starts no new actions";
     Replicas "replicas" Count 3, 1..=9, "replicas per group";
     DeadAfter "dead_after" Millis 5 * MINUTE, SECOND..=MONTH, "silence after which a node's replicas are replaced";
-    GroupBytes "group_bytes" Bytes 8 << 30, 16 << 10..=1 << 50, "size above which a group splits; until set, derived from the nodes and their disks";
+    GroupBytes "group_bytes" Bytes 8 << 30, 16 << 10..=1 << 50, "size above which a group splits; auto derives it from the nodes and their disks";
     GroupLoad "group_load" Rate 5_000, 1..=1_000_000_000, "load above which a group splits, once set; until then, CPU decides";
     MaxReplicasPerNode "max_replicas_per_node" Count 32, 1..=10_000, "replicas at which a node gets no new groups, once set; until then, its memory may raise it";
     ReplicaChanges "replica_changes" Count 2, 1..=1_000, "replica changes at once: in the cluster if set, otherwise per node; repair gets one more";
@@ -197,5 +197,12 @@ impl Policy {
     pub fn with(mut self, setting: PolicySetting, value: u64) -> Self {
         self.values.insert(setting, value);
         self
+    }
+}
+
+impl PolicySetting {
+    /// Whether setting this `value` lets the planner derive the setting again.
+    pub fn is_derived_by(self, value: u64) -> bool {
+        self == Self::GroupBytes && value == 0
     }
 }

@@ -186,7 +186,12 @@ fn describe_route(cluster: &Cluster, route: &Route) -> Vec<String> {
         );
         lines.extend(statistics.txn_load.map(|load| format!("transactions: {load}/s")));
         for (other, load) in cluster.linked(route.id) {
-            lines.push(format!("{load}/s of them also touch route {} in group {}", other.id, other.group));
+            let stays = match other.group != group.id {
+                true if group.placement.pinned => ", but this route's group is pinned",
+                true if load < rules::gather::MIN_CROSSING => ", which alone is too few for a move",
+                true | false => "",
+            };
+            lines.push(format!("{load}/s of them also touch route {} in group {}{stays}", other.id, other.group));
         }
         for (what, point) in [
             ("load", &statistics.load_split),

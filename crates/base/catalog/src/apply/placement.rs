@@ -30,6 +30,13 @@ impl Evaluator<'_> {
     }
 
     fn set_policy(&self, setting: PolicySetting, value: u64) -> Result<Plan, CatalogRefusal> {
+        if setting.is_derived_by(value) {
+            let mut policy = self.next_policy();
+            let changed = policy.values.remove(&setting).is_some();
+            return Ok(self
+                .audited("set-policy", setting.name().to_owned(), "auto", changed)
+                .put(CatalogRow::Policy(policy)));
+        }
         if !setting.range().contains(&value) {
             let (name, (low, high)) = (setting.name(), setting.range().into_inner());
             return Err(CatalogRefusal::BadCommand {

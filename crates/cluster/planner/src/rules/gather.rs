@@ -16,7 +16,7 @@ use crate::work::Work;
 use crate::{Rule, Subject};
 
 /// Fewer crossing transactions a second are not worth a move, and their share is mostly chance.
-pub(super) const MIN_CROSSING: u64 = 5;
+pub(crate) const MIN_CROSSING: u64 = 5;
 /// Nor are those that add less than this share to their route's work.
 const MIN_COST_SHARE: f64 = 0.05;
 /// The most routes that are evaluated together.

@@ -13,7 +13,7 @@
 mod assignment;
 mod finish;
 mod gain;
-mod gather;
+pub(crate) mod gather;
 mod join;
 mod leader_zones;
 mod leaders;

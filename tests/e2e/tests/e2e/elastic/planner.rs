@@ -145,6 +145,11 @@ async fn a_table_and_its_index_end_in_one_group_unless_one_is_pinned() {
         let (limit, text) = (format!("limits: size {gibs:.1} GiB,"), cli.text("balance why group 2").await);
         if text.contains(&limit) { Ok(()) } else { Err(format!("{limit} is not in {text}")) }
     };
+    crate::upgrade::cluster_version(&client, crate::upgrade::OWN_VERSION).await;
+    for value in ["1MiB", "auto"] {
+        set_policy(&client, &[("group_bytes", value)]).await;
+        assert_eq!(cli.text("balance show").await.contains("(now auto)"), value == "auto");
+    }
     eventually("the size that the planner uses", same_size).await;
     set_policy(&client, QUICK).await;
     cli.text("group pin 3").await;

@@ -42,7 +42,9 @@ pub(crate) struct BalanceService {
 impl BalanceService {
     pub async fn policy(&self, request: v1::GetPolicyRequest) -> Result<v1::BalancePolicy, Error> {
         let (mut policy, version) = read_meta(&self.nodes.view().front, deadline(request.timeout_ms)).await?;
-        if version >= Some(features::FEW_GROUPS) && !policy.values.contains_key(&PolicySetting::GroupBytes) {
+        let is_derived =
+            version >= Some(features::FEW_GROUPS) && !policy.values.contains_key(&PolicySetting::GroupBytes);
+        if is_derived {
             let bytes = group_bytes(&policy, &self.nodes.all().await);
             policy.values.insert(PolicySetting::GroupBytes, bytes);
         }
@@ -50,7 +52,10 @@ impl BalanceService {
             name: setting.name().to_owned(),
             value: policy_text::format(setting, policy.get(setting)),
             number: policy.get(setting),
-            description: setting.about().to_owned(),
+            description: match setting {
+                PolicySetting::GroupBytes if is_derived => format!("{} (now auto)", setting.about()),
+                _ => setting.about().to_owned(),
+            },
         };
         let leader_zones = v1::BalanceSetting {
             name: LEADER_ZONES.to_owned(),

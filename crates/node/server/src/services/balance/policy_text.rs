@@ -10,6 +10,8 @@ use crate::services::invalid;
 
 /// Maximum length of a name or a value.
 const MAX_TEXT_BYTES: usize = 64;
+/// The value that lets the planner derive a setting.
+const AUTO: &str = "auto";
 
 /// Parses a setting's name and value.
 ///
@@ -23,6 +25,9 @@ pub fn parse(name: &str, text: &str) -> Result<(PolicySetting, u64), Error> {
         let names: Vec<&str> = PolicySetting::ALL.iter().map(|setting| setting.name()).chain([LEADER_ZONES]).collect();
         invalid(format!("there is no setting {name:?}; choose one of {}", names.join(", ")))
     })?;
+    if text == AUTO && setting.is_derived_by(0) {
+        return Ok((setting, 0));
+    }
     let value = match setting.unit() {
         PolicyUnit::Mode => BalanceMode::ALL.iter().find(|mode| mode.name() == text).map(|mode| *mode as u64),
         PolicyUnit::Flag => text.parse::<bool>().ok().map(u64::from),
@@ -38,6 +43,7 @@ pub fn parse(name: &str, text: &str) -> Result<(PolicySetting, u64), Error> {
             PolicyUnit::Mode => "off, repair or full".to_owned(),
             PolicyUnit::Flag => "true or false".to_owned(),
             PolicyUnit::Millis => format!("a duration with a unit, from {low} to {high}"),
+            _ if setting.is_derived_by(0) => format!("{AUTO}, or from {low} to {high}"),
             _ => format!("from {low} to {high}"),
         };
         invalid(format!("{} must be {allowed}, not {text:?}", setting.name()))
@@ -48,6 +54,7 @@ pub fn parse(name: &str, text: &str) -> Result<(PolicySetting, u64), Error> {
 /// Formats a value so that [`parse`] reads it back exactly.
 pub fn format(setting: PolicySetting, value: u64) -> String {
     let text = match setting.unit() {
+        _ if setting.is_derived_by(value) => Some(AUTO.to_owned()),
         PolicyUnit::Mode => BalanceMode::ALL.iter().find(|mode| **mode as u64 == value).map(BalanceMode::to_string),
         PolicyUnit::Flag => Some((value != 0).to_string()),
         PolicyUnit::Bytes => [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")]
