@@ -11,10 +11,10 @@
 //!
 //! Entries and heartbeats stand in for each other. An acknowledged entry renews the lease, so a heartbeat is due only
 //! an interval after the last one was sent. In turn, a commit gets no message of its own. Clients read only from
-//! leaders, so followers can wait for the next heartbeat or [a later entry](crate::commit_pace).
+//! leaders, so followers can wait for the next entry or heartbeat, which both carry the commit index.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -51,10 +51,6 @@ pub(crate) struct Contact {
     /// Set if commits wait for the next message.
     log: OnceLock<GroupLogReader>,
     announce: Notify,
-    /// Whether a range was leaving the group at the last write. Its move reads new writes from a follower.
-    pub is_exporting: AtomicBool,
-    /// Counts the heartbeat intervals, including those in which entries have replaced the heartbeat.
-    intervals: AtomicU64,
     /// The round trip to the nearest quorum. Zero for a sole voter, or without a quorum.
     pub round_trip: Mutex<Duration>,
     /// The followers in that quorum.
@@ -81,12 +77,6 @@ impl Contact {
             () = self.announce.notified() => {}
             () = tokio::time::sleep(MAX_PAUSE) => {}
         }
-    }
-
-    /// The number of the heartbeat interval, within which appends may hold commits back. `None` if they must not.
-    pub fn commit_period(&self) -> Option<u64> {
-        let may_hold = self.log.get().is_some() && !self.is_exporting.load(Ordering::Relaxed);
-        may_hold.then(|| self.intervals.load(Ordering::Relaxed))
     }
 
     /// Tells the followers of the commits so far. A move reads from them after each of its steps.
@@ -168,7 +158,6 @@ impl Group {
                 if state != ServerState::Leader {
                     continue;
                 }
-                group.contact.intervals.fetch_add(1, Ordering::Relaxed);
                 leading.take_if(|(led, _)| *led != vote);
                 let (_, elected) = *leading.get_or_insert((vote, Instant::now()));
                 // The margin keeps the previous heartbeat from counting.

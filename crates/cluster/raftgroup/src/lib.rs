@@ -31,7 +31,6 @@ mod catch_up;
 mod checksum;
 mod chunk_order;
 mod cold;
-mod commit_pace;
 mod compared;
 mod contact;
 mod duties;

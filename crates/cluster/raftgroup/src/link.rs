@@ -17,7 +17,6 @@ use openraft::type_config::alias::SnapshotOf;
 use tokio::sync::Notify;
 
 use crate::catch_up::Sending;
-use crate::commit_pace::CommitPace;
 use crate::contact::{Contact, WITHDRAWAL_POLL};
 use crate::network::{AppendResponses, Link, RpcFuture};
 
@@ -106,19 +105,18 @@ impl RaftNetworkV2<TypeConfig> for AnyLink {
         if self.for_heartbeats {
             return stream_append_sequential(self, input, option);
         }
-        let start = (input, Arc::clone(&self.contact), None, CommitPace::default());
-        let input = stream::unfold(start, |(mut input, contact, sent, mut pace)| async move {
+        let start = (input, Arc::clone(&self.contact), None);
+        let input = stream::unfold(start, |(mut input, contact, sent)| async move {
             if let Some(sent) = sent {
                 contact.pause_after(sent).await;
             }
-            let mut request = input.next().await?;
-            request.leader_commit = pace.next(request.leader_commit, &request.entries, contact.commit_period());
+            let request = input.next().await?;
             let sent = request.entries.last().map(|entry| entry.log_id.index);
             // Entries renew the follower's lease as heartbeats do, so hold them back too.
             while contact.is_withdrawn() {
                 tokio::time::sleep(WITHDRAWAL_POLL).await;
             }
-            Some((request, (input, contact, sent, pace)))
+            Some((request, (input, contact, sent)))
         });
         let (target, contact, left_behind) = (self.target, Arc::clone(&self.contact), Arc::clone(&self.left_behind));
         let responses = self.link.stream_append(Box::pin(input.fuse()), option);

@@ -1,6 +1,5 @@
 //! The leader's checks of a write before it enters the pipeline of `proposer.rs`.
 
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use drover_seams::blocking;
@@ -99,7 +98,6 @@ impl Group {
     /// not block other requests. Safety does not depend on this check: apply validates the write again.
     async fn fail_fast(&self, op: &WriteOp, deadline: Instant) -> Result<(), Error> {
         let state = self.fsm.state();
-        self.contact.is_exporting.store(!state.moves.sources.is_empty(), Relaxed);
         if state.locks == 0 && state.moves.sources.is_empty() && !matches!(op.kind, WriteKind::Txn(_)) {
             return Ok(());
         }

@@ -10,8 +10,6 @@ use crate::moving::MoveStep;
 const SHORT_WRITES: usize = 1_024;
 /// The same limit in bytes.
 pub const SHORT_BYTES: usize = 512 << 10;
-/// The limit for a follower's batch. No client waits for it, but the next entry's acknowledgement would.
-const SHORT_FOLLOWER_WRITES: usize = 128;
 /// A key that must be looked up costs about this many blind writes.
 const LOOKUP: usize = 8;
 /// An entry does not show how many rows a scan will visit, so every scan counts as long.
@@ -49,8 +47,8 @@ impl Cost {
     }
 
     /// Whether the batch would delay the other tasks of a worker.
-    pub fn is_long(&self, is_leader: bool) -> bool {
-        self.writes > if is_leader { SHORT_WRITES } else { SHORT_FOLLOWER_WRITES } || self.bytes > SHORT_BYTES
+    pub fn is_long(&self) -> bool {
+        self.writes > SHORT_WRITES || self.bytes > SHORT_BYTES
     }
 }
 

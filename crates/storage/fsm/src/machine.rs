@@ -176,9 +176,8 @@ impl FsmStateMachine {
                     (self.observer)(writes);
                 }
             }
-            let is_leader = pending.responders.iter().any(Option::is_some);
             // A full batch is part of a backlog, which is long as a whole.
-            if pending.cost.is_long(is_leader) || pending.entries.len() >= BATCH_ENTRIES {
+            if pending.cost.is_long() || pending.entries.len() >= BATCH_ENTRIES {
                 let shared = Arc::clone(&self.shared);
                 blocking(move || Self::apply_entries(&shared, pending)).await?;
             } else {

@@ -19,20 +19,3 @@ async fn a_commit_needs_no_message_of_its_own_and_still_reaches_the_followers() 
     cluster.caught_up(leader).await;
     cluster.close().await;
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_follower_applies_several_entries_at_once() {
-    let cluster = Cluster::found(3, long_timeouts()).await;
-    let [leader, follower, _] = cluster.roles();
-    let (mut applied, began) = (Vec::new(), Instant::now());
-    for _ in 0..80 {
-        cluster.put(leader, "k", "v").await.unwrap();
-        applied.push(*cluster.group(follower).fsm().applied_log_id().borrow());
-    }
-    applied.dedup();
-    // Heartbeats and the leader's own commands also announce commits.
-    let others = began.elapsed().as_millis() as usize / 50 + 5;
-    assert!(applied.len() <= 80 / 16 + others, "{} batches", applied.len());
-    cluster.caught_up(leader).await;
-    cluster.close().await;
-}
