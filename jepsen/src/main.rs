@@ -113,7 +113,7 @@ struct RunArgs {
     #[command(flatten)]
     paths: PathArgs,
     /// Comma-separated workloads: append, wr, register, bank, set, counter, monotonic, delete, long-fork, predicate,
-    /// stale, expiry, settle, clear, once, sparse.
+    /// stale, expiry, settle, clear, once, tally, sparse.
     #[arg(long, value_delimiter = ',', required = true)]
     workload: Vec<String>,
     /// Comma-separated faults, or none (the default). The stale workload adds stale-routes if this flag is omitted or

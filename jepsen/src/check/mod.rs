@@ -19,6 +19,7 @@ mod queue;
 mod sets;
 mod settle;
 mod stream;
+mod tally;
 pub mod watch;
 
 use std::collections::BTreeMap;
@@ -87,6 +88,7 @@ pub fn workload(kind: Kind, events: &[Event], budget: Duration) -> Verdict {
         Kind::Settle => settle::check(&ops).into(),
         Kind::Clear => clear::check(&ops).into(),
         Kind::Once => once::check(&ops).into(),
+        Kind::Tally => tally::check(&ops).into(),
         Kind::Queue => queue::check(&ops).into(),
         Kind::Stream => stream::check(&ops),
         Kind::Index => index::check(&ops),

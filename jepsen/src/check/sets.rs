@@ -22,7 +22,7 @@ pub fn check(ops: &[Op<'_>]) -> Vec<Finding> {
 }
 
 fn check_one(ops: &[&Op<'_>]) -> Vec<Finding> {
-    let added = |op: &&Op<'_>| op.invoke.value[1].as_u64().filter(|_| op.invoke.f == "add");
+    let added = |op: &&Op<'_>| op.invoke.value[1].as_u64().filter(|_| op.invoke.f != "read");
     let adds: BTreeMap<u64, &Op<'_>> = ops.iter().filter_map(|op| Some((added(op)?, *op))).collect();
     // The event from which each element must exist: its add was acknowledged or a client read it.
     let mut since: BTreeMap<u64, u64> = BTreeMap::new();

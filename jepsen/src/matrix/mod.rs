@@ -40,7 +40,7 @@ pub enum Tier {
 const NIGHTLY_WORKLOADS: [&[Kind]; 3] = [
     &[Kind::Append, Kind::Expiry, Kind::Counter, Kind::LongFork, Kind::Clear],
     &[Kind::Bank, Kind::Register, Kind::Set, Kind::Monotonic, Kind::Delete],
-    &[Kind::Wr, Kind::Predicate, Kind::Stale, Kind::Settle, Kind::Once],
+    &[Kind::Wr, Kind::Predicate, Kind::Stale, Kind::Settle, Kind::Once, Kind::Tally],
 ];
 
 /// Faults that the nightly tier injects while the planner works.

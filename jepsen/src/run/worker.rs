@@ -70,6 +70,7 @@ pub(super) fn hot_keys(keys: &[(Kind, Arc<AtomicU64>)]) -> Vec<String> {
             Kind::Expiry => all("expiry"),
             Kind::Settle => all("settle"),
             Kind::Once => all("once"),
+            Kind::Tally => all("tally"),
             Kind::Lease => all("lease"),
             Kind::Queue => all("queue"),
             Kind::Stream => all("stream"),

@@ -12,7 +12,7 @@ use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use super::redis::stream::GROUPS;
-use super::{Kind, sparse};
+use super::{Insert, Kind, sparse};
 use crate::cluster::RANGES;
 
 /// Keys per range in the `monotonic` workload.
@@ -135,6 +135,10 @@ impl Generator {
             Kind::Set => match self.rng.random_ratio(1, 8) {
                 true => Request { f: "read", value: json!([self.keys, null]) },
                 false => Request { f: "add", value: json!([self.keys, self.unique()]) },
+            },
+            Kind::Tally => match self.rng.random_ratio(1, 4) {
+                true => Request { f: "read", value: json!([self.keys, null]) },
+                false => Request { f: "insert", value: json!([self.keys, self.unique(), Insert::draw(&mut self.rng)]) },
             },
             Kind::Counter => match self.rng.random_ratio(1, 4) {
                 true => Request { f: "again", value: json!({"key": self.range("again", self.unique())}) },

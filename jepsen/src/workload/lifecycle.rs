@@ -91,7 +91,7 @@ fn final_requests(kind: Kind, keys: u64) -> Vec<Request> {
             .map(|n| Request { f: "read", value: json!({"key": object(kind, n, n), "action": Action::Read}) })
             .collect(),
         Kind::Bank => ["read", "scan"].map(|f| Request { f, value: Value::Null }).to_vec(),
-        Kind::Set => sets.map(|n| Request { f: "read", value: json!([n, null]) }).collect(),
+        Kind::Set | Kind::Tally => sets.map(|n| Request { f: "read", value: json!([n, null]) }).collect(),
         Kind::Once => vec![Request { f: "holds", value: Value::Null }],
         Kind::Counter => ["holds", "sent"].map(|f| Request { f, value: Value::Null }).to_vec(),
         Kind::Monotonic => vec![Request { f: "versions", value: Value::Null }],

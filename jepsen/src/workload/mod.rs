@@ -22,6 +22,7 @@ mod rotation;
 mod s3;
 mod settle;
 pub mod sparse;
+mod tally;
 mod watch;
 
 pub use aged::age;
@@ -40,6 +41,7 @@ pub(crate) use redis::large::MAX_MUTATIONS;
 pub use redis::{REDIS_KEYSPACE, RedisClient};
 pub use s3::S3Client;
 pub(crate) use s3::{BUCKET, CHUNKS};
+pub(crate) use tally::Insert;
 pub use watch::Watchers;
 
 named! {
@@ -76,6 +78,8 @@ named! {
         Clear: "clear";
         /// Put-if-absent on private keys, without client retries.
         Once: "once";
+        /// Transactions that insert a row and increment counters in other groups, and snapshots of both.
+        Tally: "tally";
         /// etcd leases that are granted, given keys, renewed, and revoked or left to expire.
         Lease: "lease";
         /// Pushes to Redis lists, and pops from their other end, with and without blocking.
@@ -114,7 +118,7 @@ impl Kind {
 
     /// Whether its clients commit transactions.
     pub fn has_transactions(self) -> bool {
-        matches!(self, Kind::Append | Kind::Wr | Kind::Bank | Kind::Predicate | Kind::Expiry)
+        matches!(self, Kind::Append | Kind::Wr | Kind::Bank | Kind::Predicate | Kind::Expiry | Kind::Tally)
     }
 
     /// Returns how many operations of the run's rate each of its own counts as.
@@ -131,7 +135,7 @@ impl Kind {
     pub fn operations_per_keys(self, clients: u64) -> Option<u64> {
         let all = match self {
             Kind::Append | Kind::Wr | Kind::Overwrite => 120,
-            Kind::Register | Kind::Delete | Kind::Stale | Kind::Expiry | Kind::Swap => 200,
+            Kind::Register | Kind::Delete | Kind::Stale | Kind::Expiry | Kind::Swap | Kind::Tally => 200,
             Kind::LongFork | Kind::Lease | Kind::Create | Kind::Sparse => 40,
             Kind::Predicate => 20,
             Kind::Set => PER_SET,

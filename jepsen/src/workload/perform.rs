@@ -23,6 +23,7 @@ use super::redis::large::large;
 use super::redis::queue::queue;
 use super::redis::stream::stream;
 use super::settle::settle;
+use super::tally::tally;
 use super::{Clients, Kind};
 use crate::cluster::RANGES;
 
@@ -45,6 +46,7 @@ pub async fn perform(kind: Kind, clients: &Clients, request: &Request) -> Comple
         Kind::Settle => settle(clients, request).await,
         Kind::Clear => clear(clients, request).await,
         Kind::Once => once(clients, request).await,
+        Kind::Tally => tally(clients, request).await,
         Kind::Index => index(clients.aws(), request).await,
         Kind::Fifo => fifo(clients.aws(), request).await,
         Kind::Swap | Kind::Create | Kind::Overwrite => clients.s3().perform(kind, &request.value).await,
