@@ -129,6 +129,9 @@ struct RunArgs {
     /// Watch the workloads' keys, and check the events against the stored data.
     #[arg(long)]
     watch: bool,
+    /// Mirror the workloads' keys through a feed, and compare the mirror with the store. Use it without expiry.
+    #[arg(long, conflicts_with_all = ["aged", "etcd", "redis", "aws", "s3"])]
+    feed: bool,
     /// Run among deleted and expired keys, under a hold. Use it with the workloads set, clear and predicate.
     #[arg(long, conflicts_with_all = ["watch", "etcd", "redis", "aws", "s3"])]
     aged: bool,
@@ -328,6 +331,7 @@ impl RunArgs {
             watch: self.watch || self.etcd,
             aged: self.aged,
             gather: self.gather,
+            feed: self.feed,
             standby: self.standby,
             etcd: self.etcd,
             redis: self.redis,

@@ -139,6 +139,9 @@ pub fn analyze(test: &Test, facts: &Facts, history: &[Event]) -> Result<Results>
     if test.watch {
         workloads.insert("watch".to_owned(), check::watch::check(&facts.watches, history, facts.healed_at));
     }
+    if test.feed {
+        workloads.insert("feed".to_owned(), check::feed::check(&facts.mirrored, facts.healed_at));
+    }
     if test.etcd {
         workloads.insert("etcd".to_owned(), check::etcd::check(&facts.watches, history));
     }

@@ -9,6 +9,7 @@ mod clear;
 mod counter;
 pub mod etcd;
 mod expiry;
+pub mod feed;
 mod fifo;
 mod index;
 mod monotonic;

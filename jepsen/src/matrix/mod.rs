@@ -25,8 +25,8 @@ use crate::workload::Kind;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Tier {
     /// Four workloads with five fault sets each, the liveness faults, the planner, TLS, adoption, watches, etcd,
-    /// Redis, DynamoDB, SQS, S3, 100 groups, power failures, bad disks, aged data, a standby and paused
-    /// virtual machines.
+    /// Redis, DynamoDB, SQS, S3, 100 groups, power failures, bad disks, aged data, a standby, paused
+    /// virtual machines and a feed.
     Ci,
     /// Every workload with every fault that the guarantees cover.
     Nightly,
@@ -162,6 +162,12 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
                 settings: Vec::new(),
                 ..light(false, &[Kind::Register, Kind::Monotonic], &[Fault::PauseClocks])
             };
+            let feed = Test {
+                feed: true,
+                watch: false,
+                rate: 100,
+                ..light(true, &[Kind::Register, Kind::Tally], &[Kill, Partition, Move])
+            };
             let features = [planner, tls, adoption, watch, both];
             safety
                 .chain(liveness)
@@ -169,7 +175,7 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
                 .chain(ports)
                 .chain([idle])
                 .chain(disks)
-                .chain([aged, standby, frozen, gather])
+                .chain([aged, standby, frozen, gather, feed])
                 .collect()
         }
         Tier::Nightly => {
@@ -384,8 +390,8 @@ mod tests {
     #[test]
     fn tiers_have_the_documented_cells() {
         let ci = cells(Tier::Ci, 1, None);
-        assert_eq!(ci.len(), 43);
-        assert!(ci.iter().map(|test| test.time_s).sum::<u64>() <= 20 * 60);
+        assert_eq!(ci.len(), 44);
+        assert!(ci.iter().map(|test| test.time_s).sum::<u64>() <= 21 * 60);
         let nightly = cells(Tier::Nightly, 1, None);
         assert_eq!(nightly.len(), 168);
         for kind in Kind::NATIVE.iter().copied() {
@@ -412,7 +418,7 @@ mod tests {
         let soak = cells(Tier::Soak, 1, Some(5));
         assert_eq!((soak.len(), soak[0].time_s, soak[0].workloads.len()), (1, 5, Kind::NATIVE.len()));
         assert_eq!([&ci, &nightly, &soak].map(|cells| requires_move_coverage(cells)), [false, true, false]);
-        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=43).collect::<Vec<_>>());
+        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=44).collect::<Vec<_>>());
         // Cell names become directory names.
         assert!(nightly.iter().chain(&soak).all(|test| test.name().len() <= 64));
     }
@@ -428,7 +434,7 @@ mod tests {
     async fn cells_that_did_not_run_count_as_failed() {
         let (paths, stop) = (Paths { drover: "".into(), store: "".into(), work: "".into() }, CancellationToken::new());
         stop.cancel();
-        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, Options::default(), &stop).await, 43);
+        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, Options::default(), &stop).await, 44);
     }
 
     /// Returns the results of an empty run.

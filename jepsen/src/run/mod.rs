@@ -31,6 +31,7 @@ use tokio_util::sync::CancellationToken;
 use worker::{Worker, hot_keys};
 
 use crate::analysis::{self, Results};
+use crate::check::feed::Mirrored;
 use crate::check::watch::Watched;
 use crate::cluster::{Cluster, Exit, Plan, READY_TIMEOUT};
 use crate::nemesis::{
@@ -41,8 +42,8 @@ use crate::net::Net;
 use crate::ownership::{self, Ownership};
 use crate::routes::{self, Maps, Row};
 use crate::workload::{
-    AwsClient, Clients, ETCD_KEYSPACE, EtcdClient, Generator, Kind, REDIS_KEYSPACE, RedisClient, S3Client, Watchers,
-    age, bound_to, final_reads, set_splits, set_up, sparse,
+    AwsClient, Clients, ETCD_KEYSPACE, EtcdClient, Generator, Kind, Mirror, REDIS_KEYSPACE, RedisClient, S3Client,
+    Watchers, age, bound_to, final_reads, set_splits, set_up, sparse,
 };
 use crate::{diagnostic, edn};
 
@@ -67,6 +68,9 @@ pub struct Test {
     /// Whether to watch the workloads' keys.
     #[serde(default)]
     pub watch: bool,
+    /// Whether a feed's consumers mirror the workloads' keys. These must not expire, and it excludes the ports.
+    #[serde(default)]
+    pub feed: bool,
     /// Whether the workloads run among dead keys, under a hold. It excludes `watch` and the ports.
     #[serde(default)]
     pub aged: bool,
@@ -137,6 +141,7 @@ impl Test {
         let faults: Vec<&str> = self.nemeses.iter().map(|fault| fault.name()).collect();
         let mode = self.protocol().or(self.watch.then_some("watch")).or(self.aged.then_some("aged"));
         let mode = mode.or(self.standby.then_some("standby")).or(self.gather.then_some("gather"));
+        let mode = mode.or(self.feed.then_some("feed"));
         let mode = mode.map_or(String::new(), |mode| format!("{mode}-"));
         format!("{mode}{}-{}", short(&workloads, "workloads"), short(&faults, "faults"))
     }
@@ -171,7 +176,7 @@ impl Test {
         if kinds.contains(&Kind::Sparse) {
             Pace::SPARSE
         } else if self.power_during.is_empty() {
-            Pace::of(&self.nemeses, self.watch)
+            Pace::of(&self.nemeses, self.watch || self.feed)
         } else {
             Pace::AIMED_POWER
         }
@@ -309,6 +314,9 @@ pub struct Facts {
     /// What each watcher saw.
     #[serde(default)]
     pub watches: Vec<Watched>,
+    /// What the feed's consumers have built.
+    #[serde(default)]
+    pub mirrored: Mirrored,
 }
 
 impl Facts {
@@ -453,6 +461,7 @@ async fn drive(
     }
     // Watchers start before the first write, so that events alone make up their copies.
     let watchers = if test.watch { Some(Watchers::start(&sides, recorder).await?) } else { None };
+    let mirror = if test.feed { Some(Mirror::start(&sides[0], recorder, test.seed).await?) } else { None };
     for kind in kinds {
         let filled = set_up(*kind, &sides[0]).await;
         filled.map_err(|error| anyhow!("{} could not be set up: {error}", kind.name()))?;
@@ -577,6 +586,9 @@ async fn drive(
                 facts.problems.push(format!("{UNREAD} {}: {why}", kind.name()));
             }
         }
+    }
+    if let Some(mirror) = mirror {
+        facts.mirrored = mirror.finish().await;
     }
     if let Some(watchers) = watchers {
         facts.watches = watchers.finish().await?;

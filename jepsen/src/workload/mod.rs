@@ -13,6 +13,7 @@ mod clear;
 mod clients;
 mod count;
 mod etcd;
+mod feed;
 mod generate;
 mod lifecycle;
 mod once;
@@ -33,6 +34,7 @@ use drover_client::Client;
 
 use crate::named::named;
 pub use etcd::{ETCD_KEYSPACE, EtcdClient};
+pub use feed::Mirror;
 pub use generate::{Generator, Request};
 pub use lifecycle::{final_reads, set_up};
 pub use perform::perform;

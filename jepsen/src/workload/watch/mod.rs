@@ -48,9 +48,7 @@ impl Watchers {
     /// If the hold is refused.
     pub async fn start(sides: &[Clients], recorder: &Arc<Recorder>) -> Result<Self> {
         let client = sides[0].own.with_deadline(READY_TIMEOUT);
-        let hold = || client.set_hold("watchers", None, HOLD_LEASE, "jepsen");
-        // A new cluster takes a moment to reach the version that holds need.
-        let start = drover_testkit::wait::wait_until("a hold", READY_TIMEOUT, hold).await?.at;
+        let start = hold_history(&client, "watchers").await?;
         let mut all = Self { client, end: Arc::default(), give_up: CancellationToken::new(), tasks: JoinSet::new() };
         for (turn, (clients, (keys, mode))) in sides.iter().flat_map(|side| WATCHERS.map(|one| (side, one))).enumerate()
         {
@@ -89,6 +87,13 @@ impl Watchers {
         self.give_up.cancel();
         Ok(all.await)
     }
+}
+
+/// Keeps all versions from now on, and returns the timestamp of the hold.
+pub(super) async fn hold_history(client: &Client, name: &str) -> Result<Timestamp> {
+    let hold = || client.set_hold(name, None, HOLD_LEASE, "jepsen");
+    // A new cluster takes a moment to reach the version that holds need.
+    Ok(drover_testkit::wait::wait_until("a hold", READY_TIMEOUT, hold).await?.at)
 }
 
 struct Watcher {
