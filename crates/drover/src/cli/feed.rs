@@ -19,7 +19,9 @@ use super::{Global, notice};
 pub enum Command {
     /// List your feeds and their lags, or all for role monitor
     List,
-    /// Take over a feed, and print and acknowledge its changes; with a range, create it if needed
+    /// Take over a feed, and print and acknowledge its changes
+    ///
+    /// With a range, it creates the feed if needed.
     Read(ReadArgs),
     /// Delete a feed, and free its history; safe to repeat
     Drop {
