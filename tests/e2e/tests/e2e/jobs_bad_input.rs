@@ -281,8 +281,9 @@ async fn starting_or_retrying_a_move_is_refused_without_space_on_the_target_as_r
     let disk = SmallDisk::mount(node.data_dir(), 512);
     node.start_and_wait().await.unwrap();
     let mut this = Fixture::over(cluster).await;
-    for n in 0..64 {
-        this.client.put(format!("d{n:02}"), noise(1 << 20)).await.unwrap();
+    // To reclaim its files, the log may copy 32 entries at any time. They must fit this small reserve.
+    for n in 0..256 {
+        this.client.put(format!("d{n:03}"), noise(256 << 10)).await.unwrap();
     }
     let good = this.good().await;
     let bytes = eventually("the range to be on disk", || {

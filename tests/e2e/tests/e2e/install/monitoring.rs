@@ -52,7 +52,7 @@ fn names(query: &str) -> impl Iterator<Item = &str> {
     let words = query.split('"').step_by(2).flat_map(move |code| code.split_inclusive(is_boundary));
     words.filter(|word| !word.ends_with('(')).map(move |word| word.trim_end_matches(is_boundary)).filter(|word| {
         word.starts_with(char::is_lowercase)
-            && !["sum", "min", "max", "by", "on", "and", "or", "unless", "bool"].contains(word)
+            && !["sum", "min", "max", "by", "on", "and", "or", "unless", "bool", "group_left"].contains(word)
     })
 }
 
@@ -112,7 +112,7 @@ fn promtool_accepts_all_queries_and_every_alert_passes_its_test() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_exports_every_metric_and_label_that_the_alerts_and_the_dashboard_use() {
-    // Some series appear with their first event: a planner action, a failed request, a repair without a spare node.
+    // Some series appear with their first event: a planner action, a feed, a failed request, a repair without a spare node.
     let mut cluster = Cluster::builder().with_tls().etcd().start_alone(Some("a")).await.unwrap();
     let cli = Cli::of(&cluster);
     cli.text("balance set interval 300ms").await;
@@ -121,6 +121,7 @@ async fn a_cluster_exports_every_metric_and_label_that_the_alerts_and_the_dashbo
     }
     let client = cluster.client().await.unwrap();
     crate::elastic::converged(&client, "three replicas", |all| all.iter().all(|group| group.replicas.len() == 3)).await;
+    assert_eq!(cli.run("feed read indexer --prefix files/ --drain --timeout 1m").await.code, 0);
     cluster.node(NodeId(3)).kill().unwrap();
     cluster.leader(GroupId::DEFAULT, TIMEOUT).await.unwrap();
     cli.text("balance set dead_after 1s --timeout 1m").await;
