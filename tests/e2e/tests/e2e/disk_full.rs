@@ -33,8 +33,12 @@ impl SmallDisk {
         let ballast = self.0.join("ballast");
         let stat = rustix::fs::statvfs(&self.0).unwrap();
         let bytes = (stat.f_bavail * stat.f_frsize).saturating_sub(megabytes << 20);
-        let mut file = std::fs::File::options().create(true).append(true).open(&ballast).unwrap();
-        file.write_all(&vec![0x55; usize::try_from(bytes).unwrap()]).unwrap();
+        let file = std::fs::File::options().create(true).append(true).open(&ballast).unwrap();
+        // Writing the bytes would take long enough for the node to use the space that should stay free.
+        if bytes > 0 {
+            rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), file.metadata().unwrap().len(), bytes)
+                .unwrap();
+        }
         ballast
     }
 

@@ -276,14 +276,15 @@ async fn starting_or_retrying_a_move_is_refused_without_space_on_the_target_as_r
     let builder = Cluster::builder().nodes(1).data_groups(2).set("disk.reserve_bytes", RESERVE as i64);
     let builder = builder.set("disk.check_interval_ms", 50).set("storage.write_buffer_bytes", 1 << 20);
     let builder = builder.set("storage.raftlog_file_bytes", 4 << 20).set("storage.raftlog_max_bytes", 16 << 20);
+    // To reclaim its files, the log may copy the entries that it keeps. They must fit this small reserve.
+    let builder = builder.set("raft.log_retention_bytes", 4 << 20);
     let cluster = builder.set("migration.catch_up_ms", 1_000).prepare().unwrap();
     let node = cluster.node(NodeId(1));
     let disk = SmallDisk::mount(node.data_dir(), 512);
     node.start_and_wait().await.unwrap();
     let mut this = Fixture::over(cluster).await;
-    // To reclaim its files, the log may copy 32 entries at any time. They must fit this small reserve.
-    for n in 0..256 {
-        this.client.put(format!("d{n:03}"), noise(256 << 10)).await.unwrap();
+    for n in 0..64 {
+        this.client.put(format!("d{n:02}"), noise(1 << 20)).await.unwrap();
     }
     let good = this.good().await;
     let bytes = eventually("the range to be on disk", || {
