@@ -129,6 +129,23 @@ def test_a_rerun_that_polls_again_cannot_skip_events(proxied, proxy):
         assert list(islice(feed, 2)) == events
 
 
+@pytest.mark.parametrize("fail", [lambda txn: txn.increment("1"), lambda _: 1 / 0], ids=["commit", "function"])
+def test_a_poll_after_a_failed_transaction_cannot_skip_its_events(db, fail):
+    db.put("1", "no counter")
+    with db.feed("f", start="a") as feed:
+        for recover in (lambda: db.transaction(feed.ack), feed.ack):
+            assert write_pair(db) == feed.poll(TIMEOUT)
+            with pytest.raises((DefiniteError, ZeroDivisionError)):
+                db.transaction(lambda txn: (feed.ack(txn), fail(txn)))
+            assert feed.poll(0.05) == []
+            later = write_pair(db)
+            with pytest.raises(RuntimeError, match="would skip"):
+                feed.poll(TIMEOUT)
+            recover()
+            assert feed.poll(TIMEOUT) == later
+            feed.ack()
+
+
 def test_feeds_are_listed_and_dropped(db):
     with pytest.raises(FeedNotFoundError):
         db.feed("f")

@@ -50,7 +50,7 @@ class Feed(Subscription[wire.FeedBatch]):
     """Iterates over the events after the last acknowledgement, as a `Watch` does. Closing it acknowledges nothing."""
 
     is_new = False
-    """Whether opening it has created the feed. False if the response that said so was lost."""
+    """Whether nothing had been acknowledged since the feed was created, when it was opened."""
 
     def __init__(self, session: Session, request: wire.ReadFeedRequest) -> None:
         super().__init__(session, "feed", repr(request.name))
@@ -100,8 +100,14 @@ class Feed(Subscription[wire.FeedBatch]):
         # If this read returns no events, the next transaction has nothing to acknowledge, and would be refused.
         if self._taken_token == self._acknowledged_token or (self._txn and self._txn._has_acknowledged):
             self._taken_token = b""
-        self._txn = None
+        if self._txn and not self._txn._has_failed:
+            self._txn = None
         await super()._fill(deadline)
+        if self._txn and self._ready:
+            raise RuntimeError(
+                "the transaction that acknowledged the last events failed, and reading on would skip them; "
+                "run it again, open the feed again, or skip them with feed.ack()"
+            )
 
     async def _receive(self, deadline: float) -> bool:
         """Joins queued batches. A consumer that paid one acknowledgement for each would fall further behind."""

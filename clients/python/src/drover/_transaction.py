@@ -8,7 +8,7 @@ from itertools import takewhile
 from typing import TypeVar
 
 from ._buffer import Buffer, overlay
-from ._errors import ConflictError, DefiniteError, FeedAcknowledgedError, SnapshotTooOldError
+from ._errors import ConflictError, DefiniteError, FeedAcknowledgedError, FeedError, SnapshotTooOldError
 from ._reservation import Reservation
 from ._scan import Scan
 from ._session import Session
@@ -49,6 +49,8 @@ class Transaction:
         # Tokens by the name of their feed.
         self._feed_acks: dict[str, bytes] = {}
         self._has_acknowledged = False
+        # Set if it has certainly not committed, unless a feed was the cause.
+        self._has_failed = False
         self._read_keys: set[bytes] = set()
         self._read_spans: list[Span] = []
         # For a scan's range and direction, what is left after the leading rows that this transaction has deleted.
@@ -234,8 +236,14 @@ class Committing:
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         self._txn._ended = True
-        if kind is None:
+        if kind is not None:
+            self._txn._has_failed = True
+            return
+        try:
             await self._txn._commit()
+        except DefiniteError as error:
+            self._txn._has_failed = not isinstance(error, FeedError)
+            raise
 
 
 async def run(session: Session, work: Callable[[Transaction], Awaitable[T]]) -> T:

@@ -88,7 +88,7 @@ class Feed(_Subscription[_feed.Feed]):
 
     @property
     def is_new(self) -> bool:
-        """Whether opening it has created the feed. False if the response that said so was lost."""
+        """Whether nothing had been acknowledged since the feed was created, when it was opened."""
         return self._core.is_new
 
     @property
