@@ -1,5 +1,5 @@
 //! Workloads and statistics for benchmarks. [`generator`] measures throughput and latency. The rest measures range moves
-//! with self-verifying rows, for `drover bench move`, the demo and the equivalent Redis benchmark.
+//! with self-verifying rows, for `drover bench move` and the demo.
 //!
 //! # Model
 //!
@@ -17,6 +17,7 @@
 //! - During a move benchmark, a failed request counts both as a latency sample and as an error.
 
 pub mod generator;
+mod lanes;
 mod load;
 mod mover;
 mod rows;
@@ -25,9 +26,9 @@ mod stats;
 mod store;
 mod traffic;
 
-pub use load::{fill, load};
-pub use mover::{MoveError, MoveOptions, Moved, has_left_backfill, move_range, route_over};
-pub use rows::{Anomalies, Anomaly, Rows, verify};
+pub use load::load;
+pub use mover::{MoveError, MoveOptions, Moved, move_range, route_over};
+pub use rows::{Anomalies, Rows, verify};
 pub use stage::Stage;
 pub use stats::{ClientStats, Latencies, quantile};
 pub use store::Store;

@@ -1,8 +1,8 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use drover_client::{
-    Client, End, Error, GroupId, Interval, JobFilter, JobId, JobPhase, MoveRequest, MoveWhat, Reason, RouteId, Routes,
-    SplitJob, SplitJobStatus, has_ended,
+    Client, End, Error, GroupId, Interval, JobFilter, JobId, JobPhase, MoveRequest, MoveWhat, Reason, Route, RouteId,
+    Routes, SplitJob, SplitJobStatus,
 };
 
 /// Interval between job polls, which is also the precision of phase timings.
@@ -89,20 +89,18 @@ impl FenceWindows {
             _ if fences > self.fences => self.times.push((self.last_poll, received)),
             _ => {}
         }
-        self.is_fenced = matches!(phase, JobPhase::Fence | JobPhase::DeltaCopy | JobPhase::Cutover);
+        self.is_fenced = is_fenced(phase);
         (self.fences, self.last_poll) = (fences, sent);
     }
 }
 
+fn is_fenced(phase: JobPhase) -> bool {
+    matches!(phase, JobPhase::Fence | JobPhase::DeltaCopy | JobPhase::Cutover)
+}
+
 /// Returns whether the job has finished its backfill or has ended.
-pub fn has_left_backfill(phase: JobPhase) -> bool {
-    match phase {
-        JobPhase::Unspecified | JobPhase::Planned | JobPhase::Backfill | JobPhase::Failed | JobPhase::Abandoning => {
-            false
-        }
-        JobPhase::Fence | JobPhase::DeltaCopy | JobPhase::Cutover | JobPhase::Cleanup => true,
-        JobPhase::Done | JobPhase::Abandoned => true,
-    }
+fn has_left_backfill(phase: JobPhase) -> bool {
+    is_fenced(phase) || matches!(phase, JobPhase::Cleanup | JobPhase::Done | JobPhase::Abandoned)
 }
 
 /// Returns the route that covers the whole interval, and its group.
@@ -110,13 +108,11 @@ pub fn has_left_backfill(phase: JobPhase) -> bool {
 /// # Errors
 /// If no single route covers the interval.
 pub fn route_over(routes: &Routes, interval: &Interval) -> Result<(RouteId, GroupId), MoveError> {
-    let after = routes.routes.partition_point(|route| route.start <= interval.start());
-    let route = after.checked_sub(1).and_then(|at| routes.routes.get(at)).ok_or(MoveError::NoRoute)?;
-    let end = route.end.clone().map_or(End::Unbounded, End::Key);
-    let whole = Interval::new(route.start.clone(), end).map_err(|_| MoveError::NoRoute)?;
-    if !whole.covers(interval) {
-        return Err(MoveError::NoRoute);
-    }
+    let covers = |route: &&Route| {
+        let end = route.end.clone().map_or(End::Unbounded, End::Key);
+        Interval::new(route.start.clone(), end).is_ok_and(|whole| whole.covers(interval))
+    };
+    let route = routes.routes.iter().find(covers).ok_or(MoveError::NoRoute)?;
     Ok((RouteId(route.route_id), GroupId(route.group_id)))
 }
 
@@ -150,15 +146,14 @@ pub async fn move_range(
         if has_left_backfill(phase) {
             backfill.get_or_insert(now);
         }
-        if phase == JobPhase::Failed {
-            return Err(MoveError::Failed(job, record.failure.map(|failure| failure.why).unwrap_or_default()));
-        }
-        if has_ended(phase) {
-            if phase != JobPhase::Done {
-                return Err(MoveError::CalledOff(job));
+        match phase {
+            JobPhase::Failed => return Err(MoveError::Failed(job, record.failure.unwrap_or_default().why)),
+            JobPhase::Abandoned => return Err(MoveError::CalledOff(job)),
+            JobPhase::Done => {
+                let (backfill, fences, closed) = (backfill.unwrap_or(now), record.fences.into(), closed.times);
+                return Ok(Moved { job, source, target, began, took: now, backfill, bytes, fences, closed });
             }
-            let (backfill, fences) = (backfill.unwrap_or(now), record.fences.into());
-            return Ok(Moved { job, source, target, began, took: now, backfill, bytes, fences, closed: closed.times });
+            _ => {}
         }
         tokio::time::sleep(if eta.is_some_and(|eta| eta > SLOW_POLL_ETA) { SLOW_POLL_INTERVAL } else { POLL_INTERVAL })
             .await;
@@ -228,7 +223,7 @@ async fn with_retries<T>(send: impl AsyncFn() -> Result<T, Error>) -> Result<T, 
 
 #[cfg(test)]
 mod tests {
-    use drover_client::{CatalogVersion, Route};
+    use drover_client::CatalogVersion;
 
     use super::*;
 

@@ -1,13 +1,12 @@
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use tokio::task::JoinSet;
 
 use crate::Store;
+use crate::lanes::run_lanes;
 
 /// Concurrent reads in [`verify`].
 const VERIFY_CONCURRENCY: u64 = 64;
@@ -32,7 +31,7 @@ pub struct Rows {
 
 /// A read result that a correct store cannot return.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Anomaly {
+enum Anomaly {
     /// The key has no value, although one was written.
     #[error("has no value")]
     Missing,
@@ -158,7 +157,7 @@ impl Rows {
     ///
     /// # Errors
     /// Returns the anomaly if the result is invalid.
-    pub fn validate(&self, n: u64, least: u32, found: Option<&Bytes>) -> Result<(), Anomaly> {
+    fn validate(&self, n: u64, least: u32, found: Option<&Bytes>) -> Result<(), Anomaly> {
         let Some(value) = found else { return Err(Anomaly::Missing) };
         if value.len() != self.value_bytes {
             return Err(Anomaly::Foreign);
@@ -182,12 +181,6 @@ impl Rows {
     }
 }
 
-impl fmt::Debug for Rows {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Rows").field("count", &self.count()).field("value_bytes", &self.value_bytes).finish()
-    }
-}
-
 /// Reads back every row and compares it with the acknowledged writes. The writers must have stopped. Calls `on_row`
 /// after each row.
 ///
@@ -197,25 +190,22 @@ pub async fn verify<S: Store>(
     store: &S,
     rows: &Arc<Rows>,
     on_row: impl Fn() + Clone + Send + 'static,
-) -> Result<Anomalies, String> {
-    let mut lanes = JoinSet::new();
-    for lane in 0..VERIFY_CONCURRENCY.min(rows.count()) {
+) -> anyhow::Result<Anomalies> {
+    let lanes = run_lanes(VERIFY_CONCURRENCY.min(rows.count()), |lane| {
         let (store, rows, on_row) = (store.clone(), Arc::clone(rows), on_row.clone());
-        lanes.spawn(async move {
+        async move {
             let mut anomalies = Anomalies::default();
             for n in (lane..rows.count()).step_by(VERIFY_CONCURRENCY as usize) {
                 let least = rows.acknowledged(n);
-                let found = store.get(vec![rows.key(n)]).await.map_err(|error| error.to_string())?;
+                let found = store.get(vec![rows.key(n)]).await?;
                 rows.check(n, least, found[0].as_ref(), &mut anomalies);
                 on_row();
             }
-            Ok::<_, String>(anomalies)
-        });
-    }
+            Ok(anomalies)
+        }
+    });
     let mut all = Anomalies::default();
-    while let Some(lane) = lanes.join_next().await {
-        all.add(&lane.map_err(|error| error.to_string())??);
-    }
+    lanes.await?.iter().for_each(|anomalies| all.add(anomalies));
     Ok(all)
 }
 

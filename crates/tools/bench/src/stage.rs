@@ -1,3 +1,4 @@
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -8,7 +9,7 @@ use std::time::{Duration, Instant};
 pub struct Stage {
     number: Arc<AtomicU64>,
     /// When the counter was created.
-    created: Instant,
+    pub(crate) created: Instant,
 }
 
 /// When a request began or ended.
@@ -37,22 +38,12 @@ impl Stage {
     pub(crate) fn now(&self) -> Moment {
         Moment { stage: self.number.load(Ordering::SeqCst), at: self.created.elapsed() }
     }
-
-    /// Converts an offset from the creation time to an instant.
-    #[cfg(test)]
-    pub(crate) fn now_at(&self, since_created: Duration) -> Instant {
-        self.created + since_created
-    }
-
-    /// Converts an instant to an offset from the creation time, saturating at zero.
-    pub(crate) fn since_created(&self, instant: Instant) -> Duration {
-        instant.saturating_duration_since(self.created)
-    }
 }
 
 /// Returns the zero-based moves that overlap a request running from stage `began` to stage `ended`.
-pub(crate) fn moves_between(began: u64, ended: u64) -> impl Iterator<Item = usize> {
-    (began.max(BASELINE + 1)..=ended).filter(|stage| stage % 2 == 1).map(|stage| ((stage - 3) / 2) as usize)
+pub(crate) fn moves_between(began: u64, ended: u64) -> Range<usize> {
+    // Move `n` is stage `2 * n + 3`.
+    (began.saturating_sub(2) / 2) as usize..(ended.saturating_sub(1) / 2) as usize
 }
 
 #[cfg(test)]

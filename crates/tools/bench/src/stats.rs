@@ -1,3 +1,4 @@
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
@@ -17,16 +18,16 @@ pub struct Latencies {
     pub baseline: Histogram<u64>,
     /// Requests that overlap a move.
     pub moving: Histogram<u64>,
-    /// Per move, the highest latency of any overlapping request, if there was one.
-    longest_us: Vec<Option<u64>>,
-    /// Per time slice since the [`Stage`] was created, the highest latency of any overlapping request, or zero.
-    slices_us: Vec<u32>,
+    /// Per move, the highest latency of any overlapping request.
+    longest_us: Peaks,
+    /// The same per time slice since the [`Stage`] was created.
+    slices_us: Peaks,
 }
 
 impl Default for Latencies {
     fn default() -> Self {
         let empty = Histogram::new_with_bounds(1, MAX_LATENCY_US, 3).expect("these bounds are valid");
-        Self { baseline: empty.clone(), moving: empty, longest_us: Vec::new(), slices_us: Vec::new() }
+        Self { baseline: empty.clone(), moving: empty, longest_us: Peaks::default(), slices_us: Peaks::default() }
     }
 }
 
@@ -38,49 +39,29 @@ impl Latencies {
         if (began.stage, ended.stage) == (BASELINE, BASELINE) {
             self.baseline.saturating_record(latency_us);
         }
-        self.update_slice_max(began.at, ended.at, latency_us as u32);
-        let mut overlaps = false;
-        for n in moves_between(began.stage, ended.stage) {
-            overlaps = true;
-            self.update_move_max(n, Some(latency_us));
-        }
-        if overlaps {
+        self.slices_us.raise(slice_of(began.at)..slice_of(ended.at) + 1, latency_us as u32);
+        let moves = moves_between(began.stage, ended.stage);
+        if !moves.is_empty() {
             self.moving.saturating_record(latency_us);
+            self.longest_us.raise(moves, latency_us as u32);
         }
-    }
-
-    fn update_move_max(&mut self, n: usize, latency_us: Option<u64>) {
-        if self.longest_us.len() <= n {
-            self.longest_us.resize(n + 1, None);
-        }
-        self.longest_us[n] = self.longest_us[n].max(latency_us);
-    }
-
-    fn update_slice_max(&mut self, from: Duration, to: Duration, latency_us: u32) {
-        let (first, last) = (slice_of(from), slice_of(to));
-        if self.slices_us.len() <= last {
-            self.slices_us.resize(last + 1, 0);
-        }
-        self.slices_us[first..=last].iter_mut().for_each(|longest| *longest = latency_us.max(*longest));
     }
 
     /// Returns the highest latency, in microseconds, of any request that overlaps one of the windows (to within 10 ms).
     pub fn longest_within_us(&self, stage: &Stage, times: &[(Instant, Instant)]) -> Option<u64> {
-        let slices = times.iter().flat_map(|(from, to)| {
-            let end = self.slices_us.len().min(slice_of(stage.since_created(*to)) + 1);
-            &self.slices_us[slice_of(stage.since_created(*from)).min(end)..end]
-        });
-        slices.copied().max().filter(|longest| *longest > 0).map(u64::from)
+        let slice = |instant: &Instant| slice_of(instant.saturating_duration_since(stage.created));
+        let slices = times.iter().flat_map(|(from, to)| slice(from)..=slice(to));
+        slices.filter_map(|n| self.slices_us.get(n)).max()
     }
 
     /// Returns the pause of move `n` (zero-based): the highest latency of any overlapping request, in microseconds.
     pub fn pause_us(&self, n: usize) -> Option<u64> {
-        self.longest_us.get(n).copied().flatten()
+        self.longest_us.get(n)
     }
 
     /// Returns the pauses in ascending order, skipping moves that no request overlapped.
     pub fn pauses_us(&self) -> Vec<u64> {
-        let mut pauses: Vec<u64> = self.longest_us.iter().flatten().copied().collect();
+        let mut pauses: Vec<u64> = (0..self.longest_us.0.len()).filter_map(|n| self.pause_us(n)).collect();
         pauses.sort_unstable();
         pauses
     }
@@ -88,13 +69,27 @@ impl Latencies {
     fn add(&mut self, other: &Latencies) {
         self.baseline.add(&other.baseline).expect("both have the same bounds");
         self.moving.add(&other.moving).expect("both have the same bounds");
-        for (n, longest) in other.longest_us.iter().enumerate() {
-            self.update_move_max(n, *longest);
-        }
-        self.slices_us.resize(self.slices_us.len().max(other.slices_us.len()), 0);
-        for (longest, other) in self.slices_us.iter_mut().zip(&other.slices_us) {
-            *longest = (*longest).max(*other);
-        }
+        self.longest_us.add(&other.longest_us);
+        self.slices_us.add(&other.slices_us);
+    }
+}
+
+/// The highest latency at each index, or zero.
+#[derive(Debug, Clone, Default)]
+struct Peaks(Vec<u32>);
+
+impl Peaks {
+    fn raise(&mut self, indexes: Range<usize>, latency_us: u32) {
+        self.0.resize(self.0.len().max(indexes.end), 0);
+        self.0[indexes].iter_mut().for_each(|peak| *peak = latency_us.max(*peak));
+    }
+
+    fn add(&mut self, other: &Peaks) {
+        other.0.iter().enumerate().for_each(|(n, peak)| self.raise(n..n + 1, *peak));
+    }
+
+    fn get(&self, index: usize) -> Option<u64> {
+        self.0.get(index).copied().filter(|peak| *peak > 0).map(u64::from)
     }
 }
 
@@ -186,7 +181,7 @@ mod tests {
         one.record(at(51), at(52));
         other.record(at(100), at(190));
         one.add(&other);
-        let instant = |ms| stage.now_at(Duration::from_millis(ms));
+        let instant = |ms| stage.created + Duration::from_millis(ms);
         let table = [
             (vec![], None),
             (vec![(0, 300)], Some(90_000)),

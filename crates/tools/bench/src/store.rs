@@ -1,33 +1,26 @@
-use std::fmt::Display;
-
 use bytes::Bytes;
 use drover_client::Client;
 
 /// A key-value store under test. Clones share connections.
 pub trait Store: Clone + Send + Sync + 'static {
-    /// The error for a failed request.
-    type Error: Display + Send;
-
     /// Writes the rows atomically and waits for the acknowledgement. A single row uses a plain put.
-    fn put(&self, rows: Vec<(Bytes, Bytes)>) -> impl Future<Output = Result<(), Self::Error>> + Send;
+    fn put(&self, rows: Vec<(Bytes, Bytes)>) -> impl Future<Output = anyhow::Result<()>> + Send;
 
     /// Reads the latest values from one snapshot and returns them in the order of `keys`.
-    fn get(&self, keys: Vec<Bytes>) -> impl Future<Output = Result<Vec<Option<Bytes>>, Self::Error>> + Send;
+    fn get(&self, keys: Vec<Bytes>) -> impl Future<Output = anyhow::Result<Vec<Option<Bytes>>>> + Send;
 }
 
 impl Store for Client {
-    type Error = drover_client::Error;
-
-    async fn put(&self, rows: Vec<(Bytes, Bytes)>) -> Result<(), Self::Error> {
+    async fn put(&self, rows: Vec<(Bytes, Bytes)>) -> anyhow::Result<()> {
         if let [(key, value)] = &rows[..] {
-            return Client::put(self, key.clone(), value.clone()).await.map(drop);
+            return Ok(Client::put(self, key.clone(), value.clone()).await.map(drop)?);
         }
         let txn = self.begin();
         rows.into_iter().for_each(|(key, value)| txn.put(key, value));
-        txn.commit().await.map(drop)
+        Ok(txn.commit().await.map(drop)?)
     }
 
-    async fn get(&self, keys: Vec<Bytes>) -> Result<Vec<Option<Bytes>>, Self::Error> {
+    async fn get(&self, keys: Vec<Bytes>) -> anyhow::Result<Vec<Option<Bytes>>> {
         if let [key] = &keys[..] {
             return Ok(vec![Client::get(self, key.clone()).await?.map(|version| version.value)]);
         }

@@ -146,7 +146,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::{fill, verify};
+    use crate::verify;
 
     /// A store that loses one key of every `lose_every`th write and rejects every `reject_every`th write.
     #[derive(Clone)]
@@ -164,21 +164,17 @@ mod tests {
     }
 
     impl Store for Fake {
-        type Error = &'static str;
-
-        async fn put(&self, rows: Vec<(Bytes, Bytes)>) -> Result<(), Self::Error> {
+        async fn put(&self, rows: Vec<(Bytes, Bytes)>) -> anyhow::Result<()> {
             tokio::task::yield_now().await;
             let n = self.writes.fetch_add(1, Ordering::SeqCst) + 1;
-            if n.is_multiple_of(self.reject_every) {
-                return Err("refused");
-            }
+            anyhow::ensure!(!n.is_multiple_of(self.reject_every), "refused");
             // A lossy write drops its last row.
             let kept = rows.len() - usize::from(n.is_multiple_of(self.lose_every));
             self.rows.lock().unwrap().extend(rows.into_iter().take(kept));
             Ok(())
         }
 
-        async fn get(&self, keys: Vec<Bytes>) -> Result<Vec<Option<Bytes>>, Self::Error> {
+        async fn get(&self, keys: Vec<Bytes>) -> anyhow::Result<Vec<Option<Bytes>>> {
             tokio::task::yield_now().await;
             let rows = self.rows.lock().unwrap();
             Ok(keys.iter().map(|key| rows.get(key).cloned()).collect())
@@ -186,16 +182,17 @@ mod tests {
     }
 
     const ROWS: u64 = 50;
+    const WRITES_PER_STAGE: u64 = 100;
 
-    async fn run_traffic(store: &Fake, keys: usize, writes: u64) -> (ClientStats, Arc<Rows>) {
+    async fn run_traffic(store: &Fake, keys: usize) -> (ClientStats, Arc<Rows>) {
         let rows = Rows::new(ROWS, 32, |n| Bytes::from(format!("k{n:03}")));
-        fill(store, &rows, |_| {}).await.unwrap();
+        store.rows.lock().unwrap().extend((0..ROWS).map(|n| (rows.key(n), rows.value(n, 0))));
         let stage = Stage::default();
         let traffic = Traffic::start(store, &rows, Clients { writers: 3, readers: 2, keys }, &stage);
         for _ in 0..4 {
             let before = store.writes.load(Ordering::SeqCst);
             stage.advance();
-            while store.writes.load(Ordering::SeqCst) < before + writes {
+            while store.writes.load(Ordering::SeqCst) < before + WRITES_PER_STAGE {
                 tokio::task::yield_now().await;
             }
         }
@@ -206,9 +203,9 @@ mod tests {
     async fn a_correct_store_has_no_anomalies() {
         for keys in [1, 2, 5] {
             let store = Fake::new(u64::MAX, u64::MAX);
-            let (stats, rows) = run_traffic(&store, keys, 100).await;
+            let (stats, rows) = run_traffic(&store, keys).await;
             assert_eq!((stats.errors, stats.flaws.is_empty()), (0, true), "{:?}", stats.flaws);
-            assert_eq!(stats.acknowledged, store.writes.load(Ordering::SeqCst) - ROWS);
+            assert_eq!(stats.acknowledged, store.writes.load(Ordering::SeqCst));
             for latencies in [&stats.writes, &stats.reads] {
                 assert!(!latencies.baseline.is_empty() && !latencies.moving.is_empty());
                 assert!(latencies.pause_us(0).is_some() && latencies.pause_us(1).is_none());
@@ -221,7 +218,7 @@ mod tests {
     async fn a_lost_write_is_detected() {
         for keys in [1, 2] {
             let store = Fake::new(7, u64::MAX);
-            let (stats, rows) = run_traffic(&store, keys, 100).await;
+            let (stats, rows) = run_traffic(&store, keys).await;
             let mut flaws = verify(&store, &rows, || {}).await.unwrap();
             flaws.add(&stats.flaws);
             assert!(flaws.missing > 0 && stats.errors == 0, "{flaws:?}");
@@ -231,7 +228,7 @@ mod tests {
     #[tokio::test]
     async fn a_rejected_write_is_an_error_but_not_an_anomaly() {
         let store = Fake::new(u64::MAX, 77);
-        let (stats, rows) = run_traffic(&store, 1, 100).await;
+        let (stats, rows) = run_traffic(&store, 1).await;
         assert!(stats.errors > 0 && stats.first_error.as_deref() == Some("write failed: refused"), "{stats:?}");
         assert!(stats.flaws.is_empty() && verify(&store, &rows, || {}).await.unwrap().is_empty());
     }

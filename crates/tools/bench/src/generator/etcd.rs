@@ -48,9 +48,9 @@ impl Etcd {
     }
 
     /// Reads a key's modification revision linearizably. Returns zero if the key is absent.
-    pub async fn revision(&self, client: usize, key: Bytes) -> anyhow::Result<i64> {
+    pub async fn revision(&self, client: usize, key: Bytes) -> anyhow::Result<u64> {
         let response = self.call(client, pb::RangeRequest { key, ..Default::default() }).await?;
-        Ok(response.kvs.first().map_or(0, |pair| pair.mod_revision))
+        Ok(response.kvs.first().map_or(0, |pair| pair.mod_revision).try_into()?)
     }
 
     /// Writes a key if it was last modified at `revision`, or is absent for zero. Returns the new revision on success.
@@ -58,14 +58,14 @@ impl Etcd {
         &self,
         client: usize,
         key: Bytes,
-        revision: i64,
+        revision: u64,
         value: Bytes,
-    ) -> anyhow::Result<Option<i64>> {
-        let (target, target_union) = (CompareTarget::Mod.into(), Some(TargetUnion::ModRevision(revision)));
+    ) -> anyhow::Result<Option<u64>> {
+        let (target, target_union) = (CompareTarget::Mod.into(), Some(TargetUnion::ModRevision(revision.try_into()?)));
         let compare = vec![pb::Compare { key: key.clone(), target, target_union, ..Default::default() }];
         let success = vec![pb::PutRequest { key, value, ..Default::default() }.into()];
         let response = self.call(client, pb::TxnRequest { compare, success, failure: Vec::new() }).await?;
         let header = response.header.context("etcd's response has no header")?;
-        Ok(response.succeeded.then_some(header.revision))
+        Ok(response.succeeded.then_some(header.revision.try_into()?))
     }
 }

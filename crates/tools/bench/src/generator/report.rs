@@ -1,3 +1,4 @@
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
@@ -10,7 +11,7 @@ const LONGEST_US: u64 = 120_000_000;
 const DIGITS: u8 = 3;
 
 /// The type of a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     Put,
     Get,
@@ -30,20 +31,6 @@ pub enum Kind {
 }
 
 impl Kind {
-    const COUNT: usize = 10;
-    const ALL: [Kind; Kind::COUNT] = [
-        Kind::Put,
-        Kind::Get,
-        Kind::Cas,
-        Kind::Rmw,
-        Kind::TxnOne,
-        Kind::TxnTwo,
-        Kind::Bank,
-        Kind::Insert,
-        Kind::Scan,
-        Kind::Increment,
-    ];
-
     /// Whether the request is a transaction, which may take several attempts.
     pub(super) fn is_transaction(self) -> bool {
         matches!(self, Kind::Rmw | Kind::TxnOne | Kind::TxnTwo | Kind::Bank)
@@ -65,31 +52,35 @@ impl Kind {
     }
 }
 
-/// One client's measurements.
-#[derive(Debug)]
-pub struct Sample {
-    latencies_us: [Histogram<u64>; Kind::COUNT],
+/// The measurements of one client, or of all clients together.
+#[derive(Debug, Default)]
+pub struct Report {
+    measured: Duration,
+    latencies_us: BTreeMap<Kind, Histogram<u64>>,
     /// Requests with a negative result, such as an absent key or a failed comparison.
     missed: u64,
     /// Total attempts of the transactions that committed.
     runs: u64,
-    failed: u64,
-    first_failure: Option<String>,
+    pub failed: u64,
+    pub first_failure: Option<String>,
 }
 
-impl Sample {
-    pub fn new() -> anyhow::Result<Self> {
-        let one = Histogram::new_with_bounds(1, LONGEST_US, DIGITS)?;
-        let latencies_us = std::array::from_fn(|_| one.clone());
-        Ok(Self { latencies_us, missed: 0, runs: 0, failed: 0, first_failure: None })
+impl Report {
+    pub(super) fn new(measured: Duration) -> Self {
+        Self { measured, ..Self::default() }
+    }
+
+    fn latencies_of(&mut self, kind: Kind) -> &mut Histogram<u64> {
+        let empty = || Histogram::new_with_bounds(1, LONGEST_US, DIGITS).expect("these bounds are valid");
+        self.latencies_us.entry(kind).or_insert_with(empty)
     }
 
     /// Records one request. Failed requests are left out of the latencies.
-    pub fn record(&mut self, kind: Kind, latency: Duration, result: anyhow::Result<Execution>) {
+    pub(super) fn record(&mut self, kind: Kind, latency: Duration, result: anyhow::Result<Execution>) {
         match result {
             Ok(Execution { hit, runs }) => {
                 let latency_us = u64::try_from(latency.as_micros()).unwrap_or(LONGEST_US);
-                self.latencies_us[kind as usize].saturating_record(latency_us);
+                self.latencies_of(kind).saturating_record(latency_us);
                 self.missed += u64::from(!hit);
                 self.runs += if kind.is_transaction() { runs } else { 0 };
             }
@@ -99,53 +90,35 @@ impl Sample {
             }
         }
     }
-}
 
-/// The combined measurements of all clients.
-#[derive(Debug)]
-pub struct Report {
-    total: Sample,
-    measured: Duration,
-    pub failed: u64,
-    pub first_failure: Option<String>,
-}
-
-impl Report {
-    pub(super) fn new(measured: Duration) -> anyhow::Result<Self> {
-        Ok(Self { total: Sample::new()?, measured, failed: 0, first_failure: None })
-    }
-
-    pub(super) fn add(&mut self, sample: &Sample) -> anyhow::Result<()> {
-        for (total, part) in self.total.latencies_us.iter_mut().zip(&sample.latencies_us) {
-            total.add(part)?;
+    pub(super) fn add(&mut self, other: Report) {
+        for (kind, latencies) in other.latencies_us {
+            self.latencies_of(kind).add(latencies).expect("both have the same bounds");
         }
-        self.total.missed += sample.missed;
-        self.total.runs += sample.runs;
-        self.failed += sample.failed;
-        if self.first_failure.is_none() {
-            self.first_failure.clone_from(&sample.first_failure);
-        }
-        Ok(())
+        self.missed += other.missed;
+        self.runs += other.runs;
+        self.failed += other.failed;
+        self.first_failure = self.first_failure.take().or(other.first_failure);
     }
 
     /// The latencies of each type of request that completed, in microseconds.
     pub fn kinds(&self) -> impl Iterator<Item = (Kind, &Histogram<u64>)> {
-        Kind::ALL.into_iter().zip(&self.total.latencies_us).filter(|(_, latencies)| !latencies.is_empty())
+        self.latencies_us.iter().map(|(kind, latencies)| (*kind, latencies))
     }
 
     /// The fraction of transaction attempts that conflicted and were retried; `None` without transactions.
     pub fn abort_share(&self) -> Option<f64> {
         let completed: u64 = self.kinds().filter(|(kind, _)| kind.is_transaction()).map(|(_, hit)| hit.len()).sum();
-        (self.total.runs > 0).then(|| 1.0 - completed as f64 / self.total.runs as f64)
+        (self.runs > 0).then(|| 1.0 - completed as f64 / self.runs as f64)
     }
 
     pub fn completed(&self) -> u64 {
-        self.total.latencies_us.iter().map(Histogram::len).sum()
+        self.latencies_us.values().map(Histogram::len).sum()
     }
 
     /// The number of requests with a negative result.
     pub fn missed(&self) -> u64 {
-        self.total.missed
+        self.missed
     }
 
     pub fn per_second(&self, requests: u64) -> f64 {
@@ -159,36 +132,35 @@ mod tests {
 
     #[test]
     fn samples_add_up_and_failures_have_no_latency() {
-        let mut report = Report::new(Duration::from_secs(2)).unwrap();
+        let mut report = Report::new(Duration::from_secs(2));
         for (ms, hit) in [(1, true), (3, false)] {
-            let mut sample = Sample::new().unwrap();
+            let mut sample = Report::default();
             sample.record(Kind::Get, Duration::from_millis(ms), Ok(Execution { hit, runs: 1 }));
             sample.record(Kind::Put, Duration::from_millis(900), Err(anyhow::anyhow!("broken {ms}")));
-            report.add(&sample).unwrap();
+            report.add(sample);
         }
         let kinds: Vec<_> = report.kinds().map(|(kind, latencies)| (kind, latencies.len())).collect();
         assert_eq!(kinds, [(Kind::Get, 2)]);
         assert_eq!(report.per_second(2), 1.0);
-        assert_eq!((report.failed, report.total.missed), (2, 1));
+        assert_eq!((report.failed, report.missed), (2, 1));
         assert_eq!(report.first_failure.as_deref(), Some("broken 1"));
         assert_eq!(report.abort_share(), None);
     }
 
     #[test]
     fn abort_share_is_conflicts_over_attempts() {
-        let mut report = Report::new(Duration::from_secs(1)).unwrap();
-        let mut sample = Sample::new().unwrap();
+        let (mut report, mut sample) = (Report::default(), Report::default());
         for runs in [1, 1, 3] {
             sample.record(Kind::Bank, Duration::from_millis(1), Ok(Execution { hit: true, runs }));
         }
-        report.add(&sample).unwrap();
+        report.add(sample);
         assert_eq!(report.abort_share(), Some(1.0 - 3.0 / 5.0));
     }
 
     #[test]
     fn latency_saturates_at_the_histogram_bound() {
-        let mut sample = Sample::new().unwrap();
+        let mut sample = Report::default();
         sample.record(Kind::Put, Duration::MAX, Ok(Execution { hit: true, runs: 1 }));
-        assert_eq!(sample.latencies_us[Kind::Put as usize].len(), 1);
+        assert_eq!(sample.completed(), 1);
     }
 }

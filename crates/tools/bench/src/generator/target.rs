@@ -63,7 +63,7 @@ impl Target {
         match self {
             Target::Drover(drover) => Ok(drover.get(key).await?.map_or(0, |version| version.commit_ts.raw())),
             Target::Unary(unary) => unary.version(client, key).await,
-            Target::Etcd(etcd) => Ok(etcd.revision(client, key).await?.try_into()?),
+            Target::Etcd(etcd) => etcd.revision(client, key).await,
         }
     }
 
@@ -87,10 +87,7 @@ impl Target {
                 }
             }
             Target::Unary(unary) => unary.compare_and_set(client, key, version, value).await,
-            Target::Etcd(etcd) => {
-                let written = etcd.put_if_revision(client, key, version.try_into()?, value).await?;
-                Ok(written.map(u64::try_from).transpose()?)
-            }
+            Target::Etcd(etcd) => etcd.put_if_revision(client, key, version, value).await,
         }
     }
 }

@@ -85,15 +85,8 @@ fn count(spans: &[Range<u64>]) -> u64 {
 }
 
 /// Returns the number at `index` in the concatenated spans. `index` must be less than their [`count`].
-fn nth(spans: &[Range<u64>], mut index: u64) -> u64 {
-    for span in spans {
-        let length = span.end - span.start;
-        if index < length {
-            return span.start + index;
-        }
-        index -= length;
-    }
-    unreachable!("index is past the last span")
+fn nth(spans: &[Range<u64>], index: u64) -> u64 {
+    spans.iter().cloned().flatten().nth(index as usize).expect("the index is within the spans")
 }
 
 /// A transaction's result and the number of attempts it took.
@@ -152,9 +145,9 @@ impl Transactions {
         Ok(Execution { hit: all_found, runs: runs.into_inner() })
     }
 
-    /// Transfers money between two accounts. Reports a miss if the funds are insufficient.
-    pub async fn transfer(&self, from: u64, to: u64, amount: u64) -> anyhow::Result<Execution> {
-        let accounts = [self.account(from), self.account(to)];
+    /// Transfers a random amount between two accounts. Reports a miss if the funds are insufficient.
+    pub async fn transfer(&self, from: u64, to: u64, random: &mut StdRng) -> anyhow::Result<Execution> {
+        let (accounts, amount) = ([self.account(from), self.account(to)], random.random_range(1..=MAX_TRANSFER));
         let runs = AtomicU64::new(0);
         let work = async |txn: Transaction| {
             runs.fetch_add(1, Ordering::Relaxed);
@@ -208,18 +201,10 @@ impl Transactions {
                 total += balance(&value).with_context(|| format!("{account:?} has no balance"))?;
             }
         }
-        ensure!(
-            total == self.accounts * OPENING_BALANCE,
-            "the accounts total {total}, expected {}: money was created or lost",
-            self.accounts * OPENING_BALANCE
-        );
+        let expected = self.accounts * OPENING_BALANCE;
+        ensure!(total == expected, "the accounts total {total}, expected {expected}: money was created or lost");
         Ok(())
     }
-}
-
-/// Draws a transfer amount.
-pub fn draw_amount(random: &mut StdRng) -> u64 {
-    random.random_range(1..=MAX_TRANSFER)
 }
 
 fn balance(value: &Option<Bytes>) -> Option<u64> {

@@ -11,7 +11,7 @@ use super::keys::{Keys, key};
 use super::mix::Mix;
 use super::report::Kind;
 use super::target::Target;
-use super::txn::{self, Execution, Transactions};
+use super::txn::{Execution, Transactions};
 
 /// The longest scan of YCSB E.
 const MAX_SCAN_ROWS: u64 = 100;
@@ -72,7 +72,7 @@ impl Workload {
             let numbers = transactions.draw(kind, keys, random)?;
             let started = Instant::now();
             let result = match (kind, &numbers[..]) {
-                (Kind::Bank, [from, to]) => Box::pin(transactions.transfer(*from, *to, txn::draw_amount(random))).await,
+                (Kind::Bank, [from, to]) => Box::pin(transactions.transfer(*from, *to, random)).await,
                 _ => Box::pin(transactions.read_modify_write(&numbers, &value)).await,
             };
             return Ok((started, result));
