@@ -3,6 +3,8 @@
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use std::sync::Arc;
 
+use drover_types::Interval;
+
 use super::condition::{Node, Operator};
 use super::operand::Operand;
 use crate::dynamotypes::Value;
@@ -139,11 +141,8 @@ fn extend(prefix: &[u8], bound: &Bound<Arc<Value>>) -> Result<Vec<u8>> {
 }
 
 /// The first key after all that start with `prefix`.
-fn successor(mut prefix: Vec<u8>) -> Vec<u8> {
-    let last = prefix.iter().rposition(|&byte| byte != 0xFF).expect("the prefix has a byte other than 0xFF");
-    prefix.truncate(last + 1);
-    prefix[last] += 1;
-    prefix
+fn successor(prefix: Vec<u8>) -> Vec<u8> {
+    Interval::prefix(prefix).end().as_key().expect("the prefix has a byte other than 0xFF").to_vec()
 }
 
 fn comparison(operator: Operator, [left, right]: &[Operand; 2]) -> Result<(&Operand, KeyTest)> {

@@ -14,21 +14,7 @@ use crate::dynamotypes::expression::condition::{Node, Operator};
 use crate::dynamotypes::expression::operand::Operand;
 use crate::dynamotypes::expression::path::Path;
 
-const OPERATORS: [&str; 13] = [
-    "EQ",
-    "NE",
-    "LT",
-    "LE",
-    "GT",
-    "GE",
-    "BETWEEN",
-    "IN",
-    "NULL",
-    "NOT_NULL",
-    "CONTAINS",
-    "NOT_CONTAINS",
-    "BEGINS_WITH",
-];
+const OPERATORS: &str = "EQ, NE, LT, LE, GT, GE, BETWEEN, IN, NULL, NOT_NULL, CONTAINS, NOT_CONTAINS, BEGINS_WITH";
 
 /// A `Condition` or an `ExpectedAttributeValue` of the legacy API. Only the latter has `value` and `exists`.
 #[derive(Deserialize)]
@@ -86,11 +72,11 @@ fn node(operator: &str, path: &Path, values: &[Arc<Value>]) -> Result<Node> {
         ("NOT_NULL", []) => Node::Exists(path.clone()),
         ("BETWEEN", [low, high]) => Node::Between(Box::new([subject, constant(low), constant(high)])),
         ("IN", [_, ..]) => Node::In(subject, values.iter().map(constant).collect()),
-        _ if OPERATORS.contains(&operator) => {
+        _ if OPERATORS.split(", ").any(|known| known == operator) => {
             let why = format!("Invalid number of argument(s) for the {operator} ComparisonOperator");
             return Err(invalid_parameter(&why));
         }
-        _ => return Err(unknown(operator, "comparisonOperator", &OPERATORS.join(", "))),
+        _ => return Err(unknown(operator, "comparisonOperator", OPERATORS)),
     })
 }
 

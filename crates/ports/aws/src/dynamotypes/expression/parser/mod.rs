@@ -57,7 +57,7 @@ impl<'a> Parser<'a> {
         Projection::new(paths)
     }
 
-    fn separated<T>(&mut self, separator: &str, rule: fn(&mut Self) -> Result<T>) -> Result<Vec<T>> {
+    fn separated<T>(&mut self, separator: &str, rule: impl Fn(&mut Self) -> Result<T>) -> Result<Vec<T>> {
         let mut all = vec![rule(self)?];
         while self.tokens.accept(separator) {
             all.push(rule(self)?);

@@ -1,9 +1,10 @@
 //! The rules for updates.
 
+use std::sync::Arc;
+
 use super::{Parser, require_types, wrong_type};
 use crate::dynamotypes::Value;
 use crate::dynamotypes::error::{Result, invalid};
-use crate::dynamotypes::expression::path::Path;
 use crate::dynamotypes::expression::update::{Action, Update};
 
 impl Parser<'_> {
@@ -12,29 +13,32 @@ impl Parser<'_> {
         let (mut sections, mut actions) = (Vec::new(), Vec::new());
         while actions.is_empty() || !self.tokens.at_end() {
             let section = self.tokens.peek().to_ascii_uppercase();
-            let rule = match section.as_str() {
-                "SET" => Self::set,
-                "REMOVE" => Self::remove,
-                "ADD" => Self::add,
-                "DELETE" => Self::delete,
-                _ => return Err(self.tokens.syntax_error()),
-            };
+            if !["SET", "REMOVE", "ADD", "DELETE"].contains(&section.as_str()) {
+                return Err(self.tokens.syntax_error());
+            }
             if sections.contains(&section) {
                 return Err(invalid(format!(
                     "The \"{section}\" section can only be used once in an update expression;"
                 )));
             }
-            sections.push(section);
             self.tokens.advance();
-            actions.extend(self.separated(",", rule)?);
+            actions.extend(self.separated(",", |parser| Ok((parser.path()?, parser.action(&section)?)))?);
+            sections.push(section);
         }
         Update::new(actions)
     }
 
-    fn set(&mut self) -> Result<(Path, Action)> {
-        let path = self.path()?;
-        self.tokens.require("=")?;
-        Ok((path, self.assigned()?))
+    /// Reads what follows a path in `section`.
+    fn action(&mut self, section: &str) -> Result<Action> {
+        match section {
+            "SET" => self.tokens.require("=").and_then(|()| self.assigned()),
+            "REMOVE" => Ok(Action::Remove),
+            "ADD" => match self.value()? {
+                value if matches!(*value, Value::N(_)) => Ok(Action::Add(value)),
+                value => require_set(section, value).map(Action::Add),
+            },
+            _ => require_set(section, self.value()?).map(Action::Delete),
+        }
     }
 
     fn assigned(&mut self) -> Result<Action> {
@@ -56,29 +60,11 @@ impl Parser<'_> {
         require_types(operator, &[&left, &right], &["N"])?;
         Ok(action(left, right))
     }
-
-    fn remove(&mut self) -> Result<(Path, Action)> {
-        Ok((self.path()?, Action::Remove))
-    }
-
-    fn add(&mut self) -> Result<(Path, Action)> {
-        let (path, value) = (self.path()?, self.value()?);
-        if !matches!(*value, Value::N(_)) {
-            require_set("ADD", &value)?;
-        }
-        Ok((path, Action::Add(value)))
-    }
-
-    fn delete(&mut self) -> Result<(Path, Action)> {
-        let (path, value) = (self.path()?, self.value()?);
-        require_set("DELETE", &value)?;
-        Ok((path, Action::Delete(value)))
-    }
 }
 
-fn require_set(section: &str, value: &Value) -> Result<()> {
-    let found = match value {
-        Value::Ss(_) | Value::Ns(_) | Value::Bs(_) => return Ok(()),
+fn require_set(section: &str, value: Arc<Value>) -> Result<Arc<Value>> {
+    let found = match *value {
+        Value::Ss(_) | Value::Ns(_) | Value::Bs(_) => return Ok(value),
         Value::S(_) => "STRING",
         Value::N(_) => "NUMBER",
         Value::B(_) => "BINARY",
