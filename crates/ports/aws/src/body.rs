@@ -83,15 +83,11 @@ impl<'a> Upload<'a> {
     /// The SHA-256, in hexadecimal.
     pub async fn digest(&mut self) -> Result<String> {
         let Some(large) = self.text.take_if(|(text, _)| text.len() > INLINE_BYTES) else {
-            return Ok(sha256_hex(self.bytes()));
+            return Ok(sha256_hex(self.text.as_ref().map_or(&[], |(text, _)| text)));
         };
         let (digest, large) = blocking(move || Ok((sha256_hex(&large.0), large))).await?;
         self.text = Some(large);
         Ok(digest)
-    }
-
-    fn bytes(&self) -> &[u8] {
-        self.text.as_ref().map_or(&[], |(text, _)| text)
     }
 }
 

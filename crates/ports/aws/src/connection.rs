@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::body::{Body, Format, Upload};
 use crate::head::{RequestHead, session_token};
-use crate::hosted::{Attached, HostedApi};
+use crate::hosted::HostedApi;
 use crate::signature::{Pending, check_link, names_access_key};
 use crate::{Call, Dialect, Error, Reply, Result, Server, body, kombu, repeat, response};
 
@@ -163,14 +163,11 @@ impl Connection {
         body: Body<'_>,
     ) -> Result<Reply> {
         let (body, endpoint, trace) = (body.members, head.endpoint(self.info.is_tls)?, head.trace());
-        let Attached { attachment, service } = api.service.current(None).await?;
+        let (attachment, service) = api.service.current(None).await?;
         let (session, region) = (attachment.bind(&session), head.region());
-        let (stopping, echoes_protections) = (self.stopping.clone(), self.server.echoes_protections);
-        let call = Call { operation, body, session, endpoint, region, trace, stopping, echoes_protections };
-        service
-            .call(call)
-            .await
-            .map_err(|error| if repeat::is_harmless(operation) { repeat::allow(error) } else { error })
+        let (stopping, echo) = (self.stopping.clone(), self.server.echo);
+        let result = service.call(Call { operation, body, session, endpoint, region, trace, stopping, echo }).await;
+        if repeat::is_harmless(operation) { result.map_err(repeat::allow) } else { result }
     }
 
     async fn read(

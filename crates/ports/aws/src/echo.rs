@@ -11,7 +11,7 @@ const MAX_POLICY_BYTES: usize = 20 << 10;
 ///
 /// A *protection* is a setting for backups, encryption or an IAM policy. Echoing one could make a user believe that
 /// data is protected, so the operator must opt in.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub struct Echo {
     /// The setting `aws.echo_protections`.
     pub has_protections: bool,

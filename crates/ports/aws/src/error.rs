@@ -24,43 +24,41 @@ pub struct Error(pub(crate) Box<Details>);
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Details {
-    kind: Kind,
+    types: Types,
     message: String,
-    status: Option<u16>,
+    cause: Option<drover_types::Error>,
     query_code: Option<&'static str>,
     members: Vec<u8>,
 }
 
-#[derive(Debug, Clone, PartialEq)]
-enum Kind {
-    Named(&'static str),
-    Invalid,
-    Missing,
-    Unsupported,
-    Cluster(drover_types::Error),
-}
+/// The HTTP status and the AWS type of an error, in DynamoDB and in SQS.
+type Types = [(u16, &'static str); 2];
+
+const VALIDATION: (u16, &str) = (400, "ValidationException");
+const INVALID: Types = [VALIDATION, (400, "InvalidParameterValue")];
 
 impl Error {
-    fn of(kind: Kind, mut message: String) -> Self {
+    fn of(types: Types, mut message: String) -> Self {
         if message.len() > MAX_MESSAGE_BYTES {
             message = format!("{}...", &message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)]);
         }
-        Self(Box::new(Details { kind, message, status: None, query_code: None, members: Vec::new() }))
+        Self(Box::new(Details { types, message, cause: None, query_code: None, members: Vec::new() }))
     }
 
     /// An error of an AWS type, such as `ResourceNotFoundException`, with status 400.
     pub fn new(name: &'static str, message: impl Into<String>) -> Self {
-        Self::of(Kind::Named(name), message.into())
+        Self::of([(400, name); 2], message.into())
     }
 
     /// DynamoDB's `ValidationException`, or SQS's `InvalidParameterValue`.
     pub fn validation(message: impl Into<String>) -> Self {
-        Self::of(Kind::Invalid, message.into())
+        Self::of(INVALID, message.into())
     }
 
     /// DynamoDB's `ValidationException`, or SQS's `MissingParameter`.
     pub fn missing(parameter: &str) -> Self {
-        Self::of(Kind::Missing, format!("The request must contain the parameter {parameter}."))
+        let message = format!("The request must contain the parameter {parameter}.");
+        Self::of([VALIDATION, (400, "MissingParameter")], message)
     }
 
     /// The body is not JSON, or a value has the wrong JSON type.
@@ -70,7 +68,9 @@ impl Error {
 
     /// Refuses a feature of AWS, with DynamoDB's `ValidationException` or SQS's `UnsupportedOperation`.
     pub fn unsupported(feature: impl fmt::Display) -> Self {
-        Self::of(Kind::Unsupported, format!("Drover does not support {feature}; nothing was changed"))
+        let message = format!("Drover does not support {feature}; nothing was changed");
+        Self::of([VALIDATION, (400, "UnsupportedOperation")], message)
+            .with_query_code("AWS.SimpleQueueService.UnsupportedOperation")
     }
 
     /// Adds a member to the response, such as `CancellationReasons`.
@@ -85,7 +85,7 @@ impl Error {
     /// Sets the HTTP status.
     #[must_use]
     pub fn with_status(mut self, status: u16) -> Self {
-        self.0.status = Some(status);
+        self.0.types = self.0.types.map(|(_, name)| (status, name));
         self
     }
 
@@ -111,10 +111,7 @@ impl Error {
 
     /// The Drover error that this was converted from.
     pub fn cause(&self) -> Option<&drover_types::Error> {
-        match &self.0.kind {
-            Kind::Cluster(error) => Some(error),
-            _ => None,
-        }
+        self.0.cause.as_ref()
     }
 
     /// The text for the user.
@@ -130,70 +127,50 @@ impl Error {
 
     /// The AWS type, without its namespace.
     pub fn name(&self, dialect: Dialect) -> &'static str {
-        match (&self.0.kind, dialect) {
-            (Kind::Named(name), _) => name,
-            (Kind::Cluster(error), _) => classify(error, dialect).1,
-            (Kind::Missing, Dialect::Sqs) => "MissingParameter",
-            (Kind::Unsupported, Dialect::Sqs) => "UnsupportedOperation",
-            (Kind::Invalid | Kind::Missing | Kind::Unsupported, _) => invalid(dialect),
-        }
+        self.0.types[dialect as usize].1
     }
 
     /// The code in SQS's XML protocol.
     pub fn query_code(&self) -> &'static str {
-        self.0.query_code.unwrap_or_else(|| match self.0.kind {
-            Kind::Unsupported => "AWS.SimpleQueueService.UnsupportedOperation",
-            _ => self.name(Dialect::Sqs),
-        })
+        self.0.query_code.unwrap_or(self.name(Dialect::Sqs))
     }
 
     /// Classifies the error as the client's or the server's, for metrics.
     pub(crate) fn result(&self) -> RequestResult {
-        match (self.cause(), self.0.status) {
-            (Some(cause), _) if cause.is(Detail::DamagedRows) => RequestResult::ServerError,
-            (Some(cause), _) => trace::port_result(cause),
-            (None, Some(500..)) => RequestResult::ServerError,
-            (None, _) => RequestResult::ClientError,
+        match self.cause() {
+            Some(cause) if cause.is(Detail::DamagedRows) => RequestResult::ServerError,
+            Some(cause) => trace::port_result(cause),
+            None if self.0.types.iter().any(|(status, _)| *status >= 500) => RequestResult::ServerError,
+            None => RequestResult::ClientError,
         }
     }
 
     /// The HTTP status.
     pub fn status(&self, dialect: Dialect) -> u16 {
-        self.0.status.unwrap_or_else(|| self.cause().map_or(400, |error| classify(error, dialect).0))
+        self.0.types[dialect as usize].0
     }
 }
 
-fn invalid(dialect: Dialect) -> &'static str {
-    match dialect {
-        Dialect::DynamoDb => "ValidationException",
-        Dialect::Sqs => "InvalidParameterValue",
-    }
+/// Whether a request that definitely failed with `error` may succeed if the client sends it again.
+pub fn is_temporary(error: &drover_types::Error) -> bool {
+    use Reason::*;
+    error.is_transient()
+        || matches!(error.reason, Timeout | TxnConflict | TxnAborted | TxnTooOld | SnapshotTooOld)
+        || matches!(error.reason, IdempotencyExpired | IdempotencySettled)
 }
 
-/// The status and the type of a Drover error.
-fn classify(error: &drover_types::Error, dialect: Dialect) -> (u16, &'static str) {
-    const UNAVAILABLE: (u16, &str) = (503, "ServiceUnavailable");
-    let either = |dynamodb, sqs| if dialect == Dialect::Sqs { sqs } else { dynamodb };
+fn classify(error: &drover_types::Error) -> Types {
     match error.reason {
-        _ if error.is_unknown() => (400, "OutcomeUnknownException"),
-        _ if error.is_permission_denied() => either((400, "AccessDeniedException"), (403, "AccessDenied")),
-        _ if error.is_unauthenticated() => either((400, "UnrecognizedClientException"), (403, "InvalidClientTokenId")),
+        _ if error.is_unknown() => [(400, "OutcomeUnknownException"); 2],
+        _ if error.is_permission_denied() => [(400, "AccessDeniedException"), (403, "AccessDenied")],
+        _ if error.is_unauthenticated() => [(400, "UnrecognizedClientException"), (403, "InvalidClientTokenId")],
         // Celery receives without an SDK's retries. A 400 ends its worker, while `kombu` handles a 503.
-        Reason::Overloaded => either((400, "ThrottlingException"), (503, "ThrottlingException")),
-        _ if error.is_transient() => UNAVAILABLE,
-        Reason::Timeout
-        | Reason::TxnConflict
-        | Reason::TxnAborted
-        | Reason::TxnTooOld
-        | Reason::SnapshotTooOld
-        | Reason::IdempotencyExpired
-        | Reason::IdempotencySettled => UNAVAILABLE,
-        Reason::KeyTooLarge | Reason::ValueTooLarge | Reason::BatchTooLarge | Reason::InvalidArgument => {
-            (400, invalid(dialect))
-        }
-        Reason::DiskFull => (400, "DiskFullException"),
-        Reason::FailedPrecondition => (400, "FailedPreconditionException"),
-        _ => either((500, "InternalServerError"), (500, "InternalFailure")),
+        Reason::Overloaded => [(400, "ThrottlingException"), (503, "ThrottlingException")],
+        _ if is_temporary(error) => [(503, "ServiceUnavailable"); 2],
+        Reason::KeyTooLarge | Reason::ValueTooLarge | Reason::BatchTooLarge | Reason::InvalidArgument => INVALID,
+        Reason::DiskFull => [(400, "DiskFullException"); 2],
+        Reason::FailedPrecondition => [(400, "FailedPreconditionException"); 2],
+        _ => [(500, "InternalServerError"), (500, "InternalFailure")],
     }
 }
 
@@ -205,7 +182,9 @@ impl From<drover_types::Error> for Error {
             true => format!("the request may have taken effect ({}); repeat it only if it is idempotent", error.reason),
             false => error.message.clone(),
         };
-        Self::of(Kind::Cluster(error), message)
+        let mut converted = Self::of(classify(&error), message);
+        converted.0.cause = Some(error);
+        converted
     }
 }
 

@@ -16,21 +16,15 @@ const UNKNOWN: &str = "unknown";
 pub(crate) struct HostedApi {
     pub dialect: Dialect,
     pub bulky: Paths,
-    pub service: PerAttachment<Attached>,
+    pub service: PerAttachment<(Attachment, Arc<dyn Service>)>,
     /// The metrics of each supported operation. They are created on first use, since most operations are never used.
     operations: HashMap<&'static str, OnceLock<Arc<MethodMetrics>>>,
-}
-
-#[derive(Clone)]
-pub(crate) struct Attached {
-    pub attachment: Attachment,
-    pub service: Arc<dyn Service>,
 }
 
 impl HostedApi {
     pub fn new(Api { dialect, operations, open, bulky }: Api, keyspace: ServedKeyspace) -> Self {
         let operations = operations.into_iter().map(|name| (name, OnceLock::new())).collect();
-        let open = move |attachment: Attachment| Attached { service: open(Store::new(attachment.clone())), attachment };
+        let open = move |attachment: Attachment| (attachment.clone(), open(Store::new(attachment)));
         Self { dialect, bulky, service: PerAttachment::new(keyspace, open), operations }
     }
 
@@ -53,6 +47,6 @@ impl HostedApi {
 
     /// Runs the service's background tasks whenever its keyspace is attached to the port. Never returns.
     pub async fn run(&self) {
-        self.service.maintain(|attached| attached.service.run()).await;
+        self.service.maintain(|(_, service)| service.run()).await;
     }
 }

@@ -49,7 +49,7 @@ mod tree;
 mod unverified;
 
 pub use echo::Echo;
-pub use error::{Error, Result};
+pub use error::{Error, Result, is_temporary};
 pub use params::Params;
-pub use server::{PORT, Server};
+pub use server::Server;
 pub use service::{Api, Call, Dialect, Reply, Service};

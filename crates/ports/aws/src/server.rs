@@ -14,10 +14,8 @@ use tokio_util::sync::CancellationToken;
 use crate::hosted::HostedApi;
 use crate::limiter::LargeBodyLimiter;
 use crate::unverified::UnverifiedBodies;
-use crate::{Api, connection};
+use crate::{Api, Echo, connection};
 
-/// The port's name in metrics.
-pub const PORT: &str = "aws";
 /// How long a stopping node waits for its connections to close.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// The port speaks only HTTP/1, which has no flow control.
@@ -31,7 +29,7 @@ pub struct Server {
     pub(crate) http: HttpSettings,
     pub(crate) limiter: LargeBodyLimiter,
     pub(crate) unverified: UnverifiedBodies,
-    pub(crate) echoes_protections: bool,
+    pub(crate) echo: Echo,
     pub(crate) listener: Listener,
 }
 
@@ -53,7 +51,7 @@ impl Server {
             http: HttpSettings::of(&config.server, STREAM_WINDOW),
             unverified: UnverifiedBodies::default(),
             limiter: LargeBodyLimiter::new(config.limits.default_deadline),
-            echoes_protections: config.aws.echo_protections,
+            echo: Echo { has_protections: config.aws.echo_protections },
             listener: Listener::new(stop, DRAIN_TIMEOUT),
         });
         let shared = Arc::clone(&server);

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use serde_json::{Map, Value};
 use tokio_util::sync::CancellationToken;
 
-use crate::{Params, Result};
+use crate::{Echo, Params, Result};
 
 /// The AWS service whose header values and error names a request uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,7 +72,7 @@ pub struct Call {
     /// Cancelled when the node starts to drain. A long poll must then return.
     pub stopping: CancellationToken,
     /// The setting `aws.echo_protections`.
-    pub echoes_protections: bool,
+    pub echo: Echo,
 }
 
 impl Call {

@@ -124,14 +124,7 @@ impl From<drover_types::Error> for Error {
             _ if error.is_unknown() => (400, UNKNOWN),
             _ if error.is_permission_denied() || error.is_unauthenticated() => (403, "AccessDenied"),
             Reason::Overloaded => (503, "SlowDown"),
-            _ if error.is_transient() => UNAVAILABLE,
-            Reason::Timeout
-            | Reason::TxnConflict
-            | Reason::TxnAborted
-            | Reason::TxnTooOld
-            | Reason::SnapshotTooOld
-            | Reason::IdempotencyExpired
-            | Reason::IdempotencySettled => UNAVAILABLE,
+            _ if drover_aws::is_temporary(&error) => UNAVAILABLE,
             Reason::KeyTooLarge => (400, "KeyTooLongError"),
             Reason::ValueTooLarge | Reason::BatchTooLarge => (400, "EntityTooLarge"),
             Reason::InvalidArgument => (400, "InvalidArgument"),

@@ -1,10 +1,11 @@
 //! The errors that several operations share, in AWS's words.
 
 use std::fmt::Display;
+use std::ops::RangeInclusive;
 
 use drover_types::Reason;
 
-use crate::Error;
+use crate::{Error, dynamotypes};
 
 pub(crate) fn invalid(detail: impl Display) -> Error {
     Error::validation(format!("One or more parameter values were invalid: {detail}"))
@@ -15,6 +16,14 @@ pub(crate) fn constraint(value: impl Display, path: &str, rule: impl Display) ->
     Error::validation(format!(
         "1 validation error detected: Value '{value}' at '{path}' failed to satisfy constraint: Member must {rule}"
     ))
+}
+
+/// The rule that `value` breaks if it is outside `range`, such as `less than or equal to 2`.
+pub(crate) fn broken_bound<T: Ord + Display>(value: T, range: RangeInclusive<T>) -> Option<String> {
+    match range.into_inner() {
+        (min, _) if value < min => Some(format!("greater than or equal to {min}")),
+        (_, max) => (value > max).then(|| format!("less than or equal to {max}")),
+    }
 }
 
 /// An operation on items found no table.
@@ -45,11 +54,12 @@ pub(crate) fn corrupt(what: &str) -> drover_types::Error {
     drover_types::Error::definite(Reason::Internal, message)
 }
 
-/// Converts an error about a value or an expression.
-pub(crate) fn of_types(error: crate::dynamotypes::Error) -> Error {
-    match error {
-        crate::dynamotypes::Error::Validation(message) => Error::validation(message),
-        crate::dynamotypes::Error::Serialization(message) => Error::serialization(message),
-        _ => corrupt("item").into(),
+impl From<dynamotypes::Error> for Error {
+    fn from(error: dynamotypes::Error) -> Self {
+        match error {
+            dynamotypes::Error::Validation(message) => Self::validation(message),
+            dynamotypes::Error::Serialization(message) => Self::serialization(message),
+            dynamotypes::Error::Corrupt => corrupt("item").into(),
+        }
     }
 }

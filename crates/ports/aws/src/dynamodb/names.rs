@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 
 use crate::Result;
-use crate::dynamodb::errors::constraint;
+use crate::dynamodb::errors::{broken_bound, constraint};
 
 /// The example account of AWS's documentation. Requests may name any account.
 const ACCOUNT: &str = "123456789012";
@@ -29,11 +29,7 @@ pub(crate) fn check_name<'a>(name: &'a str, path: &str) -> Result<&'a str> {
 }
 
 pub(crate) fn check_length(value: &dyn Display, length: usize, path: &str, range: RangeInclusive<usize>) -> Result<()> {
-    let (relation, bound) = match range.into_inner() {
-        (min, _) if length < min => ("greater", min),
-        (_, max) if length > max => ("less", max),
-        _ => return Ok(()),
-    };
+    let Some(bound) = broken_bound(length, range) else { return Ok(()) };
     // Shorten the value, so that truncating a long message does not remove the rule at its end.
-    Err(constraint(format_args!("{value:.300}"), path, format_args!("have length {relation} than or equal to {bound}")))
+    Err(constraint(format_args!("{value:.300}"), path, format_args!("have length {bound}")))
 }

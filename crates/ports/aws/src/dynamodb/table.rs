@@ -154,6 +154,11 @@ impl Table {
     pub fn needs_backfill(&self) -> bool {
         self.ttl.is_changing || self.indexes.iter().any(|index| index.is_backfilling)
     }
+
+    pub fn end_backfill(&mut self) {
+        self.indexes.iter_mut().for_each(|index| index.is_backfilling = false);
+        self.ttl.is_changing = false;
+    }
 }
 
 #[cfg(test)]

@@ -7,10 +7,6 @@ pub(crate) fn md5(bytes: &[u8]) -> String {
     hex::encode(Md5::digest(bytes))
 }
 
-pub(crate) fn sha256(bytes: &[u8]) -> String {
-    hex::encode(ring::digest::digest(&ring::digest::SHA256, bytes).as_ref())
-}
-
 /// At most 16 random bytes.
 pub(crate) fn random<const N: usize>(txn: &mut Txn) -> [u8; N] {
     let digest = Md5::digest(txn.unique_id());

@@ -7,6 +7,7 @@ use std::time::Duration;
 use drover_kit::adapter::Store;
 use parking_lot::Mutex;
 
+use crate::Echo;
 use crate::sqs::name::Name;
 use crate::sqs::rows;
 
@@ -16,10 +17,11 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// until they respond again.
 pub(crate) type Suspended = Arc<Mutex<Vec<Name>>>;
 
-/// The node-local state for one request.
+/// The node-local state for one request. The default is that of a forwarded one.
+#[derive(Default)]
 pub(crate) struct Environment {
     /// The setting `aws.echo_protections`.
-    pub echoes_protections: bool,
+    pub echo: Echo,
     /// `None` for a forwarded request. That must return to its origin if it needs a dead-letter queue, because only the
     /// origin can suspend one.
     suspended: Option<Suspended>,
@@ -28,12 +30,8 @@ pub(crate) struct Environment {
 }
 
 impl Environment {
-    pub fn new(suspended: Suspended) -> Self {
-        Self { echoes_protections: false, suspended: Some(suspended), tried: Mutex::default() }
-    }
-
-    pub fn forwarded() -> Self {
-        Self { suspended: None, ..Self::new(Suspended::default()) }
+    pub fn new(echo: Echo, suspended: Suspended) -> Self {
+        Self { echo, suspended: Some(suspended), tried: Mutex::default() }
     }
 
     /// Whether the request has asked for a dead-letter queue.

@@ -6,7 +6,6 @@ use drover_types::{Interval, PhysicalMs, Timestamp};
 use futures::FutureExt;
 use serde_json::{Map, Value, json};
 
-use crate::Result;
 use crate::sqs::environment::{Environment, Suspended};
 use crate::sqs::name::Name;
 use crate::sqs::operations::{self, Operation, Progress, Step};
@@ -16,6 +15,7 @@ use crate::sqs::request::Request;
 use crate::sqs::rows::{
     self, Attempt, Delivery, Field, Group, Keys, MOVING, Message, QueueMeta, Sent, Sequence, Tags, Task, Token,
 };
+use crate::{Echo, Result};
 
 const MAX_LINES: usize = 64;
 const STANDARD: &str = r#"CreateQueue {"QueueName":"d","tags":{"a":"b"}}
@@ -97,10 +97,8 @@ pub(crate) const VALUES: [&[u8]; 8] = [
 pub(crate) const HANDLE: &str = "AAAAAAAAAAMxMjM0NTY3OGFiY2RlZmdo_7LbUw";
 
 /// The operations on a transaction without a node.
-pub(crate) struct Memory(Txn, pub(crate) Faults);
-
-#[derive(Default)]
-pub(crate) struct Faults {
+pub(crate) struct Memory {
+    txn: Txn,
     pub suspended: Suspended,
     /// The time that passes between the steps of a request.
     pub step_ms: u64,
@@ -112,14 +110,12 @@ fn ready<T>(future: impl Future<Output = T>) -> T {
 
 impl Memory {
     pub(crate) fn new() -> Self {
-        Self(
-            Txn::empty(Timestamp::new(PhysicalMs::new(1_700_000_000_000).expect("a valid time"), 0)),
-            Faults::default(),
-        )
+        let now = Timestamp::new(PhysicalMs::new(1_700_000_000_000).expect("a valid time"), 0);
+        Self { txn: Txn::empty(now), suspended: Suspended::default(), step_ms: 0 }
     }
 
     pub(crate) fn advance(&mut self, ms: u64) {
-        self.0.advance(Timestamp::new(self.0.now().physical().saturating_add_ms(ms), 0));
+        self.txn.advance(Timestamp::new(self.txn.now().physical().saturating_add_ms(ms), 0));
     }
 
     /// Runs a request. Instead of waiting, a long poll returns `RetryMs`.
@@ -130,17 +126,17 @@ impl Memory {
 
     fn run(&mut self, operation: &'static Operation, body: Map<String, Value>) -> Result<Value> {
         let (endpoint, region, sender) = ("http://host".into(), "us-east-1".into(), String::new());
-        let environment = Environment::new(self.1.suspended.clone());
+        let environment = Environment::new(Echo::default(), self.suspended.clone());
         let (may_list, may_write) = (Box::new(|_: &Name| true), Box::new(|_: &Name| true));
         let request = Request { operation, body, endpoint, region, sender, may_list, may_write, environment };
         let mut progress = Progress::Idle;
         loop {
-            if self.1.step_ms > 0 {
-                self.advance(self.1.step_ms);
+            if self.step_ms > 0 {
+                self.advance(self.step_ms);
             }
-            let savepoint = self.0.savepoint();
-            let step = ready(operations::step(&mut self.0, &request, &progress));
-            self.0.release(savepoint);
+            let savepoint = self.txn.savepoint();
+            let step = ready(operations::step(&mut self.txn, &request, &progress));
+            self.txn.release(savepoint);
             match step.inspect_err(|error| assert_eq!(error.cause(), None))? {
                 Step::Reply(response) => return Ok(response),
                 Step::Empty { retry_ms, .. } => return Ok(json!({"RetryMs": retry_ms})),
@@ -151,7 +147,7 @@ impl Memory {
     }
 
     pub(crate) fn step_task(&mut self, queue: &str, stamp: Option<Token>) -> Option<NextStep> {
-        ready(Queue::continue_task(&mut self.0, Name::new(queue)?, stamp)).expect("the rows are whole")
+        ready(Queue::continue_task(&mut self.txn, Name::new(queue)?, stamp)).expect("the rows are whole")
     }
 
     /// Drives the new and the abandoned tasks until they must wait.
@@ -179,7 +175,7 @@ impl Memory {
     }
 
     pub(crate) fn rows(&mut self, range: Interval) -> Vec<(Bytes, Bytes)> {
-        let rows = ready(self.0.scan(range, false, usize::MAX)).expect("the rows fit in memory");
+        let rows = ready(self.txn.scan(range, false, usize::MAX)).expect("the rows fit in memory");
         rows.into_iter().map(|(key, row)| (key, row.value)).collect()
     }
 

@@ -16,7 +16,6 @@ use super::lookup::{Lookup, Lookups};
 use super::request::{self, check_count, check_distinct};
 use super::response::Response;
 use crate::dynamodb::database::{Access, Database};
-use crate::dynamodb::errors::of_types;
 use crate::dynamotypes::item_from_json;
 use crate::{Call, Error, Params, Reply, Result};
 
@@ -42,7 +41,7 @@ pub(crate) async fn batch_get_item(db: &Database, call: &Call) -> Result<Reply> 
     for (name, keys, projection, rate) in parts {
         let table = db.table(call, name, Access::Read).await?;
         for key in keys {
-            let row = row_of_key(&table, &item_from_json(key).map_err(of_types)?)?;
+            let row = row_of_key(&table, &item_from_json(key)?)?;
             lookups.push(Lookup { table: table.clone(), row, projection: projection.clone(), rate });
         }
     }

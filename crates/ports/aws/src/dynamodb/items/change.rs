@@ -8,7 +8,7 @@ use super::key::{row_of_item, row_of_key};
 use super::parts::{LazyParts, Parts};
 use super::response::{Text, bytes_of, text};
 use crate::dynamodb::database::{Access, Database};
-use crate::dynamodb::errors::{invalid, of_types};
+use crate::dynamodb::errors::invalid;
 use crate::dynamodb::lease::Lease;
 use crate::dynamodb::write::item_of;
 use crate::dynamotypes::{Item, Update, item_size};
@@ -79,12 +79,8 @@ impl From<Failure> for Error {
 impl Action {
     /// Parses an action of `BatchWriteItem`, which has only an item or a key.
     pub fn unconditional(kind: Kind, params: Params<'_>) -> Result<Self> {
-        Ok(Self {
-            kind,
-            returns: ReturnValues::None,
-            parts: LazyParts::unconditional(kind, params)?,
-            is_conditional: false,
-        })
+        let parts = LazyParts::unconditional(kind, params)?;
+        Ok(Self { kind, returns: ReturnValues::None, parts, is_conditional: false })
     }
 
     pub fn parse(kind: Kind, params: Params<'_>) -> Result<Self> {
@@ -181,7 +177,7 @@ impl Change {
         }
         let before = old.unwrap_or(key);
         let updated = match update {
-            Some(update) => Some(update.apply(before).map_err(of_types)?),
+            Some(update) => Some(update.apply(before)?),
             None => (*kind == Kind::Update).then(|| before.clone()),
         };
         if let Some(updated) = &updated {
@@ -194,7 +190,7 @@ impl Change {
             (ReturnValues::AllOld, _) => old.map(text),
             (ReturnValues::AllNew, _) => updated.as_ref().map(text),
             (ReturnValues::UpdatedOld, Some(update)) => unless_empty(update.updated_old(before)),
-            (ReturnValues::UpdatedNew, Some(update)) => unless_empty(update.updated_new(before).map_err(of_types)?),
+            (ReturnValues::UpdatedNew, Some(update)) => unless_empty(update.updated_new(before)?),
             _ => None,
         };
         Ok((updated, attributes))

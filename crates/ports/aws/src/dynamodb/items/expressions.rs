@@ -4,7 +4,6 @@ use std::borrow::Cow;
 
 use super::bulky::{self, VALUES};
 use super::request::{check_count, choice};
-use crate::dynamodb::errors::of_types;
 use crate::dynamotypes::legacy::{self, Join};
 use crate::dynamotypes::{Condition, KeyCondition, Placeholders, Projection, Update};
 use crate::{Error, Params, Result};
@@ -30,7 +29,7 @@ impl<'a> Expressions<'a> {
             Some(text) => Placeholders::with_text(names, text),
             None => Placeholders::new(names, params.get(VALUES)),
         };
-        Ok(Self { params, placeholders: placeholders.map_err(of_types)? })
+        Ok(Self { params, placeholders: placeholders? })
     }
 
     pub fn projection(&mut self) -> Result<Option<Projection>> {
@@ -38,7 +37,7 @@ impl<'a> Expressions<'a> {
             return self.parse("ProjectionExpression", Placeholders::projection);
         };
         check_count(names.len(), "attributesToGet", usize::MAX)?;
-        legacy::projection(&names).map(Some).map_err(of_types)
+        Ok(Some(legacy::projection(&names)?))
     }
 
     pub fn update(&mut self) -> Result<Option<Update>> {
@@ -65,7 +64,7 @@ impl<'a> Expressions<'a> {
 
     /// Refuses unused placeholders.
     pub fn finish(self) -> Result<()> {
-        self.placeholders.finish().map_err(of_types)
+        Ok(self.placeholders.finish()?)
     }
 
     fn legacy_condition(&self, name: &str) -> Result<Option<Condition>> {
@@ -78,14 +77,14 @@ impl<'a> Expressions<'a> {
     }
 
     fn parse<T>(&mut self, name: &str, parser: fn(&mut Placeholders, &str) -> Parsed<T>) -> Result<Option<T>> {
-        self.params.string(name)?.map(|text| parser(&mut self.placeholders, text).map_err(of_types)).transpose()
+        Ok(self.params.string(name)?.map(|text| parser(&mut self.placeholders, text)).transpose()?)
     }
 
     /// Translates the legacy parameter `name` from its JSON text. If its value is a string, the port has left it
     /// unparsed.
     fn translate<T>(&self, name: &str, translate: impl Fn(&str) -> Parsed<T>) -> Result<Option<T>> {
         let text = self.params.get(name).map(|json| json.as_str().map_or_else(|| json.to_string().into(), Cow::from));
-        text.map(|text| translate(&text).map_err(of_types)).transpose()
+        Ok(text.map(|text| translate(&text)).transpose()?)
     }
 }
 

@@ -13,7 +13,7 @@ use super::page::PageRead;
 use super::request::integer;
 use super::selection::Selection;
 use crate::dynamodb::database::{Access, Database};
-use crate::dynamodb::errors::{invalid, of_types};
+use crate::dynamodb::errors::invalid;
 use crate::dynamodb::lease::Lease;
 use crate::dynamodb::names::check_name;
 use crate::dynamodb::table::{Index, Table};
@@ -92,8 +92,7 @@ impl Search {
             }
         };
         if let Some(cursor) = params.get("ExclusiveStartKey") {
-            let (whole, cursor) =
-                (range.ok_or_else(|| Error::validation(outside))?, item_from_json(cursor).map_err(of_types)?);
+            let (whole, cursor) = (range.ok_or_else(|| Error::validation(outside))?, item_from_json(cursor)?);
             range = Order { table: &table, index, reverse }.resume(&whole, &cursor, outside)?;
         }
         Ok(PageRead {
@@ -138,7 +137,7 @@ fn partition_rows(table: &Table, index: Option<&Index>, condition: &KeyCondition
     let schema = table.schema(index);
     let [partition, sort] =
         [&schema.partition, &schema.sort].map(|part| Vec::from_iter(part.iter().map(|key| &*key.name)));
-    let query = condition.resolve(&partition, &sort).map_err(of_types)?;
+    let query = condition.resolve(&partition, &sort)?;
     let bounds =
         schema.sort.iter().zip(&query.sort).flat_map(|(key, test)| test.values().map(move |value| (key, value)));
     for (key, value) in schema.partition.iter().zip(&query.partition).chain(bounds) {
@@ -150,7 +149,7 @@ fn partition_rows(table: &Table, index: Option<&Index>, condition: &KeyCondition
     let sort_bytes = query.sort.iter().filter_map(|test| test.values().map(Value::size).max()).sum();
     check_key_sizes(query.partition.iter().map(Value::size).sum(), sort_bytes)?;
     let prefix = table.partition_prefix(index, &query.partition).expect("the values have the types of keys");
-    let (start, end) = query.bounds(&prefix).map_err(of_types)?;
+    let (start, end) = query.bounds(&prefix)?;
     Ok(Interval::new(start, End::Key(end.into())).ok())
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::bulky;
 use super::expressions::Expressions;
-use crate::dynamodb::errors::{constraint, of_types};
+use crate::dynamodb::errors::{broken_bound, constraint};
 use crate::dynamotypes::{Item, Projection, item_from_json, item_from_text};
 use crate::{Dialect, Error, Params, Result};
 
@@ -21,7 +21,7 @@ pub(super) fn projection(params: Params<'_>) -> Result<Option<Projection>> {
 /// A required item or key.
 pub(super) fn item(params: Params<'_>, name: &str) -> Result<Item> {
     let json = params.get(name).ok_or_else(|| Error::missing(name))?;
-    bulky::text_of(params, name).map_or_else(|| item_from_json(json), item_from_text).map_err(of_types)
+    Ok(bulky::text_of(params, name).map_or_else(|| item_from_json(json), item_from_text)?)
 }
 
 /// An enumeration. The error lists `options` in their order.
@@ -35,24 +35,17 @@ pub(super) fn choice<T: Copy>(params: Params<'_>, name: &str, options: &[(&str, 
 
 pub(crate) fn integer(params: Params<'_>, name: &str, range: RangeInclusive<u32>) -> Result<Option<u32>> {
     let Some(value) = params.integer(name)? else { return Ok(None) };
-    let (relation, bound) = match u32::try_from(value) {
-        Ok(value) if range.contains(&value) => return Ok(Some(value)),
-        _ if value < i64::from(*range.start()) => ("greater", range.start()),
-        _ => ("less", range.end()),
-    };
-    Err(constraint(value, &path_of(name), format_args!("have value {relation} than or equal to {bound}")))
+    match broken_bound(value, i64::from(*range.start())..=i64::from(*range.end())) {
+        Some(bound) => Err(constraint(value, &path_of(name), format_args!("have value {bound}"))),
+        None => Ok(Some(value as u32)),
+    }
 }
 
 /// Refuses a list or a map that is empty or has more than `max` members.
 pub(super) fn check_count(count: usize, path: &str, max: usize) -> Result<()> {
-    let (relation, bound) = match count {
-        0 => ("greater", 1),
-        _ if count > max => ("less", max),
-        _ => return Ok(()),
-    };
-    Err(numbered(Error::validation(format!(
-        "Value at '{path}' failed to satisfy constraint: Member must have length {relation} than or equal to {bound}"
-    ))))
+    let Some(bound) = broken_bound(count, 1..=max) else { return Ok(()) };
+    let message = format!("Value at '{path}' failed to satisfy constraint: Member must have length {bound}");
+    Err(numbered(Error::validation(message)))
 }
 
 pub(super) fn check_distinct<'a>(mut rows: impl Iterator<Item = &'a Bytes>, message: &str) -> Result<()> {

@@ -3,8 +3,6 @@
 //! A step validates the items that it has read, but not the gaps between them: the writer of a new item already uses the
 //! new definition.
 
-use std::sync::Arc;
-
 use drover_kit::adapter::{Command, Job, Result, Txn};
 use drover_types::Interval;
 use futures::future::BoxFuture;
@@ -82,14 +80,11 @@ impl Command<Progress> for Step {
 /// The change that ends a backfill and makes the new indexes readable. It does nothing if the schema is no longer that
 /// of `filled`.
 pub(super) fn completion(filled: Table) -> Change {
-    let name = filled.name.clone();
-    let edit = move |table: &mut Table| {
+    Change::new(&filled.name.clone(), move |table| {
         if !table.has_schema_of(&filled) {
             return Ok(Effect::Settings);
         }
-        table.indexes.iter_mut().for_each(|index| index.is_backfilling = false);
-        table.ttl.is_changing = false;
+        table.end_backfill();
         Ok(Effect::Schema)
-    };
-    Change { name, edit: Arc::new(edit), waited: None, audited: None }
+    })
 }

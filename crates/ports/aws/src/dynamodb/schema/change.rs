@@ -42,6 +42,10 @@ pub(super) enum Attempt {
 }
 
 impl Change {
+    pub fn new(name: &str, edit: impl Fn(&mut Table) -> Result<Effect> + Send + Sync + 'static) -> Self {
+        Self { name: name.into(), edit: Arc::new(edit), waited: None, audited: None }
+    }
+
     pub fn drive<'a>(&'a mut self, db: &'a Database, session: &'a Session) -> BoxFuture<'a, Result<(Table, Effect)>> {
         Box::pin(async move {
             for _ in 0..MAX_ATTEMPTS {

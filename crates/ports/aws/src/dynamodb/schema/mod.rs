@@ -21,7 +21,6 @@ mod task;
 mod tests;
 mod worker;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use backfill::{Progress, Step};
@@ -51,7 +50,7 @@ pub(crate) async fn alter(
     name: &str,
     edit: impl Fn(&mut Table) -> Result<Effect> + Send + Sync + 'static,
 ) -> Result<Table> {
-    let mut change = Change { name: name.into(), edit: Arc::new(edit), waited: None, audited: None };
+    let mut change = Change::new(name, edit);
     let (table, effect) = change.drive(db, &call.session).await?;
     if effect != Effect::Schema || !table.needs_backfill() {
         return Ok(table);

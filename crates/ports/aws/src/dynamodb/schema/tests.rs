@@ -25,11 +25,10 @@ fn ready<T>(future: impl Future<Output = drover_kit::adapter::Result<T>>) -> T {
 }
 
 fn change(effect: Effect, edit: fn(&mut Table)) -> Change {
-    let edit = move |table: &mut Table| {
+    Change::new("tab", move |table| {
         edit(table);
         Ok(effect)
-    };
-    Change { name: "tab".into(), edit: Arc::new(edit), waited: None, audited: None }
+    })
 }
 
 fn add_index(table: &mut Table) {

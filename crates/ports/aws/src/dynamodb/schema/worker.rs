@@ -1,7 +1,6 @@
 //! Finishes the changes that this node has begun, and those that a client or another node has abandoned.
 
 use std::collections::{BTreeSet, HashSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -101,9 +100,7 @@ async fn finish(db: &Database, name: &str) -> Result<()> {
         table.suspension = None;
         Ok(Effect::Settings)
     };
-    Change { name: name.into(), edit: Arc::new(resume_leases), waited: None, audited: None }
-        .drive(db, &session)
-        .await?;
+    Change::new(name, resume_leases).drive(db, &session).await?;
     let mut step = Step::first(name);
     loop {
         let started = Instant::now();

@@ -7,7 +7,7 @@ use drover_kit::adapter::Job;
 use serde_json::json;
 
 use super::describe::description;
-use super::{echo, keys, settings, tags, writable};
+use super::{keys, settings, tags, writable};
 use crate::dynamodb::database::Database;
 use crate::dynamodb::errors::invalid;
 use crate::dynamodb::rows;
@@ -16,7 +16,7 @@ use crate::{Call, Echo, Error, Params, Reply, Result};
 
 pub(crate) async fn create_table(db: &Database, call: &Call) -> Result<Reply> {
     let name = writable(db, call, "TableName").await?;
-    let table = Table { name: name.into(), generation: rand::random(), ..define(call.params(), echo(call))? };
+    let table = Table { name: name.into(), generation: rand::random(), ..define(call.params(), call.echo)? };
     let job = Job::from_fn(Vec::new(), vec![rows::definition_key(name)], move |txn| {
         let table = Table { created_ms: txn.now().physical().unix_ms(), ..table.clone() };
         Box::pin(async move {

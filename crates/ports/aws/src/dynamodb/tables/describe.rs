@@ -18,7 +18,7 @@ pub(crate) async fn describe_table(db: &Database, call: &Call) -> Result<Reply> 
 /// Builds a `TableDescription`. `sizes` come from [`measure`], and an empty slice reports zeros.
 pub(super) fn description(table: &Table, sizes: &[Size], call: &Call) -> Value {
     let mut description = without_protections(table, sizes, &call.region);
-    if call.echoes_protections {
+    if call.echo.has_protections {
         table.protections.describe(&mut description);
     }
     description

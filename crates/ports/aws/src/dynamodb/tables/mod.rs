@@ -30,11 +30,7 @@ pub(crate) use update::{delete_table, update_table};
 use crate::dynamodb::database::{Access, Database};
 use crate::dynamodb::lease::Lease;
 use crate::dynamodb::{errors, names, rows};
-use crate::{Call, Echo, Result};
-
-fn echo(call: &Call) -> Echo {
-    Echo { has_protections: call.echoes_protections }
-}
+use crate::{Call, Result};
 
 /// The name of the table in `parameter`, which the caller may change.
 async fn writable<'a>(db: &Database, call: &'a Call, parameter: &str) -> Result<&'a str> {

@@ -7,7 +7,7 @@ use md5::{Digest, Md5};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::{echo, visible, writable};
+use super::{visible, writable};
 use crate::dynamodb::database::Database;
 use crate::dynamodb::errors::constraint;
 use crate::dynamodb::names::check_length;
@@ -60,7 +60,7 @@ pub(crate) async fn update_continuous_backups(db: &Database, call: &Call) -> Res
     let enables = specification.boolean(SWITCH)?.ok_or_else(|| Error::missing(SWITCH))?;
     let days = specification.integer("RecoveryPeriodInDays")?.unwrap_or(MAX_RECOVERY_DAYS);
     if enables {
-        let admitted = echo(call).admit("DynamoDB's point-in-time recovery, only `drover backup`");
+        let admitted = call.echo.admit("DynamoDB's point-in-time recovery, only `drover backup`");
         admitted.map_err(|error| refusal(call, &error, TAINT_ADVICE))?;
         if !(1..=MAX_RECOVERY_DAYS).contains(&days) {
             let path = "pointInTimeRecoverySpecification.recoveryPeriodInDays";
@@ -76,11 +76,11 @@ pub(crate) async fn update_continuous_backups(db: &Database, call: &Call) -> Res
 
 /// Builds a `ContinuousBackupsDescription`. It has no restorable times, since no backups are taken.
 fn backups(call: &Call, table: &Table) -> Reply {
-    let recovery = match table.protections.recovery_days.filter(|_| call.echoes_protections) {
+    let recovery = match table.protections.recovery_days.filter(|_| call.echo.has_protections) {
         Some(days) => json!({"PointInTimeRecoveryStatus": "ENABLED", "RecoveryPeriodInDays": days}),
         None => json!({"PointInTimeRecoveryStatus": "DISABLED"}),
     };
-    let status = if call.echoes_protections { "ENABLED" } else { "DISABLED" };
+    let status = if call.echo.has_protections { "ENABLED" } else { "DISABLED" };
     let description = json!({"ContinuousBackupsStatus": status, "PointInTimeRecoveryDescription": recovery});
     json!({"ContinuousBackupsDescription": description}).into()
 }
@@ -98,13 +98,13 @@ fn backups_error(call: &Call, error: Error) -> Error {
 /// The error for a refused protection. Without `aws.echo_protections` it is `UnknownOperationException`, by which
 /// programs recognize a server that lacks the operation.
 fn refusal(call: &Call, error: &Error, advice: &str) -> Error {
-    let name = if call.echoes_protections { error.name(Dialect::DynamoDb) } else { "UnknownOperationException" };
+    let name = if call.echo.has_protections { error.name(Dialect::DynamoDb) } else { "UnknownOperationException" };
     Error::new(name, format!("{}{advice}", error.message()))
 }
 
 pub(crate) async fn get_resource_policy(db: &Database, call: &Call) -> Result<Reply> {
     let table = visible(db, call, "ResourceArn").await?;
-    match table.protections.policy.as_deref().filter(|_| call.echoes_protections) {
+    match table.protections.policy.as_deref().filter(|_| call.echo.has_protections) {
         Some(policy) => Ok(json!({"Policy": policy, "RevisionId": revision(policy)}).into()),
         None => Err(Error::new("PolicyNotFoundException", format!("Table {} has no policy", table.name))),
     }
@@ -112,7 +112,7 @@ pub(crate) async fn get_resource_policy(db: &Database, call: &Call) -> Result<Re
 
 pub(crate) async fn put_resource_policy(db: &Database, call: &Call) -> Result<Reply> {
     let (name, policy) = (writable(db, call, "ResourceArn").await?, call.params().required_string("Policy")?);
-    echo(call).admit_policy(policy).map_err(|error| refusal(call, &error, ""))?;
+    call.echo.admit_policy(policy).map_err(|error| refusal(call, &error, ""))?;
     replace_policy(db, call, name, Some(policy.into())).await?;
     Ok(json!({"RevisionId": revision(policy)}).into())
 }

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::Params;
 use crate::dynamodb::table::Table;
+use crate::{Echo, Params};
 
 const DEFAULT: Echo = Echo { has_protections: false };
 

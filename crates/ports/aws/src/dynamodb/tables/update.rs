@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::describe::description;
-use super::{echo, keys, pricing, settings, size, writable};
+use super::{keys, pricing, settings, size, writable};
 use crate::dynamodb::database::Database;
 use crate::dynamodb::errors::{invalid, table_not_found};
 use crate::dynamodb::schema::{Effect, alter};
@@ -29,7 +29,7 @@ pub(crate) async fn update_table(db: &Database, call: &Call) -> Result<Reply> {
     if serde_json::to_writer(vec![0u8; MAX_REQUEST_BYTES].as_mut_slice(), &call.body).is_err() {
         return Err(Error::validation(format!("An UpdateTable request can have at most {MAX_REQUEST_BYTES} bytes")));
     }
-    let (body, echo) = (call.body.clone(), echo(call));
+    let (body, echo) = (call.body.clone(), call.echo);
     let table = alter(db, call, name, move |table| update(table, Params::new(&body), echo)).await?;
     let sizes = size::measure(db, call, &table, None).await;
     Ok(json!({"TableDescription": description(&table, &sizes, call)}).into())

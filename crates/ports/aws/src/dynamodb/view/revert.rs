@@ -132,8 +132,7 @@ impl Batch {
             created_ms: txn.now().physical().unix_ms(),
             ..self.old.clone()
         };
-        table.indexes.iter_mut().for_each(|index| index.is_backfilling = false);
-        table.ttl.is_changing = false;
+        table.end_backfill();
         table
     }
 
@@ -156,10 +155,8 @@ impl Batch {
                 bytes += size + value(&present).map_or(0, Bytes::len);
                 let item = old.as_ref().map(item_of).transpose()?;
                 let expiry = item.as_ref().and_then(|item| table.expiry(item, txn.now()));
-                let (outcome, note) = match self
-                    .revert
-                    .decide(Difference::between(value(old), value(&present)), is_newer)
-                {
+                let difference = Difference::between(value(old), value(&present));
+                let (outcome, note) = match self.revert.decide(difference, is_newer) {
                     RevertOutcome::Created | RevertOutcome::Replaced if expiry.is_some_and(|at| at <= txn.now()) => {
                         (RevertOutcome::Lost, "the old item has expired; to restore it, first disable the table's TTL")
                     }

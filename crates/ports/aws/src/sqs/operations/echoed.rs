@@ -27,9 +27,8 @@ pub(super) struct Echoed {
 
 impl Echoed {
     pub async fn read(txn: &mut Txn, request: &Request, queue: &Queue) -> Result<Self> {
-        let echo = Echo { has_protections: request.environment.echoes_protections };
         let values: Option<Tags> = rows::read(txn, &rows::echoed_key(&queue.name)).await?;
-        Ok(Self { values: values.into_iter().flatten().collect(), echo })
+        Ok(Self { values: values.into_iter().flatten().collect(), echo: request.environment.echo })
     }
 
     /// Stores those of `attributes` that are in [`NAMES`]. The caller must also save the queue, so that concurrent

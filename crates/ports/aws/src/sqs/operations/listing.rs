@@ -2,7 +2,7 @@
 //! the messages.
 
 use bytes::Bytes;
-use drover_kit::adapter::Txn;
+use drover_kit::adapter::{Txn, starting_at};
 use drover_types::{End, Interval};
 use serde_json::json;
 
@@ -97,10 +97,9 @@ impl Listing {
             Some(token) if Name::new(token).is_some() => token,
             Some(token) => return Err(error::invalid("NextToken", token, "It is not from an earlier response")),
         };
-        let range = Interval::new(start.to_owned(), End::Unbounded).expect("the end is unbounded");
         let prefix = request.params().string("QueueNamePrefix")?.unwrap_or_default();
         let prefix = (prefix.len() <= name::MAX_BYTES).then(|| Interval::prefix(prefix.to_owned()));
-        Ok(Self { names: Vec::new(), rest: prefix.and_then(|prefix| prefix.intersection(&range)) })
+        Ok(Self { names: Vec::new(), rest: prefix.and_then(|prefix| starting_at(&prefix, start.to_owned())) })
     }
 }
 

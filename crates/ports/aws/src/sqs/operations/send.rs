@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::batch::{self, Results};
 use super::{Progress, Step};
+use crate::signature::sha256_hex;
 use crate::sqs::queue::Queue;
 use crate::sqs::request::{self, Request};
 use crate::sqs::rows::{EarlierReceives, Message, Sequence, now_ms};
@@ -85,7 +86,7 @@ async fn send(txn: &mut Txn, queue: &mut Queue, mut message: Message, params: Pa
     };
     match &message.deduplication_id {
         Some(id) if !is_fifo => return Err(error::wrong_queue_type("MessageDeduplicationId", id)),
-        None if is_fifo => message.deduplication_id = Some(digest::sha256(message.body.as_bytes())),
+        None if is_fifo => message.deduplication_id = Some(sha256_hex(message.body.as_bytes())),
         _ => {}
     }
     let sent = queue.send(txn, &message, delay_s).await?;

@@ -26,7 +26,7 @@ enum Kind {
 }
 
 /// A count in progress. It is exact if it takes one step, or if the queue does not change and nothing is estimated.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct MessageCounter {
     keys: Keys,
     at_ms: u64,
@@ -88,18 +88,7 @@ impl MessageCounter {
         let ranges =
             [queue.due_rows(queue.meta.floor, at_ms), queue.due_rows(Due::after(at_ms), queue.meta.ceiling_ms)];
         let ranges = kinds.into_iter().zip(ranges).filter_map(|(kind, range)| Some((kind, range?))).collect();
-        Self {
-            keys: queue.keys.clone(),
-            at_ms,
-            ranges,
-            next,
-            newest: None,
-            first: next,
-            grouped: 0,
-            total: 0,
-            in_flight: 0,
-            delayed: 0,
-        }
+        Self { keys: queue.keys.clone(), at_ms, ranges, next, first: next, ..Self::default() }
     }
 
     /// Counts only the visible messages. That skips a standard queue's future due rows, where a busy queue has many

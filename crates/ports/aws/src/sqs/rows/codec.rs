@@ -3,6 +3,7 @@
 //! Integers and flags are LEB128. Strings and lists start with their length, and an option with a flag.
 
 use bytes::{Buf, Bytes};
+use prost::encoding::{decode_varint, encode_varint};
 
 use crate::Result;
 use crate::sqs::error;
@@ -49,24 +50,11 @@ pub(super) use fields;
 
 impl Field for u64 {
     fn write(&self, out: &mut Vec<u8>) {
-        let mut rest = *self;
-        while rest >= 0x80 {
-            out.push(rest as u8 | 0x80);
-            rest >>= 7;
-        }
-        out.push(rest as u8);
+        encode_varint(*self, out);
     }
 
     fn read(input: &mut Bytes) -> Option<Self> {
-        let mut value = 0;
-        for shift in (0..INTEGER_BITS).step_by(7) {
-            let byte = input.try_get_u8().ok()?;
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Some(value);
-            }
-        }
-        None
+        decode_varint(input).ok().filter(|value| *value < 1 << INTEGER_BITS)
     }
 }
 

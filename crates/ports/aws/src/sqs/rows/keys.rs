@@ -46,7 +46,7 @@ pub(crate) fn name_of(key: &[u8]) -> Option<Name> {
 }
 
 /// The keys of one generation.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Keys(Bytes);
 
 impl Keys {

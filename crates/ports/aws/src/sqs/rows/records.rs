@@ -10,7 +10,7 @@ pub(crate) struct Generation(pub [u8; 8]);
 fields!(Generation: 0);
 
 /// Numbers the messages of a queue in order of their commits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Sequence(pub u64);
 fields!(Sequence: 0);
 

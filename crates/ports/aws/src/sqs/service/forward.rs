@@ -10,10 +10,11 @@ use drover_types::{Error, Reason};
 use futures::future::BoxFuture;
 use prost::Message;
 
-use super::{Driver, Poll, Run};
+use super::{Driver, Run};
 use crate::Reply;
 use crate::sqs::environment::Environment;
 use crate::sqs::operations::{self, Operation, Progress, Step};
+use crate::sqs::request::Request;
 
 #[derive(Clone, PartialEq, Message)]
 struct Input {
@@ -52,27 +53,20 @@ pub(super) fn is_forwardable(operation: &Operation) -> bool {
 
 impl Forwardable for Run {
     fn user(&self) -> &Session {
-        &self.0.user
+        &self.driver.user
     }
 
     fn encode(&self, _: bool) -> Bytes {
-        Input { is_idle: matches!(self.1, Progress::Idle), ..input(&self.0) }.encode_to_vec().into()
+        let Request { operation, body, region, .. } = &self.driver.request;
+        let input = Input {
+            operation: operation.name.into(),
+            body: serde_json::to_vec(body).expect("a body has only string keys").into(),
+            region: region.clone(),
+            is_idle: matches!(self.progress, Progress::Idle),
+            is_parked: self.is_parked,
+        };
+        input.encode_to_vec().into()
     }
-}
-
-impl Forwardable for Poll {
-    fn user(&self) -> &Session {
-        &self.0.user
-    }
-
-    fn encode(&self, _: bool) -> Bytes {
-        Input { is_parked: true, ..input(&self.0) }.encode_to_vec().into()
-    }
-}
-
-fn input(Driver { request, .. }: &Driver) -> Input {
-    let body = serde_json::to_vec(&request.body).expect("a body has only string keys").into();
-    Input { operation: request.operation.name.into(), body, region: request.region.clone(), ..Input::default() }
 }
 
 pub(super) fn read_step(output: Bytes) -> Option<Step> {
@@ -93,26 +87,24 @@ fn open(store: &Arc<Store>, user: &Session, input: Bytes) -> Option<ForwardedCom
     let Input { operation, body, region, is_idle, is_parked } = Input::decode(input).ok()?;
     let (operation, body) = (operations::find(&operation)?, serde_json::from_slice(&body).ok()?);
     let user = (user.clone(), user.caller().current_permissions().ok()?);
-    let driver = Driver::new(store, user, operation, body, (String::new(), region), Environment::forwarded()).ok()?;
+    let driver = Driver::new(store, user, operation, body, (String::new(), region), Environment::default()).ok()?;
     let progress = if is_idle { Progress::Idle } else { Progress::Start };
-    Some(ForwardedCommand::new(driver.actor.clone(), Forwarded { driver, progress, is_parked }))
+    Some(ForwardedCommand::new(driver.actor.clone(), Forwarded(Run { driver: driver.into(), progress, is_parked })))
 }
 
-struct Forwarded {
-    driver: Driver,
-    progress: Progress,
-    is_parked: bool,
-}
+/// A step of another node's request.
+struct Forwarded(Run);
 
 impl Command<Option<Bytes>> for Forwarded {
     fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_kit::adapter::Result<Option<Bytes>>> {
+        let Run { driver, progress, is_parked } = &self.0;
         let returned = || Error::definite(Reason::Unavailable, "the step must run on its origin");
         Box::pin(async move {
-            self.driver.authorize().await.map_err(|_| returned())?;
-            let output = match operations::step(txn, &self.driver.request, &self.progress).await {
-                _ if self.driver.request.environment.has_tried_target() => return Err(returned()),
+            driver.authorize().await.map_err(|_| returned())?;
+            let output = match operations::step(txn, &driver.request, progress).await {
+                _ if driver.request.environment.has_tried_target() => return Err(returned()),
                 Err(_) | Ok(Step::Continue(_)) => return Err(returned()),
-                Ok(Step::Empty { .. }) if self.is_parked => return Ok(None),
+                Ok(Step::Empty { .. }) if *is_parked => return Ok(None),
                 Ok(Step::Empty { wait_ms, retry_ms }) => Output { reply: None, wait_ms: Some(wait_ms), retry_ms },
                 Ok(Step::Reply(reply)) => Output { reply: Some(Reply::from(reply).0.into()), ..Output::default() },
                 Ok(Step::Skipped) => Output::default(),

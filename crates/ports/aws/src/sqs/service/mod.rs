@@ -94,8 +94,7 @@ impl Driver {
             }
             _ => user.caller().current_permissions()?,
         };
-        let mut environment = Environment::new(Arc::clone(suspended));
-        environment.echoes_protections = call.echoes_protections;
+        let environment = Environment::new(call.echo, Arc::clone(suspended));
         Ok(Self { stopping, ..Self::new(store, (user, rights), operation, body, (endpoint, region), environment)? })
     }
 
@@ -204,7 +203,8 @@ impl Driver {
             }
             (name, _) => (name.iter().map(rows::meta_key).collect(), Vec::new()),
         };
-        Ok(self.store.run_one(&self.actor, Job::new(reads, writes, Run(Arc::clone(self), progress))).await?)
+        let run = Run { driver: Arc::clone(self), progress, is_parked: false };
+        Ok(self.store.run_one(&self.actor, Job::new(reads, writes, run)).await?)
     }
 
     /// Parks a long poll. Each transaction that changes the queue then also tries the receive, until it finds something
@@ -214,7 +214,8 @@ impl Driver {
             return Ok(None);
         }
         let meta_keys = self.queue.iter().map(rows::meta_key).collect();
-        let waiting = self.store.wait(&self.actor, meta_keys, after, RECEIVERS, Poll(Arc::clone(self)))?;
+        let poll = Poll(Run { driver: Arc::clone(self), progress: Progress::Start, is_parked: true });
+        let waiting = self.store.wait(&self.actor, meta_keys, after, RECEIVERS, poll)?;
         Ok(waiting.until(async { _ = timeout_at(until, self.stopping.cancelled()).await }).await?)
     }
 }
@@ -228,15 +229,20 @@ fn lift_cluster_error<T>(result: Result<T>) -> drover_kit::adapter::Result<Resul
     }
 }
 
-struct Run(Arc<Driver>, Progress);
+/// One step of a request.
+struct Run {
+    driver: Arc<Driver>,
+    progress: Progress,
+    is_parked: bool,
+}
 
 impl Command<Result<Step>> for Run {
     fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_kit::adapter::Result<Result<Step>>> {
-        Box::pin(async move { lift_cluster_error(operations::step(txn, &self.0.request, &self.1).await) })
+        Box::pin(async move { lift_cluster_error(operations::step(txn, &self.driver.request, &self.progress).await) })
     }
 
     fn forwardable(&self) -> Option<&dyn Forwardable> {
-        forward::is_forwardable(self.0.request.operation).then_some(self)
+        forward::is_forwardable(self.driver.request.operation).then_some(self)
     }
 
     fn read_output(&self, output: Bytes) -> Option<Result<Step>> {
@@ -245,14 +251,14 @@ impl Command<Result<Step>> for Run {
 }
 
 /// A parked receive.
-struct Poll(Arc<Driver>);
+struct Poll(Run);
 
 impl Command<Option<Result<Step>>> for Poll {
     fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_kit::adapter::Result<Option<Result<Step>>>> {
         Box::pin(async move {
             // The user may have lost its grants while it waited.
-            let result = match self.0.authorize().await {
-                Ok(()) => operations::step(txn, &self.0.request, &Progress::Start).await,
+            let result = match self.0.driver.authorize().await {
+                Ok(()) => operations::step(txn, &self.0.driver.request, &self.0.progress).await,
                 Err(error) => Err(error),
             };
             Ok(Some(lift_cluster_error(result)?).filter(|result| !matches!(result, Ok(Step::Empty { .. }))))
@@ -260,7 +266,7 @@ impl Command<Option<Result<Step>>> for Poll {
     }
 
     fn forwardable(&self) -> Option<&dyn Forwardable> {
-        Some(self)
+        Some(&self.0)
     }
 
     fn read_output(&self, output: Bytes) -> Option<Option<Result<Step>>> {

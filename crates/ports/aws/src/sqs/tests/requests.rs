@@ -3,7 +3,6 @@
 use drover_types::Interval;
 
 use super::*;
-use crate::sqs::fuzzing;
 
 #[test]
 fn a_message_with_the_most_and_longest_attributes_has_the_right_digest() {
@@ -112,10 +111,4 @@ fn pages_list_each_queue_once_and_skip_the_rows_of_a_deleted_one() {
         token = page["NextToken"].take();
     }
     assert_eq!(token, Value::Null);
-}
-
-#[test]
-fn the_fuzz_seeds_are_valid() {
-    assert!(fuzzing::scripts().iter().all(|seed| fuzzing::script(seed)));
-    assert!(fuzzing::rows().iter().all(|seed| fuzzing::row(seed)));
 }

@@ -167,12 +167,12 @@ fn a_dead_letter_waits_for_a_suspended_target_and_blocks_only_its_group() {
         q.redrive(target, 1).unwrap();
         q.send("a1");
         q.expect(1, "a1");
-        q.sqs.1.suspended.lock().extend(crate::sqs::name::Name::new(target));
+        q.sqs.suspended.lock().extend(crate::sqs::name::Name::new(target));
         q.sqs.advance(30_000);
         q.send("a2 b");
         q.expect(10, others).iter().for_each(|message| drop(q.delete(message).unwrap()));
         assert_eq!((q.counts()[1], q.sqs.counts(target)), (1, [0, 0, 0]));
-        q.sqs.1.suspended.lock().clear();
+        q.sqs.suspended.lock().clear();
         q.sqs.advance(20_000);
         q.expect(10, if others == "b" { "a2" } else { "" });
         assert_eq!(q.sqs.counts(target), [1, 0, 0]);
@@ -186,7 +186,7 @@ fn a_count_that_takes_long_misses_no_message() {
             q.ok("SendMessage", json!({"MessageBody": id.to_string(), "MessageGroupId": id.to_string()}));
         }
         q.expect(3, "0 1 2");
-        q.sqs.1.step_ms = 1_000;
+        q.sqs.step_ms = 1_000;
         assert_eq!(q.sqs.counts(q.queue), [197, 3, 0]);
     }
 }
