@@ -8,7 +8,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::{Call, multipart, page_size};
 use crate::error::{Error, Result};
-use crate::store::{Listing, Object, Query};
+use crate::store::{Listing, Object, Query, Upload};
 use crate::wire::head::RequestHead;
 use crate::wire::reply::Reply;
 use crate::wire::xml::Xml;
@@ -65,7 +65,8 @@ impl Page {
 
 async fn list(call: &Call<'_>, root: &'static str, after: &str) -> Result<(Page, Listing<Object>, Xml)> {
     let page = Page::new(call.head, after, "max-keys")?;
-    let (listing, mut xml) = (call.storage.list(call.user, &call.head.bucket, &page.query).await?, Xml::new(root));
+    let listing = call.storage.list(call.user, &call.head.bucket, &page.query, None).await?;
+    let mut xml = Xml::new(root);
     xml.text("Name", &call.head.bucket).text("MaxKeys", page.query.limit);
     Ok((page, listing, xml))
 }
@@ -114,7 +115,7 @@ pub(super) async fn versions(call: Call<'_>) -> Result<Reply> {
 pub(super) async fn uploads(Call { head, user, storage, .. }: Call<'_>) -> Result<Reply> {
     let page = Page::new(head, head.text("key-marker"), "max-uploads")?;
     let after_id = head.parameter("upload-id-marker").filter(|id| !id.is_empty() && !page.query.after.is_empty());
-    let listing = storage.list_uploads(user, &head.bucket, &page.query, after_id).await?;
+    let listing = storage.list::<(String, Upload)>(user, &head.bucket, &page.query, after_id).await?;
     let last = listing.entries.last().filter(|(key, _)| Some(key) == listing.next.as_ref());
     let mut xml = Xml::new("ListMultipartUploadsResult");
     xml.text("Bucket", &head.bucket).text("MaxUploads", page.query.limit);

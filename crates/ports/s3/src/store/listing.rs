@@ -46,7 +46,7 @@ pub(crate) struct Listing<T> {
 }
 
 /// An item of a listing: an object or an upload.
-pub(super) trait Entry: Sized {
+pub(crate) trait Entry: Sized {
     /// Whether the first bytes of a value suffice.
     const HEADS: bool;
 
@@ -56,6 +56,7 @@ pub(super) trait Entry: Sized {
     fn read(row: &[u8], value: &Bytes) -> Option<(Vec<u8>, Self)>;
 }
 
+/// A listed object has only its summary: its size, its time, its ETag and the kind of its checksum.
 impl Entry for Object {
     const HEADS: bool = true;
 
@@ -68,6 +69,7 @@ impl Entry for Object {
     }
 }
 
+/// An id and its upload, without the metadata.
 impl Entry for (String, Upload) {
     const HEADS: bool = false;
 
@@ -138,24 +140,15 @@ fn end_of(rows: &Interval) -> Bytes {
 }
 
 impl Storage {
-    /// Lists objects. Each has only its summary: its size, its time, its ETag and the kind of its checksum.
-    pub async fn list(&self, user: &Session, bucket: &str, query: &Query) -> Result<Listing<Object>> {
-        self.walk(user, Walk::new(bucket, query, None)).await
-    }
-
-    /// Lists ids and uploads, without their metadata. With `after_id`, it continues within the key `query.after`.
-    pub async fn list_uploads(
+    /// Lists objects or uploads. With `after_id`, a listing of uploads continues within the key `query.after`.
+    pub async fn list<T: Entry>(
         &self,
         user: &Session,
         bucket: &str,
         query: &Query,
         after_id: Option<&str>,
-    ) -> Result<Listing<(String, Upload)>> {
-        self.walk(user, Walk::new(bucket, query, after_id.filter(|id| !id.is_empty()))).await
-    }
-
-    async fn walk<T: Entry>(&self, user: &Session, mut walk: Walk<'_, T>) -> Result<Listing<T>> {
-        let Walk { bucket, query, .. } = walk;
+    ) -> Result<Listing<T>> {
+        let mut walk = Walk::<T>::new(bucket, query, after_id);
         keys::check_bucket(bucket)?;
         let (session, mut at, mut charges) = (self.bind(user), None, Vec::new());
         let mut rows = if query.delimiter.is_empty() { query.limit + 1 } else { FIRST_ROWS.min(query.limit + 1) };

@@ -19,11 +19,7 @@ const MAX_REQUESTED_HEADERS: usize = 100;
 pub(crate) type Headers = Vec<(&'static str, String)>;
 
 pub(crate) fn read(document: &Element) -> Result<Vec<CorsRule>> {
-    document.allow_only(&["CORSRule"])?;
-    if !(1..=MAX_RULES).contains(&document.children.len()) {
-        return Err(Error::xml(format!("{ROOT} takes 1 to {MAX_RULES} rules")));
-    }
-    document.children.iter().map(read_rule).collect()
+    document.rules("CORSRule", MAX_RULES)?.iter().map(read_rule).collect()
 }
 
 fn read_rule(element: &Element) -> Result<CorsRule> {

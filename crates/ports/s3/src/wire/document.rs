@@ -85,6 +85,15 @@ impl Element {
         self.optional(name)?.ok_or_else(|| Error::xml(format_args!("{} lacks {name}", self.name)))
     }
 
+    /// The rules of a configuration, which has 1 to `max` children, all called `name`.
+    pub fn rules(&self, name: &str, max: usize) -> Result<&[Self]> {
+        self.allow_only(&[name])?;
+        if !(1..=max).contains(&self.children.len()) {
+            return Err(Error::xml(format!("{} takes 1 to {max} rules", self.name)));
+        }
+        Ok(&self.children)
+    }
+
     /// Refuses any child that is not in `names`. It could be a condition, which must not be silently ignored.
     pub fn allow_only(&self, names: &[&str]) -> Result<()> {
         match self.children.iter().find(|child| !names.contains(&child.name.as_str())) {

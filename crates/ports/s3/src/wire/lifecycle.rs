@@ -16,11 +16,7 @@ const MAX_RULES: usize = 1_000;
 const MAX_ID_CHARS: usize = 255;
 
 pub(crate) fn read(document: &Element) -> Result<Vec<AbortRule>> {
-    document.allow_only(&["Rule"])?;
-    if !(1..=MAX_RULES).contains(&document.children.len()) {
-        return Err(Error::xml(format!("{ROOT} takes 1 to {MAX_RULES} rules")));
-    }
-    let rules: Vec<_> = document.children.iter().map(read_rule).collect::<Result<_>>()?;
+    let rules: Vec<_> = document.rules("Rule", MAX_RULES)?.iter().map(read_rule).collect::<Result<_>>()?;
     let are_unique = BTreeSet::from_iter(rules.iter().map(|rule| &rule.id)).len() == rules.len();
     if are_unique { Ok(rules) } else { Err(Error::argument("two rules have the same ID")) }
 }
