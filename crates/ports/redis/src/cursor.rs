@@ -12,6 +12,7 @@ use std::ops::{ControlFlow, Range};
 use bytes::Bytes;
 use drover_types::{Timestamp, memcomparable};
 
+use crate::commands::zset::sorted::{BY_MEMBER, decode_score};
 use crate::rows::{Kind, Map, Span, common_bytes, meta_key};
 use crate::{Args, Db, Error, Reply, Result, glob};
 
@@ -127,15 +128,10 @@ fn row_key(id: u64) -> Bytes {
     [&b"\0\0c"[..], &id.to_be_bytes()].concat().into()
 }
 
-/// Scans the elements that start with `prefix`. `emit` gets each match without the prefix, and its value.
-pub(crate) async fn scan_map(
-    db: &mut Db<'_>,
-    mut args: Args<'_>,
-    kind: Kind,
-    prefix: &[u8],
-    emit: fn(Bytes, Bytes, &mut Vec<Reply>) -> Result<()>,
-) -> Result<Reply> {
+/// Runs `HSCAN`, `SSCAN` or `ZSCAN`. A sorted set is scanned in the order of its members.
+pub(crate) async fn scan_map(db: &mut Db<'_>, mut args: Args<'_>, kind: Kind) -> Result<Reply> {
     let name = args.next()?;
+    let prefix: &[u8] = if kind == Kind::SortedSet { &[BY_MEMBER] } else { &[] };
     let cursor = Cursor::parse(db, Some(name), args.next()?)?;
     let map = Map::peek(db, name, kind).await?;
     let (mut items, mut next) = (Vec::new(), None);
@@ -158,7 +154,13 @@ pub(crate) async fn scan_map(
         map.walk(db, &span, false, count + 1, &mut visit).await?;
         for (member, value) in page {
             if pattern.matches(&member).await {
-                emit(member, value, &mut items)?;
+                items.push(Reply::Bulk(member));
+                items.extend(match kind {
+                    Kind::Set => None,
+                    // These scores are strings in RESP3 too.
+                    Kind::SortedSet => Some(Reply::bulk(drover_resp::format_double(decode_score(&value)?))),
+                    _ => Some(Reply::Bulk(value)),
+                });
             }
         }
     }

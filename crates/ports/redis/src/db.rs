@@ -41,6 +41,8 @@ pub(crate) struct Db<'a> {
     pub context: &'a Context,
     /// Whether replies have the shapes of RESP3. A script chooses for itself.
     pub resp3: bool,
+    /// The name of the running command, in lower case.
+    pub command: &'static str,
     /// Whether the running command may write. It only decides what to prefetch.
     pub is_write: bool,
     /// Set by a blocking command that found nothing.
@@ -61,7 +63,7 @@ pub(crate) struct Blocked {
 
 impl<'a> Db<'a> {
     pub fn new(txn: &'a mut Txn, context: &'a Context) -> Self {
-        Self { txn, context, resp3: context.resp3, is_write: false, blocked: None, events: None }
+        Self { txn, context, resp3: context.resp3, command: "", is_write: false, blocked: None, events: None }
     }
 
     /// The time of the snapshot, in Unix milliseconds.

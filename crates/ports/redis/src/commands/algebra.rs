@@ -16,7 +16,7 @@ use crate::{Args, Db, Result};
 const CHUNK_MEMBERS: usize = 1024;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Operation {
+pub(crate) enum Operation {
     Union,
     Intersection,
     Difference,

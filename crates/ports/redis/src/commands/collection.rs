@@ -15,7 +15,7 @@ const MIN_SWEPT_ROWS: u64 = 256;
 
 /// An end of a list or sorted set. The front has index 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum End {
+pub(crate) enum End {
     Front,
     Back,
 }
@@ -76,28 +76,23 @@ pub(super) struct Pop<'a> {
     pub names: &'a [Bytes],
     pub end: End,
     pub count: usize,
-    pub timeout: Option<Duration>,
+    /// The timeout, if the command blocks.
+    block: Option<Option<Duration>>,
 }
 
 impl<'a> Pop<'a> {
     /// Reads `key... timeout`.
     pub fn parse_one(mut args: Args<'a>, end: End) -> Result<Self> {
-        Ok(Self { names: args.take(args.len() - 1)?, end, count: 1, timeout: args.timeout()? })
+        Ok(Self { names: args.take(args.len() - 1)?, end, count: 1, block: Some(args.timeout()?) })
     }
 
-    /// Reads `numkeys key... end [COUNT count]`.
-    pub fn parse_many(mut args: Args<'a>, ends: [&str; 2]) -> Result<Self> {
-        let keys = key_count(&mut args)?;
+    /// Reads `numkeys key... end [COUNT count]`, after a timeout if `blocks`. Redis checks the timeout last.
+    pub fn parse_many(mut args: Args<'a>, ends: [&str; 2], blocks: bool) -> Result<Self> {
+        let (mut timeout, keys) = (Args(args.take(blocks.into())?), key_count(&mut args)?);
         let (names, end) = (args.take(keys)?, End::parse(&mut args, ends)?);
         let count = if args.flag("count") { args.at_least(1, "count should be greater than 0")? } else { 1 };
         args.end()?;
-        Ok(Self { names, end, count, timeout: None })
-    }
-
-    /// Like [`Pop::parse_many`], after a timeout. Redis checks the timeout last.
-    pub fn parse_many_blocking(mut args: Args<'a>, ends: [&str; 2]) -> Result<Self> {
-        let pop = Self::parse_many(Args(&args.rest()[1..]), ends)?;
-        Ok(Self { timeout: args.timeout()?, ..pop })
+        Ok(Self { names, end, count, block: blocks.then(|| timeout.timeout()).transpose()? })
     }
 
     /// The first key that exists. Later keys are not read, so writes to them do not conflict.
@@ -110,8 +105,9 @@ impl<'a> Pop<'a> {
         Ok(None)
     }
 
-    pub fn block(&self, db: &mut Db<'_>) -> Result<Reply> {
-        db.block(self.names, self.timeout, Reply::NullArray)
+    /// Ends a pop that has no [source](Pop::source).
+    pub fn miss(&self, db: &mut Db<'_>) -> Result<Reply> {
+        self.block.map_or(Ok(Reply::NullArray), |timeout| db.block(self.names, timeout, Reply::NullArray))
     }
 }
 
@@ -136,8 +132,16 @@ pub(super) fn distinct<T: Ord + Clone>(items: &[T]) -> Vec<T> {
     items
 }
 
+pub(crate) async fn len(db: &mut Db<'_>, args: Args<'_>, kind: Kind) -> Result<Reply> {
+    Ok(Map::open(db, &args[0], kind).await?.len().into())
+}
+
+pub(crate) async fn contains(db: &mut Db<'_>, args: Args<'_>, kind: Kind) -> Result<Reply> {
+    Ok(Map::open(db, &args[0], kind).await?.get(db, &args[1]).await?.is_some().into())
+}
+
 /// Runs `HDEL` or `SREM`.
-pub(super) async fn remove(db: &mut Db<'_>, mut args: Args<'_>, kind: Kind) -> Result<Reply> {
+pub(crate) async fn remove(db: &mut Db<'_>, mut args: Args<'_>, kind: Kind) -> Result<Reply> {
     let mut map = Map::open(db, args.next()?, kind).await?;
     let (elements, old_len) = (distinct(args.rest()), map.len());
     let values = map.get_many(db, &elements).await?;

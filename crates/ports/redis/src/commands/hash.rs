@@ -4,29 +4,27 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::collection;
-use super::sample::Sample;
 use crate::args::parse_integer;
 use crate::long_double::LongDouble;
 use crate::rows::{Kind, Map, Pairs, Span};
-use crate::{Args, Db, Error, Reply, Result, cursor};
+use crate::{Args, Db, Error, Reply, Result};
 
 async fn open(db: &mut Db<'_>, name: &[u8]) -> Result<Map> {
     Map::open(db, name, Kind::Hash).await
 }
 
 pub(crate) async fn hset(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    Ok(set_fields(db, args, "hset").await?.into())
+    Ok(set_fields(db, args).await?.into())
 }
 
 pub(crate) async fn hmset(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    set_fields(db, args, "hmset").await.and(Ok(Reply::OK))
+    set_fields(db, args).await.and(Ok(Reply::OK))
 }
 
 /// Returns the number of new fields.
-async fn set_fields(db: &mut Db<'_>, mut args: Args<'_>, command: &str) -> Result<u64> {
+async fn set_fields(db: &mut Db<'_>, mut args: Args<'_>) -> Result<u64> {
     let name = args.next()?;
-    let (pairs, []) = args.rest().as_chunks::<2>() else { return Err(Error::arity(command)) };
+    let (pairs, []) = args.rest().as_chunks::<2>() else { return Err(Error::arity(db.command)) };
     // The last value of a repeated field wins.
     let pairs: BTreeMap<Bytes, Bytes> = pairs.iter().cloned().map(Into::into).collect();
     let fields: Vec<_> = pairs.keys().cloned().collect();
@@ -76,16 +74,8 @@ pub(crate) async fn hincrbyfloat(db: &mut Db<'_>, mut args: Args<'_>) -> Result<
     Ok(sum.into())
 }
 
-pub(crate) async fn hdel(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    collection::remove(db, args, Kind::Hash).await
-}
-
 pub(crate) async fn hget(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
     Ok(value(db, args).await?.into())
-}
-
-pub(crate) async fn hexists(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    Ok(value(db, args).await?.is_some().into())
 }
 
 pub(crate) async fn hstrlen(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
@@ -98,10 +88,6 @@ async fn value(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Option<Bytes>> {
 
 pub(crate) async fn hmget(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     Ok(Reply::array(open(db, args.next()?).await?.get_many(db, args.rest()).await?))
-}
-
-pub(crate) async fn hlen(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    Ok(open(db, args.next()?).await?.len().into())
 }
 
 pub(crate) async fn hkeys(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
@@ -118,19 +104,4 @@ pub(crate) async fn hgetall(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
 
 async fn pairs(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Pairs> {
     open(db, args.next()?).await?.range(db, &Span::all(), false, usize::MAX).await
-}
-
-pub(crate) async fn hrandfield(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (name, sample) = (args.next()?, Sample::parse(args, Some("withvalues"))?);
-    let hash = open(db, name).await?;
-    let drawn = sample.draw(db, &hash, &Span::all(), hash.len()).await?;
-    Ok(sample.reply(db, drawn))
-}
-
-pub(crate) async fn hscan(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    let emit = |field, value, items: &mut Vec<Reply>| {
-        items.extend([Reply::Bulk(field), Reply::Bulk(value)]);
-        Ok(())
-    };
-    cursor::scan_map(db, args, Kind::Hash, b"", emit).await
 }

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::collection::{ELEMENT_BYTES, End, distinct};
-use crate::rows::{Map, Pairs, Span, damaged};
+use crate::rows::{Kind, Map, Pairs, Span, damaged};
 use crate::{Args, Db, Error, Reply, Result};
 
 /// One scan reads all of a sample whose ranks are closer than this on average.
@@ -28,6 +28,9 @@ impl Sample {
     pub fn parse(mut args: Args<'_>, values_flag: Option<&str>) -> Result<Self> {
         if args.is_empty() {
             return Ok(Self::default());
+        }
+        if values_flag.is_none() && args.len() > 1 {
+            return Err(Error::SYNTAX);
         }
         let count = args.integer()?;
         if count == i64::MIN {
@@ -61,6 +64,14 @@ impl Sample {
         let mut elements = drawn.into_iter().map(|(element, _)| element);
         if self.count.is_some() { Reply::array(elements) } else { elements.next().into() }
     }
+}
+
+/// Runs `HRANDFIELD` or `SRANDMEMBER`.
+pub(crate) async fn random(db: &mut Db<'_>, mut args: Args<'_>, kind: Kind) -> Result<Reply> {
+    let (name, sample) = (args.next()?, Sample::parse(args, (kind == Kind::Hash).then_some("withvalues"))?);
+    let map = Map::open(db, name, kind).await?;
+    let drawn = sample.draw(db, &map, &Span::all(), map.len()).await?;
+    Ok(sample.reply(db, drawn))
 }
 
 /// Up to `count` different ranks below `len`, in random order.

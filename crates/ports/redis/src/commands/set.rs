@@ -5,11 +5,11 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::algebra::{self, Aggregate, Operand, Operation};
-use super::collection::{self, distinct, key_count, pop_count};
+use super::collection::{distinct, key_count, pop_count};
 use super::sample::Sample;
 use crate::draws::{Draws, Sampler, Source};
 use crate::rows::{Kind, Map, Span};
-use crate::{Args, Db, Error, Reply, Result, cursor};
+use crate::{Args, Db, Error, Reply, Result};
 
 async fn open(db: &mut Db<'_>, name: &[u8]) -> Result<Map> {
     Map::open(db, name, Kind::Set).await
@@ -35,10 +35,6 @@ async fn add(db: &mut Db<'_>, mut set: Map, members: Vec<Bytes>) -> Result<u64> 
     let added = set.len() - old_len;
     set.save(db).await?;
     Ok(added)
-}
-
-pub(crate) async fn srem(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    collection::remove(db, args, Kind::Set).await
 }
 
 pub(crate) async fn smove(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
@@ -107,14 +103,6 @@ async fn draw(db: &mut Db<'_>, set: &Map, start: Bytes, wanted: usize) -> Result
     Ok(sampler.finish(db.txn.now(), start, &resume))
 }
 
-pub(crate) async fn scard(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    Ok(open(db, args.next()?).await?.len().into())
-}
-
-pub(crate) async fn sismember(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    Ok(open(db, args.next()?).await?.get(db, args.next()?).await?.is_some().into())
-}
-
 pub(crate) async fn smismember(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let found = open(db, args.next()?).await?.get_many(db, args.rest()).await?;
     Ok(Reply::array(found.iter().map(Option::is_some)))
@@ -122,48 +110,6 @@ pub(crate) async fn smismember(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Re
 
 pub(crate) async fn smembers(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     open(db, args.next()?).await?.elements(db, &Span::all(), false, usize::MAX).await.map(set_reply)
-}
-
-pub(crate) async fn srandmember(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    if args.len() > 2 {
-        return Err(Error::SYNTAX);
-    }
-    let (name, sample) = (args.next()?, Sample::parse(args, None)?);
-    let set = open(db, name).await?;
-    let drawn = sample.draw(db, &set, &Span::all(), set.len()).await?;
-    Ok(sample.reply(db, drawn))
-}
-
-pub(crate) async fn sscan(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    let emit = |member, _, items: &mut Vec<Reply>| {
-        items.push(Reply::Bulk(member));
-        Ok(())
-    };
-    cursor::scan_map(db, args, Kind::Set, b"", emit).await
-}
-
-pub(crate) async fn sunion(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    combine(db, args.rest(), Operation::Union).await.map(set_reply)
-}
-
-pub(crate) async fn sunionstore(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    store(db, args, Operation::Union).await
-}
-
-pub(crate) async fn sinter(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    combine(db, args.rest(), Operation::Intersection).await.map(set_reply)
-}
-
-pub(crate) async fn sinterstore(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    store(db, args, Operation::Intersection).await
-}
-
-pub(crate) async fn sdiff(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    combine(db, args.rest(), Operation::Difference).await.map(set_reply)
-}
-
-pub(crate) async fn sdiffstore(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    store(db, args, Operation::Difference).await
 }
 
 pub(crate) async fn sintercard(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
@@ -174,15 +120,19 @@ pub(crate) async fn sintercard(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Re
     Ok(algebra::count_common(db, operands, limit).await?.into())
 }
 
-async fn combine(db: &mut Db<'_>, names: &[Bytes], operation: Operation) -> Result<Vec<Bytes>> {
+pub(crate) async fn combine(db: &mut Db<'_>, args: Args<'_>, operation: Operation) -> Result<Reply> {
+    combined(db, args.rest(), operation).await.map(set_reply)
+}
+
+async fn combined(db: &mut Db<'_>, names: &[Bytes], operation: Operation) -> Result<Vec<Bytes>> {
     let operands = Operand::open_all(db, names, Kind::Set).await?;
     let entries = algebra::combine(db, operands, operation, Aggregate::Sum).await?;
     Ok(entries.into_iter().map(|(member, _)| member).collect())
 }
 
-async fn store(db: &mut Db<'_>, mut args: Args<'_>, operation: Operation) -> Result<Reply> {
+pub(crate) async fn store(db: &mut Db<'_>, mut args: Args<'_>, operation: Operation) -> Result<Reply> {
     let name = args.next()?;
-    let members = combine(db, args.rest(), operation).await?;
+    let members = combined(db, args.rest(), operation).await?;
     let target = Map::replace(db, name, Kind::Set).await?;
     Ok(add(db, target, members).await?.into())
 }

@@ -21,7 +21,7 @@ pub(crate) fn call<'a>(db: &'a mut Db<'_>, command: &'a [Bytes]) -> BoxFuture<'a
             claim.written.lock().clear();
         }
         authorize(db, spec, command).await?;
-        db.is_write = spec.is_write();
+        (db.command, db.is_write) = (spec.name, spec.is_write());
         let observation = Observation::begin(db, spec, command).await?;
         let savepoint = db.txn.savepoint();
         let mut result = function(db, Args(&command[1..])).await;

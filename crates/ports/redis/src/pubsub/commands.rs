@@ -22,19 +22,11 @@ const HELP: [&str; 6] = [
     "PUBSUB HELP",
 ];
 
-pub(crate) async fn publish(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+pub(crate) async fn publish(db: &mut Db<'_>, mut args: Args<'_>, mode: Mode) -> Result<Reply> {
     // A forged failover message could redirect other users' Sentinel clients, with their tokens, to any address.
-    if args[0] == SWITCH_CHANNEL {
+    if mode == Mode::Channel && args[0] == SWITCH_CHANNEL {
         return Err(Error::fatal("only nodes publish on +switch-master; nothing was changed; use SENTINEL FAILOVER"));
     }
-    send(db, args, Mode::Channel).await
-}
-
-pub(crate) async fn spublish(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    send(db, args, Mode::Shard).await
-}
-
-async fn send(db: &mut Db<'_>, mut args: Args<'_>, mode: Mode) -> Result<Reply> {
     let name = args.next()?;
     let channel = Topic::new(mode, name)?;
     db.txn.check(&[], &[channel.rows()]).await.map_err(denied("write", "the channel", name))?;

@@ -33,14 +33,13 @@ mod topic;
 
 use std::sync::Arc;
 
-pub(crate) use commands::{publish, pubsub, spublish};
+pub(crate) use commands::{publish, pubsub};
 pub(crate) use message::write_event;
 pub(crate) use mirrors::changes;
 use parking_lot::RwLock;
 use registry::Registry;
-pub(crate) use subscriptions::{
-    Subscriptions, psubscribe, punsubscribe, ssubscribe, subscribe, sunsubscribe, unsubscribe,
-};
+pub(crate) use subscriptions::{Subscriptions, subscribe, unsubscribe};
+pub(crate) use topic::Mode;
 
 use crate::Node;
 
@@ -54,7 +53,7 @@ pub(crate) struct PubSub {
 
 /// Tells this node's subscribers that Sentinel mode names another node.
 pub(crate) fn announce_switch(node: &Node, text: String) {
-    let (mode, channel) = (topic::Mode::Channel, topic::SWITCH_CHANNEL.into());
+    let (mode, channel) = (Mode::Channel, topic::SWITCH_CHANNEL.into());
     node.pubsub.registry.read().broadcast(&message::Message { mode, channel, payload: text.into() });
 }
 

@@ -122,31 +122,8 @@ impl Drop for Subscriptions {
     }
 }
 
-pub(crate) async fn subscribe(client: &mut Client, args: Args<'_>) -> Result<Reply> {
-    begin(client, args, Mode::Channel, "subscribe").await
-}
-
-pub(crate) async fn psubscribe(client: &mut Client, args: Args<'_>) -> Result<Reply> {
-    begin(client, args, Mode::Pattern, "psubscribe").await
-}
-
-pub(crate) async fn unsubscribe(client: &mut Client, args: Args<'_>) -> Result<Reply> {
-    end(&mut client.subscriptions, args, Mode::Channel, "unsubscribe").await
-}
-
-pub(crate) async fn punsubscribe(client: &mut Client, args: Args<'_>) -> Result<Reply> {
-    end(&mut client.subscriptions, args, Mode::Pattern, "punsubscribe").await
-}
-
-pub(crate) async fn ssubscribe(client: &mut Client, args: Args<'_>) -> Result<Reply> {
-    begin(client, args, Mode::Shard, "ssubscribe").await
-}
-
-pub(crate) async fn sunsubscribe(client: &mut Client, args: Args<'_>) -> Result<Reply> {
-    end(&mut client.subscriptions, args, Mode::Shard, "sunsubscribe").await
-}
-
-async fn begin(client: &mut Client, names: Args<'_>, mode: Mode, verb: &'static str) -> Result<Reply> {
+pub(crate) async fn subscribe(client: &mut Client, names: Args<'_>, mode: Mode) -> Result<Reply> {
+    let verb = ["subscribe", "ssubscribe", "psubscribe"][mode as usize];
     let (node, session) = (Arc::clone(&client.node), client.session()?.clone());
     let (mut added, mut replies, mut weight) = (BTreeSet::new(), Vec::new(), 0);
     for name in names.rest() {
@@ -175,7 +152,8 @@ async fn begin(client: &mut Client, names: Args<'_>, mode: Mode, verb: &'static 
     Ok(Reply::Many(replies))
 }
 
-async fn end(this: &mut Subscriptions, names: Args<'_>, mode: Mode, verb: &'static str) -> Result<Reply> {
+pub(crate) async fn unsubscribe(client: &mut Client, names: Args<'_>, mode: Mode) -> Result<Reply> {
+    let (this, verb) = (&mut client.subscriptions, ["unsubscribe", "sunsubscribe", "punsubscribe"][mode as usize]);
     let topics: Vec<_> = match names.rest() {
         [] => this.topics.keys().filter(|topic| topic.mode == mode).cloned().collect(),
         names => names.iter().map(|name| Topic { mode, name: name.clone() }).collect(),

@@ -20,7 +20,7 @@ pub(super) const SWITCH_CHANNEL: &str = "+switch-master";
 const SENTINEL_CHANNELS: [&str; 4] = [SWITCH_CHANNEL, "+sentinel", "+slave-reconf-done", "+replica-reconf-done"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Mode {
+pub(crate) enum Mode {
     Channel,
     /// A channel of `SPUBLISH`, which has its own names and matches no pattern.
     Shard,

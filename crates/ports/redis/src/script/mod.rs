@@ -22,7 +22,7 @@ pub(crate) use cache::Scripts;
 use drover_front::{Operation, Privilege};
 use drover_kit::adapter::Job;
 use drover_types::Interval;
-pub(crate) use run::{eval, eval_ro, evalsha, evalsha as evalsha_ro};
+pub(crate) use run::{eval, eval_ro, evalsha};
 use tokio::time::Instant;
 
 use crate::lua::{Writes, sha1_hex};

@@ -15,7 +15,7 @@ pub(crate) use clients::{client, find_one};
 use drover_front::Operation;
 pub(crate) use key_counts::KeyCounts;
 pub(crate) use parameters::config;
-pub(crate) use probes::{acl, latency, module, readonly, readonly as readwrite};
+pub(crate) use probes::{acl, latency, module, readonly};
 pub(crate) use report::{info, report};
 pub(crate) use session::{auth, hello, quit, reset, select};
 pub(crate) use slow::slowlog;

@@ -3,39 +3,35 @@
 use crate::args::quoted;
 use crate::{Args, Db, Error, Reply, Result};
 
-const SECONDS: i64 = 1000;
-const MILLISECONDS: i64 = 1;
-
-pub(crate) async fn expire(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    set(db, args, "expire", SECONDS, db.now_ms()).await
+/// How a command counts an expiry, named like the options of `SET`.
+#[derive(Clone, Copy)]
+pub(crate) enum Unit {
+    Ex,
+    Px,
+    ExAt,
+    PxAt,
 }
 
-pub(crate) async fn pexpire(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    set(db, args, "pexpire", MILLISECONDS, db.now_ms()).await
+impl Unit {
+    /// The Unix time in milliseconds that `number` stands for, unless it overflows.
+    pub fn unix_ms(self, number: i64, now_ms: i64) -> Option<i64> {
+        let (unit_ms, origin_ms) = self.scale(now_ms);
+        number.checked_mul(unit_ms)?.checked_add(origin_ms)
+    }
+
+    /// The milliseconds in one unit, and the Unix time from which it counts.
+    fn scale(self, now_ms: i64) -> (i64, i64) {
+        match self {
+            Self::Ex => (1000, now_ms),
+            Self::Px => (1, now_ms),
+            Self::ExAt => (1000, 0),
+            Self::PxAt => (1, 0),
+        }
+    }
 }
 
-pub(crate) async fn expireat(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    set(db, args, "expireat", SECONDS, 0).await
-}
-
-pub(crate) async fn pexpireat(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    set(db, args, "pexpireat", MILLISECONDS, 0).await
-}
-
-pub(crate) async fn ttl(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    get(db, args, SECONDS, db.now_ms()).await
-}
-
-pub(crate) async fn pttl(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    get(db, args, MILLISECONDS, db.now_ms()).await
-}
-
-pub(crate) async fn expiretime(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    get(db, args, SECONDS, 0).await
-}
-
-pub(crate) async fn pexpiretime(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    get(db, args, MILLISECONDS, 0).await
+pub(crate) fn invalid_time(command: &str) -> Error {
+    Error::new(format_args!("invalid expire time in '{command}' command"))
 }
 
 pub(crate) async fn persist(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
@@ -47,16 +43,16 @@ pub(crate) async fn persist(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply
     Ok(true.into())
 }
 
-async fn get(db: &mut Db<'_>, mut args: Args<'_>, unit_ms: i64, origin_ms: i64) -> Result<Reply> {
+pub(crate) async fn ttl(db: &mut Db<'_>, mut args: Args<'_>, unit: Unit) -> Result<Reply> {
+    let (unit_ms, origin_ms) = unit.scale(db.now_ms());
     let rounded = |at: u64| (at.cast_signed() - origin_ms + unit_ms / 2) / unit_ms;
     Ok(Reply::Integer(db.meta(args.next()?).await?.map_or(-2, |meta| meta.expire_at.map_or(-1, rounded))))
 }
 
-async fn set(db: &mut Db<'_>, mut args: Args<'_>, command: &str, unit_ms: i64, origin_ms: i64) -> Result<Reply> {
+pub(crate) async fn expire(db: &mut Db<'_>, mut args: Args<'_>, unit: Unit) -> Result<Reply> {
     let (name, mut time) = (args.next()?, Args(args.take(1)?));
     let condition = Condition::parse(args)?;
-    let at = time.integer()?.checked_mul(unit_ms).and_then(|ms| ms.checked_add(origin_ms));
-    let at = at.ok_or_else(|| Error::new(format_args!("invalid expire time in '{command}' command")))?;
+    let at = unit.unix_ms(time.integer()?, db.now_ms()).ok_or_else(|| invalid_time(db.command))?;
     let Some(meta) = db.meta(name).await?.filter(|meta| condition.allows(meta.expire_at, at)) else {
         return Ok(false.into());
     };

@@ -8,9 +8,7 @@ mod listing;
 mod tests;
 
 use bytes::Bytes;
-pub(crate) use del as unlink;
-pub(crate) use exists as touch;
-pub(crate) use expiry::{expire, expireat, expiretime, persist, pexpire, pexpireat, pexpiretime, pttl, ttl};
+pub(crate) use expiry::{Unit, expire, invalid_time, persist, ttl};
 pub(crate) use flush::{flushall, flushdb};
 pub(crate) use inspect::{memory, object, type_};
 pub(crate) use listing::{dbsize, keys, randomkey, scan};

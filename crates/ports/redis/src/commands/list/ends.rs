@@ -1,7 +1,6 @@
 //! Pushes, pops and moves between lists. A push reads only the metadata row, and a pop one range besides.
 
 use std::slice;
-use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -14,27 +13,11 @@ const ENDS: [&str; 2] = ["left", "right"];
 const PUSHES: [&str; 2] = ["lpush", "rpush"];
 const POPS: [&str; 2] = ["lpop", "rpop"];
 
-pub(crate) async fn lpush(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    push(db, args, End::Front).await
-}
-
-pub(crate) async fn rpush(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    push(db, args, End::Back).await
-}
-
-pub(crate) async fn lpushx(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    push_existing(db, args, End::Front).await
-}
-
-pub(crate) async fn rpushx(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    push_existing(db, args, End::Back).await
-}
-
-async fn push_existing(db: &mut Db<'_>, args: Args<'_>, end: End) -> Result<Reply> {
+pub(crate) async fn push_existing(db: &mut Db<'_>, args: Args<'_>, end: End) -> Result<Reply> {
     if db.meta(&args[0]).await?.is_some() { push(db, args, end).await } else { Ok(Reply::Integer(0)) }
 }
 
-async fn push(db: &mut Db<'_>, mut args: Args<'_>, end: End) -> Result<Reply> {
+pub(crate) async fn push(db: &mut Db<'_>, mut args: Args<'_>, end: End) -> Result<Reply> {
     let mut list = List::open(db, args.next()?).await?;
     list.push(db, end, args.rest()).await?;
     Ok(list.save(db).await?.into())
@@ -49,17 +32,9 @@ pub(crate) async fn push_each(db: &mut Db<'_>, name: &[u8], values: &[(bool, Byt
     list.save(db).await.map(drop)
 }
 
-pub(crate) async fn lpop(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    pop(db, args, End::Front, "lpop").await
-}
-
-pub(crate) async fn rpop(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    pop(db, args, End::Back, "rpop").await
-}
-
-async fn pop(db: &mut Db<'_>, mut args: Args<'_>, end: End, command: &str) -> Result<Reply> {
+pub(crate) async fn pop(db: &mut Db<'_>, mut args: Args<'_>, end: End) -> Result<Reply> {
     if args.len() > 2 {
-        return Err(Error::arity(command));
+        return Err(Error::arity(db.command));
     }
     let name = args.next()?;
     match pop_count(args)? {
@@ -69,33 +44,18 @@ async fn pop(db: &mut Db<'_>, mut args: Args<'_>, end: End, command: &str) -> Re
     }
 }
 
-pub(crate) async fn blpop(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    pop_or_block(db, Pop::parse_one(args, End::Front)?).await
-}
-
-pub(crate) async fn brpop(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    pop_or_block(db, Pop::parse_one(args, End::Back)?).await
-}
-
-async fn pop_or_block(db: &mut Db<'_>, pop: Pop<'_>) -> Result<Reply> {
-    let Some(name) = pop.source(db).await? else { return pop.block(db) };
+pub(crate) async fn pop_or_block(db: &mut Db<'_>, args: Args<'_>, end: End) -> Result<Reply> {
+    let pop = Pop::parse_one(args, end)?;
+    let Some(name) = pop.source(db).await? else { return pop.miss(db) };
     let values = take(db, name, pop.end, pop.count).await?;
     Ok(Reply::array([name.clone()].into_iter().chain(values)))
 }
 
-pub(crate) async fn lmpop(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    Ok(pop_many(db, &Pop::parse_many(args, ENDS)?).await?.unwrap_or(Reply::NullArray))
-}
-
-pub(crate) async fn blmpop(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    let pop = Pop::parse_many_blocking(args, ENDS)?;
-    pop_many(db, &pop).await?.map_or_else(|| pop.block(db), Ok)
-}
-
-async fn pop_many(db: &mut Db<'_>, pop: &Pop<'_>) -> Result<Option<Reply>> {
-    let Some(name) = pop.source(db).await? else { return Ok(None) };
+pub(crate) async fn pop_many(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    let pop = Pop::parse_many(args, ENDS, db.command == "blmpop")?;
+    let Some(name) = pop.source(db).await? else { return pop.miss(db) };
     let values = take(db, name, pop.end, pop.count).await?;
-    Ok(Some(Reply::array([name.clone().into(), Reply::array(values)])))
+    Ok(Reply::array([name.clone().into(), Reply::array(values)]))
 }
 
 async fn take(db: &mut Db<'_>, name: &[u8], end: End, count: usize) -> Result<Vec<Bytes>> {
@@ -109,59 +69,27 @@ async fn take(db: &mut Db<'_>, name: &[u8], end: End, count: usize) -> Result<Ve
     Ok(values)
 }
 
+/// Runs `LMOVE`, `RPOPLPUSH` and their blocking forms. Each has a fixed arity, so the number of arguments decides which
+/// parts of `source target [from to] [timeout]` are present.
 pub(crate) async fn lmove(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    Ok(Move::parse(&mut args)?.run(db).await?.into())
-}
-
-pub(crate) async fn rpoplpush(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    Ok(Move::parse_keys(&mut args)?.run(db).await?.into())
-}
-
-pub(crate) async fn blmove(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    Move::parse(&mut args)?.run_or_block(db, args.timeout()?).await
-}
-
-pub(crate) async fn brpoplpush(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    Move::parse_keys(&mut args)?.run_or_block(db, args.timeout()?).await
-}
-
-struct Move<'a> {
-    source: &'a Bytes,
-    target: &'a Bytes,
-    from: End,
-    to: End,
-}
-
-impl<'a> Move<'a> {
-    /// Reads the keys of a move from right to left.
-    fn parse_keys(args: &mut Args<'a>) -> Result<Self> {
-        Ok(Self { source: args.next()?, target: args.next()?, from: End::Back, to: End::Front })
-    }
-
-    fn parse(args: &mut Args<'a>) -> Result<Self> {
-        let keys = Self::parse_keys(args)?;
-        Ok(Self { from: End::parse(args, ENDS)?, to: End::parse(args, ENDS)?, ..keys })
-    }
-
-    async fn run(&self, db: &mut Db<'_>) -> Result<Option<Bytes>> {
-        let mut list = List::open(db, self.source).await?;
-        let Some(value) = list.pop(db, self.from, 1).await?.pop() else { return Ok(None) };
-        // A rotation keeps the list open: saving it while it is empty would drop its expiry.
-        if self.source != self.target {
-            list.save(db).await?;
-            list = List::open(db, self.target).await?;
-        }
-        list.push(db, self.to, std::slice::from_ref(&value)).await?;
+    let (source, target) = (args.next()?, args.next()?);
+    let (from, to) = match args.len() {
+        0 | 1 => (End::Back, End::Front),
+        _ => (End::parse(&mut args, ENDS)?, End::parse(&mut args, ENDS)?),
+    };
+    let block = if args.is_empty() { None } else { Some(args.timeout()?) };
+    let mut list = List::open(db, source).await?;
+    let Some(value) = list.pop(db, from, 1).await?.pop() else {
+        return block.map_or(Ok(Reply::Null), |timeout| db.block(slice::from_ref(source), timeout, Reply::Null));
+    };
+    // A rotation keeps the list open: saving it while it is empty would drop its expiry.
+    if source != target {
         list.save(db).await?;
-        db.note('l', PUSHES[self.to as usize], self.target);
-        db.note('l', POPS[self.from as usize], self.source);
-        Ok(Some(value))
+        list = List::open(db, target).await?;
     }
-
-    async fn run_or_block(&self, db: &mut Db<'_>, timeout: Option<Duration>) -> Result<Reply> {
-        match self.run(db).await? {
-            Some(value) => Ok(value.into()),
-            None => db.block(slice::from_ref(self.source), timeout, Reply::Null),
-        }
-    }
+    list.push(db, to, slice::from_ref(&value)).await?;
+    list.save(db).await?;
+    db.note('l', PUSHES[to as usize], target);
+    db.note('l', POPS[from as usize], source);
+    Ok(value.into())
 }

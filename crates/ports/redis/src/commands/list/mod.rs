@@ -17,10 +17,6 @@ const ZERO_RANK: Error = Error::fixed(
      end of the list",
 );
 
-pub(crate) async fn llen(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    Ok(List::open(db, args.next()?).await?.len().into())
-}
-
 pub(crate) async fn lindex(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let list = List::open(db, args.next()?).await?;
     if list.is_empty() {

@@ -4,6 +4,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use bytes::Bytes;
 
+use crate::commands::collection::distinct;
 use crate::rows::{Span, damaged};
 use crate::{Error, Reply, Result};
 
@@ -38,10 +39,7 @@ impl Id {
     }
 
     pub fn parse_distinct(texts: &[Bytes]) -> Result<Vec<Self>> {
-        let mut ids = texts.iter().map(|text| Self::parse(text)).collect::<Result<Vec<_>>>()?;
-        ids.sort_unstable();
-        ids.dedup();
-        Ok(ids)
+        Ok(distinct(&texts.iter().map(|text| Self::parse(text)).collect::<Result<Vec<_>>>()?))
     }
 
     /// Uses `sequence` if the text has none.

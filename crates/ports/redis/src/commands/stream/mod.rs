@@ -23,7 +23,7 @@ pub(crate) use entry::describe_entry;
 pub(crate) use groups::{copy_groups, xack, xautoclaim, xclaim, xgroup, xpending, xreadgroup};
 pub(crate) use id::Id;
 pub(crate) use info::xinfo;
-pub(crate) use read::{Options as ReadOptions, Read, xlen, xrange, xread, xrevrange};
+pub(crate) use read::{Options as ReadOptions, Read, range, xread};
 pub(crate) use write::{xadd, xdel, xsetid, xtrim};
 
 use crate::rows::{Kind, Map, Span};

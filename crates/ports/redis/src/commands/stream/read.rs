@@ -5,27 +5,16 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{Id, Stream};
+use crate::commands::collection::End;
 use crate::db::Blocked;
 use crate::{Args, Db, Error, Reply, Result};
 
 /// As in Redis, an `XREAD` without `COUNT` that had to wait returns at most this many entries of a stream.
 const WOKEN_COUNT: usize = 1000;
 
-pub(crate) async fn xlen(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    Ok(Stream::open(db, args.next()?).await?.map.len().into())
-}
-
-pub(crate) async fn xrange(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    range(db, args, false).await
-}
-
-pub(crate) async fn xrevrange(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    range(db, args, true).await
-}
-
-async fn range(db: &mut Db<'_>, mut args: Args<'_>, reverse: bool) -> Result<Reply> {
-    let (name, from, to) = (args.next()?, args.next()?, args.next()?);
-    let (start, end) = if reverse { (to, from) } else { (from, to) };
+pub(crate) async fn range(db: &mut Db<'_>, mut args: Args<'_>, from: End) -> Result<Reply> {
+    let (name, first, last) = (args.next()?, args.next()?, args.next()?);
+    let (start, end) = if from.is_back() { (last, first) } else { (first, last) };
     let (span, mut count) = (Id::parse_bound(start, false)?.through(Id::parse_bound(end, true)?), usize::MAX);
     while args.flag("count") {
         count = args.integer()?.try_into().unwrap_or(0);
@@ -35,7 +24,7 @@ async fn range(db: &mut Db<'_>, mut args: Args<'_>, reverse: bool) -> Result<Rep
     if count == 0 && stream.map.exists() {
         return Ok(Reply::NullArray);
     }
-    stream.entries(db, &span, reverse, count).await.map(Reply::Array)
+    stream.entries(db, &span, from.is_back(), count).await.map(Reply::Array)
 }
 
 /// The arguments of `XREAD` and `XREADGROUP`.

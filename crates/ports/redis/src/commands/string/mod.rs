@@ -9,10 +9,10 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use drover_kit::adapter::Overwrite;
-pub(crate) use msetnx as setnx;
-pub(crate) use number::{decr, decrby, incr, incrby, incrbyfloat};
-use options::{Expiry, Options, Unit};
+pub(crate) use number::{decrby, incrby, incrbyfloat, step};
+use options::{Expiry, Options};
 
+use super::key::Unit;
 use crate::rows::{KeyMeta, Kind, MAX_REWRITTEN_BYTES, StoredString, encode_string, is_long, meta_key};
 use crate::{Args, Db, Error, Reply, Result};
 
@@ -58,7 +58,7 @@ pub(crate) async fn getdel(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
 }
 
 pub(crate) async fn getex(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (name, options) = (args.next()?, Options::of_getex(args)?);
+    let (name, options) = (args.next()?, Options::parse(args, "getex")?);
     let Some(meta) = db.meta(name).await? else { return Ok(Reply::Null) };
     let (value, before) = (StoredString::of(db, name, Some(&meta)).await?.value(db).await?, meta.expire_at);
     let expire_at = match options.expiry {
@@ -78,7 +78,7 @@ pub(crate) async fn getex(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> 
 
 pub(crate) async fn set(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let (name, value) = (args.next()?, args.next()?);
-    let Options { must_exist, returns_old, expiry } = Options::of_set(args)?;
+    let Options { must_exist, returns_old, expiry } = Options::parse(args, "set")?;
     let expire_at = expiry.unwrap_or(Expiry::Never).resolve(db.now_ms(), "set")?;
     let keeps_expiry = matches!(expiry, Some(Expiry::Keep));
     // Read the old value only if an option needs it, because a blind write cannot conflict.
@@ -117,16 +117,8 @@ pub(crate) fn as_overwrite(command: &str, args: &[Bytes]) -> Option<Overwrite> {
     fits.then(|| Overwrite::new(meta_key(name), encode_string(value), ttl_ms))
 }
 
-pub(crate) async fn setex(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    set_expiring(db, args, Unit::Ex, "setex").await
-}
-
-pub(crate) async fn psetex(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    set_expiring(db, args, Unit::Px, "psetex").await
-}
-
-async fn set_expiring(db: &mut Db<'_>, args: Args<'_>, unit: Unit, command: &str) -> Result<Reply> {
-    let expire_at = Expiry::Time(unit, &args[1]).resolve(db.now_ms(), command)?;
+pub(crate) async fn set_expiring(db: &mut Db<'_>, args: Args<'_>, unit: Unit) -> Result<Reply> {
+    let expire_at = Expiry::Time(unit, &args[1]).resolve(db.now_ms(), db.command)?;
     db.store(&args[0], &KeyMeta::of_string(&args[2], expire_at)).await?;
     db.note('g', "expire", &args[0]);
     Ok(Reply::OK)

@@ -8,12 +8,8 @@ use crate::long_double::LongDouble;
 use crate::rows::KeyMeta;
 use crate::{Args, Db, Error, Reply, Result};
 
-pub(crate) async fn incr(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    add(db, &args[0], 1).await
-}
-
-pub(crate) async fn decr(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    add(db, &args[0], -1).await
+pub(crate) async fn step(db: &mut Db<'_>, args: Args<'_>, increment: i64) -> Result<Reply> {
+    add(db, &args[0], increment).await
 }
 
 pub(crate) async fn incrby(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {

@@ -1,6 +1,7 @@
 //! The options of `SET` and `GETEX`.
 
 use crate::args::parse_integer;
+use crate::commands::key::{Unit, invalid_time};
 use crate::{Args, Error, Result};
 
 #[derive(Default)]
@@ -19,26 +20,10 @@ pub(super) enum Expiry<'a> {
     Time(Unit, &'a [u8]),
 }
 
-#[derive(Clone, Copy)]
-pub(super) enum Unit {
-    Ex,
-    Px,
-    ExAt,
-    PxAt,
-}
-
 impl<'a> Options<'a> {
-    pub fn of_set(args: Args<'a>) -> Result<Self> {
-        Self::parse(args, true)
-    }
-
-    pub fn of_getex(args: Args<'a>) -> Result<Self> {
-        Self::parse(args, false)
-    }
-
     /// An option may be repeated, but not combined with one of its alternatives.
-    fn parse(mut args: Args<'a>, is_set: bool) -> Result<Self> {
-        let (mut options, mut expiry_word) = (Self::default(), None);
+    pub fn parse(mut args: Args<'a>, command: &str) -> Result<Self> {
+        let (mut options, mut expiry_word, is_set) = (Self::default(), None, command == "set");
         while let Some(word) = args.word() {
             match word.as_str() {
                 "nx" if is_set && options.must_exist != Some(true) => options.must_exist = Some(false),
@@ -63,15 +48,7 @@ impl Expiry<'_> {
     pub fn resolve(self, now_ms: i64, command: &str) -> Result<Option<u64>> {
         let Self::Time(unit, number) = self else { return Ok(None) };
         let number = parse_integer(number).ok_or(Error::NOT_INTEGER)?;
-        let (scale, origin) = match unit {
-            Unit::Ex => (1000, now_ms),
-            Unit::Px => (1, now_ms),
-            Unit::ExAt => (1000, 0),
-            Unit::PxAt => (1, 0),
-        };
-        match number.checked_mul(scale).and_then(|ms| ms.checked_add(origin)) {
-            Some(at) if number > 0 => Ok(Some(at.unsigned_abs())),
-            _ => Err(Error::new(format_args!("invalid expire time in '{command}' command"))),
-        }
+        let at = unit.unix_ms(number, now_ms).filter(|_| number > 0).ok_or_else(|| invalid_time(command))?;
+        Ok(Some(at.unsigned_abs()))
     }
 }

@@ -8,44 +8,22 @@ use crate::commands::algebra::{self, Aggregate, Operand, Operation};
 use crate::rows::Kind;
 use crate::{Args, Db, Error, Reply, Result};
 
-pub(crate) async fn zunion(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    combine(db, None, args, Operation::Union, "zunion").await
+pub(crate) async fn combine(db: &mut Db<'_>, args: Args<'_>, operation: Operation) -> Result<Reply> {
+    run(db, None, args, operation).await
 }
 
-pub(crate) async fn zunionstore(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    combine(db, Some(args.next()?), args, Operation::Union, "zunionstore").await
-}
-
-pub(crate) async fn zinter(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    combine(db, None, args, Operation::Intersection, "zinter").await
-}
-
-pub(crate) async fn zinterstore(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    combine(db, Some(args.next()?), args, Operation::Intersection, "zinterstore").await
-}
-
-pub(crate) async fn zdiff(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    combine(db, None, args, Operation::Difference, "zdiff").await
-}
-
-pub(crate) async fn zdiffstore(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    combine(db, Some(args.next()?), args, Operation::Difference, "zdiffstore").await
+pub(crate) async fn store(db: &mut Db<'_>, mut args: Args<'_>, operation: Operation) -> Result<Reply> {
+    run(db, Some(args.next()?), args, operation).await
 }
 
 pub(crate) async fn zintercard(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let operands = open_operands(db, &mut args, "zintercard").await?;
+    let operands = open_operands(db, &mut args).await?;
     Ok(algebra::count_common(db, operands, algebra::parse_limit(args)?).await?.into())
 }
 
 /// Stores the result in `target`, or else returns it.
-async fn combine(
-    db: &mut Db<'_>,
-    target: Option<&Bytes>,
-    mut args: Args<'_>,
-    operation: Operation,
-    command: &str,
-) -> Result<Reply> {
-    let mut operands = open_operands(db, &mut args, command).await?;
+async fn run(db: &mut Db<'_>, target: Option<&Bytes>, mut args: Args<'_>, operation: Operation) -> Result<Reply> {
+    let mut operands = open_operands(db, &mut args).await?;
     let (mut aggregate, mut with_scores) = (Aggregate::Sum, false);
     while let Some(option) = args.word() {
         match option.as_str() {
@@ -74,9 +52,9 @@ async fn combine(
 }
 
 /// Reads `numkeys key...`. Redis checks their types before the options.
-async fn open_operands(db: &mut Db<'_>, args: &mut Args<'_>, command: &str) -> Result<Vec<Operand>> {
+async fn open_operands(db: &mut Db<'_>, args: &mut Args<'_>) -> Result<Vec<Operand>> {
     match args.integer()? {
-        ..=0 => Err(Error::new(format_args!("at least 1 input key is needed for '{command}' command"))),
+        ..=0 => Err(Error::new(format_args!("at least 1 input key is needed for '{}' command", db.command))),
         keys => Operand::open_all(db, args.take(keys as usize)?, Kind::SortedSet).await,
     }
 }

@@ -8,18 +8,16 @@ pub(crate) mod sorted;
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 pub(crate) use combine::*;
 pub(crate) use pop::*;
+pub(crate) use query::{By, Form};
 pub(crate) use range::*;
-use sorted::{BY_MEMBER, decode_score};
 pub(super) use sorted::{Entry, SortedSet, member_span};
 
 use super::collection::{End, distinct};
 use super::sample::Sample;
 use crate::args::parse_float;
-use crate::rows::Kind;
-use crate::{Args, Db, Error, Reply, Result, cursor};
+use crate::{Args, Db, Error, Reply, Result};
 
 /// The flags of `ZADD`.
 #[derive(Default)]
@@ -124,27 +122,14 @@ pub(crate) async fn zmscore(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply
     Ok(Reply::array(SortedSet::open(db, args.next()?).await?.scores(db, args.rest()).await?))
 }
 
-pub(crate) async fn zrank(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    Ok(SortedSet::open(db, args.next()?).await?.rank(db, args.next()?, End::Front).await?.into())
-}
-
-pub(crate) async fn zrevrank(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    Ok(SortedSet::open(db, args.next()?).await?.rank(db, args.next()?, End::Back).await?.into())
+pub(crate) async fn rank(db: &mut Db<'_>, mut args: Args<'_>, from: End) -> Result<Reply> {
+    Ok(SortedSet::open(db, args.next()?).await?.rank(db, args.next()?, from).await?.into())
 }
 
 pub(crate) async fn zrandmember(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let (name, sample) = (args.next()?, Sample::parse(args, Some("withscores"))?);
     let drawn = SortedSet::open(db, name).await?.sample(db, sample).await?;
     Ok(sample.reply(db, drawn))
-}
-
-pub(crate) async fn zscan(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    let emit = |member, score: Bytes, items: &mut Vec<Reply>| {
-        // These scores are strings in RESP3 too.
-        items.extend([Reply::Bulk(member), Reply::bulk(drover_resp::format_double(decode_score(&score)?))]);
-        Ok(())
-    };
-    cursor::scan_map(db, args, Kind::SortedSet, &[BY_MEMBER], emit).await
 }
 
 fn entries_reply(db: &Db<'_>, entries: Vec<Entry>, with_scores: bool) -> Reply {

@@ -6,47 +6,24 @@ use crate::{Args, Db, Reply, Result};
 
 const ENDS: [&str; 2] = ["min", "max"];
 
-pub(crate) async fn zpopmin(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    pop(db, args, End::Front).await
-}
-
-pub(crate) async fn zpopmax(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    pop(db, args, End::Back).await
-}
-
-async fn pop(db: &mut Db<'_>, mut args: Args<'_>, end: End) -> Result<Reply> {
+pub(crate) async fn pop(db: &mut Db<'_>, mut args: Args<'_>, end: End) -> Result<Reply> {
     let (name, count) = (args.next()?, pop_count(args)?);
     let entries = take(db, name, end, count.unwrap_or(1)).await?;
     Ok(if count.is_some() { db.pairs(entries) } else { Reply::array(entries.into_iter().flat_map(pair)) })
 }
 
-pub(crate) async fn bzpopmin(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    pop_or_block(db, Pop::parse_one(args, End::Front)?).await
-}
-
-pub(crate) async fn bzpopmax(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    pop_or_block(db, Pop::parse_one(args, End::Back)?).await
-}
-
-async fn pop_or_block(db: &mut Db<'_>, pop: Pop<'_>) -> Result<Reply> {
-    let Some(name) = pop.source(db).await? else { return pop.block(db) };
+pub(crate) async fn pop_or_block(db: &mut Db<'_>, args: Args<'_>, end: End) -> Result<Reply> {
+    let pop = Pop::parse_one(args, end)?;
+    let Some(name) = pop.source(db).await? else { return pop.miss(db) };
     let entries = take(db, name, pop.end, pop.count).await?;
     Ok(Reply::array([Reply::Bulk(name.clone())].into_iter().chain(entries.into_iter().flat_map(pair))))
 }
 
-pub(crate) async fn zmpop(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    Ok(pop_many(db, &Pop::parse_many(args, ENDS)?).await?.unwrap_or(Reply::NullArray))
-}
-
-pub(crate) async fn bzmpop(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    let pop = Pop::parse_many_blocking(args, ENDS)?;
-    pop_many(db, &pop).await?.map_or_else(|| pop.block(db), Ok)
-}
-
-async fn pop_many(db: &mut Db<'_>, pop: &Pop<'_>) -> Result<Option<Reply>> {
-    let Some(name) = pop.source(db).await? else { return Ok(None) };
+pub(crate) async fn pop_many(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
+    let pop = Pop::parse_many(args, ENDS, db.command == "bzmpop")?;
+    let Some(name) = pop.source(db).await? else { return pop.miss(db) };
     let pairs = take(db, name, pop.end, pop.count).await?.into_iter().map(pair).map(Reply::array);
-    Ok(Some(Reply::array([name.clone().into(), Reply::array(pairs)])))
+    Ok(Reply::array([name.clone().into(), Reply::array(pairs)]))
 }
 
 async fn take(db: &mut Db<'_>, name: &[u8], end: End, count: usize) -> Result<Vec<Entry>> {

@@ -13,7 +13,7 @@ use crate::{Args, Db, Error, Result};
 
 /// What the bounds of a range are.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum By {
+pub(crate) enum By {
     Rank,
     Score,
     /// Members. Redis defines the result only for equal scores, and Drover ignores the scores.
@@ -95,7 +95,7 @@ fn member_bound(text: &Bytes) -> Result<Bound<Bytes>> {
 
 /// A form of `ZRANGE`, by the options that it takes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Form {
+pub(crate) enum Form {
     General,
     /// Without `WITHSCORES`.
     Store,

@@ -3,37 +3,13 @@
 use super::query::{By, Form, Query, Selection};
 use super::sorted::ROWS_PER_MEMBER;
 use super::{SortedSet, entries_reply};
-use crate::commands::collection::{End, should_rebuild};
+use crate::commands::collection::should_rebuild;
 use crate::{Args, Db, Reply, Result};
 
 /// A removal of this many members is counted first, because it may be cheaper to rebuild the set.
 const LARGE_REMOVAL: u64 = 1024;
 
-pub(crate) async fn zrange(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    read(db, args, Form::General).await
-}
-
-pub(crate) async fn zrevrange(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    read(db, args, Form::Fixed(By::Rank, End::Back)).await
-}
-
-pub(crate) async fn zrangebyscore(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    read(db, args, Form::Fixed(By::Score, End::Front)).await
-}
-
-pub(crate) async fn zrevrangebyscore(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    read(db, args, Form::Fixed(By::Score, End::Back)).await
-}
-
-pub(crate) async fn zrangebylex(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    read(db, args, Form::Fixed(By::Lex, End::Front)).await
-}
-
-pub(crate) async fn zrevrangebylex(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    read(db, args, Form::Fixed(By::Lex, End::Back)).await
-}
-
-async fn read(db: &mut Db<'_>, args: Args<'_>, form: Form) -> Result<Reply> {
+pub(crate) async fn range(db: &mut Db<'_>, args: Args<'_>, form: Form) -> Result<Reply> {
     let query = Query::parse(args, form)?;
     let entries = query.read(db).await?;
     Ok(entries_reply(db, entries, query.with_scores))
@@ -45,33 +21,13 @@ pub(crate) async fn zrangestore(db: &mut Db<'_>, mut args: Args<'_>) -> Result<R
     Ok(SortedSet::store(db, target, &entries).await?.into())
 }
 
-pub(crate) async fn zcount(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    count(db, args, By::Score).await
-}
-
-pub(crate) async fn zlexcount(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    count(db, args, By::Lex).await
-}
-
-async fn count(db: &mut Db<'_>, mut args: Args<'_>, by: By) -> Result<Reply> {
+pub(crate) async fn count(db: &mut Db<'_>, mut args: Args<'_>, by: By) -> Result<Reply> {
     let (name, selection) = (args.next()?, Selection::parse(by, args.next()?, args.next()?)?);
     let set = SortedSet::open(db, name).await?;
     Ok(selection.count(db, &set).await?.into())
 }
 
-pub(crate) async fn zremrangebyrank(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    remove(db, args, By::Rank).await
-}
-
-pub(crate) async fn zremrangebyscore(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    remove(db, args, By::Score).await
-}
-
-pub(crate) async fn zremrangebylex(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
-    remove(db, args, By::Lex).await
-}
-
-async fn remove(db: &mut Db<'_>, mut args: Args<'_>, by: By) -> Result<Reply> {
+pub(crate) async fn remove_range(db: &mut Db<'_>, mut args: Args<'_>, by: By) -> Result<Reply> {
     let (name, selection) = (args.next()?, Selection::parse(by, args.next()?, args.next()?)?);
     let mut set = SortedSet::open(db, name).await?;
     let first = selection.inside(db, &set, LARGE_REMOVAL).await?;

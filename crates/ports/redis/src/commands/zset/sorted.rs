@@ -17,7 +17,7 @@ use crate::commands::sample::Sample;
 use crate::rows::{Kind, Map, Span, damaged};
 use crate::{Db, Result};
 
-pub(super) const BY_MEMBER: u8 = b'm';
+pub(crate) const BY_MEMBER: u8 = b'm';
 pub(crate) const BY_SCORE: u8 = b's';
 pub(crate) const ROWS_PER_MEMBER: u64 = 2;
 const SIGN: u64 = 1 << 63;
@@ -166,7 +166,7 @@ pub(super) fn encode_score(score: f64) -> [u8; 8] {
     (if score < 0.0 { !score.to_bits() } else { score.to_bits() | SIGN }).to_be_bytes()
 }
 
-pub(super) fn decode_score(bytes: &[u8]) -> Result<f64> {
+pub(crate) fn decode_score(bytes: &[u8]) -> Result<f64> {
     let bits = u64::from_be_bytes(bytes.try_into().map_err(|_| damaged())?);
     Ok(f64::from_bits(if bits & SIGN == 0 { !bits } else { bits ^ SIGN }))
 }
