@@ -6,16 +6,21 @@ use drover_types::{PhysicalMs, Timestamp};
 
 use crate::{Context, Db, Reply, dispatch};
 
-/// The time at which golden scripts run.
-pub(crate) const NOW_MS: u64 = 1_700_000_000_000;
+/// The time at which the commands run.
+const NOW_MS: u64 = 1_700_000_000_000;
+
+/// A database without keys. Its transaction is leaked, so that a test needs only this one value.
+pub(crate) fn empty_db() -> Db<'static> {
+    let txn = Txn::empty(Timestamp::new(PhysicalMs::new(NOW_MS).unwrap(), 0));
+    Db::new(Box::leak(Box::new(txn)), Box::leak(Box::<Context>::default()))
+}
 
 /// Runs each `> COMMAND` line, and compares its reply with the next line. A final `*` there matches any text.
 pub(crate) async fn golden(script: &str) {
-    let now = Timestamp::new(PhysicalMs::new(NOW_MS).unwrap(), 0);
-    let (mut txn, context) = (Txn::empty(now), Context::default());
+    let db = &mut empty_db();
     let mut lines = script.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     while let Some(line) = lines.next() {
-        let reply = run(&mut Db::new(&mut txn, &context), line.strip_prefix("> ").expect("a command")).await;
+        let reply = run(db, line.strip_prefix("> ").expect("a command")).await;
         let expected = lines.next().expect("a reply");
         if !expected.strip_suffix('*').is_some_and(|start| reply.starts_with(start)) {
             assert_eq!(reply, expected, "{line}");

@@ -8,8 +8,8 @@ use drover_kit::adapter::Txn;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::testing::{golden, run, words};
-use crate::{Context, Db, Reply, dispatch};
+use crate::testing::{empty_db, golden, run, words};
+use crate::{Db, Reply, dispatch};
 
 /// Runs a script three times. Each `~` expands to nothing, then to a string too long to store inline, then to one too
 /// long for a row's key.
@@ -61,8 +61,7 @@ async fn sorted_sets_reply_as_in_redis() {
 
 #[tokio::test]
 async fn resp3_has_maps_sets_doubles_and_nested_pairs() {
-    let (mut txn, context) = (Txn::default(), Context { resp3: true, ..Context::default() });
-    let db = &mut Db::new(&mut txn, &context);
+    let db = &mut Db { resp3: true, ..empty_db() };
     let pair = |member: &'static str, score| Reply::array([Reply::bulk(member), Reply::Double(score)]);
     for (line, expected) in [
         ("HSET h a b", Reply::Integer(1)),
@@ -79,7 +78,7 @@ async fn resp3_has_maps_sets_doubles_and_nested_pairs() {
 
 #[tokio::test]
 async fn a_blocking_command_that_finds_nothing_waits_for_its_sources() {
-    let (mut txn, context) = (Txn::default(), Context::default());
+    let db = &mut empty_db();
     for (line, sources, reply) in [
         ("BLPOP a b 2", "a b", Reply::NullArray),
         ("BLMPOP 2 2 a b LEFT", "a b", Reply::NullArray),
@@ -87,18 +86,16 @@ async fn a_blocking_command_that_finds_nothing_waits_for_its_sources() {
         ("BZPOPMIN a b 2", "a b", Reply::NullArray),
         ("BZMPOP 2 1 a MAX COUNT 3", "a", Reply::NullArray),
     ] {
-        let mut db = Db::new(&mut txn, &context);
-        assert_eq!(dispatch::call(&mut db, &words(line)).await, Ok(reply), "{line}");
-        let blocked = db.blocked.unwrap();
+        assert_eq!(dispatch::call(db, &words(line)).await, Ok(reply), "{line}");
+        let blocked = db.blocked.take().unwrap();
         assert_eq!((blocked.names, blocked.timeout), (words(sources), Some(Duration::from_secs(2))), "{line}");
     }
-    assert!(!txn.has_writes());
+    assert!(!db.txn.has_writes());
 }
 
 #[tokio::test]
 async fn changes_in_the_middle_of_a_long_list_match_a_vector() {
-    let (mut txn, context, mut rng) = (Txn::default(), Context::default(), StdRng::seed_from_u64(1));
-    let db = &mut Db::new(&mut txn, &context);
+    let (db, mut rng) = (&mut empty_db(), StdRng::seed_from_u64(1));
     let mut model: Vec<i32> = Vec::new();
     for step in 0..900 {
         let (value, count) = (rng.random_range(0..60), rng.random_range(-2..=2_i32));
@@ -163,8 +160,7 @@ async fn removing_most_of_a_huge_collection_keeps_the_rest_and_the_expiry() {
 
 #[tokio::test]
 async fn samples_reach_every_member_and_pops_return_each_once() {
-    let (mut txn, context) = (Txn::default(), Context::default());
-    let db = &mut Db::new(&mut txn, &context);
+    let db = &mut empty_db();
     run(db, &format!("SADD s {}", members(0..700, ""))).await;
     let all = items(&run(db, "SMEMBERS s").await);
     assert_eq!(items(&run(db, "SRANDMEMBER s 699").await).intersection(&all).count(), 699);

@@ -19,14 +19,8 @@ async fn call(txn: &mut Txn, commands: &str) -> String {
 
 /// Runs a pop that records the list `q`, and returns the keys of its records.
 async fn pop(txn: &mut Txn, command: &str, pop: u64, spare: Bytes) -> Vec<Bytes> {
-    let claim = Arc::new(Claim::new(Recording {
-        owner: 1,
-        connection: 2,
-        pop,
-        lists: vec!["q".into()],
-        spare,
-        if_job: Vec::new(),
-    }));
+    let recording = Recording { owner: 1, connection: 2, pop, lists: vec!["q".into()], spare, if_job: Vec::new() };
+    let claim = Arc::new(Claim::new(recording));
     let context = Context { claim: Some(Arc::clone(&claim)), ..Context::default() };
     testing::run(&mut Db::new(txn, &context), command).await;
     claim.written.lock().clone()

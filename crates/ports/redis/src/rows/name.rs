@@ -141,16 +141,12 @@ impl Db<'_> {
 
 #[cfg(test)]
 mod tests {
-    use drover_kit::adapter::Txn;
-
     use super::*;
-    use crate::Context;
-    use crate::testing::run;
+    use crate::testing::{empty_db, run};
 
     #[tokio::test]
     async fn a_long_name_keeps_its_stored_form_and_an_old_key_stays_in_place() {
-        let (mut txn, context) = (Txn::empty(Default::default()), Context::default());
-        let db = &mut Db::new(&mut txn, &context);
+        let db = &mut empty_db();
         let [plain, old, new] = [3950, 3951, 4000].map(|bytes| "k".repeat(bytes));
         db.txn.put(plain_key(old.as_bytes()), "\x001".into(), None).unwrap();
         for (name, count) in [(&plain, "1"), (&old, "2"), (&new, "1")] {

@@ -8,8 +8,8 @@ use super::meta::Elements;
 use super::nested::owner;
 use super::sweep::{delete_trimmed, is_live};
 use super::*;
-use crate::testing::run;
-use crate::{Context, Db};
+use crate::Db;
+use crate::testing::{empty_db, run};
 
 async fn fill(db: &mut Db<'_>, name: &[u8], count: u16) {
     let mut map = Map::open(db, name, Kind::Set).await.unwrap();
@@ -50,8 +50,7 @@ async fn long_elements_keep_their_order_wherever_they_differ_or_end() {
 }
 
 async fn compare_with_model(seed: u64, kind: Kind, turns: usize, draw: impl Fn(&mut SmallRng) -> Bytes) {
-    let (mut txn, context) = (Txn::default(), Context::default());
-    let (db, mut model) = (&mut Db::new(&mut txn, &context), BTreeMap::<Bytes, Bytes>::new());
+    let (db, mut model) = (&mut empty_db(), BTreeMap::<Bytes, Bytes>::new());
     let mut random = SmallRng::seed_from_u64(seed);
     for turn in 0..turns {
         let [element, start, end] = [(); 3].map(|()| draw(&mut random));
@@ -91,8 +90,7 @@ async fn compare_with_model(seed: u64, kind: Kind, turns: usize, draw: impl Fn(&
 
 #[tokio::test]
 async fn the_stored_bounds_follow_removals_by_name() {
-    let (mut txn, context) = (Txn::default(), Context::default());
-    let db = &mut Db::new(&mut txn, &context);
+    let db = &mut empty_db();
     fill(db, b"k", 1_000).await;
     for number in 0..256u16 {
         let mut map = Map::open(db, b"k", Kind::Set).await.unwrap();
@@ -107,8 +105,7 @@ async fn the_stored_bounds_follow_removals_by_name() {
 /// Hazard H83.
 #[tokio::test]
 async fn only_the_referenced_generation_is_live_and_a_lost_row_is_reported() {
-    let (mut txn, context) = (Txn::default(), Context::default());
-    let db = &mut Db::new(&mut txn, &context);
+    let db = &mut empty_db();
     fill(db, b"k\0", 700).await;
     db.remove(b"k\0").await.unwrap();
     fill(db, b"k\0", 600).await;
@@ -127,8 +124,7 @@ async fn only_the_referenced_generation_is_live_and_a_lost_row_is_reported() {
 
 #[tokio::test]
 async fn a_list_that_has_lost_a_row_reports_damage_instead_of_another_value() {
-    let (mut txn, context) = (Txn::empty(Default::default()), Context::default());
-    let db = &mut Db::new(&mut txn, &context);
+    let db = &mut empty_db();
     assert_eq!(run(db, &format!("RPUSH l{}", " value".repeat(1000))).await, "1000");
     let front = db.txn.keys(with_prefix(b"l"), 2).await.unwrap().remove(1);
     db.txn.delete(front).unwrap();
@@ -140,8 +136,7 @@ async fn a_list_that_has_lost_a_row_reports_damage_instead_of_another_value() {
 
 #[tokio::test]
 async fn a_row_that_is_longer_than_the_width_is_never_popped() {
-    let (mut txn, context) = (Txn::empty(Default::default()), Context::default());
-    let db = &mut Db::new(&mut txn, &context);
+    let db = &mut empty_db();
     run(db, &format!("ZADD z 1 {}", "a".repeat(3000))).await;
     let (type_state, Elements::Rows(mut tree)) = db.meta(b"z").await.unwrap().unwrap().collection().unwrap() else {
         panic!()
@@ -153,8 +148,7 @@ async fn a_row_that_is_longer_than_the_width_is_never_popped() {
 
 #[tokio::test]
 async fn a_collection_leaves_its_tombstones_behind_and_keeps_its_expiry() {
-    let (mut txn, context) = (Txn::empty(Default::default()), Context::default());
-    let db = &mut Db::new(&mut txn, &context);
+    let db = &mut empty_db();
     let value = "v".repeat(3000);
     run(db, &format!("HSET k 0 {value} z 1")).await;
     run(db, "EXPIRE k 9").await;
@@ -171,8 +165,7 @@ async fn a_collection_leaves_its_tombstones_behind_and_keeps_its_expiry() {
 
 #[tokio::test]
 async fn the_sweeper_spares_a_trimmed_row_that_a_push_has_taken() {
-    let (mut txn, context) = (Txn::empty(Default::default()), Context::default());
-    let db = &mut Db::new(&mut txn, &context);
+    let db = &mut empty_db();
     run(db, &format!("RPUSH l{}", " old".repeat(40_000))).await;
     assert_eq!(run(db, "LTRIM l 20000 20000").await, "OK");
     let rows = db.txn.keys(with_prefix(b"l"), usize::MAX).await.unwrap();

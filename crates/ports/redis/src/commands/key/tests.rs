@@ -1,7 +1,4 @@
-use drover_kit::adapter::Txn;
-
-use crate::testing::{golden, run};
-use crate::{Context, Db};
+use crate::testing::{empty_db, golden, run};
 
 #[tokio::test]
 async fn expiries_obey_their_conditions_and_end_in_the_year_4199() {
@@ -70,8 +67,7 @@ async fn a_large_collection_is_renamed_copied_and_listed_as_one_key() {
 
 #[tokio::test]
 async fn a_cursor_repeats_its_page_and_serves_no_other_scan() {
-    let (mut txn, context) = (Txn::default(), Context::default());
-    let db = &mut Db::new(&mut txn, &context);
+    let db = &mut empty_db();
     for number in 100..230 {
         run(db, &format!("SADD 100 {number}")).await;
         run(db, &format!("SETNX {number} v")).await;

@@ -6,8 +6,7 @@ use rand::{RngExt, SeedableRng};
 use super::builder::step;
 use super::*;
 use crate::rows::{Kind, Map, meta_key, with_prefix};
-use crate::testing::run;
-use crate::{Context, Db};
+use crate::testing::{empty_db, run};
 
 #[test]
 fn golden_bytes() {
@@ -24,8 +23,7 @@ fn golden_bytes() {
 async fn ranks_equal_a_model_while_the_index_grows_shrinks_and_is_deleted() {
     // Long starts make the tree deep. Beyond `START_BYTES`, only the first byte separates elements.
     for (seed, padding) in [(1, 0), (2, 500), (3, 500), (4, 600)] {
-        let (mut txn, context, mut random) = (Txn::default(), Context::default(), SmallRng::seed_from_u64(seed));
-        let (db, mut model) = (&mut Db::new(&mut txn, &context), BTreeSet::<u16>::new());
+        let (db, mut model, mut random) = (&mut empty_db(), BTreeSet::<u16>::new(), SmallRng::seed_from_u64(seed));
         let element = |it: u16| Bytes::from([&[(it >> 9) as u8][..], &vec![7; padding], &it.to_be_bytes()].concat());
         for turn in 0..240 {
             let (savepoint, [first, low, high]) =
@@ -60,8 +58,7 @@ async fn ranks_equal_a_model_while_the_index_grows_shrinks_and_is_deleted() {
 async fn a_damaged_index_fails_no_command_and_is_built_again() {
     // The log, the root, and all nodes below it. Long members make the tree deep.
     for (ids, removed) in [(LOG..=LOG, 0), (ROOT..=ROOT, 1), (ROOT + 1..=NodeId::MAX, 0), (ROOT + 1..=NodeId::MAX, 9)] {
-        let (mut txn, context, meta) = (Txn::empty(Default::default()), Context::default(), meta_key(b"z"));
-        let (db, rank) = (&mut Db::new(&mut txn, &context), format!("ZRANK z {:0200}", 300));
+        let (db, meta, rank) = (&mut empty_db(), meta_key(b"z"), format!("ZRANK z {:0200}", 300));
         run(db, &format!("ZADD z{}", String::from_iter((0..1_500).map(|it| format!(" 0 {it:0200}"))))).await;
         step(db.txn, meta.clone(), "t".into()).await.unwrap();
         let tree = db.meta(b"z").await.unwrap().unwrap().tree().unwrap().unwrap();
@@ -91,8 +88,7 @@ async fn a_damaged_index_fails_no_command_and_is_built_again() {
 #[tokio::test]
 async fn a_rank_in_the_middle_reads_one_leaf_at_any_size() {
     for size in [2_000, 12_000] {
-        let (mut txn, context, half) = (Txn::empty(Default::default()), Context::default(), size / 2);
-        let db = &mut Db::new(&mut txn, &context);
+        let (db, half) = (&mut empty_db(), size / 2);
         run(db, &format!("ZADD z{}", String::from_iter((0..size).map(|it| format!(" {it} {it}"))))).await;
         run(db, &format!("RPUSH l{}", String::from_iter((0..=size).map(|it| format!(" {it}"))))).await;
         run(db, &format!("LREM l 1 {}", size - 99)).await;

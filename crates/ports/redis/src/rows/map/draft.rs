@@ -110,17 +110,13 @@ impl Db<'_> {
 
 #[cfg(test)]
 mod tests {
-    use drover_kit::adapter::Txn;
-
     use super::*;
-    use crate::Context;
     use crate::rows::{nested, plain_key, sweep, with_prefix};
-    use crate::testing::run;
+    use crate::testing::{empty_db, run};
 
     #[tokio::test]
     async fn a_draft_is_hidden_and_spared_until_its_last_chunk_even_if_chunks_repeat() {
-        let (mut txn, context) = (Txn::empty(Default::default()), Context::default());
-        let (db, name, key) = (&mut Db::new(&mut txn, &context), &Bytes::from("to"), &draft_key(&plain_key(b"to")));
+        let (db, name, key) = (&mut empty_db(), &Bytes::from("to"), &draft_key(&plain_key(b"to")));
         for id in 1..=6 {
             run(db, &format!("XADD from {id} field {}", "v".repeat(200_000))).await;
         }

@@ -258,16 +258,12 @@ fn overlap(index: usize, range: &Range<usize>) -> (usize, Range<usize>) {
 
 #[cfg(test)]
 mod tests {
-    use drover_kit::adapter::Txn;
-
     use super::*;
-    use crate::Context;
-    use crate::testing::run;
+    use crate::testing::{empty_db, run};
 
     #[tokio::test]
     async fn pages_keep_their_stored_form() {
-        let (mut txn, context) = (Txn::default(), Context::default());
-        let db = &mut Db::new(&mut txn, &context);
+        let db = &mut empty_db();
         assert_eq!(run(db, "SETBIT b 65537 1").await, "0");
         let rows = db.txn.scan(drover_types::Interval::all(), false, 9).await.unwrap();
         let [(key, meta), _, (last, page)] = &rows[..] else { panic!("{} rows", rows.len()) };

@@ -2,22 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use drover_kit::adapter::Txn;
-use drover_types::{PhysicalMs, Timestamp};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::testing::{NOW_MS, run};
-use crate::{Context, Db};
-
-fn transaction() -> (Txn, Context) {
-    (Txn::empty(Timestamp::new(PhysicalMs::new(NOW_MS).unwrap(), 0)), Context::default())
-}
+use crate::testing::{empty_db, run};
 
 #[tokio::test]
 async fn every_listing_matches_a_model_through_claims_acknowledgements_and_renames() {
-    let ((mut txn, context), rng) = (transaction(), &mut SmallRng::seed_from_u64(1));
-    let db = &mut Db::new(&mut txn, &context);
+    let (db, rng) = (&mut empty_db(), &mut SmallRng::seed_from_u64(1));
     for id in 1..=2000 {
         run(db, &format!("XADD s {id} f v")).await;
     }
@@ -54,8 +46,7 @@ async fn every_listing_matches_a_model_through_claims_acknowledgements_and_renam
 
 #[tokio::test]
 async fn a_read_without_a_count_takes_a_backlog_in_parts_and_then_writes_nothing() {
-    let (mut txn, context) = transaction();
-    let db = &mut Db::new(&mut txn, &context);
+    let db = &mut empty_db();
     for id in 1..=10_001 {
         run(db, &format!("XADD s {id} f v")).await;
     }
