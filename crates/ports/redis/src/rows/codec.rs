@@ -5,6 +5,7 @@
 //! ```
 
 use bytes::{Buf, Bytes};
+use prost::encoding::{decode_varint, encode_varint};
 
 use super::extents::{Extent, Extents};
 
@@ -12,12 +13,8 @@ use super::extents::{Extent, Extents};
 /// overflow.
 pub(super) const MAX_COUNT: u64 = 1 << 40;
 
-pub(super) fn put_integer(out: &mut Vec<u8>, mut integer: u64) {
-    while integer >= 0x80 {
-        out.push(integer as u8 | 0x80);
-        integer >>= 7;
-    }
-    out.push(integer as u8);
+pub(super) fn put_integer(out: &mut Vec<u8>, integer: u64) {
+    encode_varint(integer, out);
 }
 
 pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
@@ -26,15 +23,7 @@ pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 pub(super) fn take_integer(input: &mut Bytes) -> Option<u64> {
-    let mut integer = 0;
-    for shift in (0..u64::BITS).step_by(7) {
-        let byte = input.try_get_u8().ok()?;
-        integer |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(integer);
-        }
-    }
-    None
+    decode_varint(input).ok()
 }
 
 pub(super) fn take_bytes(input: &mut Bytes) -> Option<Bytes> {
