@@ -78,10 +78,12 @@ impl Error {
     /// Reports `no leader` and `too many requests` as a timeout. The Go client abandons its watches on those two
     /// errors, but resumes them after a timeout.
     pub fn resumable(self) -> Self {
-        if self == Self::NO_LEADER || self == Self::TOO_MANY_REQUESTS {
-            return Self { cause: self.cause, ..Self::TIMED_OUT };
-        }
-        self
+        if self.is_transient() { Self { cause: self.cause, ..Self::TIMED_OUT } } else { self }
+    }
+
+    /// Whether the cause is an outage or overload, which may pass.
+    pub fn is_transient(&self) -> bool {
+        [Self::TIMED_OUT, Self::NO_LEADER, Self::TOO_MANY_REQUESTS].contains(self)
     }
 
     /// The reason of the underlying Drover error, if that error guarantees that nothing was written.

@@ -9,8 +9,8 @@ use drover_front::{Answer, Request};
 use drover_txn::is_conflict;
 use drover_types::atomic::{AtomicOp, Change, Evaluation, Replace, Rule};
 use drover_types::{Mutation, Outcome, ReadSet, Timestamp, TxnId, TxnUpdate, WriteKind};
-use drover_wire::CommitRequest;
 
+use super::commit::only_attempt;
 use crate::pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::pb::request_op::Request::RequestPut;
 use crate::pb::response_op::Response::ResponsePut;
@@ -60,16 +60,7 @@ pub(super) async fn commit(
     mutations: Vec<Mutation>,
     reads: ReadSet,
 ) -> Result<Option<Timestamp>> {
-    let commit = CommitRequest {
-        id: TxnId(rand::random()),
-        number: 1,
-        start_ts,
-        mutations,
-        reads,
-        feed_acks: Vec::new(),
-        timeout_ms: None,
-    };
-    match call.execute(Request::Commit(commit)).await {
+    match call.execute(Request::Commit(only_attempt(TxnId(rand::random()), start_ts, mutations, reads))).await {
         Ok(Answer::Committed(commit_ts)) => Ok(Some(commit_ts)),
         Ok(_) => Err(Error::unexpected()),
         Err(error) if error.refusal().is_some_and(is_conflict) => Ok(None),

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use drover_etcdtypes::row::{Lease, lease_key, stored_key};
 use drover_guards::{self as guards, Guard};
-use drover_types::{End, Interval, ReadSet, Reason, Update};
+use drover_types::{End, Interval, Mutation, ReadSet, Reason, Timestamp, TxnId, Update};
+use drover_wire::CommitRequest;
 
 use super::path::{Operation, Path};
 use super::respond::{Applied, Plan};
@@ -41,6 +42,11 @@ pub(super) struct Evaluated<'a> {
     pub plan: Plan<'a>,
     pub reads: ReadSet,
     pub mutations: Vec<(Bytes, Update)>,
+}
+
+/// The request that commits the transaction `id` in its only attempt.
+pub(super) fn only_attempt(id: TxnId, start_ts: Timestamp, mutations: Vec<Mutation>, reads: ReadSet) -> CommitRequest {
+    CommitRequest { id, number: 1, start_ts, mutations, reads, feed_acks: Vec::new(), timeout_ms: None }
 }
 
 /// The id of a lease that a put names, and that is being revoked. The caller finishes the revocation and evaluates the

@@ -6,10 +6,9 @@ use std::time::Duration;
 use drover_front::Large;
 use drover_txn::{TransactionOptions, is_conflict};
 use drover_types::{Mutation, Reservation, Timestamp, TxnId, TxnUpdate};
-use drover_wire::CommitRequest;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::commit::{ClosedLease, Evaluated, evaluate};
+use super::commit::{ClosedLease, Evaluated, evaluate, only_attempt};
 use super::respond::{Plan, respond};
 use super::validate::Access;
 use crate::{Call, Error, Result, lease, pb};
@@ -85,9 +84,7 @@ async fn attempt<'a>(
     let mutations: Vec<_> =
         mutations.into_iter().map(|(key, update)| Mutation { key, update: update.into() }).collect();
     check_space(call, &mutations)?;
-    let commit =
-        CommitRequest { id, number: 1, start_ts: view.at, mutations, reads, feed_acks: Vec::new(), timeout_ms: None };
-    Ok(Ok((plan, large.commit(commit, None).await?)))
+    Ok(Ok((plan, large.commit(only_attempt(id, view.at, mutations, reads), None).await?)))
 }
 
 fn check_space(call: &Call, mutations: &[Mutation]) -> Result<()> {

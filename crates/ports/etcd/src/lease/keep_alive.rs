@@ -113,10 +113,9 @@ async fn traced(call: &Call, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
 /// all of the client's leases alive. Renewing twice is harmless.
 async fn renew(call: &Call, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
     trace::identify(&call.session);
-    let is_transient = |error: &Error| [Error::TIMED_OUT, Error::NO_LEADER, Error::TOO_MANY_REQUESTS].contains(error);
     loop {
         match try_renew(call, id).await {
-            Err(error) if is_transient(&error) && Instant::now() + RETRY_DELAY < call.deadline => {}
+            Err(error) if error.is_transient() && Instant::now() + RETRY_DELAY < call.deadline => {}
             result => return result,
         }
         sleep(RETRY_DELAY).await;

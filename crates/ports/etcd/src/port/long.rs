@@ -74,11 +74,10 @@ impl LongResponse {
 /// fetch the whole response again.
 async fn next_page(call: &Call, rows: &mut Deferred) -> Result<Option<Vec<pb::KeyValue>>> {
     let deadline = Instant::now() + STALL_TIMEOUT;
-    let is_transient = |error: &Error| [Error::TIMED_OUT, Error::NO_LEADER, Error::TOO_MANY_REQUESTS].contains(error);
     loop {
         match rows.next(&call.renewed()).await {
             Ok(Some(kvs)) if kvs.is_empty() => {}
-            Err(error) if is_transient(&error) && Instant::now() < deadline => sleep(RETRY_PAUSE).await,
+            Err(error) if error.is_transient() && Instant::now() < deadline => sleep(RETRY_PAUSE).await,
             result => return result,
         }
     }

@@ -19,7 +19,7 @@ pub(crate) enum OnOutage {
 impl OnOutage {
     /// Whether the stream outlasts `error`.
     pub(crate) fn outlasts(self, error: &Error) -> bool {
-        self == Self::Wait && [Error::TIMED_OUT, Error::NO_LEADER, Error::TOO_MANY_REQUESTS].contains(error)
+        self == Self::Wait && error.is_transient()
     }
 
     /// Pauses before a retry, or returns `error` if it ends the stream.

@@ -7,12 +7,11 @@ use bytes::Bytes;
 use drover_front::{Answer, Session};
 use drover_txn::is_conflict;
 use drover_types::{Mutation, Timestamp, TxnId};
-use drover_wire::CommitRequest;
 use futures::FutureExt;
 use prost::Message;
 
 use super::{MAX_BYTES, Outcome, Reply, Request};
-use crate::kv::commit::{Evaluated, evaluate};
+use crate::kv::commit::{Evaluated, evaluate, only_attempt};
 use crate::kv::respond::{Applied, respond};
 use crate::kv::validate;
 use crate::schema::Schema;
@@ -52,8 +51,7 @@ async fn execute(store: Arc<Store>, users: Vec<Session>, request: Bytes) -> Opti
         return Some(Reply { outcome: Some(short_response((plan, view)).await?) });
     }
     let mutations = mutations.into_iter().map(|(key, update)| Mutation { key, update: update.into() }).collect();
-    let commit =
-        CommitRequest { id, number: 1, start_ts: view.at, mutations, reads, feed_acks: Vec::new(), timeout_ms: None };
+    let commit = only_attempt(id, view.at, mutations, reads);
     // The origin fences this commit with a rollback record, which is kept only for a limited time. So the commit must
     // not happen later than this.
     let not_after =
