@@ -13,11 +13,11 @@ use drover_mvcc::{CopyMark, CopyMarks, ExportBudget, RawRow, RowChecksum, RowKin
 use drover_transport::RateLimit;
 use drover_types::{Error, NodeId, Reason};
 use futures::StreamExt;
-use futures::stream::{BoxStream, FuturesOrdered};
+use futures::stream::FuturesOrdered;
 
 use crate::MigratorOptions;
 use crate::chunk_size::ChunkSize;
-use crate::cluster::{Cluster, Lag, Prefer};
+use crate::cluster::{Chunks, Cluster, Lag, Prefer};
 use crate::measure::Measurements;
 
 /// Timeout for each chunk.
@@ -115,14 +115,8 @@ impl Round<'_> {
         interrupted: impl Future<Output = ()>,
         on_progress: impl Fn(&Measurements, &ImportJob),
     ) -> Result<RoundResult, Error> {
-        let bytes = if self.close.is_some() { self.options.chunk_bytes } else { size.bytes() };
-        let mut request = ExportRequest {
-            group: self.job.source,
-            job: self.job.id,
-            armed_at: self.armed_at,
-            rows: self.rows.clone(),
-            budget: ExportBudget { bytes, scanned_bytes: self.options.scanned_bytes },
-        };
+        let mut request =
+            self.export_request(if self.close.is_some() { self.options.chunk_bytes } else { size.bytes() });
         tokio::pin!(interrupted);
         if matches!(request.rows, ExportRows::Tracked { .. }) && self.close.is_none() {
             // Wait before exporting. Writes made while a chunk waits spill into the next one, and finally into the
@@ -196,12 +190,15 @@ impl Round<'_> {
         }
     }
 
+    /// Asks for the round's rows, in chunks of up to `bytes`.
+    pub(crate) fn export_request(&self, bytes: usize) -> ExportRequest {
+        let (group, job) = (self.job.source, self.job.id);
+        let budget = ExportBudget { bytes, scanned_bytes: self.options.scanned_bytes };
+        ExportRequest { group, job, armed_at: self.armed_at, rows: self.rows.clone(), budget }
+    }
+
     /// Reads the next batch of chunks of up to `capacity` bytes each. The batch is empty if the export has ended.
-    async fn read(
-        &self,
-        chunks: &mut BoxStream<'static, Result<Exported, Error>>,
-        capacity: usize,
-    ) -> Result<Vec<Exported>, Error> {
+    async fn read(&self, chunks: &mut Chunks, capacity: usize) -> Result<Vec<Exported>, Error> {
         let max = if self.close.is_some() { 0 } else { self.job.options.max_bytes_per_second };
         let streams = self.options.streams_for(capacity, max);
         let mut batch: Vec<Exported> = Vec::new();
@@ -252,9 +249,7 @@ impl Round<'_> {
 }
 
 /// Returns `None` once the export has ended.
-pub(crate) async fn next_chunk(
-    chunks: &mut BoxStream<'static, Result<Exported, Error>>,
-) -> Result<Option<Exported>, Error> {
+pub(crate) async fn next_chunk(chunks: &mut Chunks) -> Result<Option<Exported>, Error> {
     let next = tokio::time::timeout(CHUNK_TIMEOUT, chunks.next()).await;
     next.map_err(|_| Error::definite(Reason::Timeout, "the export from a source replica stalled"))?.transpose()
 }

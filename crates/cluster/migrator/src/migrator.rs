@@ -8,7 +8,7 @@ use drover_raftgroup::{Group, Leadership};
 use drover_types::{GroupId, JobId};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::Cluster;
@@ -110,15 +110,11 @@ impl Migrator {
                 changed = catalog.changed() => if changed.is_err() { return },
                 () = tokio::time::sleep_until(next.unwrap_or(now)), if next.is_some() => {}
                 Some(ended) = drivers.join_next_with_id() => {
-                    let (id, why) = match ended {
-                        Ok((id, ())) => (id, None),
-                        Err(error) => (error.id(), Some(error)),
-                    };
-                    let Some(job) = driven.iter().find(|(_, task)| **task == id).map(|(job, _)| *job) else { continue };
-                    driven.remove(&job);
-                    match why {
-                        None => respawn.forget(job),
-                        Some(error) => {
+                    let id = ended.as_ref().map_or_else(JoinError::id, |(id, ())| *id);
+                    let Some((job, _)) = driven.extract_if(.., |_, task| *task == id).next() else { continue };
+                    match ended {
+                        Ok(_) => respawn.forget(job),
+                        Err(error) => {
                             let (times, pause) = respawn.record_failure(job, tokio::time::Instant::now());
                             tracing::error!(%job, %error, times, ?pause, "job driver failed; restarting it");
                             self.cluster.directory().jobs().driver_failed(job, times, pause);

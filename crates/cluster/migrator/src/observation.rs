@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use drover_catalog::job::{ImportView, JobPhase, Observed, SourceView, SplitJob};
-use drover_fsm::moving::{Fence, ImportJob, MoveFacts, SourceJob};
+use drover_fsm::moving::{Fence, ImportJob, MoveFacts, SourceFacts, SourceJob};
 use drover_types::{PhysicalMs, Timestamp};
 use tokio::time::Instant;
 
@@ -12,7 +12,7 @@ use crate::convergence::RoundOutcome;
 use crate::locks::LockSample;
 use crate::measure::Measurements;
 use crate::projection::{
-    Estimate, Obstacle, estimated_bytes, fence_limit, is_worth_a_round, obstacle, projected_pause,
+    Estimate, Obstacle, estimated_bytes, fence_limit, is_worth_a_round, max_pause, obstacle, projected_pause,
 };
 
 /// The state of the source and the target. A side is `None` if it did not respond.
@@ -72,10 +72,14 @@ impl Observation {
         self.target.as_ref()?.import.as_ref()
     }
 
+    /// The source's state of the job, if the source responded and has any.
+    pub(crate) fn source_facts(&self) -> Option<&SourceFacts> {
+        self.source.as_ref()?.source.as_ref()
+    }
+
     /// The backlog of tracked writes, as rows and estimated bytes.
     pub(crate) fn backlog(&self) -> (u64, u64) {
-        let source = self.source.as_ref().and_then(|facts| facts.source.as_ref());
-        let listed = source.map(|source| TrackerSize::of(&source.job)).unwrap_or_default();
+        let listed = self.source_facts().map(|source| TrackerSize::of(&source.job)).unwrap_or_default();
         listed.backlog(self.import().map_or(0, |import| import.tracked))
     }
 
@@ -99,16 +103,13 @@ impl Observation {
             // Reachable or not, the target cannot serve before the catalog assigns it the range.
             JobPhase::Cutover if !job.is_handed_over() => Some(true),
             // The target serves as soon as it activates the range, regardless of the job's phase.
-            JobPhase::Cutover => {
-                let target = self.target.as_ref()?;
-                Some(target.import_view() != ImportView::Retired)
-            }
+            JobPhase::Cutover => self.target.as_ref().map(|target| target.import_view() != ImportView::Retired),
             JobPhase::Cleanup | JobPhase::Done | JobPhase::Abandoned => Some(false),
         }
     }
 
     fn fence(&self) -> Option<Fence> {
-        Some(self.source.as_ref()?.source.as_ref()?.job.fence)
+        Some(self.source_facts()?.job.fence)
     }
 
     /// The age, according to the catalog, of a fence inherited from another driver. The count restarts with each phase,
@@ -121,7 +122,7 @@ impl Observation {
 
     /// The tracker's size and the copy's position, or `None` if either is unknown.
     pub(crate) fn tracker_progress(&self) -> Option<TrackerProgress> {
-        let listed = TrackerSize::of(&self.source.as_ref()?.source.as_ref()?.job);
+        let listed = TrackerSize::of(&self.source_facts()?.job);
         let copied_rows = self.import()?.tracked;
         Some(TrackerProgress { listed, copied_rows })
     }
@@ -133,12 +134,12 @@ impl Observation {
 
     /// Why the projected pause exceeds the job's budget, if it does.
     pub(crate) fn obstacle(&self, job: &SplitJob, measures: &Measurements) -> Option<Obstacle> {
-        obstacle(&estimate(self.backlog().1, measures), Duration::from_millis(job.options.max_pause_ms.into()))
+        obstacle(&estimate(self.backlog().1, measures), max_pause(job))
     }
 
     /// The range's locks, or `None` if the source reported no state for the job.
     pub(crate) fn locks(&self) -> Option<LockSample> {
-        Some(LockSample { oldest: self.source.as_ref()?.source.as_ref()?.oldest_lock, oracle: self.now })
+        Some(LockSample { oldest: self.source_facts()?.oldest_lock, oracle: self.now })
     }
 
     /// Whether the source reported a lock in the range.
@@ -156,16 +157,15 @@ impl Observation {
         options: &MigratorOptions,
         now: Instant,
     ) -> Observed {
-        let max_pause = Duration::from_millis(job.options.max_pause_ms.into());
         Observed {
             source: self.source.as_ref().map_or(SourceView::Unreachable, MoveFacts::source_view),
             target: self.target.as_ref().map_or(ImportView::Unreachable, MoveFacts::import_view),
             pause_fits: measures.cooldown_left(now).is_none()
-                && self.projected(measures) <= max_pause
+                && self.projected(measures) <= max_pause(job)
                 && !is_worth_a_round(&estimate(self.backlog().1, measures), left_before),
             old_lock: measures.locks.are_old(),
             locked: self.is_locked(),
-            overrun: measures.fenced_for(now) > fence_limit(max_pause),
+            overrun: measures.fenced_for(now) > fence_limit(max_pause(job)),
             failed_for_long: job.phase == JobPhase::Failed
                 && job.failure.as_ref().is_some_and(|failure| self.is_past(failure.at, options.failed_copy_kept)),
             incapable: self.incapable,

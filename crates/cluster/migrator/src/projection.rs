@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use drover_catalog::job::SplitJob;
 use drover_guards::{self as guards, Guard};
 
 /// Sequential source and catalog commits during the write pause: the write fence, the read fence, and the catalog's
@@ -21,7 +22,7 @@ const FENCE_LIMIT_FACTOR: u32 = 5;
 pub const MAX_LIFTED_FENCES: u32 = 10;
 
 /// Inputs for projecting the write pause.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Estimate {
     /// Bytes that are not copied yet.
     pub remaining_bytes: u64,
@@ -33,6 +34,11 @@ pub struct Estimate {
     pub target_commit: Duration,
     /// Estimated time for the transactions that hold locks to finish.
     pub drain: Duration,
+}
+
+/// The job's budget for its write pause.
+pub fn max_pause(job: &SplitJob) -> Duration {
+    Duration::from_millis(job.options.max_pause_ms.into())
 }
 
 /// The projected duration of the write pause.
@@ -81,26 +87,14 @@ pub fn is_worth_a_round(left: &Estimate, before: Option<u64>) -> bool {
     shrinks && copy_time(left) > left.commit && guards::on(Guard::CaughtUpBeforeFence)
 }
 
-/// Inputs for estimating a job's remaining time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct EtaInputs {
-    /// Bytes that are not copied yet.
-    pub left_bytes: u64,
-    /// The copy rate including pacing, in bytes per second; zero if not measured.
-    pub copied_per_second: u64,
-    /// The range's write rate, in bytes per second.
-    pub written_per_second: u64,
-    /// The projected write pause.
-    pub pause: Duration,
-}
-
 /// Estimates the time until the target serves the range. `None` if the rate is unknown or the copy does not converge.
+/// `copied_per_second` includes pacing, and is zero if not measured. `pause` is the projected write pause.
 ///
 /// Each round copies the writes made during the previous one. This geometric series adds up to the remaining bytes
 /// divided by the difference between the copy rate and the write rate.
-pub fn eta(inputs: &EtaInputs) -> Option<Duration> {
-    let gained = inputs.copied_per_second.checked_sub(inputs.written_per_second).filter(|gained| *gained > 0)?;
-    Duration::try_from_secs_f64(inputs.left_bytes as f64 / gained as f64).ok()?.checked_add(inputs.pause)
+pub fn eta(left_bytes: u64, copied_per_second: u64, written_per_second: u64, pause: Duration) -> Option<Duration> {
+    let gained = copied_per_second.checked_sub(written_per_second).filter(|gained| *gained > 0)?;
+    Duration::try_from_secs_f64(left_bytes as f64 / gained as f64).ok()?.checked_add(pause)
 }
 
 /// The longest cooldown between two fences.
@@ -132,15 +126,13 @@ mod tests {
         Duration::from_millis(ms)
     }
 
+    fn estimate(remaining_bytes: u64, bytes_per_second: u64, commit_ms: u64, drain_ms: u64) -> Estimate {
+        let commit = ms(commit_ms);
+        Estimate { remaining_bytes, bytes_per_second, commit, target_commit: commit, drain: ms(drain_ms) }
+    }
+
     #[test]
     fn the_pause_adds_up_the_final_copy_commits_and_lock_drain() {
-        let estimate = |remaining_bytes, bytes_per_second, commit, drain| Estimate {
-            remaining_bytes,
-            bytes_per_second,
-            commit: ms(commit),
-            target_commit: ms(commit),
-            drain: ms(drain),
-        };
         let slow_target = Estimate { target_commit: ms(50), ..estimate(0, 50 << 20, 3, 0) };
         let table = [
             (slow_target, 109),
@@ -171,14 +163,7 @@ mod tests {
             (140, 900, 900, Some(Commits)),
         ];
         for (commits, drain, rest, expect) in table {
-            let (remaining_bytes, bytes_per_second) = (rest * 1_000, 1_000_000);
-            let estimate = Estimate {
-                remaining_bytes,
-                bytes_per_second,
-                commit: ms(commits / 5),
-                target_commit: ms(commits / 5),
-                drain: ms(drain),
-            };
+            let estimate = estimate(rest * 1_000, 1_000_000, commits / 5, drain);
             assert_eq!(obstacle(&estimate, ms(100)), expect, "{commits}, {drain}, {rest}");
         }
     }
@@ -203,38 +188,21 @@ mod tests {
             (u64::MAX, Some(u64::MAX), false),
         ];
         for (remaining_bytes, before, expect) in table {
-            let left = Estimate {
-                remaining_bytes,
-                bytes_per_second: 100_000,
-                commit: ms(2),
-                target_commit: ms(2),
-                drain: ms(0),
-            };
+            let left = estimate(remaining_bytes, 100_000, 2, 0);
             assert_eq!(is_worth_a_round(&left, before), expect, "{remaining_bytes} after {before:?}");
         }
     }
 
     #[test]
     fn the_eta_divides_the_remaining_bytes_by_the_net_copy_rate() {
-        let inputs = |left_bytes, copied_per_second, written_per_second, pause| EtaInputs {
-            left_bytes,
-            copied_per_second,
-            written_per_second,
-            pause: ms(pause),
-        };
-        let table = [
-            (inputs(0, 0, 0, 40), None),
-            (inputs(5_000, 0, 0, 40), None),
-            (inputs(0, 100, 0, 40), Some(40)),
-            (inputs(5_000, 1_000, 0, 0), Some(5_000)),
-            (inputs(5_000, 1_000, 500, 40), Some(10_040)),
-            (inputs(5_000, 1_000, 1_000, 40), None),
-            (inputs(5_000, 1_000, 2_000, 40), None),
-        ];
-        for (inputs, expect) in table {
-            assert_eq!(eta(&inputs), expect.map(ms), "{inputs:?}");
-        }
-        assert_eq!(eta(&inputs(u64::MAX, 1, 0, 0)), None, "the duration overflows");
+        assert_eq!(eta(0, 0, 0, ms(40)), None);
+        assert_eq!(eta(5_000, 0, 0, ms(40)), None);
+        assert_eq!(eta(0, 100, 0, ms(40)), Some(ms(40)));
+        assert_eq!(eta(5_000, 1_000, 0, ms(0)), Some(ms(5_000)));
+        assert_eq!(eta(5_000, 1_000, 500, ms(40)), Some(ms(10_040)));
+        assert_eq!(eta(5_000, 1_000, 1_000, ms(40)), None);
+        assert_eq!(eta(5_000, 1_000, 2_000, ms(40)), None);
+        assert_eq!(eta(u64::MAX, 1, 0, ms(0)), None, "the duration overflows");
     }
 
     #[test]

@@ -10,7 +10,7 @@ use crate::MigratorOptions;
 use crate::budget::LASTING_MISS;
 use crate::measure::Measurements;
 use crate::observation::{Observation, TrackerSize, estimate};
-use crate::projection::{EtaInputs, commit_time, eta, projected_pause};
+use crate::projection::{commit_time, eta, projected_pause};
 use crate::stall::commits_are_slow;
 
 /// The inputs of a report, apart from the observed source and target.
@@ -27,56 +27,48 @@ pub(crate) struct Report<'a> {
 impl Report<'_> {
     /// The job's progress before it runs `step`.
     pub(crate) fn before(&self, observation: &Observation, step: &JobStep, now: Instant) -> JobProgress {
-        let import = observation.import();
-        let (tracked_left, backlog_bytes) = observation.backlog();
-        let (bytes_copied, bytes_total) = self.sizes(import, backlog_bytes);
+        let measured = self.measured(observation.import(), observation.backlog());
         let projected = observation.projected(self.measures);
         let obstacle = observation.obstacle(self.job, self.measures);
         let is_stuck = obstacle.is_some() && self.limit.is_none() && self.measures.missed_for(now) >= LASTING_MISS;
         let misses_pause =
             commits_are_slow(step, obstacle) || (is_stuck && *step == JobStep::CopyTracked { close: false });
-        let eta = match self.job.phase {
-            JobPhase::Planned | JobPhase::Backfill if has_eta(step) && !misses_pause => {
-                self.eta(import, bytes_total - bytes_copied, projected)
-            }
+        let eta_ms = match self.job.phase {
+            JobPhase::Planned | JobPhase::Backfill if has_eta(step) && !misses_pause => measured.eta_ms,
             JobPhase::Fence | JobPhase::DeltaCopy | JobPhase::Cutover if self.measures.bytes_per_second() > 0 => {
-                Some(projected.saturating_sub(self.measures.fenced_for(now)))
+                Some(ms(projected.saturating_sub(self.measures.fenced_for(now))))
             }
             _ => None,
         };
-        let pauses = self.measures.last_pauses;
-        JobProgress {
-            job: self.job.id,
-            waits_for: match misses_pause {
-                true => self.pause_that_fits(projected),
-                false => self.waits_for(projected, step),
-            },
-            bytes_copied,
-            bytes_total,
-            bytes_per_second: self.rate(),
-            tracked_left,
-            projected_pause_ms: ms(projected),
-            eta_ms: eta.map(ms),
-            write_pause_ms: pauses.map(|pauses| ms(pauses.write)),
-            read_pause_ms: pauses.map(|pauses| ms(pauses.read)),
-        }
+        let waits_for = if misses_pause { self.pause_that_fits(projected) } else { self.waits_for(projected, step) };
+        let write_pause_ms = self.measures.last_pauses.map(|pauses| ms(pauses.write));
+        let read_pause_ms = self.measures.last_pauses.map(|pauses| ms(pauses.read));
+        JobProgress { job: self.job.id, waits_for, eta_ms, write_pause_ms, read_pause_ms, ..measured }
     }
 
     /// The job's progress after another chunk. `listed` is the last observed size of the source's tracker, and `known`
     /// is the report from the start of the round.
     pub(crate) fn during(&self, known: JobProgress, import: &ImportJob, listed: TrackerSize) -> JobProgress {
-        let (tracked_left, backlog_bytes) = listed.backlog(import.tracked);
-        let (bytes_copied, bytes_total) = self.sizes(Some(import), backlog_bytes);
+        let JobProgress { job, waits_for, write_pause_ms, read_pause_ms, .. } = known;
+        let measured = self.measured(Some(import), listed.backlog(import.tracked));
+        JobProgress { job, waits_for, write_pause_ms, read_pause_ms, ..measured }
+    }
+
+    /// The fields that follow from the size of the copy and from its backlog, in rows and bytes.
+    fn measured(&self, import: Option<&ImportJob>, (tracked_left, backlog_bytes): (u64, u64)) -> JobProgress {
+        let (bytes_copied, is_copied) = import.map_or((0, false), |import| (import.bytes, import.versions.done));
+        let whole = if is_copied { bytes_copied } else { bytes_copied.max(self.size) };
+        let bytes_total = whole.saturating_add(backlog_bytes);
         let projected = projected_pause(&estimate(backlog_bytes, self.measures));
-        let eta_ms = self.eta(Some(import), bytes_total - bytes_copied, projected).map(ms);
+        let eta = eta(bytes_total - bytes_copied, self.rate(), self.measures.written_per_second(), projected);
         JobProgress {
             bytes_copied,
             bytes_total,
             bytes_per_second: self.rate(),
             tracked_left,
             projected_pause_ms: ms(projected),
-            eta_ms,
-            ..known
+            eta_ms: eta.filter(|_| self.size > 0 || is_copied).map(ms),
+            ..JobProgress::default()
         }
     }
 
@@ -96,24 +88,6 @@ impl Report<'_> {
             "a write pause within budget: {likely} ms are projected, and {allowed} ms are allowed (commits take \
              {commits} ms, and locks {locks} ms)"
         )
-    }
-
-    /// The copied and total bytes.
-    fn sizes(&self, import: Option<&ImportJob>, backlog_bytes: u64) -> (u64, u64) {
-        let copied = import.map_or(0, |import| import.bytes);
-        let whole = if import.is_some_and(|import| import.versions.done) { copied } else { copied.max(self.size) };
-        (copied, whole.saturating_add(backlog_bytes))
-    }
-
-    fn eta(&self, import: Option<&ImportJob>, left_bytes: u64, pause: Duration) -> Option<Duration> {
-        let is_known = self.size > 0 || import.is_some_and(|import| import.versions.done);
-        let inputs = EtaInputs {
-            left_bytes,
-            copied_per_second: self.rate(),
-            written_per_second: self.measures.written_per_second(),
-            pause,
-        };
-        is_known.then(|| eta(&inputs)).flatten()
     }
 
     fn waits_for(&self, projected: Duration, step: &JobStep) -> String {
@@ -167,42 +141,37 @@ mod tests {
     }
 
     fn seen(import: ImportJob) -> Observation {
-        Observation {
-            target: Some(MoveFacts { import: Some(import), ..MoveFacts::default() }),
-            ..Observation::default()
-        }
+        let target = Some(MoveFacts { import: Some(import), ..MoveFacts::default() });
+        Observation { target, ..Observation::default() }
+    }
+
+    /// The measurements of a copy of 10 MiB per second.
+    fn measures() -> Measurements {
+        let mut measures = Measurements::default();
+        measures.copied(10 * MIB, MIB, Duration::from_secs(1));
+        measures
     }
 
     /// The progress of a job that copies 10 MiB per second at a 50% duty cycle.
     fn reported(phase: JobPhase, size: u64, observation: &Observation, step: &JobStep) -> JobProgress {
-        let mut measures = Measurements::default();
-        measures.copied(10 * MIB, MIB, Duration::from_secs(1));
-        let (job, options) = (job(5, phase), MigratorOptions::default());
-        Report { job: &job, options: &options, measures: &measures, size, limit: None }.before(
-            observation,
-            step,
-            Instant::now(),
-        )
+        let (job, options) = (&job(5, phase), &MigratorOptions::default());
+        Report { job, options, measures: &measures(), size, limit: None }.before(observation, step, Instant::now())
     }
 
     #[test]
     fn an_eta_needs_a_size_a_rate_and_a_running_job() {
         use JobPhase::{Backfill, Cleanup, Failed, Planned};
         let (copies, waits) = (JobStep::CopyVersions, JobStep::Wait(WaitingFor::Resume));
-        let catches_up = JobStep::CopyTracked { close: false };
+        let (part, all) = (seen(import(10 * MIB, false, false)), seen(import(10 * MIB, true, true)));
         let table = [
             ("nothing is copied yet", reported(Planned, 0, &Observation::default(), &JobStep::PrepareImport), None),
-            (
-                "half is copied",
-                reported(Backfill, 20 * MIB, &seen(import(10 * MIB, false, false)), &copies),
-                Some(2_000),
-            ),
-            ("more than estimated", reported(Backfill, MIB, &seen(import(10 * MIB, false, false)), &copies), Some(0)),
-            ("unknown size", reported(Backfill, 0, &seen(import(10 * MIB, false, false)), &copies), None),
-            ("all is copied", reported(Backfill, 0, &seen(import(10 * MIB, true, true)), &catches_up), Some(0)),
-            ("checksumming", reported(Backfill, 0, &seen(import(10 * MIB, true, true)), &JobStep::Scan), None),
-            ("it is paused", reported(Backfill, 20 * MIB, &seen(import(10 * MIB, false, false)), &waits), None),
-            ("it has failed", reported(Failed, 20 * MIB, &seen(import(10 * MIB, false, false)), &waits), None),
+            ("half is copied", reported(Backfill, 20 * MIB, &part, &copies), Some(2_000)),
+            ("more than estimated", reported(Backfill, MIB, &part, &copies), Some(0)),
+            ("unknown size", reported(Backfill, 0, &part, &copies), None),
+            ("all is copied", reported(Backfill, 0, &all, &JobStep::CopyTracked { close: false }), Some(0)),
+            ("checksumming", reported(Backfill, 0, &all, &JobStep::Scan), None),
+            ("it is paused", reported(Backfill, 20 * MIB, &part, &waits), None),
+            ("it has failed", reported(Failed, 20 * MIB, &part, &waits), None),
             ("cleaning up", reported(Cleanup, 20 * MIB, &Observation::default(), &JobStep::Release), None),
         ];
         for (case, progress, eta_ms) in table {
@@ -218,9 +187,7 @@ mod tests {
 
     #[test]
     fn the_remaining_work_shrinks_with_each_chunk() {
-        let mut measures = Measurements::default();
-        measures.copied(10 * MIB, MIB, Duration::from_secs(1));
-        let (job, options) = (job(5, JobPhase::Backfill), MigratorOptions::default());
+        let (job, options, measures) = (job(5, JobPhase::Backfill), MigratorOptions::default(), measures());
         let report = Report { job: &job, options: &options, measures: &measures, size: 40 * MIB, limit: None };
         let known = JobProgress { waits_for: "kept from the last report".to_owned(), ..JobProgress::default() };
         // The tracker has five rows of 1 MiB. The copy has none, then two; then the tracker grows to eight.
@@ -243,11 +210,9 @@ mod tests {
         // Rate limit, whether the job is paused, reported rate, in MiB per second. The raw rate is 10, at a duty cycle
         // of 50% with a limit and 100% without.
         for (allowed, paused, expect) in [(0, false, 10), (20, false, 5), (2, false, 2), (0, true, 0), (2, true, 0)] {
-            let mut measures = Measurements::default();
-            measures.copied(10 * MIB, MIB, Duration::from_secs(1));
             let mut job = SplitJob { paused, ..job(5, JobPhase::Backfill) };
             job.options.max_bytes_per_second = allowed * MIB;
-            let options = MigratorOptions::default();
+            let (options, measures) = (MigratorOptions::default(), measures());
             let report = Report { job: &job, options: &options, measures: &measures, size: 20 * MIB, limit: None };
             let before = report.before(&Observation::default(), &JobStep::CopyVersions, Instant::now());
             let during = report.during(before.clone(), &import(MIB, false, false), TrackerSize::default());
@@ -258,8 +223,7 @@ mod tests {
 
     #[test]
     fn slow_commits_report_a_wait_reason_and_no_eta() {
-        let (mut measures, options) = (Measurements::default(), MigratorOptions::default());
-        measures.copied(10 * MIB, MIB, Duration::from_secs(1));
+        let (mut measures, options) = (measures(), MigratorOptions::default());
         measures.committed(Duration::from_millis(10));
         let observation = seen(import(10 * MIB, true, true));
         // The budget in milliseconds, and whether five commits plus the backlog fit in it.
@@ -274,15 +238,9 @@ mod tests {
 
     #[test]
     fn a_job_reports_its_write_limit() {
-        let (job, options, measures) =
-            (job(5, JobPhase::Backfill), MigratorOptions::default(), Measurements::default());
-        let limit = Some(70_000);
-        let report = Report { job: &job, options: &options, measures: &measures, size: 0, limit };
+        let (job, options) = (&job(5, JobPhase::Backfill), &MigratorOptions::default());
+        let report = Report { job, options, measures: &Measurements::default(), size: 0, limit: Some(70_000) };
         let reported = report.before(&Observation::default(), &JobStep::CopyTracked { close: false }, Instant::now());
-        assert!(
-            reported.waits_for.ends_with("writers are throttled to 70000 bytes per second"),
-            "{}",
-            reported.waits_for
-        );
+        assert!(reported.waits_for.ends_with("writers are throttled to 70000 bytes per second"), "{reported:?}");
     }
 }

@@ -3,13 +3,15 @@
 use std::time::{Duration, Instant};
 
 use drover_catalog::job::SplitJob;
+use drover_coordinator::Repeat;
 use drover_types::{GroupId, JobEpoch, JobId};
+use drover_wire::GroupOp;
 use tokio::sync::watch;
 
 use crate::cluster::Cluster;
 
 /// How long the source leader keeps throttling without a renewal.
-const LEASE: Duration = Duration::from_secs(3);
+const LEASE_MS: u32 = 3_000;
 /// Interval between lease renewals.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for one throttle request.
@@ -17,11 +19,11 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A write rate limit for a range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct WriteLimit {
-    pub(crate) source: GroupId,
-    pub(crate) epoch: JobEpoch,
+struct WriteLimit {
+    source: GroupId,
+    epoch: JobEpoch,
     /// Zero means unlimited.
-    pub(crate) bytes_per_second: u64,
+    bytes_per_second: u64,
 }
 
 /// The write limit that a job's driver currently requests.
@@ -44,12 +46,12 @@ impl Throttle {
         loop {
             let current = *wanted.borrow_and_update();
             let lifted = held.filter(|_| current.is_none()).map(|held| WriteLimit { bytes_per_second: 0, ..held });
-            if let Some(write_limit) = current.or(lifted)
-                && let Err(error) =
-                    cluster.slow_writers(job, write_limit, LEASE, Instant::now() + REQUEST_TIMEOUT).await
-            {
-                // Either the next renewal succeeds or the lease expires.
-                tracing::debug!(%job, %error, "failed to send the write limit to the source leader");
+            if let Some(WriteLimit { source, epoch, bytes_per_second }) = current.or(lifted) {
+                let op = GroupOp::SlowWriters { job, epoch, bytes_per_second, duration_ms: LEASE_MS };
+                if let Err(error) = cluster.call(source, op, Repeat::Read, Instant::now() + REQUEST_TIMEOUT).await {
+                    // Either the next renewal succeeds or the lease expires.
+                    tracing::debug!(%job, %error, "failed to send the write limit to the source leader");
+                }
             }
             held = current;
             tokio::select! {

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_catalog::job::{BaseChecksum, JobEvent};
+use drover_catalog::job::{BaseChecksum, JobEvent, SplitJob};
 use drover_catalog::{CatalogCommandKind, RequestId};
 use drover_coordinator::{Coordinator, GroupDirectory, Repeat};
 use drover_fsm::moving::{ExportRequest, Exported, ImportJob, MoveFacts};
@@ -21,14 +21,11 @@ use drover_fsm::{
 use drover_guards::Moment;
 use drover_raftgroup::reached;
 use drover_transport::{NodeService, PeerPool};
-use drover_types::{Error, GroupId, Interval, JobEpoch, JobId, NodeId, Reason, Timestamp};
+use drover_types::{Error, GroupId, Interval, JobId, NodeId, Reason, Timestamp};
 use drover_wire::proto::v1::{ImportRangeVersionsRequest, ImportRangeVersionsResponse};
 use drover_wire::{GroupOp, GroupReply};
-use futures::StreamExt;
-use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, FuturesUnordered};
-
-use crate::throttle::WriteLimit;
+use futures::{FutureExt, StreamExt};
 
 /// Timeout for a replica's first chunk.
 const FIRST_CHUNK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -65,6 +62,9 @@ pub(crate) enum Prefer {
 /// The nodes whose replicas lagged behind the leader, with the time each lag was detected.
 pub(crate) type Lag = BTreeMap<NodeId, Instant>;
 
+/// The chunks of an export.
+pub(crate) type Chunks = BoxStream<'static, Result<Exported, Error>>;
+
 /// A job driver's access to the groups and the catalog.
 pub struct Cluster {
     pub(crate) parts: ClusterParts,
@@ -90,14 +90,14 @@ impl Cluster {
     }
 
     /// Proposes a move step that carries no rows. The step is idempotent.
-    pub(crate) async fn step(&self, group: GroupId, command: &MoveCommand, deadline: Instant) -> Result<bool, Error> {
+    pub(crate) async fn step(&self, group: GroupId, command: &MoveCommand, deadline: Instant) -> Result<(), Error> {
         let crash = MoveCrash::of(&command.step);
         reached(crash.point(Moment::Unsent)).await;
         let op = GroupOp::MoveStep { command: encode_move_command(command) };
         let answer = self.call(group, op, Repeat::Recognised, deadline).await?;
         reached(crash.point(Moment::Answered)).await;
         match answer {
-            GroupReply::Moved(changed) => Ok(changed),
+            GroupReply::Moved(_) => Ok(()),
             other => Err(unexpected_response(&other)),
         }
     }
@@ -105,20 +105,6 @@ impl Cluster {
     /// Makes a group drop its markers for jobs with ids less than `below`.
     pub(crate) async fn forget(&self, group: GroupId, below: JobId, deadline: Instant) -> Result<(), Error> {
         self.call(group, GroupOp::ForgetJobs { below }, Repeat::Recognised, deadline).await.map(drop)
-    }
-
-    /// Sets the write limit for a job's range on the source leader, for the duration of `lease`.
-    pub(crate) async fn slow_writers(
-        &self,
-        job: JobId,
-        write_limit: WriteLimit,
-        lease: Duration,
-        deadline: Instant,
-    ) -> Result<(), Error> {
-        let WriteLimit { source, epoch, bytes_per_second } = write_limit;
-        let duration_ms = u32::try_from(lease.as_millis()).unwrap_or(u32::MAX);
-        let op = GroupOp::SlowWriters { job, epoch, bytes_per_second, duration_ms };
-        self.call(source, op, Repeat::Read, deadline).await.map(drop)
     }
 
     /// Estimates the size of a range's rows in a group's store, in bytes.
@@ -132,23 +118,24 @@ impl Cluster {
     }
 
     /// Records a job event in the catalog.
-    pub(crate) async fn event(
-        &self,
-        job: JobId,
-        epoch: JobEpoch,
-        event: JobEvent,
-        deadline: Instant,
-    ) -> Result<(), Error> {
+    pub(crate) async fn event(&self, job: &SplitJob, event: JobEvent, deadline: Instant) -> Result<(), Error> {
         let crash = MoveCrash::of_event(&event);
         reached(crash.point(Moment::Unsent)).await;
-        let kind = CatalogCommandKind::JobEvent { job, epoch: Some(epoch), event };
-        let request = RequestId(rand::random());
-        let actor = format!("node {}", self.parts.node);
-        let recorded: BoxFuture<'_, _> =
-            Box::pin(self.parts.coordinator.change_catalog(request, actor, kind, deadline));
-        recorded.await?;
+        let kind = CatalogCommandKind::JobEvent { job: job.id, epoch: Some(job.epoch), event };
+        self.propose(RequestId(rand::random()), kind, deadline).await?;
         reached(crash.point(Moment::Answered)).await;
         Ok(())
+    }
+
+    /// Changes the catalog, with this node as the actor.
+    pub(crate) async fn propose(
+        &self,
+        request: RequestId,
+        kind: CatalogCommandKind,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let actor = format!("node {}", self.parts.node);
+        self.parts.coordinator.change_catalog(request, actor, kind, deadline).boxed().await.map(drop)
     }
 
     /// Fetches a timestamp above all previously issued ones.
@@ -158,8 +145,7 @@ impl Cluster {
 
     /// Resolves the locks in a range whose transactions have ended or expired, and returns the number left.
     pub(crate) async fn resolve_locks(&self, interval: &Interval, deadline: Instant) -> Result<usize, Error> {
-        let resolved: BoxFuture<'_, _> = Box::pin(self.parts.coordinator.resolve_locks_in(interval, deadline));
-        resolved.await
+        self.parts.coordinator.resolve_locks_in(interval, deadline).boxed().await
     }
 
     /// Fetches the moving range's checksum from the first source replica that can compute it. A later driver asks the
@@ -174,9 +160,7 @@ impl Cluster {
         let mut last = no_replica(group);
         for node in self.reachable_first(group, Prefer::SameFollower, &Lag::new()) {
             let op = GroupOp::SumRange { job, armed_at };
-            let tried: BoxFuture<'_, _> =
-                Box::pin(self.parts.coordinator.dispatcher().send_to(node, group, op, deadline));
-            match tried.await {
+            match self.parts.coordinator.dispatcher().send_to(node, group, op, deadline).boxed().await {
                 Ok(GroupReply::RangeSum(checksum)) => return Ok(checksum),
                 Ok(other) => return Err(unexpected_response(&other)),
                 Err(failure) => last = failure.into_error(),
@@ -192,17 +176,13 @@ impl Cluster {
         request: &ExportRequest,
         prefer: Prefer,
         lag: &Lag,
-    ) -> Result<(NodeId, BoxStream<'static, Result<Exported, Error>>), Error> {
+    ) -> Result<(NodeId, Chunks), Error> {
         let mut others = self.reachable_first(request.group, prefer, lag).into_iter();
         let mut tried = FuturesUnordered::new();
         let mut last = no_replica(request.group);
         loop {
             if let Some(node) = others.next() {
-                let opened: BoxFuture<'_, _> = Box::pin(async move {
-                    let chunks = self.open_with_timeout(node, request).await?;
-                    Ok((node, chunks))
-                });
-                tried.push(opened);
+                tried.push(self.open_export(node, request).boxed());
             }
             tokio::select! {
                 biased;
@@ -216,35 +196,24 @@ impl Cluster {
         }
     }
 
+    /// Opens an export on one replica and waits for its first chunk.
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
-    async fn open_with_timeout(
-        &self,
-        node: NodeId,
-        request: &ExportRequest,
-    ) -> Result<BoxStream<'static, Result<Exported, Error>>, Error> {
-        let deadline = Instant::now() + FIRST_CHUNK_TIMEOUT;
-        tokio::time::timeout_at(deadline.into(), self.open_export(node, request, deadline)).await.unwrap_or_else(|_| {
+    async fn open_export(&self, node: NodeId, request: &ExportRequest) -> Result<(NodeId, Chunks), Error> {
+        let (message, deadline) = (encode_export(request), Instant::now() + FIRST_CHUNK_TIMEOUT);
+        let opening = async {
+            let mut chunks = match node == self.parts.node {
+                true => self.parts.here.export(message),
+                false => self.parts.peers.export_chunks(node, message, deadline.into()).await?,
+            };
+            let first = chunks.next().await.ok_or_else(|| {
+                Error::definite(Reason::Internal, format!("node {node} exported no chunk of group {}", request.group))
+            })??;
+            let chunks = stream::iter([Ok(first)]).chain(chunks);
+            Ok((node, chunks.map(|exported| decode_exported(exported?)).boxed()))
+        };
+        tokio::time::timeout_at(deadline.into(), opening).await.unwrap_or_else(|_| {
             Err(Error::definite(Reason::Timeout, format!("export of group {} timed out on node {node}", request.group)))
         })
-    }
-
-    /// Opens an export on one replica and waits for its first chunk.
-    async fn open_export(
-        &self,
-        node: NodeId,
-        request: &ExportRequest,
-        deadline: Instant,
-    ) -> Result<BoxStream<'static, Result<Exported, Error>>, Error> {
-        let message = encode_export(request);
-        let mut chunks = match node == self.parts.node {
-            true => self.parts.here.export(message),
-            false => self.parts.peers.export_chunks(node, message, deadline.into()).await?,
-        };
-        let first = chunks.next().await.ok_or_else(|| {
-            Error::definite(Reason::Internal, format!("node {node} exported no chunk of group {}", request.group))
-        })??;
-        let chunks = stream::iter([Ok(first)]).chain(chunks);
-        Ok(chunks.map(|exported| decode_exported(exported?)).boxed())
     }
 
     /// Imports a chunk on the group's leader. The target accepts each chunk only once, so an unknown outcome is not
@@ -341,8 +310,7 @@ impl Cluster {
         deadline: Instant,
     ) -> Result<GroupReply, Error> {
         // Boxed, like all calls in this file: the nested borrows are too deep for a spawned task's type.
-        let called: BoxFuture<'_, _> = Box::pin(self.parts.coordinator.dispatcher().send(group, op, repeat, deadline));
-        called.await
+        self.parts.coordinator.dispatcher().send(group, op, repeat, deadline).boxed().await
     }
 
     /// The group's member nodes, in the order to try them.

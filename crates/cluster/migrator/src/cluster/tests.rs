@@ -12,16 +12,16 @@ use drover_raftgroup::TimestampSource;
 use drover_transport::{
     InternalServer, LeaseTerms, NodeService, PeerIdentities, PeerOptions, RaftEndpoint, Tuning, server_builder,
 };
-use drover_types::{CatalogVersion, ClusterId, Error, ReplicaId, RouteId, ShardId, StoreId};
+use drover_types::{CatalogVersion, ClusterId, Error, JobEpoch, ReplicaId, RouteId, ShardId, StoreId};
 use drover_wire::proto::v1;
 use drover_wire::{decode_group_request, encode_group_response};
+use futures::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio_stream::wrappers::TcpListenerStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::*;
-use crate::ClusterParts;
 
 const ME: NodeId = NodeId(1);
 const PEERS: [NodeId; 3] = [NodeId(2), NodeId(3), NodeId(4)];
@@ -29,6 +29,7 @@ const GROUP: GroupId = GroupId(7);
 const JOB: JobId = JobId(5);
 
 /// State shared by the mock nodes of one group.
+#[derive(Default)]
 struct Nodes {
     leader: Mutex<NodeId>,
     /// Whether followers return a leader hint.
@@ -144,19 +145,10 @@ impl Fixture {
                 lease: LeaseTerms { promise_ms: 600, trust_ms: 500 },
                 ..PeerOptions::new(ClusterId([1; 16]), node, StoreId([node.0 as u8; 16]))
             };
-            PeerPool::new(
-                options,
-                PeerIdentities::open(dir.path().join(format!("peers-{node}"))).unwrap(),
-                Default::default(),
-            )
+            let identities = PeerIdentities::open(dir.path().join(format!("peers-{node}"))).unwrap();
+            PeerPool::new(options, identities, Default::default())
         };
-        let nodes = Arc::new(Nodes {
-            leader: Mutex::new(PEERS[0]),
-            known,
-            asked: Mutex::default(),
-            passes_on: Mutex::default(),
-            hedged: Notify::new(),
-        });
+        let nodes = Arc::new(Nodes { leader: Mutex::new(PEERS[0]), known, ..Nodes::default() });
         let peer = |node| Arc::new(Peer { node, nodes: Arc::clone(&nodes) });
         let (peers, stop) = (pool(ME), CancellationToken::new());
         for node in PEERS {
@@ -254,9 +246,16 @@ async fn a_slow_export_is_hedged_and_the_first_response_wins() {
     assert_eq!(*fixture.nodes.asked.lock().unwrap(), [2, 3]);
 }
 
+/// The order in which node `me` tries nodes 1 to 3, if it cannot reach the `lost` ones. `lagging` is in order of detection.
+fn order(prefer: Prefer, me: u64, leader: Option<u64>, lost: &[u64], lagging: &[u64]) -> Vec<u64> {
+    let began = Instant::now();
+    let lag = lagging.iter().zip(0..).map(|(node, n)| (NodeId(*node), began + Duration::from_secs(n))).collect();
+    let (nodes, reachable) = ([1, 2, 3].map(NodeId).into(), |node: NodeId| !lost.contains(&node.0));
+    in_order(nodes, prefer, NodeId(me), leader.map(NodeId), reachable, &lag).iter().map(|node| node.0).collect()
+}
+
 #[test]
 fn nodes_are_ordered_by_reachability_preference_and_locality() {
-    let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
     // Leader, unreachable nodes, order when preferring followers, order when preferring the leader. The local node is
     // 3.
     type Case = (Option<u64>, &'static [u64], &'static [u64], &'static [u64]);
@@ -270,26 +269,20 @@ fn nodes_are_ordered_by_reachability_preference_and_locality() {
         (Some(3), &[1, 2], &[3, 1, 2], &[3, 1, 2]),
     ];
     for (leader, lost, followers, leaders) in table {
-        for (prefer, expect) in [(Prefer::Followers, followers), (Prefer::Leader, leaders)] {
-            let reachable = |node: NodeId| !lost.contains(&node.0);
-            let order = in_order(nodes(&[1, 2, 3]), prefer, NodeId(3), leader.map(NodeId), reachable, &Lag::new());
-            assert_eq!(order, nodes(expect), "{leader:?} {lost:?} {prefer:?}");
-        }
+        assert_eq!(order(Prefer::Followers, 3, leader, lost, &[]), followers, "{leader:?} {lost:?}");
+        assert_eq!(order(Prefer::Leader, 3, leader, lost, &[]), leaders, "{leader:?} {lost:?}");
     }
 }
 
 #[test]
 fn every_driver_asks_the_same_follower_for_a_checksum() {
-    for me in [1, 2, 3].map(NodeId) {
-        let order =
-            in_order([1, 2, 3].map(NodeId).into(), Prefer::SameFollower, me, Some(NodeId(1)), |_| true, &Lag::new());
-        assert_eq!(order, [2, 3, 1].map(NodeId));
+    for me in 1..=3 {
+        assert_eq!(order(Prefer::SameFollower, me, Some(1), &[], &[]), [2, 3, 1]);
     }
 }
 
 #[test]
 fn a_lagging_replica_is_tried_last() {
-    let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
     // Unreachable nodes, lagging nodes in order of detection, expected order. The local node is 3 and node 1 leads.
     let table: [(&[u64], &[u64], &[u64]); 6] = [
         (&[], &[3], &[1, 2, 3]),
@@ -299,11 +292,7 @@ fn a_lagging_replica_is_tried_last() {
         (&[1], &[3, 2], &[1, 3, 2]),
         (&[1], &[3, 2, 1], &[3, 2, 1]),
     ];
-    let began = Instant::now();
-    for (lost, lag, expect) in table {
-        let found = (0..).map(|n| began + Duration::from_secs(n));
-        let (reachable, lag) = (|node: NodeId| !lost.contains(&node.0), nodes(lag).into_iter().zip(found).collect());
-        let order = in_order(nodes(&[1, 2, 3]), Prefer::Leader, NodeId(3), Some(NodeId(1)), reachable, &lag);
-        assert_eq!(order, nodes(expect), "{lost:?} {lag:?}");
+    for (lost, lagging, expect) in table {
+        assert_eq!(order(Prefer::Leader, 3, Some(1), lost, lagging), expect, "{lost:?} {lagging:?}");
     }
 }

@@ -23,7 +23,7 @@ use crate::copy::{Round, RoundEnd, RoundResult, remaining_rows};
 use crate::measure::Measurements;
 use crate::observation::{Observation, TrackerSize};
 use crate::overrun::{Overrun, Totals};
-use crate::projection::{Obstacle, fence_limit};
+use crate::projection::{Obstacle, fence_limit, max_pause};
 use crate::report::Report;
 use crate::tables::{Carrier, CarrierChoice};
 use crate::throttle::Throttle;
@@ -103,11 +103,8 @@ impl Driver {
             state.marks = (copy, Arc::default());
         }
         let rows = remaining_rows(import, kind, close.then_some(source.job.sealed_at), &state.marks.1);
-        let base = job.base.ok_or_else(|| missing_state(job));
-        let close = match close {
-            true => Some(base.map(|base| RowChecksum { hash: base.hash, rows: base.rows })?),
-            false => None,
-        };
+        let base = job.base.map(|base| RowChecksum { hash: base.hash, rows: base.rows });
+        let close = if close { Some(base.ok_or_else(|| missing_state(job))?) } else { None };
         let size = state.size.unwrap_or(0);
         // Prefer the leader once the range is sealed, because it applies the seal first, and when a follower lags.
         state.expire_lag(Instant::now());
@@ -124,19 +121,9 @@ impl Driver {
         };
         let may_use_tables = self.options.uses_tables && kind == Some(RowKind::Version);
         let carrier = if may_use_tables { choice.carrier() } else { Carrier::Log { until: None } };
-        let (is_backfill, known_size) = (kind == Some(RowKind::Version), state.size);
-        let DriverState {
-            measures,
-            throttle,
-            tables_failed,
-            rate,
-            limit: writers,
-            delay,
-            chunk_size,
-            marks: (_, marks),
-            ..
-        } = state;
-        let chunk_size = chunk_size.get_or_insert_with(|| ChunkSize::new(self.options.chunk_bytes));
+        let is_backfill = kind == Some(RowKind::Version);
+        let DriverState { measures, throttle, tables_failed, rate, delay, marks: (_, marks), .. } = state;
+        let chunk_size = state.chunk_size.get_or_insert_with(|| ChunkSize::new(self.options.chunk_bytes));
         // An operator may have changed the rate.
         rate.take_if(|rate| rate.bytes_per_second() != limit);
         let rate: &RateLimit = rate.get_or_insert_with(|| RateLimit::new(limit));
@@ -150,15 +137,12 @@ impl Driver {
             Carrier::Tables => RoundEnd::default(),
         };
         let armed_at = source.job.armed_at;
-        let limit_of_fence = close.map(|_| {
-            let max_pause = Duration::from_millis(job.options.max_pause_ms.into());
-            fence_limit(max_pause).saturating_sub(measures.fenced_for(Instant::now().into()))
-        });
+        let fence_left = fence_limit(max_pause(job)).saturating_sub(measures.fenced_for(Instant::now().into()));
         let (cluster, options) = (&self.cluster, &self.options);
         let round = Round { cluster, options, job, armed_at, rows, close, rate, end, prefer, lag };
         let interrupted = job_changed(job, catalog.clone());
         let (listed, board) = (TrackerSize::of(&source.job), self.cluster.directory().jobs());
-        let live = Mutex::new(LiveRound { listed, imported_bytes: import.bytes, limit: writers });
+        let live = Mutex::new(LiveRound { listed, imported_bytes: import.bytes, limit: &mut state.limit });
         let on_progress = |measures: &Measurements, import: &ImportJob| {
             let mut live = live.lock();
             live.imported_bytes = import.bytes;
@@ -171,25 +155,17 @@ impl Driver {
             Carrier::Log { .. } => Box::pin(round.run(measures, delay, chunk_size, marks, interrupted, on_progress)),
             Carrier::Tables => Box::pin(round.run_tables(measures, tables_failed, marks, interrupted, on_progress)),
         };
-        let polling: BoxFuture<'_, !> = Box::pin(self.poll_tracker(job, &live, is_backfill, known_size, throttle));
+        let polling: BoxFuture<'_, !> = Box::pin(self.poll_tracker(job, &live, is_backfill, state.size, throttle));
         // A late chunk is harmless, but writers are waiting. Stop at the fence's time limit, or if the job is
         // cancelled.
-        let is_late = async {
-            match limit_of_fence {
-                Some(left) => tokio::select! {
-                    () = tokio::time::sleep(left) => true,
-                    () = job_changed(job, catalog.clone()) => false,
-                },
-                None => std::future::pending().await,
-            }
-        };
         let result = tokio::select! {
             biased;
             copied = copied => copied?,
             never = polling => match never {},
-            is_late = is_late => {
+            () = job_changed(job, catalog.clone()), if close.is_some() => return Ok(()),
+            () = tokio::time::sleep(fence_left), if close.is_some() => {
                 let message = "the final copy round timed out while writes were paused";
-                return if is_late { Err(Error::unknown(Reason::TimeoutIndefinite, message)) } else { Ok(()) };
+                return Err(Error::unknown(Reason::TimeoutIndefinite, message));
             }
         };
         if let RoundResult::ReplicaLags(node) = result {

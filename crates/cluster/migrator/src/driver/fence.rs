@@ -2,7 +2,7 @@
 //! pause afterwards.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use drover_catalog::Catalog;
 use drover_catalog::job::{JobAdjustment, JobEvent, JobPhase, JobStep, SplitJob};
@@ -17,7 +17,7 @@ use crate::budget;
 use crate::deferral::DeferCause;
 use crate::measure::Measurements;
 use crate::observation::{Observation, estimate};
-use crate::projection::commit_time;
+use crate::projection::{commit_time, max_pause};
 
 impl Driver {
     /// Runs a probe instead of `step`. Defers a fence if the probe shows that the disks are busy.
@@ -31,8 +31,8 @@ impl Driver {
         began: Instant,
     ) -> Result<StepResult, Error> {
         self.probe(job, observation, &mut state.measures).await?;
-        let (probed_at, max_pause) = (Instant::now(), Duration::from_millis(job.options.max_pause_ms.into()));
-        let commits_slow = *step == JobStep::Fence && !state.is_stable(probed_at - began, max_pause);
+        let probed_at = Instant::now();
+        let commits_slow = *step == JobStep::Fence && !state.is_stable(probed_at - began, max_pause(job));
         if commits_slow && state.deferral.should_defer(DeferCause::Commits, probed_at) {
             return Ok(self.defer_fence(DeferCause::Commits, state));
         }

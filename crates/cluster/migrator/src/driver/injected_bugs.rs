@@ -45,8 +45,8 @@ impl Driver {
                 self.step(job, job.source, MoveStep::Release { version: routes.version() }).await
             }
             JobStep::Event(JobEvent::Carve) if is_injected(InjectedBug::OldEpoch) => {
-                let (older, failure) = (JobEpoch(job.epoch.0 - 1), JobEvent::fail("an older epoch failed"));
-                self.cluster.event(job.id, older, failure, Instant::now() + STEP_TIMEOUT).await
+                let older = SplitJob { epoch: JobEpoch(job.epoch.0 - 1), ..job.clone() };
+                self.event(&older, JobEvent::fail("an older epoch failed")).await
             }
             JobStep::HandOver if is_injected(InjectedBug::LateChunk) => {
                 let import = observation.import().ok_or_else(|| missing_state(job))?;

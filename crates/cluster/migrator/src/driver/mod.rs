@@ -24,7 +24,7 @@ use drover_catalog::job::{JobEvent, JobPhase, JobProgress, JobStep, SplitJob, ne
 use drover_fsm::moving::SourceFacts;
 use drover_raftgroup::{Group, Leadership};
 use drover_types::{Error, JobId, Reason};
-use futures::future::BoxFuture;
+use futures::FutureExt;
 use tokio::sync::watch;
 
 use self::state::DriverState;
@@ -110,18 +110,12 @@ impl Driver {
         catalog: &watch::Receiver<Arc<Catalog>>,
     ) -> Result<Option<StepResult>, Error> {
         // Boxed: the nested borrows are too deep for a spawned task's type.
-        let proven: BoxFuture<'_, _> =
-            Box::pin(self.group.confirm_leadership(&self.leadership, Instant::now() + OBSERVE_TIMEOUT));
-        proven.await?;
+        self.group.confirm_leadership(&self.leadership, Instant::now() + OBSERVE_TIMEOUT).boxed().await?;
         // Read the catalog only after the proof, which waits for apply. A new leader could otherwise act on a phase
         // that the job has already left.
         let known = Arc::clone(&catalog.borrow());
-        let job = match known.job(self.job) {
-            Some(job) if !job.phase.has_ended() => &**job,
-            Some(_) | None => return Ok(None),
-        };
-        let observation: BoxFuture<'_, Observation> = Box::pin(self.observe(job, &known, state.measures.holds()));
-        let observation = observation.await;
+        let Some(job) = known.job(self.job).filter(|job| !job.phase.has_ended()) else { return Ok(None) };
+        let observation = self.observe(job, &known, state.measures.holds()).boxed().await;
         let now = Instant::now();
         if let Some(held) = observation.writes_held(job) {
             state.measures.seen(held, held && observation.reads_held(), observation.held_before(job), now.into());
@@ -173,14 +167,12 @@ impl Driver {
             state.left_before = Some(observation.backlog().1);
             state.round = observation.tracker_progress().map(|tracker_progress| (tracker_progress, now));
         }
-        if drover_guards::crashes_are_possible() {
-            let injected: BoxFuture<'_, _> = Box::pin(self.inject_bug(job, &observation, &step, &known));
-            if let Err(error) = injected.await {
-                tracing::debug!(job = %job.id, %error, "injected bug was rejected");
-            }
+        if drover_guards::crashes_are_possible()
+            && let Err(error) = self.inject_bug(job, &observation, &step, &known).boxed().await
+        {
+            tracing::debug!(job = %job.id, %error, "injected bug was rejected");
         }
-        let stepped: BoxFuture<'_, _> = Box::pin(self.run_step(job, &observation, step, state, catalog));
-        stepped.await.map(Some)
+        self.run_step(job, &observation, step, state, catalog).boxed().await.map(Some)
     }
 
     /// Publishes what the job is waiting for.
@@ -192,7 +184,7 @@ impl Driver {
 }
 
 fn source<'a>(job: &SplitJob, observation: &'a Observation) -> Result<&'a SourceFacts, Error> {
-    observation.source.as_ref().and_then(|facts| facts.source.as_ref()).ok_or_else(|| missing_state(job))
+    observation.source_facts().ok_or_else(|| missing_state(job))
 }
 
 /// The error for state that a step needs but that is missing. The driver then observes the job again.

@@ -6,7 +6,6 @@ use std::time::Instant;
 
 use drover_catalog::job::{JobPhase, SplitJob};
 use drover_catalog::{Catalog, MOVES_RANGES};
-use drover_types::NodeId;
 use tokio::sync::watch;
 
 use super::{Driver, OBSERVE_TIMEOUT};
@@ -25,17 +24,18 @@ impl Driver {
         let source = source.inspect_err(|error| tracing::debug!(job = %job.id, %error, "source poll failed")).ok();
         let target = target.inspect_err(|error| tracing::debug!(job = %job.id, %error, "target poll failed")).ok();
         let has_turn = may_begin(job, catalog.jobs().map(|job| &**job), self.options.jobs_at_once);
-        let observation = Observation { source, target, now: None, incapable: !are_capable(job, catalog), has_turn };
+        let mut observation =
+            Observation { source, target, now: None, incapable: !are_capable(job, catalog), has_turn };
         let needs_time = match job.phase {
             JobPhase::Planned | JobPhase::Backfill => observation.is_locked(),
             JobPhase::Fence | JobPhase::DeltaCopy | JobPhase::Cutover => !is_seen,
             JobPhase::Failed => true,
             JobPhase::Cleanup | JobPhase::Done | JobPhase::Abandoning | JobPhase::Abandoned => false,
         };
-        match needs_time {
-            true => Observation { now: self.cluster.fresh_timestamp(deadline).await.ok(), ..observation },
-            false => observation,
+        if needs_time {
+            observation.now = self.cluster.fresh_timestamp(deadline).await.ok();
         }
+        observation
     }
 }
 
@@ -57,12 +57,7 @@ pub(super) fn is_interrupted(job: &SplitJob, known: &Catalog) -> bool {
 
 /// Whether every node that hosts one of the job's groups can move ranges.
 fn are_capable(job: &SplitJob, catalog: &Catalog) -> bool {
-    catalog.all_have(MOVES_RANGES, &holders(job, catalog)).is_ok()
-}
-
-/// The nodes that host a replica of one of the job's groups.
-fn holders(job: &SplitJob, catalog: &Catalog) -> BTreeSet<NodeId> {
     let groups = job.groups();
     let replicas = groups.iter().filter_map(|group| catalog.group(*group)).flat_map(|group| group.replicas.keys());
-    replicas.copied().collect()
+    catalog.all_have(MOVES_RANGES, &replicas.copied().collect::<BTreeSet<_>>()).is_ok()
 }

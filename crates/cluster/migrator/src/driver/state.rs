@@ -178,13 +178,8 @@ mod tests {
     #[test]
     fn the_backlog_from_a_deferral_is_copied_before_the_fence() {
         let commit = Duration::from_millis(3);
-        let gathered = Estimate {
-            remaining_bytes: 500_000,
-            bytes_per_second: 10_000_000,
-            commit,
-            target_commit: commit,
-            drain: Duration::ZERO,
-        };
+        let gathered =
+            Estimate { remaining_bytes: 500_000, bytes_per_second: 10_000_000, commit, ..Estimate::default() };
         let mut state = DriverState { left_before: Some(10_000), ..DriverState::default() };
         assert!(!is_worth_a_round(&gathered, state.left_before), "rounds stop when the backlog grows");
         state.fence_deferred();

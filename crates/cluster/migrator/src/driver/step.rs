@@ -9,7 +9,7 @@ use drover_fsm::MoveCommand;
 use drover_fsm::moving::{Activation, MoveStep, SourceFacts};
 use drover_mvcc::RowKind;
 use drover_types::{Error, GroupId};
-use futures::future::BoxFuture;
+use futures::FutureExt;
 use tokio::sync::watch;
 
 use super::observe::{is_interrupted, until};
@@ -45,15 +45,12 @@ impl Driver {
                 let (interval, target) = (job.interval.clone(), job.target);
                 self.step(job, job.source, MoveStep::ArmMigration { interval, target }).await?;
             }
-            JobStep::CopyVersions => {
-                self.copy(job, observation, Some(RowKind::Version), false, state, catalog).await?;
-            }
+            JobStep::CopyVersions => self.copy(job, observation, Some(RowKind::Version), false, state, catalog).await?,
             JobStep::CopyRecords => self.copy(job, observation, Some(RowKind::Record), false, state, catalog).await?,
             JobStep::CopyTracked { close } => self.copy(job, observation, None, close, state, catalog).await?,
             JobStep::Scan => {
                 let (armed_at, began) = (source(job, observation)?.job.armed_at, Instant::now());
-                let computing: BoxFuture<'_, _> =
-                    Box::pin(self.cluster.checksum(job.source, job.id, armed_at, Instant::now() + CHECKSUM_TIMEOUT));
+                let computing = self.cluster.checksum(job.source, job.id, armed_at, began + CHECKSUM_TIMEOUT).boxed();
                 let checksum = tokio::select! {
                     biased;
                     checksum = computing => checksum.inspect_err(|_| {
@@ -85,7 +82,7 @@ impl Driver {
             JobStep::FenceSource => self.step(job, job.source, MoveStep::ApplyWriteFence).await?,
             JobStep::Seal => self.step(job, job.source, MoveStep::Seal).await?,
             JobStep::CopyRest => {
-                let copied: BoxFuture<'_, _> = Box::pin(self.copy(job, observation, None, true, state, catalog));
+                let copied = self.copy(job, observation, None, true, state, catalog).boxed();
                 // The export depends on the source's seal, not on the catalog's record of it. Running both at once
                 // takes one commit out of the write pause.
                 let (copied, notified) = tokio::join!(copied, self.event(job, JobEvent::Sealed));
@@ -170,12 +167,12 @@ impl Driver {
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     pub(super) async fn step(&self, job: &SplitJob, group: GroupId, step: MoveStep) -> Result<(), Error> {
         let command = MoveCommand { job: job.id, epoch: job.epoch, step };
-        self.cluster.step(group, &command, Instant::now() + STEP_TIMEOUT).await.map(drop)
+        self.cluster.step(group, &command, Instant::now() + STEP_TIMEOUT).await
     }
 
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     pub(super) async fn event(&self, job: &SplitJob, event: JobEvent) -> Result<(), Error> {
-        self.cluster.event(job.id, job.epoch, event, Instant::now() + STEP_TIMEOUT).await
+        self.cluster.event(job, event, Instant::now() + STEP_TIMEOUT).await
     }
 }
 

@@ -54,14 +54,7 @@ impl Driver<'_> {
     }
 
     pub(super) async fn propose(&self, kind: CatalogCommandKind) -> Result<(), Error> {
-        let parts = &self.cluster.parts;
-        let actor = format!("node {}", parts.node);
-        parts
-            .coordinator
-            .change_catalog(RequestId::default(), actor, kind, Instant::now() + TIMEOUT)
-            .boxed()
-            .await
-            .map(drop)
+        self.cluster.propose(RequestId::default(), kind, Instant::now() + TIMEOUT).await
     }
 
     pub(super) async fn fresh_timestamp(&self) -> Result<Timestamp, Error> {
@@ -103,20 +96,17 @@ impl Requests<'_> {
                 Err(error) if is_cutover(&error) && Instant::now() + TIMEOUT / 2 < deadline => {
                     tokio::time::sleep(POLL).await
                 }
-                Err(error) => {
-                    return Err(error.reworded(|message| format!("group {}: {}", route.group, message)));
-                }
+                Err(error) => return Err(error.reworded(|message| format!("group {}: {message}", route.group))),
             }
         }
     }
 
     /// Logs a step for each route of `interval`, in key order.
     pub(super) async fn log(&self, interval: &Interval, step: fn(Interval) -> KeyspaceStep) -> Result<(), Error> {
+        let operation = |part, observed_version| GroupOp::Keyspace { step: step(part), observed_version };
         let mut rest = Some(interval.clone());
         while let Some(interval) = rest {
-            (_, rest) = self
-                .send(&interval, &|part, observed_version| GroupOp::Keyspace { step: step(part), observed_version })
-                .await?;
+            (_, rest) = self.send(&interval, &operation).await?;
         }
         Ok(())
     }

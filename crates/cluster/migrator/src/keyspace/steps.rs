@@ -40,12 +40,8 @@ impl Driver<'_> {
         requests.log(&Interval::all(), KeyspaceStep::RequireVersion).await?;
         // An earlier transaction may still commit the keys that it has locked.
         requests.drain(&Interval::all(), Timestamp::MAX).await?;
-        self.propose(CatalogCommandKind::Standby(StandbyCommand {
-            epoch: fence.epoch,
-            version,
-            step: StandbyStep::Enforced,
-        }))
-        .await
+        let enforced = StandbyCommand { epoch: fence.epoch, version, step: StandbyStep::Enforced };
+        self.propose(CatalogCommandKind::Standby(enforced)).await
     }
 
     /// Ends the reads and watches at the timestamps that a restore or a promotion has made meaningless. No stale node can
@@ -53,11 +49,8 @@ impl Driver<'_> {
     pub(super) async fn enforce_breaks(&self, catalog: &Catalog) -> Result<(), Error> {
         let Some(version) = catalog.routes().map(|map| map.version()) else { return Ok(()) };
         Requests { driver: self, subject: Subject::Breaks }.log(&Interval::all(), KeyspaceStep::RequireVersion).await?;
-        self.propose(CatalogCommandKind::History(HistoryCommand::Enforced {
-            version,
-            at: self.fresh_timestamp().await?,
-        }))
-        .await
+        let enforced = HistoryCommand::Enforced { version, at: self.fresh_timestamp().await? };
+        self.propose(CatalogCommandKind::History(enforced)).await
     }
 
     pub(super) async fn bootstrap(&self) -> Result<(), Error> {

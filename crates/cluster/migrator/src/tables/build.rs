@@ -4,12 +4,12 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drover_fsm::moving::{Chunk, ChunkRows, Exported, MoveStep, Stream, TableChunk};
+use drover_fsm::moving::{Chunk, ChunkRows, MoveStep, Stream, TableChunk};
 use drover_mvcc::{CopyMark, RawRow, RowKind, TableBuilder, TableId};
 use drover_seams::blocking;
 use drover_types::{Error, Reason};
-use futures::stream::BoxStream;
 
+use crate::cluster::Chunks;
 use crate::copy::{Round, next_chunk};
 
 /// A file is full at this multiple of the maximum chunk size.
@@ -30,10 +30,7 @@ pub(super) struct Table {
 impl Round<'_> {
     /// Returns `None` once the export has ended.
     #[expect(clippy::disallowed_methods, reason = "I/O driver: paces the copy")]
-    pub(super) async fn build_table(
-        &self,
-        chunks: &mut BoxStream<'static, Result<Exported, Error>>,
-    ) -> Result<Option<Table>, Error> {
+    pub(super) async fn build_table(&self, chunks: &mut Chunks) -> Result<Option<Table>, Error> {
         let (began, full) = (Instant::now(), self.options.chunk_bytes as u64 * CHUNKS_PER_FILE);
         let mut builder = TableBuilder::new(self.job.shard, self.job.interval.clone()).map_err(failed)?;
         let (mut marks, mut end) = (Vec::new(), Stream::default());

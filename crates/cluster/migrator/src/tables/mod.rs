@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use drover_fsm::MoveCommand;
-use drover_fsm::moving::{ExportRequest, ImportJob};
-use drover_mvcc::{CopyMarks, ExportBudget, RowKind};
+use drover_fsm::moving::ImportJob;
+use drover_mvcc::{CopyMarks, RowKind};
 use drover_types::Error;
 use futures::future::try_join;
 use futures::{FutureExt, StreamExt};
@@ -56,15 +56,8 @@ impl Round<'_> {
         on_progress: impl Fn(&Measurements, &ImportJob),
     ) -> Result<(), Error> {
         let bytes = ChunkSize::new(self.options.chunk_bytes).bytes();
-        let request = ExportRequest {
-            group: self.job.source,
-            job: self.job.id,
-            armed_at: self.armed_at,
-            rows: self.rows.clone(),
-            budget: ExportBudget { bytes, scanned_bytes: self.options.scanned_bytes },
-        };
         let mut began = Instant::now();
-        let (_, chunks) = self.cluster.export(&request, self.prefer, self.lag).await?;
+        let (_, chunks) = self.cluster.export(&self.export_request(bytes), self.prefer, self.lag).await?;
         let mut chunks = chunks.fuse().boxed();
         let mut next = self.build_table(&mut chunks).boxed().await?;
         while let Some(table) = next {
