@@ -117,7 +117,7 @@ impl Int {
 
     /// Returns the value, or 0 if it is absent.
     pub fn get(&self, snapshot: &Snapshot) -> i64 {
-        snapshot.state.get::<i64>(&self.name).map_or(0, |value| *value)
+        *snapshot.content::<i64>(&self.name)
     }
 }
 
@@ -148,16 +148,12 @@ impl<T: DeserializeOwned> Set<T> {
     where
         T: Borrow<Q>,
     {
-        Ok(self.content(snapshot).contains(&lookup_key(&self.name, member)?))
+        Ok(snapshot.content::<Members>(&self.name).contains(&lookup_key(&self.name, member)?))
     }
 
     /// Returns the members, ordered by their JSON text.
     pub fn members(&self, snapshot: &Snapshot) -> Result<Vec<T>> {
-        self.content(snapshot).iter().map(|member| decode(&self.name, member)).collect()
-    }
-
-    fn content<'a>(&self, snapshot: &'a Snapshot) -> Cow<'a, Members> {
-        snapshot.state.get(&self.name).unwrap_or_default()
+        snapshot.content::<Members>(&self.name).iter().map(|member| decode(&self.name, member)).collect()
     }
 }
 
@@ -212,25 +208,22 @@ impl<K: DeserializeOwned> IntMap<K> {
     where
         K: Borrow<Q>,
     {
-        Ok(self.content(snapshot).get(&lookup_key(&self.name, key)?).copied().unwrap_or(0))
+        Ok(snapshot.content::<Entries<i64>>(&self.name).get(&lookup_key(&self.name, key)?).copied().unwrap_or(0))
     }
 
     /// Returns the keys, ordered by their JSON text.
     pub fn keys(&self, snapshot: &Snapshot) -> Result<Vec<K>> {
-        self.content(snapshot).keys().map(|key| decode(&self.name, key)).collect()
+        snapshot.content::<Entries<i64>>(&self.name).keys().map(|key| decode(&self.name, key)).collect()
     }
 
     /// Returns the keys and values, in the order of [`keys`](Self::keys).
     pub fn entries(&self, snapshot: &Snapshot) -> Result<Vec<(K, i64)>> {
-        self.content(snapshot).iter().map(|(key, value)| Ok((decode(&self.name, key)?, *value))).collect()
+        let entries = snapshot.content::<Entries<i64>>(&self.name);
+        entries.iter().map(|(key, value)| Ok((decode(&self.name, key)?, *value))).collect()
     }
 
     fn op<Q: Serialize + ?Sized>(&self, key: &Q, op: Arithmetic) -> Op {
         Op::new(&self.name, encode::<K, Q>(key).map(|key| Action::IntMap(key, op)))
-    }
-
-    fn content<'a>(&self, snapshot: &'a Snapshot) -> Cow<'a, Entries<i64>> {
-        snapshot.state.get(&self.name).unwrap_or_default()
     }
 }
 
@@ -262,24 +255,19 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Map<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.content(snapshot).get(&lookup_key(&self.name, key)?).map(|value| decode(&self.name, value)).transpose()
+        let entries = snapshot.content::<Entries<Json>>(&self.name);
+        entries.get(&lookup_key(&self.name, key)?).map(|value| decode(&self.name, value)).transpose()
     }
 
     /// Returns the keys, ordered by their JSON text.
     pub fn keys(&self, snapshot: &Snapshot) -> Result<Vec<K>> {
-        self.content(snapshot).keys().map(|key| decode(&self.name, key)).collect()
+        snapshot.content::<Entries<Json>>(&self.name).keys().map(|key| decode(&self.name, key)).collect()
     }
 
     /// Returns the keys and values, in the order of [`keys`](Self::keys).
     pub fn entries(&self, snapshot: &Snapshot) -> Result<Vec<(K, V)>> {
-        self.content(snapshot)
-            .iter()
-            .map(|(key, value)| Ok((decode(&self.name, key)?, decode(&self.name, value)?)))
-            .collect()
-    }
-
-    fn content<'a>(&self, snapshot: &'a Snapshot) -> Cow<'a, Entries<Json>> {
-        snapshot.state.get(&self.name).unwrap_or_default()
+        let entries = snapshot.content::<Entries<Json>>(&self.name);
+        entries.iter().map(|(key, value)| Ok((decode(&self.name, key)?, decode(&self.name, value)?))).collect()
     }
 }
 
@@ -299,15 +287,11 @@ impl<T: DeserializeOwned> List<T> {
 
     /// Returns the entries in replay order.
     pub fn entries(&self, snapshot: &Snapshot) -> Result<Vec<T>> {
-        self.content(snapshot).iter().map(|entry| decode(&self.name, entry)).collect()
+        snapshot.content::<Items>(&self.name).iter().map(|entry| decode(&self.name, entry)).collect()
     }
 
     /// Returns the number of entries.
     pub fn len(&self, snapshot: &Snapshot) -> usize {
-        self.content(snapshot).len()
-    }
-
-    fn content<'a>(&self, snapshot: &'a Snapshot) -> Cow<'a, Items> {
-        snapshot.state.get(&self.name).unwrap_or_default()
+        snapshot.content::<Items>(&self.name).len()
     }
 }

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use tokio::sync::Notify;
-
 use crate::{Error, Result};
 
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);
@@ -12,20 +10,6 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// Drops `work`, which aborts its requests, when the timeout passes.
 pub(crate) async fn within<T>(timeout: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::time::timeout(timeout, work).await.unwrap_or(Err(Error::TimedOut(timeout)))
-}
-
-/// Like [`within`], but the timeout starts again whenever `progress` is signalled.
-pub(crate) async fn unless_stalled<T>(
-    timeout: Duration,
-    progress: &Notify,
-    work: impl Future<Output = Result<T>>,
-) -> Result<T> {
-    let stalled = async { while tokio::time::timeout(timeout, progress.notified()).await.is_ok() {} };
-    tokio::select! {
-        biased;
-        result = work => result,
-        () = stalled => Err(Error::TimedOut(timeout)),
-    }
 }
 
 /// Repeats a request while the store fails, with exponential backoff.

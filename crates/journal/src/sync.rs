@@ -13,7 +13,6 @@ use tokio::sync::Notify;
 
 use crate::format::{Progress, Segment, SegmentName};
 use crate::replay::{Plan, fold};
-use crate::retry::unless_stalled;
 use crate::store::{Namespace, StoredRollup};
 use crate::view::View;
 use crate::{Error, Options, Result, Snapshot};
@@ -67,7 +66,13 @@ impl Replica {
     /// Times a tick out only when the store stops answering. With a limit on the total, a backlog that takes longer to
     /// read could never be compacted.
     pub async fn unless_stalled(&self, tick: impl Future<Output = Result<()>>) -> Result<()> {
-        unless_stalled(self.options.timeout, &self.namespace.progress, tick).await
+        let (timeout, progress) = (self.options.timeout, &self.namespace.progress);
+        let stalled = async { while tokio::time::timeout(timeout, progress.notified()).await.is_ok() {} };
+        tokio::select! {
+            biased;
+            result = tick => result,
+            () = stalled => Err(Error::TimedOut(timeout)),
+        }
     }
 
     /// Runs a tick, unless a flush takes its place.

@@ -1,10 +1,11 @@
 //! What this process sees: the state of the last tick, plus its own writes since.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Instant;
 
 use crate::format::{Progress, Segment};
-use crate::state::State;
+use crate::state::{Content, State};
 
 /// An immutable view of all collections. It holds every batch whole or not at all, and is cheap to take and to clone.
 ///
@@ -28,6 +29,11 @@ impl Snapshot {
     /// Whether a tick found a rollup or a legacy object. A reader can use this to detect a mistyped location.
     pub fn exists(&self) -> bool {
         self.exists
+    }
+
+    /// The content of a collection, which is empty if it is absent or has another type.
+    pub(crate) fn content<C: Content + Default>(&self, name: &str) -> Cow<'_, C> {
+        self.state.get(name).unwrap_or_default()
     }
 }
 

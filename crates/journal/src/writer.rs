@@ -115,19 +115,15 @@ impl Writer {
     async fn commit(&mut self, ops: Vec<Change>) -> Result<()> {
         self.last = self.last.next(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
         let segment = Segment { name: self.last, ops };
-        if let Err(error) = self.put(segment.name, segment.encode().into()).await {
+        let (Replica { namespace, options, .. }, bytes) = (&*self.replica, Bytes::from(segment.encode()));
+        let attempt = || within(options.timeout, namespace.write_segment(segment.name, bytes.clone()));
+        if let Err(error) = retry(options.write_attempts, attempt).await {
             // The segment may yet arrive or not, so its number can be neither reused nor skipped.
             self.last = new_sequence(self.last.millis + 1);
             return Err(Error::OutcomeUnknown(Box::new(error)));
         }
         self.replica.view.lock().acknowledge(segment);
         Ok(())
-    }
-
-    async fn put(&self, name: SegmentName, bytes: Bytes) -> Result<()> {
-        let Replica { namespace, options, .. } = &*self.replica;
-        let attempt = || within(options.timeout, namespace.write_segment(name, bytes.clone()));
-        retry(options.write_attempts, attempt).await
     }
 }
 

@@ -83,10 +83,8 @@ fn the_fuzz_target_accepts_its_seeds() {
     assert!(seeds.iter().all(|seed| fuzzing::object(seed)));
     let body = |seed: &[u8]| seal(str::from_utf8(seed).unwrap());
     assert!(Segment::decode("", &body(&seeds[0])).is_ok() && Rollup::decode("", &body(&seeds[1])).is_ok());
-    assert!(
-        seeds.iter().flat_map(|seed| truncations_and_bit_flips(seed)).filter(|bytes| fuzzing::object(bytes)).count()
-            > 0
-    );
+    let mutated = seeds.iter().flat_map(|seed| truncations_and_bit_flips(seed));
+    assert!(mutated.filter(|bytes| fuzzing::object(bytes)).count() > 0);
 }
 
 proptest! {

@@ -11,8 +11,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use collection::{Collection, Content};
-pub(crate) use collection::{Entries, Items, Members};
+use collection::Collection;
+pub(crate) use collection::{Content, Entries, Items, Members};
 use serde::{Deserialize, Serialize};
 
 use crate::format::Json;

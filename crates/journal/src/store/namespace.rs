@@ -61,12 +61,8 @@ impl Namespace {
             let rule = format!("1 to {MAX_NAME_BYTES} ASCII letters, digits, '-' or '_'");
             return Err(Error::Invalid(format!("the namespace {name:?} must consist of {rule}")));
         }
-        Ok(Self {
-            name: name.to_owned(),
-            progress: Notify::new(),
-            objects: store.objects,
-            directory: store.directory.map(|root| root.join(name)),
-        })
+        let directory = store.directory.map(|root| root.join(name));
+        Ok(Self { name: name.to_owned(), progress: Notify::new(), objects: store.objects, directory })
     }
 
     pub fn rollup_path(&self) -> Path {
@@ -87,10 +83,8 @@ impl Namespace {
             let file = object.location.as_ref().strip_prefix(&prefix).filter(|file| !file.starts_with('.'));
             let Some(file) = file else { continue };
             let stray = || Error::unsupported(&object.location, "only segments belong in this directory");
-            listing.push(Listed {
-                modified: object.last_modified.into(),
-                name: SegmentName::parse(file).ok_or_else(stray)?,
-            });
+            let name = SegmentName::parse(file).ok_or_else(stray)?;
+            listing.push(Listed { modified: object.last_modified.into(), name });
         }
         Ok(listing)
     }
@@ -226,16 +220,15 @@ impl Namespace {
     /// refuses one. Retrying is safe here: at worst, a winner takes itself for a loser.
     async fn put_if(&self, path: &Path, bytes: Vec<u8>, mode: PutMode) -> Result<bool> {
         let bytes = Bytes::from(bytes);
-        retry(ATTEMPTS, || self.put_once(path, bytes.clone(), mode.clone())).await
-    }
-
-    async fn put_once(&self, path: &Path, bytes: Bytes, mode: PutMode) -> Result<bool> {
-        match self.objects.put_opts(path, bytes.into(), mode.into()).await {
-            Ok(_) => Ok(true),
-            Err(StoreError::Precondition { .. } | StoreError::AlreadyExists { .. }) => Ok(false),
-            Err(StoreError::NotImplemented { .. }) => Err(Error::NoConditionalPut),
-            Err(error) => Err(Error::store("write", path, Store::explain_create(error))),
-        }
+        let attempt = || async {
+            match self.objects.put_opts(path, bytes.clone().into(), mode.clone().into()).await {
+                Ok(_) => Ok(true),
+                Err(StoreError::Precondition { .. } | StoreError::AlreadyExists { .. }) => Ok(false),
+                Err(StoreError::NotImplemented { .. }) => Err(Error::NoConditionalPut),
+                Err(error) => Err(Error::store("write", path, Store::explain_create(error))),
+            }
+        };
+        retry(ATTEMPTS, attempt).await
     }
 
     async fn get(
