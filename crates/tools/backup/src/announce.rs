@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use drover_client::{Client, DEFAULT_KEYSPACE};
 
-use crate::cluster::{is_temporary, retry};
+use crate::cluster::retry;
 use crate::format::checksum;
 use crate::{BackupJob, Connection, Id, Result, Runner};
 

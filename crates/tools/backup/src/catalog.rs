@@ -90,10 +90,17 @@ impl Catalog {
         catalog
     }
 
+    /// A catalog in which all of `jobs` are complete.
+    #[cfg(test)]
+    pub(crate) fn of_complete(jobs: &[BackupJob]) -> Self {
+        let complete = jobs.iter().map(|job| Fact::Complete { id: job.id.clone(), summary: Summary::default() });
+        Self::new(jobs.iter().cloned().map(Fact::Begun).chain(complete).collect())
+    }
+
     pub(crate) fn with_notes(mut self, notes: Vec<Note>) -> Self {
         for note in notes {
             match note {
-                Note::Damage { file, reason } => self.damage.push(Damage { file, reason }),
+                Note::Damage(damage) => self.damage.push(damage),
                 Note::InPlace { id, how } => {
                     self.restores.entry(id).and_modify(|restore| restore.job.in_place = Some(how));
                 }

@@ -32,10 +32,6 @@ impl Checked {
         chain.retain(|backup| !recent.contains(&backup.job.id));
         chain
     }
-
-    fn note(&mut self, id: &Id) {
-        self.0.push_back(id.clone());
-    }
 }
 
 /// A part that a manifest names.
@@ -102,17 +98,15 @@ impl Repository {
     /// Looks for recorded damage, or a missing or truncated file, in the chain of a complete backup. Reads no part.
     pub(crate) async fn find_gap(&self, catalog: &Catalog, id: &Id) -> Result<Option<Damage>> {
         if let Some(Damage { file, reason }) = catalog.damage(id).first() {
-            return Ok(Some(Damage::new(
-                file,
-                format!("{reason} (if you have replaced it, run `drover backup verify REPO`)"),
-            )));
+            let reason = format!("{reason} (if you have replaced it, run `drover backup verify REPO`)");
+            return Ok(Some(Damage::new(file, reason)));
         }
         let checked = async {
             let due = self.checked.lock().due(catalog.chain(id)?);
             for backup in due {
                 let parts: Vec<_> = part_files(&self.manifest(backup).await?).collect();
                 self.check_present(&backup.job.id, &parts).await?;
-                self.checked.lock().note(&backup.job.id);
+                self.checked.lock().0.push_back(backup.job.id.clone());
             }
             Ok(None)
         };
@@ -135,28 +129,22 @@ impl Repository {
             self.identities.check(&chain[0].job)?;
         }
         let (mut files, mut damage) = (Vec::new(), Vec::new());
-        let mut note = |result: Result<()>| match result {
-            Err(Error::Damaged(found)) => {
-                damage.push(found);
-                Ok(())
-            }
-            other => other,
-        };
         for backup in &chain {
-            note(self.manifest(backup).await.and_then(|manifest| {
+            let read = self.manifest(backup).await.and_then(|manifest| {
                 files.extend(part_files(&manifest));
                 if !checksums_only {
                     manifest.read_settings(&self.identities)?;
                 }
                 Ok(())
-            }))?;
+            });
+            damage.extend(read.err().map(Error::into_damage).transpose()?);
         }
         let (parts, bytes) = (files.len() as u64, files.iter().map(|file| file.entry.bytes).sum());
         let rows = files.iter().map(|file| file.entry.rows).sum();
         progress.update(|status| status.total = bytes);
         let mut results = stream::iter(files).map(|file| self.verify_part(file, progress)).buffered(VERIFY_PARALLEL);
         while let Some(result) = results.next().await {
-            note(result)?;
+            damage.extend(result.err().map(Error::into_damage).transpose()?);
         }
         if !damage.is_empty() {
             // Files that a prune has deleted meanwhile are not damage.
@@ -167,17 +155,9 @@ impl Repository {
             damage.extend(recorded.iter().copied().filter(|old| old.reason.starts_with(UNDECRYPTABLE)).cloned());
         }
         let cleared: Vec<_> = recorded.iter().copied().filter(|old| !damage.contains(old)).cloned().collect();
-        Ok(Verified {
-            is_recorded: cleared.is_empty() && recorded.len() == damage.len(),
-            cleared,
-            checksums_only,
-            id,
-            chain: chain.iter().map(|backup| backup.job.id.clone()).collect(),
-            parts,
-            rows,
-            bytes,
-            damage,
-        })
+        let is_recorded = cleared.is_empty() && recorded.len() == damage.len();
+        let chain = chain.iter().map(|backup| backup.job.id.clone()).collect();
+        Ok(Verified { id, chain, parts, rows, bytes, damage, checksums_only, cleared, is_recorded })
     }
 
     /// Makes the catalog show the result of [`Repository::verify`], which itself needs only read access.

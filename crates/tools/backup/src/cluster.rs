@@ -17,10 +17,13 @@ use crate::format::block::between;
 use crate::plan::locate;
 use crate::{Cursor, Keyspace, Row, Settings};
 
+/// Unlike [`crate::Result`], it has the client's error, so that callers can test the reason.
+type Result<T> = std::result::Result<T, Error>;
+
 const PAGE_BYTES: u64 = 2 << 20;
 const ADOPTION_POLL: Duration = Duration::from_millis(100);
 /// The pauses between attempts. Each attempt has the client's whole deadline.
-pub(crate) const BACKOFF_MS: [u64; 7] = [50, 200, 500, 1_000, 2_000, 4_000, 8_000];
+const BACKOFF_MS: [u64; 7] = [50, 200, 500, 1_000, 2_000, 4_000, 8_000];
 
 /// A cluster's time and GC holds.
 #[derive(Debug, Clone)]
@@ -82,60 +85,51 @@ pub enum ServedChange {
 /// A cluster, with the keys of one keyspace. All methods but the two that write rows retry temporary failures.
 #[async_trait]
 pub trait Cluster: Send + Sync {
-    async fn id(&self) -> Result<String, Error>;
-    async fn history(&self) -> Result<ClusterHistory, Error>;
+    async fn id(&self) -> Result<String>;
+    async fn history(&self) -> Result<ClusterHistory>;
     /// A random value that belongs to the history. Fails below cluster version 0.8.
-    async fn backup_secret(&self) -> Result<Bytes, Error>;
+    async fn backup_secret(&self) -> Result<Bytes>;
     /// A new timestamp.
-    async fn now(&self) -> Result<Timestamp, Error>;
+    async fn now(&self) -> Result<Timestamp>;
     /// The starts of the routes, ascending.
-    async fn route_starts(&self) -> Result<Vec<Bytes>, Error>;
-    async fn holds(&self) -> Result<Holds, Error>;
-    /// Returns the hold's timestamp, which is a new one unless `at` is set.
-    async fn set_hold(&self, name: &str, at: Option<Timestamp>, lease: Duration) -> Result<Timestamp, Error>;
-    /// Like [`Cluster::set_hold`], but need only cover one keyspace. The default covers all.
-    async fn set_hold_in(
-        &self,
-        _keyspace: &str,
-        name: &str,
-        at: Option<Timestamp>,
-        lease: Duration,
-    ) -> Result<Timestamp, Error> {
-        self.set_hold(name, at, lease).await
-    }
+    async fn route_starts(&self) -> Result<Vec<Bytes>>;
+    async fn holds(&self) -> Result<Holds>;
+    /// Returns the hold's timestamp, which is a new one unless `at` is set. It need only cover the keyspaces in `only`,
+    /// unless that is empty.
+    async fn set_hold(&self, only: &[&str], name: &str, at: Option<Timestamp>, lease: Duration) -> Result<Timestamp>;
     /// Extends a lease, and returns whether the hold exists.
-    async fn renew_hold(&self, name: &str, lease: Duration) -> Result<bool, Error>;
+    async fn renew_hold(&self, name: &str, lease: Duration) -> Result<bool>;
     /// Renews a hold again and again. Returns when it is gone.
     async fn keep_hold(&self, name: &str, lease: Duration);
     /// Raises a hold, replaces its lease, and returns whether it exists.
-    async fn raise_hold(&self, name: &str, to: Timestamp, lease: Duration) -> Result<bool, Error>;
-    async fn release_hold(&self, name: &str) -> Result<(), Error>;
+    async fn raise_hold(&self, name: &str, to: Timestamp, lease: Duration) -> Result<bool>;
+    async fn release_hold(&self, name: &str) -> Result<()>;
     /// Pages of rows, by ascending key and then descending timestamp.
-    fn read(&self, read: Read) -> BoxStream<'static, Result<Vec<Row>, Error>>;
+    fn read(&self, read: Read) -> BoxStream<'static, Result<Vec<Row>>>;
     /// Fails if the caller cannot read `interval`.
-    async fn probe(&self, interval: &Interval) -> Result<(), Error>;
+    async fn probe(&self, interval: &Interval) -> Result<()>;
     /// The number of live keys.
-    async fn count(&self, interval: &Interval) -> Result<u64, Error>;
+    async fn count(&self, interval: &Interval) -> Result<u64>;
     /// Writes ascending rows atomically, unless a key from the first to the last has changed since `snapshot`.
-    async fn insert(&self, snapshot: Timestamp, rows: &[Row]) -> Result<(), Error>;
-    async fn settings(&self) -> Result<Settings, Error>;
+    async fn insert(&self, snapshot: Timestamp, rows: &[Row]) -> Result<()>;
+    async fn settings(&self) -> Result<Settings>;
     /// Returns the keyspaces whose grants were left out, because the cluster lacks them.
-    async fn set_settings(&self, settings: &Settings) -> Result<Vec<String>, Error>;
-    async fn keyspaces(&self) -> Result<Keyspaces, Error>;
+    async fn set_settings(&self, settings: &Settings) -> Result<Vec<String>>;
+    async fn keyspaces(&self) -> Result<Keyspaces>;
     /// The same cluster, with the keys of a named keyspace.
-    async fn keyspace(&self, name: &str) -> Result<Arc<dyn Cluster>, Error>;
+    async fn keyspace(&self, name: &str) -> Result<Arc<dyn Cluster>>;
     /// Creates a keyspace unless it exists, and gives it this adoption and forwarding.
-    async fn set_up_keyspace(&self, keyspace: &Keyspace) -> Result<(), Error>;
+    async fn set_up_keyspace(&self, keyspace: &Keyspace) -> Result<()>;
     /// Takes a step in the restore of a served keyspace.
-    async fn change_served(&self, keyspace: &Keyspace, change: ServedChange) -> Result<(), Error>;
+    async fn change_served(&self, keyspace: &Keyspace, change: ServedChange) -> Result<()>;
     /// The cluster version, or `None` if it is not known.
-    async fn version(&self) -> Result<Option<Version>, Error>;
+    async fn version(&self) -> Result<Option<Version>>;
     /// One row for each key, without a value if the key is absent.
-    async fn get(&self, keys: &[Bytes], at: Timestamp) -> Result<Vec<Row>, Error>;
+    async fn get(&self, keys: &[Bytes], at: Timestamp) -> Result<Vec<Row>>;
     /// Writes and deletes keys atomically, unless one of them has changed since `snapshot`.
-    async fn replace(&self, snapshot: Timestamp, rows: &[Row]) -> Result<(), Error>;
+    async fn replace(&self, snapshot: Timestamp, rows: &[Row]) -> Result<()>;
     /// The starts of the routes, ascending, with their groups.
-    async fn route_groups(&self) -> Result<Vec<(Bytes, GroupId)>, Error>;
+    async fn route_groups(&self) -> Result<Vec<(Bytes, GroupId)>>;
     /// The connection for placing the target of a restore, for tokens and for monitoring. By default, there is none.
     fn connection(&self) -> Option<&Connection> {
         None
@@ -156,7 +150,7 @@ impl Connection {
         Self { client: client.pinned(), actor }
     }
 
-    pub(crate) async fn set_policies(&self, settings: &Settings) -> Result<(), Error> {
+    pub(crate) async fn set_policies(&self, settings: &Settings) -> Result<()> {
         let Settings { balance: current, adopt, .. } = self.settings().await?;
         if adopt != settings.adopt {
             retry!(self.client.set_keyspace_policy(settings.adopt, &self.actor))?;
@@ -171,7 +165,11 @@ impl Connection {
         Ok(())
     }
 
-    async fn try_change_served(&self, keyspace: &Keyspace, change: ServedChange) -> Result<(), Error> {
+    pub(crate) async fn record_descent(&self, ancestors: &[Ancestor], ranges: &[(String, Interval)]) -> Result<()> {
+        retry!(self.client.record_descent(ancestors, ranges, &self.actor))
+    }
+
+    async fn try_change_served(&self, keyspace: &Keyspace, change: ServedChange) -> Result<()> {
         let (Self { client, actor }, name) = (self, &keyspace.name);
         let Some(served) = &keyspace.served else {
             return Err(Error::definite(Reason::InvalidArgument, format!("keyspace {name} is not served")));
@@ -199,9 +197,13 @@ impl Connection {
 }
 
 /// The first live row of an interval.
-pub(crate) async fn first_row(cluster: &dyn Cluster, keys: &Interval, at: Timestamp) -> Result<Option<Row>, Error> {
+pub(crate) async fn first_row(cluster: &dyn Cluster, keys: &Interval, at: Timestamp) -> Result<Option<Row>> {
     let pages = cluster.read(Read::new(keys.clone(), at, None));
     pages.try_filter_map(|page| std::future::ready(Ok(page.into_iter().next()))).try_next().await
+}
+
+pub(crate) fn backoff() -> impl Iterator<Item = Duration> {
+    BACKOFF_MS.into_iter().map(Duration::from_millis)
 }
 
 pub(crate) fn is_temporary(error: &Error) -> bool {
@@ -211,10 +213,10 @@ pub(crate) fn is_temporary(error: &Error) -> bool {
 /// Awaits an idempotent call, and repeats it after temporary failures, so that a long job outlasts an election.
 macro_rules! retry {
     ($call:expr) => {{
-        let mut pauses = $crate::cluster::BACKOFF_MS.into_iter();
+        let mut pauses = $crate::cluster::backoff();
         loop {
             match ($call.await, pauses.next()) {
-                (Err(error), Some(ms)) if is_temporary(&error) => tokio::time::sleep(Duration::from_millis(ms)).await,
+                (Err(error), Some(pause)) if $crate::cluster::is_temporary(&error) => tokio::time::sleep(pause).await,
                 (result, _) => break result,
             }
         }
@@ -222,31 +224,21 @@ macro_rules! retry {
 }
 pub(crate) use retry;
 
-impl Connection {
-    pub(crate) async fn record_descent(
-        &self,
-        ancestors: &[Ancestor],
-        ranges: &[(String, Interval)],
-    ) -> Result<(), Error> {
-        retry!(self.client.record_descent(ancestors, ranges, &self.actor))
-    }
-}
-
 #[async_trait]
 impl Cluster for Connection {
-    async fn id(&self) -> Result<String, Error> {
+    async fn id(&self) -> Result<String> {
         retry!(self.client.cluster_id()).map(|id| id.to_string())
     }
 
-    async fn history(&self) -> Result<ClusterHistory, Error> {
+    async fn history(&self) -> Result<ClusterHistory> {
         retry!(self.client.history())
     }
 
-    async fn backup_secret(&self) -> Result<Bytes, Error> {
+    async fn backup_secret(&self) -> Result<Bytes> {
         retry!(self.client.backup_secret())
     }
 
-    async fn now(&self) -> Result<Timestamp, Error> {
+    async fn now(&self) -> Result<Timestamp> {
         let now = retry!(self.client.now());
         // A cluster whose writes are stopped gives its clients no snapshot, but the list of holds still has its time.
         let is_refused = now.as_ref().is_err_and(|error| error.reason == Reason::FailedPrecondition);
@@ -256,7 +248,7 @@ impl Cluster for Connection {
         now
     }
 
-    async fn route_starts(&self) -> Result<Vec<Bytes>, Error> {
+    async fn route_starts(&self) -> Result<Vec<Bytes>> {
         let starts = retry!(self.client.routes())?.routes.into_iter().map(|route| route.start);
         if self.client.keyspace_id() != 0 {
             return Ok(starts.collect());
@@ -264,7 +256,7 @@ impl Cluster for Connection {
         Ok(default_keys(starts, &retry!(self.client.keyspaces(false))?.keyspaces))
     }
 
-    async fn route_groups(&self) -> Result<Vec<(Bytes, GroupId)>, Error> {
+    async fn route_groups(&self) -> Result<Vec<(Bytes, GroupId)>> {
         let routes = retry!(self.client.routes())?.routes;
         if self.client.keyspace_id() != 0 {
             return Ok(routes.into_iter().map(|route| (route.start, GroupId(route.group_id))).collect());
@@ -283,27 +275,17 @@ impl Cluster for Connection {
         Some(self)
     }
 
-    async fn holds(&self) -> Result<Holds, Error> {
+    async fn holds(&self) -> Result<Holds> {
         let found = retry!(self.client.holds())?;
         let expires_at = found.holds.iter().map(|hold| (hold.name.clone(), hold.expires_at)).collect();
         Ok(Holds { now: found.now, expires_at, at: found.holds.into_iter().map(|hold| (hold.name, hold.at)).collect() })
     }
 
-    async fn set_hold(&self, name: &str, at: Option<Timestamp>, lease: Duration) -> Result<Timestamp, Error> {
-        Ok(retry!(self.client.set_hold(name, at, lease, &self.actor))?.at)
+    async fn set_hold(&self, only: &[&str], name: &str, at: Option<Timestamp>, lease: Duration) -> Result<Timestamp> {
+        Ok(retry!(self.client.set_hold_in(only, name, at, lease, &self.actor))?.at)
     }
 
-    async fn set_hold_in(
-        &self,
-        keyspace: &str,
-        name: &str,
-        at: Option<Timestamp>,
-        lease: Duration,
-    ) -> Result<Timestamp, Error> {
-        Ok(retry!(self.client.set_hold_in(&[keyspace], name, at, lease, &self.actor))?.at)
-    }
-
-    async fn renew_hold(&self, name: &str, lease: Duration) -> Result<bool, Error> {
+    async fn renew_hold(&self, name: &str, lease: Duration) -> Result<bool> {
         Ok(retry!(self.client.renew_hold(name, lease))?.is_some())
     }
 
@@ -311,18 +293,15 @@ impl Cluster for Connection {
         self.client.keep_hold(name, lease).lost().await;
     }
 
-    async fn raise_hold(&self, name: &str, to: Timestamp, lease: Duration) -> Result<bool, Error> {
+    async fn raise_hold(&self, name: &str, to: Timestamp, lease: Duration) -> Result<bool> {
         Ok(retry!(self.client.raise_hold(name, to, lease))?.is_some())
     }
 
-    async fn release_hold(&self, name: &str) -> Result<(), Error> {
+    async fn release_hold(&self, name: &str) -> Result<()> {
         retry!(self.client.release_hold(name, &self.actor)).map(drop)
     }
 
-    fn read(
-        &self,
-        Read { interval, at, since, after, with_markers }: Read,
-    ) -> BoxStream<'static, Result<Vec<Row>, Error>> {
+    fn read(&self, Read { interval, at, since, after, with_markers }: Read) -> BoxStream<'static, Result<Vec<Row>>> {
         if let Some(since) = since {
             let mut query = ChangesQuery::new(interval, since, at).page(0, PAGE_BYTES);
             query.with_revert_markers = with_markers;
@@ -346,23 +325,23 @@ impl Cluster for Connection {
         pages.boxed()
     }
 
-    async fn probe(&self, interval: &Interval) -> Result<(), Error> {
+    async fn probe(&self, interval: &Interval) -> Result<()> {
         let mut scan = self.client.scan(ScanQuery::new(interval.clone()).at(self.now().await?).page(1, 0));
         retry!(scan.next_page()).map(drop)
     }
 
-    async fn count(&self, interval: &Interval) -> Result<u64, Error> {
+    async fn count(&self, interval: &Interval) -> Result<u64> {
         retry!(self.client.count(interval.clone(), None))
     }
 
-    async fn insert(&self, snapshot: Timestamp, rows: &[Row]) -> Result<(), Error> {
+    async fn insert(&self, snapshot: Timestamp, rows: &[Row]) -> Result<()> {
         let Some((first, last)) = rows.first().zip(rows.last()) else { return Ok(()) };
         let transaction = self.client.begin_at(snapshot);
         transaction.add_read_range(between(&first.key, &last.key));
         commit(transaction, rows).await
     }
 
-    async fn get(&self, keys: &[Bytes], at: Timestamp) -> Result<Vec<Row>, Error> {
+    async fn get(&self, keys: &[Bytes], at: Timestamp) -> Result<Vec<Row>> {
         let found = retry!(self.client.batch_get(keys.to_vec(), Some(at)))?;
         let rows = keys.iter().cloned().zip(found.versions).map(|(key, version)| match version {
             Some(version) => live_row(Entry { key, version }),
@@ -371,13 +350,13 @@ impl Cluster for Connection {
         Ok(rows.collect())
     }
 
-    async fn replace(&self, snapshot: Timestamp, rows: &[Row]) -> Result<(), Error> {
+    async fn replace(&self, snapshot: Timestamp, rows: &[Row]) -> Result<()> {
         let transaction = self.client.begin_at(snapshot);
         rows.iter().for_each(|row| transaction.add_read_key(&row.key));
         commit(transaction, rows).await
     }
 
-    async fn settings(&self) -> Result<Settings, Error> {
+    async fn settings(&self) -> Result<Settings> {
         let policy = retry!(self.client.balance_policy())?;
         // An empty `leader_zones` is left out, because a cluster below version 0.7 would refuse it.
         let set = policy.settings.into_iter().filter(|setting| !setting.value.is_empty());
@@ -386,13 +365,13 @@ impl Cluster for Connection {
         Ok(Settings { access: retry!(self.client.export_access())?, balance, adopt })
     }
 
-    async fn set_settings(&self, settings: &Settings) -> Result<Vec<String>, Error> {
+    async fn set_settings(&self, settings: &Settings) -> Result<Vec<String>> {
         self.set_policies(settings).await?;
         // Last, because it may replace the caller's own roles.
         Ok(retry!(self.client.import_access(&settings.access))?.missing_keyspaces)
     }
 
-    async fn keyspaces(&self) -> Result<Keyspaces, Error> {
+    async fn keyspaces(&self) -> Result<Keyspaces> {
         let status = retry!(self.client.keyspaces(false))?;
         let named = status.keyspaces.into_iter().filter(|one| one.id != 0 && one.state() != KeyspaceState::Dropping);
         let named = named.map(|one| {
@@ -403,11 +382,11 @@ impl Cluster for Connection {
         Ok(Keyspaces { named: named.collect(), legacy_changes: status.legacy_changes })
     }
 
-    async fn keyspace(&self, name: &str) -> Result<Arc<dyn Cluster>, Error> {
+    async fn keyspace(&self, name: &str) -> Result<Arc<dyn Cluster>> {
         Ok(Arc::new(Self { client: retry!(self.client.keyspace(name))?, actor: self.actor.clone() }))
     }
 
-    async fn set_up_keyspace(&self, Keyspace { name, prefix, alias, refuse, .. }: &Keyspace) -> Result<(), Error> {
+    async fn set_up_keyspace(&self, Keyspace { name, prefix, alias, refuse, .. }: &Keyspace) -> Result<()> {
         let options = || match prefix.is_empty() {
             true => KeyspaceOptions::default(),
             false => KeyspaceOptions::from_prefix(prefix.clone()).adopt(!alias),
@@ -430,11 +409,11 @@ impl Cluster for Connection {
         Ok(())
     }
 
-    async fn change_served(&self, keyspace: &Keyspace, change: ServedChange) -> Result<(), Error> {
+    async fn change_served(&self, keyspace: &Keyspace, change: ServedChange) -> Result<()> {
         retry!(self.try_change_served(keyspace, change))
     }
 
-    async fn version(&self) -> Result<Option<Version>, Error> {
+    async fn version(&self) -> Result<Option<Version>> {
         let version = retry!(self.client.cluster_version(&self.actor))?;
         Ok(version.map(|version| Version::new(version.major as u16, version.minor as u16)))
     }
@@ -453,7 +432,7 @@ fn default_keys(starts: impl Iterator<Item = Bytes>, keyspaces: &[drover_client:
     keys.filter(|key| !is_refused(key)).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-async fn commit(transaction: Transaction, rows: &[Row]) -> Result<(), Error> {
+async fn commit(transaction: Transaction, rows: &[Row]) -> Result<()> {
     for Row { key, value, expire_at, .. } in rows.iter().cloned() {
         match (value, expire_at) {
             (Some(value), Some(expire_at)) => transaction.put_until(key, value, expire_at),

@@ -49,7 +49,8 @@ pub enum Error {
 }
 
 /// A file that is missing or differs from what was written.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, thiserror::Error)]
+#[serde(deny_unknown_fields)]
 #[error("{file} is damaged: {reason}")]
 pub struct Damage {
     /// The path within the repository.
@@ -88,6 +89,11 @@ impl Error {
             }
             error => Err(error),
         }
+    }
+
+    /// The damage that this reports. Fails with any other error.
+    pub(crate) fn into_damage(self) -> Result<Damage> {
+        if let Self::Damaged(damage) = self { Ok(damage) } else { Err(self) }
     }
 
     /// Whether the repository has rejected the credentials.

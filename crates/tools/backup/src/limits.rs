@@ -6,7 +6,7 @@ use std::time::Duration;
 use drover_client::{Keyspace, KeyspaceState, Reason};
 use drover_wire::proto::v1::FeedName;
 
-use crate::cluster::{is_temporary, retry};
+use crate::cluster::retry;
 use crate::format::limits::Limits;
 use crate::plan::pieces::Piece;
 use crate::{Connection, Error, Result, Settings};
@@ -43,9 +43,9 @@ impl Connection {
         Ok(())
     }
 
-    /// Removes the quotas of these keyspaces.
-    pub(crate) async fn lift_quotas(&self, names: &BTreeSet<String>) -> Result<()> {
-        for name in self.limits().await?.quotas.keys().filter(|name| names.contains(*name)) {
+    /// Removes the quotas of the keyspaces whose names `is_lifted` selects.
+    pub(crate) async fn lift_quotas(&self, is_lifted: impl Fn(&str) -> bool) -> Result<()> {
+        for name in self.limits().await?.quotas.keys().filter(|name| is_lifted(name)) {
             retry!(self.client.set_keyspace_quota(name, None, &self.actor))?;
         }
         Ok(())

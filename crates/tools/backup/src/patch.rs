@@ -8,14 +8,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
 use bytes::Bytes;
 use drover_client::{Error, Interval, Reason, Timestamp};
 use drover_types::revert_marker::Form;
 use futures::TryStreamExt;
 
-use crate::cluster::{BACKOFF_MS, is_temporary};
+use crate::cluster::{backoff, is_temporary};
 use crate::format::block::between;
 use crate::markers::Markers;
 use crate::plan::batch::BATCH_BYTES;
@@ -68,7 +67,7 @@ impl Patcher {
 
     /// Halves a transaction that is too large or conflicts, so that busy keys cannot starve the others.
     async fn write(&self, writes: &[Edit<'_>]) -> Result<Tally, Error> {
-        let (mut tally, mut pending, mut pauses) = (Tally::default(), vec![writes], BACKOFF_MS.into_iter());
+        let (mut tally, mut pending, mut pauses) = (Tally::default(), vec![writes], backoff());
         while let Some(writes) = pending.pop() {
             let (low, high) = writes.split_at(writes.len() / 2);
             if writes.len() > 1 && writes.iter().map(|edit| self.rules.row(edit).size()).sum::<usize>() > BATCH_BYTES {
@@ -78,17 +77,17 @@ impl Patcher {
             match self.attempt(writes).await {
                 Ok(done) => {
                     tally.merge(done);
-                    pauses = BACKOFF_MS.into_iter();
+                    pauses = backoff();
                 }
                 Err(Error { reason: Reason::BatchTooLarge | Reason::TxnConflict, .. }) if writes.len() > 1 => {
                     pending.extend([high, low]);
                 }
                 Err(error) => {
                     let is_stale = matches!(error.reason, Reason::TxnConflict | Reason::TxnAborted | Reason::TxnTooOld);
-                    let Some(ms) = pauses.next().filter(|_| is_stale || is_temporary(&error)) else {
+                    let Some(pause) = pauses.next().filter(|_| is_stale || is_temporary(&error)) else {
                         return Err(error);
                     };
-                    tokio::time::sleep(Duration::from_millis(ms)).await;
+                    tokio::time::sleep(pause).await;
                     pending.push(writes);
                 }
             }

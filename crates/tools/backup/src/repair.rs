@@ -29,8 +29,7 @@ impl Repository {
             match self.inspect(&id).await {
                 Ok(backup) => found.push(backup),
                 Err(Error::Damaged(_)) if known.state(&id).is_some() => {}
-                Err(Error::Damaged(damage)) => repaired.skipped.push((id, damage.to_string())),
-                Err(error) => return Err(error),
+                Err(error) => repaired.skipped.push((id, error.into_damage()?.to_string())),
             }
         }
         // Parents go first, so an interrupted repair leaves whole chains.
@@ -82,11 +81,7 @@ impl Repository {
 
     async fn inspect(&self, id: &Id) -> Result<(BackupJob, Summary, Option<Damage>)> {
         let (manifest, summary) = self.stored_manifest(id).await?;
-        let damage = match self.check_present(id, &part_files(&manifest).collect::<Vec<_>>()).await {
-            Ok(()) => None,
-            Err(Error::Damaged(damage)) => Some(damage),
-            Err(error) => return Err(error),
-        };
-        Ok((manifest.job, summary, damage))
+        let checked = self.check_present(id, &part_files(&manifest).collect::<Vec<_>>()).await;
+        Ok((manifest.job, summary, checked.err().map(Error::into_damage).transpose()?))
     }
 }

@@ -175,9 +175,7 @@ impl Repository {
     }
 
     pub(crate) async fn update_damage(&self, found: &[Damage], gone: &[Damage]) -> Result<()> {
-        let [found, gone] = [found, gone].map(|damage| {
-            Vec::from_iter(damage.iter().cloned().map(|Damage { file, reason }| Note::Damage { file, reason }))
-        });
+        let [found, gone] = [found, gone].map(|damage| Vec::from_iter(damage.iter().cloned().map(Note::Damage)));
         self.note(&found).await?;
         self.write(&gone, |note| NOTES.remove(note)).await
     }

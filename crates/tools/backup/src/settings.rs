@@ -1,12 +1,11 @@
 //! Reads and writes a cluster's settings, with or without the hashes of its tokens.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use bytes::Bytes;
 use drover_client::Interval;
 
-use crate::cluster::{is_temporary, retry};
+use crate::cluster::retry;
 use crate::error::refuse;
 use crate::format::limits::Limits;
 use crate::{BackupJob, Cluster, Connection, CreateOptions, Result, Runner, Settings};

@@ -32,56 +32,53 @@ impl Runner {
         // because a plaintext backup with tokens is refused.
         let runner = self.clone().with_tokens(self.with_tokens || (previous.tokens && !self.recipients.is_empty()));
         if can_extend(&previous, &holds) && options.at.is_none_or(|at| previous.at < at) {
-            runner.close_and_create(previous, options, note).await
-        } else {
-            runner.create(options).await
+            let why = match runner.close_and_create(&previous, options, &note).await? {
+                Ok(created) => return Ok(created),
+                Err(why) => why,
+            };
+            let id = previous.id;
+            note(format!("warning: {why}, so the moments between backup {id} and this one cannot be restored"));
         }
+        runner.create(options).await
     }
 
+    /// The inner error says why a gap is unavoidable. The caller then still has to take the backup.
     async fn close_and_create(
         &self,
-        open: BackupJob,
+        open: &BackupJob,
         options: &CreateOptions,
-        note: impl Fn(String),
-    ) -> Result<Created> {
-        let warn = |why: &str| {
-            note(format!("warning: {why}, so the moments between backup {} and this one cannot be restored", open.id));
-        };
+        note: &impl Fn(String),
+    ) -> Result<Result<Created, String>> {
         let found = self.cluster.keyspaces().await?;
-        if let Some(why) = discontinuity(&open, &found) {
-            warn(&why);
-            return self.create(options).await;
+        if let Some(why) = discontinuity(open, &found) {
+            return Ok(Err(why));
         }
         let first = CreateOptions { hold: options.hold.max(MIN_LEASE), ..options.clone() };
         let error = match self.create(&CreateOptions { incremental: true, ..first.clone() }).await {
             Ok(closed) => {
                 let BackupJob { id, at, .. } = closed.backup.job;
                 let full = CreateOptions { at: Some(at), ..options.clone() };
-                return Ok(Created { closing: Some(id), ..self.create(&full).await? });
+                return Ok(Ok(Created { closing: Some(id), ..self.create(&full).await? }));
             }
             Err(error) => error,
         };
         let has_history = matches!(error, Error::BrokenChain(_) | Error::OtherRecipients(_));
         let why = error.ends_chain()?;
-        if !has_history || lost_snapshot(&open, &found).is_some() {
-            warn(&why);
-            return self.create(options).await;
+        if !has_history || lost_snapshot(open, &found).is_some() {
+            return Ok(Err(why));
         }
         // The old chain cannot be extended, so start a new chain where it ends. Start one tick later, so that the new
         // chain sorts after the old one.
         let start = Timestamp::from_raw(open.at.raw() + 1);
         let full = match self.create(&CreateOptions { at: Some(start), ..first }).await {
             Ok(full) => full,
-            Err(error) => {
-                warn(&error.ends_chain()?);
-                return self.create(options).await;
-            }
+            Err(error) => return Ok(Err(error.ends_chain()?)),
         };
         note(format!("{why}, so full backup {} starts a new chain where that one ends", full.backup.job.id));
         if options.at == Some(start) {
-            return Ok(full);
+            return Ok(Ok(full));
         }
-        self.create(&CreateOptions { incremental: true, ..options.clone() }).await
+        self.create(&CreateOptions { incremental: true, ..options.clone() }).await.map(Ok)
     }
 
     /// The newest backup in the series of `options`.

@@ -91,10 +91,7 @@ impl Runner {
         job.tokens |= parent.is_some_and(|parent| parent.tokens);
         // A cluster whose writes are stopped chooses no snapshot, not even for a hold.
         let (id, from) = (job.id.clone(), parent.map(|parent| parent.at).or(options.at).or(is_stopped.then_some(now)));
-        let held = match &job.keyspace {
-            Some(keyspace) => self.cluster.set_hold_in(keyspace, &id.hold(), from, MIN_LEASE).await?,
-            None => self.cluster.set_hold(&id.hold(), from, MIN_LEASE).await?,
-        };
+        let held = self.cluster.set_hold(job.keyspace.as_deref().as_slice(), &id.hold(), from, MIN_LEASE).await?;
         (job.at, job.parent) = (if parent.is_some() { at } else { held }, parent.map(|parent| parent.id.clone()));
         if let Err(error) = self.begin(job, parent).await {
             // If this fails too, the short lease ends the hold.

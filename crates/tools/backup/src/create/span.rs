@@ -81,11 +81,8 @@ impl Runner {
             self.pace(bytes).await;
             let skipped = skip.min(rows.len() as u64);
             skip -= skipped;
-            if rows
-                .drain(..skipped as usize)
-                .next_back()
-                .is_some_and(|last| skip == 0 && Some(last.commit_ts) != last_ts)
-            {
+            let last_skipped = rows.drain(..skipped as usize).next_back().map(|row| row.commit_ts);
+            if skip == 0 && last_skipped.is_some() && last_skipped != last_ts {
                 refuse!("{OTHER_ROWS}");
             }
             rows.retain(|row| after.as_ref().is_none_or(|after| after.is_before(row)));

@@ -7,13 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use super::id::Id;
 use super::text;
+use crate::Damage;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum Note {
     /// What the last check of a file found.
     #[serde(rename = "damage.1")]
-    Damage { file: String, reason: String },
+    Damage(Damage),
     /// Recorded before the restore's start.
     #[serde(rename = "in_place.1")]
     InPlace { id: Id, how: InPlace },

@@ -150,43 +150,38 @@ pub struct PartWriter {
     position: Position,
     blocks: Vec<(Block, Bytes)>,
     last: Option<Cursor>,
-    /// The open block: its first key, row count and encoded rows.
+    open: OpenBlock,
+    /// [`Block::longest`] of the open block. It is recorded only if this starts as `Some`.
+    pub longest: Option<(u32, u32)>,
+}
+
+/// The first key, row count and encoded rows of the block that is being filled.
+#[derive(Debug, Default)]
+struct OpenBlock {
     first: Vec<u8>,
     rows: u32,
     raw: Vec<u8>,
-    /// [`Block::longest`] of the open block. It is recorded only if this starts as `Some`.
-    pub longest: Option<(u32, u32)>,
 }
 
 impl PartWriter {
     pub fn new(position: Position, sizes: Sizes, recipients: Recipients) -> Self {
         let last = position.after.clone();
-        Self {
-            sizes,
-            recipients,
-            position,
-            blocks: Vec::new(),
-            last,
-            first: Vec::new(),
-            rows: 0,
-            raw: Vec::new(),
-            longest: None,
-        }
+        Self { sizes, recipients, position, blocks: Vec::new(), last, open: OpenBlock::default(), longest: None }
     }
 
     /// Adds a row, and returns the part if that filled it.
     pub fn push(&mut self, row: Row) -> Option<Part> {
         assert!(self.last.as_ref().is_none_or(|last| last.is_before(&row)), "the cluster returns rows in order");
-        if self.rows == 0 {
-            self.first = row.key.to_vec();
+        if self.open.rows == 0 {
+            self.open.first = row.key.to_vec();
         }
         self.last = Some(Cursor { key: row.key.clone(), commit_ts: row.commit_ts });
-        self.rows += 1;
+        self.open.rows += 1;
         if let Some((key, value)) = &mut self.longest {
             (*key, *value) = ((*key).max(row.key.len() as u32), (*value).max((row.size() - row.key.len()) as u32));
         }
-        row.encode(&mut self.raw);
-        if self.raw.len() < self.sizes.block_bytes {
+        row.encode(&mut self.open.raw);
+        if self.open.raw.len() < self.sizes.block_bytes {
             return None;
         }
         self.end_block();
@@ -201,11 +196,11 @@ impl PartWriter {
     }
 
     fn end_block(&mut self) {
-        if let Some(last) = self.last.as_mut().filter(|_| self.rows > 0) {
+        if let Some(last) = self.last.as_mut().filter(|_| self.open.rows > 0) {
             // Frees the page that the key came from.
             last.key = last.key.to_vec().into();
-            let (rows, raw) = (std::mem::take(&mut self.rows), std::mem::take(&mut self.raw));
-            let (block, stored) = Block::compress(between(&self.first, &last.key), rows, &raw, &self.recipients);
+            let OpenBlock { first, rows, raw } = std::mem::take(&mut self.open);
+            let (block, stored) = Block::compress(between(&first, &last.key), rows, &raw, &self.recipients);
             self.blocks.push((Block { longest: self.longest.as_mut().map(std::mem::take), ..block }, stored));
         }
     }

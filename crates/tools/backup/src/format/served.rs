@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::text;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Served {
     pub protocol: String,

@@ -10,6 +10,7 @@ use super::fact::Fact;
 use super::limits::Limits;
 use super::manifest::{self, Manifest};
 use super::part::{Part, PartWriter, Position, Sizes};
+use crate::plan::standby::restore_job;
 use crate::{BackupJob, Cursor, Id, RestoreJob, Row, Settings};
 
 const PART: &[u8] = include_bytes!("golden/part-1");
@@ -66,27 +67,13 @@ fn version_1_has_its_golden_bytes() {
         Some(Settings { access: "\n\0".into(), balance: [("mode".into(), "full".into())].into(), adopt: false });
     let parts = vec![Part::decode(part.clone().into(), &Default::default()).unwrap().entry];
     let manifest = Manifest::new(job.clone(), parts, settings, &Default::default());
-    let (cluster, range, target) = ("d".to_owned(), Interval::all(), Interval::point("t"));
+    let restore =
+        RestoreJob { id: id("r"), target: Interval::point("t"), all_keyspaces: false, ..restore_job(&job, "d") };
     let facts = vec![
         Fact::Begun(job),
         Fact::Complete { id: id("b"), summary: manifest.summary(&manifest.encode()) },
         Fact::Retired(id("a")),
-        Fact::RestoreBegun(RestoreJob {
-            id: id("r"),
-            backup: id("b"),
-            cluster,
-            range,
-            target,
-            at,
-            settings: true,
-            tokens: false,
-            keyspace: None,
-            to_keyspace: None,
-            creates_keyspace: false,
-            all_keyspaces: false,
-            in_place: None,
-            bounds: None,
-        }),
+        Fact::RestoreBegun(restore),
         Fact::RestoreProgress { id: id("r"), rows: 7 },
         Fact::RestoreComplete(id("r")),
     ];

@@ -5,7 +5,6 @@ pub mod modes;
 mod s3;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -23,10 +22,14 @@ const KEY_FILE: &str = "AWS_SHARED_CREDENTIALS_FILE";
 const SYSTEM_ROOTS: [&str; 2] = ["SSL_CERT_FILE", "SSL_CERT_DIR"];
 
 /// A directory, or a prefix in an S3 bucket with the settings to reach it. Has no `Debug`, because it holds secrets.
+#[derive(derive_more::Display)]
 pub struct Location(Kind);
 
+#[derive(derive_more::Display)]
 enum Kind {
+    #[display("{}", _0.display())]
     Directory(PathBuf),
+    #[display("s3://{bucket}/{prefix}")]
     S3 { bucket: String, prefix: Path, variables: BTreeMap<String, String> },
 }
 
@@ -126,15 +129,6 @@ fn check_variable(name: &str, value: &str) -> Result<()> {
         _ => return Ok(()),
     };
     Err(Error::Invalid(format!("{name} must be {why}")))
-}
-
-impl fmt::Display for Location {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.0 {
-            Kind::Directory(path) => path.display().fmt(f),
-            Kind::S3 { bucket, prefix, .. } => write!(f, "s3://{bucket}/{prefix}"),
-        }
-    }
 }
 
 #[cfg(test)]

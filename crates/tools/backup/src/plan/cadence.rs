@@ -80,8 +80,7 @@ fn unix_ms(at: Timestamp) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::fact::Fact;
-    use crate::{Id, Summary};
+    use crate::Id;
 
     fn at(ms: u64) -> Timestamp {
         Timestamp::new(Timestamp::ZERO.physical().saturating_add_ms(ms), 0)
@@ -103,11 +102,7 @@ mod tests {
             ..BackupJob::new(Id::new(at(ms), ms as u32), "c".into(), at(ms))
         };
         let jobs = [job(1, None), job(2, None), job(3, Some(86_400_000)), job(4, None), job(5, None)];
-        let facts = |job: &BackupJob| {
-            [Fact::Begun(job.clone()), Fact::Complete { id: job.id.clone(), summary: Summary::default() }]
-        };
-        let catalog = Catalog::new(jobs.iter().flat_map(facts).collect());
-        assert_eq!(Period::of(&catalog, &jobs[4]), Period { ms: 86_400_000, is_known: true });
+        assert_eq!(Period::of(&Catalog::of_complete(&jobs), &jobs[4]), Period { ms: 86_400_000, is_known: true });
         assert!(serde_json::to_string(&jobs[2]).unwrap().ends_with(r#","every_ms":86400000}"#));
     }
 

@@ -43,8 +43,7 @@ impl Retention {
         for job in catalog.complete().map(|backup| &backup.job) {
             // Only a child tells that a plain range from before an upgrade is the one that is hidden since.
             let known = series_of_parents.remove(&job.id);
-            let series = known.or_else(|| ranks.iter().position(|(first, ..)| first.same_series(job)));
-            let series = match series {
+            let series = match known.or_else(|| ranks.iter().position(|(first, ..)| first.same_series(job))) {
                 Some(series) => series,
                 None if only.is_some() => continue,
                 None => {

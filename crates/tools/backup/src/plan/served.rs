@@ -71,12 +71,8 @@ impl ServedPiece {
         }
         let recorded = catalog.backups().flat_map(|backup| &backup.job.keyspaces);
         let known = recorded.filter(|one| one.name == *from || one.name == name).filter_map(Keyspace::revisions);
-        Ok(Some(Self {
-            target: Keyspace { name: name.to_owned(), ..source.clone() },
-            revisions,
-            known: known.collect(),
-            rules,
-        }))
+        let target = Keyspace { name: name.to_owned(), ..source.clone() };
+        Ok(Some(Self { target, revisions, known: known.collect(), rules }))
     }
 
     /// Refuses a cluster whose nodes, or those that it may roll back to, would misread the rows.

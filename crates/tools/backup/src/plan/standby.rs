@@ -264,8 +264,7 @@ impl<'a> Round<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::fact::Fact;
-    use crate::{Id, Summary};
+    use crate::Id;
 
     fn id(number: u32) -> Id {
         Id::new(Timestamp::ZERO, number)
@@ -278,16 +277,10 @@ mod tests {
         BackupJob { parent: parent.map(id), keyspaces, ..job }
     }
 
-    fn catalog(jobs: &[BackupJob]) -> Catalog {
-        let facts = |job: &BackupJob| {
-            [Fact::Begun(job.clone()), Fact::Complete { id: job.id.clone(), summary: Summary::default() }]
-        };
-        Catalog::new(jobs.iter().flat_map(facts).collect())
-    }
-
     /// The pieces and the snapshots of the backups that are read for changes, and for a comparison.
     fn reads(jobs: &[BackupJob], applied: &BackupJob, partial: Option<Partial>) -> [(usize, Vec<u64>); 2] {
-        let (catalog, found) = (catalog(jobs), Keyspaces { named: applied.keyspaces.clone(), legacy_changes: 0 });
+        let (catalog, found) =
+            (Catalog::of_complete(jobs), Keyspaces { named: applied.keyspaces.clone(), legacy_changes: 0 });
         let position = Position { applied: Some(applied.clone()), partial, ..Position::default() };
         let round = Round::new(&catalog, catalog.usable(None).unwrap(), &position, &found, true).unwrap();
         [0, 1].map(|index| {
@@ -319,11 +312,8 @@ mod tests {
         assert_eq!(reads(&all, &BackupJob { legacy_changes: 1, ..old[2].clone() }, None), compares);
         let siblings = [old[0].clone(), old[1].clone(), job(6, 25, Some(1), None)];
         assert_eq!(reads(&siblings, &old[1], None), changes(&[25]));
-        assert_eq!(
-            reads(&[siblings[0].clone(), siblings[2].clone()], &old[1], None)[1].0,
-            1,
-            "its history is unproven"
-        );
+        let without_applied = [siblings[0].clone(), siblings[2].clone()];
+        assert_eq!(reads(&without_applied, &old[1], None)[1].0, 1, "its history is unproven");
     }
 
     #[test]
@@ -347,21 +337,14 @@ mod tests {
         [jobs[0].keyspaces, jobs[1].keyspaces] = [old, new].map(|all| all.split_whitespace().map(parse).collect());
         let found = Keyspaces { named: jobs[0].keyspaces.clone(), legacy_changes: 0 };
         jobs[0].keyspaces.retain(|one| one.name != "left");
-        let (catalog, position) = (catalog(&jobs), Position { applied: Some(jobs[0].clone()), ..Position::default() });
+        let catalog = Catalog::of_complete(&jobs);
+        let position = Position { applied: Some(jobs[0].clone()), ..Position::default() };
         let round = Round::new(&catalog, catalog.usable(None).unwrap(), &position, &found, is_held).unwrap();
         let name = |name: &str| name.replace(&format!("standby-{}-", id(2)), "#");
-        let show = |one: &Keyspace| {
-            format!(
-                "+{}{}",
-                name(&one.name),
-                if one.alias {
-                    "?"
-                } else if one.refuse {
-                    "!"
-                } else {
-                    ""
-                }
-            )
+        let show = |one: &Keyspace| match (one.alias, one.refuse) {
+            (true, _) => format!("+{}?", name(&one.name)),
+            (false, true) => format!("+{}!", name(&one.name)),
+            (false, false) => format!("+{}", name(&one.name)),
         };
         let mut steps: Vec<_> = round.drops.iter().map(|one| format!("-{}", one.name)).collect();
         steps.extend(round.keyspaces.iter().map(show));

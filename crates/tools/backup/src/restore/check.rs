@@ -1,12 +1,11 @@
 //! Refuses a backup whose rows the cluster would refuse, before the first of them is written.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use drover_client::Interval;
 
 use super::source::Source;
-use crate::cluster::{is_temporary, retry};
+use crate::cluster::retry;
 use crate::plan::fit::{Fit, Quota};
 use crate::{RestoreJob, Result, Runner};
 

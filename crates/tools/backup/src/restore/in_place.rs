@@ -27,7 +27,7 @@ impl Runner {
         let is_held = match options.resume && is_recorded {
             // Only the hold proves that the cluster has the same history, because a rebuilt one may reuse the id.
             true => self.cluster.renew_hold(&hold, lease).await?,
-            false => self.cluster.set_hold(&hold, Some(began), lease).await.map(|_| true)?,
+            false => self.cluster.set_hold(&[], &hold, Some(began), lease).await.map(|_| true)?,
         };
         let ended = tokio::select! {
             restored = self.run_restore(options, job, pieces), if is_held => Some(restored),

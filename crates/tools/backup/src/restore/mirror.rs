@@ -1,12 +1,10 @@
 //! Overwrites a standby's rows. The follower is the only writer, so there are no client writes to preserve.
 
-use std::time::Duration;
-
 use drover_client::{Error, Reason, Timestamp};
 use futures::TryStreamExt;
 
 use super::write::is_stale;
-use crate::cluster::{BACKOFF_MS, is_temporary};
+use crate::cluster::{backoff, is_temporary};
 use crate::plan::batch::Batch;
 use crate::{Cluster, Read, Row};
 
@@ -36,7 +34,7 @@ pub async fn compare(cluster: &dyn Cluster, batch: &Batch) -> Result<Timestamp, 
 /// Each transaction reads the keys that it writes. An attempt with an unknown outcome therefore conflicts with its
 /// retry, and cannot commit late and overwrite the rows of a later backup.
 pub async fn overwrite(cluster: &dyn Cluster, mut rows: &[Row]) -> Result<Timestamp, Error> {
-    let (mut limit, mut pauses) = (rows.len(), BACKOFF_MS.into_iter());
+    let (mut limit, mut pauses) = (rows.len(), backoff());
     loop {
         let (snapshot, (next, rest)) = (cluster.now().await?, rows.split_at(limit.min(rows.len())));
         let current = |row: &Row| Row { value: row.value.clone().filter(|_| row.is_live_at(snapshot)), ..row.clone() };
@@ -44,10 +42,10 @@ pub async fn overwrite(cluster: &dyn Cluster, mut rows: &[Row]) -> Result<Timest
         let written = if writes.is_empty() { Ok(()) } else { cluster.replace(snapshot, &writes).await };
         match written {
             Ok(()) if rest.is_empty() => return Ok(snapshot),
-            Ok(()) => (rows, pauses) = (rest, BACKOFF_MS.into_iter()),
+            Ok(()) => (rows, pauses) = (rest, backoff()),
             Err(error) if error.reason == Reason::BatchTooLarge && next.len() > 1 => limit = next.len() / 2,
             Err(error) => match pauses.next().filter(|_| is_temporary(&error) || is_stale(error.reason)) {
-                Some(ms) => tokio::time::sleep(Duration::from_millis(ms)).await,
+                Some(pause) => tokio::time::sleep(pause).await,
                 None => return Err(error),
             },
         }

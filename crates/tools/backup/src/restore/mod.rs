@@ -158,7 +158,7 @@ impl Runner {
         let limits = self.cluster.connection().zip(settings.as_ref());
         if let Some((connection, _)) = limits {
             self.check_open(&job.id).await?;
-            connection.lift_quotas(&replaced).await?;
+            connection.lift_quotas(|name| replaced.contains(name)).await?;
         }
         let tally = self.write_rows(&job, open).await?;
         self.check_open(&job.id).await?;
@@ -218,11 +218,8 @@ impl Runner {
             false => {
                 let job = plan::new_job(&catalog, options, &cluster, &found, Id::new(now, rand::random()))?;
                 let keyspaces = found.named.iter().map(|one| one.name.clone()).collect();
-                RestoreJob {
-                    in_place: self.existing.map(|existing| InPlace { existing, began: now, keyspaces }),
-                    tokens: self.with_tokens,
-                    ..job
-                }
+                let in_place = self.existing.map(|existing| InPlace { existing, began: now, keyspaces });
+                RestoreJob { in_place, tokens: self.with_tokens, ..job }
             }
         };
         if self.existing.is_some() && self.existing != job.existing() {

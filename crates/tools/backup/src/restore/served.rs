@@ -4,7 +4,6 @@
 //! therefore refuses only a keyspace with a client's data, and deletes the other rows once it has detached it.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use drover_client::{Interval, Timestamp};
@@ -13,7 +12,7 @@ use futures::TryStreamExt;
 
 use super::budget::Budget;
 use super::write::{SharedSnapshot, Writer, Written, insert};
-use crate::cluster::{is_temporary, retry};
+use crate::cluster::retry;
 use crate::error::refuse;
 use crate::format::served::Served;
 use crate::plan::batch::Batcher;

@@ -43,13 +43,8 @@ impl Runner {
                     parts.push(part);
                 }
             }
-            sources.push(Source {
-                piece: piece.clone(),
-                parts,
-                samples: survey.samples(),
-                lane_bytes: survey.lane_bytes(),
-                extent: survey.extent,
-            });
+            let (samples, lane_bytes) = (survey.samples(), survey.lane_bytes());
+            sources.push(Source { piece: piece.clone(), parts, samples, lane_bytes, extent: survey.extent });
         }
         Ok(sources)
     }

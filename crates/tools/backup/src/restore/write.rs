@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::budget::Budget;
 use super::mirror;
-use crate::cluster::{BACKOFF_MS, is_temporary};
+use crate::cluster::{backoff, is_temporary};
 use crate::error::refuse;
 use crate::patch::Patcher;
 use crate::plan::batch::Batch;
@@ -43,11 +43,11 @@ pub struct Writer {
     tasks: JoinSet<Result<(usize, Tally, Duration)>>,
     window: WriteWindow,
     bytes: usize,
-    tally: Tally,
-    expected: Vec<Expected>,
+    written: Written,
 }
 
 /// The result of a lane, before its rows are counted.
+#[derive(Default)]
 pub struct Written {
     tally: Tally,
     expected: Vec<Expected>,
@@ -77,15 +77,7 @@ impl Writer {
     pub fn new(budget: Budget, parallel: Option<usize>) -> Self {
         let most = parallel.unwrap_or(DEFAULT_PARALLEL);
         let (window, parallel) = (WriteWindow::starting_at(budget.share(most), most), parallel.unwrap_or(usize::MAX));
-        Self {
-            budget,
-            parallel,
-            tasks: JoinSet::new(),
-            window,
-            bytes: 0,
-            tally: Tally::default(),
-            expected: Vec::new(),
-        }
+        Self { budget, parallel, tasks: JoinSet::new(), window, bytes: 0, written: Written::default() }
     }
 
     /// Starts the next batch when the limits allow it. Returns the error of an earlier batch.
@@ -99,7 +91,7 @@ impl Writer {
             let (bytes, tally, took) = done??;
             self.window.observe(took);
             self.bytes -= bytes;
-            self.tally.merge(tally);
+            self.written.tally.merge(tally);
         }
         if target.patcher.is_none() && !target.runner.is_dry_run && target.mode != Mode::Changes {
             self.note(target, &batch);
@@ -116,7 +108,7 @@ impl Writer {
                 && last.interval.end().as_key() == Some(batch.interval.start())
                 && last.batches < BATCHES_PER_COUNT
         };
-        let mut expected = self.expected.pop_if(continues).unwrap_or_else(|| Expected {
+        let mut expected = self.written.expected.pop_if(continues).unwrap_or_else(|| Expected {
             target: Arc::clone(target),
             interval: batch.interval.clone(),
             batches: 0,
@@ -131,15 +123,15 @@ impl Writer {
             expected.expiring += 1;
             expected.first_expiry = expected.first_expiry.min(expiry);
         }
-        self.expected.push(expected);
+        self.written.expected.push(expected);
     }
 
     /// Waits for all batches.
     pub async fn finish(mut self) -> Result<Written> {
         while let Some(done) = self.tasks.join_next().await {
-            self.tally.merge(done??.1);
+            self.written.tally.merge(done??.1);
         }
-        Ok(Written { tally: self.tally, expected: self.expected })
+        Ok(self.written)
     }
 }
 
@@ -194,15 +186,15 @@ impl Target {
     /// Returns the snapshot of the write. An attempt with an unknown outcome is safe to repeat, because two attempts
     /// to write a key conflict.
     async fn write(&self, batch: &Batch) -> Result<Timestamp> {
-        let (mut pauses, mut is_retry) = (BACKOFF_MS.into_iter(), false);
+        let (mut pauses, mut is_retry) = (backoff(), false);
         loop {
             let snapshot = self.snapshot(is_retry).await?;
             let written =
                 async { Ok(insert(&*self.runner.cluster, snapshot, &self.missing(snapshot, batch).await?).await?) };
             match (written.await, pauses.next()) {
                 (Ok(()), _) => return Ok(snapshot),
-                (Err(Error::Cluster(error)), Some(ms)) if is_temporary(&error) || is_stale(error.reason) => {
-                    tokio::time::sleep(Duration::from_millis(ms)).await;
+                (Err(Error::Cluster(error)), Some(pause)) if is_temporary(&error) || is_stale(error.reason) => {
+                    tokio::time::sleep(pause).await;
                 }
                 (Err(Error::Cluster(mut error)), _) if error.reason == Reason::KeyTooLarge => {
                     error.message += "; raise limits.key_bytes, or restore a forwarded key through its own --keyspace";

@@ -2,7 +2,6 @@
 //! the cluster.
 
 use std::num::NonZeroU64;
-use std::time::Duration;
 
 use drover_catalog::standby::MAX_FAILURE_BYTES;
 use drover_client::{DEFAULT_KEYSPACE, Interval, Standby, StandbyProgress};
@@ -11,7 +10,7 @@ use drover_wire::proto::v1::ChangeStandbyRequest;
 use drover_wire::proto::v1::change_standby_request::Step;
 use futures::TryStreamExt;
 
-use crate::cluster::{is_temporary, retry};
+use crate::cluster::retry;
 use crate::error::refuse;
 use crate::plan::standby::Position;
 use crate::{Cluster, Connection, Id, Read, Result};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use drover_client::{DEFAULT_KEYSPACE, KeyspaceState};
 use futures::TryStreamExt;
 
-use crate::cluster::{is_temporary, retry};
+use crate::cluster::retry;
 use crate::plan::batch::Batcher;
 use crate::plan::staging::{Staged, unwanted};
 use crate::restore::mirror::compare;

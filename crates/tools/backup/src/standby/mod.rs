@@ -22,7 +22,7 @@ use drover_client::{Standby, StandbyProgress, StandbyState};
 pub use promote::Promoted;
 
 use self::claim::Claim;
-use crate::cluster::{is_temporary, retry};
+use crate::cluster::retry;
 use crate::error::refuse;
 use crate::plan::cadence::{Period, Poll};
 use crate::plan::history::follow;

@@ -1,14 +1,12 @@
 //! Gives a standby the settings of a backup. Unlike a restore, it also removes what the source has removed.
 
-use std::time::Duration;
-
 use drover_catalog::LEADER_ZONES;
 use drover_client::Reason;
 use drover_wire::proto::v1::ListAccessResponse;
 use prost::Message;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::cluster::{is_temporary, retry};
+use crate::cluster::retry;
 use crate::format::limits::Limits;
 use crate::plan::standby::Imported;
 use crate::settings::write_settings;
@@ -61,7 +59,7 @@ impl Update {
         backup: &BackupJob,
         imported: &mut Imported,
     ) -> Result<Vec<String>> {
-        let (Self { settings, wanted }, Connection { client, actor }) = (self, connection);
+        let (Self { settings, wanted }, client) = (self, &connection.client);
         // An import skips a token that exists, so one that was extended is revoked first.
         for (id, _) in imported.tokens.iter().filter(|(id, expires)| wanted.tokens.get(*id) != Some(expires)) {
             unless_gone(retry!(client.revoke_token(id)))?;
@@ -70,9 +68,7 @@ impl Update {
             unless_gone(retry!(client.delete_user(user)))?;
         }
         let quotas = Limits::read(&settings.access).map_err(malformed)?.unwrap_or_default().quotas;
-        for name in connection.limits().await?.quotas.keys().filter(|name| !quotas.contains_key(*name)) {
-            retry!(client.set_keyspace_quota(name, None, actor))?;
-        }
+        connection.lift_quotas(|name| !quotas.contains_key(name)).await?;
         let filled = backup.keyspaces.iter().map(|one| (one.name.clone(), one.served.is_some())).collect();
         let mut warnings = connection.set_limits(&settings, &filled).await?;
         connection.inherit_feeds(&settings).await?;

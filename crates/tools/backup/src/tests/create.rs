@@ -130,13 +130,8 @@ async fn the_rate_limit_covers_all_spans_and_batches() {
     let created = world.runner(&world.source).await.max_rate(10 * bytes).create(&full()).await.unwrap();
     assert!(start.elapsed().as_millis() >= 99);
     let start = tokio::time::Instant::now();
-    world
-        .runner(&Model::starting_at(LATER_MS))
-        .await
-        .max_rate(10 * bytes)
-        .restore(&of(&created.backup.job))
-        .await
-        .unwrap();
+    let runner = world.runner(&Model::starting_at(LATER_MS)).await.max_rate(10 * bytes);
+    runner.restore(&of(&created.backup.job)).await.unwrap();
     assert!(start.elapsed().as_millis() >= 99);
 }
 

@@ -68,11 +68,8 @@ async fn the_catalog_shows_verified_damage_until_the_file_is_replaced_or_pruned(
     let (path, repository) = (part::path(&first.id, 0, 0), &runner.repository);
     let file = repository.get(&path, None).await.unwrap();
     for is_damaged in [true, false, true] {
-        world
-            .store
-            .put(&path, if is_damaged { vec![0; file.len()].into() } else { file.clone().into() })
-            .await
-            .unwrap();
+        let content = if is_damaged { vec![0; file.len()].into() } else { file.clone() };
+        world.store.put(&path, content.into()).await.unwrap();
         for is_recorded in [false, true] {
             let verified = repository.verify(None, &Progress::default()).await.unwrap();
             assert_eq!(verified.is_recorded, is_recorded);

@@ -1,7 +1,6 @@
 use drover_client::ClusterId;
 
 use super::*;
-use crate::format::fact::Fact;
 use crate::format::history::History;
 use crate::plan::history::{choose, follow};
 
@@ -106,10 +105,7 @@ fn backups(names: &str) -> (Catalog, Vec<BackupJob>) {
         BackupJob { history: of.id.is_some().then_some(History { of, since }), ..job }
     };
     let jobs: Vec<_> = names.char_indices().map(job).collect();
-    let facts = |job: &BackupJob| {
-        [Fact::Begun(job.clone()), Fact::Complete { id: job.id.clone(), summary: Summary::default() }]
-    };
-    (Catalog::new(jobs.iter().flat_map(facts).collect()), jobs)
+    (Catalog::of_complete(&jobs), jobs)
 }
 
 #[test]

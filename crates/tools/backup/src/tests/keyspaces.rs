@@ -6,10 +6,6 @@ fn keyspace(name: &str, prefix: &'static str) -> Keyspace {
     Keyspace { name: name.to_owned(), prefix: prefix.into(), ..Keyspace::default() }
 }
 
-fn only(name: &str) -> RestoreOptions {
-    RestoreOptions { keyspace: Some(name.to_owned()), ..RestoreOptions::default() }
-}
-
 async fn create(cluster: &Model, keyspace: Keyspace, key: &str) {
     cluster.set_up_keyspace(&keyspace).await.unwrap();
     cluster.named(&keyspace.name).write(key, Some(&keyspace.name), None);

@@ -54,6 +54,10 @@ fn of(backup: &BackupJob) -> RestoreOptions {
     RestoreOptions { id: Some(backup.id.clone()), ..RestoreOptions::default() }
 }
 
+fn only(keyspace: &str) -> RestoreOptions {
+    RestoreOptions { keyspace: Some(keyspace.to_owned()), ..RestoreOptions::default() }
+}
+
 fn range(start: &'static str, end: &'static str) -> Interval {
     Interval::new(start, End::Key(end.into())).unwrap()
 }

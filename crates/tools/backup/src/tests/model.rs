@@ -155,10 +155,8 @@ impl Model {
         }
         self.steps.step().await;
         let mut data = self.data();
-        if data
-            .versions(&self.prefix)
-            .any(|row| row.commit_ts > snapshot && reads.iter().any(|read| read.contains(&row.key)))
-        {
+        let conflicts = |row: Row| row.commit_ts > snapshot && reads.iter().any(|read| read.contains(&row.key));
+        if data.versions(&self.prefix).any(conflicts) {
             return Err(Error::definite(Reason::TxnConflict, "changed"));
         }
         let commit_ts = data.tick();
@@ -215,7 +213,7 @@ impl Cluster for Model {
         self.call(holds).await
     }
 
-    async fn set_hold(&self, name: &str, at: Option<Timestamp>, _: Duration) -> Result<Timestamp, Error> {
+    async fn set_hold(&self, _: &[&str], name: &str, at: Option<Timestamp>, _: Duration) -> Result<Timestamp, Error> {
         let at = at.unwrap_or_else(|| self.data().tick());
         self.call(|data| data.holds.insert(name.to_owned(), at)).await.map(|_| at)
     }

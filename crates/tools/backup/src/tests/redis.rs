@@ -1,10 +1,6 @@
 use super::served::keyspace_of;
 use super::*;
 
-fn only() -> RestoreOptions {
-    RestoreOptions { keyspace: Some("redis".into()), ..RestoreOptions::default() }
-}
-
 /// Creates the keyspace, as a port does.
 async fn serve(cluster: &Model) {
     cluster.change_served(&keyspace_of("redis"), ServedChange::Attach).await.unwrap();
@@ -41,7 +37,7 @@ async fn a_database_opens_only_whole_and_a_resume_from_any_step_keeps_later_writ
             target.named("redis").put(key.into(), "own".into());
         }
         let own = target.named("redis").rows();
-        let mut stopped = world.until(step, &target, async |runner| runner.restore(&only()).await).await;
+        let mut stopped = world.until(step, &target, async |runner| runner.restore(&only("redis")).await).await;
         let is_open = is_attached(&target) && target.named("redis").rows() != own;
         if is_open {
             assert_eq!(keys(&target), RESTORED, "step {step}");
@@ -49,7 +45,7 @@ async fn a_database_opens_only_whole_and_a_resume_from_any_step_keeps_later_writ
         }
         let resume = world.catalog().await.open_restores().next().is_some();
         if resume || !is_open {
-            world.runner(&target).await.restore(&RestoreOptions { resume, ..only() }).await.unwrap();
+            world.runner(&target).await.restore(&RestoreOptions { resume, ..only("redis") }).await.unwrap();
         }
         // Whether the first run fails or not, it changes nothing.
         let _ = stopped.wake().await;
@@ -87,17 +83,17 @@ async fn a_resume_does_not_take_the_mark_of_an_earlier_restore_for_its_own() {
     for step in 0.. {
         let world = World { source: world.source.clone(), store: Arc::new(world.store.fork()) };
         let target = Model::starting_at(LATER_MS);
-        world.runner(&target).await.restore(&only()).await.unwrap();
+        world.runner(&target).await.restore(&only("redis")).await.unwrap();
         let restored = keys(&target);
         for key in ["a", "b", "c"] {
             target.named("redis").write(key, None, None);
         }
         target.data().now_ms += 1_000;
-        if world.until(step, &target, async |runner| runner.restore(&only()).await).await.has_ended {
+        if world.until(step, &target, async |runner| runner.restore(&only("redis")).await).await.has_ended {
             return assert_eq!(keys(&target), restored);
         }
         if world.catalog().await.open_restores().next().is_some() {
-            world.runner(&target).await.restore(&RestoreOptions { resume: true, ..only() }).await.unwrap();
+            world.runner(&target).await.restore(&RestoreOptions { resume: true, ..only("redis") }).await.unwrap();
             assert_eq!(keys(&target), restored, "step {step}");
         }
     }
@@ -108,14 +104,20 @@ async fn neither_a_part_of_a_database_nor_a_time_within_its_restore_is_restored(
     let second = World { source: Model::starting_at(LATER_MS), ..World::default() };
     serve(&second.source).await;
     second.backup(full()).await;
-    world().await.runner(&second.source).await.restore(&only()).await.unwrap();
+    world().await.runner(&second.source).await.restore(&only("redis")).await.unwrap();
     let halfway = second.source.named("redis").versions().into_iter().find(|row| row.key == "a").unwrap().commit_ts;
     second.backup(incremental()).await;
 
     let runner = second.runner(&Model::starting_at(2 * LATER_MS)).await;
-    assert_fails(runner.restore(&RestoreOptions { at: Some(halfway), ..only() }).await, "not yet open at that time");
-    assert_fails(runner.restore(&RestoreOptions { range: Some(range("a", "c")), ..only() }).await, "a part of it");
-    assert_eq!(runner.restore(&only()).await.unwrap().rows, 4);
+    assert_fails(
+        runner.restore(&RestoreOptions { at: Some(halfway), ..only("redis") }).await,
+        "not yet open at that time",
+    );
+    assert_fails(
+        runner.restore(&RestoreOptions { range: Some(range("a", "c")), ..only("redis") }).await,
+        "a part of it",
+    );
+    assert_eq!(runner.restore(&only("redis")).await.unwrap().rows, 4);
 }
 
 #[tokio::test]
@@ -125,7 +127,7 @@ async fn a_restore_in_place_never_touches_a_database() {
     let before = world.source.named("redis").versions();
     for existing in [Existing::Keep, Existing::Overwrite] {
         let runner = world.runner(&world.source).await.existing(Some(existing));
-        assert_fails(runner.restore(&only()).await, "serves redis");
+        assert_fails(runner.restore(&only("redis")).await, "serves redis");
         assert!(runner.restore(&RestoreOptions::default()).await.unwrap().warnings[0].contains("left out"));
         assert!(is_attached(&world.source) && world.source.named("redis").versions() == before);
     }

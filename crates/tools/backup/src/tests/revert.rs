@@ -16,15 +16,8 @@ fn mistake() -> (Model, Timestamp, Timestamp) {
 }
 
 fn revert(cluster: Arc<dyn Cluster>, to: Timestamp, until: Timestamp) -> Revert {
-    Revert {
-        cluster,
-        range: Interval::all(),
-        to,
-        until,
-        existing: Existing::Overwrite,
-        undo: false,
-        refused: Vec::new(),
-    }
+    let (range, existing) = (Interval::all(), Existing::Overwrite);
+    Revert { cluster, range, to, until, existing, undo: false, refused: Vec::new() }
 }
 
 #[tokio::test]

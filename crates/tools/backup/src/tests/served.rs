@@ -5,25 +5,12 @@ use super::*;
 use crate::format::served::Served;
 
 pub(super) fn keyspace_of(protocol: &str) -> Keyspace {
-    let (name, protocol) = (protocol.to_owned(), protocol.to_owned());
-    let served = Served {
-        protocol,
-        attached: true,
-        importing: false,
-        history_ms: 7,
-        revisions: None,
-        restored_at: None,
-        cluster_version: None,
-    };
-    Keyspace { name, served: Some(served), ..Keyspace::default() }
+    let served = Served { protocol: protocol.to_owned(), attached: true, history_ms: 7, ..Served::default() };
+    Keyspace { name: protocol.to_owned(), served: Some(served), ..Keyspace::default() }
 }
 
 fn etcd() -> Keyspace {
     keyspace_of("etcd")
-}
-
-fn only() -> RestoreOptions {
-    RestoreOptions { keyspace: Some("etcd".into()), ..RestoreOptions::default() }
 }
 
 fn served(cluster: &Model) -> Served {
@@ -108,13 +95,16 @@ async fn a_resume_does_not_take_a_recreated_keyspace_for_a_restored_one() {
     let target = Model::starting_at(LATER_MS);
     serve(&target, served(&world.source).revisions.unwrap().revision(ts(LATER_MS))).await;
     for step in 0.. {
-        world.until(step, &target, async |runner| runner.restore(&only()).await).await;
+        world.until(step, &target, async |runner| runner.restore(&only("etcd")).await).await;
         if world.catalog().await.open_restores().next().is_some() {
             break;
         }
     }
     put(&target, "z");
-    assert_fails(world.runner(&target).await.restore(&RestoreOptions { resume: true, ..only() }).await, "is not empty");
+    assert_fails(
+        world.runner(&target).await.restore(&RestoreOptions { resume: true, ..only("etcd") }).await,
+        "is not empty",
+    );
 }
 
 #[tokio::test]
@@ -138,13 +128,13 @@ async fn a_chain_across_an_import_restores_each_time_by_its_own_mapping_or_not_a
 
     for (at, expected) in [early, late] {
         let target = Model::starting_at(LATER_MS);
-        world.runner(&target).await.restore(&RestoreOptions { at: Some(at), ..only() }).await.unwrap();
+        world.runner(&target).await.restore(&RestoreOptions { at: Some(at), ..only("etcd") }).await.unwrap();
         assert_eq!((keys(&target), served(&target).history_ms), (expected, 7));
         assert!(served(&target).revisions.unwrap().base > IMPORTED);
     }
     for at in [importing, before_attach].map(Some) {
         let runner = world.runner(&Model::starting_at(LATER_MS)).await;
-        assert_fails(runner.restore(&RestoreOptions { at, ..only() }).await, "not yet open at that time");
+        assert_fails(runner.restore(&RestoreOptions { at, ..only("etcd") }).await, "not yet open at that time");
         let restored = runner.restore(&RestoreOptions { at, ..RestoreOptions::default() }).await.unwrap();
         assert!(restored.rows == 1 && restored.warnings[0].contains("keyspace etcd"), "{restored:?}");
     }
@@ -155,9 +145,9 @@ async fn parts_of_a_served_keyspace_and_mixed_protocols_are_refused() {
     let world = world().await;
     world.backup(full()).await;
     let runner = world.runner(&world.source).await;
-    let to = |name: &str| RestoreOptions { to_keyspace: Some(name.into()), ..only() };
+    let to = |name: &str| RestoreOptions { to_keyspace: Some(name.into()), ..only("etcd") };
     for (options, why) in [
-        (only(), "keyspace detach etcd"),
+        (only("etcd"), "keyspace detach etcd"),
         (RestoreOptions { range: Some(range("a", "c")), ..to("copy") }, "a part of it cannot be restored"),
         (to("default"), "keyspace default is for native clients"),
         (RestoreOptions { keyspace: Some("default".into()), ..to("etcd") }, "keyspace etcd is for etcd clients"),

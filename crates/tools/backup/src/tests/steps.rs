@@ -1,7 +1,6 @@
 //! Numbers the calls that one simulated process makes to the store and the cluster, and stops it at one of them.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
@@ -53,14 +52,9 @@ impl Steps {
     }
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, derive_more::Display)]
+#[display("memory")]
 pub struct SteppedStore(pub Arc<InMemory>, pub Arc<Steps>);
-
-impl fmt::Display for SteppedStore {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("memory")
-    }
-}
 
 #[async_trait]
 impl ObjectStore for SteppedStore {
