@@ -10,7 +10,7 @@ use drover_types::{
 use crate::inspection::{AttemptName, Locks, Member, Owned, Rows};
 use crate::{Inspection, Key, Plan, PlanOptions, Replica};
 
-const OPTIONS: PlanOptions = PlanOptions {
+pub(crate) const OPTIONS: PlanOptions = PlanOptions {
     ceiling_ahead: Duration::from_secs(3),
     time_above: Timestamp::ZERO,
     accept_empty: true,
@@ -60,14 +60,6 @@ pub(crate) fn sample() -> Inspection {
         ..Replica::default()
     };
     let (cluster, store) = (ClusterId([1; 16]), StoreId([2; 16]));
-    Inspection {
-        cluster,
-        node,
-        store,
-        fingerprint: 1,
-        clock,
-        keyspaces: Keyspaces::default(),
-        replicas: vec![replica],
-        faults: Vec::new(),
-    }
+    let (keyspaces, replicas) = (Keyspaces::default(), vec![replica]);
+    Inspection { cluster, node, store, fingerprint: 1, clock, keyspaces, replicas, faults: Vec::new() }
 }

@@ -269,3 +269,10 @@ impl Plan {
 pub(crate) fn ranges_from<'a>(ranges: &'a [Range], key: &[u8]) -> &'a [Range] {
     &ranges[ranges.partition_point(|range| !range.interval.end().is_above(key))..]
 }
+
+/// The ranges that share a key with `keys`.
+pub(crate) fn overlapping(ranges: &[Range], keys: Option<Interval>) -> impl Iterator<Item = &Range> {
+    keys.into_iter().flat_map(|keys| {
+        ranges_from(ranges, keys.start()).iter().take_while(move |range| range.interval.overlaps(&keys))
+    })
+}

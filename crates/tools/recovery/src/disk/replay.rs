@@ -134,11 +134,8 @@ impl Replayer {
         files::remove(&self.copy_of(group))?;
         let copied = files::checkpoint(dir, &self.copy_of(group));
         let stored = copied.and_then(|()| self.open_copy(group));
-        let mut replica =
-            match self.tolerate(Some(group), &format!("the store of group {group} is unusable"), stored)? {
-                Some(replica) => replica,
-                None => self.without_store(group)?,
-            };
+        let stored = self.tolerate(Some(group), &format!("the store of group {group} is unusable"), stored)?;
+        let mut replica = stored.map_or_else(|| self.without_store(group), Ok)?;
         if let Some(log) = &self.log {
             let replayed = self.runtime.block_on(catch_up(log, &mut replica));
             let replayed =
@@ -173,16 +170,8 @@ impl Replayer {
         // A digest reads every block, so a corrupt store never becomes the source of all other replicas.
         store.snapshot().digest(&[], &[]).map_err(io::Error::other)?;
         let applied = Applied::decode(group, store.durable_applied_state().as_deref())?;
-        Ok(Replayed {
-            store,
-            env: self.env.clone(),
-            tables: Arc::clone(fsm.tables()),
-            state,
-            catalog,
-            applied,
-            complete: false,
-            diverged: false,
-        })
+        let (env, tables) = (self.env.clone(), Arc::clone(fsm.tables()));
+        Ok(Replayed { store, env, tables, state, catalog, applied, complete: false, diverged: false })
     }
 
     /// Records damage as a fault, and passes on other errors.

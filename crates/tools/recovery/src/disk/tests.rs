@@ -1,6 +1,5 @@
 //! One node with a replica of group 2, whose log was never committed. The default group is lost.
 
-use drover_types::TxnUpdate;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,7 +14,7 @@ use drover_raftlog::{LogDir, LogOptions, NodeLog};
 use drover_rafttypes::{Entry, Membership, Node, Payload, decode_log_id};
 use drover_types::{
     Attempt, CatalogVersion, ClusterId, GroupId, Interval, JobEpoch, JobId, LogicalKey, Mutation, NodeId, ReplicaId,
-    RouteId, ShardId, TxnId, TxnPrepare, TxnRef, TxnResolve, TxnWrite, Verdict, WriteKind, WriteOp,
+    RouteId, ShardId, TxnId, TxnPrepare, TxnRef, TxnResolve, TxnUpdate, TxnWrite, Verdict, WriteKind, WriteOp,
 };
 use drover_wire::proto::storage::v1 as pb;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
@@ -50,13 +49,8 @@ fn entries() -> Vec<Entry> {
             blind: Vec::new(),
         })
     };
-    let resolve = TxnResolve {
-        txn: txn(1),
-        start_ts,
-        verdict: Verdict::Committed { commit_ts },
-        keys: vec!["a".into()],
-        primary: None,
-    };
+    let verdict = Verdict::Committed { commit_ts };
+    let resolve = TxnResolve { txn: txn(1), start_ts, verdict, keys: vec!["a".into()], primary: None };
     let writes = [prepare(1, "a"), prepare(1, "b"), prepare(2, "c"), TxnWrite::Resolve(resolve)].map(|step| {
         let op = WriteOp { kind: WriteKind::Txn(step.into()), observed_version: Some(version), idempotency: None };
         TimedWrite { op, commit_ts }
@@ -65,11 +59,16 @@ fn entries() -> Vec<Entry> {
     let commands = [Command::GrantRange(vec![grant]), Command::Write(writes.into())];
     let nodes: BTreeMap<_, _> = (1..=3).map(|n| (n, Node::new(format!("n{n}:1"), ReplicaId(n)))).collect();
     let joint = Payload::Membership(Membership::new(vec![[1].into(), [1, 2].into()], nodes).unwrap());
-    let payloads = [joint].into_iter().chain(commands.map(|command| Payload::Normal(command.encode(1).unwrap())));
-    (0..)
-        .zip(payloads)
-        .map(|(index, payload)| Entry { log_id: decode_log_id(&pb::LogId { term: 1, index }), payload })
-        .collect()
+    log_of([joint].into_iter().chain(commands.map(normal)))
+}
+
+fn normal(command: Command) -> Payload {
+    Payload::Normal(command.encode(1).unwrap())
+}
+
+fn log_of(payloads: impl Iterator<Item = Payload>) -> Vec<Entry> {
+    let entry = |(index, payload)| Entry { log_id: decode_log_id(&pb::LogId { term: 1, index }), payload };
+    (0..).zip(payloads).map(entry).collect()
 }
 
 fn block_on<T>(work: impl Future<Output = T>) -> T {
@@ -158,22 +157,11 @@ fn a_replay_ingests_a_table_file_or_stops_before_its_entry() {
     let rows = versions(&open(source.path(), GROUP));
     let builder = TableBuilder::new(shard, all.clone()).unwrap().append(&rows).unwrap();
     let (id, summary, content) = builder.finish().unwrap().unwrap();
-    let steps = [
-        MoveStep::PrepareImport { interval: all.clone(), shard, source: GroupId(3) },
-        MoveStep::ImportTable(TableChunk {
-            armed_at: 1,
-            from: "".into(),
-            to: Stream::default(),
-            file: id,
-            rows: summary,
-        }),
-    ];
+    let table = TableChunk { armed_at: 1, from: "".into(), to: Stream::default(), file: id, rows: summary };
+    let prepare = MoveStep::PrepareImport { interval: all.clone(), shard, source: GroupId(3) };
+    let steps = [prepare, MoveStep::ImportTable(table)];
     let steps = steps.map(|step| Command::Move(Box::new(MoveCommand { job: JobId(1), epoch: JobEpoch(1), step })));
-    let log = (0..).zip([Command::GrantRange(Vec::new())].into_iter().chain(steps)).map(|(index, command)| Entry {
-        log_id: decode_log_id(&pb::LogId { term: 1, index }),
-        payload: Payload::Normal(command.encode(1).unwrap()),
-    });
-    let target = node_with_log(log.collect());
+    let target = node_with_log(log_of([Command::GrantRange(Vec::new())].into_iter().chain(steps).map(normal)));
     let replayed = || {
         let replica = open(target.path(), GROUP);
         (replica.position().unwrap().index, replica.complete, versions(&replica))

@@ -18,7 +18,7 @@ use drover_types::{GroupId, Interval, Timestamp, escape};
 
 use super::evidence::Evidence;
 use crate::inspection::primary_of;
-use crate::plan::{self, Condition, Range, ranges_from};
+use crate::plan::{self, Condition, Range, overlapping};
 use crate::text::Key;
 
 #[derive(Default)]
@@ -288,12 +288,6 @@ fn last_fallback_commit(evidence: &Evidence, ranges: &[Range], keyspace: &Keyspa
         seen.map(|(_, at)| at).chain(unseen).max()
     };
     overlapping(ranges, keyspace.fallback()).filter_map(of_range).max()
-}
-
-fn overlapping(ranges: &[Range], keys: Option<Interval>) -> impl Iterator<Item = &Range> {
-    keys.into_iter().flat_map(|keys| {
-        ranges_from(ranges, keys.start()).iter().take_while(move |range| range.interval.overlaps(&keys))
-    })
 }
 
 /// The recorded prefixes and the locked keys that a range keeps, each with an upper bound on its commits.

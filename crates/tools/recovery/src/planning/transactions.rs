@@ -7,7 +7,7 @@ use drover_guards::{self as guards, Guard};
 
 use super::evidence::Evidence;
 use crate::inspection::AttemptName;
-use crate::plan::{Condition, Range, Transaction, ranges_from};
+use crate::plan::{Condition, Range, Transaction, overlapping, ranges_from};
 use crate::text::Key;
 
 pub fn plan(evidence: &Evidence, ranges: &[Range]) -> Vec<Transaction> {
@@ -51,8 +51,5 @@ pub fn plan(evidence: &Evidence, ranges: &[Range]) -> Vec<Transaction> {
 fn spans_are_intact(primary: &Key, list: &[Key], ranges: &[Range]) -> bool {
     let list: Vec<_> = list.iter().map(|key| key.0.clone()).collect();
     let RemoteLocks::Spans(spans) = RemoteLocks::decode(&primary.0, &list) else { return true };
-    spans.iter().all(|span| {
-        let mut covered = ranges_from(ranges, span.start()).iter().take_while(|range| range.interval.overlaps(span));
-        covered.all(|range| range.condition == Condition::Intact)
-    })
+    spans.into_iter().flat_map(|span| overlapping(ranges, Some(span))).all(|range| range.condition == Condition::Intact)
 }

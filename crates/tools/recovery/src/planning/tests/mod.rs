@@ -8,16 +8,10 @@ mod served;
 use drover_types::{CatalogVersion, ClusterId, End, GroupId, Interval, JobEpoch, JobId, NodeId, ReplicaId, ShardId};
 
 use super::*;
-use crate::fuzzing::sample;
+use crate::fuzzing::{OPTIONS, sample};
 use crate::inspection::{CatalogSummary, Commit, Handover, Import, KnownNode, KnownUser, Member, Release, Replica};
 use crate::text::Key;
 
-const OPTIONS: PlanOptions = PlanOptions {
-    ceiling_ahead: Duration::from_secs(3),
-    time_above: Timestamp::ZERO,
-    accept_empty: true,
-    keep_users: false,
-};
 const INTACT: &[&[u64]] = &[&[1]];
 const DAMAGED: &[&[u64]] = &[&[1, 2, 3]];
 
