@@ -99,11 +99,6 @@ impl Catalog {
         self.contents.iter().flat_map(|contents| contents.removed.values())
     }
 
-    /// The nodes whose TTL has not expired at `now`.
-    pub fn live_nodes(&self, now: PhysicalMs) -> impl Iterator<Item = &NodeEntry> {
-        self.contents.iter().flat_map(move |contents| contents.live(now).map(|(node, _)| node))
-    }
-
     /// The desired replicas of every group, in group id order.
     pub fn groups(&self) -> impl Iterator<Item = &GroupDescriptor> {
         self.contents.iter().flat_map(|contents| contents.groups.values())
@@ -161,11 +156,8 @@ impl Catalog {
     /// # Errors
     /// The nodes that lack the capability or are unknown.
     pub fn all_have(&self, capability: &str, nodes: &BTreeSet<NodeId>) -> Result<(), Vec<NodeId>> {
-        let has = |node: &&NodeId| {
-            let presence = self.node(**node).and_then(|entry| entry.presence.as_ref());
-            presence.is_some_and(|presence| presence.capabilities.contains(capability))
-        };
-        let lacking: Vec<NodeId> = nodes.iter().filter(|node| !has(node)).copied().collect();
+        let lacks = |node: &NodeId| !self.node(*node).is_some_and(|entry| entry.has_capability(capability));
+        let lacking: Vec<NodeId> = nodes.iter().copied().filter(lacks).collect();
         if lacking.is_empty() { Ok(()) } else { Err(lacking) }
     }
 
@@ -176,6 +168,26 @@ impl Catalog {
 }
 
 impl Contents {
+    /// Creates contents that have no other rows yet.
+    pub(crate) fn new(meta: Meta, routes: RouteMap) -> Self {
+        Self {
+            meta,
+            routes,
+            nodes: BTreeMap::new(),
+            removed: BTreeMap::new(),
+            groups: BTreeMap::new(),
+            deltas: VecDeque::new(),
+            audit: VecDeque::new(),
+            requests: VecDeque::new(),
+            request_ids: BTreeMap::new(),
+            jobs: BTreeMap::new(),
+            holds: Holds::default(),
+            keyspaces: KeyspaceRows::default(),
+            access: Arc::default(),
+            placement: Placement::default(),
+        }
+    }
+
     /// The nodes whose TTL has not expired at `now`, with their reported state.
     pub(crate) fn live(&self, now: PhysicalMs) -> impl Iterator<Item = (&NodeEntry, &crate::Presence)> {
         self.nodes.values().filter_map(move |node| Some((node, node.live(now, &self.meta.settings)?)))
@@ -282,9 +294,7 @@ impl Contents {
                 | RowKey::RemovedNode(_)
                 | RowKey::Policy
                 | RowKey::GcFloor
-                | RowKey::RemovedGroup(_) => {
-                    unreachable!("these rows are never deleted")
-                }
+                | RowKey::RemovedGroup(_) => unreachable!("these rows are never deleted"),
             },
         }
     }

@@ -1,17 +1,14 @@
 //! Loads a catalog from rows and checks its invariants.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use drover_types::{CatalogVersion, GroupId, JobId, NodeId, StoreId};
 
-use crate::access::Access;
 use crate::catalog::{Catalog, Contents};
-use crate::hold::Holds;
-use crate::keyspace::KeyspaceRows;
 use crate::node_entry::{check_addresses, check_capabilities};
 use crate::placement::Placement;
 use crate::row::CatalogRow;
-use crate::{RouteMap, RouteMapError, RouteState, Version, legacy};
+use crate::{CatalogChange, RouteMap, RouteMapError, RouteState, Version, legacy};
 
 /// A violated catalog invariant, caused by corrupt rows or a bug.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -57,57 +54,23 @@ impl Catalog {
     /// # Errors
     /// If the rows do not form a valid catalog.
     pub fn from_rows(rows: impl IntoIterator<Item = CatalogRow>) -> Result<Self, InvalidCatalog> {
-        let (mut meta, mut routes, mut any) = (None, Vec::new(), false);
-        let (mut deltas, mut audit, mut requests) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        let (mut nodes, mut removed, mut groups) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        let (mut jobs, mut placement, mut holds) = (BTreeMap::new(), Placement::default(), Holds::default());
-        let (mut access, mut keyspaces) = (Access::default(), KeyspaceRows::default());
+        let (mut meta, mut routes, mut others) = (None, Vec::new(), BTreeMap::new());
         for row in rows {
-            any = true;
             match row {
                 CatalogRow::Meta(row) => meta = Some(*row),
                 CatalogRow::Route(route) => routes.push(route),
-                CatalogRow::Delta(delta) => drop(deltas.insert(delta.version, delta)),
-                CatalogRow::Node(node) => drop(nodes.insert(node.id, node)),
-                CatalogRow::RemovedNode(node) => drop(removed.insert(node.id, node)),
-                CatalogRow::Group(group) => drop(groups.insert(group.id, group)),
-                CatalogRow::Audit(event) => drop(audit.insert(event.seq, event)),
-                CatalogRow::Request(record) => drop(requests.insert(record.seq, record)),
-                CatalogRow::Job(job) => drop(jobs.insert(job.id, job)),
-                CatalogRow::Access(row) => access.put(row),
-                CatalogRow::Hold(hold) => drop(holds.by_name.insert(hold.name.clone(), hold)),
-                CatalogRow::GcFloor(floor) => holds.floor = Some(floor),
-                CatalogRow::LastBackup(last) => drop(holds.backups.insert(last.repository.clone(), last)),
-                CatalogRow::Feed(feed) => drop(holds.feeds.insert(feed.name.clone(), feed)),
-                CatalogRow::Registry(registry) => keyspaces.registry = Some(registry),
-                CatalogRow::Keyspace(record) => drop(keyspaces.records.insert(record.keyspace.id, record)),
-                CatalogRow::Policy(policy) => placement.policy = Some(policy),
-                CatalogRow::Placement(id, group) => drop(placement.groups.insert(id, group)),
-                CatalogRow::RemovedGroup(id) => drop(placement.removed_groups.insert(id)),
-                CatalogRow::Decommission(node) => drop(placement.decommissioning.insert(node)),
-                CatalogRow::Boundary(key) => drop(placement.boundaries.insert(key)),
+                row => drop(others.insert(row.key(), row)),
             }
         }
-        let Some(meta) = meta else { return if any { Err(InvalidCatalog::NoMeta) } else { Ok(Self::default()) } };
-        let contents = Contents {
-            routes: RouteMap::new(meta.version, routes)?.with_keyspaces(keyspaces.published()),
-            keyspaces,
-            meta,
-            nodes,
-            removed,
-            groups,
-            deltas: deltas.into_values().collect(),
-            audit: audit.into_values().collect(),
-            request_ids: requests.values().map(|record| (record.id, record.seq)).collect(),
-            requests: requests.into_values().collect(),
-            jobs,
-            holds,
-            access: access.into(),
-            placement,
-        };
-        let catalog = Self { contents: Some(contents) };
-        catalog.validate()?;
-        Ok(catalog)
+        let is_empty = routes.is_empty() && others.is_empty();
+        let Some(meta) = meta else { return if is_empty { Ok(Self::default()) } else { Err(InvalidCatalog::NoMeta) } };
+        let routes = RouteMap::new(meta.version, routes)?;
+        let mut contents = Contents::new(meta, routes);
+        // In key order, the entries of each log arrive oldest first.
+        others.into_values().for_each(|row| contents.apply_change(&CatalogChange::Put(row)));
+        contents.routes = contents.routes.with_keyspaces(contents.keyspaces.published());
+        contents.validate()?;
+        Ok(Self { contents: Some(contents) })
     }
 
     /// Checks all invariants. Scans the whole catalog.
@@ -146,10 +109,8 @@ impl Contents {
 
     fn validate_groups(&self) -> Result<(), InvalidCatalog> {
         if !self.groups.contains_key(&GroupId::DEFAULT) {
-            return Err(InvalidCatalog::Group {
-                group: GroupId::DEFAULT,
-                why: "the default group is missing".to_owned(),
-            });
+            let why = "the default group is missing".to_owned();
+            return Err(InvalidCatalog::Group { group: GroupId::DEFAULT, why });
         }
         for (&group, descriptor) in &self.groups {
             check_allocated("group", group.0, self.meta.next_group.0)?;
@@ -200,27 +161,25 @@ impl Contents {
                 return Err(InvalidCatalog::Group { group, why: "it exists and has a tombstone".to_owned() });
             }
         }
-        match decommissioning.iter().find(|node| !self.nodes.contains_key(node)) {
-            Some(&node) => {
-                Err(InvalidCatalog::Node { node, why: "it is decommissioning but does not exist".to_owned() })
-            }
-            None => Ok(()),
+        if let Some(&node) = decommissioning.iter().find(|node| !self.nodes.contains_key(node)) {
+            return Err(InvalidCatalog::Node { node, why: "it is decommissioning but does not exist".to_owned() });
         }
+        Ok(())
     }
 
     fn validate_logs(&self) -> Result<(), InvalidCatalog> {
         let Contents { meta, .. } = self;
-        let versions: VecDeque<u64> = self.deltas.iter().map(|delta| delta.version.0).collect();
+        let versions: Vec<u64> = self.deltas.iter().map(|delta| delta.version.0).collect();
         check_log("route changes", &versions, CatalogVersion::FIRST.0, meta.version.0, meta.settings.delta_log)?;
-        let audit: VecDeque<u64> = self.audit.iter().map(|event| event.seq).collect();
+        let audit: Vec<u64> = self.audit.iter().map(|event| event.seq).collect();
         let (end, bound) = (meta.next_audit.saturating_sub(1), meta.settings.audit_log);
         // Once clients' events fill half of the log, they displace each other and leave holes.
         let may_have_holes =
             self.at_least(legacy::REPORTED_EVENTS) && (bound / 2..=bound).contains(&(audit.len() as u32));
-        if !may_have_holes || audit.back() != Some(&end) {
+        if !may_have_holes || audit.last() != Some(&end) {
             check_log("audit events", &audit, 0, end, bound)?;
         }
-        let requests: VecDeque<u64> = self.requests.iter().map(|record| record.seq).collect();
+        let requests: Vec<u64> = self.requests.iter().map(|record| record.seq).collect();
         check_log("replies", &requests, 0, meta.next_request.saturating_sub(1), meta.settings.request_log)?;
         let ids: BTreeSet<_> = self.requests.iter().map(|record| record.id).collect();
         if ids.len() != self.requests.len() || self.request_ids.len() != ids.len() {
@@ -265,16 +224,11 @@ impl Contents {
                 Some(_) | None => {}
             }
         }
-        let fenced = self.routes.routes().filter_map(|route| match route.state {
-            RouteState::WriteFenced { job } => Some((route, job)),
-            RouteState::Active => None,
-        });
-        for (route, job) in fenced {
+        for route in self.routes.routes() {
+            let RouteState::WriteFenced { job } = route.state else { continue };
             if !holders.iter().any(|holder| holder.id == job && holder.own_route == Some(route.id)) {
-                return Err(InvalidCatalog::Job {
-                    job,
-                    why: format!("it fences route {} but does not hold that route", route.id),
-                });
+                let why = format!("it fences route {} but does not hold that route", route.id);
+                return Err(InvalidCatalog::Job { job, why });
             }
         }
         Ok(())
@@ -302,17 +256,11 @@ fn check_allocated(what: &'static str, id: u64, next: u64) -> Result<(), Invalid
 }
 
 /// Checks that a log holds exactly the last `bound` entries of the consecutive sequence `(start, end]`.
-fn check_log(
-    what: &'static str,
-    numbers: &VecDeque<u64>,
-    start: u64,
-    end: u64,
-    bound: u32,
-) -> Result<(), InvalidCatalog> {
+fn check_log(what: &'static str, numbers: &[u64], start: u64, end: u64, bound: u32) -> Result<(), InvalidCatalog> {
     let want = end.saturating_sub(start).min(bound.into());
     let expected = end + 1 - want..=end;
-    if numbers.len() as u64 == want && numbers.iter().copied().eq(expected) {
+    if numbers.iter().copied().eq(expected) {
         return Ok(());
     }
-    Err(InvalidCatalog::Log { what, have: numbers.len(), last: numbers.back().copied().unwrap_or(0), want, end })
+    Err(InvalidCatalog::Log { what, have: numbers.len(), last: numbers.last().copied().unwrap_or(0), want, end })
 }

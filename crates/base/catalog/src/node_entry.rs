@@ -61,6 +61,11 @@ impl NodeEntry {
         self.presence.as_ref().filter(|presence| now < presence.renewed.saturating_add_ms(settings.node_ttl_ms))
     }
 
+    /// Whether the node listed `capability` in its latest report.
+    pub(crate) fn has_capability(&self, capability: &str) -> bool {
+        self.presence.as_ref().is_some_and(|presence| presence.capabilities.contains(capability))
+    }
+
     /// Whether the node's addresses are reserved, because it is live or has yet to register.
     pub(crate) fn holds_addresses(&self, now: PhysicalMs, settings: &CatalogSettings) -> bool {
         self.presence.is_none() || self.live(now, settings).is_some()

@@ -1,14 +1,12 @@
 //! The bootstrap command, which creates the cluster.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use drover_types::{CatalogVersion, GroupId, JobId, NodeId, PhysicalMs, RouteId, ShardId};
 
 use super::{AuditNote, Decision, Evaluator, MAX_ID, PendingReply, Plan};
 use crate::catalog::Contents;
-use crate::hold::Holds;
 use crate::node_entry::check_addresses;
-use crate::placement::Placement;
 use crate::row::{CatalogRow, Meta};
 use crate::{
     BalanceMode, Bootstrap, CatalogChange, CatalogRefusal, CatalogReply, GroupDescriptor, NodeEntry, Policy,
@@ -65,12 +63,9 @@ impl Bootstrap {
             if route.state != RouteState::Active {
                 return Err(format!("route {} is not active", route.id));
             }
-            if route.interval.start().len() > limit {
-                let bytes = route.interval.start().len();
-                return Err(format!(
-                    "route {} starts at a key of {bytes} bytes; at most {limit} are allowed",
-                    route.id
-                ));
+            let (id, bytes) = (route.id, route.interval.start().len());
+            if bytes > limit {
+                return Err(format!("route {id} starts at a key of {bytes} bytes; at most {limit} are allowed"));
             }
         }
         self.map().map(drop)
@@ -116,24 +111,8 @@ pub(super) fn create(bootstrap: &Bootstrap, now: PhysicalMs) -> Plan {
     rows.extend(groups.map(CatalogRow::Group));
     let details =
         format!("{} routes, {} groups, {} nodes", routes.count(), bootstrap.groups.len(), bootstrap.nodes.len());
-    let created = Contents {
-        meta: meta.clone(),
-        routes,
-        nodes: BTreeMap::new(),
-        removed: BTreeMap::new(),
-        groups: BTreeMap::new(),
-        deltas: VecDeque::new(),
-        audit: VecDeque::new(),
-        requests: VecDeque::new(),
-        request_ids: BTreeMap::new(),
-        jobs: BTreeMap::new(),
-        holds: Holds::default(),
-        keyspaces: Default::default(),
-        access: Default::default(),
-        placement: Placement::default(),
-    };
     Plan {
-        created: Some(created),
+        created: Some(Contents::new(meta.clone(), routes)),
         routes: None,
         meta,
         rows: rows.into_iter().map(CatalogChange::Put).collect(),

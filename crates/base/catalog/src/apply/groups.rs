@@ -81,20 +81,16 @@ impl Evaluator<'_> {
     pub(super) fn promote(&self, group: GroupId, node: NodeId, id: ReplicaId) -> Result<Decision, CatalogRefusal> {
         let descriptor = self.group(group)?;
         let wrong = |why| Err(CatalogRefusal::WrongReplica { group, node, replica: id, why });
-        match descriptor.replicas.get(&node) {
-            Some(replica) if replica.id == id => match replica.state {
-                ReplicaState::Active => Ok(Decision::Nothing(CatalogReply::Group(descriptor.clone()))),
-                ReplicaState::Leaving => wrong("is leaving"),
-                ReplicaState::Joining => {
-                    let mut next = descriptor.clone();
-                    let active = Replica { id, role: ReplicaRole::Voter, state: ReplicaState::Active };
-                    next.replicas.insert(node, active);
-                    let plan =
-                        self.change_group(&next, "promote-replica", format!("replica {id} on node {node} votes"));
-                    self.note_promotion(plan, group).decided()
-                }
-            },
-            Some(_) | None => wrong("does not exist"),
+        match state_of(descriptor, node, id) {
+            Some(ReplicaState::Active) => Ok(Decision::Nothing(CatalogReply::Group(descriptor.clone()))),
+            Some(ReplicaState::Leaving) => wrong("is leaving"),
+            Some(ReplicaState::Joining) => {
+                let mut next = descriptor.clone();
+                next.replicas.insert(node, Replica { id, role: ReplicaRole::Voter, state: ReplicaState::Active });
+                let plan = self.change_group(&next, "promote-replica", format!("replica {id} on node {node} votes"));
+                self.note_promotion(plan, group).decided()
+            }
+            None => wrong("does not exist"),
         }
     }
 
@@ -102,31 +98,25 @@ impl Evaluator<'_> {
     pub(super) fn drop_replica(&self, group: GroupId, node: NodeId, id: ReplicaId) -> Result<Decision, CatalogRefusal> {
         let descriptor = self.group(group)?;
         let wrong = |why| Err(CatalogRefusal::WrongReplica { group, node, replica: id, why });
-        match descriptor.replicas.get(&node) {
-            Some(replica) if replica.id == id => match replica.state {
-                ReplicaState::Active => wrong("is active"),
-                ReplicaState::Joining => wrong("is joining"),
-                ReplicaState::Leaving => {
-                    let mut next = descriptor.clone();
-                    next.replicas.remove(&node);
-                    self.change_group(&next, "drop-replica", format!("replica {id} on node {node} is gone")).decided()
-                }
-            },
-            Some(_) | None if id != ReplicaId(0) && id < descriptor.next_replica => {
-                Ok(Decision::Nothing(CatalogReply::Group(descriptor.clone())))
+        match state_of(descriptor, node, id) {
+            Some(ReplicaState::Active) => wrong("is active"),
+            Some(ReplicaState::Joining) => wrong("is joining"),
+            Some(ReplicaState::Leaving) => {
+                let mut next = descriptor.clone();
+                next.replicas.remove(&node);
+                self.change_group(&next, "drop-replica", format!("replica {id} on node {node} is gone")).decided()
             }
-            Some(_) | None => wrong("never existed"),
+            None if id == ReplicaId(0) || id >= descriptor.next_replica => wrong("never existed"),
+            None => Ok(Decision::Nothing(CatalogReply::Group(descriptor.clone()))),
         }
     }
 
     /// Refuses a removal unless a majority of the remaining replicas are on live nodes. Otherwise it could never
     /// commit.
     fn check_quorum(&self, descriptor: &GroupDescriptor, removed: &BTreeSet<NodeId>) -> Result<(), CatalogRefusal> {
-        let settings = &self.contents.meta.settings;
-        let is_live =
-            |node: &NodeId| self.contents.nodes.get(node).is_some_and(|entry| entry.live(self.now, settings).is_some());
-        let left: Vec<&NodeId> = descriptor.replicas.keys().filter(|node| !removed.contains(node)).collect();
-        let (voters, live) = (left.len(), left.into_iter().filter(|node| is_live(node)).count());
+        let stays = |node: &NodeId| descriptor.replicas.contains_key(node) && !removed.contains(node);
+        let voters = descriptor.replicas.keys().filter(|node| stays(node)).count();
+        let live = self.contents.live(self.now).filter(|(node, _)| stays(&node.id)).count();
         match live > voters / 2 || !guards::on(Guard::QuorumStays) {
             true => Ok(()),
             false => Err(CatalogRefusal::NoQuorumLeft { group: descriptor.id, live, voters }),
@@ -142,6 +132,11 @@ impl Evaluator<'_> {
         let pending_reply = PendingReply::Ready(CatalogReply::Group(next.clone()));
         self.plan(pending_reply, Some(note)).put(CatalogRow::Group(next.clone()))
     }
+}
+
+/// The state of replica `id`, if the group lists it on `node`.
+fn state_of(descriptor: &GroupDescriptor, node: NodeId, id: ReplicaId) -> Option<ReplicaState> {
+    descriptor.replicas.get(&node).filter(|replica| replica.id == id).map(|replica| replica.state)
 }
 
 pub(super) fn check_idle(descriptor: &GroupDescriptor) -> Result<(), CatalogRefusal> {

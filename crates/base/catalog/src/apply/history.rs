@@ -84,6 +84,6 @@ impl Contents {
         before.filter(|before| *before < features::HISTORY_IDS && self.at_least(features::HISTORY_IDS))?;
         let mut registry = self.keyspaces.registry();
         registry.lineage.upgraded_at = Some(Timestamp::new(self.meta.clock, 0));
-        self.put_row(CatalogRow::Registry(Arc::new(registry)))
+        Some(self.put_row(CatalogRow::Registry(Arc::new(registry))))
     }
 }

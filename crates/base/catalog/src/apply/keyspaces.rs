@@ -85,10 +85,8 @@ impl Evaluator<'_> {
         if let Ok(known) = self.named_keyspace(name) {
             check_not_dropping(&known)?;
             if known.keyspace.prefix.as_ref() != prefix {
-                return refuse(format!(
-                    "keyspace {name:?} already exists {}",
-                    with_prefix(&known.keyspace, format_key)
-                ));
+                let existing = with_prefix(&known.keyspace, format_key);
+                return refuse(format!("keyspace {name:?} already exists {existing}"));
             }
             return Ok(self.put_keyspace(registry, known, None));
         }

@@ -178,11 +178,9 @@ impl Catalog {
             contents.meta.revision += 1;
         }
         let reply = contents.build_reply(pending_reply);
-        if let Some(note) = note {
-            changes.extend(contents.record_audit(&command.actor, note));
-        }
+        changes.extend(note.map(|note| contents.record_audit(&command.actor, note)));
         if command.kind.is_recorded() {
-            changes.extend(contents.record_reply(command, reply.clone()));
+            changes.push(contents.record_reply(command, reply.clone()));
         }
         changes.extend(contents.trim());
         changes.push(CatalogChange::Put(CatalogRow::Meta(Box::new(contents.meta.clone()))));
@@ -204,12 +202,8 @@ impl Contents {
 
     /// Copies changed keyspaces into the route map.
     fn publish_keyspaces(&mut self) {
-        if self
-            .keyspaces
-            .registry
-            .as_ref()
-            .is_some_and(|registry| registry.version != self.routes.keyspaces().version())
-        {
+        let published = self.routes.keyspaces().version();
+        if self.keyspaces.registry.as_ref().is_some_and(|registry| registry.version != published) {
             self.routes = self.routes.clone().with_keyspaces(self.keyspaces.published());
         }
     }
@@ -224,7 +218,7 @@ impl Contents {
         }
     }
 
-    fn record_audit(&mut self, actor: &str, note: AuditNote) -> Option<CatalogChange> {
+    fn record_audit(&mut self, actor: &str, note: AuditNote) -> CatalogChange {
         let AuditNote { action, subject, details } = note;
         debug_assert!(!crate::Audit::is_reported(action), "{action} is not among the catalog's actions");
         let (seq, at) = (self.meta.next_audit, self.meta.clock);
@@ -233,17 +227,17 @@ impl Contents {
         self.put_row(CatalogRow::Audit(Arc::new(event)))
     }
 
-    fn record_reply(&mut self, command: &CatalogCommand, reply: CatalogReply) -> Option<CatalogChange> {
+    fn record_reply(&mut self, command: &CatalogCommand, reply: CatalogReply) -> CatalogChange {
         let (seq, id) = (self.meta.next_request, command.request_id);
         self.meta.next_request += 1;
         let record = RequestRecord { seq, id, fingerprint: fingerprint::of_command(command), reply };
         self.put_row(CatalogRow::Request(Arc::new(record)))
     }
 
-    fn put_row(&mut self, row: CatalogRow) -> Option<CatalogChange> {
+    fn put_row(&mut self, row: CatalogRow) -> CatalogChange {
         let change = CatalogChange::Put(row);
         self.apply_change(&change);
-        Some(change)
+        change
     }
 
     /// Trims the logs to their size limits. A command adds at most one entry to each.
@@ -329,8 +323,7 @@ impl Evaluator<'_> {
         nodes: impl Iterator<Item = NodeId>,
         capability: &'static str,
     ) -> Result<(), CatalogRefusal> {
-        let has = |node: &NodeEntry| node.presence.as_ref().is_some_and(|p| p.capabilities.contains(capability));
-        let lacks = |id: &NodeId| !self.contents.nodes.get(id).is_some_and(has);
+        let lacks = |id: &NodeId| !self.contents.nodes.get(id).is_some_and(|node| node.has_capability(capability));
         let nodes: BTreeSet<NodeId> = nodes.filter(lacks).collect();
         match nodes.is_empty() || !guards::on(Guard::AllAreCapable) {
             true => Ok(()),

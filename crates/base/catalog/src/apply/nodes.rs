@@ -1,7 +1,7 @@
 //! Node registry commands.
 
 use drover_guards::{self as guards, Guard};
-use drover_types::NodeId;
+use drover_types::{NodeId, StoreId};
 
 use super::{AuditNote, Decision, Evaluator, MAX_ID, PendingReply};
 use crate::row::CatalogRow;
@@ -55,7 +55,7 @@ impl Evaluator<'_> {
             return Err(CatalogRefusal::NodeRemoved { node: id });
         }
         if let Some(registered) = contents.nodes.get(&id).and_then(|entry| entry.presence.as_ref()) {
-            self.check_store(id, registered, request.store)?;
+            Self::check_store(id, registered.store, request.store)?;
         }
         match owner {
             Some(node) if node != id => Err(CatalogRefusal::StoreTaken { store: request.store, node }),
@@ -66,7 +66,7 @@ impl Evaluator<'_> {
     pub(super) fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<Decision, CatalogRefusal> {
         let entry = self.node(heartbeat.node)?;
         let before = entry.presence.as_ref().ok_or(CatalogRefusal::NotRegistered { node: heartbeat.node })?;
-        self.check_store(heartbeat.node, before, heartbeat.store)?;
+        Self::check_store(heartbeat.node, before.store, heartbeat.store)?;
         self.check_version(heartbeat.version)?;
         let live = entry.live(self.now, &self.contents.meta.settings).is_some();
         if !live {
@@ -128,13 +128,7 @@ impl Evaluator<'_> {
         }
     }
 
-    fn check_store(
-        &self,
-        node: NodeId,
-        registered: &Presence,
-        store: drover_types::StoreId,
-    ) -> Result<(), CatalogRefusal> {
-        let registered = registered.store;
+    fn check_store(node: NodeId, registered: StoreId, store: StoreId) -> Result<(), CatalogRefusal> {
         if registered == store { Ok(()) } else { Err(CatalogRefusal::OtherStore { node, registered, store }) }
     }
 

@@ -213,17 +213,12 @@ pub(crate) fn apply(
             }
             record_pause(&mut next, *pause);
         }
-        (JobEvent::Pause, phase) if !phase.has_ended() && phase != Abandoning => {
-            if job.paused {
+        (JobEvent::Pause, Abandoning) => return wrong(""),
+        (JobEvent::Pause | JobEvent::Resume, phase) if !phase.has_ended() => {
+            next.paused = *event == JobEvent::Pause;
+            if next.paused == job.paused {
                 return Ok(None);
             }
-            next.paused = true;
-        }
-        (JobEvent::Resume, phase) if !phase.has_ended() => {
-            if !job.paused {
-                return Ok(None);
-            }
-            next.paused = false;
         }
         (JobEvent::Adjust(to), phase) if !phase.has_ended() && phase != Abandoning => {
             next.options = job.options.adjusted(to);
@@ -298,7 +293,7 @@ pub(crate) mod tests {
         Handover { version: CatalogVersion(7), terms: terms() }
     }
 
-    fn terms() -> HandoverTerms {
+    pub(crate) fn terms() -> HandoverTerms {
         let at = Timestamp::from_raw;
         HandoverTerms { floor_ts: at(50), history_start: at(10), txn_horizon: at(11), record_horizon: at(12) }
     }
@@ -310,6 +305,11 @@ pub(crate) mod tests {
             own_route: RouteId(8),
             next_shard: ShardId(10),
         }
+    }
+
+    /// Applies an event from the job's current driver.
+    fn send(job: &SplitJob, event: &JobEvent) -> Result<Option<SplitJob>, JobRefusal> {
+        apply(job, Some(job.epoch), event, &context())
     }
 
     fn pause(fence: u32) -> JobPause {
@@ -380,7 +380,7 @@ pub(crate) mod tests {
                 };
                 let before = SplitJob { own_route: Some(RouteId(8)), ..before };
                 before.validate().unwrap();
-                let got = match apply(&before, Some(before.epoch), &event, &context()) {
+                let got = match send(&before, &event) {
                     Ok(None) => "=".to_owned(),
                     Ok(Some(after)) => {
                         after.validate().unwrap();
@@ -400,7 +400,6 @@ pub(crate) mod tests {
     #[test]
     fn a_job_cannot_roll_back_after_handover() {
         let before = job(JobPhase::Cutover);
-        let send = |job: &SplitJob, event: &JobEvent| apply(job, Some(job.epoch), event, &context());
         let handed_over = send(&before, &JobEvent::HandOver(terms())).unwrap().unwrap();
         // The response was lost: the driver retries, while others assume that the handover failed.
         assert_eq!(send(&handed_over, &JobEvent::HandOver(terms())), Ok(None));
@@ -429,23 +428,21 @@ pub(crate) mod tests {
     fn fencing_needs_a_carved_route_and_restarting_uses_a_new_shard() {
         let before = SplitJob { own_route: None, ..job(JobPhase::Backfill) };
         let fence = JobEvent::Fence { copied: None };
-        std::assert_matches!(apply(&before, Some(before.epoch), &fence, &context()), Err(JobRefusal::Route { .. }));
-        let carved = apply(&before, Some(before.epoch), &JobEvent::Carve, &context()).unwrap().unwrap();
+        std::assert_matches!(send(&before, &fence), Err(JobRefusal::Route { .. }));
+        let carved = send(&before, &JobEvent::Carve).unwrap().unwrap();
         assert_eq!(carved.own_route, Some(RouteId(8)));
         let base = Some(BaseChecksum { armed_at: 1, hash: 2, rows: 3 });
         let before = SplitJob { base, ..job(JobPhase::DeltaCopy) };
-        let over = apply(&before, Some(before.epoch), &JobEvent::StartOver, &context()).unwrap().unwrap();
+        let over = send(&before, &JobEvent::StartOver).unwrap().unwrap();
         assert_eq!((over.shard, over.base, over.starts), (ShardId(10), None, 2));
-        let failed =
-            apply(&job(JobPhase::Planned), Some(JobEpoch(3)), &JobEvent::Fail { why: "x".to_owned() }, &context());
-        let failed = failed.unwrap().unwrap();
+        let failed = send(&job(JobPhase::Planned), &JobEvent::fail("x")).unwrap().unwrap();
         let again = apply(&failed, None, &JobEvent::Retry, &context()).unwrap().unwrap();
         assert_eq!((again.phase, again.shard), (JobPhase::Planned, ShardId(10)));
     }
 
     #[test]
     fn one_pause_is_kept_for_each_recent_fence() {
-        let held = |job: &SplitJob, fence| apply(job, Some(job.epoch), &JobEvent::Held(pause(fence)), &context());
+        let held = |job: &SplitJob, fence| send(job, &JobEvent::Held(pause(fence)));
         let mut known = SplitJob { fences: 20, ..job(JobPhase::Backfill) };
         for fence in 1..=20 {
             known = held(&known, fence).unwrap().unwrap();
@@ -483,7 +480,6 @@ pub(crate) mod tests {
 
     #[test]
     fn the_copy_time_with_the_most_bytes_is_kept() {
-        let send = |job: &SplitJob, event: &JobEvent| apply(job, Some(job.epoch), event, &context()).unwrap().unwrap();
         let time = |bytes, ms| Some(CopyTime { bytes, ms });
         let mut job = SplitJob { own_route: Some(RouteId(8)), ..job(JobPhase::Backfill) };
         // Columns: the copy time that a fence reports, and the copy time recorded afterwards.
@@ -495,9 +491,9 @@ pub(crate) mod tests {
             (time(300, 50), time(300, 50)),
         ];
         for (copied, expect) in table {
-            let fenced = send(&job, &JobEvent::Fence { copied });
+            let fenced = send(&job, &JobEvent::Fence { copied }).unwrap().unwrap();
             assert_eq!(fenced.copied, expect, "{copied:?}");
-            job = send(&fenced, &JobEvent::Unfence);
+            job = send(&fenced, &JobEvent::Unfence).unwrap().unwrap();
         }
     }
 

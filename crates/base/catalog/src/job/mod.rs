@@ -21,7 +21,7 @@ mod step;
 use drover_guards::{self as guards, Guard};
 use drover_types::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, PhysicalMs, RouteId, ShardId, Timestamp};
 #[cfg(test)]
-pub(crate) use lifecycle::tests::all_events;
+pub(crate) use lifecycle::tests::{all_events, terms};
 pub use lifecycle::{JobEvent, JobRefusal};
 pub use migrator::MigratorOptions;
 pub use progress::JobProgress;

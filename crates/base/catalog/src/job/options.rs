@@ -6,9 +6,6 @@ const MAX_PAUSE_MS: &str = "max_pause_ms";
 const MAX_BYTES_PER_SECOND: &str = "max_bytes_per_second";
 
 impl JobAdjustment {
-    /// The names of all options.
-    const NAMES: [&str; 2] = [MAX_PAUSE_MS, MAX_BYTES_PER_SECOND];
-
     /// Parses name-value pairs. [`JobOptions::check`] validates the ranges.
     ///
     /// # Errors
@@ -23,10 +20,8 @@ impl JobAdjustment {
                 MAX_PAUSE_MS => adjustment.max_pause_ms = Some(u32::try_from(number?).unwrap_or(u32::MAX)),
                 MAX_BYTES_PER_SECOND => adjustment.max_bytes_per_second = Some(number?),
                 _ => {
-                    return Err(format!(
-                        "there is no option {name:?}; valid options are {}",
-                        Self::NAMES.join(" and ")
-                    ));
+                    let valid = format!("{MAX_PAUSE_MS} and {MAX_BYTES_PER_SECOND}");
+                    return Err(format!("there is no option {name:?}; valid options are {valid}"));
                 }
             }
         }

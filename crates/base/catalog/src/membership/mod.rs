@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use drover_guards::{self as guards, Guard};
 use drover_types::NodeId;
 
-use crate::{CatalogCommandKind, GroupDescriptor, Replica, ReplicaState};
+use crate::{CatalogCommandKind, GroupDescriptor, ReplicaState};
 
 #[cfg(test)]
 mod tests;
@@ -74,53 +74,35 @@ pub fn next_membership_step(descriptor: &GroupDescriptor, observed: &RaftMembers
     let staying: BTreeSet<NodeId> = voters.iter().copied().filter(is_wanted).collect();
     // Handle active and joining replicas first, so that the group grows before it shrinks. Members that the catalog
     // does not list come last.
-    let in_state = |state| descriptor.replicas.iter().filter(move |(_, replica)| replica.state == state);
-    let wanted = in_state(ReplicaState::Active)
-        .chain(in_state(ReplicaState::Joining))
-        .chain(in_state(ReplicaState::Leaving))
-        .map(|(node, replica)| (*node, Some(*replica)));
+    let wanted = [ReplicaState::Active, ReplicaState::Joining, ReplicaState::Leaving]
+        .into_iter()
+        .flat_map(|state| descriptor.nodes_in(state).map(move |node| (node, Some(state))));
     let unlisted = voters.iter().chain(observed.learners.keys());
     let unlisted = unlisted.filter(|node| !descriptor.replicas.contains_key(node)).map(|node| (*node, None));
 
-    let steps = wanted.chain(unlisted).map(|(node, replica)| {
-        let is_lagging =
-            |lag: Option<u64>| lag.is_none_or(|lag| lag > max_lag) && guards::on(Guard::CaughtUpBeforeVote);
-        match (replica.map(|replica| replica.state), member(&node)) {
-            (Some(ReplicaState::Active), Member::Voter) => MembershipStep::None,
-            (Some(ReplicaState::Active | ReplicaState::Joining), Member::Absent) => MembershipStep::AddLearner(node),
-            (Some(ReplicaState::Active | ReplicaState::Joining), Member::Learner { lag }) if is_lagging(lag) => {
-                MembershipStep::WaitForLearner { node, lag }
-            }
-            (Some(ReplicaState::Active | ReplicaState::Joining), Member::Learner { .. }) => {
-                MembershipStep::ChangeVoters(voters.iter().copied().chain([node]).collect())
-            }
-            (Some(ReplicaState::Joining), Member::Voter) => report_to_catalog(descriptor, node, replica),
-            (Some(ReplicaState::Leaving) | None, Member::Voter) if staying.is_empty() => MembershipStep::None,
-            (Some(ReplicaState::Leaving) | None, Member::Voter) => MembershipStep::ChangeVoters(staying.clone()),
-            (Some(ReplicaState::Leaving) | None, Member::Learner { .. }) => MembershipStep::RemoveLearner(node),
-            (Some(ReplicaState::Leaving), Member::Absent) => report_to_catalog(descriptor, node, replica),
-            (None, Member::Absent) => MembershipStep::None,
+    let is_lagging = |lag: Option<u64>| lag.is_none_or(|lag| lag > max_lag) && guards::on(Guard::CaughtUpBeforeVote);
+    let (group, id_on) = (descriptor.id, |node| descriptor.replicas[&node].id);
+    let steps = wanted.chain(unlisted).map(|(node, state)| match (state, member(&node)) {
+        (Some(ReplicaState::Active), Member::Voter) => MembershipStep::None,
+        (Some(ReplicaState::Active | ReplicaState::Joining), Member::Absent) => MembershipStep::AddLearner(node),
+        (Some(ReplicaState::Active | ReplicaState::Joining), Member::Learner { lag }) if is_lagging(lag) => {
+            MembershipStep::WaitForLearner { node, lag }
         }
+        (Some(ReplicaState::Active | ReplicaState::Joining), Member::Learner { .. }) => {
+            MembershipStep::ChangeVoters(voters.iter().copied().chain([node]).collect())
+        }
+        (Some(ReplicaState::Joining), Member::Voter) => {
+            MembershipStep::Command(CatalogCommandKind::PromoteReplica { group, node, replica: id_on(node) })
+        }
+        (Some(ReplicaState::Leaving) | None, Member::Voter) if staying.is_empty() => MembershipStep::None,
+        (Some(ReplicaState::Leaving) | None, Member::Voter) => MembershipStep::ChangeVoters(staying.clone()),
+        (Some(ReplicaState::Leaving) | None, Member::Learner { .. }) => MembershipStep::RemoveLearner(node),
+        (Some(ReplicaState::Leaving), Member::Absent) => {
+            MembershipStep::Command(CatalogCommandKind::DropReplica { group, node, replica: id_on(node) })
+        }
+        (None, Member::Absent) => MembershipStep::None,
     });
-    let mut waits = MembershipStep::None;
-    for step in steps {
-        match step {
-            MembershipStep::None => {}
-            MembershipStep::WaitForLearner { .. } if waits == MembershipStep::None => waits = step,
-            MembershipStep::WaitForLearner { .. } => {}
-            step => return step,
-        }
-    }
-    waits
-}
-
-/// The command that reports this replica's completed Raft change to the catalog.
-fn report_to_catalog(descriptor: &GroupDescriptor, node: NodeId, replica: Option<Replica>) -> MembershipStep {
-    let (group, Some(Replica { id: replica, state, .. })) = (descriptor.id, replica) else {
-        return MembershipStep::None;
-    };
-    MembershipStep::Command(match state {
-        ReplicaState::Leaving => CatalogCommandKind::DropReplica { group, node, replica },
-        ReplicaState::Joining | ReplicaState::Active => CatalogCommandKind::PromoteReplica { group, node, replica },
-    })
+    // Take the first step, but wait for a learner only if there is nothing else to do.
+    let is_wait = |step: &MembershipStep| matches!(step, MembershipStep::WaitForLearner { .. });
+    steps.filter(|step| *step != MembershipStep::None).min_by_key(is_wait).unwrap_or(MembershipStep::None)
 }

@@ -2,8 +2,8 @@ use drover_types::{GroupId, ReplicaId};
 use proptest::prelude::*;
 
 use super::*;
-use crate::ReplicaRole;
-use crate::apply::tests::{V1, World, nodes, register};
+use crate::apply::tests::{V1, World, nodes};
+use crate::{Replica, ReplicaRole};
 
 const GROUP: GroupId = GroupId(2);
 const MAX_LAG: u64 = 10;
@@ -122,7 +122,7 @@ fn any_event() -> impl Strategy<Value = Event> {
 impl Sim {
     fn new() -> Self {
         let mut world = World::stable();
-        (5..=6).for_each(|n| drop(world.run(register(n, V1)).unwrap()));
+        world.register_all(5..=6, V1);
         Self { world, raft: raft(&[&[1, 2, 3]], &[]), reported: Vec::new() }
     }
 

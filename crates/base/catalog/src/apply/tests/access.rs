@@ -99,7 +99,7 @@ fn a_late_retry_of_a_redundant_grant_does_not_undo_a_revocation() {
     world.apply(&grant).unwrap();
     assert!(world.catalog.access().unwrap().users["ada"].is_empty());
     let other = CatalogCommand { kind: user("ada", Edit::Remove, &["app"]), ..grant };
-    std::assert_matches!(world.apply(&other), Err(CatalogRefusal::RequestReused { .. }));
+    assert_matches!(world.apply(&other), Err(CatalogRefusal::RequestReused { .. }));
 }
 
 #[test]
@@ -157,15 +157,7 @@ fn full_tables_refuse_new_rows_but_expired_tokens_make_way() {
 
 #[test]
 fn changes_wait_for_the_cluster_version() {
-    let mut world = World::new();
-    (1..=3).for_each(|node| drop(world.run(register(node, Version::new(0, 2))).unwrap()));
-    world.stabilize();
-    let kind = user("ada", Edit::Create, &[]);
-    std::assert_matches!(
-        world.catalog.check_loggable(&unsent(kind.clone())),
-        Err(CatalogRefusal::ClusterVersionTooLow { .. })
-    );
-    std::assert_matches!(world.run(kind), Err(CatalogRefusal::ClusterVersionTooLow { .. }));
+    World::at_version(Version::new(0, 2)).assert_too_new(user("ada", Edit::Create, &[]));
 }
 
 #[test]
@@ -196,17 +188,12 @@ fn an_import_adds_only_unknown_tokens_that_have_not_expired() {
 
 #[test]
 fn at_version_0_4_tokens_behave_as_in_that_release() {
-    let mut world = World::new();
-    (1..=3).for_each(|node| drop(world.run(register(node, Version::new(0, 4))).unwrap()));
-    world.stabilize();
+    let mut world = World::at_version(Version::new(0, 4));
     for kind in [user("ada", Edit::Create, &[]), token(1, "ada", 0, 1_000), token(2, "ada", 1_000, 1_000)] {
         world.run(kind).unwrap();
     }
     assert_eq!(expiries(&world), [2_000]);
     for kind in [token(3, "ada", 0, NEVER_UNIX_MS), extend(2, None), import(&[])] {
-        std::assert_matches!(
-            world.catalog.check_loggable(&unsent(kind.clone())),
-            Err(CatalogRefusal::ClusterVersionTooLow { .. })
-        );
+        world.assert_too_new(kind);
     }
 }

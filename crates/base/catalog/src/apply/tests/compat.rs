@@ -15,7 +15,7 @@ fn versions(world: &World) -> (Option<Version>, Version) {
 
 /// Restarts nodes 1 to 4 at `version` and marks them as serving.
 fn upgrade(world: &mut World, version: Version) {
-    (1..=4).for_each(|n| drop(world.run(register(n, version)).unwrap()));
+    world.register_all(1..=4, version);
     world.beat();
 }
 
@@ -34,7 +34,7 @@ fn the_first_version_is_the_lowest_once_all_nodes_register() {
 #[test]
 fn a_missing_node_delays_the_first_version_by_the_stabilization_time() {
     let mut world = World::new();
-    (1..=2).for_each(|n| drop(world.run(register(n, V1)).unwrap()));
+    world.register_all(1..=2, V1);
     world.now += 20_000;
     world.run(Kind::Heartbeat(Heartbeat { serving: false, ..heartbeat_of(1, V1) })).unwrap();
     assert_eq!(versions(&world), (None, Version::default()));
@@ -50,7 +50,7 @@ fn a_missing_node_delays_the_first_version_by_the_stabilization_time() {
 #[test]
 fn the_version_advances_after_the_last_upgrade_and_survives_restarts() {
     let mut world = World::stable();
-    (1..=3).for_each(|n| drop(world.run(register(n, V2)).unwrap()));
+    world.register_all(1..=3, V2);
     world.stabilize();
     assert_eq!(versions(&world), (Some(V1), V1), "node 4 is not upgraded");
     world.run(register(4, V2)).unwrap();
@@ -66,7 +66,7 @@ fn the_version_advances_after_the_last_upgrade_and_survives_restarts() {
 #[test]
 fn a_long_silent_node_stops_blocking_the_upgrade_and_is_then_refused() {
     let mut world = World::stable();
-    (1..=3).for_each(|n| drop(world.run(register(n, V2)).unwrap()));
+    world.register_all(1..=3, V2);
     for silent_ms in (5_000..=120_000).step_by(5_000) {
         assert_eq!(versions(&world), (Some(V1), V1), "after {silent_ms} ms");
         world.now += 5_000;
@@ -86,7 +86,7 @@ fn a_long_silent_node_stops_blocking_the_upgrade_and_is_then_refused() {
 fn the_version_does_not_advance_past_nodes_that_expired_together() {
     for (upgraded, silent_ms) in [(1, 28_500), (3, 28_500), (1, 600_000)] {
         let mut world = World::stable();
-        (1..=upgraded).for_each(|n| drop(world.run(register(n, V2)).unwrap()));
+        world.register_all(1..=upgraded, V2);
         world.stabilize();
         world.now += 2_000;
         (1..=upgraded).for_each(|n| drop(world.run(heartbeat(n, V2)).unwrap()));

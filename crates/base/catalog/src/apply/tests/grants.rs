@@ -1,5 +1,3 @@
-use drover_types::Timestamp;
-
 use super::*;
 use crate::access::{AccessCommand, Edit, Grant};
 use crate::keyspace::{KeyspaceCommand, KeyspaceEvent};
@@ -17,22 +15,12 @@ fn stored(world: &World) -> Vec<Grant> {
     world.catalog.access().unwrap().roles["app"].iter().cloned().collect()
 }
 
-fn run(world: &mut World, command: KeyspaceCommand) {
-    world.run(Kind::Keyspace(command)).unwrap();
-}
-
 fn create(world: &mut World, name: &str, adopt: bool) {
-    run(
-        world,
-        KeyspaceCommand::Create { name: name.into(), prefix: Some(format!("{name}/").into()), adopt: Some(adopt) },
-    );
+    world.keyspace(keyspaces::create(name, format!("{name}/"), Some(adopt))).unwrap();
 }
 
 fn complete(world: &mut World, id: u32) {
-    for event in [KeyspaceEvent::Pause, KeyspaceEvent::Switch { at: Timestamp::MAX, is_empty: true }] {
-        let version = world.catalog.keyspace(id).unwrap().keyspace.version;
-        run(world, KeyspaceCommand::Advance { id, version, event });
-    }
+    world.drive_keyspace(id, &[KeyspaceEvent::Pause, KeyspaceEvent::Switch { at: Timestamp::MAX, is_empty: true }]);
 }
 
 /// Keyspace `a` is complete, `b` is switching, and `c` is an alias.
@@ -42,8 +30,8 @@ fn world(prefixes: &[&'static str]) -> World {
     for (name, adopt) in [("a", true), ("b", true), ("c", false)] {
         create(&mut world, name, adopt);
     }
-    run(&mut world, KeyspaceCommand::DrawMarker { marker: marker() });
-    run(&mut world, KeyspaceCommand::MarkerReserved { marker: marker() });
+    world.keyspace(KeyspaceCommand::DrawMarker { marker: marker() }).unwrap();
+    world.keyspace(KeyspaceCommand::MarkerReserved { marker: marker() }).unwrap();
     complete(&mut world, 1);
     world
 }
@@ -58,7 +46,7 @@ fn the_bootstrap_copy_waits_for_the_last_adoption_and_revives_no_grant() {
 
     complete(&mut world, 2);
     edit(&mut world, Edit::Remove, &[read("a", "x")]).unwrap();
-    run(&mut world, KeyspaceCommand::CompleteBootstrap);
+    world.keyspace(KeyspaceCommand::CompleteBootstrap).unwrap();
     assert_eq!(stored(&world), [read("", "a"), read("", "c/"), read("a", ""), read("b", "y")]);
 
     edit(&mut world, Edit::Remove, &[read("", "b/y")]).unwrap();
@@ -78,10 +66,10 @@ fn a_revocation_removes_both_forms() {
 fn a_drop_deletes_the_grants_and_no_grant_can_wait_for_a_name() {
     let mut world = world(&["a/", "c/old"]);
     edit(&mut world, Edit::Add, &[read("a", "x"), read("c", ""), read("*", "p")]).unwrap();
-    run(&mut world, KeyspaceCommand::SetLegacy { name: "a".into(), refuse: true });
+    world.keyspace(KeyspaceCommand::SetLegacy { name: "a".into(), refuse: true }).unwrap();
     assert!(edit(&mut world, Edit::Add, &[read("", "a/y")]).unwrap_err().contains("use --keyspace a"));
     for name in ["a", "c"] {
-        run(&mut world, KeyspaceCommand::Drop { name: name.into() });
+        world.keyspace(KeyspaceCommand::Drop { name: name.into() }).unwrap();
         assert!(edit(&mut world, Edit::Add, &[read(name, "")]).unwrap_err().contains("there is no keyspace"));
     }
     assert!(edit(&mut world, Edit::Add, &[read("A b", "")]).unwrap_err().contains("must start with a letter"));

@@ -1,4 +1,4 @@
-use drover_types::{JobEpoch, JobId, ReplicaId};
+use drover_types::ReplicaId;
 
 use super::*;
 use crate::job::JobEvent;
@@ -58,11 +58,8 @@ fn promote_and_drop_are_idempotent() {
     world.run(drop_replica(4, 4)).unwrap();
     world.run(add(4)).unwrap();
     let before = world.catalog.clone();
-    assert_eq!(
-        world.run(drop_replica(4, 4)),
-        Ok(CatalogReply::Group(group(&world).clone())),
-        "replica 4, not replica 5"
-    );
+    let reply = world.run(drop_replica(4, 4));
+    assert_eq!(reply, Ok(CatalogReply::Group(group(&world).clone())), "replica 4, not replica 5");
     assert_eq!(world.catalog, before);
 }
 
@@ -119,9 +116,8 @@ fn a_group_is_not_left_without_a_live_majority() {
 #[test]
 fn replica_changes_require_all_live_or_hosting_nodes_to_be_capable() {
     let mut world = World::stable();
-    let RegisterNode { node, store, address, admin_address, version, .. } = node(2, V1);
-    let old = RegisterNode { node, store, address, admin_address, version, capabilities: BTreeSet::new() };
-    world.run(Kind::RegisterNode(old)).unwrap();
+    let incapable = |n| Kind::RegisterNode(RegisterNode { capabilities: BTreeSet::new(), ..node(n, V1) });
+    world.run(incapable(2)).unwrap();
     let missing = Err(CatalogRefusal::CapabilityMissing { capability: CHANGES_REPLICAS, nodes: nodes([2]) });
     assert_eq!(world.run(add(4)), missing);
     assert_eq!(world.run(remove([3])), missing);
@@ -132,9 +128,7 @@ fn replica_changes_require_all_live_or_hosting_nodes_to_be_capable() {
     assert_eq!(world.run(add(4)), missing);
     world.run(heartbeat(2, V1)).unwrap();
     // A node without replicas stops counting once it expires.
-    let RegisterNode { node, store, address, admin_address, version, .. } = super::node(5, V1);
-    let old = RegisterNode { node, store, address, admin_address, version, capabilities: BTreeSet::new() };
-    world.run(Kind::RegisterNode(old)).unwrap();
+    world.run(incapable(5)).unwrap();
     let missing = Err(CatalogRefusal::CapabilityMissing { capability: CHANGES_REPLICAS, nodes: nodes([5]) });
     assert_eq!(world.run(add(4)), missing);
     world.now += 40_000;
@@ -184,7 +178,7 @@ fn changes_run_one_at_a_time_and_a_join_can_be_cancelled() {
         assert_eq!(world.run(kind), busy(4, ReplicaState::Leaving));
     }
     let refusal = world.run(promote(4, 4)).unwrap_err();
-    std::assert_matches!(refusal, CatalogRefusal::WrongReplica { why: "is leaving", .. });
+    assert_matches!(refusal, CatalogRefusal::WrongReplica { why: "is leaving", .. });
     world.run(drop_replica(4, 4)).unwrap();
     world.run(add(5)).unwrap();
 }
@@ -205,21 +199,17 @@ fn a_replica_joins_while_another_one_leaves() {
 #[test]
 fn a_replica_added_during_a_move_must_support_moves() {
     let mut world = World::stable();
-    let RegisterNode { node, store, address, admin_address, version, .. } = node(4, V1);
     let capabilities = BTreeSet::from([CHANGES_REPLICAS.to_owned()]);
     let range = crate::routes::strategies::interval("c", Some(b"f"));
     world.run(super::jobs::start(1, 1, range, 1)).unwrap();
-    world.run(Kind::RegisterNode(RegisterNode { node, store, address, admin_address, version, capabilities })).unwrap();
+    world.run(Kind::RegisterNode(RegisterNode { capabilities, ..node(4, V1) })).unwrap();
     let missing = CatalogRefusal::CapabilityMissing { capability: MOVES_RANGES, nodes: nodes([4]) };
     for involved in [GroupId::DEFAULT, GroupId(2)] {
-        assert_eq!(
-            world.run(Kind::AddReplica { group: involved, node: NodeId(4) }),
-            Err(missing.clone()),
-            "{involved}"
-        );
+        let add = Kind::AddReplica { group: involved, node: NodeId(4) };
+        assert_eq!(world.run(add), Err(missing.clone()), "{involved}");
     }
-    world.run(Kind::JobEvent { job: JobId(1), epoch: None, event: JobEvent::Abandon }).unwrap();
+    world.run(jobs::operator_event(1, JobEvent::Abandon)).unwrap();
     assert_eq!(world.run(add(4)), Err(missing), "the job is still cleaning up");
-    world.run(Kind::JobEvent { job: JobId(1), epoch: Some(JobEpoch(2)), event: JobEvent::Abandoned }).unwrap();
+    world.run(jobs::event(1, 2, JobEvent::Abandoned)).unwrap();
     world.run(add(4)).unwrap();
 }

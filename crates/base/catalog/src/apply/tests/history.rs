@@ -1,10 +1,10 @@
-use drover_types::{ClusterId, Interval, KeyspaceId, Timestamp};
+use drover_types::{ClusterId, Interval, KeyspaceId};
 
 use super::*;
+use crate::features;
 use crate::history::Descent::{self, Promotion, Recovery, Restore, Upgrade};
 use crate::history::{ClusterHistory, HistoryCommand, HistoryId, Lineage, MAX_ANCESTORS};
 use crate::standby::StandbyStep;
-use crate::{HoldCommand, features};
 
 fn ts(raw: u64) -> Timestamp {
     Timestamp::from_raw(raw)
@@ -85,7 +85,7 @@ fn only_an_upgraded_cluster_owns_the_backups_without_a_history() {
 
     let mut world = World::at_version(old);
     assert!(!world.identify(1) && world.catalog.keyspace_registry().is_none());
-    (1..=3).for_each(|n| drop(world.run(register(n, features::HISTORY_IDS)).unwrap()));
+    world.register_all(1..=3, features::HISTORY_IDS);
     world.stabilize();
     assert!(world.identify(1));
     let upgraded = world.lineage().history(cluster);
@@ -98,9 +98,7 @@ fn only_an_upgraded_cluster_owns_the_backups_without_a_history() {
 #[test]
 fn a_restore_is_recorded_once_and_its_break_waits_for_the_groups() {
     let mut world = World::stable();
-    let hold =
-        HoldCommand::Set { name: "backup".into(), at: ts(7), or_later: true, lease_ms: 60_000, keyspaces: Vec::new() };
-    world.run(Kind::Hold(hold)).unwrap();
+    world.run(Kind::Hold(set_hold("backup", ts(7), true, 60_000))).unwrap();
     let held = Vec::from_iter(world.catalog.holds().map(|hold| hold.at));
     assert!(!world.operate(descend(&founded(1, 1), None, &["missing"])));
     assert!(!world.operate(descend(&founded(1, 1), Some(7), &[])), "it is no standby");

@@ -1,9 +1,8 @@
-use drover_types::Timestamp;
 use proptest::prelude::*;
 
 use super::*;
 use crate::apply::backups::MAX_REPOSITORIES;
-use crate::{Hold, HoldCommand, LastBackup, MAX_HOLDS, features, legacy};
+use crate::{Hold, LastBackup, MAX_HOLDS, features, legacy};
 
 const ABSENT: Result<CatalogReply, CatalogRefusal> = Ok(CatalogReply::Done { changed: false });
 
@@ -12,13 +11,7 @@ fn second(n: u64) -> Timestamp {
 }
 
 fn set(name: &str, at: u64, lease_s: u64) -> HoldCommand {
-    HoldCommand::Set {
-        name: name.to_owned(),
-        at: second(at),
-        or_later: false,
-        lease_ms: lease_s * 1_000,
-        keyspaces: Vec::new(),
-    }
+    set_hold(name, second(at), false, lease_s * 1_000)
 }
 
 fn renew(name: &str, raise_to: Option<u64>, lease_s: u64) -> HoldCommand {
@@ -96,15 +89,7 @@ fn no_hold_is_granted_on_what_may_be_collected() {
 fn a_delayed_hold_on_the_present_starts_at_the_floor_and_applies_once() {
     let mut world = World::stable();
     world.hold(100, advance(99)).unwrap();
-    let kind = |at| {
-        Kind::Hold(HoldCommand::Set {
-            name: "a".to_owned(),
-            at: second(at),
-            or_later: true,
-            lease_ms: 5_000,
-            keyspaces: Vec::new(),
-        })
-    };
+    let kind = |at| Kind::Hold(set_hold("a", second(at), true, 5_000));
     let command = world.command(kind(90));
     let reply = world.apply(&command);
     assert_eq!(world.held(), [[99, 105]]);
@@ -147,7 +132,7 @@ fn names_leases_and_the_number_of_holds_are_limited() {
     let mut world = World::stable();
     let names = ["", "a b", "a\n", "\u{9b}", &"n".repeat(129)].map(|name| set(name, 20, 5));
     for bad in names.into_iter().chain([set("a", 20, 0), renew("a", None, 366 * 86_400 + 1), release("")]) {
-        std::assert_matches!(world.hold(20, bad), Err(CatalogRefusal::BadCommand { .. }));
+        assert_matches!(world.hold(20, bad), Err(CatalogRefusal::BadCommand { .. }));
     }
     for n in 0..MAX_HOLDS {
         let hold = Hold::new(n.to_string(), second(20), second(30).physical(), "admin".to_owned());
@@ -163,9 +148,9 @@ fn names_leases_and_the_number_of_holds_are_limited() {
 #[test]
 fn a_cluster_frozen_at_0_2_logs_no_hold_command() {
     let mut world = World::new();
-    (1..=3).for_each(|n| drop(world.run(register(n, legacy::MOVES)).unwrap()));
+    world.register_all(1..=3, legacy::MOVES);
     world.run(Kind::Freeze).unwrap();
-    (1..=3).for_each(|n| drop(world.run(register(n, legacy::KEYSPACES)).unwrap()));
+    world.register_all(1..=3, legacy::KEYSPACES);
     world.stabilize();
     let refusal = CatalogRefusal::ClusterVersionTooLow { required: legacy::KEYSPACES, have: Some(legacy::MOVES) };
     for command in [set("a", 20, 5), renew("a", None, 5), release("a"), advance(5)] {

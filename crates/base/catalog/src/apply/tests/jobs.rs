@@ -1,17 +1,17 @@
 use std::sync::Arc;
 
-use drover_types::{CatalogVersion, End, Interval, JobEpoch, JobId, Timestamp};
+use drover_types::{CatalogVersion, End, Interval, JobEpoch, JobId};
 
 use super::*;
 use crate::job::{
-    BaseChecksum, HandoverTerms, JOB_HISTORY, JOB_HISTORY_MS, JobEvent, JobOptions, JobPhase, JobRefusal,
-    MAX_LIVE_JOBS, SplitJob,
+    BaseChecksum, JOB_HISTORY, JOB_HISTORY_MS, JobEvent, JobOptions, JobPhase, JobRefusal, MAX_LIVE_JOBS, SplitJob,
+    terms,
 };
 use crate::routes::strategies::interval;
 use crate::{Meta, RouteState, StartJob, legacy};
 
 /// A command that starts a job with the default options.
-pub(super) fn start(version: u64, route: u64, interval: Interval, target: u64) -> Kind {
+pub(crate) fn start(version: u64, route: u64, interval: Interval, target: u64) -> Kind {
     Kind::StartJob(StartJob {
         expected_version: CatalogVersion(version),
         route: RouteId(route),
@@ -28,17 +28,12 @@ pub(super) fn some_interval(a: Vec<u8>, b: Vec<u8>) -> Interval {
     Interval::new(low, end).unwrap()
 }
 
-pub(super) fn event(job: u64, epoch: u64, event: JobEvent) -> Kind {
+pub(crate) fn event(job: u64, epoch: u64, event: JobEvent) -> Kind {
     Kind::JobEvent { job: JobId(job), epoch: Some(JobEpoch(epoch)), event }
 }
 
-pub(super) fn operator_event(job: u64, event: JobEvent) -> Kind {
+pub(crate) fn operator_event(job: u64, event: JobEvent) -> Kind {
     Kind::JobEvent { job: JobId(job), epoch: None, event }
-}
-
-pub(super) fn terms() -> HandoverTerms {
-    let at = Timestamp::from_raw;
-    HandoverTerms { floor_ts: at(50), history_start: at(10), txn_horizon: at(11), record_horizon: at(12) }
 }
 
 impl World {
@@ -53,6 +48,21 @@ impl World {
             CatalogReply::Job(job) => *job,
             other => panic!("{other:?}"),
         }
+    }
+
+    /// Takes a new job up to its fence.
+    fn fence_job(&mut self, job: JobId) {
+        for next in [JobEvent::Begin, JobEvent::Carve, JobEvent::Fence { copied: None }] {
+            self.job(event(job.0, 1, next));
+        }
+    }
+
+    /// A cluster whose job 1 has fenced the keys from "c" to "f".
+    fn fenced() -> Self {
+        let mut world = Self::stable();
+        let job = world.moving("c", "f");
+        world.fence_job(job.id);
+        world
     }
 
     /// Creates an abandoning job that only the target has yet to retire.
@@ -100,10 +110,8 @@ fn a_job_carves_fences_and_reassigns_its_route() {
     // A retry after a lost response changes nothing.
     assert_eq!(world.job(event(1, 1, JobEvent::HandOver(terms()))), handed);
     assert_eq!(world.version(), CatalogVersion(4));
-    std::assert_matches!(
-        world.run(operator_event(1, JobEvent::Abandon)),
-        Err(CatalogRefusal::Job(JobRefusal::WrongPhase { .. }))
-    );
+    let refused = world.run(operator_event(1, JobEvent::Abandon));
+    assert_matches!(refused, Err(CatalogRefusal::Job(JobRefusal::WrongPhase { .. })));
     world.job(event(1, 1, JobEvent::Activated));
     assert_eq!(world.job(event(1, 1, JobEvent::Finish)).phase, JobPhase::Done);
     assert_eq!((world.version(), world.catalog.job_horizon()), (CatalogVersion(4), JobId(2)));
@@ -123,28 +131,20 @@ fn carving_a_whole_route_keeps_its_id_and_version() {
 
 #[test]
 fn a_new_epoch_unfences_the_route_and_rejects_a_stale_driver() {
-    let fenced = |world: &mut World| {
-        world.moving("c", "f");
-        for next in [JobEvent::Begin, JobEvent::Carve, JobEvent::Fence { copied: None }] {
-            world.job(event(1, 1, next));
-        }
-    };
     let fail = JobEvent::Fail { why: "no disk".to_owned() };
     let table =
         [(JobEvent::Unfence, JobPhase::Backfill), (JobEvent::StartOver, JobPhase::Planned), (fail, JobPhase::Failed)];
     for (transition, phase) in table {
-        let mut world = World::stable();
-        fenced(&mut world);
+        let mut world = World::fenced();
         let after = world.job(event(1, 1, transition.clone()));
         assert_eq!((after.phase, after.epoch), (phase, JobEpoch(2)), "{transition:?}");
         assert_eq!((world.route_at("d").3, world.version()), (RouteState::Active, CatalogVersion(4)), "{transition:?}");
         let shard = if transition == JobEvent::StartOver { 4 } else { 3 };
         assert_eq!((after.shard, world.catalog.meta().unwrap().next_shard), (ShardId(shard), ShardId(shard + 1)));
         let late = world.run(event(1, 1, JobEvent::Sealed));
-        std::assert_matches!(late, Err(CatalogRefusal::Job(JobRefusal::OtherEpoch { .. })));
+        assert_matches!(late, Err(CatalogRefusal::Job(JobRefusal::OtherEpoch { .. })));
     }
-    let mut world = World::stable();
-    fenced(&mut world);
+    let mut world = World::fenced();
     assert_eq!(world.job(operator_event(1, JobEvent::Abandon)).phase, JobPhase::Abandoning);
     assert_eq!(world.route_at("d").3, RouteState::Active);
     assert_eq!(world.job(event(1, 2, JobEvent::Abandoned)).phase, JobPhase::Abandoned);
@@ -154,21 +154,15 @@ fn a_new_epoch_unfences_the_route_and_rejects_a_stale_driver() {
 
 #[test]
 fn a_range_is_free_once_the_source_retires_the_abandoned_job() {
-    let mut world = World::stable();
-    world.moving("c", "f");
-    for next in [JobEvent::Begin, JobEvent::Carve, JobEvent::Fence { copied: None }] {
-        world.job(event(1, 1, next));
-    }
+    let mut world = World::fenced();
     world.job(operator_event(1, JobEvent::Abandon));
     let over_it = |world: &World| start(world.version().0, 3, interval("d", Some(b"e")), 1);
     let refused = world.run(over_it(&world)).unwrap_err();
-    std::assert_matches!(refused, CatalogRefusal::RangeInMove { job: JobId(1), .. });
+    assert_matches!(refused, CatalogRefusal::RangeInMove { job: JobId(1), .. });
     world.job(event(1, 2, JobEvent::Freed));
     // A second job takes part of the range. The first job's remaining events must not touch its route.
     let second = world.job(over_it(&world));
-    for next in [JobEvent::Begin, JobEvent::Carve, JobEvent::Fence { copied: None }] {
-        world.job(event(second.id.0, 1, next));
-    }
+    world.fence_job(second.id);
     let fenced = world.route_at("d");
     assert_eq!(fenced.3, RouteState::WriteFenced { job: second.id });
     assert_eq!(world.catalog.job_horizon(), JobId(1), "the target has not retired the job yet");
@@ -207,14 +201,12 @@ fn invalid_moves_are_refused() {
     world.moving("c", "f");
     for (from, to) in [("d", "e"), ("a", "d"), ("e", "k"), ("c", "f")] {
         let refusal = world.run(start(1, 1, at(from, to), 1)).unwrap_err();
-        std::assert_matches!(refusal, CatalogRefusal::RangeInMove { job: JobId(1), .. });
+        assert_matches!(refusal, CatalogRefusal::RangeInMove { job: JobId(1), .. });
     }
-    std::assert_matches!(world.run(split(1, 1, "k")), Err(CatalogRefusal::RouteInMove { job: JobId(1), .. }));
+    assert_matches!(world.run(split(1, 1, "k")), Err(CatalogRefusal::RouteInMove { job: JobId(1), .. }));
     world.moving("f", "k");
-    std::assert_matches!(
-        world.run(operator_event(9, JobEvent::Abandon)),
-        Err(CatalogRefusal::Job(JobRefusal::Unknown { job: JobId(9) }))
-    );
+    let refused = world.run(operator_event(9, JobEvent::Abandon));
+    assert_matches!(refused, Err(CatalogRefusal::Job(JobRefusal::Unknown { job: JobId(9) })));
 }
 
 #[test]
@@ -223,13 +215,13 @@ fn a_move_requires_live_quorums_and_capable_nodes() {
     world.now += CatalogSettings::default().node_ttl_ms + 1;
     world.run(heartbeat(1, V1)).unwrap();
     let refusal = world.run(start(1, 1, interval("c", Some(b"f")), 1)).unwrap_err();
-    std::assert_matches!(refusal, CatalogRefusal::NoQuorum { live: 1, voters: 3, .. });
+    assert_matches!(refusal, CatalogRefusal::NoQuorum { live: 1, voters: 3, .. });
     let mut world = World::stable();
     let Kind::Heartbeat(mut old) = heartbeat(2, V1) else { unreachable!() };
     old.capabilities.remove(MOVES_RANGES);
     world.run(Kind::Heartbeat(old)).unwrap();
     let refusal = world.run(start(1, 1, interval("c", Some(b"f")), 1)).unwrap_err();
-    std::assert_matches!(refusal, CatalogRefusal::CapabilityMissing { capability: MOVES_RANGES, .. });
+    assert_matches!(refusal, CatalogRefusal::CapabilityMissing { capability: MOVES_RANGES, .. });
 }
 
 #[test]
@@ -238,12 +230,12 @@ fn a_move_requires_a_cluster_version_with_moves() {
     let begin = || start(1, 1, interval("c", Some(b"f")), 1);
     let too_low = |have| Err(CatalogRefusal::ClusterVersionTooLow { required: legacy::MOVES, have });
     let mut world = World::new();
-    (1..=2).for_each(|n| drop(world.run(register(n, before)).unwrap()));
+    world.register_all(1..=2, before);
     assert_eq!(world.run(begin()), too_low(None), "node 3 has not registered");
     world.run(register(3, before)).unwrap();
     assert_eq!(world.run(begin()), too_low(Some(before)));
     world.run(Kind::Freeze).unwrap();
-    (1..=3).for_each(|n| drop(world.run(register(n, legacy::MOVES)).unwrap()));
+    world.register_all(1..=3, legacy::MOVES);
     world.stabilize();
     assert_eq!(world.run(begin()), too_low(Some(before)), "all nodes understand it, and may be rolled back");
     world.run(Kind::Unfreeze).unwrap();

@@ -1,11 +1,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_types::{Marker, Step, Timestamp};
+use drover_types::{Marker, Step};
 use proptest::prelude::*;
 
 use super::*;
-use crate::HoldCommand;
 use crate::keyspace::KeyspaceState::{self, *};
 use crate::keyspace::{KeyspaceCommand as Command, KeyspaceEvent as Event, KeyspaceRecord};
 
@@ -24,7 +23,7 @@ fn marker(byte: u8) -> Bytes {
     Bytes::copy_from_slice(Marker::new([byte; 16]).as_bytes())
 }
 
-fn create(name: &str, prefix: impl AsRef<[u8]>, adopt: Option<bool>) -> Command {
+pub(super) fn create(name: &str, prefix: impl AsRef<[u8]>, adopt: Option<bool>) -> Command {
     Command::Create { name: name.to_owned(), prefix: Some(Bytes::copy_from_slice(prefix.as_ref())), adopt }
 }
 
@@ -215,20 +214,16 @@ fn a_drop_frees_the_name_and_the_prefix_but_not_the_id() {
 fn nothing_is_logged_below_the_cluster_version() {
     let mut world = World::at_version(Version::new(0, 2));
     world.run(Kind::Freeze).unwrap();
-    (1..=3).for_each(|n| drop(world.run(register(n, V1)).unwrap()));
+    world.register_all(1..=3, V1);
     world.stabilize();
     for command in [plain("a"), Command::SetPolicy { adopt: true }, Command::DrawMarker { marker: marker(1) }] {
-        let refusal = world.catalog.check_loggable(&unsent(Kind::Keyspace(command.clone()))).unwrap_err();
-        std::assert_matches!(refusal, CatalogRefusal::ClusterVersionTooLow { .. });
-        assert_eq!(world.keyspace(command), Err(refusal));
+        world.assert_too_new(Kind::Keyspace(command));
     }
 }
 
 #[test]
 fn the_timestamp_step_needs_its_cluster_version_and_never_changes() {
-    let world = World::at_version(Version::new(0, 3));
-    let refusal = world.catalog.check_loggable(&unsent(Kind::Keyspace(Command::SetTimestampStep(Step::MAX))));
-    std::assert_matches!(refusal, Err(CatalogRefusal::ClusterVersionTooLow { .. }));
+    World::at_version(Version::new(0, 3)).assert_too_new(Kind::Keyspace(Command::SetTimestampStep(Step::MAX)));
 
     let mut world = World::stable();
     for (step, changed) in [(Step::MAX, true), (Step::ONE, false)] {

@@ -1,16 +1,16 @@
 use drover_types::{CatalogVersion, Interval};
 
-use super::jobs::{event, start, terms};
+use super::jobs::{event, start};
 use super::*;
-use crate::job::{JobEvent, JobOptions};
+use crate::job::{JobEvent, JobOptions, terms};
 use crate::routes::strategies::interval;
 
-pub(super) fn start_merge(version: u64, route: u64, neighbour: u64) -> Kind {
+pub(crate) fn start_merge(version: u64, route: u64, neighbour: u64) -> Kind {
     let (expected_version, options) = (CatalogVersion(version), JobOptions::default());
     Kind::StartMerge { expected_version, route: RouteId(route), neighbour: RouteId(neighbour), options }
 }
 
-pub(super) fn merge(version: u64, left: u64, right: u64) -> Kind {
+pub(crate) fn merge(version: u64, left: u64, right: u64) -> Kind {
     Kind::MergeRoutes { expected_version: CatalogVersion(version), left: RouteId(left), right: RouteId(right) }
 }
 
@@ -21,7 +21,7 @@ fn world_at(version: Version) -> World {
     let routes = vec![route(1, "", Some("m")), second, away(route(3, "t", Some("x"))), away(route(4, "x", None))];
     let mut world = World { now: 1_000, ..World::default() };
     world.run(Kind::Bootstrap(Box::new(Bootstrap { routes, ..bootstrap() }))).unwrap();
-    (1..=3).for_each(|n| drop(world.run(register(n, version)).unwrap()));
+    world.register_all(1..=3, version);
     world
 }
 
@@ -37,7 +37,7 @@ fn a_route_moves_into_either_neighbour_and_the_left_id_remains() {
         world.run(start_merge(1, moved, neighbour)).unwrap();
         assert_eq!(world.catalog.meta().unwrap().next_shard, ShardId(4));
         for next in [Begin, Carve, Fence { copied: None }, Sealed, CutOver, HandOver(terms()), Activated, Finish] {
-            std::assert_matches!(world.run(merge(world.version().0, 2, 3)), Err(CatalogRefusal::RouteInMove { .. }));
+            assert_matches!(world.run(merge(world.version().0, 2, 3)), Err(CatalogRefusal::RouteInMove { .. }));
             world.run(event(1, 1, next)).unwrap();
         }
         let command = world.command(merge(3, 2, 3));
@@ -72,10 +72,10 @@ fn invalid_merges_are_refused() {
         assert_eq!(world.run(kind), Err(refusal));
     }
     world.run(start(1, 3, interval("u", Some(b"v".as_slice())), 2)).unwrap();
-    std::assert_matches!(world.run(start_merge(1, 2, 3)), Err(CatalogRefusal::RouteInMove { .. }));
-    std::assert_matches!(world.run(start_merge(1, 3, 2)), Err(CatalogRefusal::RangeInMove { .. }));
+    assert_matches!(world.run(start_merge(1, 2, 3)), Err(CatalogRefusal::RouteInMove { .. }));
+    assert_matches!(world.run(start_merge(1, 3, 2)), Err(CatalogRefusal::RangeInMove { .. }));
     for kind in [start_merge(1, 2, 3), merge(1, 3, 4)] {
-        std::assert_matches!(world_at(Version::new(0, 2)).run(kind), Err(CatalogRefusal::ClusterVersionTooLow { .. }));
+        assert_matches!(world_at(Version::new(0, 2)).run(kind), Err(CatalogRefusal::ClusterVersionTooLow { .. }));
     }
 }
 
@@ -86,7 +86,7 @@ fn a_merging_job_holds_its_neighbour_until_it_ends_or_starts_over() {
         world.run(start_merge(1, moved, neighbour)).unwrap();
         assert_eq!(held(&world), [false, true, true, false]);
         for kind in [split(1, 2, "n"), split(1, 3, "u"), merge(1, 3, 4)] {
-            std::assert_matches!(world.run(kind), Err(CatalogRefusal::RouteInMove { .. }));
+            assert_matches!(world.run(kind), Err(CatalogRefusal::RouteInMove { .. }));
         }
         let mut abandoned = world.clone();
         abandoned.run(event(1, 1, JobEvent::Abandon)).unwrap();

@@ -6,9 +6,9 @@ mod grants;
 mod groups;
 mod history;
 mod holds;
-mod jobs;
+pub(crate) mod jobs;
 mod keyspaces;
-mod merge;
+pub(crate) mod merge;
 mod nodes;
 mod placement;
 mod properties;
@@ -18,15 +18,17 @@ mod routes;
 mod served;
 mod standby;
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
-use drover_types::{GroupId, NodeId, PhysicalMs, RouteId, ShardId, StoreId};
+use drover_types::{GroupId, NodeId, PhysicalMs, RouteId, ShardId, StoreId, Timestamp};
 
 use crate::routes::strategies::route;
 use crate::{
     Bootstrap, BootstrapNode, CHANGES_REPLICAS, Catalog, CatalogChange, CatalogCommand, CatalogCommandKind as Kind,
-    CatalogRefusal, CatalogReply, CatalogRow, CatalogSettings, Heartbeat, MOVES_RANGES, RegisterNode, RequestId, Route,
-    RowKey, Version,
+    CatalogRefusal, CatalogReply, CatalogRow, CatalogSettings, Heartbeat, HoldCommand, MOVES_RANGES, RegisterNode,
+    RequestId, Route, RowKey, Version,
 };
 
 pub(crate) const V1: Version = Version::new(1, 0);
@@ -56,7 +58,7 @@ impl World {
     /// As [`World::new`], with nodes 1 to 3 registered, stabilized at version 1.0, and node 4 live.
     pub(crate) fn stable() -> Self {
         let mut world = Self::new();
-        (1..=4).for_each(|n| drop(world.run(register(n, V1)).unwrap()));
+        world.register_all(1..=4, V1);
         world.stabilize();
         world
     }
@@ -64,9 +66,22 @@ impl World {
     /// As [`World::new`], with nodes 1 to 3 registered and stabilized at `version`.
     fn at_version(version: Version) -> Self {
         let mut world = Self::new();
-        (1..=3).for_each(|n| drop(world.run(register(n, version)).unwrap()));
+        world.register_all(1..=3, version);
         world.stabilize();
         world
+    }
+
+    /// Starts or restarts these nodes at `version`.
+    pub(crate) fn register_all(&mut self, ids: RangeInclusive<u64>, version: Version) {
+        ids.for_each(|n| drop(self.run(register(n, version)).expect("the node registers")));
+    }
+
+    /// Checks that the leader would not log a command at this cluster version, and that apply refuses it too.
+    #[track_caller]
+    fn assert_too_new(&mut self, kind: Kind) {
+        let refusal = self.catalog.check_loggable(&unsent(kind.clone())).unwrap_err();
+        assert_matches!(refusal, CatalogRefusal::ClusterVersionTooLow { .. });
+        assert_eq!(self.run(kind), Err(refusal));
     }
 
     /// Keeps all registered nodes serving for the stabilization time.
@@ -179,12 +194,17 @@ pub(crate) fn heartbeat(n: u64, version: Version) -> Kind {
     Kind::Heartbeat(heartbeat_of(n, version))
 }
 
+/// Sets a hold of all keyspaces.
+fn set_hold(name: &str, at: Timestamp, or_later: bool, lease_ms: u64) -> HoldCommand {
+    HoldCommand::Set { name: name.to_owned(), at, or_later, lease_ms, keyspaces: Vec::new() }
+}
+
 pub(crate) fn split(version: u64, route: u64, key: &str) -> Kind {
     let key = key.to_owned().into();
     Kind::SplitRange { expected_version: drover_types::CatalogVersion(version), route: RouteId(route), key }
 }
 
 /// A command for checks that depend only on its kind.
-fn unsent(kind: Kind) -> CatalogCommand {
+pub(crate) fn unsent(kind: Kind) -> CatalogCommand {
     CatalogCommand::new(RequestId::default(), "admin".to_owned(), kind)
 }

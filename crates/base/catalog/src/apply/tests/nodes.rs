@@ -42,7 +42,7 @@ fn conflicting_registrations_are_refused() {
     }
     for bad in [0, u64::MAX, 1 << 48] {
         let refusal = world.run(register(bad, V1)).unwrap_err();
-        std::assert_matches!(refusal, CatalogRefusal::BadNode { .. });
+        assert_matches!(refusal, CatalogRefusal::BadNode { .. });
     }
     let wiped = world.run(with(RegisterNode { store: store(7), ..node(2, V1) })).unwrap_err().to_string();
     assert!(wiped.contains("must join under a new id") && wiped.contains("node decommission"), "{wiped}");
@@ -55,7 +55,7 @@ fn an_address_is_free_again_when_its_node_has_expired() {
     assert!(matches!(world.run(wiped.clone()), Err(CatalogRefusal::AddressTaken { .. })), "node 2 is expected");
     world.run(register(2, V1)).unwrap();
     world.now += 29_999;
-    std::assert_matches!(world.run(wiped.clone()), Err(CatalogRefusal::AddressTaken { .. }));
+    assert_matches!(world.run(wiped.clone()), Err(CatalogRefusal::AddressTaken { .. }));
     world.now += 1;
     assert_eq!(world.run(wiped), registered(4));
     let late = world.run(heartbeat(2, V1));
@@ -95,7 +95,8 @@ fn heartbeats_bump_the_revision_only_on_change_and_are_not_audited() {
 fn nodes_expire_without_heartbeats() {
     let mut world = World::stable();
     let live = |world: &World| -> Vec<u64> {
-        world.catalog.live_nodes(PhysicalMs::new(world.now).unwrap()).map(|node| node.id.0).collect()
+        let contents = world.catalog.contents.as_ref().unwrap();
+        contents.live(PhysicalMs::new(world.now).unwrap()).map(|(node, _)| node.id.0).collect()
     };
     world.now += 29_999;
     assert_eq!(live(&world), [1, 2, 3, 4]);

@@ -54,20 +54,16 @@ fn only_a_cluster_founded_the_new_way_balances_by_default() {
     let mut world = World::default();
     world.run(Kind::Found { bootstrap: Box::new(bootstrap()), version: V1 }).unwrap();
     assert_eq!(world.catalog.policy().mode(), BalanceMode::Full);
-    std::assert_matches!(world.run(register(1, legacy::MOVES)), Err(CatalogRefusal::VersionTooLow { .. }));
+    assert_matches!(world.run(register(1, legacy::MOVES)), Err(CatalogRefusal::VersionTooLow { .. }));
 }
 
 #[test]
 fn nothing_new_is_logged_or_stored_at_version_0_2() {
     let mut world = World::new();
-    (1..=4).for_each(|n| drop(world.run(register(n, legacy::MOVES)).unwrap()));
+    world.register_all(1..=4, legacy::MOVES);
     for kind in [Kind::Placement(FULL), Kind::Placement(create()), Kind::Planned(Box::new(world.planned(ADD)))] {
         assert_eq!(Catalog::default().check_loggable(&unsent(kind.clone())), Err(CatalogRefusal::NotBootstrapped));
-        std::assert_matches!(
-            world.catalog.check_loggable(&unsent(kind.clone())),
-            Err(CatalogRefusal::ClusterVersionTooLow { .. })
-        );
-        std::assert_matches!(world.run(kind), Err(CatalogRefusal::ClusterVersionTooLow { .. }));
+        world.assert_too_new(kind);
     }
     world.run(ADD).unwrap();
     world.run(world.move_to(GroupId::DEFAULT)).unwrap();
@@ -98,7 +94,7 @@ fn a_group_is_founded_once_and_destroyed_only_on_its_tombstone() {
     assert_eq!(steps(None), [None, Some(found), Some(lost), None]);
     assert_eq!(steps(Some(Holding::Held(replica))), [None, None, None, Some(HostingStep::Destroy { group, replica })]);
     assert_eq!(steps(Some(Holding::Gone(replica))), [None; 4]);
-    std::assert_matches!(world.place(create()), Ok(CatalogReply::Group(next)) if next.id == GroupId(4));
+    assert_matches!(world.place(create()), Ok(CatalogReply::Group(next)) if next.id == GroupId(4));
 }
 
 #[test]
@@ -190,7 +186,7 @@ fn leader_zones_need_their_cluster_version_and_valid_names() {
         assert_eq!(world.apply(&command), first, "a retry");
         first
     };
-    std::assert_matches!(set(&mut World::new(), &["a"]), Err(CatalogRefusal::ClusterVersionTooLow { .. }));
+    assert_matches!(set(&mut World::new(), &["a"]), Err(CatalogRefusal::ClusterVersionTooLow { .. }));
     let mut world = World::stable();
     for bad in [&["a", "a"][..], &["a", ""], &["a b"], &[&"z".repeat(64)]] {
         assert!(matches!(set(&mut world, bad), Err(CatalogRefusal::BadCommand { .. })), "{bad:?}");

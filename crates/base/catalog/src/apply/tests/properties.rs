@@ -1,7 +1,9 @@
-use drover_types::ReplicaId;
+use drover_types::{JobEpoch, JobId, ReplicaId};
 use proptest::prelude::*;
+use proptest::sample::select;
 
 use super::*;
+use crate::job::all_events;
 use crate::{PlacementCommand, PolicySetting};
 
 /// A generated action. Ids are small so that most refer to existing objects.
@@ -81,13 +83,8 @@ fn any_kind() -> impl Strategy<Value = Kind> {
         3 => (any_key(), any_key(), 1u64..4, 1u64..4, 1u64..8).prop_map(|(start, end, group, route, version)| {
             jobs::start(version, route, jobs::some_interval(start, end), group)
         }),
-        16 => (1u64..4, proptest::option::of(1u64..4), 0usize..64).prop_map(|(job, epoch, n)| {
-            let events = crate::job::all_events();
-            Kind::JobEvent {
-                job: drover_types::JobId(job),
-                epoch: epoch.map(drover_types::JobEpoch),
-                event: events[n % events.len()].clone(),
-            }
+        16 => (1u64..4, proptest::option::of(1u64..4), select(all_events())).prop_map(|(job, epoch, event)| {
+            Kind::JobEvent { job: JobId(job), epoch: epoch.map(JobEpoch), event }
         }),
         1 => Just(Kind::Bootstrap(Box::new(bootstrap()))),
     ]

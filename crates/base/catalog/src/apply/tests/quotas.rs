@@ -43,9 +43,8 @@ fn the_map_follows_the_counts_without_changing_any_translation() {
 
 #[test]
 fn a_cluster_at_version_0_4_logs_no_quota() {
-    let world = World::at_version(Version::new(0, 4));
+    let mut world = World::at_version(Version::new(0, 4));
     for command in [set("a", Some(1)), measured(1)] {
-        let refusal = world.catalog.check_loggable(&unsent(Kind::Keyspace(command))).unwrap_err();
-        std::assert_matches!(refusal, CatalogRefusal::ClusterVersionTooLow { .. });
+        world.assert_too_new(Kind::Keyspace(command));
     }
 }

@@ -1,8 +1,5 @@
-use drover_types::Timestamp;
-
 use super::keyspaces::{plain, remove, reserved};
 use super::*;
-use crate::HoldCommand;
 use crate::keyspace::{KeyspaceCommand as Command, KeyspaceEvent as Event, Revisions, Served, ServedCommand};
 
 fn at(ms: u64) -> Timestamp {
@@ -151,6 +148,5 @@ fn a_new_keyspace_keeps_a_day_of_its_own_history_and_holds_the_floor_only_on_req
 fn nothing_is_logged_below_the_cluster_version() {
     let mut world = World::at_version(Version::new(0, 3));
     world.keyspace(plain("b")).unwrap();
-    let refusal = world.catalog.check_loggable(&unsent(Kind::Keyspace(create("a", "etcd", 1, false)))).unwrap_err();
-    std::assert_matches!(refusal, CatalogRefusal::ClusterVersionTooLow { .. });
+    world.assert_too_new(Kind::Keyspace(create("a", "etcd", 1, false)));
 }

@@ -1,8 +1,5 @@
-use drover_types::Timestamp;
-
 use super::keyspaces::plain;
 use super::*;
-use crate::HoldCommand;
 use crate::keyspace::{KeyspaceCommand, ServedCommand};
 use crate::standby::StandbyStep::{self, Cancel, Claim, Enforced, Finish, Record, Report, Resume};
 use crate::standby::{Fence, Progress, StandbyCommand};
@@ -70,14 +67,7 @@ fn a_stop_of_writes_refuses_what_a_backup_carries_and_ignores_the_report_of_an_e
         let refusal = world.run(kind).unwrap_err();
         assert!(refusal.to_string().contains("resume-writes"), "{refusal}");
     }
-    let hold = HoldCommand::Set {
-        name: "backup".into(),
-        at: Timestamp::ZERO,
-        or_later: true,
-        lease_ms: 60_000,
-        keyspaces: Vec::new(),
-    };
-    assert!(world.operate(Kind::Hold(hold)));
+    assert!(world.operate(Kind::Hold(set_hold("backup", Timestamp::ZERO, true, 60_000))));
 
     assert!(world.operate(Kind::StopWrites(false)) && world.fence().is_none());
     assert!(world.operate(create()) && world.operate(Kind::StopWrites(true)));
