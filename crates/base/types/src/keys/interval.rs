@@ -1,6 +1,5 @@
 //! Half-open intervals of route-key space.
 
-use std::cmp::Ordering;
 use std::fmt;
 
 use bytes::Bytes;
@@ -60,16 +59,11 @@ impl Interval {
     /// If it would be empty or reversed.
     pub fn new(start: impl Into<Bytes>, end: End) -> Result<Self, IntervalError> {
         let start = start.into();
-        if let End::Key(key) = &end {
-            match start.cmp(key) {
-                Ordering::Less => {}
-                Ordering::Equal => return Err(IntervalError::Empty { at: escape(&start) }),
-                Ordering::Greater => {
-                    return Err(IntervalError::Reversed { start: escape(&start), end: escape(key) });
-                }
-            }
+        match &end {
+            End::Key(key) if start == *key => Err(IntervalError::Empty { at: escape(&start) }),
+            End::Key(key) if start > *key => Err(IntervalError::Reversed { start: escape(&start), end: escape(key) }),
+            End::Key(_) | End::Unbounded => Ok(Self { start, end }),
         }
-        Ok(Self { start, end })
     }
 
     /// The whole key space.
@@ -80,10 +74,7 @@ impl Interval {
     /// The interval that contains only `key`.
     pub fn point(key: impl Into<Bytes>) -> Self {
         let start: Bytes = key.into();
-        let mut next = Vec::with_capacity(start.len() + 1);
-        next.extend_from_slice(&start);
-        next.push(0);
-        Self { start, end: End::Key(next.into()) }
+        Self { end: End::Key([&start[..], &[0]].concat().into()), start }
     }
 
     /// The keys that start with `prefix`.
@@ -109,6 +100,11 @@ impl Interval {
     /// Exclusive upper bound.
     pub fn end(&self) -> &End {
         &self.end
+    }
+
+    /// The size of both bounds.
+    pub(crate) fn bound_bytes(&self) -> usize {
+        self.start.len() + self.end.as_key().map_or(0, Bytes::len)
     }
 
     /// Whether the interval contains `key`.
@@ -146,10 +142,7 @@ impl Interval {
 
     /// The intersection, or `None` if the intervals are disjoint.
     pub fn intersection(&self, other: &Interval) -> Option<Interval> {
-        if !self.overlaps(other) {
-            return None;
-        }
-        Some(Interval {
+        self.overlaps(other).then(|| Interval {
             start: self.start.clone().max(other.start.clone()),
             end: self.end.clone().min(other.end.clone()),
         })

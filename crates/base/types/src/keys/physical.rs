@@ -107,16 +107,8 @@ mod tests {
     #[test]
     fn golden_bytes() {
         let key = DataKey { shard: ShardId(0x0102), key: LogicalKey::plain("a\0b"), commit_ts: 1 };
-        assert_eq!(
-            key.encode(),
-            [
-                &[0, 0, 0, 0, 0, 0, 1, 2][..],
-                &[b'a', 0, 0xff, b'b', 0, 1],
-                &[0],
-                &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xfe],
-            ]
-            .concat()
-        );
+        let stamp = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xfe];
+        assert_eq!(key.encode(), [&[0, 0, 0, 0, 0, 0, 1, 2][..], b"a\0\xffb\0\x01", &[0], &stamp].concat());
         let record = DataKey {
             shard: ShardId(1),
             key: LogicalKey { route_key: "k".into(), family: KeyFamily(3), suffix: "s".into() },
@@ -129,17 +121,15 @@ mod tests {
         proptest::collection::vec(prop_oneof![Just(0u8), Just(1), Just(0xff), any::<u8>()], 0..6)
     }
 
-    fn data_key() -> impl Strategy<Value = DataKey> {
-        (0u64..3, part(), 0u8..3, part(), prop_oneof![0u64..4, any::<u64>()]).prop_map(
-            |(shard, key, family, suffix, ts)| {
-                let suffix = if family == 0 { Vec::new() } else { suffix };
-                DataKey {
-                    shard: ShardId(shard),
-                    key: LogicalKey { route_key: key.into(), family: KeyFamily(family), suffix: suffix.into() },
-                    commit_ts: ts,
-                }
-            },
-        )
+    prop_compose! {
+        fn data_key()(
+            shard in 0u64..3, key in part(), family in 0u8..3, suffix in part(),
+            commit_ts in prop_oneof![0u64..4, any::<u64>()],
+        ) -> DataKey {
+            let suffix = if family == 0 { Bytes::new() } else { suffix.into() };
+            let key = LogicalKey { route_key: key.into(), family: KeyFamily(family), suffix };
+            DataKey { shard: ShardId(shard), key, commit_ts }
+        }
     }
 
     proptest! {

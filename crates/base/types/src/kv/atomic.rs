@@ -1,8 +1,6 @@
 //! Atomic operations: writes whose value apply computes from the current one. See
 //! `docs/internals/design/0028-atomic.md`.
 
-use std::fmt;
-
 use bytes::Bytes;
 
 use crate::{Error, Reason, Timestamp, Versioned};
@@ -78,11 +76,13 @@ pub enum Evaluation {
 }
 
 /// Why an increment fails.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CounterError {
     /// The value is not a counter.
+    #[error("the value is not a decimal 64-bit integer without whitespace")]
     NotACounter,
     /// The sum does not fit.
+    #[error("adding {by} to {count} overflows 64 bits")]
     Overflow { count: i64, by: i64 },
 }
 
@@ -102,15 +102,6 @@ impl CounterError {
     pub fn naming(self, key: &Bytes) -> Error {
         let after = format!(": {self}; nothing was changed");
         Error::naming_key(Reason::FailedPrecondition, "cannot increment ", key, &after)
-    }
-}
-
-impl fmt::Display for CounterError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotACounter => f.write_str("the value is not a decimal 64-bit integer without whitespace"),
-            Self::Overflow { count, by } => write!(f, "adding {by} to {count} overflows 64 bits"),
-        }
     }
 }
 

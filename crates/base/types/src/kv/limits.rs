@@ -154,14 +154,9 @@ impl Limits {
         let bytes = mutations.iter().map(Mutation::payload_bytes).sum::<usize>() + reads.payload_bytes();
         self.check_batch(bytes)?;
         let mut seen = BTreeSet::new();
-        match mutations.iter().find(|mutation| !seen.insert(&mutation.key)) {
-            Some(twice) => {
-                let message =
-                    format!("the transaction writes {} more than once; nothing was changed", escape(&twice.key));
-                Err(Error::definite(Reason::InvalidArgument, message))
-            }
-            None => Ok(()),
-        }
+        let Some(twice) = mutations.iter().find(|mutation| !seen.insert(&mutation.key)) else { return Ok(()) };
+        let message = format!("the transaction writes {} more than once; nothing was changed", escape(&twice.key));
+        Err(Error::definite(Reason::InvalidArgument, message))
     }
 }
 
@@ -205,14 +200,8 @@ mod tests {
 
     #[test]
     fn a_transaction_is_checked_as_a_whole_and_key_by_key() {
-        let limits = Limits {
-            key_bytes: 4,
-            value_bytes: 8,
-            batch_bytes: 20,
-            txn_mutations: 3,
-            txn_reads: 2,
-            ..Limits::default()
-        };
+        let sizes = Limits { key_bytes: 4, value_bytes: 8, batch_bytes: 20, ..Limits::default() };
+        let limits = Limits { txn_mutations: 3, txn_reads: 2, ..sizes };
         let put = |key: &'static str, value: &'static str| Mutation {
             key: key.into(),
             update: TxnUpdate::Put { value: value.into(), ttl_ms: None },

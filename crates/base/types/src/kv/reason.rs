@@ -10,7 +10,7 @@ pub enum Certainty {
 }
 
 macro_rules! reasons {
-    ($($(#[$doc:meta])* $variant:ident = $text:literal,)*) => {
+    ($($(#[$doc:meta])* $variant:ident = $text:literal, transient: $transient:literal;)*) => {
         /// The stable name of an error, as it appears in `google.rpc.ErrorInfo.reason` and in
         /// `docs/reference/errors.md`.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -28,89 +28,96 @@ macro_rules! reasons {
                     $(Reason::$variant => $text,)*
                 }
             }
+
+            /// Whether the condition is temporary, so that an unchanged retry may succeed.
+            pub(crate) fn is_transient(self) -> bool {
+                match self {
+                    $(Reason::$variant => $transient,)*
+                }
+            }
         }
     };
 }
 
 reasons! {
     /// A key is empty.
-    KeyEmpty = "KEY_EMPTY",
+    KeyEmpty = "KEY_EMPTY", transient: false;
     /// A key is longer than the limit.
-    KeyTooLarge = "KEY_TOO_LARGE",
+    KeyTooLarge = "KEY_TOO_LARGE", transient: false;
     /// A value is longer than the limit.
-    ValueTooLarge = "VALUE_TOO_LARGE",
+    ValueTooLarge = "VALUE_TOO_LARGE", transient: false;
     /// A request as a whole is larger than the limit.
-    BatchTooLarge = "BATCH_TOO_LARGE",
+    BatchTooLarge = "BATCH_TOO_LARGE", transient: false;
     /// Scan or delete bounds are reversed or empty.
-    RangeReversed = "RANGE_REVERSED",
+    RangeReversed = "RANGE_REVERSED", transient: false;
     /// A field is missing, malformed or contradicts another.
-    InvalidArgument = "INVALID_ARGUMENT",
+    InvalidArgument = "INVALID_ARGUMENT", transient: false;
     /// A resume token was not issued by this cluster or does not match the request.
-    CursorInvalid = "CURSOR_INVALID",
+    CursorInvalid = "CURSOR_INVALID", transient: false;
     /// No such group.
-    UnknownGroup = "UNKNOWN_GROUP",
+    UnknownGroup = "UNKNOWN_GROUP", transient: false;
     /// No such node.
-    UnknownNode = "UNKNOWN_NODE",
+    UnknownNode = "UNKNOWN_NODE", transient: false;
     /// No such route.
-    UnknownRoute = "UNKNOWN_ROUTE",
+    UnknownRoute = "UNKNOWN_ROUTE", transient: false;
     /// No such job.
-    UnknownJob = "UNKNOWN_JOB",
+    UnknownJob = "UNKNOWN_JOB", transient: false;
     /// The catalog version differs from the one the caller expected.
-    VersionMismatch = "VERSION_MISMATCH",
+    VersionMismatch = "VERSION_MISMATCH", transient: false;
     /// The peer belongs to another cluster.
-    WrongCluster = "WRONG_CLUSTER",
+    WrongCluster = "WRONG_CLUSTER", transient: false;
     /// The peer is not the expected node, or its data directory was replaced.
-    WrongNode = "WRONG_NODE",
+    WrongNode = "WRONG_NODE", transient: false;
     /// The node does not lead the group and could not forward the request.
-    NotLeader = "NOT_LEADER",
+    NotLeader = "NOT_LEADER", transient: true;
     /// There is no leader, no quorum, or no connection to the required node.
-    Unavailable = "UNAVAILABLE",
+    Unavailable = "UNAVAILABLE", transient: true;
     /// The group no longer owns the range.
-    RouteMoved = "ROUTE_MOVED",
+    RouteMoved = "ROUTE_MOVED", transient: true;
     /// The range is in cutover.
-    CutoverPending = "CUTOVER_PENDING",
+    CutoverPending = "CUTOVER_PENDING", transient: true;
     /// The request was routed with a stale route map, or carries no catalog version.
-    StaleRoute = "STALE_ROUTE",
+    StaleRoute = "STALE_ROUTE", transient: true;
     /// A fence temporarily blocks writes to the range.
-    RouteFenced = "ROUTE_FENCED",
+    RouteFenced = "ROUTE_FENCED", transient: true;
     /// The commit timestamp is too low for the reads already served.
-    TimestampTooLow = "TIMESTAMP_TOO_LOW",
+    TimestampTooLow = "TIMESTAMP_TOO_LOW", transient: true;
     /// The read timestamp is below the safe point or the start of retained history.
-    SnapshotTooOld = "SNAPSHOT_TOO_OLD",
+    SnapshotTooOld = "SNAPSHOT_TOO_OLD", transient: false;
     /// The read timestamp is above every timestamp the oracle has issued.
-    TimestampInFuture = "TIMESTAMP_IN_FUTURE",
+    TimestampInFuture = "TIMESTAMP_IN_FUTURE", transient: false;
     /// Another transaction holds a lock.
-    Locked = "LOCKED",
+    Locked = "LOCKED", transient: true;
     /// Another transaction changed a key in this transaction's read or write set.
-    TxnConflict = "TXN_CONFLICT",
+    TxnConflict = "TXN_CONFLICT", transient: false;
     /// The transaction was rolled back, by its client, an operator, or because its locks had expired.
-    TxnAborted = "TXN_ABORTED",
+    TxnAborted = "TXN_ABORTED", transient: false;
     /// The transaction is too old to be committed.
-    TxnTooOld = "TXN_TOO_OLD",
+    TxnTooOld = "TXN_TOO_OLD", transient: false;
     /// The transaction id was already used with different mutations.
-    TxnReused = "TXN_REUSED",
+    TxnReused = "TXN_REUSED", transient: false;
     /// The deadline passed and the operation had no effect.
-    Timeout = "TIMEOUT",
+    Timeout = "TIMEOUT", transient: false;
     /// The deadline passed or the response was lost. The operation may have applied.
-    TimeoutIndefinite = "TIMEOUT_INDEFINITE",
+    TimeoutIndefinite = "TIMEOUT_INDEFINITE", transient: false;
     /// The idempotency key is past its `not_after`.
-    IdempotencyExpired = "IDEMPOTENCY_EXPIRED",
+    IdempotencyExpired = "IDEMPOTENCY_EXPIRED", transient: false;
     /// The idempotency key was settled as "never applied".
-    IdempotencySettled = "IDEMPOTENCY_SETTLED",
+    IdempotencySettled = "IDEMPOTENCY_SETTLED", transient: false;
     /// The idempotency key was used for a different operation.
-    IdempotencyReused = "IDEMPOTENCY_REUSED",
+    IdempotencyReused = "IDEMPOTENCY_REUSED", transient: false;
     /// Too many requests are in flight.
-    Overloaded = "OVERLOADED",
+    Overloaded = "OVERLOADED", transient: true;
     /// The node's disk is too full to accept writes.
-    DiskFull = "DISK_FULL",
+    DiskFull = "DISK_FULL", transient: false;
     /// The node is draining.
-    ShuttingDown = "SHUTTING_DOWN",
+    ShuttingDown = "SHUTTING_DOWN", transient: true;
     /// The replica stopped because its storage failed or is corrupt.
-    ReplicaStopped = "REPLICA_STOPPED",
+    ReplicaStopped = "REPLICA_STOPPED", transient: true;
     /// The request is not allowed in the current state.
-    FailedPrecondition = "FAILED_PRECONDITION",
+    FailedPrecondition = "FAILED_PRECONDITION", transient: false;
     /// A bug in Drover.
-    Internal = "INTERNAL",
+    Internal = "INTERNAL", transient: false;
 }
 
 impl fmt::Display for Reason {
@@ -120,51 +127,6 @@ impl fmt::Display for Reason {
 }
 
 impl Reason {
-    /// Whether the condition is temporary, so that an unchanged retry may succeed.
-    pub(crate) fn is_transient(self) -> bool {
-        match self {
-            Reason::NotLeader
-            | Reason::Unavailable
-            | Reason::RouteMoved
-            | Reason::CutoverPending
-            | Reason::StaleRoute
-            | Reason::RouteFenced
-            | Reason::TimestampTooLow
-            | Reason::Locked
-            | Reason::Overloaded
-            | Reason::ShuttingDown
-            | Reason::ReplicaStopped => true,
-            Reason::KeyEmpty
-            | Reason::KeyTooLarge
-            | Reason::ValueTooLarge
-            | Reason::BatchTooLarge
-            | Reason::RangeReversed
-            | Reason::InvalidArgument
-            | Reason::CursorInvalid
-            | Reason::UnknownGroup
-            | Reason::UnknownNode
-            | Reason::UnknownRoute
-            | Reason::UnknownJob
-            | Reason::VersionMismatch
-            | Reason::WrongCluster
-            | Reason::WrongNode
-            | Reason::SnapshotTooOld
-            | Reason::TimestampInFuture
-            | Reason::TxnConflict
-            | Reason::TxnAborted
-            | Reason::TxnTooOld
-            | Reason::TxnReused
-            | Reason::Timeout
-            | Reason::TimeoutIndefinite
-            | Reason::IdempotencyExpired
-            | Reason::IdempotencySettled
-            | Reason::IdempotencyReused
-            | Reason::DiskFull
-            | Reason::FailedPrecondition
-            | Reason::Internal => false,
-        }
-    }
-
     /// Parses a stable reason name.
     pub fn parse(text: &str) -> Option<Reason> {
         Reason::ALL.iter().copied().find(|reason| reason.as_str() == text)

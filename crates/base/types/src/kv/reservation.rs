@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use crate::{Interval, TxnId};
 
 /// A request to delay other writes to some keys. The keys are a bounded list of intervals, which may cover more than
@@ -71,7 +69,7 @@ impl Reservation {
 }
 
 fn bytes(intervals: &[Interval]) -> usize {
-    intervals.iter().map(|interval| interval.start().len() + interval.end().as_key().map_or(0, Bytes::len)).sum()
+    intervals.iter().map(Interval::bound_bytes).sum()
 }
 
 #[cfg(test)]

@@ -169,8 +169,8 @@ impl ReadSet {
 
     /// Bytes of keys and bounds.
     pub fn payload_bytes(&self) -> usize {
-        let interval = |interval: &Interval| interval.start().len() + interval.end().as_key().map_or(0, Bytes::len);
-        self.keys.iter().map(Bytes::len).sum::<usize>() + self.intervals.iter().map(interval).sum::<usize>()
+        self.keys.iter().map(Bytes::len).sum::<usize>()
+            + self.intervals.iter().map(Interval::bound_bytes).sum::<usize>()
     }
 }
 
@@ -408,15 +408,7 @@ impl TxnWrite {
 
     /// The read set that the step validates, if any.
     pub fn reads(&self) -> Option<&ReadSet> {
-        match self {
-            TxnWrite::Commit(commit) => Some(&commit.reads),
-            TxnWrite::Prepare(_)
-            | TxnWrite::Decide(_)
-            | TxnWrite::Resolve(_)
-            | TxnWrite::Rollback(_)
-            | TxnWrite::Heartbeat(_)
-            | TxnWrite::Finish(_) => None,
-        }
+        if let TxnWrite::Commit(commit) = self { Some(&commit.reads) } else { None }
     }
 
     /// Bytes of payload, for batching and limits.

@@ -147,9 +147,7 @@ impl WriteKind {
             }
             WriteKind::Atomic { key, op } => key.len() + op.value.len(),
             WriteKind::Txn(step) => step.payload_bytes(),
-            WriteKind::DeleteRange { interval, .. } => {
-                interval.start().len() + interval.end().as_key().map_or(0, Bytes::len)
-            }
+            WriteKind::DeleteRange { interval, .. } => interval.bound_bytes(),
         }
     }
 }
