@@ -94,7 +94,7 @@ pub fn error_to_status(error: &Error) -> Status {
         _ if error.is_permission_denied() => Code::PermissionDenied,
         reason => code_of(reason),
     };
-    Status::with_error_details(code, truncate(&error.message), details)
+    Status::with_error_details(code, &error.message[..error.message.floor_char_boundary(MESSAGE_BYTES)], details)
 }
 
 /// Converts a gRPC status to an error. The outcome is unknown if Drover's details are missing or unreadable.
@@ -129,10 +129,6 @@ pub fn status_bytes_to_error(bytes: &Bytes) -> Error {
             Error::unknown(Reason::Internal, format!("the peer sent an error that cannot be decoded: {error}"))
         }
     }
-}
-
-fn truncate(message: &str) -> &str {
-    &message[..message.floor_char_boundary(MESSAGE_BYTES)]
 }
 
 #[cfg(test)]
@@ -185,11 +181,8 @@ mod tests {
             ("FAILED_PRECONDITION", Code::FailedPrecondition),
             ("INTERNAL", Code::Internal),
         ];
-        let listed: Vec<Reason> = table.iter().filter_map(|(name, _)| Reason::parse(name)).collect();
-        assert_eq!(listed, Reason::ALL, "a reason is missing here, or the order differs");
-        for (name, code) in table {
-            assert_eq!(code_of(Reason::parse(name).unwrap()), code, "{name}");
-        }
+        let actual = Vec::from_iter(Reason::ALL.iter().map(|reason| (reason.as_str(), code_of(*reason))));
+        assert_eq!(actual, table);
     }
 
     #[test]

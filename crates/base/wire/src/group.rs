@@ -295,9 +295,7 @@ pub fn decode_group_request(request: v1::GroupRequest) -> Result<GroupCall, Wire
                 Ok(Part::Access) => CatalogPart::Access,
                 Ok(Part::Audit) => CatalogPart::Audit,
                 Ok(Part::Jobs) => CatalogPart::Jobs { newest: JobId(newest_job) },
-                Ok(Part::Unspecified) | Err(_) => {
-                    return Err(WireError::Malformed("part of the catalog"));
-                }
+                Ok(Part::Unspecified) | Err(_) => return Err(WireError::Malformed("part of the catalog")),
             };
             GroupOp::ReadCatalog { part, limit }
         }
@@ -498,10 +496,8 @@ fn decode_facts(facts: v1::RangeFacts) -> Result<RangeFacts, WireError> {
 /// The error that the group returned, or an internal error with an unknown outcome if the message is malformed.
 pub fn decode_group_response(response: v1::GroupResponse) -> Result<GroupReply, Error> {
     decode_body(response).unwrap_or_else(|error| {
-        Err(Error::unknown(
-            Reason::Internal,
-            format!("the group's response cannot be decoded: {error}; the operation may have been applied"),
-        ))
+        let message = format!("the group's response cannot be decoded: {error}; the operation may have been applied");
+        Err(Error::unknown(Reason::Internal, message))
     })
 }
 
@@ -597,11 +593,9 @@ fn decode_outcome(outcome: Written) -> Result<Outcome, WireError> {
     Ok(match outcome {
         Written::CommitTs(raw) => Outcome::Written { commit_ts: Timestamp::from_raw(raw) },
         Written::CompareFailed(failed) => Outcome::CompareFailed { current: failed.current.map(decode_version) },
-        Written::RangeDeleted(deleted) => Outcome::RangeDeleted {
-            commit_ts: Timestamp::from_raw(deleted.commit_ts),
-            deleted: deleted.deleted,
-            resume: deleted.resume,
-        },
+        Written::RangeDeleted(v1::GroupRangeDeleted { commit_ts, deleted, resume }) => {
+            Outcome::RangeDeleted { commit_ts: Timestamp::from_raw(commit_ts), deleted, resume }
+        }
         Written::Atomic(atomic) => decode_atomic_outcome(atomic)?,
         Written::Settled(v1::Unit {}) => Outcome::Settled,
         Written::TxnCommitted(raw) => Outcome::TxnCommitted { commit_ts: Timestamp::from_raw(raw) },

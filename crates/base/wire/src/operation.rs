@@ -140,29 +140,20 @@ mod tests {
 
     #[test]
     fn malformed_operations_are_refused() {
-        let cas = |expect, put_value, ttl_ms| {
-            let op = pb::CompareAndSetOp { key: "k".into(), expect, put_value, ttl_ms };
-            pb::Operation { kind: Some(pb::operation::Kind::CompareAndSet(op)), ..Default::default() }
+        let op = |kind| pb::Operation { kind: Some(kind), ..Default::default() };
+        let cas = |expect, ttl_ms| {
+            op(Kind::CompareAndSet(pb::CompareAndSetOp { key: "k".into(), expect, put_value: None, ttl_ms }))
         };
-        let absent = |yes| Some(pb::compare_and_set_op::Expect::Absent(yes));
-        let range = pb::operation::Kind::DeleteRange(pb::DeleteRangeOp::default());
+        let absent = |yes| Some(Expect::Absent(yes));
+        let keyless = pb::Operation { not_after: 1, ..cas(absent(true), None) };
         let table = [
             (pb::Operation::default(), WireError::Missing("operation kind")),
-            (
-                pb::Operation {
-                    kind: Some(pb::operation::Kind::Atomic(pb::AtomicOp::default())),
-                    ..Default::default()
-                },
-                WireError::Missing("change"),
-            ),
-            (cas(None, None, None), WireError::Missing("expect")),
-            (cas(absent(false), None, None), WireError::Malformed("expect")),
-            (cas(absent(true), None, Some(1)), WireError::Malformed("ttl_ms without put_value")),
-            (pb::Operation { kind: Some(range), ..Default::default() }, WireError::Missing("range")),
-            (
-                pb::Operation { not_after: 1, ..cas(absent(true), None, None) },
-                WireError::Malformed("not_after without idempotency_key"),
-            ),
+            (op(Kind::Atomic(pb::AtomicOp::default())), WireError::Missing("change")),
+            (cas(None, None), WireError::Missing("expect")),
+            (cas(absent(false), None), WireError::Malformed("expect")),
+            (cas(absent(true), Some(1)), WireError::Malformed("ttl_ms without put_value")),
+            (op(Kind::DeleteRange(pb::DeleteRangeOp::default())), WireError::Missing("range")),
+            (keyless, WireError::Malformed("not_after without idempotency_key")),
         ];
         for (op, error) in table {
             assert_eq!(decode_operation(op), Err(error));

@@ -1,30 +1,26 @@
-use drover_types::{Error, Reason, Refusal};
+use drover_types::{Error, Reason, Refusal, RouteHint};
 
 /// Converts a gate's refusal to a caller-facing error. The refused proposal had no effect and never will. Only
 /// [`Refusal::IdempotencyExpired`] has an unknown outcome: an earlier attempt with the same key may have applied, and
 /// its record may have been removed.
 pub fn refusal_to_error(refusal: &Refusal) -> Error {
+    const REROUTE: &str = "nothing was changed; refresh the routes and retry";
     match refusal {
-        Refusal::RouteMoved { hint: Some(hint) } => Error::definite(
+        Refusal::RouteMoved { hint: Some(RouteHint { group, version }) } => Error::definite(
             Reason::RouteMoved,
-            format!(
-                "the range moved to group {} at catalog version {}; nothing was changed; refresh the routes and retry",
-                hint.group, hint.version
-            ),
+            format!("the range moved to group {group} at catalog version {version}; {REROUTE}"),
         ),
-        Refusal::RouteMoved { hint: None } => Error::definite(
-            Reason::RouteMoved,
-            "this group does not own the whole range; nothing was changed; refresh the routes and retry",
-        ),
-        Refusal::CutoverPending => Error::definite(
-            Reason::CutoverPending,
-            "the range is in cutover to another group; nothing was changed; refresh the routes and retry",
-        ),
+        Refusal::RouteMoved { hint: None } => {
+            Error::definite(Reason::RouteMoved, format!("this group does not own the whole range; {REROUTE}"))
+        }
+        Refusal::CutoverPending => {
+            Error::definite(Reason::CutoverPending, format!("the range is in cutover to another group; {REROUTE}"))
+        }
         Refusal::StaleRoute { acquired_version } => Error::definite(
             Reason::StaleRoute,
             format!(
                 "the request was routed by a map older than catalog version {acquired_version}, or has no map \
-                 version; nothing was changed; refresh the routes and retry"
+                 version; {REROUTE}"
             ),
         ),
         Refusal::RouteFenced { retry_after_ms } => Error::definite(
@@ -100,7 +96,7 @@ pub fn refusal_to_error(refusal: &Refusal) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use drover_types::{Attempt, CatalogVersion, GroupId, LockInfo, RouteHint, Timestamp, TxnId, TxnRef};
+    use drover_types::{Attempt, CatalogVersion, GroupId, LockInfo, Timestamp, TxnId, TxnRef};
 
     use super::*;
 

@@ -89,9 +89,7 @@ pub fn settle_response(outcome: &Outcome) -> Result<v1::SettleResponse, Error> {
         | Outcome::TxnLocked { .. }
         | Outcome::TxnRolledBack
         | Outcome::TxnOtherPrimary { .. }
-        | Outcome::TxnResolved => {
-            return Err(wrong_outcome("settle", outcome));
-        }
+        | Outcome::TxnResolved => return Err(wrong_outcome("settle", outcome)),
     };
     Ok(v1::SettleResponse { verdict: verdict.into(), succeeded, commit_ts })
 }
@@ -105,12 +103,8 @@ pub(crate) fn key_value(entry: Entry) -> v1::KeyValue {
 }
 
 pub(crate) fn wrong_outcome(what: &str, outcome: &Outcome) -> Error {
-    Error::unknown(
-        Reason::Internal,
-        format!(
-            "a {what} returned the unexpected outcome {outcome:?}; this is a bug; the operation may have been applied"
-        ),
-    )
+    let found = format!("a {what} returned the unexpected outcome {outcome:?}");
+    Error::unknown(Reason::Internal, format!("{found}; this is a bug; the operation may have been applied"))
 }
 
 #[cfg(test)]

@@ -77,16 +77,11 @@ mod tests {
     use super::*;
     use crate::strategies;
 
-    fn route() -> impl Strategy<Value = Route> {
-        (strategies::interval(), any::<[u64; 3]>(), proptest::option::of(any::<u64>())).prop_map(
-            |(interval, [id, group, shard], job)| Route {
-                id: RouteId(id),
-                interval,
-                group: GroupId(group),
-                shard: ShardId(shard),
-                state: job.map_or(RouteState::Active, |job| RouteState::WriteFenced { job: JobId(job) }),
-            },
-        )
+    prop_compose! {
+        fn route()(interval in strategies::interval(), id: u64, group: u64, shard: u64, job: Option<u64>) -> Route {
+            let state = job.map_or(RouteState::Active, |job| RouteState::WriteFenced { job: JobId(job) });
+            Route { id: RouteId(id), interval, group: GroupId(group), shard: ShardId(shard), state }
+        }
     }
 
     #[test]

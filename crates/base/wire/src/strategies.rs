@@ -3,11 +3,8 @@
 use bytes::Bytes;
 use drover_catalog::job::{BaseChecksum, JobProgress};
 use drover_types::atomic::{AtomicOp, Change, Replace, Rule};
-use drover_types::{
-    CatalogVersion, End, Error, GroupId, Interval, JobEpoch, JobId, KeyRole, Mutation, NodeId, Outcome, ReadOp,
-    ReadReply, ScanRequest, ShardId, Timestamp, TxnCommit, TxnPrepare, TxnResolve, TxnRollback, TxnUpdate, TxnWrite,
-    WriteKind, WriteOp, *,
-};
+use drover_types::*;
+use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 
@@ -18,7 +15,7 @@ fn bytes() -> impl Strategy<Value = Bytes> {
 }
 
 fn nonempty() -> impl Strategy<Value = Bytes> {
-    prop::collection::vec(any::<u8>(), 1..20).prop_map(Bytes::from)
+    vec(any::<u8>(), 1..20).prop_map(Bytes::from)
 }
 
 /// A non-zero timestamp, because zero means "absent" in most fields.
@@ -73,7 +70,7 @@ fn atomic() -> impl Strategy<Value = Box<AtomicOp>> {
         Just(Rule::Counter),
         any::<[u64; 3]>().prop_map(|[base, origin, step]| Rule::Created { base, origin, step }),
     ];
-    let replace = (prop::collection::vec(rule, 0..4), option::of(any_ts()), any::<[bool; 2]>()).prop_map(
+    let replace = (vec(rule, 0..4), option::of(any_ts()), any::<[bool; 2]>()).prop_map(
         |(header, version, [returns_previous, requires_absence])| {
             Change::Replace(Replace { header, version, returns_previous, requires_absence })
         },
@@ -97,61 +94,39 @@ fn mutations() -> impl Strategy<Value = Vec<Mutation>> {
         (bytes(), TxnUpdate::EXPIRIES).prop_map(until),
         atomic().prop_map(TxnUpdate::Atomic)
     ];
-    prop::collection::vec((bytes(), update).prop_map(|(key, update)| Mutation { key, update }), 1..4)
+    vec((bytes(), update).prop_map(|(key, update)| Mutation { key, update }), 1..4)
 }
 
 fn reads() -> impl Strategy<Value = ReadSet> {
-    (prop::collection::vec(bytes(), 0..3), prop::collection::vec(interval(), 0..3))
-        .prop_map(|(keys, intervals)| ReadSet { keys, intervals })
+    (vec(bytes(), 0..3), vec(interval(), 0..3)).prop_map(|(keys, intervals)| ReadSet { keys, intervals })
 }
 
 fn keys() -> impl Strategy<Value = Vec<Bytes>> {
-    prop::collection::vec(bytes(), 1..4)
+    vec(bytes(), 1..4)
 }
 
-fn txn_write() -> impl Strategy<Value = TxnWrite> {
-    let verdict = option::of(any_ts())
-        .prop_map(|commit_ts| commit_ts.map_or(Verdict::RolledBack, |commit_ts| Verdict::Committed { commit_ts }));
-    let cause =
-        option::of(any_ts()).prop_map(|seen| seen.map_or(RollbackCause::Asked, |seen| RollbackCause::Expired { seen }));
-    prop_oneof![
-        (txn_ref(), any_ts(), mutations(), reads()).prop_map(|(txn, start_ts, mutations, reads)| TxnWrite::Commit(
-            TxnCommit { txn, start_ts, mutations, reads }
-        )),
-        (txn_ref(), any_ts(), bytes(), any::<(u64, u64, bool, Vec<bool>)>(), mutations()).prop_map(
-            |(txn, start_ts, primary, (fingerprint, ttl_ms, supersedes, blind), mutations)| TxnWrite::Prepare(
-                TxnPrepare { txn, start_ts, primary, fingerprint, ttl_ms, supersedes, mutations, blind }
-            )
-        ),
-        (txn_ref(), any_ts(), any_ts(), any::<u64>(), keys(), prop::collection::vec(bytes(), 0..3)).prop_map(
-            |(txn, start_ts, commit_ts, fingerprint, keys, remote)| TxnWrite::Decide(TxnDecide {
-                txn,
-                start_ts,
-                commit_ts,
-                fingerprint,
-                keys,
-                remote
-            })
-        ),
-        (txn_ref(), any_ts(), verdict, keys(), option::of(nonempty())).prop_map(
-            |(txn, start_ts, verdict, keys, primary)| TxnWrite::Resolve(TxnResolve {
-                txn,
-                start_ts,
-                verdict,
-                keys,
-                primary
-            })
-        ),
-        (txn_ref(), any_ts(), bytes(), cause, role()).prop_map(|(txn, start_ts, primary, cause, role)| {
-            TxnWrite::Rollback(TxnRollback { txn, start_ts, primary, cause, role })
-        }),
-        (txn_ref(), bytes(), any::<u64>()).prop_map(|(txn, primary, ttl_ms)| TxnWrite::Heartbeat(TxnHeartbeat {
-            txn,
-            primary,
-            ttl_ms
-        })),
-        (txn_ref(), bytes()).prop_map(|(txn, primary)| TxnWrite::Finish(TxnFinish { txn, primary })),
-    ]
+prop_compose! {
+    fn txn_write()(
+        kind in 0..7, txn in txn_ref(), start_ts in any_ts(), ts in option::of(any_ts()), primary in bytes(),
+        mutations in mutations(), reads in reads(), (keys, remote) in (keys(), vec(bytes(), 0..3)),
+        (role, marked) in (role(), option::of(nonempty())),
+        (fingerprint, ttl_ms, supersedes, blind) in any::<(u64, u64, bool, Vec<bool>)>(),
+    ) -> TxnWrite {
+        let verdict = ts.map_or(Verdict::RolledBack, |commit_ts| Verdict::Committed { commit_ts });
+        let cause = ts.map_or(RollbackCause::Asked, |seen| RollbackCause::Expired { seen });
+        let commit_ts = ts.unwrap_or_default();
+        match kind {
+            0 => TxnWrite::Commit(TxnCommit { txn, start_ts, mutations, reads }),
+            1 => TxnWrite::Prepare(TxnPrepare {
+                txn, start_ts, primary, fingerprint, ttl_ms, supersedes, mutations, blind,
+            }),
+            2 => TxnWrite::Decide(TxnDecide { txn, start_ts, commit_ts, fingerprint, keys, remote }),
+            3 => TxnWrite::Resolve(TxnResolve { txn, start_ts, verdict, keys, primary: marked }),
+            4 => TxnWrite::Rollback(TxnRollback { txn, start_ts, primary, cause, role }),
+            5 => TxnWrite::Heartbeat(TxnHeartbeat { txn, primary, ttl_ms }),
+            _ => TxnWrite::Finish(TxnFinish { txn, primary }),
+        }
+    }
 }
 
 fn lock() -> impl Strategy<Value = LockInfo> {
@@ -165,17 +140,12 @@ fn lock() -> impl Strategy<Value = LockInfo> {
 }
 
 fn txn_status() -> impl Strategy<Value = TxnStatus> {
-    let attempt = || txn_ref().prop_map(|txn| txn.attempt);
-    prop_oneof![
-        Just(TxnStatus::Nothing),
-        (attempt(), any_ts(), any_ts()).prop_map(|(attempt, start_ts, expire_at)| TxnStatus::Prepared {
-            attempt,
-            start_ts,
-            expire_at
-        }),
-        (attempt(), any_ts()).prop_map(|(attempt, commit_ts)| TxnStatus::Committed { attempt, commit_ts }),
-        attempt().prop_map(|through| TxnStatus::RolledBack { through }),
-    ]
+    (0..4, txn_ref(), any_ts(), any_ts()).prop_map(|(kind, TxnRef { attempt, .. }, ts, expire_at)| match kind {
+        0 => TxnStatus::Nothing,
+        1 => TxnStatus::Prepared { attempt, start_ts: ts, expire_at },
+        2 => TxnStatus::Committed { attempt, commit_ts: ts },
+        _ => TxnStatus::RolledBack { through: attempt },
+    })
 }
 
 fn write_kind() -> impl Strategy<Value = WriteKind> {
@@ -183,10 +153,10 @@ fn write_kind() -> impl Strategy<Value = WriteKind> {
         Just(Expectation::Absent),
         Just(Expectation::Present),
         bytes().prop_map(Expectation::Value),
-        any::<u64>().prop_map(|raw| Expectation::Version(Timestamp::from_raw(raw))),
+        any_ts().prop_map(Expectation::Version),
     ];
     prop_oneof![
-        txn_write().prop_map(|step| WriteKind::Txn(Box::new(step))),
+        txn_write().prop_map(|step| WriteKind::Txn(Box::new(step))).boxed(),
         (bytes(), bytes(), any::<Option<u64>>()).prop_map(|(key, value, ttl_ms)| WriteKind::Put { key, value, ttl_ms }),
         bytes().prop_map(|key| WriteKind::Delete { key }),
         (bytes(), expect, update()).prop_map(|(key, expect, update)| WriteKind::CompareAndSet { key, expect, update }),
@@ -197,8 +167,7 @@ fn write_kind() -> impl Strategy<Value = WriteKind> {
 }
 
 pub fn write_op() -> impl Strategy<Value = WriteOp> {
-    let idempotency =
-        (nonempty(), any::<u64>()).prop_map(|(key, raw)| Idempotency { key, not_after: Timestamp::from_raw(raw) });
+    let idempotency = (nonempty(), any_ts()).prop_map(|(key, not_after)| Idempotency { key, not_after });
     (write_kind(), observed(), option::of(idempotency)).prop_map(|(kind, observed_version, idempotency)| WriteOp {
         kind,
         observed_version,
@@ -206,29 +175,24 @@ pub fn write_op() -> impl Strategy<Value = WriteOp> {
     })
 }
 
-fn read_op() -> impl Strategy<Value = ReadOp> {
-    let scan = (interval(), timestamp(), any::<[bool; 4]>(), any::<[u64; 2]>());
-    prop_oneof![
-        (bytes(), option::of(timestamp())).prop_map(|(key, read_ts)| ReadOp::Get { key, read_ts }),
-        (prop::collection::vec(bytes(), 0..4), timestamp())
-            .prop_map(|(keys, read_ts)| ReadOp::BatchGet { keys, read_ts }),
-        scan.prop_map(|(interval, read_ts, [reverse, keys_only, prefixes_only, count_only], [rows, bytes])| {
-            let limits = ScanLimits { rows, bytes };
-            ReadOp::Scan(ScanRequest { interval, read_ts, reverse, keys_only, prefixes_only, count_only, limits })
-        }),
-        bytes().prop_map(|key| ReadOp::LatestCommitTs { key }),
-        (any::<[u8; 16]>(), any_ts(), any_ts(), reads(), option::of(bytes())).prop_map(
-            |(id, start_ts, commit_ts, reads, primary)| {
-                ReadOp::Refresh { request: RefreshRequest { id: TxnId(id), start_ts, commit_ts, reads }, primary }
-            }
-        ),
-        (any::<[u8; 16]>(), bytes(), role()).prop_map(|(id, primary, role)| ReadOp::TxnStatus {
-            id: TxnId(id),
-            primary,
-            role
-        }),
-        (interval(), any::<u32>()).prop_map(|(interval, limit)| ReadOp::Locks { interval, limit }),
-    ]
+prop_compose! {
+    fn read_op()(
+        kind in 0..7, key in bytes(), keys in vec(bytes(), 0..4), interval in interval(), read_ts in timestamp(),
+        [reverse, keys_only, prefixes_only, count_only, is_set] in any::<[bool; 5]>(),
+        (rows, bytes, limit) in any::<(u64, u64, u32)>(), (TxnRef { id, .. }, role) in (txn_ref(), role()),
+        (start_ts, commit_ts, reads) in (any_ts(), any_ts(), reads()),
+    ) -> ReadOp {
+        let (limits, request) = (ScanLimits { rows, bytes }, RefreshRequest { id, start_ts, commit_ts, reads });
+        match kind {
+            0 => ReadOp::Get { key, read_ts: is_set.then_some(read_ts) },
+            1 => ReadOp::BatchGet { keys, read_ts },
+            2 => ReadOp::Scan(ScanRequest { interval, read_ts, reverse, keys_only, prefixes_only, count_only, limits }),
+            3 => ReadOp::LatestCommitTs { key },
+            4 => ReadOp::Refresh { request, primary: is_set.then_some(key) },
+            5 => ReadOp::TxnStatus { id, primary: key, role },
+            _ => ReadOp::Locks { interval, limit },
+        }
+    }
 }
 
 fn catalog_part() -> impl Strategy<Value = CatalogPart> {
@@ -259,7 +223,7 @@ pub fn group_call() -> impl Strategy<Value = GroupCall> {
         write_op().prop_map(GroupOp::Write),
         (read_op(), observed()).prop_map(|(op, observed_version)| GroupOp::Read { op, observed_version }),
         any::<u64>().prop_map(|index| GroupOp::Digest { index }),
-        proptest::collection::vec(interval(), 0..3).prop_map(|intervals| GroupOp::Describe { intervals }),
+        vec(interval(), 0..3).prop_map(|intervals| GroupOp::Describe { intervals }),
         bytes().prop_map(|command| GroupOp::Catalog { command }),
         bytes().prop_map(|command| GroupOp::MoveStep { command }),
         any::<u64>().prop_map(|job| GroupOp::ObserveMove { job: JobId(job) }),
@@ -271,7 +235,7 @@ pub fn group_call() -> impl Strategy<Value = GroupCall> {
         }),
         (catalog_part(), any::<u32>()).prop_map(|(part, limit)| GroupOp::ReadCatalog { part, limit }),
         bytes().prop_map(|command| GroupOp::DryRunCatalog { command }),
-        proptest::collection::vec(any::<u64>().prop_map(JobId), 0..3).prop_map(|jobs| GroupOp::JobProgress { jobs }),
+        vec(any::<u64>().prop_map(JobId), 0..3).prop_map(|jobs| GroupOp::JobProgress { jobs }),
     ];
     (any::<u64>(), any::<u32>(), any::<bool>(), op).prop_map(|(group, timeout_ms, pass_on, op)| GroupCall {
         group: GroupId(group),
@@ -291,14 +255,14 @@ fn versioned() -> impl Strategy<Value = Versioned> {
 
 fn outcome() -> impl Strategy<Value = Outcome> {
     prop_oneof![
-        any::<u64>().prop_map(|raw| Outcome::Written { commit_ts: Timestamp::from_raw(raw) }),
+        any_ts().prop_map(|commit_ts| Outcome::Written { commit_ts }),
         option::of(versioned()).prop_map(|current| Outcome::CompareFailed { current }),
         (any::<u64>(), any::<u64>(), option::of(bytes())).prop_map(|(raw, deleted, resume)| {
             Outcome::RangeDeleted { commit_ts: Timestamp::from_raw(raw), deleted, resume }
         }),
         Just(Outcome::Settled),
         any_ts().prop_map(|commit_ts| Outcome::TxnCommitted { commit_ts }),
-        (any_ts(), proptest::option::of(any_ts()))
+        (any_ts(), option::of(any_ts()))
             .prop_map(|(expire_at, changes_at)| Outcome::TxnLocked { expire_at, changes_at }),
         Just(Outcome::TxnRolledBack),
         Just(Outcome::TxnResolved),
@@ -310,15 +274,14 @@ fn read_reply() -> impl Strategy<Value = ReadReply> {
     prop_oneof![
         (option::of(versioned()), option::of(timestamp()))
             .prop_map(|(version, read_ts)| ReadReply::Get { version, read_ts }),
-        prop::collection::vec(option::of(versioned()), 0..4).prop_map(|versions| ReadReply::BatchGet { versions }),
-        (prop::collection::vec(entry, 0..4), any::<u64>(), option::of(bytes())).prop_map(|(entries, count, cursor)| {
+        vec(option::of(versioned()), 0..4).prop_map(|versions| ReadReply::BatchGet { versions }),
+        (vec(entry, 0..4), any::<u64>(), option::of(bytes())).prop_map(|(entries, count, cursor)| {
             ReadReply::Scan(ScanPage { entries, count, cursor: cursor.map(ScanCursor) })
         }),
         option::of(timestamp()).prop_map(ReadReply::LatestCommitTs),
         Just(ReadReply::Refreshed),
         txn_status().prop_map(ReadReply::TxnStatus),
-        (prop::collection::vec(lock(), 0..3), option::of(bytes()))
-            .prop_map(|(locks, resume)| ReadReply::Locks { locks, resume }),
+        (vec(lock(), 0..3), option::of(bytes())).prop_map(|(locks, resume)| ReadReply::Locks { locks, resume }),
     ]
 }
 
@@ -331,31 +294,28 @@ fn range_facts() -> impl Strategy<Value = RangeFacts> {
         history_start: Timestamp::from_raw(n[3]),
         safe_point: Timestamp::from_raw(n[4]),
     });
-    (any::<[u64; 2]>(), proptest::collection::vec(owned, 0..3))
-        .prop_map(|([approximate_bytes, row_bytes], owned)| RangeFacts { approximate_bytes, row_bytes, owned })
+    (any::<[u64; 2]>(), vec(owned, 0..3)).prop_map(|([approximate_bytes, row_bytes], owned)| RangeFacts {
+        approximate_bytes,
+        row_bytes,
+        owned,
+    })
 }
 
 pub fn group_reply() -> impl Strategy<Value = Result<GroupReply, Error>> {
-    prop_oneof![
-        outcome().prop_map(|outcome| Ok(GroupReply::Written(outcome))),
-        read_reply().prop_map(|reply| Ok(GroupReply::Read(reply))),
-        any::<(u64, u128, u64)>().prop_map(|(index, digest, rows)| Ok(GroupReply::Digest(GroupDigest {
-            index,
-            digest,
-            rows
-        }))),
-        proptest::collection::vec(range_facts(), 0..3).prop_map(|facts| Ok(GroupReply::Described(facts))),
-        bytes().prop_map(|reply| Ok(GroupReply::Catalog(reply))),
-        proptest::collection::vec((bytes(), bytes()), 0..3).prop_map(|rows| Ok(GroupReply::CatalogRows(rows))),
-        any::<bool>().prop_map(|changed| Ok(GroupReply::Moved(changed))),
-        bytes().prop_map(|facts| Ok(GroupReply::MoveFacts(facts))),
-        any::<(u64, u128, u64)>().prop_map(|(armed_at, hash, rows)| Ok(GroupReply::RangeSum(BaseChecksum {
-            armed_at,
-            hash,
-            rows
-        }))),
-        (bytes(), any::<bool>()).prop_map(|(reply, changes)| Ok(GroupReply::DryRun { reply, changes })),
-        proptest::collection::vec(job_progress(), 0..3).prop_map(|jobs| Ok(GroupReply::JobProgress(jobs))),
-        (error(), option::of(lock())).prop_map(|(error, lock)| Err(error.with_lock(lock.map(Box::new)))),
-    ]
+    let sum = any::<(u64, u128, u64)>;
+    let reply = prop_oneof![
+        outcome().prop_map(GroupReply::Written),
+        read_reply().prop_map(GroupReply::Read),
+        sum().prop_map(|(index, digest, rows)| GroupReply::Digest(GroupDigest { index, digest, rows })),
+        vec(range_facts(), 0..3).prop_map(GroupReply::Described),
+        bytes().prop_map(GroupReply::Catalog),
+        vec((bytes(), bytes()), 0..3).prop_map(GroupReply::CatalogRows),
+        any::<bool>().prop_map(GroupReply::Moved),
+        bytes().prop_map(GroupReply::MoveFacts),
+        sum().prop_map(|(armed_at, hash, rows)| GroupReply::RangeSum(BaseChecksum { armed_at, hash, rows })),
+        (bytes(), any::<bool>()).prop_map(|(reply, changes)| GroupReply::DryRun { reply, changes }),
+        vec(job_progress(), 0..3).prop_map(GroupReply::JobProgress),
+    ];
+    let failure = (error(), option::of(lock())).prop_map(|(error, lock)| error.with_lock(lock.map(Box::new)));
+    prop::result::maybe_ok_weighted(0.9, reply, failure)
 }
