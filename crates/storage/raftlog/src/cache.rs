@@ -110,26 +110,27 @@ mod tests {
     use super::*;
     use crate::writer_tests::blank;
 
+    /// A cache of these entries, each stored by the write with the same number.
+    fn filled(limit_bytes: usize, indexes: std::ops::RangeInclusive<u64>) -> EntryCache {
+        let mut cache = EntryCache::new(limit_bytes);
+        indexes.for_each(|index| _ = cache.push(blank(index), index));
+        cache
+    }
+
     fn held(cache: &EntryCache) -> Vec<u64> {
         cache.entries.iter().map(|c| c.entry.log_id.index).collect()
     }
 
     #[test]
     fn entries_that_are_not_durable_are_never_dropped() {
-        let mut cache = EntryCache::new(0);
-        for index in 1..=4 {
-            cache.push(blank(index), index);
-        }
+        let mut cache = filled(0, 1..=4);
         cache.written(2);
         assert_eq!(held(&cache), [3, 4]);
     }
 
     #[test]
     fn evicting_durable_entries_frees_memory() {
-        let mut cache = EntryCache::new(1 << 30);
-        for index in 1..=50_000 {
-            cache.push(blank(index), index);
-        }
+        let mut cache = filled(1 << 30, 1..=50_000);
         cache.written(49_998);
         cache.evict(49_997);
         assert_eq!(held(&cache), [49_998, 49_999, 50_000]);
@@ -151,10 +152,7 @@ mod tests {
 
     #[test]
     fn a_copy_is_bounded_in_bytes_but_never_empty() {
-        let mut cache = EntryCache::new(1 << 20);
-        for index in 5..10 {
-            cache.push(blank(index), 1);
-        }
+        let cache = filled(1 << 20, 5..=9);
         let mut copied = Vec::new();
         assert_eq!(cache.copy(6, 9, 1, &mut copied), weight(&blank(6)));
         assert_eq!(copied, [blank(6)]);
@@ -165,10 +163,7 @@ mod tests {
 
     #[test]
     fn purge_and_truncation_trim_the_cache() {
-        let mut cache = EntryCache::new(1 << 20);
-        for index in 1..=6 {
-            cache.push(blank(index), 1);
-        }
+        let mut cache = filled(1 << 20, 1..=6);
         cache.purge(2);
         cache.truncate_after(Some(4));
         assert_eq!(held(&cache), [3, 4]);

@@ -15,6 +15,7 @@ use crate::node_log::NodeLog;
 use crate::options::LogOptions;
 
 /// A gate between the writer thread and the engine. Every batch passes it before its write and fsync.
+#[derive(Default)]
 pub struct FsyncGate {
     closed: Mutex<bool>,
     opened: Condvar,
@@ -40,16 +41,6 @@ impl FsyncGate {
     pub fn passed(&self) -> usize {
         self.batches.borrow().1
     }
-
-    fn pass(&self) {
-        self.batches.send_modify(|(arrived, _)| *arrived += 1);
-        let mut closed = self.closed.lock();
-        while *closed {
-            self.opened.wait(&mut closed);
-        }
-        drop(closed);
-        self.batches.send_modify(|(_, passed)| *passed += 1);
-    }
 }
 
 /// Keeps the gate closed until dropped.
@@ -68,21 +59,40 @@ impl Drop for Closed {
 /// # Errors
 /// As [`NodeLog::open`].
 pub fn open(dir: &Path, options: LogOptions) -> Result<(NodeLog, Arc<FsyncGate>), LogError> {
-    let gate =
-        Arc::new(FsyncGate { closed: Mutex::new(false), opened: Condvar::new(), batches: watch::Sender::new((0, 0)) });
+    let gate = Arc::new(FsyncGate::default());
+    Ok((open_hooked(dir, options, Arc::clone(&gate))?, gate))
+}
+
+/// What a test runs ahead of the engine's calls.
+pub(crate) trait Hooks: Send + Sync + 'static {
+    /// An error takes the place of the write.
+    fn before_write(&self, changes: &[(GroupId, Change)]) -> Result<(), LogError>;
+
+    fn before_reclaim(&self) {}
+}
+
+impl Hooks for FsyncGate {
+    fn before_write(&self, _: &[(GroupId, Change)]) -> Result<(), LogError> {
+        self.batches.send_modify(|(arrived, _)| *arrived += 1);
+        self.opened.wait_while(&mut self.closed.lock(), |closed| *closed);
+        self.batches.send_modify(|(_, passed)| *passed += 1);
+        Ok(())
+    }
+}
+
+pub(crate) fn open_hooked(dir: &Path, options: LogOptions, hooks: Arc<impl Hooks>) -> Result<NodeLog, LogError> {
     let engine = engine::open(dir, &options)?;
-    let log = NodeLog::with_engine(Box::new(Gated { engine, gate: Arc::clone(&gate) }), options)?;
-    Ok((log, gate))
+    NodeLog::with_engine(Box::new(Hooked { engine, hooks }), options)
 }
 
-struct Gated {
+struct Hooked {
     engine: Box<dyn LogEngine>,
-    gate: Arc<FsyncGate>,
+    hooks: Arc<dyn Hooks>,
 }
 
-impl LogEngine for Gated {
+impl LogEngine for Hooked {
     fn write(&self, changes: &[(GroupId, Change)]) -> Result<u64, LogError> {
-        self.gate.pass();
+        self.hooks.before_write(changes)?;
         self.engine.write(changes)
     }
 
@@ -99,6 +109,7 @@ impl LogEngine for Gated {
     }
 
     fn reclaim(&self) -> Result<Vec<GroupId>, LogError> {
+        self.hooks.before_reclaim();
         self.engine.reclaim()
     }
 }

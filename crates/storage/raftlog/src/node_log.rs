@@ -473,10 +473,8 @@ impl Shared {
             (state.written_bytes, state.removed_bytes, state.running) = (0, 0, true);
             drop(state);
             // After a failed round, only a rewrite of the whole log may delete files.
-            if self.damage.lock().is_some() {
-                continue;
-            }
-            if self.is_mostly_held() {
+            let is_damaged = self.damage.lock().is_some();
+            if is_damaged || self.is_mostly_held() {
                 continue;
             }
             let bytes_before = self.file_bytes();

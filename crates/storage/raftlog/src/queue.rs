@@ -121,9 +121,7 @@ impl Queue {
     fn notify(&self) {
         match &self.task {
             Some(task) => task.notify_one(),
-            None => {
-                self.changed.notify_one();
-            }
+            None => _ = self.changed.notify_one(),
         }
     }
 
@@ -131,13 +129,8 @@ impl Queue {
     /// closed and empty.
     pub fn take(&self, max_bytes: usize) -> Option<Vec<Request>> {
         let mut inner = self.inner.lock();
-        while inner.requests.is_empty() {
-            if inner.closed {
-                return None;
-            }
-            self.changed.wait(&mut inner);
-        }
-        Some(inner.take(max_bytes))
+        self.changed.wait_while(&mut inner, |inner| inner.requests.is_empty() && !inner.closed);
+        (!inner.requests.is_empty()).then(|| inner.take(max_bytes))
     }
 
     /// The async version of [`Queue::take`], for a queue created with [`Queue::for_task`].

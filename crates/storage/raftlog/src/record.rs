@@ -158,14 +158,12 @@ impl Records {
     /// Encodes `entries`, whose indexes are consecutive.
     pub fn encode(entries: &[Entry]) -> Self {
         let mut buf = Vec::with_capacity(entries.iter().map(weight).sum());
-        let ends = entries
-            .iter()
-            .map(|entry| {
-                buf.push(FORMAT);
-                encode_entry(entry).encode_raw(&mut buf);
-                buf.len()
-            })
-            .collect();
+        let mut ends = Vec::with_capacity(entries.len());
+        for entry in entries {
+            buf.push(FORMAT);
+            encode_entry(entry).encode_raw(&mut buf);
+            ends.push(buf.len());
+        }
         Self { first: entries.first().map_or(0, |e| e.log_id.index), buf: buf.into(), ends }
     }
 
@@ -201,10 +199,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-
-    fn log_id(term: u64, index: u64) -> LogId {
-        decode_log_id(&pb::LogId { term, index })
-    }
+    use crate::writer_tests::log_id;
 
     fn membership() -> Membership {
         let nodes: BTreeMap<u64, Node> = [(1, Node::new("a:1", drover_types::ReplicaId(1)))].into();

@@ -1,7 +1,6 @@
-//! Tests the writer's guarantees with an engine wrapper that can block, record and fail writes.
+//! Tests the writer's guarantees with engine hooks that can block, record and fail writes.
 
 use std::io;
-use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +13,12 @@ use openraft::impls::leader_id_std::LeaderId;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage, RaftLogStorageExt};
 use openraft::type_config::TypeConfigExt;
 use openraft::type_config::alias::OneshotReceiverOf;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
+use tempfile::TempDir;
 
-use crate::engine::{self, Change, LogEngine, Recovered};
+use crate::engine::Change;
 use crate::error::{LogError, Place};
+use crate::gate::{Closed, FsyncGate, Hooks, open_hooked};
 use crate::group_log::GroupLog;
 use crate::node_log::NodeLog;
 use crate::options::LogOptions;
@@ -26,8 +27,7 @@ const G: GroupId = GroupId(1);
 
 #[derive(Default)]
 struct Control {
-    held: Mutex<bool>,
-    changed: Condvar,
+    gate: Arc<FsyncGate>,
     failure: Mutex<Option<LogError>>,
     batches: Mutex<Vec<Vec<(GroupId, Change)>>>,
     /// Holding this lock blocks reclamation.
@@ -35,20 +35,6 @@ struct Control {
 }
 
 impl Control {
-    /// Blocks writes until the returned value is dropped.
-    fn hold(self: &Arc<Self>) -> Held {
-        *self.held.lock() = true;
-        Held(self.clone())
-    }
-
-    /// Waits until the writer has begun to write.
-    fn wait_for_a_batch(&self) {
-        let mut held = self.held.lock();
-        while self.batches.lock().is_empty() {
-            self.changed.wait(&mut held);
-        }
-    }
-
     fn fail_with(&self, error: io::Error) {
         *self.failure.lock() = Some(LogError::io(Place::default(), "write", error));
     }
@@ -66,66 +52,36 @@ impl Control {
     }
 }
 
-struct Held(Arc<Control>);
-
-impl Drop for Held {
-    fn drop(&mut self) {
-        *self.0.held.lock() = false;
-        self.0.changed.notify_all();
-    }
-}
-
-/// A real engine wrapped with a [`Control`].
-struct Controlled {
-    engine: Box<dyn LogEngine>,
-    control: Arc<Control>,
-}
-
-impl LogEngine for Controlled {
-    fn write(&self, changes: &[(GroupId, Change)]) -> Result<u64, LogError> {
-        let mut held = self.control.held.lock();
-        self.control.batches.lock().push(changes.to_vec());
-        self.control.changed.notify_all();
-        while *held {
-            self.control.changed.wait(&mut held);
-        }
-        match self.control.failure.lock().clone() {
-            Some(error) => Err(error),
-            None => self.engine.write(changes),
-        }
+impl Hooks for Control {
+    fn before_write(&self, changes: &[(GroupId, Change)]) -> Result<(), LogError> {
+        self.batches.lock().push(changes.to_vec());
+        self.gate.before_write(changes)?;
+        self.failure.lock().clone().map_or(Ok(()), Err)
     }
 
-    fn read(&self, group: GroupId, range: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, LogError> {
-        self.engine.read(group, range, max_bytes)
-    }
-
-    fn groups(&self) -> Result<Vec<GroupId>, LogError> {
-        self.engine.groups()
-    }
-
-    fn recover(&self, group: GroupId) -> Result<Recovered, LogError> {
-        self.engine.recover(group)
-    }
-
-    fn reclaim(&self) -> Result<Vec<GroupId>, LogError> {
-        let _lock = self.control.reclaiming.blocking_lock();
-        self.engine.reclaim()
+    fn before_reclaim(&self) {
+        drop(self.reclaiming.blocking_lock());
     }
 }
 
 fn open(dir: &Path, options: LogOptions) -> (NodeLog, Arc<Control>) {
     let control = Arc::new(Control::default());
-    let engine = engine::open(&dir.join("log"), &options).unwrap();
-    let controlled = Controlled { engine, control: control.clone() };
-    (NodeLog::with_engine(Box::new(controlled), options).unwrap(), control)
+    (open_hooked(&dir.join("log"), options, Arc::clone(&control)).unwrap(), control)
 }
 
-fn log_id(index: u64) -> LogId {
-    decode_log_id(&pb::LogId { term: 1, index })
+/// Opens a log in a new directory.
+fn create(options: LogOptions) -> (TempDir, NodeLog, Arc<Control>) {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, control) = open(dir.path(), options);
+    (dir, node, control)
+}
+
+pub(crate) fn log_id(term: u64, index: u64) -> LogId {
+    decode_log_id(&pb::LogId { term, index })
 }
 
 pub(crate) fn blank(index: u64) -> Entry {
-    Entry { log_id: log_id(index), payload: Payload::Blank }
+    Entry { log_id: log_id(1, index), payload: Payload::Blank }
 }
 
 fn vote(term: u64) -> Vote {
@@ -139,10 +95,10 @@ async fn append(log: &mut GroupLog, index: u64) -> OneshotReceiverOf<TypeConfig,
 }
 
 /// Blocks the writer in the middle of a write for an unrelated group.
-async fn block_writer(node: &NodeLog, control: &Arc<Control>) -> Held {
-    let holding = control.hold();
+async fn block_writer(node: &NodeLog, control: &Control) -> Closed {
+    let holding = control.gate.close();
     drop(append(&mut node.group(GroupId(99)), 0).await);
-    control.wait_for_a_batch();
+    control.gate.wait_for_batch().await;
     holding
 }
 
@@ -152,8 +108,7 @@ fn cause(error: io::Error) -> LogError {
 
 #[tokio::test]
 async fn entries_are_readable_immediately_and_acknowledged_when_durable() {
-    let dir = tempfile::tempdir().unwrap();
-    let (node, control) = open(dir.path(), LogOptions::default());
+    let (_dir, node, control) = create(LogOptions::default());
     let held = block_writer(&node, &control).await;
     let mut log = node.group(G);
     let mut flushed = append(&mut log, 0).await;
@@ -165,12 +120,11 @@ async fn entries_are_readable_immediately_and_acknowledged_when_durable() {
 
 #[tokio::test]
 async fn append_is_not_acknowledged_during_its_write() {
-    let dir = tempfile::tempdir().unwrap();
-    let (node, control) = open(dir.path(), LogOptions::default());
-    let holding = control.hold();
+    let (_dir, node, control) = create(LogOptions::default());
+    let holding = control.gate.close();
     let mut log = node.group(G);
     let mut flushed = append(&mut log, 0).await;
-    control.wait_for_a_batch();
+    control.gate.wait_for_batch().await;
     assert!((&mut flushed).now_or_never().is_none(), "reported durable before the fsync");
     drop(holding);
     flushed.await.unwrap().unwrap();
@@ -178,15 +132,13 @@ async fn append_is_not_acknowledged_during_its_write() {
 
 #[tokio::test]
 async fn truncation_returns_only_when_durable() {
-    let dir = tempfile::tempdir().unwrap();
-    let (node, control) = open(dir.path(), LogOptions::default());
+    let (_dir, node, control) = create(LogOptions::default());
     let mut log = node.group(G);
     for index in 0..2 {
         append(&mut log, index).await.await.unwrap().unwrap();
     }
-    control.batches.lock().clear();
     let held = block_writer(&node, &control).await;
-    let mut truncating = Box::pin(log.truncate_after(Some(log_id(0))));
+    let mut truncating = Box::pin(log.truncate_after(Some(log_id(1, 0))));
     assert!((&mut truncating).now_or_never().is_none(), "the truncation returned before it was durable");
     drop(held);
     truncating.await.unwrap();
@@ -194,8 +146,7 @@ async fn truncation_returns_only_when_durable() {
 
 #[tokio::test]
 async fn appends_queued_during_a_write_share_the_next_fsync() {
-    let dir = tempfile::tempdir().unwrap();
-    let (node, control) = open(dir.path(), LogOptions::default());
+    let (_dir, node, control) = create(LogOptions::default());
     let held = block_writer(&node, &control).await;
     let mut flushed = Vec::new();
     for group in 1..=20 {
@@ -211,8 +162,7 @@ async fn appends_queued_during_a_write_share_the_next_fsync() {
 
 #[tokio::test]
 async fn votes_and_entries_are_written_in_submission_order() {
-    let dir = tempfile::tempdir().unwrap();
-    let (node, control) = open(dir.path(), LogOptions::default());
+    let (_dir, node, control) = create(LogOptions::default());
     let held = block_writer(&node, &control).await;
     let mut log = node.group(G);
     let first = append(&mut log, 0).await;
@@ -231,8 +181,7 @@ async fn votes_and_entries_are_written_in_submission_order() {
 
 #[tokio::test]
 async fn a_full_queue_makes_append_wait() {
-    let dir = tempfile::tempdir().unwrap();
-    let (node, control) = open(dir.path(), LogOptions { queue_bytes: 10, ..LogOptions::default() });
+    let (_dir, node, control) = create(LogOptions { queue_bytes: 10, ..LogOptions::default() });
     let held = block_writer(&node, &control).await;
     let mut log = node.group(G);
     let mut waiting = Box::pin(append(&mut log, 0));
@@ -244,20 +193,18 @@ async fn a_full_queue_makes_append_wait() {
 
 #[tokio::test]
 async fn an_append_larger_than_the_queue_is_written_alone() {
-    let dir = tempfile::tempdir().unwrap();
-    let (node, _) = open(dir.path(), LogOptions { queue_bytes: 1, batch_bytes: 1, ..LogOptions::default() });
+    let (_dir, node, _) = create(LogOptions { queue_bytes: 1, batch_bytes: 1, ..LogOptions::default() });
     node.group(G).blocking_append((0..9).map(blank)).await.unwrap();
     assert_eq!(node.stats().entries, 9);
 }
 
 #[tokio::test]
 async fn committed_id_is_written_once_the_log_contains_it() {
-    let dir = tempfile::tempdir().unwrap();
-    let (node, control) = open(dir.path(), LogOptions { batch_bytes: 1, ..LogOptions::default() });
+    let (_dir, node, control) = create(LogOptions { batch_bytes: 1, ..LogOptions::default() });
     let held = block_writer(&node, &control).await;
     let mut log = node.group(G);
     let flushed = [append(&mut log, 0).await, append(&mut log, 1).await, append(&mut log, 2).await];
-    log.save_committed(Some(log_id(1))).await.unwrap();
+    log.save_committed(Some(log_id(1, 1))).await.unwrap();
     drop(held);
     for flushed in flushed {
         flushed.await.unwrap().unwrap();
@@ -274,8 +221,7 @@ async fn committed_id_is_written_once_the_log_contains_it() {
 
 #[tokio::test]
 async fn append_with_a_gap_is_rejected_and_changes_nothing() {
-    let dir = tempfile::tempdir().unwrap();
-    let (node, _) = open(dir.path(), LogOptions::default());
+    let (_dir, node, _) = create(LogOptions::default());
     let mut log = node.group(G);
     append(&mut log, 4).await.await.unwrap().unwrap();
     let error = log.append([blank(6)], IOFlushed::noop()).await.unwrap_err();
@@ -292,12 +238,11 @@ async fn failed_write_stops_the_store_and_preserves_durable_data() {
         (io::Error::from(io::ErrorKind::StorageFull), io::ErrorKind::StorageFull),
         (io::Error::other("fsync failed"), io::ErrorKind::Other),
     ] {
-        let dir = tempfile::tempdir().unwrap();
-        let (node, control) = open(dir.path(), LogOptions { batch_bytes: 1, ..LogOptions::default() });
+        let (dir, node, control) = create(LogOptions { batch_bytes: 1, ..LogOptions::default() });
         let mut log = node.group(G);
         append(&mut log, 0).await.await.unwrap().unwrap();
         log.save_vote(&vote(3)).await.unwrap();
-        let held = control.hold();
+        let held = control.gate.close();
         control.fail_with(failure);
         let writing = append(&mut log, 1).await;
         let queued = append(&mut log, 2).await;
@@ -323,8 +268,7 @@ async fn failed_write_stops_the_store_and_preserves_durable_data() {
 
 #[tokio::test]
 async fn removing_a_group_invalidates_its_handles_and_resets_its_log() {
-    let dir = tempfile::tempdir().unwrap();
-    let (node, _) = open(dir.path(), LogOptions::default());
+    let (_dir, node, _) = create(LogOptions::default());
     let mut old = node.group(G);
     append(&mut old, 0).await.await.unwrap().unwrap();
     old.save_vote(&vote(3)).await.unwrap();
@@ -339,8 +283,7 @@ async fn removing_a_group_invalidates_its_handles_and_resets_its_log() {
 
 #[tokio::test]
 async fn closing_drains_the_queue_and_rejects_later_writes() {
-    let dir = tempfile::tempdir().unwrap();
-    let (node, _) = open(dir.path(), LogOptions::default());
+    let (_dir, node, _) = create(LogOptions::default());
     let mut log = node.group(G);
     let flushed = append(&mut log, 0).await;
     node.close().unwrap();
@@ -350,8 +293,7 @@ async fn closing_drains_the_queue_and_rejects_later_writes() {
 
 #[tokio::test]
 async fn closed_log_can_be_reopened_while_an_old_handle_exists() {
-    let dir = tempfile::tempdir().unwrap();
-    let (node, _) = open(dir.path(), LogOptions::default());
+    let (dir, node, _) = create(LogOptions::default());
     let mut log = node.group(G);
     log.blocking_append([blank(0)]).await.unwrap();
     let mut left = log.get_log_reader().await;
@@ -364,13 +306,12 @@ async fn closed_log_can_be_reopened_while_an_old_handle_exists() {
 
 #[tokio::test]
 async fn bounded_read_returns_nothing_if_its_start_was_purged() {
-    let dir = tempfile::tempdir().unwrap();
-    let (node, _) = open(dir.path(), LogOptions { read_bytes: 1, ..LogOptions::default() });
+    let (_dir, node, _) = create(LogOptions { read_bytes: 1, ..LogOptions::default() });
     let mut log = node.group(G);
     log.blocking_append((0..5).map(blank)).await.unwrap();
     let mut reader = log.get_log_reader().await;
     assert_eq!(reader.limited_get_log_entries(1, 5).await.unwrap(), [blank(1)]);
-    log.purge(log_id(2)).await.unwrap();
+    log.purge(log_id(1, 2)).await.unwrap();
     assert_eq!(reader.limited_get_log_entries(1, 5).await.unwrap(), []);
     assert_eq!(reader.try_get_log_entries(1..5).await.unwrap(), [blank(3), blank(4)]);
 }
@@ -390,14 +331,13 @@ async fn purged_files_are_reclaimed_without_further_writes() {
         log.blocking_append((next..next + 50).map(blank)).await.unwrap();
         next += 50;
     }
-    log.purge(log_id(next - 1)).await.unwrap();
+    log.purge(log_id(1, next - 1)).await.unwrap();
     until(|| files() <= 2, "the files were not reclaimed").await;
 }
 
 #[tokio::test]
 async fn is_reclaiming_is_true_only_during_reclamation() {
-    let dir = tempfile::tempdir().unwrap();
-    let (node, control) = open(dir.path(), LogOptions { file_bytes: 8 << 10, ..LogOptions::default() });
+    let (_dir, node, control) = create(LogOptions { file_bytes: 8 << 10, ..LogOptions::default() });
     let mut log = node.group(G);
     let reader = log.get_log_reader().await;
     assert!(!reader.is_reclaiming());

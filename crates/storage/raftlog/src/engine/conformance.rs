@@ -3,9 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use drover_rafttypes::{CommandBytes, Entry, LogId, Payload, Vote, decode_log_id};
+use drover_rafttypes::{CommandBytes, Entry, LogId, Payload, Vote};
 use drover_types::GroupId;
-use drover_wire::proto::storage::v1 as pb;
 use openraft::impls::leader_id_std::LeaderId;
 use openraft::storage::RaftLogStorageExt;
 use tempfile::TempDir;
@@ -15,13 +14,10 @@ use crate::error::LogError;
 use crate::node_log::NodeLog;
 use crate::options::LogOptions;
 use crate::record::{Records, Window};
+use crate::writer_tests::log_id;
 
 const G: GroupId = GroupId(7);
 const OTHER: GroupId = GroupId(8);
-
-fn log_id(term: u64, index: u64) -> LogId {
-    decode_log_id(&pb::LogId { term, index })
-}
 
 fn entries(term: u64, range: std::ops::Range<u64>) -> Vec<Entry> {
     let entry = |index: u64| {
@@ -36,15 +32,8 @@ fn append(term: u64, range: std::ops::Range<u64>) -> (GroupId, Change) {
 }
 
 fn window(purged: Option<LogId>, last: LogId) -> (GroupId, Change) {
-    (
-        G,
-        Change::Window(Window {
-            purged,
-            first: purged.map_or(0, |id| id.index + 1),
-            last: Some(last),
-            committed: None,
-        }),
-    )
+    let first = purged.map_or(0, |id| id.index + 1);
+    (G, Change::Window(Window { purged, first, last: Some(last), committed: None }))
 }
 
 fn vote(term: u64) -> Vote {
@@ -52,26 +41,18 @@ fn vote(term: u64) -> Vote {
 }
 
 /// The engine under test.
-enum Kind {
-    Files,
-    Memory,
-}
-
 struct Fixture {
-    kind: Kind,
     dir: TempDir,
-    disk: MemoryDisk,
+    /// `None` for the engine that has files.
+    disk: Option<MemoryDisk>,
 }
 
 impl Fixture {
     fn try_open(&self) -> Result<Box<dyn LogEngine>, LogError> {
-        match self.kind {
-            Kind::Memory => Ok(Box::new(self.disk.open()?)),
-            Kind::Files => {
-                let (file_bytes, reclaim_bytes) = (8 << 10, 16 << 10);
-                let options = LogOptions { file_bytes, reclaim_bytes, ..LogOptions::default() };
-                open(&self.dir.path().join("log"), &options)
-            }
+        let options = LogOptions { file_bytes: 8 << 10, reclaim_bytes: 16 << 10, ..LogOptions::default() };
+        match &self.disk {
+            Some(disk) => Ok(Box::new(disk.open()?)),
+            None => open(&self.dir.path().join("log"), &options),
         }
     }
 
@@ -249,16 +230,16 @@ fn walk(dir: &Path) -> u64 {
 macro_rules! conformance {
     ($($behaviour:ident),* $(,)?) => {
         mod raft_engine {
-            $(#[test] fn $behaviour() { super::run(super::Kind::Files, super::$behaviour) })*
+            $(#[test] fn $behaviour() { super::run(None, super::$behaviour) })*
         }
         mod memory {
-            $(#[test] fn $behaviour() { super::run(super::Kind::Memory, super::$behaviour) })*
+            $(#[test] fn $behaviour() { super::run(Some(Default::default()), super::$behaviour) })*
         }
     };
 }
 
-fn run(kind: Kind, behaviour: fn(&Fixture)) {
-    behaviour(&Fixture { kind, dir: tempfile::tempdir().unwrap(), disk: MemoryDisk::default() });
+fn run(disk: Option<MemoryDisk>, behaviour: fn(&Fixture)) {
+    behaviour(&Fixture { dir: tempfile::tempdir().unwrap(), disk });
 }
 
 conformance!(

@@ -20,11 +20,8 @@ pub const SUFFIXES: [&str; 2] = [".raftlog", ".rewrite"];
 pub fn check_consecutive(dir: &Path) -> Result<(), LogError> {
     for suffix in SUFFIXES {
         if let Some(pair) = numbered_files(dir, suffix)?.windows(2).find(|pair| pair[1].0 - pair[0].0 > 1) {
-            let missing = dir.join(format!("{:016}{suffix}", pair[0].0 + 1));
-            return Err(LogError::corrupt(
-                Place::file(&missing),
-                "the file is missing, but older and newer ones exist",
-            ));
+            let missing = Place::file(&dir.join(format!("{:016}{suffix}", pair[0].0 + 1)));
+            return Err(LogError::corrupt(missing, "the file is missing, but older and newer ones exist"));
         }
     }
     Ok(())

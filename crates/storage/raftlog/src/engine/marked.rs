@@ -44,10 +44,7 @@ impl MarkedEngine {
             }
             Some(mark) => mark,
             None if found == 0 => Mark::create(dir)?,
-            None => {
-                let detail = "the DURABLE file is missing";
-                return Err(LogError::corrupt(Place::file(dir), detail));
-            }
+            None => return Err(LogError::corrupt(Place::file(dir), "the DURABLE file is missing")),
         };
         let rewritten = Mutex::new(mark.rewritten);
         Ok(Self { engine, dir: dir.to_owned(), mark, rewritten, batches: AtomicU64::new(found) })

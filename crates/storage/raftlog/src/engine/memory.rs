@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use drover_rafttypes::{Entry, Vote};
+use drover_rafttypes::Entry;
 use drover_types::GroupId;
 use parking_lot::Mutex;
 
 use super::{Change, LogEngine, Recovered, check_read};
 use crate::error::{LogError, Place};
 use crate::record::{
-    Window, entry_from_record, vote_from_record, vote_to_record, weight, window_from_record, window_to_record,
+    entry_from_record, vote_from_record, vote_to_record, weight, window_from_record, window_to_record,
 };
 
 #[derive(Debug, Default)]
@@ -119,8 +119,8 @@ impl LogEngine for MemoryLog {
         let groups = self.0.groups.lock();
         let Some(stored) = groups.get(&group) else { return Ok(Recovered::default()) };
         let corrupt = |error| LogError::corrupt(Place::group(group), error);
-        let vote: Option<Vote> = stored.vote.clone().map(vote_from_record).transpose().map_err(corrupt)?;
-        let window: Option<Window> = stored.window.clone().map(window_from_record).transpose().map_err(corrupt)?;
+        let vote = stored.vote.clone().map(vote_from_record).transpose().map_err(corrupt)?;
+        let window = stored.window.clone().map(window_from_record).transpose().map_err(corrupt)?;
         Ok(Recovered { vote, window: window.unwrap_or_default() })
     }
 }

@@ -260,10 +260,8 @@ impl RaftEngineLog {
     /// Returns the number of the last stored batch, or zero if there is none.
     pub(super) fn last_batch(&self) -> Result<u64, LogError> {
         let Some(record) = self.engine().get(META_GROUP.0, BATCH) else { return Ok(0) };
-        record
-            .try_into()
-            .map(u64::from_le_bytes)
-            .map_err(|_| LogError::corrupt(Place::file(&self.dir), "invalid batch number"))
+        let invalid = |_| LogError::corrupt(Place::file(&self.dir), "invalid batch number");
+        record.try_into().map(u64::from_le_bytes).map_err(invalid)
     }
 
     /// Returns the location of the end of the last batch.

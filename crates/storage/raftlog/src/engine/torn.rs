@@ -196,9 +196,8 @@ fn be_u64(bytes: &[u8]) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use drover_rafttypes::{CommandBytes, Entry, Payload, decode_log_id};
+    use drover_rafttypes::{CommandBytes, Entry, Payload};
     use drover_types::GroupId;
-    use drover_wire::proto::storage::v1 as pb;
 
     use super::*;
     use crate::engine::{Change, RaftEngineLog};
@@ -212,7 +211,7 @@ mod tests {
         let engine = RaftEngineLog::open(&path, &LogOptions::default()).unwrap();
         let mut starts = vec![FILE_HEADER_LEN];
         for index in 0..5 {
-            let log_id = decode_log_id(&pb::LogId { term: 1, index });
+            let log_id = crate::writer_tests::log_id(1, index);
             // The middle batch is large enough to be compressed.
             let bytes = if index == 2 { 20_000 } else { 50 };
             let entry = Entry { log_id, payload: Payload::Normal(CommandBytes(vec![index as u8; bytes].into())) };
