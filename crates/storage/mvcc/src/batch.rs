@@ -12,14 +12,14 @@ use parking_lot::Mutex;
 use rocksdb::WriteBatch;
 
 use crate::bounds::PhysicalRange;
-use crate::cursor::{MaskedCursor, MergedCursor, OverlayCursor};
+use crate::cursor::{MergedCursor, OverlayCursor};
 use crate::derived::{LiveScan, Sequence};
 use crate::engine::{Family, handle};
 use crate::error::StoreError;
 use crate::kept::KeptHistory;
 use crate::lock::{LockVisit, each_lock, visit_lock};
 use crate::meta::{APPLIED_KEY, COMPARISON_KEY, KEPT_KEY, MetaKey, catalog_key};
-use crate::record::{RecordKind, RecordRow, decode_record_key, kept_key, record_key};
+use crate::record::{RecordKind, RecordRow, kept_key, record_key};
 use crate::row::{RawRow, RowChecksum, RowKind, with_shard, without_shard};
 use crate::scan::{self, Visit, decode_value, version_key, version_stamp};
 use crate::store::GroupStore;
@@ -170,11 +170,8 @@ impl<'a> Batch<'a> {
     ) -> Result<(), StoreError> {
         let range = PhysicalRange::new(shard, interval);
         blocking::anywhere(|| {
-            let under = MaskedCursor {
-                rows: self.base.rows(Family::Data, &range, Caching::Fill),
-                hidden: &self.hidden_versions,
-            };
-            let mut rows = MergedCursor { over: OverlayCursor::new(&self.data), under };
+            let (over, under) = (OverlayCursor::new(&self.data), self.base.rows(Family::Data, &range, Caching::Fill));
+            let mut rows = MergedCursor { over, under, hidden: &self.hidden_versions };
             scan::forward(&mut rows, &range, at, decode_value, &mut |key, version| {
                 scan::visit_version(visit, key, version)
             })
@@ -279,20 +276,6 @@ impl<'a> Batch<'a> {
         self.tracking.iter().any(|tracking| tracking.covers(shard, route_key))
     }
 
-    fn track_record(
-        &mut self,
-        shard: ShardId,
-        route_key: &[u8],
-        row: &[u8],
-        new: Option<&[u8]>,
-    ) -> Result<(), StoreError> {
-        if self.is_tracked(shard, route_key) {
-            let old = self.stored(RowKind::Record, row)?;
-            self.track(shard, route_key, RowKind::Record, row, old.as_deref(), new);
-        }
-        Ok(())
-    }
-
     /// Appends a row that is about to be written to the tracker of every job whose interval contains it.
     fn track(
         &mut self,
@@ -376,7 +359,7 @@ impl<'a> Batch<'a> {
     /// Deletes a job's tracker.
     pub fn delete_tracker(&mut self, shard: ShardId, job: JobId) {
         let range = tracker_range(shard, job, 0);
-        self.tracker.retain(|key, _| *key < range.lower || !range.ends_after(key));
+        self.tracker.retain(|key, _| !range.contains(key));
         self.deleted_ranges.push((Family::Tracker, range));
     }
 
@@ -451,11 +434,7 @@ impl<'a> Batch<'a> {
         name: &[u8],
         record: Bytes,
     ) -> Result<(), StoreError> {
-        let row = record_key(shard, route_key, kind, name);
-        self.track_record(shard, route_key, &row, Some(&record))?;
-        self.bytes += record.len();
-        self.records.insert(row, Some(record));
-        Ok(())
+        self.write_record(shard, route_key, record_key(shard, route_key, kind, name), Some(record))
     }
 
     /// Deletes a record if it exists.
@@ -466,9 +445,22 @@ impl<'a> Batch<'a> {
         kind: RecordKind,
         name: &[u8],
     ) -> Result<(), StoreError> {
-        let row = record_key(shard, route_key, kind, name);
-        self.track_record(shard, route_key, &row, None)?;
-        self.records.insert(row, None);
+        self.write_record(shard, route_key, record_key(shard, route_key, kind, name), None)
+    }
+
+    fn write_record(
+        &mut self,
+        shard: ShardId,
+        route_key: &[u8],
+        row: Vec<u8>,
+        new: Option<Bytes>,
+    ) -> Result<(), StoreError> {
+        if self.is_tracked(shard, route_key) {
+            let old = self.stored(RowKind::Record, &row)?;
+            self.track(shard, route_key, RowKind::Record, &row, old.as_deref(), new.as_deref());
+        }
+        self.bytes += new.as_ref().map_or(0, Bytes::len);
+        self.records.insert(row, new);
         Ok(())
     }
 
@@ -599,12 +591,13 @@ impl<'a> Batch<'a> {
             self.store.spans().deleted_at = sequence;
         }
         derived.written(&self.data, sequence);
-        let has_cleared = self.deleted_ranges.iter().any(|(family, _)| *family == Family::Locks);
-        derived.locked(&self.locks, has_cleared, self.lock_count, sequence);
-        Ok(std::mem::take(&mut self.records).into_iter().filter_map(|(key, value)| {
-            let (value, (route_key, kind, name)) = (value?, decode_record_key(&key).ok()?);
-            Some(RecordRow { route_key: route_key.into(), kind, name: Bytes::copy_from_slice(name), value })
-        }))
+        if self.deleted_ranges.iter().any(|(family, _)| *family == Family::Locks) {
+            derived.locks = Default::default();
+        }
+        derived.locks.written(&self.locks, self.lock_count, sequence);
+        Ok(std::mem::take(&mut self.records)
+            .into_iter()
+            .filter_map(|(key, value)| RecordRow::decode(&key, value?).ok()))
     }
 
     fn update_spans(&self) -> Result<(), StoreError> {

@@ -12,7 +12,7 @@ use crate::bounds::PhysicalRange;
 use crate::engine::{self, Db, Family, handle};
 use crate::env::{EnvResources, StoreEnvOptions};
 use crate::error::StoreError;
-use crate::format::{self, Contents};
+use crate::format;
 use crate::meta::{APPLIED_KEY, FORMAT_KEY};
 use crate::record::{decode_kept_key, decode_record_key};
 use crate::scan::decode_value;
@@ -44,7 +44,9 @@ const INSPECT_STRIDE: u64 = 4 << 20;
 /// [`StoreError::Corruption`] for the first fault, [`StoreError::NotAStore`], [`StoreError::NewerFormat`], or a disk
 /// error.
 pub fn inspect_checkpoint(dir: &Path) -> Result<CheckpointInfo, StoreError> {
-    let (db, applied_state) = open_closed(dir, &private_resources()?, true)?;
+    // An inspection must not share the cache of the node's stores.
+    let options = StoreEnvOptions { block_cache_bytes: 8 << 20, ..StoreEnvOptions::default() };
+    let (db, applied_state) = open_closed(dir, &EnvResources::new(options)?, true)?;
     let mut rows = 0;
     let (started, mut read, mut pause_at) = (Instant::now(), 0, INSPECT_STRIDE);
     let view = View::latest(&db);
@@ -93,12 +95,7 @@ pub(crate) fn link(db: &Db, dir: &Path) -> Result<(), StoreError> {
 
 /// Opens a store that has no writer and checks its format. With `check_files`, also checks each of its files.
 fn open_closed(dir: &Path, resources: &EnvResources, check_files: bool) -> Result<(Db, Option<Bytes>), StoreError> {
-    if format::check(dir)? == Contents::Nothing {
-        return Err(StoreError::NotAStore {
-            path: dir.to_owned(),
-            message: "the directory contains no database".to_owned(),
-        });
-    }
+    format::require_store(dir)?;
     let db = engine::open_read_only(dir, resources, check_files)?;
     let row = |key: &[u8]| -> Result<Option<Bytes>, StoreError> {
         Ok(db.get_pinned_cf(handle(&db, Family::Meta), key)?.map(|value| Bytes::copy_from_slice(&value)))
@@ -117,9 +114,4 @@ pub(crate) fn check_format(dir: &Path, bytes: &[u8]) -> Result<(), StoreError> {
         message: format!("the format version stored in {} has {} bytes, expected 4", dir.display(), bytes.len()),
     })?;
     format::check_version(dir, u32::from_be_bytes(number))
-}
-
-/// Creates separate resources, so that an inspection does not share the cache of the node's stores.
-fn private_resources() -> Result<EnvResources, StoreError> {
-    EnvResources::new(StoreEnvOptions { block_cache_bytes: 8 << 20, ..StoreEnvOptions::default() })
 }

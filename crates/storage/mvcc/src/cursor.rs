@@ -69,49 +69,15 @@ impl Cursor for OverlayCursor<'_> {
     }
 }
 
-/// A cursor that skips the rows in some ranges.
-pub(crate) struct MaskedCursor<'b, C> {
-    pub rows: C,
+/// Merges a batch's rows with the committed ones. If both have a key, `over` shadows `under`.
+pub(crate) struct MergedCursor<'b> {
+    pub over: OverlayCursor<'b>,
+    pub under: RawIter<'b>,
+    /// The ranges in which it skips the rows of `under`.
     pub hidden: &'b [PhysicalRange],
 }
 
-impl<C: Cursor> MaskedCursor<'_, C> {
-    fn skip_hidden(&mut self) {
-        while let Some(range) =
-            self.hidden.iter().find(|range| self.rows.entry().is_some_and(|(key, _)| range.contains(key)))
-        {
-            self.rows.seek(&range.end());
-        }
-    }
-}
-
-impl<C: Cursor> Cursor for MaskedCursor<'_, C> {
-    fn seek(&mut self, target: &[u8]) {
-        self.rows.seek(target);
-        self.skip_hidden();
-    }
-
-    fn next(&mut self) {
-        self.rows.next();
-        self.skip_hidden();
-    }
-
-    fn entry(&self) -> Option<(&[u8], &[u8])> {
-        self.rows.entry()
-    }
-
-    fn status(&self) -> Result<(), StoreError> {
-        self.rows.status()
-    }
-}
-
-/// Merges two cursors. If both have a key, `over` shadows `under`.
-pub(crate) struct MergedCursor<O, U> {
-    pub over: O,
-    pub under: U,
-}
-
-impl<O: Cursor, U: Cursor> MergedCursor<O, U> {
+impl MergedCursor<'_> {
     /// Compares the key of `over` with that of `under`. An exhausted cursor sorts last.
     fn order(&self) -> Option<Ordering> {
         match (self.over.entry(), self.under.entry()) {
@@ -121,37 +87,40 @@ impl<O: Cursor, U: Cursor> MergedCursor<O, U> {
             (Some((over, _)), Some((under, _))) => Some(over.cmp(under)),
         }
     }
+
+    fn skip_hidden(&mut self) {
+        while let Some(range) = self.hidden.iter().find(|range| self.under.key().is_some_and(|key| range.contains(key)))
+        {
+            self.under.seek(range.end());
+        }
+    }
 }
 
-impl<O: Cursor, U: Cursor> Cursor for MergedCursor<O, U> {
+impl Cursor for MergedCursor<'_> {
     fn seek(&mut self, target: &[u8]) {
         self.over.seek(target);
         self.under.seek(target);
+        self.skip_hidden();
     }
 
     fn next(&mut self) {
-        match self.order() {
-            Some(Ordering::Less) => self.over.next(),
-            Some(Ordering::Greater) => self.under.next(),
-            Some(Ordering::Equal) => {
-                self.over.next();
-                self.under.next();
-            }
-            None => {}
+        let Some(order) = self.order() else { return };
+        if order.is_le() {
+            self.over.next();
+        }
+        if order.is_ge() {
+            self.under.next();
+            self.skip_hidden();
         }
     }
 
     fn entry(&self) -> Option<(&[u8], &[u8])> {
         // Do not mistake a failed cursor for an exhausted one.
         self.status().ok()?;
-        match self.order()? {
-            Ordering::Less | Ordering::Equal => self.over.entry(),
-            Ordering::Greater => self.under.entry(),
-        }
+        if self.order()?.is_le() { self.over.entry() } else { self.under.entry() }
     }
 
     fn status(&self) -> Result<(), StoreError> {
-        self.over.status()?;
-        self.under.status()
+        Ok(self.under.status()?)
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use rocksdb::{Cache, Env, LruCacheOptions, Options};
@@ -117,14 +117,11 @@ impl EnvResources {
 }
 
 /// The directories of open stores.
-struct OpenDirs {
-    dirs: Mutex<BTreeSet<PathBuf>>,
-    closed: Condvar,
-}
-
+///
 /// Shared by all environments of the process. RocksDB's own lock is not enough: before it takes that lock, it rotates
 /// the store's info log, and fails if the current owner deletes the same files.
-static OPEN: OpenDirs = OpenDirs { dirs: Mutex::new(BTreeSet::new()), closed: Condvar::new() };
+static OPEN: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+static CLOSED: Condvar = Condvar::new();
 
 /// Marks a directory as in use. The store holds it until it is completely closed.
 pub(crate) struct OpenDir {
@@ -134,7 +131,7 @@ pub(crate) struct OpenDir {
 impl OpenDir {
     fn mark(dir: &Path) -> Result<Self, StoreError> {
         let path = absolute(dir);
-        if !OPEN.dirs.lock().insert(path.clone()) {
+        if !OPEN.lock().insert(path.clone()) {
             return Err(StoreError::InUse { path });
         }
         Ok(Self { path })
@@ -147,8 +144,8 @@ impl OpenDir {
 
 impl Drop for OpenDir {
     fn drop(&mut self) {
-        OPEN.dirs.lock().remove(&self.path);
-        OPEN.closed.notify_all();
+        OPEN.lock().remove(&self.path);
+        CLOSED.notify_all();
     }
 }
 
@@ -226,14 +223,10 @@ impl StoreEnv {
     /// whether all of those stores are closed.
     pub fn wait_closed(&self, dir: &Path, timeout: Duration) -> bool {
         let path = absolute(dir);
-        let deadline = Instant::now() + timeout;
-        let mut dirs = OPEN.dirs.lock();
-        while dirs.iter().any(|open| open.starts_with(&path)) {
-            if OPEN.closed.wait_until(&mut dirs, deadline).timed_out() {
-                return !dirs.iter().any(|open| open.starts_with(&path));
-            }
-        }
-        true
+        let is_open = |dirs: &mut BTreeSet<PathBuf>| dirs.iter().any(|open| open.starts_with(&path));
+        let mut dirs = OPEN.lock();
+        CLOSED.wait_while_for(&mut dirs, is_open, timeout);
+        !is_open(&mut dirs)
     }
 }
 

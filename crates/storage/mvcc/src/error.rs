@@ -83,6 +83,10 @@ impl StoreError {
         StoreError::BadRow { message: format!("row {} of {family}: {reason}", escape(key)) }
     }
 
+    pub(crate) fn not_a_store(dir: &Path, message: impl Into<String>) -> Self {
+        StoreError::NotAStore { path: dir.to_owned(), message: message.into() }
+    }
+
     /// Creates the error for a failed system call on `path`.
     pub(crate) fn io(what: &str, path: &Path, error: &std::io::Error) -> Self {
         let message = format!("{what} {}: {error}", path.display());
@@ -131,7 +135,7 @@ fn describe_size_mismatch(message: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use rocksdb::ErrorKind;
+    use rocksdb::ErrorKind::{Corruption, IOError, InvalidArgument, Unknown};
 
     use super::*;
 
@@ -142,13 +146,13 @@ mod tests {
             let message = format!(
                 "Corruption: Sst file size mismatch {lengths} sstable: /d e/000027.sst The file /d e/MANIFEST-1 may be corrupted."
             );
-            classify(ErrorKind::Corruption, message.clone()).to_string().replace(&message, "…")
+            classify(Corruption, message.clone()).to_string().replace(&message, "…")
         };
-        assert!(render(90, 40).starts_with("store is corrupt: /d e/000027.sst was truncated at offset 40 of 90: …;"));
-        assert!(
-            render(90, 95)
-                .starts_with("store is corrupt: /d e/000027.sst has unexpected data from offset 90 to 95: …;")
-        );
+        for (found, fault) in
+            [(40, "was truncated at offset 40 of 90"), (95, "has unexpected data from offset 90 to 95")]
+        {
+            assert!(render(90, found).starts_with(&format!("store is corrupt: /d e/000027.sst {fault}: …;")));
+        }
         for other in [
             "",
             "Sst file size mismatch",
@@ -161,24 +165,12 @@ mod tests {
     #[test]
     fn rocksdb_errors_are_classified_and_keep_their_message() {
         let table = [
-            (
-                ErrorKind::Corruption,
-                "Corruption: block checksum mismatch: stored = 1 in /d/000009.sst offset 0 size 9",
-                "corrupt",
-            ),
-            (
-                ErrorKind::IOError,
-                "IO error: No space left on device: While appending to file: /d/000009.sst",
-                "no space",
-            ),
-            (ErrorKind::IOError, "IO error: Disk quota exceeded: While fsync: /d/MANIFEST-1", "no space"),
-            (ErrorKind::Unknown, "No space: No space left on device: While open", "no space"),
-            (
-                ErrorKind::IOError,
-                "IO error: Input/output error: While pread offset 0 len 9: /d/000009.sst",
-                "I/O error",
-            ),
-            (ErrorKind::InvalidArgument, "Invalid argument: Column families not opened: later", "storage engine"),
+            (Corruption, "Corruption: block checksum mismatch: stored = 1 in /d/000009.sst offset 0 size 9", "corrupt"),
+            (IOError, "IO error: No space left on device: While appending to file: /d/000009.sst", "no space"),
+            (IOError, "IO error: Disk quota exceeded: While fsync: /d/MANIFEST-1", "no space"),
+            (Unknown, "No space: No space left on device: While open", "no space"),
+            (IOError, "IO error: Input/output error: While pread offset 0 len 9: /d/000009.sst", "I/O error"),
+            (InvalidArgument, "Invalid argument: Column families not opened: later", "storage engine"),
         ];
         for (kind, message, fragment) in table {
             let error = classify(kind, message.to_owned());

@@ -218,16 +218,8 @@ impl ChecksumScan {
     /// Starts a checksum of an interval, excluding the versions that are collectable at `safe_point`.
     pub fn new(shard: ShardId, interval: &Interval, safe_point: Timestamp) -> Self {
         let range = PhysicalRange::new(shard, interval);
-        let next = range.lower.clone();
-        Self {
-            range,
-            shard,
-            safe_point,
-            selector: None,
-            kind: RowKind::Version,
-            next,
-            checksum: RowChecksum::default(),
-        }
+        let (next, checksum) = (range.lower.clone(), RowChecksum::default());
+        Self { range, shard, safe_point, selector: None, kind: RowKind::Version, next, checksum }
     }
 
     /// Scans another `bytes`, rounded up to a whole row, and returns the checksum if the scan is complete. Every call

@@ -9,7 +9,7 @@
 //! files but no `FORMAT` is not a store.
 
 use std::fs::{self, File};
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::path::Path;
 
 use crate::error::StoreError;
@@ -22,41 +22,30 @@ const MAGIC: &str = "drover-store ";
 /// RocksDB's pointer to its manifest. Its presence means that a database exists.
 const DATABASE_MARK: &str = "CURRENT";
 
-/// The contents of a directory.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Contents {
-    /// No store, or a store whose creation was interrupted.
-    Nothing,
-    /// A store this build can read.
-    Store,
-}
-
-/// Checks a directory without opening the database.
-pub(crate) fn check(dir: &Path) -> Result<Contents, StoreError> {
-    let not_a_store = |message: &str| StoreError::NotAStore { path: dir.to_owned(), message: message.to_owned() };
+/// Whether `dir` has a store that this build can read, without opening the database. A store whose creation was
+/// interrupted counts as none.
+pub(crate) fn has_store(dir: &Path) -> Result<bool, StoreError> {
     let has_database = dir.join(DATABASE_MARK).try_exists().map_err(|e| StoreError::io("reading", dir, &e))?;
     let file = dir.join(FILE);
-    match fs::read(&file) {
-        Ok(bytes) => {
-            let found = parse(&bytes).ok_or_else(|| not_a_store("its FORMAT file is damaged"))?;
-            check_version(dir, found)?;
-            match has_database {
-                true => Ok(Contents::Store),
-                // An interrupted creation leaves no table files. If there are any, a database existed here, and
-                // creating a new one would silently lose them.
-                false if has_tables(dir)? => {
-                    let message = format!("{} has table files, but its {DATABASE_MARK} file is missing", dir.display());
-                    Err(StoreError::Corruption { message })
-                }
-                false => Ok(Contents::Nothing),
-            }
-        }
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound && has_database => {
-            Err(not_a_store("its FORMAT file is missing"))
-        }
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(Contents::Nothing),
-        Err(e) => Err(StoreError::io("reading", &file, &e)),
+    let bytes = match fs::read(&file) {
+        Ok(bytes) => bytes,
+        Err(e) if e.kind() != ErrorKind::NotFound => return Err(StoreError::io("reading", &file, &e)),
+        Err(_) if has_database => return Err(StoreError::not_a_store(dir, "its FORMAT file is missing")),
+        Err(_) => return Ok(false),
+    };
+    check_version(dir, parse(&bytes).ok_or_else(|| StoreError::not_a_store(dir, "its FORMAT file is damaged"))?)?;
+    // An interrupted creation leaves no table files. If there are any, a database existed here, and creating a new one
+    // would silently lose them.
+    if !has_database && has_tables(dir)? {
+        let message = format!("{} has table files, but its {DATABASE_MARK} file is missing", dir.display());
+        return Err(StoreError::Corruption { message });
     }
+    Ok(has_database)
+}
+
+/// Like [`has_store`], but a directory without a store is an error.
+pub(crate) fn require_store(dir: &Path) -> Result<(), StoreError> {
+    if has_store(dir)? { Ok(()) } else { Err(StoreError::not_a_store(dir, "the directory contains no database")) }
 }
 
 fn has_tables(dir: &Path) -> Result<bool, StoreError> {
@@ -74,9 +63,7 @@ pub(crate) fn check_version(dir: &Path, found: u32) -> Result<(), StoreError> {
     match found {
         CURRENT => Ok(()),
         newer if newer > CURRENT => Err(StoreError::NewerFormat { path: dir.to_owned(), found: newer, known: CURRENT }),
-        older => {
-            Err(StoreError::NotAStore { path: dir.to_owned(), message: format!("invalid format version {older}") })
-        }
+        older => Err(StoreError::not_a_store(dir, format!("invalid format version {older}"))),
     }
 }
 
@@ -112,26 +99,26 @@ mod tests {
     #[test]
     fn format_file_matches_golden_bytes() {
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(check(dir.path()), Ok(Contents::Nothing));
+        assert_eq!(has_store(dir.path()), Ok(false));
         write(dir.path()).unwrap();
         assert_eq!(fs::read(dir.path().join("FORMAT")).unwrap(), b"drover-store 1\n");
-        assert_eq!(check(dir.path()), Ok(Contents::Nothing));
+        assert_eq!(has_store(dir.path()), Ok(false));
         fs::write(dir.path().join("CURRENT"), "x").unwrap();
-        assert_eq!(check(dir.path()), Ok(Contents::Store));
+        assert_eq!(has_store(dir.path()), Ok(true));
     }
 
     #[test]
     fn newer_damaged_and_missing_format_files_are_distinguished() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("CURRENT"), "x").unwrap();
-        assert!(check(dir.path()).unwrap_err().to_string().contains("FORMAT file is missing"));
+        assert!(has_store(dir.path()).unwrap_err().to_string().contains("FORMAT file is missing"));
         fs::write(dir.path().join("FORMAT"), "drover-store 2\n").unwrap();
-        let newer = check(dir.path()).unwrap_err();
+        let newer = has_store(dir.path()).unwrap_err();
         std::assert_matches!(newer, StoreError::NewerFormat { found: 2, known: 1, .. });
         assert!(newer.to_string().contains("run a newer build"), "{newer}");
         for bad in ["drover-store 0\n", "drover-store 1", "", "drover-store x\n", "drover-store 99999999999\n"] {
             fs::write(dir.path().join("FORMAT"), bad).unwrap();
-            assert!(matches!(check(dir.path()), Err(StoreError::NotAStore { .. })), "{bad:?}");
+            assert!(matches!(has_store(dir.path()), Err(StoreError::NotAStore { .. })), "{bad:?}");
         }
     }
 

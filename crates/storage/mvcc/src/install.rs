@@ -43,10 +43,7 @@ pub(crate) fn replace(
     mut reached: impl FnMut(Step) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
     recover(live)?;
-    if format::check(checkpoint)? == format::Contents::Nothing {
-        let message = "the directory contains no database".to_owned();
-        return Err(StoreError::NotAStore { path: checkpoint.to_owned(), message });
-    }
+    format::require_store(checkpoint)?;
     sync_tree(checkpoint)?;
     reached(Step::Synced)?;
     let old = sibling(live, "old");

@@ -34,8 +34,7 @@ type MergedMark = (CopyMark, u32);
 /// The copied spans of each row kind, in key order. Rows outside all spans are not covered.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CopyMarks {
-    versions: Vec<MergedMark>,
-    records: Vec<MergedMark>,
+    by_kind: [Vec<MergedMark>; 2],
 }
 
 fn exceeds_limits(marks: &[MergedMark]) -> bool {
@@ -56,28 +55,14 @@ fn merge((one, spans): &MergedMark, (other, other_spans): &MergedMark) -> Merged
 impl CopyMarks {
     /// Returns the marks for one row kind.
     pub fn of(&self, kind: RowKind) -> impl DoubleEndedIterator<Item = &CopyMark> {
-        self.all(kind).iter().map(|(mark, _)| mark)
-    }
-
-    fn all(&self, kind: RowKind) -> &[MergedMark] {
-        match kind {
-            RowKind::Version => &self.versions,
-            RowKind::Record => &self.records,
-        }
-    }
-
-    fn all_mut(&mut self, kind: RowKind) -> &mut Vec<MergedMark> {
-        match kind {
-            RowKind::Version => &mut self.versions,
-            RowKind::Record => &mut self.records,
-        }
+        self.by_kind[kind as usize].iter().map(|(mark, _)| mark)
     }
 
     /// Records that the rows after `from` were copied up to `mark`. Any gap between the last mark and `from` was copied
     /// by another driver at an unknown time, so it covers no entries.
     pub fn copied(&mut self, kind: RowKind, from: &Bytes, mark: CopyMark) {
         let mark = CopyMark { to: mark.to.as_ref().map(detach), ..mark };
-        let marks = self.all_mut(kind);
+        let marks = &mut self.by_kind[kind as usize];
         marks.retain(|(known, _)| known.to.as_ref().is_some_and(|to| to <= from));
         let contiguous = marks.last().map_or(from.is_empty(), |(last, _)| last.to.as_ref() == Some(from));
         if !contiguous {
@@ -99,7 +84,7 @@ impl CopyMarks {
 
     /// Whether the copy already includes the write to `row` that tracker entry `number` records.
     pub fn cover(&self, kind: RowKind, row: &[u8], number: u64) -> bool {
-        let marks = self.all(kind);
+        let marks = &self.by_kind[kind as usize];
         let at = marks.partition_point(|(mark, _)| !mark.reaches(row));
         marks.get(at).is_some_and(|(mark, _)| number < mark.listed)
     }

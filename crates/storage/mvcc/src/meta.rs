@@ -62,9 +62,6 @@ mod tests {
         assert_eq!([KEPT_KEY, SPANS_KEY, &[SPAN_TAG], COMPARISON_KEY].concat(), [6, 7, 8, 9]);
         assert_eq!(MetaKey::Landmarks.to_bytes(), [10]);
         assert_eq!(MetaKey::LandmarksBefore(258).to_bytes(), [10, 0, 0, 0, 0, 0, 0, 1, 2]);
-        assert_eq!(
-            (FORMAT_KEY, APPLIED_KEY, &MetaKey::GroupState.to_bytes()[..]),
-            (&[1u8][..], &[2u8][..], &[3u8][..])
-        );
+        assert_eq!([FORMAT_KEY, APPLIED_KEY, &MetaKey::GroupState.to_bytes()], [[1], [2], [3]]);
     }
 }

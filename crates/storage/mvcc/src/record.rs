@@ -37,12 +37,7 @@ impl RecordKind {
     }
 
     fn from_tag(tag: u8) -> Option<Self> {
-        match tag {
-            1 => Some(RecordKind::Idempotency),
-            2 => Some(RecordKind::TxnOutcome),
-            3 => Some(RecordKind::TxnMarker),
-            _ => None,
-        }
+        [Self::Idempotency, Self::TxnOutcome, Self::TxnMarker].into_iter().find(|kind| kind.tag() == tag)
     }
 }
 
@@ -60,6 +55,11 @@ pub struct RecordRow {
 }
 
 impl RecordRow {
+    pub(crate) fn decode(key: &[u8], value: Bytes) -> Result<Self, DecodeError> {
+        let (route_key, kind, name) = decode_record_key(key)?;
+        Ok(Self { route_key: route_key.into(), kind, name: Bytes::copy_from_slice(name), value })
+    }
+
     /// Returns the record's position within its shard.
     pub fn position(&self) -> RecordPosition {
         RecordPosition { route_key: self.route_key.clone(), kind: self.kind, name: self.name.clone() }

@@ -31,11 +31,7 @@ impl RowKind {
 
     /// Decodes a tag byte.
     pub fn from_tag(tag: u8) -> Option<Self> {
-        match tag {
-            1 => Some(RowKind::Version),
-            2 => Some(RowKind::Record),
-            _ => None,
-        }
+        [Self::Version, Self::Record].into_iter().find(|kind| kind.tag() == tag)
     }
 
     pub(crate) fn family(self) -> Family {
@@ -158,24 +154,22 @@ impl RowChecksum {
 
 #[cfg(test)]
 mod tests {
-    use drover_types::{End, LogicalKey, key_prefix};
+    use drover_types::{End, LogicalKey};
 
     use super::*;
     use crate::record::{RecordKind, record_key};
 
-    fn version(key: &str, value: Option<&'static [u8]>) -> RawRow {
-        let physical = crate::scan::version_key(
-            &key_prefix(ShardId(3), &LogicalKey::plain(key.to_owned())),
-            Timestamp::from_raw(9),
-        );
-        let key = Bytes::copy_from_slice(without_shard(&physical));
-        RawRow { kind: RowKind::Version, key, value: value.map(Bytes::from_static) }
+    fn row(kind: RowKind, physical: &[u8], value: Option<&'static [u8]>) -> RawRow {
+        RawRow { kind, key: Bytes::copy_from_slice(without_shard(physical)), value: value.map(Bytes::from_static) }
+    }
+
+    fn version(key: &'static str, value: Option<&'static [u8]>) -> RawRow {
+        let key = DataKey { shard: ShardId(3), key: LogicalKey::plain(key), commit_ts: 9 };
+        row(RowKind::Version, &key.encode(), value)
     }
 
     fn record(key: &str, value: Option<&'static [u8]>) -> RawRow {
-        let physical = record_key(ShardId(3), key.as_bytes(), RecordKind::TxnMarker, b"n");
-        let key = Bytes::copy_from_slice(without_shard(&physical));
-        RawRow { kind: RowKind::Record, key, value: value.map(Bytes::from_static) }
+        row(RowKind::Record, &record_key(ShardId(3), key.as_bytes(), RecordKind::TxnMarker, b"n"), value)
     }
 
     #[test]

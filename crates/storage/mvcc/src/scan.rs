@@ -35,10 +35,7 @@ pub(crate) fn visit_version(
     key: Bytes,
     version: Option<(Timestamp, Stored)>,
 ) -> ControlFlow<()> {
-    match version {
-        Some((commit_ts, stored)) => visit(key, commit_ts, stored),
-        None => ControlFlow::Continue(()),
-    }
+    version.map_or(ControlFlow::Continue(()), |(commit_ts, stored)| visit(key, commit_ts, stored))
 }
 
 /// The decoded key prefix that all versions of a row share.
@@ -87,6 +84,11 @@ pub(crate) fn version_key(prefix: &[u8], at: Timestamp) -> Vec<u8> {
     [prefix, &version_stamp(at)].concat()
 }
 
+/// Returns the lowest physical key above that of the version of `prefix` at `at`.
+pub(crate) fn after_version(prefix: &[u8], at: Timestamp) -> Vec<u8> {
+    [prefix, &version_stamp(at), &[0]].concat()
+}
+
 /// Returns the timestamp suffix of a version's key, inverted so that newer versions sort first.
 pub(crate) fn version_stamp(at: Timestamp) -> [u8; 8] {
     (!at.raw()).to_be_bytes()
@@ -117,10 +119,7 @@ pub(crate) fn forward<C: Cursor, V>(
 ) -> Result<(), StoreError> {
     let mut prefix = Vec::new();
     cursor.seek(&range.lower);
-    while let Some((key, value)) = cursor.entry() {
-        if !range.ends_after(key) {
-            break;
-        }
+    while let Some((key, value)) = cursor.entry().filter(|(key, _)| range.ends_after(key)) {
         let (head, commit_ts) = split(key)?;
         head.clone_into(&mut prefix);
         let row = RowPrefix::decode(head)?;
@@ -200,9 +199,7 @@ fn skip_versions<C: Cursor>(cursor: &mut C, prefix: &[u8]) {
             return;
         }
     }
-    let mut past_end = version_key(prefix, Timestamp::ZERO);
-    past_end.push(0);
-    cursor.seek(&past_end);
+    cursor.seek(&after_version(prefix, Timestamp::ZERO));
 }
 
 /// Visits each plain key within the bounds of `rows` with its newest version at or below `at`, in descending key order.

@@ -18,7 +18,7 @@ use crate::kept::KeptHistory;
 use crate::lock::{LockVisit, each_lock, visit_lock};
 use crate::marks::CopyMarks;
 use crate::meta::{APPLIED_KEY, KEPT_KEY, MetaKey};
-use crate::record::{RecordKind, RecordPosition, RecordRow, decode_kept_key, decode_record_key, record_key};
+use crate::record::{RecordKind, RecordPosition, RecordRow, decode_kept_key, record_key};
 use crate::row::{RowChecksum, RowKind};
 use crate::scan::{self, Visit, VisitKey, VisitRow};
 use crate::store::GroupStore;
@@ -63,10 +63,8 @@ impl StoreSnapshot {
     /// Reads the kept history from the snapshot itself. If that was taken during a commit, the list lags by one batch.
     pub fn with_stored_kept(self) -> Result<Self, StoreError> {
         let kept = KeptHistory::decode(&self.view(|view| view.get(Family::Meta, KEPT_KEY))?.unwrap_or_default());
-        Ok(Self {
-            kept: Arc::new(kept.map_err(|why| StoreError::bad_row(Family::Meta.name(), KEPT_KEY, why))?),
-            ..self
-        })
+        let kept = kept.map_err(|why| StoreError::bad_row(Family::Meta.name(), KEPT_KEY, why))?;
+        Ok(Self { kept: Arc::new(kept), ..self })
     }
 
     fn view<R>(&self, read: impl for<'a> FnOnce(&View<'a>) -> R) -> R {
@@ -255,9 +253,7 @@ impl StoreSnapshot {
         visit: &mut VisitRow<'_>,
     ) -> Result<ControlFlow<()>, StoreError> {
         let start = resume.map_or_else(Vec::new, |(key, commit_ts)| {
-            let mut done = scan::version_key(&key_prefix(shard, &LogicalKey::plain(key.clone())), commit_ts);
-            done.push(0);
-            done
+            scan::after_version(&key_prefix(shard, &LogicalKey::plain(key.clone())), commit_ts)
         });
         let store = self.view.borrow_owner();
         self.view(|view| {
@@ -319,14 +315,8 @@ impl StoreSnapshot {
                 if decode_kept_key(key).is_some() {
                     return Ok(ControlFlow::Continue(()));
                 }
-                let (route_key, kind, name) =
-                    decode_record_key(key).map_err(|e| StoreError::bad_row(Family::Records.name(), key, e))?;
-                Ok(visit(RecordRow {
-                    route_key: route_key.into(),
-                    kind,
-                    name: Bytes::copy_from_slice(name),
-                    value: Bytes::copy_from_slice(value),
-                }))
+                let row = RecordRow::decode(key, Bytes::copy_from_slice(value));
+                Ok(visit(row.map_err(|e| StoreError::bad_row(Family::Records.name(), key, e))?))
             })
         })?;
         Ok(())

@@ -21,7 +21,7 @@ use crate::derived::{Derived, Sequence};
 use crate::engine::{self, Db, Family, handle};
 use crate::env::{EnvResources, OpenDir};
 use crate::error::StoreError;
-use crate::format::{self, Contents};
+use crate::format;
 use crate::gc::{GcHold, GcRules, GcState};
 use crate::install::{parent, sync_dir};
 use crate::kept::KeptHistory;
@@ -80,7 +80,7 @@ impl Drop for GroupStore {
 impl GroupStore {
     pub(crate) fn open(dir: OpenDir, resources: &Arc<EnvResources>) -> Result<Arc<Self>, StoreError> {
         let path = dir.path();
-        if format::check(path)? == Contents::Nothing {
+        if !format::has_store(path)? {
             std::fs::create_dir_all(path).map_err(|e| StoreError::io("creating", path, &e))?;
             sync_dir(parent(path))?;
             format::write(path)?;

@@ -17,13 +17,8 @@ pub(crate) fn count(
 ) -> Result<u64, StoreError> {
     let kept = sorted(kept.iter().map(|(shard, interval)| PhysicalRange::new(*shard, interval)).collect());
     let trackers = sorted(trackers.iter().map(|(shard, job)| tracker_range(*shard, *job, 0)).collect());
-    let mut strays = 0;
-    for (family, ranges) in
-        [(Family::Data, &kept), (Family::Locks, &kept), (Family::Records, &kept), (Family::Tracker, &trackers)]
-    {
-        strays += gaps_with_rows(view, family, ranges)?;
-    }
-    Ok(strays)
+    let owned = [(Family::Data, &kept), (Family::Locks, &kept), (Family::Records, &kept), (Family::Tracker, &trackers)];
+    owned.into_iter().map(|(family, ranges)| gaps_with_rows(view, family, ranges)).sum()
 }
 
 fn sorted(mut ranges: Vec<PhysicalRange>) -> Vec<PhysicalRange> {

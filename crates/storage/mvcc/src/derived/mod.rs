@@ -30,7 +30,6 @@ mod usage;
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use drover_types::Timestamp;
 
 use self::cache::HeadCache;
@@ -84,21 +83,6 @@ impl Derived {
                 Err(_) => self.runs.remove(&PhysicalRange::ALL, sequence),
             }
         }
-    }
-
-    /// Records the locks of a batch, after which the store has `count`. `has_cleared` says that it has deleted a range
-    /// of locks first.
-    pub fn locked(
-        &mut self,
-        locks: &BTreeMap<Vec<u8>, Option<Bytes>>,
-        has_cleared: bool,
-        count: Option<u64>,
-        sequence: Sequence,
-    ) {
-        if has_cleared {
-            self.locks = LockKeys::default();
-        }
-        self.locks.written(locks, count, sequence);
     }
 
     /// Records a range deletion.

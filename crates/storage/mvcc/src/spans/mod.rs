@@ -186,11 +186,8 @@ impl Spans {
     }
 
     fn overlapping(&self, range: &PhysicalRange) -> Vec<Vec<u8>> {
-        self.iter_from(&range.lower)
-            .map(|(lower, _)| lower)
-            .take_while(|lower| range.ends_after(lower))
-            .cloned()
-            .collect()
+        let lowers = self.iter_from(&range.lower).map(|(lower, _)| lower);
+        lowers.take_while(|lower| range.ends_after(lower)).cloned().collect()
     }
 
     /// The first part of `range` in which a snapshot may have versions above `after`.
