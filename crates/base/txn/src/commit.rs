@@ -101,13 +101,10 @@ impl Transaction {
 
     /// Reports an unknown outcome, adding the id and primary key that the caller needs to query the status.
     fn unknown_outcome(&self, primary: &Bytes, error: Error) -> RunOutcome {
-        if primary.is_empty() {
-            return RunOutcome::Failed(
-                error.reworded(|message| format!("{message}; it only acknowledges, so repeat it")),
-            );
-        }
-        let (id, primary) = (self.id, drover_types::escape(primary));
-        RunOutcome::Failed(error.reworded(|message| format!("{message}; transaction {id}, primary {primary}")))
+        RunOutcome::Failed(error.reworded(|message| match primary.is_empty() {
+            true => format!("{message}; it only acknowledges, so repeat it"),
+            false => format!("{message}; transaction {}, primary {}", self.id, drover_types::escape(primary)),
+        }))
     }
 }
 

@@ -37,9 +37,10 @@ impl Merge {
 
     /// Merges the next snapshot row.
     pub fn row(&mut self, key: Bytes, value: Bytes) {
+        let reverse = self.options.reverse;
         while !self.is_full()
             && let Some((own, written)) =
-                self.own.pop_front_if(|(own, _)| *own == key || before(self.options.reverse, own, &key))
+                self.own.pop_front_if(|(own, _)| if reverse { *own >= key } else { *own <= key })
         {
             let replaced = own == key;
             self.push(own, written);
@@ -75,10 +76,6 @@ impl Merge {
 /// The number of snapshot rows needed for `limit` results, given that each of `own` buffered writes may hide one.
 pub(crate) fn page_rows(limit: usize, own: usize) -> u64 {
     u64::try_from(limit.saturating_add(own)).unwrap_or(u64::MAX)
-}
-
-fn before(reverse: bool, a: &Bytes, b: &Bytes) -> bool {
-    if reverse { a > b } else { a < b }
 }
 
 #[cfg(test)]
