@@ -9,7 +9,7 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use clap::{Arg, ArgAction, ArgMatches, Args, FromArgMatches, value_parser};
+use clap::{Arg, ArgAction, ArgMatches, Args, FromArgMatches};
 use drover_config::{SHORT_FLAGS, Setting, ShortFlag, Sources, Startup};
 use drover_server::lifecycle::{Shutdown, abort_on_panic, finish_log, raise_open_files, start_logging};
 use drover_server::node::{self, NodeError, Resume, Stopped};
@@ -36,28 +36,40 @@ const BLOCKING_THREADS: usize = 4096;
 /// release that has replaced the binary meanwhile.
 const RESUME_VARIABLE: &str = "RESUME_DROVER_STORE";
 
-const CHECK: &str = "check";
-const CONFIG: &str = "config";
-const FOUND: &str = "found";
-const RAISE_VERSION: &str = "raise-version";
 const INSECURE: &str = "insecure";
-const EXIT_WITH_PARENT: &str = "exit-with-parent";
-const SHIFT_CLOCK: &str = "shift-clock-ms";
 
-/// Arguments of `drover server`. Every setting in `drover_config` has a flag.
-#[derive(Debug)]
+/// Arguments of `drover server`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Settings can also come from the configuration file or the environment; see docs/reference/configuration.md."
+)]
 pub struct ServerArgs {
-    file: Option<PathBuf>,
-    /// Whether the node is a founding member of a new cluster.
-    found: bool,
-    /// Whether to lift a freeze at a cluster version that this release does not serve.
-    raise_version: bool,
-    /// Whether only to validate the start.
+    #[command(flatten)]
+    settings: Settings,
+    /// Configuration file (docs/reference/drover.example.toml)
+    #[arg(long, env = "DROVER_CONFIG", value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Validate the settings, certificates and data directory, and exit; changes nothing
+    #[arg(long)]
     check: bool,
-    /// The node exits when this process does.
-    parent: Option<u32>,
-    /// Clock offset in milliseconds, for testing.
-    shift_clock: Option<i64>,
+    /// Create the cluster that [bootstrap] describes; use on the first start only
+    #[allow(rustdoc::broken_intra_doc_links, reason = "this is help text")]
+    #[arg(long)]
+    found: bool,
+    /// Unfreeze a cluster version below 0.7, which this release cannot serve; rules out a rollback
+    #[arg(long)]
+    raise_version: bool,
+    /// The node exits when this process does
+    #[arg(long, value_name = "PID", hide = true)]
+    exit_with_parent: Option<u32>,
+    /// Clock offset in milliseconds, for testing
+    #[arg(long, value_name = "MS", allow_negative_numbers = true, hide = true)]
+    shift_clock_ms: Option<i64>,
+}
+
+/// The settings on the command line. Every setting in `drover_config` has a flag.
+#[derive(Debug)]
+struct Settings {
     flags: Vec<(&'static str, String)>,
     short_flags: Vec<(&'static ShortFlag, String)>,
 }
@@ -65,56 +77,20 @@ pub struct ServerArgs {
 impl ServerArgs {
     /// Adds the global `--certs-dir`, which `--tls-certs-dir` overrides.
     pub fn with_certs_dir(mut self, dir: Option<&Path>) -> Self {
-        self.flags.splice(..0, dir.map(|dir| ("tls.certs_dir", dir.to_string_lossy().into_owned())));
+        self.settings.flags.splice(..0, dir.map(|dir| ("tls.certs_dir", dir.to_string_lossy().into_owned())));
         self
     }
 }
 
-impl Args for ServerArgs {
+impl Args for Settings {
     fn augment_args(command: clap::Command) -> clap::Command {
-        let file = Arg::new(CONFIG)
-            .long(CONFIG)
-            .value_name("FILE")
-            .env("DROVER_CONFIG")
-            .value_parser(value_parser!(PathBuf))
-            .help("Configuration file (docs/reference/drover.example.toml)");
-        let found = Arg::new(FOUND)
-            .long(FOUND)
-            .action(ArgAction::SetTrue)
-            .help("Create the cluster that [bootstrap] describes; use on the first start only");
-        let raise_version = Arg::new(RAISE_VERSION)
-            .long(RAISE_VERSION)
-            .action(ArgAction::SetTrue)
-            .help("Unfreeze a cluster version below 0.7, which this release cannot serve; rules out a rollback");
-        let check = Arg::new(CHECK)
-            .long(CHECK)
-            .action(ArgAction::SetTrue)
-            .help("Validate the settings, certificates and data directory, and exit; changes nothing");
         let insecure = Arg::new(INSECURE)
             .long(INSECURE)
             .action(ArgAction::SetTrue)
             .help("Listen beyond loopback without --certs-dir: no TLS and no authentication")
             .help_heading("Common settings")
             .conflicts_with("tls.insecure");
-        let parent = Arg::new(EXIT_WITH_PARENT)
-            .long(EXIT_WITH_PARENT)
-            .value_name("PID")
-            .value_parser(value_parser!(u32))
-            .hide(true);
-        let shift = Arg::new(SHIFT_CLOCK)
-            .long(SHIFT_CLOCK)
-            .value_name("MS")
-            .value_parser(value_parser!(i64))
-            .allow_negative_numbers(true)
-            .hide(true);
-        command
-            .after_help(
-                "Settings can also come from the configuration file or the environment; see \
-                 docs/reference/configuration.md.",
-            )
-            .args(SHORT_FLAGS.iter().map(short_arg))
-            .args([insecure, file, check, found, raise_version, parent, shift])
-            .args(drover_config::all().map(setting_arg))
+        command.args(SHORT_FLAGS.iter().map(short_arg)).arg(insecure).args(drover_config::all().map(setting_arg))
     }
 
     fn augment_args_for_update(command: clap::Command) -> clap::Command {
@@ -122,7 +98,7 @@ impl Args for ServerArgs {
     }
 }
 
-impl FromArgMatches for ServerArgs {
+impl FromArgMatches for Settings {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let given = |setting: &'static Setting| {
             matches.get_one::<String>(setting.path).map(|text| (setting.path, text.clone()))
@@ -130,12 +106,6 @@ impl FromArgMatches for ServerArgs {
         let short = |flag: &'static ShortFlag| matches.get_one::<String>(flag.name).map(|text| (flag, text.clone()));
         let insecure = matches.get_flag(INSECURE).then(|| ("tls.insecure", "true".to_owned()));
         Ok(Self {
-            file: matches.get_one::<PathBuf>(CONFIG).cloned(),
-            found: matches.get_flag(FOUND),
-            raise_version: matches.get_flag(RAISE_VERSION),
-            check: matches.get_flag(CHECK),
-            parent: matches.get_one::<u32>(EXIT_WITH_PARENT).copied(),
-            shift_clock: matches.get_one::<i64>(SHIFT_CLOCK).copied(),
             flags: drover_config::all().filter_map(given).chain(insecure).collect(),
             short_flags: SHORT_FLAGS.iter().filter_map(short).collect(),
         })
@@ -168,25 +138,18 @@ fn setting_arg(setting: &'static Setting) -> Arg {
 
 /// Runs a node until a signal stops it.
 pub fn run(args: ServerArgs, expect_cluster: Option<ClusterId>) -> ExitCode {
-    match serve(args, expect_cluster) {
-        Ok(code) => {
-            finish_log(None);
-            code
-        }
-        Err(error) => {
-            finish_log(Some(&format!("drover server: {}", format_error(&error))));
-            match error.downcast_ref() {
-                Some(StartError::Unprotected { .. } | StartError::StageWithoutCertificates) => ExitCode::from(USAGE),
-                _ => ExitCode::from(FAILED),
-            }
-        }
-    }
+    let served = serve(args, expect_cluster);
+    finish_log(served.as_ref().err().map(|error| format!("drover server: {}", format_error(error))).as_deref());
+    served.unwrap_or_else(|error| match error.downcast_ref() {
+        Some(StartError::Unprotected { .. } | StartError::StageWithoutCertificates) => ExitCode::from(USAGE),
+        _ => ExitCode::from(FAILED),
+    })
 }
 
 fn serve(args: ServerArgs, expect_cluster: Option<ClusterId>) -> anyhow::Result<ExitCode> {
     // Log rotation and a closing terminal send it. There is nothing to reload, and unwritable log lines are dropped.
     signals::set_ignored(Signal::HUP, true).context("cannot ignore SIGHUP")?;
-    if let Some(parent) = args.parent {
+    if let Some(parent) = args.exit_with_parent {
         exit_with_parent(parent)?;
     }
     let usage = |why: &dyn Display| -> anyhow::Result<ExitCode> {
@@ -197,8 +160,8 @@ fn serve(args: ServerArgs, expect_cluster: Option<ClusterId>) -> anyhow::Result<
         Ok(env) => env,
         Err(error) => return usage(&error),
     };
-    let sources = Sources { file: args.file, env, flags: args.flags };
-    let startup = match Startup::load(&sources, &args.short_flags, start::last_settings) {
+    let sources = Sources { file: args.config, env, flags: args.settings.flags };
+    let startup = match Startup::load(&sources, &args.settings.short_flags, start::last_settings) {
         Ok(Startup::WithoutIds(_)) if args.found => {
             let why = "--found needs node.id, cluster.id and [bootstrap]; nothing was started. Omit it, and run \
                        `drover init` if the node asks for it";
@@ -233,7 +196,7 @@ fn serve(args: ServerArgs, expect_cluster: Option<ClusterId>) -> anyhow::Result<
     if !out.is_empty() {
         tracing::error!(guards = ?out, "this server runs without safety guards and may lose data; for testing only");
     }
-    if let Some(ms) = args.shift_clock {
+    if let Some(ms) = args.shift_clock_ms {
         tracing::warn!(ms, "the clock of this node is shifted; for testing only");
         node::shift_clock(ms);
     }
@@ -325,20 +288,16 @@ pub fn exit_with_parent(parent: u32) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn parse(args: &[&str]) -> Result<ServerArgs, clap::Error> {
-        let command = ServerArgs::augment_args(clap::Command::new("server").no_binary_name(true));
-        ServerArgs::from_arg_matches(&command.try_get_matches_from(args)?)
-    }
+    use crate::tests::parsed;
 
     #[test]
     fn every_setting_has_a_flag_and_unknown_flags_are_rejected() {
         for setting in drover_config::all() {
-            let args = parse(&[&format!("--{}", setting.flag()), "value"]).unwrap();
-            assert_eq!(args.flags, [(setting.path, "value".to_owned())]);
+            let args = parsed::<ServerArgs>(&format!("--{} value", setting.flag())).unwrap();
+            assert_eq!(args.settings.flags, [(setting.path, "value".to_owned())]);
         }
-        assert!(parse(&["--raft-heartbeat", "5"]).is_err());
-        assert_eq!(parse(&["--config", "a.toml"]).unwrap().file, Some("a.toml".into()));
+        assert!(parsed::<ServerArgs>("--raft-heartbeat 5").is_err());
+        assert_eq!(parsed::<ServerArgs>("--config a.toml").unwrap().config, Some("a.toml".into()));
     }
 
     #[test]
@@ -347,7 +306,7 @@ mod tests {
         command.build();
         let help = command.render_long_help().to_string();
         assert!(help.contains("DROVER_RAFT_HEARTBEAT_MS") && help.contains("[default: 100ms]"), "{help}");
-        assert!(!help.contains(EXIT_WITH_PARENT) && !help.contains(SHIFT_CLOCK), "{help}");
+        assert!(!help.contains("exit-with-parent") && !help.contains("shift-clock-ms"), "{help}");
     }
 
     #[test]

@@ -62,12 +62,9 @@ struct Target<'a> {
 impl<'a> Target<'a> {
     fn of(path: &'a Path) -> Self {
         let special = path.metadata().is_ok_and(|found| !found.is_file());
-        let part = || {
-            let mut name = path.as_os_str().to_owned();
-            name.push(".part");
-            PathBuf::from(name)
-        };
-        Self { path, part: (!special).then(part) }
+        let mut part = path.to_owned();
+        part.as_mut_os_string().push(".part");
+        Self { path, part: (!special).then_some(part) }
     }
 
     fn create(&self) -> anyhow::Result<File> {
@@ -239,19 +236,12 @@ mod tests {
 
     #[test]
     fn format_comes_from_the_flag_then_the_extension_then_tsv() {
-        let args = |format, output: Option<&str>| Args {
-            range: RangeArgs::default(),
-            format,
-            at: None,
-            spreadsheet: false,
-            drop_expiry: false,
-            output: output.map(PathBuf::from),
-        };
-        assert_eq!(args(None, None).format(false).unwrap(), Format::Tsv);
-        assert_eq!(args(None, None).format(true).unwrap(), Format::Jsonl);
-        assert_eq!(args(None, Some("x.jsonl")).format(false).unwrap(), Format::Jsonl);
-        assert_eq!(args(Some(Format::Tsv), Some("x.jsonl")).format(true).unwrap(), Format::Tsv);
-        assert_eq!(args(None, Some("x.csv")).format(false).unwrap(), Format::Csv);
-        assert!(args(None, Some("x")).format(false).is_err());
+        let format = |line, json| crate::tests::parsed::<Args>(line).unwrap().format(json).ok();
+        assert_eq!(format("", false), Some(Format::Tsv));
+        assert_eq!(format("", true), Some(Format::Jsonl));
+        assert_eq!(format("-o x.jsonl", false), Some(Format::Jsonl));
+        assert_eq!(format("-o x.jsonl --format tsv", true), Some(Format::Tsv));
+        assert_eq!(format("-o x.csv", false), Some(Format::Csv));
+        assert_eq!(format("-o x", false), None);
     }
 }

@@ -10,6 +10,7 @@ use drover_client::{ClusterId, NewNode, NodeId};
 use drover_datadir::NewDataDir;
 use drover_server::node::{CAPABILITIES, build_version};
 use serde_json::json;
+use toml::toml;
 
 use super::exit::{Exit, UsageError};
 use super::interrupt::change;
@@ -91,13 +92,9 @@ pub async fn run(global: &Global, args: JoinArgs, output: &mut Output) -> anyhow
         notice("warning: the node listens beyond loopback without TLS or authentication, so it needs --insecure");
     }
     let flag = if is_insecure { " --insecure" } else { "" };
-    match global.json {
-        true => output.json(&json!({ "node": id.0, "cluster_id": cluster.to_string(), "config": config }))?,
-        false => {
-            output.line(&format!("node {id} has joined cluster {cluster}; start it with"))?;
-            output.line(&format!("    drover server --config {config}{flag}"))?;
-        }
-    }
+    let head = format!("node {id} has joined cluster {cluster}; start it with");
+    let object = json!({ "node": id.0, "cluster_id": cluster.to_string(), "config": config });
+    global.print_lines(output, [head, format!("    drover server --config {config}{flag}")], object)?;
     Ok(Exit::Done)
 }
 
@@ -118,27 +115,17 @@ fn configuration(
     cluster: ClusterId,
     seeds: &[String],
 ) -> String {
-    let text = |value: &str| toml::Value::String(value.to_owned());
-    let mut node = toml::Table::new();
-    node.insert("id".to_owned(), toml::Value::Integer(i64::try_from(id.0).unwrap_or(i64::MAX)));
-    node.insert("data_dir".to_owned(), text(&data_dir.to_string_lossy()));
-    node.insert("grpc_listen".to_owned(), text(&args.grpc_listen.to_string()));
-    node.insert("admin_listen".to_owned(), text(&args.admin_listen.to_string()));
+    let mut node = toml! {
+        id = (i64::try_from(id.0).unwrap_or(i64::MAX))
+        data_dir = (data_dir.to_string_lossy())
+        grpc_listen = (args.grpc_listen.to_string())
+        admin_listen = (args.admin_listen.to_string())
+    };
     for (name, address) in [("grpc_advertise", &args.grpc_advertise), ("admin_advertise", &args.admin_advertise)] {
-        if let Some(address) = address {
-            node.insert(name.to_owned(), text(address));
-        }
+        node.extend(address.as_deref().map(|address| (name.to_owned(), address.into())));
     }
-    let mut joined = toml::Table::new();
-    joined.insert("id".to_owned(), text(&cluster.to_string()));
-    joined.insert("join".to_owned(), text(&seeds.join(",")));
-    let mut root = toml::Table::new();
-    root.insert("node".to_owned(), node.into());
-    root.insert("cluster".to_owned(), joined.into());
-    if let Some(dir) = certs_dir {
-        let tls = toml::Table::from_iter([("certs_dir".to_owned(), text(&dir.to_string_lossy()))]);
-        root.insert("tls".to_owned(), tls.into());
-    }
+    let mut root = toml! { node = node cluster = { id = (cluster.to_string()), join = (seeds.join(",")) } };
+    root.extend(certs_dir.into_iter().flat_map(|dir| toml! { tls = { certs_dir = (dir.to_string_lossy()) } }));
     root.to_string()
 }
 

@@ -8,8 +8,8 @@ use anyhow::Context;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use drover_client::{
-    Atomic, Client, CompareAndSet, Entry, Expectation, Idempotency, Interval, ScanQuery, Settled, Timestamp, Update,
-    Versioned, WriteAnswer, WriteKind, WriteOptions,
+    Atomic, Client, CompareAndSet, Entry, Error, Expectation, Idempotency, Interval, ScanQuery, Settled, Timestamp,
+    Update, Versioned, WriteAnswer, WriteKind, WriteOptions,
 };
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
@@ -216,7 +216,7 @@ impl ExpectArgs {
     }
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub struct ScanOptions {
     /// Scan in descending key order
     #[arg(long)]
@@ -233,6 +233,22 @@ pub struct ScanOptions {
     /// Read as of this timestamp or RFC 3339 time
     #[arg(long, value_name = "TIMESTAMP", value_parser = parse_time)]
     pub at: Option<Timestamp>,
+}
+
+impl ScanOptions {
+    pub fn query(&self, interval: Interval) -> ScanQuery {
+        let Self { reverse, limit, keys_only, at, .. } = *self;
+        ScanQuery { at, reverse, keys_only, limit, ..ScanQuery::new(interval) }
+    }
+
+    /// The selected parts of a row, as text.
+    pub fn line(&self, notation: Notation, key: &[u8], value: &[u8]) -> String {
+        match (self.print_value_only, self.keys_only) {
+            (true, _) => notation.format(value),
+            (false, true) => notation.format(key),
+            (false, false) => row_line(notation, key, value),
+        }
+    }
 }
 
 /// Escapes the arguments of `put --raw`, so that they parse to their own bytes.
@@ -255,10 +271,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         Command::Get { key: text, at } => {
             let key = notation.parse_key(&text)?;
             let client = global.connect().await?;
-            let found = match at {
-                Some(at) => client.get_at(key.clone(), at).await?,
-                None => client.get(key.clone()).await?,
-            };
+            let found = get(&client, key.clone(), at).await?;
             if found.is_none() {
                 wildcard::check_key(&text);
                 KeyNames::hint(&client).await;
@@ -285,8 +298,8 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
                 true => Update::Delete,
                 false => Update::Put { value: args.value.read(notation)?, ttl_ms: ttl_ms(args.ttl) },
             };
-            write(global, WriteKind::CompareAndSet { key: notation.parse_key(&args.key)?, expect, update }, output)
-                .await
+            let key = notation.parse_key(&args.key)?;
+            write(global, WriteKind::CompareAndSet { key, expect, update }, output).await
         }
         Command::Increment { key, args } => update::increment(global, notation.parse_key(&key)?, args, output).await,
         Command::Append(args) => update::write(global, args, |value, ttl| Atomic::Append { value, ttl }, output).await,
@@ -311,6 +324,11 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             print_settled(global, output, settled)
         }
     }
+}
+
+/// Reads a key now, or as of `at`.
+pub async fn get(client: &Client, key: Bytes, at: Option<Timestamp>) -> Result<Option<Versioned>, Error> {
+    if let Some(at) = at { client.get_at(key, at).await } else { client.get(key).await }
 }
 
 /// One row as text.
@@ -407,13 +425,7 @@ pub fn print_written(global: &Global, output: &mut Output, key: &[u8], response:
 
 async fn scan(global: &Global, range: &RangeArgs, args: &ScanOptions, output: &mut Output) -> anyhow::Result<Exit> {
     let notation = global.notation();
-    let query = ScanQuery {
-        at: args.at,
-        reverse: args.reverse,
-        keys_only: args.keys_only,
-        limit: args.limit,
-        ..ScanQuery::new(range.interval(notation)?)
-    };
+    let query = args.query(range.interval(notation)?);
     let client = global.connect().await?;
     let mut scan = client.scan(query);
     // On a terminal, the rows themselves show progress.
@@ -424,12 +436,10 @@ async fn scan(global: &Global, range: &RangeArgs, args: &ScanOptions, output: &m
         spinner.set_message(format!("{rows} rows"));
         spinner.tick();
         for Entry { key, version } in &page.entries {
-            match (global.json, args.keys_only) {
-                (true, keys_only) => output.json(&row_json(notation, key, version, keys_only))?,
-                (false, _) if args.print_value_only && global.hex => output.line(&hex::encode(&version.value))?,
-                (false, _) if args.print_value_only => output.value_line(&version.value)?,
-                (false, true) => output.line(&notation.format(key))?,
-                (false, false) => output.line(&row_line(notation, key, &version.value))?,
+            match global.json {
+                true => output.json(&row_json(notation, key, version, args.keys_only))?,
+                false if args.print_value_only && !global.hex => output.value_line(&version.value)?,
+                false => output.line(&args.line(notation, key, &version.value))?,
             }
         }
         output.flush()?;
@@ -456,6 +466,8 @@ pub fn print_settled(global: &Global, output: &mut Output, settled: Settled) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::output::tests::printed;
+    use crate::tests::parsed;
 
     fn version(value: &'static [u8]) -> Versioned {
         Versioned { value: value.into(), commit_ts: Timestamp::from_raw(65_537), expire_at: None }
@@ -471,18 +483,11 @@ mod tests {
         assert_eq!(hex, json!({ "key_hex": "6b", "commit_ts": "1.1" }));
     }
 
-    #[derive(clap::Parser)]
-    struct Line {
-        #[command(flatten)]
-        settle: SettleArgs,
-    }
-
     #[test]
     fn not_after_accepts_exactly_the_valid_timestamps() {
-        use clap::Parser;
         let idempotency = |not_after: &str| {
-            let line = ["settle", "k", "--idempotency-key", "0102", "--not-after", not_after];
-            Line::try_parse_from(line).map(|line| line.settle.idempotency())
+            parsed::<SettleArgs>(&format!("k --idempotency-key 0102 --not-after {not_after}"))
+                .map(|args| args.idempotency())
         };
         let table = [
             ("0", 0),
@@ -511,28 +516,15 @@ mod tests {
 
     #[test]
     fn settle_succeeds_only_if_the_write_applied() {
-        use super::super::output::tests::Captured;
-        let global = Global {
-            endpoints: Vec::new(),
-            json: false,
-            hex: false,
-            timeout: Duration::from_secs(1),
-            actor: None,
-            keyspace: None,
-            expect_cluster: None,
-            credentials: Default::default(),
-        };
+        let global = parsed::<Global>("").unwrap();
         let table = [
             (Settled::Applied { commit_ts: Timestamp::from_raw(65_537) }, Exit::Done, "it happened, at 1.1\n"),
             (Settled::CompareFailed, Exit::No, "its comparison failed; nothing was written\n"),
             (Settled::Never, Exit::No, "it did not happen and never will\n"),
         ];
         for (settled, end, text) in table {
-            let captured = Captured::default();
-            let mut output = Output::to(captured.clone());
-            assert_eq!(print_settled(&global, &mut output, settled).unwrap(), end);
-            output.flush().unwrap();
-            assert_eq!(captured.text(), text);
+            let print = |output: &mut Output| print_settled(&global, output, settled).map(|exit| assert_eq!(exit, end));
+            assert_eq!(printed(print), text);
         }
     }
 }

@@ -73,7 +73,7 @@ mod warnings;
 mod watch;
 mod wildcard;
 
-use std::io::{IsTerminal, Write};
+use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -84,6 +84,7 @@ pub use exit::UsageError;
 use exit::{Exit, escape_arguments, exit_for, usage_error};
 pub use failure::format_error;
 use failure::{Syntax, print_failure, report_error};
+pub use interrupt::Interrupts;
 pub use lock::{signals, watchdog};
 use notation::Notation;
 use output::Output;
@@ -132,8 +133,18 @@ impl Global {
     }
 
     /// Prints a result as one line of text, or with `--json` as `object`.
-    fn print(&self, output: &mut Output, text: &str, object: Value) -> std::io::Result<()> {
+    fn print(&self, output: &mut Output, text: &str, object: Value) -> io::Result<()> {
         if self.json { output.json(&object) } else { output.line(text) }
+    }
+
+    /// Like [`Global::print`], for several lines.
+    fn print_lines(
+        &self,
+        output: &mut Output,
+        lines: impl IntoIterator<Item: AsRef<str>>,
+        object: Value,
+    ) -> io::Result<()> {
+        if self.json { output.json(&object) } else { output.lines(lines) }
     }
 
     /// The name for the audit log: `--actor`, or else the local user.
@@ -395,6 +406,6 @@ fn failed(global: &Global, error: &anyhow::Error) -> Exit {
 /// because standard error is then usually a log.
 pub fn notice(message: &str) {
     let line = drover_types::escape_controls(message, &['\n']);
-    let line = if std::io::stderr().is_terminal() { terminal::readable(&line).into() } else { line };
-    let _ = writeln!(std::io::stderr(), "{line}");
+    let line = if io::stderr().is_terminal() { terminal::readable(&line).into() } else { line };
+    let _ = writeln!(io::stderr(), "{line}");
 }

@@ -43,6 +43,11 @@ impl Output {
         }
     }
 
+    /// Writes each item as one line.
+    pub fn lines(&mut self, lines: impl IntoIterator<Item = impl AsRef<str>>) -> io::Result<()> {
+        lines.into_iter().try_for_each(|line| self.line(line.as_ref()))
+    }
+
     /// Writes a value as raw bytes. On a terminal, escapes unprintable values and appends a newline.
     pub fn value(&mut self, raw: &[u8]) -> io::Result<()> {
         if !self.terminal {
@@ -113,10 +118,6 @@ pub mod tests {
         pub fn bytes(&self) -> Vec<u8> {
             self.0.lock().unwrap().clone()
         }
-
-        pub fn text(&self) -> String {
-            String::from_utf8(self.bytes()).unwrap()
-        }
     }
 
     impl Write for Captured {
@@ -131,12 +132,12 @@ pub mod tests {
     }
 
     /// Returns what `print` writes to a pipe.
-    pub fn printed(print: impl FnOnce(&mut Output) -> io::Result<()>) -> String {
+    pub fn printed<E: std::fmt::Debug>(print: impl FnOnce(&mut Output) -> Result<(), E>) -> String {
         let captured = Captured::default();
         let mut output = Output::to(captured.clone());
         print(&mut output).unwrap();
         output.flush().unwrap();
-        captured.text()
+        String::from_utf8(captured.bytes()).unwrap()
     }
 
     fn shown(terminal: bool, raw: &[u8]) -> Vec<u8> {

@@ -14,7 +14,7 @@ use drover_client::{
 use serde_json::{Map, Value, json};
 
 use super::exit::{Exit, UsageError};
-use super::interrupt::{Signals, change, interrupted_error};
+use super::interrupt::{InFlight, change};
 use super::kv::{no_value_json, row_line};
 use super::notation::Notation;
 use super::output::Output;
@@ -206,7 +206,7 @@ async fn script(global: &Global, file: Option<PathBuf>, output: &mut Output) -> 
 
 /// Runs the operations, with retries, until they commit, fail or a signal interrupts the commit.
 async fn commit(client: &Client, operations: &[Operation]) -> anyhow::Result<ScriptResult> {
-    let (in_flight, mut signals) = Signals::listen()?;
+    let (in_flight, mut signals) = InFlight::listen()?;
     let last: RefCell<Option<Transaction>> = RefCell::default();
     let run = |txn: Transaction| async {
         // Any previous attempt definitely failed.
@@ -216,15 +216,11 @@ async fn commit(client: &Client, operations: &[Operation]) -> anyhow::Result<Scr
         in_flight.set();
         Ok(result)
     };
-    let runs = client.transaction(run);
-    let done = signals.run_cancellable(runs).await.unwrap_or_else(|| Err(interrupted_error()));
+    let done = signals.write(client.transaction(run)).await;
     in_flight.clear();
-    done.map_err(|error| {
-        let written = last.take().and_then(|txn| Some((txn.id(), txn.primary()?)));
-        match written {
-            Some((id, primary)) => Settle::Txn { id, primary }.add_to(error),
-            None => error.into(),
-        }
+    done.map_err(|error| match last.take().and_then(|txn| Some((txn.id(), txn.primary()?))) {
+        Some((id, primary)) => Settle::Txn { id, primary }.add_to(error),
+        None => error.into(),
     })
 }
 

@@ -7,7 +7,7 @@ use drover_client::{Atomic, AtomicAnswer, Client, Edit, Error, Versioned, WriteA
 use serde_json::json;
 
 use super::exit::Exit;
-use super::interrupt::{Signals, interrupted_error};
+use super::interrupt::InFlight;
 use super::notation::parse_period;
 use super::output::Output;
 use super::settle::Settle;
@@ -86,12 +86,12 @@ async fn run<T>(
     update: impl AsyncFnOnce(&Client, &mut dyn FnMut(&WriteId)) -> Result<T, Error>,
 ) -> anyhow::Result<T> {
     let (client, mut last) = (global.connect().await?, None);
-    let (in_flight, mut signals) = Signals::listen()?;
+    let (in_flight, mut signals) = InFlight::listen()?;
     let mut note = |id: &WriteId| {
         last = Some(id.clone());
         in_flight.set();
     };
-    let done = signals.run_cancellable(update(&client, &mut note)).await.unwrap_or_else(|| Err(interrupted_error()));
+    let done = signals.write(update(&client, &mut note)).await;
     in_flight.clear();
     done.map_err(|error| match last {
         Some(WriteId::Idempotency(idempotency)) => Settle::Write { key: key.clone(), idempotency }.add_to(error),

@@ -32,8 +32,9 @@ use drover_config::{Config, ConfigError, Memory, PORTS, Sources};
 use drover_datadir::durable;
 use plan::{Plan, PlanArgs};
 use ports::ProtocolPorts;
-use process::NodeSpec;
-use supervisor::{Announce, Options, supervise};
+use process::{NodeProcess, NodeSpec};
+use serde_json::json;
+use supervisor::{Options, supervise};
 
 use crate::cli::{self, UsageError};
 use crate::server_cmd;
@@ -80,12 +81,7 @@ fn start(args: &DevArgs, certs_dir: Option<&Path>) -> anyhow::Result<()> {
     let plan = Plan::open(&dir, &args.plan, &mut created)?;
     let nodes = prepare_nodes(&dir, &plan, &args.ports, args.memory, certs_dir, &mut created)?;
     // Another process listening on these addresses would be mistaken for a node.
-    for node in &nodes {
-        ready::ensure_ports_free(node.id, &[&node.grpc, &node.admin], "--base-port")?;
-        for (port, address) in &node.ports {
-            ready::ensure_ports_free(node.id, &[address], &format!("--{} PORT", port.name))?;
-        }
-    }
+    nodes.iter().try_for_each(ready::ensure_ports_free)?;
     let options = Options {
         restart: args.restart,
         ready_timeout: Duration::from_secs(args.ready_timeout),
@@ -94,9 +90,9 @@ fn start(args: &DevArgs, certs_dir: Option<&Path>) -> anyhow::Result<()> {
     let record = dir.join("cluster.json");
     remove_record(&record)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start")?;
-    let announce = ClusterRecord { path: record.clone(), plan: &plan };
     created.keep();
-    let ended = runtime.block_on(supervise(nodes, &options, &announce));
+    let ended =
+        runtime.block_on(supervise(nodes, &options, &|nodes, first| write_record(&record, &plan, nodes, first)));
     remove_record(&record)?;
     ended
 }
@@ -171,45 +167,29 @@ fn launch_server(node: &NodeSpec) -> anyhow::Result<Command> {
     Ok(command)
 }
 
-/// `cluster.json`.
-struct ClusterRecord<'a> {
-    path: PathBuf,
-    plan: &'a Plan,
-}
-
-impl Announce for ClusterRecord<'_> {
-    fn announce(&self, nodes: &[(&NodeSpec, Option<u32>)], first: bool) -> anyhow::Result<()> {
-        let nodes: Vec<_> = nodes
-            .iter()
-            .map(|(node, pid)| {
-                let mut object = serde_json::json!({
-                    "id": node.id,
-                    "grpc": node.grpc,
-                    "admin": node.admin,
-                    "pid": pid,
-                    "config": node.config,
-                    "log": node.log,
-                });
-                for port in PORTS {
-                    let found = node.ports.iter().find(|(open, _)| open.name == port.name);
-                    object[port.name] = found.map(|(_, address)| address.as_str()).into();
-                }
-                object
-            })
-            .collect();
-        let record = serde_json::json!({
-            "cluster_id": self.plan.cluster_id.to_string(),
-            "pid": std::process::id(),
-            "nodes": nodes,
-            "routes": self.plan.routes(),
-        });
-        let text = format!("{}\n", serde_json::to_string_pretty(&record)?);
-        durable::write(&self.path, text.as_bytes()).with_context(|| format!("cannot write {}", self.path.display()))?;
-        if first {
-            std::io::stdout().write_all(text.as_bytes()).context("cannot print")?;
+/// Writes `cluster.json`, and prints it the `first` time.
+fn write_record(path: &Path, plan: &Plan, nodes: &[NodeProcess], first: bool) -> anyhow::Result<()> {
+    let node = |process: &NodeProcess| {
+        let (NodeSpec { id, grpc, admin, config, log, ports, .. }, pid) = (&process.spec, process.pid());
+        let mut object = json!({ "id": id, "grpc": grpc, "admin": admin, "pid": pid, "config": config, "log": log });
+        for port in PORTS {
+            let found = ports.iter().find(|(open, _)| open.name == port.name);
+            object[port.name] = found.map(|(_, address)| address.as_str()).into();
         }
-        Ok(())
+        object
+    };
+    let record = json!({
+        "cluster_id": plan.cluster_id.to_string(),
+        "pid": std::process::id(),
+        "nodes": Vec::from_iter(nodes.iter().map(node)),
+        "routes": plan.routes(),
+    });
+    let text = format!("{}\n", serde_json::to_string_pretty(&record)?);
+    durable::write(path, text.as_bytes()).with_context(|| format!("cannot write {}", path.display()))?;
+    if first {
+        std::io::stdout().write_all(text.as_bytes()).context("cannot print")?;
     }
+    Ok(())
 }
 
 fn remove_record(path: &Path) -> anyhow::Result<()> {

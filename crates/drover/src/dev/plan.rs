@@ -7,6 +7,7 @@ use anyhow::Context;
 use clap::Args;
 use drover_types::{ClusterId, NodeId, escape, unescape};
 use serde::{Deserialize, Serialize};
+use toml::{Table, Value, toml};
 
 use super::created::CreatedPaths;
 use crate::cli::UsageError;
@@ -47,55 +48,6 @@ pub struct Plan {
     pub base_port: u16,
     /// Escaped keys.
     pub split_at: Vec<String>,
-}
-
-/// A route in the format of the configuration file.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct PlannedRoute {
-    start: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    end: Option<String>,
-    group: u64,
-}
-
-#[derive(Serialize)]
-struct NodeFile {
-    node: NodeSection,
-    cluster: ClusterSection,
-    bootstrap: BootstrapSection,
-}
-
-#[derive(Serialize)]
-struct NodeSection {
-    id: NodeId,
-    data_dir: String,
-    grpc_listen: String,
-    admin_listen: String,
-}
-
-#[derive(Serialize)]
-struct ClusterSection {
-    id: String,
-}
-
-#[derive(Serialize)]
-struct BootstrapSection {
-    nodes: Vec<PlannedNode>,
-    groups: Vec<PlannedGroup>,
-    routes: Vec<PlannedRoute>,
-}
-
-#[derive(Serialize)]
-struct PlannedNode {
-    id: NodeId,
-    grpc: String,
-    admin: String,
-}
-
-#[derive(Serialize)]
-struct PlannedGroup {
-    id: u64,
-    replicas: Vec<u64>,
 }
 
 impl Plan {
@@ -173,38 +125,39 @@ impl Plan {
         (1..=self.nodes).map(NodeId)
     }
 
-    /// One route for each group above [`DEFAULT_GROUP`].
-    pub fn routes(&self) -> Vec<PlannedRoute> {
-        let starts = std::iter::once(String::new()).chain(self.split_at.iter().cloned());
-        let ends = self.split_at.iter().cloned().map(Some).chain(std::iter::once(None));
-        (DEFAULT_GROUP + 1..)
-            .zip(starts.zip(ends))
-            .map(|(group, (start, end))| PlannedRoute { start, end, group })
-            .collect()
+    /// One route for each group above [`DEFAULT_GROUP`], in the format of the configuration file.
+    pub fn routes(&self) -> Vec<Table> {
+        let starts = std::iter::once("").chain(self.split_at.iter().map(String::as_str));
+        let route = |(n, start): (usize, &str)| {
+            let mut route = toml! { start = start };
+            route.extend(self.split_at.get(n).map(|end| ("end".to_owned(), Value::from(end.as_str()))));
+            route.extend(toml! { group = (DEFAULT_GROUP + 1 + n as u64) });
+            route
+        };
+        starts.enumerate().map(route).collect()
     }
 
     /// Renders a node's configuration file.
     pub fn node_config(&self, id: NodeId, data_dir: &Path) -> anyhow::Result<String> {
         let data_dir = data_dir.to_str().with_context(|| format!("{} is not UTF-8", data_dir.display()))?;
-        let nodes = self.node_ids().map(|id| PlannedNode { id, grpc: self.address(id, 0), admin: self.address(id, 1) });
-        let file = NodeFile {
-            node: NodeSection {
-                id,
-                data_dir: data_dir.to_owned(),
-                grpc_listen: self.address(id, 0),
-                admin_listen: self.address(id, 1),
-            },
-            cluster: ClusterSection { id: self.cluster_id.to_string() },
-            bootstrap: BootstrapSection {
-                nodes: nodes.collect(),
-                groups: (DEFAULT_GROUP..=DEFAULT_GROUP + self.data_groups)
-                    .map(|id| PlannedGroup { id, replicas: self.replicas(id) })
-                    .collect(),
-                routes: self.routes(),
-            },
+        let node = |id: NodeId| toml! { id = (id.0) grpc = (self.address(id, 0)) admin = (self.address(id, 1)) };
+        let group = |id: u64| toml! { id = id replicas = (self.replicas(id)) };
+        let file = toml! {
+            [node]
+            id = (id.0)
+            data_dir = data_dir
+            grpc_listen = (self.address(id, 0))
+            admin_listen = (self.address(id, 1))
+
+            [cluster]
+            id = (self.cluster_id.to_string())
+
+            [bootstrap]
+            nodes = (Vec::from_iter(self.node_ids().map(node)))
+            groups = (Vec::from_iter((DEFAULT_GROUP..=DEFAULT_GROUP + self.data_groups).map(group)))
+            routes = (self.routes())
         };
-        let text = toml::to_string(&file).context("cannot write the configuration as TOML")?;
-        Ok(format!("# Written by drover dev, and kept as it is from then on: changes here stay.\n\n{text}"))
+        Ok(format!("# Written by drover dev, and kept as it is from then on: changes here stay.\n\n{file}"))
     }
 
     /// A node's address for another protocol, if `flag` gives node 1 `first_port`.
@@ -432,10 +385,8 @@ mod tests {
 
     #[test]
     fn ports_must_fit() {
-        let mut args = args(3, 3, None);
-        args.base_port = Some(65_530);
-        assert!(Plan::new(ClusterId([5; 16]), &args).is_ok());
-        args.base_port = Some(65_531);
-        assert!(Plan::new(ClusterId([5; 16]), &args).is_err());
+        let fits =
+            |port| Plan::new(ClusterId([5; 16]), &PlanArgs { base_port: Some(port), ..args(3, 3, None) }).is_ok();
+        assert_eq!([65_530, 65_531].map(fits), [true, false]);
     }
 }

@@ -6,6 +6,7 @@ use anyhow::bail;
 use drover_config::Address;
 use drover_types::NodeId;
 
+use super::process::NodeSpec;
 use crate::http::get;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -28,12 +29,14 @@ pub async fn wait_all(nodes: Vec<(NodeId, Address)>, timeout: Duration) -> anyho
     Ok(())
 }
 
-/// Checks that a node's addresses are free before it starts. `flag` moves them.
+/// Checks that a node's addresses are free before it starts.
 ///
 /// # Errors
 /// If an address cannot be bound. The error names it.
-pub fn ensure_ports_free(node: NodeId, addresses: &[&Address], flag: &str) -> anyhow::Result<()> {
-    for address in addresses {
+pub fn ensure_ports_free(NodeSpec { id: node, grpc, admin, ports, .. }: &NodeSpec) -> anyhow::Result<()> {
+    let optional = ports.iter().map(|(port, address)| (address, format!("--{} PORT", port.name)));
+    for (address, flag) in [grpc, admin].map(|address| (address, "--base-port".to_owned())).into_iter().chain(optional)
+    {
         if let Err(error) = std::net::TcpListener::bind(address.as_str()) {
             bail!(
                 "node {node} cannot listen on {address}: {error}; free the port, or choose another {flag}; nothing was started"

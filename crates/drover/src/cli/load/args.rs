@@ -130,18 +130,10 @@ fn parse_encoding(name: &str) -> Result<&'static Encoding, &'static str> {
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
-
     use super::*;
 
-    #[derive(Parser)]
-    struct Line {
-        #[command(flatten)]
-        args: Args,
-    }
-
     fn layout(line: &str, hex: bool) -> Option<Layout> {
-        Line::try_parse_from(format!("load {line}").split(' ')).ok()?.args.layout(hex).ok()
+        crate::tests::parsed::<Args>(line).ok()?.layout(hex).ok()
     }
 
     #[test]

@@ -18,7 +18,7 @@ use tokio::sync::{Semaphore, mpsc};
 
 use super::batch::{Put, plan};
 use super::source::{Counts, Source};
-use crate::cli::interrupt::{Signals, interrupted_error};
+use crate::cli::interrupt::{InFlight, interrupted_error};
 use crate::cli::notice;
 use crate::cli::settle::Settle;
 
@@ -34,7 +34,7 @@ const TXN_MAX_AGE: Duration = Duration::from_secs(300);
 
 /// Writes every valid row of the source.
 pub async fn run(client: &Client, source: Source, parallel: usize) -> anyhow::Result<Counts> {
-    let (in_flight, mut signals) = Signals::listen()?;
+    let (in_flight, mut signals) = InFlight::listen()?;
     let (sender, queue) = mpsc::channel(QUEUE_ROWS);
     let (space, bar) = (Arc::new(Semaphore::new(QUEUE_BYTES)), source.bar());
     let reader = tokio::task::spawn_blocking({

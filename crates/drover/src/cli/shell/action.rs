@@ -1,7 +1,5 @@
 //! Parses a line into an action with decoded keys and values.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
@@ -15,19 +13,8 @@ use super::super::short::{Bounds, Quoting, Read, Selection};
 use super::super::{suggest, wildcard};
 use super::external;
 use super::grammar::{CasArgs, Command, Line, Txn, Watch};
-use super::state::Verb;
-
-/// The parameters of a scan.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Scan {
-    pub interval: Interval,
-    pub reverse: bool,
-    /// Maximum number of rows; zero for no limit.
-    pub limit: u64,
-    pub keys_only: bool,
-    pub values_only: bool,
-    pub at: Option<Timestamp>,
-}
+use super::state::Needs;
+use super::watch::Polling;
 
 /// A parsed shell command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,7 +33,7 @@ pub enum Action {
         expect: Expectation,
         update: Update,
     },
-    Scan(Scan),
+    Scan(Interval, ScanOptions),
     Count {
         interval: Interval,
         at: Option<Timestamp>,
@@ -63,10 +50,7 @@ pub enum Action {
     Commit,
     Abort,
     Status,
-    WatchStatus {
-        every: Duration,
-        times: Option<u64>,
-    },
+    WatchStatus(Polling),
     TxnList,
     TxnStatus {
         id: TxnId,
@@ -132,7 +116,7 @@ impl Action {
             Command::Get(args) => match args.read(Quoting::Notation) {
                 Read::Key(key, at) => Action::Get { key: notation.parse_key(&key)?, at },
                 Read::Count(range, at) => Action::Count { interval: range.interval(notation)?, at },
-                Read::Scan(range, options) => scan(range.interval(notation)?, options),
+                Read::Scan(range, options) => Action::Scan(range.interval(notation)?, options),
             },
             Command::Del { keys, dry_run } => match keys.select_to_delete(Quoting::Notation)? {
                 Selection::Key(key) => delete(&key, dry_run, notation)?,
@@ -146,7 +130,7 @@ impl Action {
             }
             Command::Delete { key, dry_run } => delete(&key, dry_run, notation)?,
             Command::Cas(args) => cas(args, notation)?,
-            Command::Scan { range, options } => scan(interval(range, notation)?, options),
+            Command::Scan { range, options } => Action::Scan(interval(range, notation)?, options),
             Command::Count { range, at } => Action::Count { interval: interval(range, notation)?, at },
             Command::Settle(args) => {
                 Action::Settle { key: notation.parse_key(&args.key)?, idempotency: args.idempotency() }
@@ -156,7 +140,7 @@ impl Action {
             Command::Commit => Action::Commit,
             Command::Abort => Action::Abort,
             Command::Status => Action::Status,
-            Command::Watch(Watch::Status { every, times }) => Action::WatchStatus { every, times },
+            Command::Watch(Watch::Status(polling)) => Action::WatchStatus(polling),
             Command::Txn(Txn::List) => Action::TxnList,
             Command::Txn(Txn::Status { id, primary }) => {
                 Action::TxnStatus { id, primary: primary.as_deref().map(|key| notation.parse_key(key)).transpose()? }
@@ -167,33 +151,21 @@ impl Action {
         })
     }
 
-    /// Which command this is.
-    pub fn verb(&self) -> Verb {
+    /// The states in which the action may run.
+    pub fn needs(&self) -> Needs {
         match self {
-            Action::Get { .. } => Verb::Get,
-            Action::Update { update: Update::Put { .. }, .. } => Verb::Put,
-            Action::Update { update: Update::Delete, .. } => Verb::Delete,
-            Action::Cas { .. } => Verb::Cas,
-            Action::Scan(_) => Verb::Scan,
-            Action::Count { .. } => Verb::Count,
-            Action::Settle { .. } => Verb::Settle,
-            Action::Begin { .. } => Verb::Begin,
-            Action::Show => Verb::Show,
-            Action::Commit => Verb::Commit,
-            Action::Abort => Verb::Abort,
-            Action::Status => Verb::Status,
-            Action::WatchStatus { .. } => Verb::Watch,
-            Action::TxnList | Action::TxnStatus { .. } | Action::TxnResolve { .. } => Verb::Txn,
-            Action::External(_) => Verb::External,
-            Action::Help(_) => Verb::Help,
-            Action::Quit => Verb::Quit,
+            Action::Update { .. } | Action::Cas { .. } => Needs::Writes,
+            Action::Show | Action::Commit | Action::Abort => Needs::Transaction,
+            // An external command would run outside the open transaction.
+            Action::Begin { .. } | Action::External(_) => Needs::NoTransaction,
+            _ => Needs::Nothing,
         }
     }
 
     /// The `--at` timestamp of a read.
     pub fn reads_at(&self) -> Option<Timestamp> {
         match self {
-            Action::Get { at, .. } | Action::Count { at, .. } | Action::Scan(Scan { at, .. }) => *at,
+            Action::Get { at, .. } | Action::Count { at, .. } | Action::Scan(_, ScanOptions { at, .. }) => *at,
             _ => None,
         }
     }
@@ -212,10 +184,6 @@ fn with_lowercase_command(words: &[String]) -> Result<Vec<String>, UsageError> {
 
 fn read(value: &ValueArgs, notation: Notation) -> Result<Bytes, UsageError> {
     value.read(notation).map_err(|error| UsageError(format_error(&error)))
-}
-
-fn scan(interval: Interval, ScanOptions { reverse, limit, keys_only, print_value_only, at }: ScanOptions) -> Action {
-    Action::Scan(Scan { interval, reverse, limit, keys_only, values_only: print_value_only, at })
 }
 
 fn delete(key: &str, dry_run: bool, notation: Notation) -> Result<Action, UsageError> {
@@ -282,6 +250,8 @@ fn explain(names: &[String]) -> Result<String, UsageError> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use drover_client::End;
 
     use super::*;
@@ -294,11 +264,6 @@ mod tests {
         Update::Put { value: value.into(), ttl_ms: None }
     }
 
-    fn scan(start: &'static str, end: End) -> Scan {
-        let interval = Interval::new(start, end).unwrap();
-        Scan { interval, reverse: false, limit: 0, keys_only: false, values_only: false, at: None }
-    }
-
     #[test]
     fn lines_parse_into_actions() {
         let ts = Timestamp::from_raw(65_537);
@@ -306,6 +271,9 @@ mod tests {
         let hex = "1a".repeat(16);
         let cas = |expect, update| Action::Cas { key: "k".into(), expect, update };
         let key = |key: &'static str| End::Key(key.into());
+        let scan = |start: &'static str, end, options| Action::Scan(Interval::new(start, end).unwrap(), options);
+        let plain = ScanOptions::default;
+        let watch = |ms, times| Action::WatchStatus(Polling { every: Duration::from_millis(ms), times });
         let idempotency = Idempotency { key: Bytes::from_static(&[1, 2]), not_after: ts };
         let table: Vec<(String, Action)> = vec![
             ("get a".into(), Action::Get { key: "a".into(), at: None }),
@@ -323,15 +291,15 @@ mod tests {
             ("cas k 2 --expect-absent".into(), cas(Expectation::Absent, put("2"))),
             ("cas k --delete --expect-present".into(), cas(Expectation::Present, Update::Delete)),
             ("cas k 2 --expect-version 1.1".into(), cas(Expectation::Version(ts), put("2"))),
-            ("scan".into(), Action::Scan(scan("", End::Unbounded))),
-            ("scan a".into(), Action::Scan(scan("a", End::Unbounded))),
-            ("scan - z".into(), Action::Scan(scan("", key("z")))),
-            ("scan \\x2d -".into(), Action::Scan(scan("-", End::Unbounded))),
+            ("scan".into(), scan("", End::Unbounded, plain())),
+            ("scan a".into(), scan("a", End::Unbounded, plain())),
+            ("scan - z".into(), scan("", key("z"), plain())),
+            ("scan \\x2d -".into(), scan("-", End::Unbounded, plain())),
             (
                 "scan a b --reverse --limit 3".into(),
-                Action::Scan(Scan { reverse: true, limit: 3, ..scan("a", key("b")) }),
+                scan("a", key("b"), ScanOptions { reverse: true, limit: 3, ..plain() }),
             ),
-            ("scan --prefix a --keys-only".into(), Action::Scan(Scan { keys_only: true, ..scan("a", key("b")) })),
+            ("scan --prefix a --keys-only".into(), scan("a", key("b"), ScanOptions { keys_only: true, ..plain() })),
             ("count a b".into(), Action::Count { interval: Interval::new("a", key("b")).unwrap(), at: None }),
             ("settle k --idempotency-key 0102 --not-after 1.1".into(), Action::Settle { key: "k".into(), idempotency }),
             ("begin".into(), Action::Begin { read_only: false, at: None }),
@@ -340,11 +308,8 @@ mod tests {
             ("commit".into(), Action::Commit),
             ("abort".into(), Action::Abort),
             ("status".into(), Action::Status),
-            ("watch status".into(), Action::WatchStatus { every: Duration::from_secs(2), times: None }),
-            (
-                "watch status --every 500ms --times 3".into(),
-                Action::WatchStatus { every: Duration::from_millis(500), times: Some(3) },
-            ),
+            ("watch status".into(), watch(2_000, None)),
+            ("watch status --every 500ms --times 3".into(), watch(500, Some(3))),
             ("txn list".into(), Action::TxnList),
             (format!("txn status {hex}"), Action::TxnStatus { id, primary: None }),
             (format!("txn status {hex} k"), Action::TxnStatus { id, primary: Some("k".into()) }),

@@ -2,10 +2,10 @@
 
 use super::super::notation::Notation;
 use super::super::terminal::readable;
-use super::external;
 use super::known::Known;
-use super::state::{State, Verb};
+use super::state::{Needs, State};
 use super::words::{Typed, typed, word};
+use super::{external, grammar};
 
 /// The session state that completion uses.
 #[derive(Debug, Clone)]
@@ -30,12 +30,12 @@ impl Completion {
     /// All candidates that may follow `done`. Offers flags if `last` starts with `-`.
     fn offer(&self, done: &[String], last: &str) -> Vec<String> {
         let done = external::without_prefix(done);
-        let tree = if external::is_external(done) { crate::command() } else { super::grammar::tree() };
+        let tree = if external::is_external(done) { crate::command() } else { grammar::tree() };
         let Some((first, rest)) = done.split_first() else { return self.commands() };
         if first == "help" {
             let within = rest.iter().try_fold(&tree, |command, name| command.find_subcommand(name));
             return within
-                .map(|command| if rest.is_empty() { all_commands() } else { names(command) })
+                .map(|command| if rest.is_empty() { grammar::commands() } else { names(command) })
                 .unwrap_or_default();
         }
         let Some(mut command) = tree.find_subcommand(first) else { return Vec::new() };
@@ -59,10 +59,10 @@ impl Completion {
     }
 
     fn commands(&self) -> Vec<String> {
-        let allowed = Verb::ALL.into_iter().filter(|verb| self.state.permits(*verb).is_ok());
-        let mut names: Vec<String> = allowed.map(|verb| verb.name().to_owned()).collect();
+        let mut names = grammar::commands();
+        names.retain(|name| self.state.permits(Needs::of(name)).is_ok());
         names.push("exit".to_owned());
-        if self.state.permits(Verb::External).is_ok() {
+        if self.state.permits(Needs::NoTransaction).is_ok() {
             names.extend(external::COMMANDS.into_iter().chain(["kv"]).map(String::from));
         }
         names
@@ -79,10 +79,6 @@ impl Completion {
             _ => Vec::new(),
         }
     }
-}
-
-fn all_commands() -> Vec<String> {
-    Verb::ALL.into_iter().map(|verb| verb.name().to_owned()).collect()
 }
 
 fn names(command: &clap::Command) -> Vec<String> {
@@ -155,11 +151,8 @@ mod tests {
             let completion = Completion { state, known: known.clone(), notation: Notation::Escaped };
             let (at, mut offered) = completion.of(line);
             offered.retain(|candidate| candidate != "--help");
-            assert_eq!(
-                (at, offered.iter().map(String::as_str).collect::<Vec<_>>()),
-                (start, expect),
-                "{state:?} {line:?}"
-            );
+            assert_eq!(offered, expect, "{state:?} {line:?}");
+            assert_eq!(at, start, "{line:?}");
         }
         let hex = Completion { state: outside, known, notation: Notation::Hex };
         assert_eq!(hex.of("get 62").1, ["626f62"]);
@@ -174,9 +167,8 @@ mod tests {
         ] {
             let completion = Completion { state, known: Known::default(), notation: Notation::Escaped };
             let (_, offered) = completion.of("");
-            for verb in Verb::ALL {
-                let offers = offered.iter().any(|name| name == verb.name());
-                assert_eq!(offers, !missing.contains(&verb.name()), "{verb:?} in {state:?}");
+            for name in grammar::commands() {
+                assert_eq!(offered.contains(&name), !missing.contains(&name.as_str()), "{name} in {state:?}");
             }
         }
     }

@@ -18,20 +18,9 @@ use super::history;
 /// Maximum number of history entries.
 const HISTORY_LINES: usize = 1_000;
 
-/// The user's input at the prompt.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Typed {
-    /// One line, or several pasted lines.
-    Lines(String),
-    /// Ctrl-C, which discards the line.
-    Cleared,
-    /// Ctrl-D on an empty line.
-    End,
-}
-
 /// The line editor and its history.
 pub struct Editor {
-    editor: LineEditor<CompletionHelper, FileHistory>,
+    editor: LineEditor<Completion, FileHistory>,
     history: Option<PathBuf>,
 }
 
@@ -59,19 +48,20 @@ impl Editor {
         Ok(Self { editor, history: history.map(Path::to_owned) })
     }
 
-    /// Prompts for the next line. Blocks.
+    /// Prompts for one line, or several pasted lines. Returns `None` for Ctrl-D on an empty line. Blocks.
     ///
     /// # Errors
     /// If reading the terminal fails.
-    pub fn next(&mut self, prompt: &str, completion: Completion) -> anyhow::Result<Typed> {
-        self.editor.set_helper(Some(CompletionHelper(completion)));
+    pub fn next(&mut self, prompt: &str, completion: Completion) -> anyhow::Result<Option<String>> {
+        self.editor.set_helper(Some(completion));
         match self.editor.readline(prompt) {
             Ok(lines) => {
                 self.remember(&lines);
-                Ok(Typed::Lines(lines))
+                Ok(Some(lines))
             }
-            Err(ReadlineError::Interrupted) => Ok(Typed::Cleared),
-            Err(ReadlineError::Eof) => Ok(Typed::End),
+            // Ctrl-C discards the line.
+            Err(ReadlineError::Interrupted) => Ok(Some(String::new())),
+            Err(ReadlineError::Eof) => Ok(None),
             Err(error) => Err(error).context("reading the terminal"),
         }
     }
@@ -88,25 +78,22 @@ impl Editor {
     }
 }
 
-/// Adapts [`Completion`] to rustyline.
-struct CompletionHelper(Completion);
-
-impl Completer for CompletionHelper {
+impl Completer for Completion {
     type Candidate = Pair;
 
     fn complete(&self, line: &str, pos: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<Pair>)> {
-        let (start, words) = self.0.of(&line[..pos]);
+        let (start, words) = self.of(&line[..pos]);
         let pair = |word: String| Pair { replacement: format!("{word} "), display: word };
         Ok((start, words.into_iter().map(pair).collect()))
     }
 }
 
-impl Hinter for CompletionHelper {
+impl Hinter for Completion {
     type Hint = String;
 }
 
-impl Highlighter for CompletionHelper {}
+impl Highlighter for Completion {}
 
-impl Validator for CompletionHelper {}
+impl Validator for Completion {}
 
-impl Helper for CompletionHelper {}
+impl Helper for Completion {}

@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal
 
 use super::super::Global;
 use super::super::exit::{Exit, UsageError};
-use super::interrupt::Interrupts;
+use super::super::interrupt::Interrupts;
 
 /// The top-level commands, besides `kv delete-range` and `txn run`.
 pub const COMMANDS: [&str; 32] = [

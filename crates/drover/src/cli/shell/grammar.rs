@@ -9,6 +9,7 @@ use drover_client::{Timestamp, TxnId};
 use super::super::kv::{ScanOptions, SettleArgs};
 use super::super::notation::{parse_duration, parse_time};
 use super::super::short::{Bounds, GetArgs, Keys};
+use super::watch::Polling;
 
 /// Shown at the end of `help`.
 const NOTES: &str = "\
@@ -148,14 +149,7 @@ pub struct CasArgs {
 #[derive(Debug, Subcommand)]
 pub enum Watch {
     /// Show nodes, groups and leaders until Enter or Ctrl-C
-    Status {
-        /// Interval between polls
-        #[arg(long, default_value = "2s", value_parser = parse_duration, value_name = "DURATION")]
-        every: Duration,
-        /// Stop after this many polls
-        #[arg(long, value_parser = clap::value_parser!(u64).range(1..), value_name = "N")]
-        times: Option<u64>,
-    },
+    Status(Polling),
 }
 
 /// Subcommands of `txn`.
@@ -187,12 +181,7 @@ pub fn tree() -> clap::Command {
     tree
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_clap_definitions_are_consistent() {
-        Line::command().debug_assert();
-    }
+/// The commands that completion offers. It leaves out `del`, which may not be allowed where `delete` is.
+pub fn commands() -> Vec<String> {
+    tree().get_subcommands().map(|command| command.get_name().to_owned()).filter(|name| name != "del").collect()
 }

@@ -27,7 +27,6 @@ mod editor;
 mod external;
 mod grammar;
 mod history;
-mod interrupt;
 mod known;
 mod line;
 mod reads;
@@ -44,13 +43,13 @@ use std::path::PathBuf;
 
 use action::Action;
 use complete::Completion;
-use editor::{Editor, Typed};
-use interrupt::{Interrupted, Interrupts};
+use editor::Editor;
 use script::Script;
 use session::Session;
 
 use super::exit::{Exit, UsageError, exit_for};
 use super::failure::{Syntax, format_error, report_error};
+use super::interrupt::{Interrupted, Interrupts};
 use super::output::Output;
 use super::{Global, kv, notice};
 
@@ -79,7 +78,8 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     let client = global.connect().await?;
     // The idempotency keys of writes need the cluster's time.
     kv::learn_time(&client).await;
-    let session = Session::new(client, global, Interrupts::listen(interactive)?, interactive);
+    let interrupts = if interactive { Interrupts::listen_for_ctrl_c() } else { Interrupts::listen() }?;
+    let session = Session::new(client, global, interrupts, interactive);
     match editor {
         Some(editor) => run_interactive(global, editor, session, output).await,
         None => run_script(global, Script::read(BufReader::new(std::io::stdin())), session, output).await,
@@ -117,12 +117,7 @@ async fn run_interactive(
         let prompt = session.prompt();
         // A Ctrl-C that missed the previous command must not cancel the next one.
         session.interrupts.clear_pending();
-        let typed = tokio::task::block_in_place(|| editor.next(&prompt, completion))?;
-        let lines = match typed {
-            Typed::Lines(lines) => lines,
-            Typed::Cleared => continue,
-            Typed::End => break,
-        };
+        let Some(lines) = tokio::task::block_in_place(|| editor.next(&prompt, completion))? else { break };
         for line in lines.lines() {
             session.set_options(global.clone());
             match perform(global, &mut session, line, output).await {

@@ -1,22 +1,13 @@
 //! Read commands: on the latest data, at a timestamp, or in the open transaction.
 
 use bytes::Bytes;
-use drover_client::{Entry, Interval, ScanQuery, Timestamp};
+use drover_client::{Entry, Interval, Timestamp};
 use serde_json::{Value, json};
 
 use super::super::exit::Exit;
-use super::super::kv;
+use super::super::kv::{self, ScanOptions};
 use super::super::output::Output;
-use super::action::Scan;
-use super::interrupt::Interrupted;
 use super::session::Session;
-
-/// Collects the rows of a scan for its single JSON object.
-struct Rows {
-    keys_only: bool,
-    values_only: bool,
-    json: Vec<Value>,
-}
 
 impl Session {
     /// Prints the value of a key.
@@ -25,18 +16,12 @@ impl Session {
         let notation = self.global.notation();
         let (value, object) = match &self.open {
             Some(open) => {
-                let value = self.interrupts.run_cancellable(open.txn.get(key.clone())).await.ok_or(Interrupted)??;
+                let value = self.interrupts.read(open.txn.get(key.clone())).await?;
                 let object = notation.entry_json(&key, value.as_ref());
                 (value, Value::from(object))
             }
             None => {
-                let got = async {
-                    match at {
-                        Some(at) => self.client.get_at(key.clone(), at).await,
-                        None => self.client.get(key.clone()).await,
-                    }
-                };
-                let found = self.interrupts.run_cancellable(got).await.ok_or(Interrupted)??;
+                let found = self.interrupts.read(kv::get(&self.client, key.clone(), at)).await?;
                 let object = found.as_ref().map(|version| kv::row_json(notation, &key, version, false));
                 (found.map(|version| version.value), object.unwrap_or_default())
             }
@@ -50,52 +35,40 @@ impl Session {
         Ok(Exit::Done)
     }
 
-    /// Prints the rows of a range, page by page.
-    pub(super) async fn scan(&mut self, scan: Scan, output: &mut Output) -> anyhow::Result<Exit> {
-        let Scan { interval, reverse, limit, keys_only, values_only, at } = scan;
-        let mut rows = Rows { keys_only, values_only, json: Vec::new() };
+    /// Prints the rows of a range, page by page. With `--json`, it collects them for one object.
+    pub(super) async fn scan(
+        &mut self,
+        keys: Interval,
+        options: ScanOptions,
+        output: &mut Output,
+    ) -> anyhow::Result<Exit> {
+        let (notation, mut rows) = (self.global.notation(), Vec::new());
+        let mut print = |key: &Bytes, value: &[u8], object: Value, output: &mut Output| {
+            self.known.key(key);
+            if self.global.json {
+                rows.push(object);
+                return Ok(());
+            }
+            output.line(&options.line(notation, key, value))
+        };
         if let Some(open) = &self.open {
-            let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-            let found =
-                self.interrupts.run_cancellable(open.txn.scan(interval, reverse, limit)).await.ok_or(Interrupted)??;
-            for (key, value) in found {
-                let object = self.global.notation().entry_json(&key, (!keys_only).then_some(&value));
-                self.row(&mut rows, &key, &value, object.into(), output)?;
+            let limit = usize::try_from(options.limit).unwrap_or(usize::MAX);
+            for (key, value) in self.interrupts.read(open.txn.scan(keys, options.reverse, limit)).await? {
+                print(&key, &value, notation.entry_json(&key, (!options.keys_only).then_some(&value)).into(), output)?;
             }
         } else {
-            let query = ScanQuery { at, reverse, keys_only, limit, ..ScanQuery::new(interval) };
-            let mut scan = self.client.scan(query);
-            while let Some(page) = self.interrupts.run_cancellable(scan.next_page()).await.ok_or(Interrupted)?? {
+            let mut scan = self.client.scan(options.query(keys));
+            while let Some(page) = self.interrupts.read(scan.next_page()).await? {
                 for Entry { key, version } in page.entries {
-                    let object = kv::row_json(self.global.notation(), &key, &version, keys_only);
-                    self.row(&mut rows, &key, &version.value, object, output)?;
+                    print(&key, &version.value, kv::row_json(notation, &key, &version, options.keys_only), output)?;
                 }
                 output.flush()?;
             }
         }
         if self.global.json {
-            output.json(&json!({ "rows": rows.json }))?;
+            output.json(&json!({ "rows": rows }))?;
         }
         Ok(Exit::Done)
-    }
-
-    /// Prints one row of a scan, or collects it with `--json`.
-    fn row(
-        &mut self,
-        rows: &mut Rows,
-        key: &Bytes,
-        value: &[u8],
-        object: Value,
-        output: &mut Output,
-    ) -> std::io::Result<()> {
-        self.known.key(key);
-        match (self.global.json, rows.keys_only) {
-            (true, _) => rows.json.push(object),
-            (false, _) if rows.values_only => output.line(&self.format(value))?,
-            (false, true) => output.line(&self.format(key))?,
-            (false, false) => output.line(&kv::row_line(self.global.notation(), key, value))?,
-        }
-        Ok(())
     }
 
     /// Prints how many keys a range has.
@@ -111,7 +84,7 @@ impl Session {
                 None => self.client.count(interval, at).await,
             }
         };
-        let rows = self.interrupts.run_cancellable(counted).await.ok_or(Interrupted)??;
+        let rows = self.interrupts.read(counted).await?;
         kv::print_count(&self.global, output, rows)
     }
 }

@@ -5,16 +5,14 @@ use drover_client::{Client, Error, Timestamp, TransactionStatus, TxnId};
 use serde_json::{Value, json};
 
 use super::super::exit::{Exit, UsageError};
-use super::super::interrupt::interrupted_error;
+use super::super::interrupt::{Interrupted, Interrupts, interrupted_error};
 use super::super::output::Output;
 use super::super::settle::Settle;
 use super::super::{Global, health, kv, notice, status, txn};
 use super::action::Action;
-use super::interrupt::{Interrupted, Interrupts};
 use super::known::Known;
 use super::state::State;
 use super::transaction::{OpenTransaction, count};
-use super::watch::Watch;
 
 /// A cluster connection and at most one open transaction.
 pub struct Session {
@@ -27,7 +25,7 @@ pub struct Session {
     /// Signals that cancel the running command.
     pub interrupts: Interrupts,
     /// Whether the session runs on a terminal.
-    interactive: bool,
+    pub(super) interactive: bool,
 }
 
 impl Session {
@@ -78,51 +76,38 @@ impl Session {
             Action::Get { key, at } => self.get(key, at, output).await,
             Action::Update { key, update } => self.update(key, update, output).await,
             Action::Cas { key, expect, update } => self.cas(key, expect, update, output).await,
-            Action::Scan(scan) => self.scan(scan, output).await,
+            Action::Scan(interval, options) => self.scan(interval, options, output).await,
             Action::Count { interval, at } => self.count(interval, at, output).await,
             Action::Settle { key, idempotency } => {
-                let settled = self.interrupts.run_cancellable(self.client.settle(key, &idempotency)).await;
-                let settled = settled.unwrap_or_else(|| Err(interrupted_error())).map_err(repeatable)?;
-                kv::print_settled(&self.global, output, settled)
+                let settled = self.interrupts.write(self.client.settle(key, &idempotency)).await;
+                kv::print_settled(&self.global, output, settled.map_err(repeatable)?)
             }
             Action::Begin { read_only, at } => self.begin(read_only, at, output),
             Action::Show => self.show(output),
             Action::Commit => self.commit(output).await,
             Action::Abort => self.abort(output),
             Action::Status => {
-                let seen = self.interrupts.run_cancellable(health::fetch(&self.client)).await.ok_or(Interrupted)??;
+                let seen = self.interrupts.read(health::fetch(&self.client)).await?;
                 status::show(self.global.json, output, &seen)?;
                 Ok(Exit::Done)
             }
-            Action::WatchStatus { every, times } => {
-                let watch = Watch { every, times, interactive: self.interactive };
-                watch.run(&self.client, &self.global, output, &mut self.interrupts).await
-            }
+            Action::WatchStatus(polling) => self.watch_status(polling, output).await,
             Action::TxnList => self.txn_list(output).await,
             Action::TxnStatus { id, primary } => self.txn_status(id, primary, output).await,
             Action::TxnResolve { id, force } => {
-                let resolved = self.interrupts.run_cancellable(self.client.resolve_transaction(id, force)).await;
-                let resolved = resolved.unwrap_or_else(|| Err(interrupted_error())).map_err(repeatable)?;
-                txn::show_status(&self.global, output, id, resolved)?;
+                let resolved = self.interrupts.write(self.client.resolve_transaction(id, force)).await;
+                txn::show_status(&self.global, output, id, resolved.map_err(repeatable)?)?;
                 Ok(Exit::Done)
             }
             Action::External(words) => super::external::run(&self.global, &words, &mut self.interrupts).await,
             Action::Help(text) => {
-                match self.global.json {
-                    true => output.json(&json!({ "help": text }))?,
-                    false => text.trim_end().lines().try_for_each(|line| output.line(line))?,
-                }
+                self.global.print_lines(output, text.trim_end().lines(), json!({ "help": text }))?;
                 Ok(Exit::Done)
             }
             Action::Quit => return Ok(Exit::Done),
         };
         debug_assert_eq!(self.state(), after, "the session diverged from the state machine");
         end
-    }
-
-    /// Formats bytes in the session's notation.
-    pub(super) fn format(&self, raw: &[u8]) -> String {
-        self.global.notation().format(raw)
     }
 
     /// Prints a negative result. The text goes to standard error, as it does outside the shell.
@@ -197,8 +182,7 @@ impl Session {
     }
 
     async fn txn_list(&mut self, output: &mut Output) -> anyhow::Result<Exit> {
-        let (found, names) =
-            self.interrupts.run_cancellable(txn::prepared(&self.client)).await.ok_or(Interrupted)??;
+        let (found, names) = self.interrupts.read(txn::prepared(&self.client)).await?;
         // `txn status` looks only in the session's keyspace.
         for txn in
             found.transactions.iter().filter(|txn| self.client.keyspace_id() != 0 || !names.contains_key(&txn.id))
@@ -224,8 +208,7 @@ impl Session {
             let message = "this session has not committed or listed the transaction: add the key of its first write";
             return Err(UsageError(message.to_owned()).into());
         };
-        let asked = self.interrupts.run_cancellable(self.client.transaction_status(id, primary)).await;
-        let status = asked.ok_or(Interrupted)??;
+        let status = self.interrupts.read(self.client.transaction_status(id, primary)).await?;
         txn::show_status(&self.global, output, id, status)?;
         Ok(if status == TransactionStatus::Nothing { Exit::No } else { Exit::Done })
     }

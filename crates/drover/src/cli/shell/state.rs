@@ -13,27 +13,14 @@ pub enum State {
     Reading,
 }
 
-/// A command without its arguments.
+/// What a command requires of the state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verb {
-    Get,
-    Put,
-    Delete,
-    Cas,
-    Scan,
-    Count,
-    Settle,
-    Begin,
-    Show,
-    Commit,
-    Abort,
-    Status,
-    Watch,
-    Txn,
-    /// Any command that only the command line has. It would run outside the open transaction.
-    External,
-    Help,
-    Quit,
+pub enum Needs {
+    Nothing,
+    /// Any state but a read-only transaction.
+    Writes,
+    Transaction,
+    NoTransaction,
 }
 
 /// Why a command is not allowed now.
@@ -55,7 +42,7 @@ impl State {
     /// # Errors
     /// If the command is not allowed in this state.
     pub fn after(self, action: &Action) -> Result<State, Refusal> {
-        self.permits(action.verb())?;
+        self.permits(action.needs())?;
         match (self, action) {
             (State::Writing | State::Reading, action) if action.reads_at().is_some() => Err(Refusal::OwnSnapshot),
             (_, Action::Begin { read_only: true, .. }) => Ok(State::Reading),
@@ -69,57 +56,24 @@ impl State {
     ///
     /// # Errors
     /// The reason why the command is not allowed.
-    pub fn permits(self, verb: Verb) -> Result<(), Refusal> {
-        match (verb, self) {
-            (Verb::Begin | Verb::External, State::Writing | State::Reading) => Err(Refusal::TransactionOpen),
-            (Verb::Show | Verb::Commit | Verb::Abort, State::Outside) => Err(Refusal::NoTransaction),
-            (Verb::Put | Verb::Delete | Verb::Cas, State::Reading) => Err(Refusal::ReadOnly),
+    pub fn permits(self, needs: Needs) -> Result<(), Refusal> {
+        match (needs, self) {
+            (Needs::NoTransaction, State::Writing | State::Reading) => Err(Refusal::TransactionOpen),
+            (Needs::Transaction, State::Outside) => Err(Refusal::NoTransaction),
+            (Needs::Writes, State::Reading) => Err(Refusal::ReadOnly),
             _ => Ok(()),
         }
     }
 }
 
-impl Verb {
-    /// The shell's own commands.
-    pub const ALL: [Verb; 16] = [
-        Verb::Get,
-        Verb::Put,
-        Verb::Delete,
-        Verb::Cas,
-        Verb::Scan,
-        Verb::Count,
-        Verb::Settle,
-        Verb::Begin,
-        Verb::Show,
-        Verb::Commit,
-        Verb::Abort,
-        Verb::Status,
-        Verb::Watch,
-        Verb::Txn,
-        Verb::Help,
-        Verb::Quit,
-    ];
-
-    /// The command's name as typed.
-    pub fn name(self) -> &'static str {
-        match self {
-            Verb::Get => "get",
-            Verb::Put => "put",
-            Verb::Delete => "delete",
-            Verb::Cas => "cas",
-            Verb::Scan => "scan",
-            Verb::Count => "count",
-            Verb::Settle => "settle",
-            Verb::Begin => "begin",
-            Verb::Show => "show",
-            Verb::Commit => "commit",
-            Verb::Abort => "abort",
-            Verb::Status => "status",
-            Verb::Watch => "watch",
-            Verb::Txn => "txn",
-            Verb::External => "drover",
-            Verb::Help => "help",
-            Verb::Quit => "quit",
+impl Needs {
+    /// Like [`Action::needs`], for completion, which has only the name of one of the shell's own commands.
+    pub fn of(command: &str) -> Self {
+        match command {
+            "put" | "delete" | "cas" => Needs::Writes,
+            "show" | "commit" | "abort" => Needs::Transaction,
+            "begin" => Needs::NoTransaction,
+            _ => Needs::Nothing,
         }
     }
 }
@@ -171,23 +125,11 @@ mod tests {
             for (state, expect) in [Outside, Writing, Reading].into_iter().zip(expect) {
                 assert_eq!(state.after(&action), *expect, "{line} in {state:?}");
             }
-            assert!(line.starts_with(action.verb().name()), "{line}");
+            let name = line.split(' ').next().unwrap();
+            assert!(name == "drover" || Needs::of(name) == action.needs(), "{line}");
         }
-        for verb in Verb::ALL {
-            assert!(
-                table.iter().any(|(line, _)| line.split(' ').next() == Some(verb.name())),
-                "{verb:?} is not in the table"
-            );
+        for name in super::super::grammar::commands() {
+            assert!(table.iter().any(|(line, _)| line.split(' ').next() == Some(&name)), "{name} is not in the table");
         }
-    }
-
-    #[test]
-    fn every_command_has_a_verb() {
-        let mut names: Vec<String> =
-            super::super::grammar::tree().get_subcommands().map(|command| command.get_name().to_owned()).collect();
-        // The verb of `del` depends on its arguments.
-        names.retain(|name| name != "del");
-        let verbs: Vec<&str> = Verb::ALL.iter().map(|verb| verb.name()).collect();
-        assert_eq!(names, verbs);
     }
 }

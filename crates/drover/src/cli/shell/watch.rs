@@ -3,84 +3,66 @@
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
-use drover_client::{Client, Error};
+use drover_client::Error;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::super::exit::{Exit, exit_for};
 use super::super::failure::{Syntax, report_error};
+use super::super::interrupt::Interrupted;
+use super::super::notation::parse_duration;
 use super::super::output::Output;
 use super::super::{Global, health, status};
-use super::interrupt::{Interrupted, Interrupts};
+use super::session::Session;
 
 /// Moves the cursor to the top left and clears the screen.
 const CLEAR: &str = "\x1b[H\x1b[2J";
 
 /// Options of `watch status`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Watch {
-    /// Interval between polls.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::Args)]
+pub struct Polling {
+    /// Interval between polls
+    #[arg(long, default_value = "2s", value_parser = parse_duration, value_name = "DURATION")]
     pub every: Duration,
-    /// Number of polls after which to stop.
+    /// Stop after this many polls
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..), value_name = "N")]
     pub times: Option<u64>,
-    /// An interactive watch stops on Enter or Ctrl-C, and continues after a failed poll.
-    pub interactive: bool,
 }
 
-/// Why a wait ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Woken {
-    Time,
-    Enter,
-    Interrupt,
-}
-
-impl Watch {
-    /// Shows the status until the user stops the watch or the poll count is reached.
+impl Session {
+    /// Shows the status until the poll count is reached. An interactive watch stops on Enter or Ctrl-C, and continues
+    /// after a failed poll.
     ///
     /// # Errors
     /// In a script, if a poll fails or a signal arrives.
-    pub async fn run(
-        self,
-        client: &Client,
-        global: &Global,
-        output: &mut Output,
-        interrupts: &mut Interrupts,
-    ) -> anyhow::Result<Exit> {
-        let mut polls = 0;
-        loop {
-            polls += 1;
-            let mut woken = tokio::select! {
-                biased;
-                seen = health::fetch(client) => { self.show(global, output, polls, seen)?; Woken::Time }
-                () = interrupts.next() => Woken::Interrupt,
-                () = enter(self.interactive) => Woken::Enter,
-            };
-            if woken == Woken::Time {
-                if self.times.is_some_and(|times| polls >= times) {
-                    return Ok(Exit::Done);
+    pub(super) async fn watch_status(&mut self, polling: Polling, output: &mut Output) -> anyhow::Result<Exit> {
+        let polls = async {
+            for number in 1..=polling.times.unwrap_or(u64::MAX) {
+                if number > 1 {
+                    tokio::time::sleep(polling.every).await;
                 }
-                woken = tokio::select! {
-                    () = tokio::time::sleep(self.every) => Woken::Time,
-                    () = interrupts.next() => Woken::Interrupt,
-                    () = enter(self.interactive) => Woken::Enter,
-                };
+                polling.show(&self.global, self.interactive, output, number, health::fetch(&self.client).await)?;
             }
-            match woken {
-                Woken::Time => {}
-                Woken::Interrupt if !self.interactive => return Err(Interrupted.into()),
-                Woken::Enter | Woken::Interrupt => return Ok(Exit::Done),
-            }
+            Ok(Exit::Done)
+        };
+        tokio::select! {
+            biased;
+            done = polls => done,
+            () = self.interrupts.next() => if self.interactive { Ok(Exit::Done) } else { Err(Interrupted.into()) },
+            () = enter(), if self.interactive => Ok(Exit::Done),
         }
     }
+}
 
+impl Polling {
     fn show(
         self,
         global: &Global,
+        interactive: bool,
         output: &mut Output,
         polls: u64,
         seen: Result<health::Report, Error>,
     ) -> anyhow::Result<()> {
-        let clears = self.interactive && !global.json && std::io::stdout().is_terminal();
+        let clears = interactive && !global.json && std::io::stdout().is_terminal();
         if clears {
             // `Output` would escape this sequence.
             output.flush()?;
@@ -91,7 +73,7 @@ impl Watch {
         }
         match seen {
             Ok(seen) => status::show(global.json, output, &seen)?,
-            Err(error) if self.interactive => {
+            Err(error) if interactive => {
                 let error = error.into();
                 report_error(global, Syntax::Shell(global.notation()), output, &error, exit_for(&error))?;
             }
@@ -109,12 +91,9 @@ impl Watch {
 /// How often to check for Enter.
 const POLL: Duration = Duration::from_millis(50);
 
-/// Waits for Enter and consumes the line. Never completes in a script. Polls standard input, because a blocking read
-/// cannot be cancelled and would consume input meant for the next prompt.
-async fn enter(interactive: bool) {
-    if !interactive {
-        return std::future::pending().await;
-    }
+/// Waits for Enter and consumes the line. Polls standard input, because a blocking read cannot be cancelled and would
+/// consume input meant for the next prompt.
+async fn enter() {
     let stdin = std::io::stdin();
     loop {
         let mut typed = [PollFd::new(&stdin, PollFlags::IN)];
@@ -133,8 +112,8 @@ mod tests {
 
     #[test]
     fn the_header_shows_the_interval_and_poll_count() {
-        let watch = Watch { every: Duration::from_millis(1_500), times: None, interactive: true };
+        let watch = Polling { every: Duration::from_millis(1_500), times: None };
         assert_eq!(watch.pace(), ", every 1s 500ms");
-        assert_eq!(Watch { times: Some(3), ..watch }.pace(), " of 3, every 1s 500ms");
+        assert_eq!(Polling { times: Some(3), ..watch }.pace(), " of 3, every 1s 500ms");
     }
 }

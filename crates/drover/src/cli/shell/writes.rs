@@ -2,15 +2,13 @@
 
 use bytes::Bytes;
 use clap::Parser;
-use drover_client::{Error, Expectation, Update, WriteKind, WriteOptions};
+use drover_client::{Expectation, Update, WriteKind, WriteOptions};
 use serde_json::json;
 
 use super::super::exit::Exit;
-use super::super::interrupt::interrupted_error;
 use super::super::kv;
 use super::super::output::Output;
 use super::super::settle::Settle;
-use super::interrupt::Interrupted;
 use super::session::Session;
 use super::transaction::{OpenTransaction, count};
 
@@ -48,8 +46,7 @@ impl Session {
                 open.txn.increment(notation.parse_key(&key)?, args.by)?;
             }
             Ok(kv::Command::DeleteRange(args)) if !args.dry_run => {
-                let deleted = open.txn.delete_range(args.interval(notation)?);
-                self.interrupts.run_cancellable(deleted).await.ok_or(Interrupted)??;
+                self.interrupts.read(open.txn.delete_range(args.interval(notation)?)).await?;
             }
             _ => return Ok(None),
         }
@@ -81,10 +78,9 @@ impl Session {
             }
             open.txn.get(key.clone()).await.map(Some)
         };
-        let compared: Result<_, Error> = self.interrupts.run_cancellable(compared).await.ok_or(Interrupted)?;
-        let Some(current) = compared? else { return self.buffered(output) };
+        let Some(current) = self.interrupts.read(compared).await? else { return self.buffered(output) };
         let text = match &current {
-            Some(value) => format!("not as expected: the value is {}", self.format(value)),
+            Some(value) => format!("not as expected: the value is {}", self.global.notation().format(value)),
             None => "not as expected: the key has no value".to_owned(),
         };
         let row = current.map(|value| self.global.notation().entry_json(&key, Some(&value)));
@@ -96,10 +92,8 @@ impl Session {
     async fn write(&mut self, kind: WriteKind, output: &mut Output) -> anyhow::Result<Exit> {
         let (key, idempotency) = (kind.record_key().clone(), self.client.new_idempotency());
         let options = WriteOptions { idempotency: Some(idempotency.clone()), ..WriteOptions::default() };
-        let written = self.interrupts.run_cancellable(self.client.write(kind, options)).await;
-        let response = written
-            .unwrap_or_else(|| Err(interrupted_error()))
-            .map_err(|error| Settle::Write { key: key.clone(), idempotency }.add_to(error))?;
+        let written = self.interrupts.write(self.client.write(kind, options)).await;
+        let response = written.map_err(|error| Settle::Write { key: key.clone(), idempotency }.add_to(error))?;
         output.flush()?;
         kv::print_written(&self.global, output, &key, response)
     }

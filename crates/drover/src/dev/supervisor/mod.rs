@@ -11,13 +11,14 @@
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use drover_config::PortSpec;
 use futures::future::OptionFuture;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep_until};
 
 use super::process::{Launch, NodeProcess, NodeSpec};
 use super::ready;
-use crate::cli::notice;
+use crate::cli::{Interrupts, notice};
 
 /// Delay between a node's exit and its restart.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
@@ -34,22 +35,15 @@ pub struct Options {
     pub launch: Launch,
 }
 
-/// Publishes the nodes' addresses and process ids.
-pub trait Announce {
-    /// Called when all nodes are ready (`first`), and whenever one exits or restarts afterwards.
-    fn announce(&self, nodes: &[(&NodeSpec, Option<u32>)], first: bool) -> anyhow::Result<()>;
-}
+/// Publishes the nodes' addresses and process ids. It is called with `true` when all nodes are ready, and with `false`
+/// whenever one exits or restarts afterwards.
+pub type Announce<'a> = &'a dyn Fn(&[NodeProcess], bool) -> anyhow::Result<()>;
 
 struct Signals {
-    stop: StopSignals,
+    stop: Interrupts,
     /// `None` under `nohup`. A closing terminal may send it twice, so it never counts as a second signal.
     hangup: Option<Signal>,
     child: Signal,
-}
-
-struct StopSignals {
-    terminate: Signal,
-    interrupt: Signal,
 }
 
 enum Event {
@@ -63,7 +57,7 @@ enum Event {
 ///
 /// # Errors
 /// If a node does not become ready, or all nodes exit.
-pub async fn supervise(specs: Vec<NodeSpec>, options: &Options, announce: &dyn Announce) -> anyhow::Result<()> {
+pub async fn supervise(specs: Vec<NodeSpec>, options: &Options, announce: Announce<'_>) -> anyhow::Result<()> {
     let mut signals = Signals::listen().context("cannot listen for signals")?;
     let mut nodes = Vec::new();
     let mut ended = Ok(());
@@ -84,7 +78,7 @@ async fn watch(
     nodes: &mut [NodeProcess],
     signals: &mut Signals,
     options: &Options,
-    announce: &dyn Announce,
+    announce: Announce<'_>,
 ) -> anyhow::Result<()> {
     let addresses = nodes.iter().map(|node| (node.spec.id, node.spec.admin.clone())).collect();
     let mut readiness = std::pin::pin!(ready::wait_all(addresses, options.ready_timeout));
@@ -92,7 +86,7 @@ async fn watch(
     loop {
         let event = tokio::select! {
             biased;
-            () = signals.stop.recv() => Event::Stop,
+            () = signals.stop.next() => Event::Stop,
             Some(_) = OptionFuture::from(signals.hangup.as_mut().map(Signal::recv)) => Event::Stop,
             _ = signals.child.recv() => Event::ChildChanged,
             Some(()) = OptionFuture::from(restart_at.map(sleep_until)) => Event::RestartDue,
@@ -103,14 +97,12 @@ async fn watch(
             Event::Ready(ready) => {
                 ready?;
                 all_ready = true;
-                announce.announce(&running(nodes), true)?;
-                if let Some(node) = nodes.first() {
-                    let scheme = if node.spec.certs_dir.is_some() { "https" } else { "http" };
-                    notice(&format!("drover dev: the console is at {scheme}://{}/", node.spec.admin));
-                    for (port, address) in &node.spec.ports {
-                        let (clients, scheme) =
-                            (port.clients, port.schemes[usize::from(node.spec.certs_dir.is_some())]);
-                        notice(&format!("drover dev: {clients} clients connect to {scheme}://{address}"));
+                announce(nodes, true)?;
+                if let Some(NodeProcess { spec, .. }) = nodes.first() {
+                    let tls = usize::from(spec.certs_dir.is_some());
+                    notice(&format!("drover dev: the console is at {}://{}/", ["http", "https"][tls], spec.admin));
+                    for (PortSpec { clients, schemes, .. }, address) in &spec.ports {
+                        notice(&format!("drover dev: {clients} clients connect to {}://{address}", schemes[tls]));
                     }
                 }
             }
@@ -118,7 +110,7 @@ async fn watch(
                 if reap(nodes, all_ready, options.restart)? {
                     restart_at = options.restart.then(|| Instant::now() + RESTART_DELAY);
                     if all_ready {
-                        announce.announce(&running(nodes), false)?;
+                        announce(nodes, false)?;
                     }
                 }
             }
@@ -129,7 +121,7 @@ async fn watch(
                     notice(&format!("drover dev: restarted node {}", node.spec.id));
                 }
                 if all_ready {
-                    announce.announce(&running(nodes), false)?;
+                    announce(nodes, false)?;
                 }
             }
         }
@@ -172,7 +164,7 @@ async fn stop(nodes: &mut [NodeProcess], signals: &mut Signals) {
         }
         tokio::select! {
             _ = signals.child.recv() => {}
-            () = signals.stop.recv() => break,
+            () = signals.stop.next() => break,
             () = sleep_until(deadline) => break,
         }
     }
@@ -182,28 +174,11 @@ async fn stop(nodes: &mut [NodeProcess], signals: &mut Signals) {
     }
 }
 
-fn running(nodes: &[NodeProcess]) -> Vec<(&NodeSpec, Option<u32>)> {
-    nodes.iter().map(|node| (&node.spec, node.pid())).collect()
-}
-
 impl Signals {
     fn listen() -> std::io::Result<Self> {
         let is_ignored = crate::cli::signals::is_ignored(rustix::process::Signal::HUP);
         let hangup = if is_ignored { None } else { Some(signal(SignalKind::hangup())?) };
-        Ok(Self { stop: StopSignals::listen()?, hangup, child: signal(SignalKind::child())? })
-    }
-}
-
-impl StopSignals {
-    fn listen() -> std::io::Result<Self> {
-        Ok(Self { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
-    }
-
-    async fn recv(&mut self) {
-        tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
-        }
+        Ok(Self { stop: Interrupts::listen()?, hangup, child: signal(SignalKind::child())? })
     }
 }
 

@@ -51,14 +51,10 @@ fn launch(spec: &NodeSpec) -> anyhow::Result<Command> {
     Ok(command)
 }
 
-struct Print;
-
-impl Announce for Print {
-    fn announce(&self, nodes: &[(&NodeSpec, Option<u32>)], first: bool) -> anyhow::Result<()> {
-        let pids: Vec<Option<u32>> = nodes.iter().map(|(_, pid)| *pid).collect();
-        println!("\nannounced {first} {}", serde_json::to_string(&pids)?);
-        Ok(())
-    }
+fn print(nodes: &[NodeProcess], first: bool) -> anyhow::Result<()> {
+    let pids: Vec<Option<u32>> = nodes.iter().map(NodeProcess::pid).collect();
+    println!("\nannounced {first} {}", serde_json::to_string(&pids)?);
+    Ok(())
 }
 
 fn run_as_supervisor(dir: &Path) -> ! {
@@ -69,7 +65,7 @@ fn run_as_supervisor(dir: &Path) -> ! {
     };
     // The kernel ties the nodes to the test's thread, so use a current-thread runtime.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    match runtime.block_on(supervise(specs(dir), &options, &Print)) {
+    match runtime.block_on(supervise(specs(dir), &options, &print)) {
         Ok(()) => std::process::exit(0),
         Err(error) => {
             eprintln!("supervisor: {error:#}");
@@ -96,13 +92,13 @@ fn run_as_node(home: PathBuf) -> ! {
             }
             _ => {}
         }
-        let mut signals = StopSignals::listen().unwrap();
+        let mut signals = Interrupts::listen().unwrap();
         let serving = server.serve(readiness, Arc::new(Metrics::new()), shutdown.requested());
         tokio::pin!(serving);
         loop {
             tokio::select! {
                 ended = &mut serving => ended.unwrap(),
-                () = signals.recv() => {}
+                () = signals.next() => {}
             }
             if role != "ignores signals" {
                 eprintln!("stopped gracefully");
@@ -124,8 +120,7 @@ struct Supervisor {
     dir: tempfile::TempDir,
     process: Child,
     stdout: BufReader<ChildStdout>,
-    nodes: usize,
-    _ports: Vec<Port>,
+    ports: Vec<Port>,
 }
 
 /// Starts a supervisor over nodes with these roles. In the child processes, this call never returns.
@@ -152,7 +147,7 @@ fn start(roles: &[&str], restart: bool, ready: Duration) -> Supervisor {
     }
     let mut process = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let stdout = BufReader::new(process.stdout.take().unwrap());
-    Supervisor { dir, process, stdout, nodes: roles.len(), _ports: ports }
+    Supervisor { dir, process, stdout, ports }
 }
 
 impl Supervisor {
@@ -172,16 +167,17 @@ impl Supervisor {
         kill_process(Pid::from_child(&self.process), signal).unwrap();
     }
 
-    /// Exit status and standard error.
-    fn end(&mut self) -> (std::process::ExitStatus, String) {
+    /// Waits for the exit with this code, and returns standard error.
+    fn end(&mut self, code: i32) -> String {
         let mut stderr = String::new();
         self.process.stderr.take().unwrap().read_to_string(&mut stderr).unwrap();
-        (self.process.wait().unwrap(), stderr)
+        assert_eq!(self.process.wait().unwrap().code(), Some(code), "{stderr}");
+        stderr
     }
 
     /// Waits until all nodes have exited. Each holds a lock while it runs.
     fn wait_for_nodes_to_be_gone(&self) {
-        for n in 1..=self.nodes {
+        for n in 1..=self.ports.len() {
             if let Ok(file) = std::fs::File::open(self.dir.path().join(n.to_string()).join("LOCK")) {
                 flock(&file, FlockOperation::LockExclusive).unwrap();
             }
@@ -209,8 +205,7 @@ fn nodes_are_announced_when_ready_and_stopped_gracefully() {
         let pids = supervisor.announced(true);
         assert!(pids.len() == 2 && pids.iter().all(Option::is_some), "{pids:?}");
         supervisor.signal(signal);
-        let (status, stderr) = supervisor.end();
-        assert_eq!(status.code(), Some(0), "{stderr}");
+        supervisor.end(0);
         for n in [1, 2] {
             assert!(supervisor.node_log(n).contains("stopped gracefully"), "{}", supervisor.node_log(n));
         }
@@ -220,8 +215,7 @@ fn nodes_are_announced_when_ready_and_stopped_gracefully() {
 #[test]
 fn a_startup_failure_prints_the_log_and_stops_the_other_nodes() {
     let mut supervisor = start(&["serves", "fails"], false, LONG);
-    let (status, stderr) = supervisor.end();
-    assert_eq!(status.code(), Some(1), "{stderr}");
+    let stderr = supervisor.end(1);
     assert!(stderr.contains("node 2 exited before it was ready") && stderr.contains("no storage today"), "{stderr}");
     supervisor.wait_for_nodes_to_be_gone();
 }
@@ -229,8 +223,7 @@ fn a_startup_failure_prints_the_log_and_stops_the_other_nodes() {
 #[test]
 fn startup_times_out_if_a_node_is_never_ready() {
     let mut supervisor = start(&["serves", "starts forever"], false, Duration::from_millis(300));
-    let (status, stderr) = supervisor.end();
-    assert_eq!(status.code(), Some(1), "{stderr}");
+    let stderr = supervisor.end(1);
     assert!(stderr.contains("is not ready after 300ms"), "{stderr}");
     supervisor.wait_for_nodes_to_be_gone();
 }
@@ -242,8 +235,7 @@ fn a_killed_node_is_reported_and_not_restarted() {
     kill(before[0]);
     assert_eq!(supervisor.announced(false), [None, before[1]]);
     supervisor.signal(UnixSignal::TERM);
-    let (status, stderr) = supervisor.end();
-    assert_eq!(status.code(), Some(0), "{stderr}");
+    let stderr = supervisor.end(0);
     assert!(stderr.contains("node 1 exited (signal: 9"), "{stderr}");
 }
 
@@ -251,8 +243,7 @@ fn a_killed_node_is_reported_and_not_restarted() {
 fn the_supervisor_exits_when_no_node_is_left() {
     let mut supervisor = start(&["serves"], false, LONG);
     kill(supervisor.announced(true)[0]);
-    let (status, stderr) = supervisor.end();
-    assert_eq!(status.code(), Some(1), "{stderr}");
+    let stderr = supervisor.end(1);
     assert!(stderr.contains("all nodes have exited"), "{stderr}");
 }
 
@@ -265,7 +256,7 @@ fn the_restart_option_restarts_a_killed_node() {
     let after = supervisor.announced(false);
     assert!(after[0].is_some() && after[0] != before[0] && after[1] == before[1], "{before:?} {after:?}");
     supervisor.signal(UnixSignal::TERM);
-    assert_eq!(supervisor.end().0.code(), Some(0));
+    supervisor.end(0);
 }
 
 #[test]
@@ -284,8 +275,7 @@ fn a_second_signal_kills_nodes_that_do_not_stop() {
     supervisor.signal(UnixSignal::TERM);
     // Use a different signal, so that the two are not coalesced.
     supervisor.signal(UnixSignal::INT);
-    let (status, stderr) = supervisor.end();
-    assert_eq!(status.code(), Some(0), "{stderr}");
+    let stderr = supervisor.end(0);
     assert!(stderr.contains("killing node 1"), "{stderr}");
     supervisor.wait_for_nodes_to_be_gone();
 }
