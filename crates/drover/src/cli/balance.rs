@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Subcommand, ValueEnum};
 use drover_catalog::LEADER_ZONES;
-use drover_client::{BalancePlan, BalancePolicy, BalanceSubject, Client, Error, GroupId, NodeId, Reason, RouteId};
+use drover_client::{BalancePlan, BalancePolicy, BalanceSubject, Client, Error, GroupId, NodeId, RouteId};
 use drover_report::health::{PAUSED, balance_summary};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use super::exit::Exit;
 use super::interrupt::change;
 use super::output::Output;
+use super::retry::may_pass;
 use super::settle::Settle;
 use super::{Global, notice};
 
@@ -69,10 +70,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
                 Kind::Route => BalanceSubject::Route(RouteId(id)),
             };
             let lines = client.explain_balance(subject).await?;
-            match global.json {
-                true => output.json(&json!({ "lines": lines }))?,
-                false => lines.iter().try_for_each(|line| output.line(line))?,
-            }
+            global.print_lines(output, &lines, json!({ "lines": lines }))?;
         }
     }
     Ok(Exit::Done)
@@ -133,17 +131,14 @@ pub async fn wait_for_planner<T>(
     let (spinner, mut asked, mut printed) = (ProgressBar::new_spinner(), Instant::now(), BTreeSet::new());
     loop {
         match poll().await {
-            Ok(ControlFlow::Break(result)) => {
-                spinner.finish_and_clear();
-                return Ok(result);
-            }
+            Ok(ControlFlow::Break(result)) => return Ok(result),
             Ok(ControlFlow::Continue(progress)) if progress == spinner.message() => spinner.tick(),
             Ok(ControlFlow::Continue(progress)) => {
                 spinner.set_message(progress);
                 asked = Instant::now();
             }
             // The change continues even if a poll fails.
-            Err(error) if error.is_transient() || error.reason == Reason::Timeout => {}
+            Err(error) if may_pass(&error) => {}
             Err(error) => {
                 let message = format!("the change has started, but cannot be followed ({})", error.message);
                 return Err(Error::unknown(error.reason, message).caused_by(&error));

@@ -10,6 +10,7 @@ use drover_server::tls::{add_names_command, withdraw_revocations};
 use drover_tls::pem::Pem;
 use drover_tls::{Certificate, Certificates, Files, Revocation, RevocationList, Serial};
 use serde::Serialize;
+use serde_json::json;
 
 use super::exit::{Exit, UsageError};
 use super::output::Output;
@@ -151,7 +152,7 @@ pub fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Re
         Command::ClusterKey { overwrite } => {
             let file = Authority::new(dir, None).create_cluster_key(existing(overwrite))?.display().to_string();
             let text = format!("created {file}; copy it to every node, beside node.key");
-            global.print(output, &text, serde_json::json!({ "file": file }))?;
+            global.print(output, &text, json!({ "file": file }))?;
             return Ok(Exit::Done);
         }
         Command::Revoke(revoke) => return revoke.run(global, dir, output),
@@ -161,7 +162,7 @@ pub fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Re
     let rows: Vec<Row> = files.iter().flat_map(|path| rows(dir, path)).collect();
     let exit = if is_check && rows.iter().any(|row| row.problem.is_some()) { Exit::No } else { Exit::Done };
     match global.json {
-        true => output.json(&serde_json::json!({ "certificates": rows }))?,
+        true => output.json(&json!({ "certificates": rows }))?,
         false => {
             let head = ["file", "subject", "issuer", "names", "expires", "problem"];
             output.table(&head, rows.into_iter().map(cells).collect())?;
@@ -235,19 +236,14 @@ impl RevokeArgs {
             let named = |one: Certificate| (one.subject.ok().map(|subject| subject.to_string()), Serial(one.serial));
             authority.revoke(&self.files)?.into_iter().map(named).collect()
         };
-        let revoked = revoked.into_iter().map(|(subject, serial)| (subject, serial.to_string()));
-        let file = authority.revocations().display().to_string();
-        if global.json {
-            let revoked = revoked.map(|(subject, serial)| serde_json::json!({ "subject": subject, "serial": serial }));
-            output.json(&serde_json::json!({ "file": file, "revoked": revoked.collect::<Vec<_>>() }))?;
-            return Ok(Exit::Done);
-        }
+        let (file, mut lines, mut objects) = (authority.revocations().display().to_string(), Vec::new(), Vec::new());
         for (subject, serial) in revoked {
-            output
-                .line(&format!("revoked {}, serial number {serial}", subject.as_deref().unwrap_or("a certificate")))?;
+            lines.push(format!("revoked {}, serial number {serial}", subject.as_deref().unwrap_or("a certificate")));
+            objects.push(json!({ "subject": subject, "serial": serial.to_string() }));
         }
-        output.line(&format!("copy {file} to every node and client, beside ca.crt, and check `drover health`"))?;
-        output.line("any users, tokens and access keys that the holder created still work; review them")?;
+        lines.push(format!("copy {file} to every node and client, beside ca.crt, and check `drover health`"));
+        lines.push("any users, tokens and access keys that the holder created still work; review them".to_owned());
+        global.print_lines(output, lines, json!({ "file": file, "revoked": objects }))?;
         Ok(Exit::Done)
     }
 }
@@ -276,10 +272,7 @@ impl UnrevokeArgs {
                 "copy it to every node and client, and then repeat this command with --data on every node".to_owned(),
             ]
         };
-        match global.json {
-            true => output.json(&serde_json::json!({ "unrevoked": serials }))?,
-            false => lines.iter().try_for_each(|line| output.line(line))?,
-        }
+        global.print_lines(output, lines, json!({ "unrevoked": serials }))?;
         Ok(Exit::Done)
     }
 }

@@ -1,7 +1,7 @@
 //! `drover compat`: shows and pins the cluster version.
 
 use clap::Subcommand;
-use drover_client::{CompatAction, CompatOutcome, CompatResponse, SoftwareVersion};
+use drover_client::{CompatAction, CompatOutcome, CompatResponse, SoftwareVersion, Timestamp};
 use drover_report::json;
 use serde_json::json;
 
@@ -46,19 +46,15 @@ fn outcome(state: &CompatResponse) -> &'static str {
 
 fn show(as_json: bool, output: &mut Output, state: &CompatResponse) -> std::io::Result<()> {
     if as_json {
-        let nodes: Vec<_> = state
-            .nodes
-            .iter()
-            .map(|node| {
-                json!({
-                    "node": node.node_id,
-                    "version": node.version.map(json::version),
-                    "live": node.live,
-                    "serving_since_unix_ms": node.serving_since_unix_ms,
-                    "capabilities": node.capabilities,
-                })
+        let nodes = state.nodes.iter().map(|node| {
+            json!({
+                "node": node.node_id,
+                "version": node.version.map(json::version),
+                "live": node.live,
+                "serving_since_unix_ms": node.serving_since_unix_ms,
+                "capabilities": node.capabilities,
             })
-            .collect();
+        });
         let freeze = state.freeze.as_ref().map(|freeze| {
             json!({ "version": freeze.version.map(json::version), "by": freeze.by, "at_unix_ms": freeze.at_unix_ms })
         });
@@ -67,7 +63,7 @@ fn show(as_json: bool, output: &mut Output, state: &CompatResponse) -> std::io::
             "cluster_version": state.cluster_version.map(json::version),
             "high_water": state.high_water.map(json::version),
             "freeze": freeze,
-            "nodes": nodes,
+            "nodes": Vec::from_iter(nodes),
         }));
     }
     if state.outcome() != CompatOutcome::Read {
@@ -104,6 +100,11 @@ pub fn format_version(version: Option<&SoftwareVersion>) -> String {
 pub fn format_time(unix_ms: u64) -> String {
     let at = std::time::UNIX_EPOCH + std::time::Duration::from_millis(unix_ms);
     humantime::format_rfc3339_millis(at).to_string()
+}
+
+/// Formats the wall-clock part of a timestamp as [`format_time`] does.
+pub fn time_of(at: Timestamp) -> String {
+    format_time(at.physical().unix_ms())
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use drover_client::{Client, Error, Interval, Reason, Timestamp, WriteAnswer, WriteKind, WriteOptions};
-use indicatif::{ProgressBar, ProgressFinish};
+use indicatif::ProgressBar;
 use serde_json::json;
 
 use super::exit::{Exit, UsageError};
@@ -95,7 +95,7 @@ pub async fn dry_run(global: &Global, interval: Interval, place: &str, output: &
 
 /// Sends the batches itself, because [`Client::delete_range`] does not report their timestamps.
 async fn delete(client: &Client, interval: &Interval, progress: &mut Progress) -> Result<(), Error> {
-    let spinner = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
+    let spinner = ProgressBar::new_spinner();
     let mut next = Some(Bytes::new());
     while let Some(cursor) = next {
         let kind = WriteKind::DeleteRange { interval: interval.clone(), resume: None };

@@ -1,7 +1,8 @@
 //! Error reporting: text on standard error, and a JSON object for scripts.
 
 use drover_client::{Error, Reason};
-use serde_json::{Map, Value, json};
+use drover_report::json::without_nulls;
+use serde_json::{Value, json};
 
 use super::exit::{Exit, UsageError};
 use super::notation::Notation;
@@ -81,27 +82,20 @@ fn settle_of(error: &anyhow::Error) -> Option<&Settle> {
 
 /// Builds the failure object that docs/reference/cli.md describes.
 fn failure_json(syntax: Syntax<'_>, error: &anyhow::Error, end: Exit) -> Value {
-    let mut object = Map::new();
-    let mut insert = |name: &str, value: Value| drop(object.insert(name.to_owned(), value));
-    let settle = settle_of(error);
+    let (settle, mut object) = (settle_of(error), json!({}));
     if let Some(error) = error.chain().find_map(|cause| cause.downcast_ref::<Error>()) {
-        insert("reason", error.name().into());
-        if let Some(detail) = error.detail_name() {
-            insert("detail", detail.into());
-        }
-        insert("certainty", if error.is_unknown() { "unknown" } else { "definite" }.into());
-        insert("retry", retry(error, settle).into());
-        if let Some(ms) = error.retry_after_ms {
-            insert("retry_after_ms", ms.into());
-        }
-        if let Some(settle) = settle.and_then(|settle| settle.json(syntax.command(settle))) {
-            insert("settle", settle);
-        }
+        object = without_nulls(json!({
+            "reason": error.name(),
+            "detail": error.detail_name(),
+            "certainty": if error.is_unknown() { "unknown" } else { "definite" },
+            "retry": retry(error, settle),
+            "retry_after_ms": error.retry_after_ms,
+            "settle": settle.and_then(|settle| settle.json(syntax.command(settle))),
+        }));
     } else if error.chain().any(|cause| cause.is::<UsageError>()) {
-        insert("certainty", "definite".into());
-        insert("retry", "no".into());
+        object = json!({ "certainty": "definite", "retry": "no" });
     }
-    insert("message", format_error(error).into());
+    object["message"] = format_error(error).into();
     json!({ "error": object, "exit_code": end.code() })
 }
 

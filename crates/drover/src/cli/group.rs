@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use drover_client::{
-    Client, ClusterStatus, DigestComparison, Error, GroupId, GroupInfo, GroupReplica, NodeId, Reason, ReplicaState,
+    Client, ClusterStatus, DigestComparison, Error, GroupId, GroupInfo, GroupReplica, NodeId, Reason, ReplicaDigest,
+    ReplicaState,
 };
 use drover_report::health::Healing;
-use drover_report::json::group_state;
+use drover_report::json::{group_state, present};
 use indicatif::ProgressBar;
 use serde_json::json;
 
@@ -16,6 +17,7 @@ use super::balance::wait_for_planner;
 use super::exit::Exit;
 use super::interrupt::change;
 use super::output::Output;
+use super::retry::may_pass;
 use super::settle::Settle;
 use super::{Global, notice};
 
@@ -125,11 +127,9 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             if !no_wait {
                 let what = format!("group {group}: the replica on node {node} is joining");
                 let state = |info: &GroupInfo| replica(info, added?).map(GroupReplica::state);
-                info = wait_for_change(&client, group, &what, |info| match state(info) {
-                    Some(ReplicaState::Joining | ReplicaState::Unspecified) => false,
-                    Some(ReplicaState::Active | ReplicaState::Leaving) | None => true,
-                })
-                .await?;
+                let has_ended =
+                    |info: &_| !matches!(state(info), Some(ReplicaState::Joining | ReplicaState::Unspecified));
+                info = wait_for_change(&client, group, &what, has_ended).await?;
                 if state(&info) != Some(ReplicaState::Active) {
                     notice(&format!("the replica on node {node} did not join: another request removed it"));
                     end = Exit::No;
@@ -195,18 +195,12 @@ async fn wait_for_change(
 ) -> anyhow::Result<GroupInfo> {
     let spinner = ProgressBar::new_spinner();
     loop {
-        let found = match client.groups().await {
-            Ok(groups) => match groups.into_iter().find(|info| info.group_id == group.0) {
-                None => return Err(Error::definite(Reason::UnknownGroup, format!("group {group} was removed")).into()),
-                found => found,
-            },
+        match client.groups().await.map(|groups| groups.into_iter().find(|info| info.group_id == group.0)) {
+            Ok(Some(info)) if ended(&info) => return Ok(info),
+            Ok(None) => return Err(Error::definite(Reason::UnknownGroup, format!("group {group} was removed")).into()),
+            Err(error) if !may_pass(&error) => return Err(error.into()),
             // The change continues even if a poll fails.
-            Err(error) if error.is_transient() || error.reason == Reason::Timeout => None,
-            Err(error) => return Err(error.into()),
-        };
-        if let Some(info) = found.filter(|info| ended(info)) {
-            spinner.finish_and_clear();
-            return Ok(info);
+            Ok(Some(_)) | Err(_) => {}
         }
         let behind = client.status().await.ok().and_then(|status| max_lag(&status, group));
         spinner.set_message(behind.map_or(what.to_owned(), |lag| format!("{what}, {lag} entries behind")));
@@ -282,18 +276,11 @@ fn print_groups(
 
 fn print_digests(as_json: bool, output: &mut Output, comparison: &DigestComparison) -> std::io::Result<()> {
     if as_json {
-        let digests: Vec<_> = comparison
-            .digests
-            .iter()
-            .map(|digest| {
-                json!({
-                    "node_id": digest.node_id,
-                    "digest": (!digest.digest.is_empty()).then(|| hex::encode(&digest.digest)),
-                    "rows": digest.rows,
-                    "error": (!digest.error.is_empty()).then_some(&digest.error),
-                })
-            })
-            .collect();
+        let object = |ReplicaDigest { node_id, digest, rows, error }: &ReplicaDigest| {
+            let (digest, error) = (present(hex::encode(digest)), present(error.as_str()));
+            json!({ "node_id": node_id, "digest": digest, "rows": rows, "error": error })
+        };
+        let digests = Vec::from_iter(comparison.digests.iter().map(object));
         return output.json(&json!({ "index": comparison.index, "equal": comparison.equal, "digests": digests }));
     }
     let taken = || comparison.digests.iter().filter(|one| one.error.is_empty()).map(|one| &one.digest);
@@ -309,8 +296,6 @@ fn print_digests(as_json: bool, output: &mut Output, comparison: &DigestComparis
 
 #[cfg(test)]
 mod tests {
-    use drover_client::ReplicaDigest;
-
     use super::super::output::tests::printed;
     use super::*;
 

@@ -5,7 +5,7 @@ use drover_client::{Change, ChangesQuery, Client, Error, Interval, Reason, Times
 use drover_wire::proto::v1::{Object, ObjectHistoryRequest, ObjectVersion};
 use serde_json::Value;
 
-use super::compat::format_time;
+use super::compat::time_of;
 use super::exit::Exit;
 use super::key_names::KeyNames;
 use super::notation::parse_time;
@@ -111,21 +111,20 @@ impl History<'_> {
     fn print(&mut self, version: &Change, object: Option<&Object>) -> std::io::Result<()> {
         self.printed += 1;
         let (Change { key, commit_ts, value, expire_at, .. }, notation) = (version, self.global.notation());
-        let time = |at: &Timestamp| format_time(at.physical().unix_ms());
         let is_deleted = value.is_none() && object.is_none();
         if self.global.json {
             let mut fields = object.map(objects::json).unwrap_or_default();
             fields.extend(notation.entry_json(key, value.as_ref()));
             fields.insert("deleted".to_owned(), is_deleted.into());
             fields.insert("commit_ts".to_owned(), commit_ts.to_string().into());
-            fields.insert("time".to_owned(), time(commit_ts).into());
+            fields.insert("time".to_owned(), time_of(*commit_ts).into());
             fields.extend(expire_at.map(|at| ("expire_at".to_owned(), Value::from(at.to_string()))));
             return self.output.json(&fields);
         }
-        let mut line = format!("{commit_ts}\t{}\t{}", time(commit_ts), if is_deleted { "delete" } else { "put\t" });
+        let mut line = format!("{commit_ts}\t{}\t{}", time_of(*commit_ts), if is_deleted { "delete" } else { "put\t" });
         line.extend(value.as_ref().map(|value| notation.format(value)));
         line.extend(
-            expire_at.map(|at| format!("\t{} {}", if at > self.now { "expires" } else { "expired" }, time(&at))),
+            expire_at.map(|at| format!("\t{} {}", if at > self.now { "expires" } else { "expired" }, time_of(at))),
         );
         line.extend(object.map(|object| format!("\t{}", objects::text(object))));
         self.output.line(&line)

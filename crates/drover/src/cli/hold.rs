@@ -7,7 +7,7 @@ use drover_client::{Hold, Timestamp};
 use serde_json::{Value, json};
 
 use super::Global;
-use super::compat::format_time;
+use super::compat::time_of;
 use super::exit::Exit;
 use super::interrupt::change;
 use super::notation::{parse_duration, parse_time};
@@ -51,7 +51,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
                 (Vec::from_iter(keyspaces.iter().map(String::as_str)), at.or(old.as_ref().map(|old| old.at)));
             let hold = change(settle, client.set_hold_in(&keyspaces, &name, at, lease, &actor)).await?;
             let scope = if keyspaces.is_empty() { String::new() } else { format!(" in {}", covered(&hold)) };
-            let text = format!("{name} holds {} until {}{scope}", hold.at, expiry(&hold));
+            let text = format!("{name} holds {} until {}{scope}", hold.at, time_of(hold.expires_at));
             global.print(output, &text, to_json(&hold))?;
         }
         Command::List if global.json => {
@@ -62,13 +62,11 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         Command::List => {
             let listed = client.holds().await?;
             output.line(&format!("snapshots from {} on can be held", listed.gc_floor))?;
-            let row = |hold: &Hold| {
-                vec![hold.name.clone(), hold.at.to_string(), expiry(hold), hold.actor.clone(), covered(hold)]
+            let row = |hold @ Hold { name, at, expires_at, actor, .. }: &Hold| {
+                vec![name.clone(), at.to_string(), time_of(*expires_at), actor.clone(), covered(hold)]
             };
-            output.table(
-                &["name", "snapshot", "expires", "actor", "keyspaces"],
-                listed.holds.iter().map(row).collect(),
-            )?;
+            let head = ["name", "snapshot", "expires", "actor", "keyspaces"];
+            output.table(&head, listed.holds.iter().map(row).collect())?;
         }
         Command::Release { name } => match change(settle, client.release_hold(&name, &actor)).await? {
             released if global.json => output.json(&json!({ "name": name, "released": released }))?,
@@ -77,10 +75,6 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         },
     }
     Ok(Exit::Done)
-}
-
-fn expiry(hold: &Hold) -> String {
-    format_time(hold.expires_at.physical().unix_ms())
 }
 
 fn covered(hold: &Hold) -> String {

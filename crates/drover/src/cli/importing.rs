@@ -9,11 +9,11 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use drover_client::{Error, Reason};
 use drover_tls::pem::Pem;
-use indicatif::{ProgressBar, ProgressStyle};
 use rustls::{ClientConfig, RootCertStore};
 
 use super::exit::UsageError;
 use super::interrupt::until_signal;
+use super::notation::Notation;
 use super::output::Output;
 use super::{Global, notice};
 
@@ -24,14 +24,12 @@ const BACKOFF_MS: [u64; 7] = [50, 200, 500, 1_000, 2_000, 4_000, 8_000];
 const MAX_PASSWORD_BYTES: u64 = 4 << 10;
 
 /// Repeats an idempotent request after temporary failures, so that the import outlasts an election.
-pub async fn retry<T, E>(is_temporary: fn(&E) -> bool, mut request: impl AsyncFnMut() -> Result<T, E>) -> Result<T, E> {
-    let mut pauses = BACKOFF_MS.into_iter();
-    loop {
-        match (request().await, pauses.next()) {
-            (Err(error), Some(ms)) if is_temporary(&error) => tokio::time::sleep(Duration::from_millis(ms)).await,
-            (result, _) => return result,
-        }
-    }
+pub fn retry<T, E>(
+    is_temporary: fn(&E) -> bool,
+    request: impl AsyncFnMut() -> Result<T, E>,
+) -> impl Future<Output = Result<T, E>> {
+    let mut pauses = BACKOFF_MS.into_iter().map(Duration::from_millis);
+    super::retry::with_pauses(move |error| pauses.next().filter(|_| is_temporary(error)), request)
 }
 
 /// Whether a retry can overcome an error of a Redis or DynamoDB port.
@@ -43,12 +41,6 @@ pub fn is_temporary(error: &Error) -> bool {
 pub async fn interruptible<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     let done = until_signal(work).await?;
     done.unwrap_or_else(|| Err(Error::unknown(Reason::TimeoutIndefinite, "interrupted").into()))
-}
-
-/// Restarts a progress bar for the next phase.
-pub fn show_phase(bar: &ProgressBar, template: &str) {
-    bar.set_style(ProgressStyle::with_template(template).expect("the templates are constants"));
-    bar.reset();
 }
 
 /// The address of a node's port: the one `given` in `flag`, or else `port` on the host of the first endpoint.
@@ -64,11 +56,7 @@ pub fn port_address(global: &Global, flag: &str, given: Option<&str>, port: u16)
 
 /// A key for a message, which may be too long to print whole.
 pub fn show_key(key: &[u8]) -> String {
-    const MAX_BYTES: usize = 200;
-    match key.len() {
-        ..=MAX_BYTES => drover_types::escape(key),
-        size => format!("{}... ({size} bytes)", drover_types::escape(&key[..MAX_BYTES])),
-    }
+    Notation::Escaped.abbreviate(key)
 }
 
 pub fn read_password(path: &Path) -> Result<String> {

@@ -20,11 +20,8 @@ pub async fn run(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {
         Err(error) if error.is_unknown() => return Err(Settle::Again.add_to(error)),
         result => result.map_err(endpoint_error)?,
     };
-    match (global.json, created) {
-        (true, _) => output.json(&json!({ "cluster_id": cluster.to_string(), "created": created }))?,
-        (false, true) => output.line(&format!("founded cluster {cluster}"))?,
-        (false, false) => output.line(&format!("cluster {cluster} already exists"))?,
-    }
+    let text = if created { format!("founded cluster {cluster}") } else { format!("cluster {cluster} already exists") };
+    global.print(output, &text, json!({ "cluster_id": cluster.to_string(), "created": created }))?;
     output.flush()?;
     // The next command of a script needs an endpoint that has joined.
     let serving = async {

@@ -124,8 +124,13 @@ fn configuration(
     for (name, address) in [("grpc_advertise", &args.grpc_advertise), ("admin_advertise", &args.admin_advertise)] {
         node.extend(address.as_deref().map(|address| (name.to_owned(), address.into())));
     }
-    let mut root = toml! { node = node cluster = { id = (cluster.to_string()), join = (seeds.join(",")) } };
-    root.extend(certs_dir.into_iter().flat_map(|dir| toml! { tls = { certs_dir = (dir.to_string_lossy()) } }));
+    let mut root = toml! {
+        node = node
+        cluster = { id = (cluster.to_string()), join = (seeds.join(",")) }
+    };
+    if let Some(dir) = certs_dir {
+        root.extend(toml! { tls = { certs_dir = (dir.to_string_lossy()) } });
+    }
     root.to_string()
 }
 

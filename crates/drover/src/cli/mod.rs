@@ -54,9 +54,11 @@ mod notation;
 mod objects;
 mod output;
 mod pace;
+mod progress;
 mod records;
 mod recover;
 mod redis;
+mod retry;
 mod revert;
 mod route;
 pub mod scope;
@@ -390,14 +392,9 @@ fn failed(global: &Global, error: &anyhow::Error) -> Exit {
     if end != Exit::Done {
         // In another keyspace, `kv settle` would report that the write never happened.
         let keyspace = global.keyspace.as_ref().map_or(String::new(), |name| format!(" --keyspace {name}"));
+        let syntax = Syntax::Cli(&global.endpoints, &global.flags(), &keyspace);
         // Ignore write errors: the reader may have closed standard output.
-        let _ = report_error(
-            global,
-            Syntax::Cli(&global.endpoints, &global.flags(), &keyspace),
-            &mut Output::stdout(),
-            error,
-            end,
-        );
+        let _ = report_error(global, syntax, &mut Output::stdout(), error, end);
     }
     end
 }

@@ -48,6 +48,15 @@ impl Notation {
         }
     }
 
+    /// Like [`format`](Self::format), but cuts what is too long for a message.
+    pub fn abbreviate(self, raw: &[u8]) -> String {
+        const MAX_BYTES: usize = 200;
+        match raw.len() {
+            ..=MAX_BYTES => self.format(raw),
+            size => format!("{}... ({size} bytes)", self.format(&raw[..MAX_BYTES])),
+        }
+    }
+
     /// Adds `name: text` to a JSON object if the bytes are text, else `name_hex: digits`. Lossless either way.
     pub fn add_json(self, object: &mut Map<String, Value>, name: &str, raw: &[u8]) {
         match std::str::from_utf8(raw) {

@@ -5,7 +5,7 @@ use drover_client::{Client, Error, Timestamp};
 use drover_wire::proto::v1::{self, Object, ObjectAttribute};
 use serde_json::{Map, Value};
 
-use super::compat::format_time;
+use super::compat::time_of;
 use super::exit::Exit;
 use super::notation::{Notation, RangeArgs, parse_time};
 use super::output::Output;
@@ -125,7 +125,7 @@ fn print_object(global: &Global, object: &Object, output: &mut Output) -> std::i
         global.notation().add_json(&mut fields, "name", &object.name);
         return output.json(&fields);
     }
-    let expiry = expiry(object).map(|at| format!("\texpires={}", format_time(at.physical().unix_ms())));
+    let expiry = expiry(object).map(|at| format!("\texpires={}", time_of(at)));
     output.line(&format!("{}\t{}{}", global.notation().format(&object.name), text(object), expiry.unwrap_or_default()))
 }
 

@@ -93,6 +93,11 @@ impl Output {
     }
 }
 
+/// A table cell with a value, or with `mark` if there is none.
+pub fn or_mark(mark: &str, value: Option<impl ToString>) -> String {
+    value.map_or_else(|| mark.to_owned(), |value| value.to_string())
+}
+
 /// Writes raw bytes, except to a terminal.
 impl Write for Output {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {

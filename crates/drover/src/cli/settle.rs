@@ -5,7 +5,7 @@ use drover_client::{Client, Error, Idempotency, Timestamp, TxnId};
 use serde_json::{Value, json};
 
 use super::Global;
-use super::compat::format_time;
+use super::compat::time_of;
 use super::notation::Notation;
 use super::output::Output;
 use super::shell::words::word;
@@ -90,19 +90,14 @@ impl Settle {
     /// The advice as text. `command` is in the caller's syntax.
     pub fn advice(&self, command: Option<&str>) -> String {
         match (self, command) {
-            (Settle::Write { .. } | Settle::Txn { .. }, Some(command)) => {
-                format!("to check the outcome: {command}")
-            }
+            (Settle::Write { .. } | Settle::Txn { .. }, Some(command)) => format!("to check the outcome: {command}"),
             (Settle::Check(_), Some(command)) => {
                 format!("to check the outcome: {command}; retry if the change is missing")
             }
-            (Settle::AgainUntil(until), _) => {
-                let until = format_time(until.physical().unix_ms());
-                format!(
-                    "run the command again; the earlier requests may still apply until {until}, \
-                     even over newer writes"
-                )
-            }
+            (Settle::AgainUntil(until), _) => format!(
+                "run the command again; the earlier requests may still apply until {}, even over newer writes",
+                time_of(*until)
+            ),
             (Settle::Again, _) | (_, None) => "run the command again; it is safe to repeat".to_owned(),
         }
     }

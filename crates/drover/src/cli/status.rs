@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::exit::Exit;
 use super::health::{self, Report};
-use super::output::Output;
+use super::output::{Output, or_mark};
 use super::{Global, balance};
 
 pub async fn run(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {
@@ -131,28 +131,26 @@ fn replica_rows(nodes: &[NodeStatus], leaderless: &[u64]) -> Vec<Vec<String>> {
     let mut replicas: Vec<(&NodeStatus, &ReplicaStatus)> =
         nodes.iter().flat_map(|node| node.replicas.iter().map(move |replica| (node, replica))).collect();
     replicas.sort_by_key(|(node, replica)| (replica.group_id, replica.role() != Role::Leader, node.node_id));
-    replicas
-        .into_iter()
-        .map(|(node, replica)| {
-            let note = if replica.error.is_empty() { lag(node.node_id, replica) } else { replica.error.clone() };
-            let is_led = !leaderless.contains(&replica.group_id);
-            let role = if replica.role() == Role::Leader && !is_led { "no majority" } else { role(replica) };
-            let leader = if replica.leader == 0 || !is_led { "-".to_owned() } else { replica.leader.to_string() };
-            vec![
-                replica.group_id.to_string(),
-                node.node_id.to_string(),
-                role.to_owned(),
-                replica.term.to_string(),
-                leader,
-                replica.last_log_index.to_string(),
-                replica.committed_index.to_string(),
-                replica.applied_index.to_string(),
-                replica.flushed_index.to_string(),
-                HumanBytes(replica.state_bytes).to_string(),
-                note,
-            ]
-        })
-        .collect()
+    let rows = replicas.into_iter().map(|(node, replica)| {
+        let note = if replica.error.is_empty() { lag(node.node_id, replica) } else { replica.error.clone() };
+        let is_led = !leaderless.contains(&replica.group_id);
+        let role = if replica.role() == Role::Leader && !is_led { "no majority" } else { role(replica) };
+        let leader = if replica.leader == 0 || !is_led { "-".to_owned() } else { replica.leader.to_string() };
+        vec![
+            replica.group_id.to_string(),
+            node.node_id.to_string(),
+            role.to_owned(),
+            replica.term.to_string(),
+            leader,
+            replica.last_log_index.to_string(),
+            replica.committed_index.to_string(),
+            replica.applied_index.to_string(),
+            replica.flushed_index.to_string(),
+            HumanBytes(replica.state_bytes).to_string(),
+            note,
+        ]
+    });
+    rows.collect()
 }
 
 /// Each other replica's lag behind this leader, in entries; `None` if the replica has not responded.
@@ -165,8 +163,7 @@ fn lags(leader: u64, replica: &ReplicaStatus) -> BTreeMap<u64, Option<u64>> {
 }
 
 fn lag(leader: u64, replica: &ReplicaStatus) -> String {
-    let entries = |entries: Option<u64>| entries.map_or("?".to_owned(), |entries| entries.to_string());
-    let lags = lags(leader, replica).into_iter().map(|(node, lag)| format!("{node}:{}", entries(lag)));
+    let lags = lags(leader, replica).into_iter().map(|(node, lag)| format!("{node}:{}", or_mark("?", lag)));
     lags.collect::<Vec<_>>().join(" ")
 }
 
@@ -207,17 +204,10 @@ mod tests {
 
     #[test]
     fn replicas_sort_by_group_with_the_leader_first() {
+        let node = |node_id, replicas| NodeStatus { node_id, replicas, ..NodeStatus::default() };
         let nodes = [
-            NodeStatus {
-                node_id: 1,
-                replicas: vec![replica(2, Role::Follower), replica(1, Role::Leader)],
-                ..NodeStatus::default()
-            },
-            NodeStatus {
-                node_id: 2,
-                replicas: vec![replica(1, Role::Follower), replica(2, Role::Leader)],
-                ..NodeStatus::default()
-            },
+            node(1, vec![replica(2, Role::Follower), replica(1, Role::Leader)]),
+            node(2, vec![replica(1, Role::Follower), replica(2, Role::Leader)]),
         ];
         let rows = replica_rows(&nodes, &[]);
         let order: Vec<_> = rows.iter().map(|row| format!("{}/{} {}", row[0], row[1], row[2])).collect();

@@ -23,8 +23,12 @@ pub fn fields(tally: &Tally) -> Map<String, Value> {
 /// One indented line for each outcome that occurred, with its first keys.
 pub fn lines(tally: &Tally, notation: Notation) -> impl Iterator<Item = String> {
     OUTCOMES.into_iter().filter(|(outcome, ..)| tally.count(*outcome) > 0).map(move |(outcome, _, text)| {
-        let keys: Vec<_> = tally.examples(outcome).map(|key| notation.format(key)).collect();
-        let more = if tally.count(outcome) > keys.len() as u64 { ", ..." } else { "" };
-        format!("  {} {text}: {}{more}", tally.count(outcome), keys.join(", "))
+        line(tally.count(outcome), text, tally.examples(outcome).map(|key| notation.format(key)).collect())
     })
+}
+
+/// The indented line of an outcome that occurred `count` times.
+pub fn line(count: u64, outcome: &str, examples: Vec<String>) -> String {
+    let more = if count > examples.len() as u64 { ", ..." } else { "" };
+    format!("  {count} {outcome}: {}{more}", examples.join(", "))
 }

@@ -1,7 +1,6 @@
 //! `drover txn`: runs a script as one transaction, and inspects and resolves transactions.
 
 use std::cell::RefCell;
-use std::io::Read;
 use std::path::PathBuf;
 
 use anyhow::Context;
@@ -11,6 +10,7 @@ use drover_client::{
     Client, End as Bound, Error, Expectation, Interval, PreparedPage, PreparedTransaction, Transaction,
     TransactionStatus, TxnId,
 };
+use drover_report::json::extend;
 use serde_json::{Map, Value, json};
 
 use super::exit::{Exit, UsageError};
@@ -177,11 +177,7 @@ fn parse_line(words: &[&str], notation: Notation) -> Result<Operation, UsageErro
 async fn script(global: &Global, file: Option<PathBuf>, output: &mut Output) -> anyhow::Result<Exit> {
     let text = match file.filter(|path| path.as_os_str() != "-") {
         Some(path) => std::fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?,
-        None => {
-            let mut text = String::new();
-            std::io::stdin().read_to_string(&mut text).context("reading standard input")?;
-            text
-        }
+        None => std::io::read_to_string(std::io::stdin()).context("reading standard input")?,
     };
     let operations = parse(&text, global.notation())?;
     let client = global.connect().await?;
@@ -194,9 +190,7 @@ async fn script(global: &Global, file: Option<PathBuf>, output: &mut Output) -> 
         }
         ScriptResult::No(key) => {
             if global.json {
-                let mut object = Map::from_iter([("succeeded".to_owned(), false.into())]);
-                global.notation().add_json(&mut object, "key", &key);
-                output.json(&object)?;
+                output.json(&extend(global.notation().entry_json(&key, None), json!({ "succeeded": false })))?;
             }
             notice(&format!("{} is not as expected; nothing was changed", global.notation().format(&key)));
             Ok(Exit::No)

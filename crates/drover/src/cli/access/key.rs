@@ -47,15 +47,12 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         Command::Create { user, ttl } => {
             let new = change(Settle::Again, client.create_access_key(user, ttl.0)).await?;
             let (id, secret, expires) = (new.id, new.secret, new.expires_unix_ms);
-            if global.json {
-                output.json(&json!({ "id": id, "user": user, "secret": secret, "expires_unix_ms": expires }))?;
-                return Ok(Exit::Done);
-            }
-            if std::io::stderr().is_terminal() {
+            if !global.json && std::io::stderr().is_terminal() {
                 notice(&format!("access key {id} {}, and its secret cannot be shown again", describe_expiry(expires)));
             }
-            output.line(&format!("AWS_ACCESS_KEY_ID={id}"))?;
-            output.line(&format!("AWS_SECRET_ACCESS_KEY={secret}"))?;
+            let object = json!({ "id": id, "user": user, "secret": secret, "expires_unix_ms": expires });
+            let lines = [format!("AWS_ACCESS_KEY_ID={id}"), format!("AWS_SECRET_ACCESS_KEY={secret}")];
+            global.print_lines(output, lines, object)?;
             Ok(Exit::Done)
         }
         Command::Extend { id, ttl } => {

@@ -65,16 +65,12 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
                 Some(ttl) => change(Settle::Again, client.create_token(user, ttl)).await?,
                 None => change(Settle::Again, client.create_permanent_token(user)).await?,
             };
-            if global.json {
-                let (id, token, expires) = (new.id, new.token, new.expires_unix_ms);
-                output.json(&json!({ "id": id, "user": user, "token": token, "expires_unix_ms": expires }))?;
-                return Ok(Exit::Done);
+            let (id, token, expires) = (new.id, new.token, new.expires_unix_ms);
+            if !global.json && std::io::stderr().is_terminal() {
+                notice(&format!("token {id} {}, and cannot be shown again", describe_expiry(expires)));
             }
-            if std::io::stderr().is_terminal() {
-                let expires = describe_expiry(new.expires_unix_ms);
-                notice(&format!("token {} {expires}, and cannot be shown again", new.id));
-            }
-            output.line(&new.token)?;
+            let object = json!({ "id": id, "user": user, "token": token, "expires_unix_ms": expires });
+            global.print(output, &token, object)?;
             Ok(Exit::Done)
         }
         Command::Extend { id, ttl } => {

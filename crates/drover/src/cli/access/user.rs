@@ -84,28 +84,25 @@ async fn list(global: &Global, client: &Client, output: &mut Output) -> anyhow::
 
 async fn whoami(global: &Global, client: &Client, output: &mut Output) -> anyhow::Result<Exit> {
     let me = client.who_am_i().await?;
-    if global.json {
-        output.json(&json!({
-            "user": me.user,
-            "enforced": me.enforced,
-            "roles": me.roles,
-            "grants": grants_json(global.notation(), &me.grants),
-            "token_id": me.token_id,
-            "expires_unix_ms": me.expires_unix_ms,
-        }))?;
-        return Ok(Exit::Done);
+    let object = json!({
+        "user": me.user,
+        "enforced": me.enforced,
+        "roles": me.roles,
+        "grants": grants_json(global.notation(), &me.grants),
+        "token_id": me.token_id,
+        "expires_unix_ms": me.expires_unix_ms,
+    });
+    let mut lines = vec![format!("user: {}", me.user.as_deref().unwrap_or("-"))];
+    if me.enforced {
+        lines.push(format!("roles: {}", format_list(&me.roles)));
+        lines.extend(
+            (!me.grants.is_empty()).then(|| format!("grants: {}", format_grants(global.notation(), &me.grants))),
+        );
+        let token = me.token_id.zip(me.expires_unix_ms);
+        lines.extend(token.map(|(id, expires)| format!("token: {id}, {}", describe_expiry(expires))));
+    } else {
+        lines.push("this node does not enforce authentication: a caller without credentials may do everything".into());
     }
-    output.line(&format!("user: {}", me.user.as_deref().unwrap_or("-")))?;
-    if !me.enforced {
-        output.line("this node does not enforce authentication: a caller without credentials may do everything")?;
-        return Ok(Exit::Done);
-    }
-    output.line(&format!("roles: {}", format_list(&me.roles)))?;
-    if !me.grants.is_empty() {
-        output.line(&format!("grants: {}", format_grants(global.notation(), &me.grants)))?;
-    }
-    if let Some((id, expires)) = me.token_id.zip(me.expires_unix_ms) {
-        output.line(&format!("token: {id}, {}", describe_expiry(expires)))?;
-    }
+    global.print_lines(output, lines, object)?;
     Ok(Exit::Done)
 }

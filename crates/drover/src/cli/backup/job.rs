@@ -1,18 +1,14 @@
 //! Runs a long operation with a progress bar, and says how to resume it if it stops.
 
-use std::time::Duration;
-
 use bytesize::ByteSize;
 use drover_backup::{Id, Progress, Status};
 use drover_client::{Error, Reason};
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 use super::args::{RepositoryArgs, SpeedArgs};
 use super::classify;
 use crate::cli::Global;
 use crate::cli::interrupt::until_signal;
-
-const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
+use crate::cli::progress::{bar, redrawing};
 
 /// What a bar counts. The size of a backup is unknown until its end.
 #[derive(Clone, Copy)]
@@ -26,21 +22,17 @@ pub async fn with_bar<T>(progress: &Progress, unit: Unit, work: impl Future<Outp
         Unit::Spans => "{bar:30} {pos}/{len} ranges {msg} {elapsed}",
         Unit::Bytes => "{bar:30} {bytes}/{total_bytes} {msg} eta {eta}",
     };
-    let style = ProgressStyle::with_template(template).expect("the template is a constant");
-    let bar = ProgressBar::new(0).with_style(style).with_finish(ProgressFinish::AndClear);
-    let mut work = Box::pin(work);
-    loop {
-        if let Ok(done) = tokio::time::timeout(REDRAW_INTERVAL, &mut work).await {
-            return done;
-        }
-        let Status { done, total: total @ 1.., rows, bytes, .. } = progress.status() else { continue };
+    let bar = bar(0, template);
+    let redraw = || {
+        let Status { done, total: total @ 1.., rows, bytes, .. } = progress.status() else { return };
         bar.set_length(total);
         bar.set_position(done);
         bar.set_message(match unit {
             Unit::Spans => format!("{} {rows} rows", ByteSize(bytes)),
             Unit::Bytes => format!("{rows} rows"),
         });
-    }
+    };
+    redrawing(work, redraw).await
 }
 
 /// Runs `work` until it ends or a signal arrives. An error that leaves a job to resume starts with `advice`.

@@ -184,11 +184,10 @@ pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) ->
     let existing = args.missing_only.then_some(Existing::Keep).or(args.overwrite.then_some(Existing::Overwrite));
     let runner = args.speed.runner(&repository, &cluster).existing(existing).with_tokens(args.with_tokens);
     let advice = |id: &Id| match args.read_only {
-        true if args.overwrite => {
-            "the restore is unfinished, and some rows may be written; with --read-only, repeating \
-                                   the command also overwrites what clients have written since this run began"
-                .to_owned()
-        }
+        true if args.overwrite => String::from(
+            "the restore is unfinished, and some rows may be written; with --read-only, repeating the command also \
+             overwrites what clients have written since this run began",
+        ),
         true => "the restore is unfinished, and some rows may be written; repeat the command with --resume".to_owned(),
         false => {
             let rest = format!("{id} --resume{}", args.identities.flags());
@@ -202,11 +201,12 @@ pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) ->
     };
     close(repository).await;
     let source = &catalog.backup(&restored.job.backup).map_err(classify)?.job;
+    let is_default_backup = options.id.is_none() && !options.resume;
+    let is_default_range = is_default_backup && options.range.is_none();
     // A drill that restored the last backup looks like a replacement.
     if let Some(old) = catalog.complete().find(|old| source.succeeds(&old.job) == Some(Descent::Restore))
-        && options.id.is_none()
+        && is_default_backup
         && options.source.is_none()
-        && !options.resume
     {
         notice(&format!(
             "warning: backup {} is of a cluster that was itself restored; if that was a drill, use --source {} instead",
@@ -216,18 +216,14 @@ pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) ->
     }
     let related = || catalog.complete().filter(|other| other.job.same_history(source) || !source.is_whole());
     if let Some(other) = related().find(|other| !restored.job.range.covers(&other.job.range))
-        && options.id.is_none()
-        && options.range.is_none()
-        && !options.resume
+        && is_default_range
     {
         notice(&format!("warning: only {} was restored; backup {} has other keys", restored.job.range, other.job.id));
     }
     let mut others = related().filter(|other| !other.job.same_series(source));
     if let Some(other) = others.find(|other| other.job.keyspace_names().any(|name| !restored.keyspaces.contains(name)))
-        && options.id.is_none()
-        && options.range.is_none()
+        && is_default_range
         && options.keyspace.is_none()
-        && !options.resume
     {
         notice(&format!("warning: backup {} has keyspaces that were not restored", other.job.id));
     }

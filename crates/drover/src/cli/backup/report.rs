@@ -10,16 +10,12 @@ use drover_backup::{
 use drover_client::{Interval, Timestamp};
 use serde_json::{Value, json};
 
-use crate::cli::compat::format_time;
+use crate::cli::compat::time_of;
 use crate::cli::output::Output;
 use crate::cli::{Global, notice, tally};
 
-pub fn time(at: Timestamp) -> String {
-    format_time(at.physical().unix_ms())
-}
-
 pub fn moment(at: Timestamp) -> String {
-    format!("{at} ({})", time(at))
+    format!("{at} ({})", time_of(at))
 }
 
 fn kind(backup: &Backup) -> &'static str {
@@ -63,7 +59,7 @@ fn backup_json(global: &Global, catalog: &Catalog, backup: &Backup) -> Value {
         "keyspaces": job.keyspace_names().collect::<Vec<_>>(),
         "range": shown(&job.range, job.hides_range()).map(|range| global.notation().range_json(range)),
         "at": job.at.to_string(),
-        "time": time(job.at),
+        "time": time_of(job.at),
         "parts": summary.map(|summary| summary.parts),
         "rows": summary.map(|summary| summary.rows),
         "bytes": summary.map(|summary| summary.bytes),
@@ -85,7 +81,7 @@ fn restore_json(global: &Global, job: &RestoreJob, state: State, rows: u64) -> V
         "to_keyspace": job.to_keyspace,
         "target": shown(&job.target, job.hides_range()).map(|range| global.notation().range_json(range)),
         "at": job.at.to_string(),
-        "time": time(job.at),
+        "time": time_of(job.at),
         "rows": rows,
         "settings": job.settings,
         "tokens": job.tokens,
@@ -100,7 +96,7 @@ fn backup_table(global: &Global, catalog: &Catalog, backups: &[&Backup], output:
             job.id.to_string(),
             kind(backup).to_owned() + if job.recipients.is_empty() { "" } else { ",encrypted" },
             state_text(catalog, backup).to_owned(),
-            time(job.at),
+            time_of(job.at),
             summary.map(|summary| summary.rows.to_string()).unwrap_or_default(),
             summary.map(|summary| ByteSize(summary.bytes).to_string()).unwrap_or_default(),
             job.cluster.chars().take(8).collect(),
@@ -110,7 +106,7 @@ fn backup_table(global: &Global, catalog: &Catalog, backups: &[&Backup], output:
     let head = ["backup", "kind", "state", "as of", "rows", "size", "cluster", "range"];
     output.table(&head, backups.iter().map(row).collect())?;
     let damage = backups.iter().flat_map(|backup| catalog.damage(&backup.job.id)).map(Damage::to_string);
-    damage.collect::<BTreeSet<_>>().iter().try_for_each(|line| output.line(line))
+    output.lines(damage.collect::<BTreeSet<_>>())
 }
 
 /// Shows a retired backup only while another job needs its files.
@@ -138,7 +134,7 @@ pub fn list(global: &Global, catalog: &Catalog, output: &mut Output) -> io::Resu
     let row = |Restore { job, rows, .. }: &Restore| {
         let cluster = job.cluster.chars().take(8).collect();
         let target = keys_text(global, job.to_keyspace.as_deref(), shown(&job.target, job.hides_range()));
-        vec![job.id.to_string(), job.backup.to_string(), time(job.at), rows.to_string(), cluster, target]
+        vec![job.id.to_string(), job.backup.to_string(), time_of(job.at), rows.to_string(), cluster, target]
     };
     let restores: Vec<_> = catalog.open_restores().map(row).collect();
     if !restores.is_empty() {
@@ -223,7 +219,7 @@ pub fn restored(
     let restored = if dry_run { "would be restored" } else { "restored" };
     output.line(&format!("{rows} rows {restored} from backup {}, as of {}", job.backup, moment(job.at)))?;
     if job.existing().is_some() {
-        tally::lines(tally, global.notation()).try_for_each(|line| output.line(&line))?;
+        output.lines(tally::lines(tally, global.notation()))?;
     }
     if job.all_keyspaces || job.to_keyspace.is_some() {
         output.line(&format!("keyspaces: {}", Vec::from_iter(keyspaces.clone()).join(", ")))?;
@@ -253,7 +249,7 @@ pub fn verified(global: &Global, verified: &Verified, output: &mut Output) -> io
             "checksums_only": checksums_only,
         }));
     }
-    damage.iter().try_for_each(|found| output.line(&found.to_string()))?;
+    output.lines(damage.iter().map(Damage::to_string))?;
     if *checksums_only {
         output.line("checked the checksums of the encrypted files; pass --identity to decrypt them too")?;
     }
@@ -270,7 +266,7 @@ pub fn repaired(global: &Global, repaired: &Repaired, output: &mut Output) -> io
         return output.json(&json!({ "added": added, "skipped": skipped, "damage": damage }));
     }
     added.iter().try_for_each(|id| output.line(&format!("added {id}")))?;
-    damage.iter().try_for_each(|found| output.line(&found.to_string()))?;
+    output.lines(damage.iter().map(Damage::to_string))?;
     skipped.iter().try_for_each(|(id, reason)| output.line(&format!("skipped {id}: {reason}")))?;
     if !skipped.is_empty() {
         output.line(

@@ -7,7 +7,7 @@ use drover_client::LastBackup;
 use serde_json::json;
 
 use super::args::TakeArgs;
-use super::report::time;
+use crate::cli::compat::time_of;
 use crate::cli::exit::Exit;
 use crate::cli::interrupt::change;
 use crate::cli::output::Output;
@@ -36,7 +36,7 @@ pub async fn show(global: &Global, output: &mut Output) -> anyhow::Result<Exit> 
                 "label": last.repository,
                 "backup": last.id,
                 "at": last.at.to_string(),
-                "time": time(last.at),
+                "time": time_of(last.at),
                 "age_seconds": last.age.as_secs(),
                 "period_seconds": last.period.map(|period| period.as_secs()),
                 "overdue": is_overdue(last),
@@ -53,7 +53,7 @@ pub async fn show(global: &Global, output: &mut Output) -> anyhow::Result<Exit> 
                 None => "-".to_owned(),
             };
             let keys = last.is_partial.map_or("-", |is_partial| if is_partial { "partial" } else { "all" });
-            vec![last.repository.clone(), last.id.clone(), time(last.at), text(last.age), schedule, keys.to_owned()]
+            vec![last.repository.clone(), last.id.clone(), time_of(last.at), text(last.age), schedule, keys.to_owned()]
         };
         output.table(&["repository", "last backup", "as of", "age", "schedule", "keys"], all.iter().map(row).collect())
     };

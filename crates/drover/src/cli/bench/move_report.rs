@@ -5,7 +5,7 @@ use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
 use super::moves::MEGABYTE;
-use crate::cli::output::Output;
+use crate::cli::output::{Output, or_mark};
 
 /// Size and duration of the initial load.
 #[derive(Debug, Clone, Copy)]
@@ -40,9 +40,6 @@ fn megabytes_per_second(bytes: u64, took: Duration) -> f64 {
 pub fn ms(us: u64) -> String {
     format!("{:.2}", us as f64 / 1_000.0)
 }
-
-/// Placeholder for a missing measurement.
-const NONE: &str = "-";
 
 impl MoveReport {
     /// Whether no client saw an error and no acknowledged write is missing.
@@ -109,14 +106,10 @@ impl MoveReport {
 
     fn table(&self, output: &mut Output) -> std::io::Result<()> {
         let mb = |bytes: u64| format!("{:.1}", bytes as f64 / MEGABYTE as f64);
-        let took = self.loaded.took.as_secs_f64();
-        output.line(&format!(
-            "loaded {} MB in {took:.1} s, {:.1} MB a second",
-            mb(self.loaded.bytes),
-            self.load_rate()
-        ))?;
+        let (size, took, rate) = (mb(self.loaded.bytes), self.loaded.took.as_secs_f64(), self.load_rate());
+        output.line(&format!("loaded {size} MB in {took:.1} s, {rate:.1} MB a second"))?;
         output.line("")?;
-        let shown = |us: Option<u64>| us.map_or(NONE.to_owned(), ms);
+        let shown = |us: Option<u64>| or_mark("-", us.map(ms));
         let moves = self.moves.iter().enumerate().map(|(n, moved)| {
             vec![
                 (n + 1).to_string(),
@@ -165,7 +158,7 @@ impl MoveReport {
 
     fn table_of_pauses(&self, output: &mut Output) -> std::io::Result<()> {
         let row = |kind: &str, when: &str, longest: &[u64]| {
-            let at = |share| quantile(longest, share).map_or(NONE.to_owned(), ms);
+            let at = |share| or_mark("-", quantile(longest, share).map(ms));
             vec![kind.to_owned(), when.to_owned(), longest.len().to_string(), at(0.5), at(0.99), at(1.0)]
         };
         let rows = self.kinds().into_iter().enumerate().flat_map(|(n, (kind, latencies))| {

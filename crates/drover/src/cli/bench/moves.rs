@@ -8,12 +8,14 @@ use bytes::Bytes;
 use bytesize::ByteSize;
 use drover_bench::{Clients, MoveOptions, Moved, Rows, Stage, Traffic, load, move_range, route_over, verify};
 use drover_client::{Client, End as Bound, GroupId, Interval};
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
+use serde_json::json;
 
 use super::move_report::{Loaded, MoveReport};
 use crate::cli::exit::{Exit, UsageError};
 use crate::cli::notation::parse_duration;
 use crate::cli::output::Output;
+use crate::cli::progress;
 use crate::cli::{Global, notice};
 
 /// The report uses decimal megabytes.
@@ -92,7 +94,11 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     let cutovers = moves.0.iter().map(closed).collect();
     let (baseline_s, rows) = (args.seconds, rows.count());
     let report = MoveReport { loaded, idle_until, baseline_s, moves: moves.0, cutovers, seen, flaws, rows };
-    report.print(global.json, &args.to_json(), output)?;
+    let Args { megabytes, value_bytes, clients, keys, .. } = args;
+    let params = json!({
+        "megabytes": megabytes, "value_bytes": value_bytes, "writers": clients, "readers": clients, "keys": keys,
+    });
+    report.print(global.json, &params, output)?;
     output.flush()?;
     if !args.keep {
         remove(&client, &place.interval).await?;
@@ -100,19 +106,6 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     moves.1?;
     report.problems().for_each(|problem| notice(&problem));
     Ok(if report.is_good() { Exit::Done } else { Exit::No })
-}
-
-impl Args {
-    /// The parameters to include in the report.
-    fn to_json(&self) -> serde_json::Value {
-        serde_json::json!({
-            "megabytes": self.megabytes,
-            "value_bytes": self.value_bytes,
-            "writers": self.clients,
-            "readers": self.clients,
-            "keys": self.keys,
-        })
-    }
 }
 
 /// Gives each run its own key prefix, so rows and old versions from earlier runs do not affect the result.
@@ -144,8 +137,7 @@ async fn groups(client: &Client, interval: &Interval, to: Option<GroupId>) -> an
 }
 
 async fn fill(client: &Client, rows: &Arc<Rows>) -> anyhow::Result<Loaded> {
-    let bar = ProgressBar::new(rows.bytes()).with_message("loading");
-    bar.set_style(style("{msg:16} {bar:30} {bytes}/{total_bytes} eta {eta}"));
+    let bar = progress::bar(rows.bytes(), "{msg:16} {bar:30} {bytes}/{total_bytes} eta {eta}").with_message("loading");
     let began = Instant::now();
     let progress = bar.clone();
     load(client, rows, move |bytes| progress.inc(bytes)).await.map_err(|error| anyhow!("loading: {error}"))?;
@@ -164,7 +156,6 @@ async fn baseline(args: &Args, stage: &Stage) {
         bar.inc(1);
     }
     stage.advance();
-    bar.finish_and_clear();
 }
 
 /// Moves the range back and forth. Returns the completed moves and the error that stopped them, if any.
@@ -175,8 +166,7 @@ async fn move_all(
     place: &MovingRange,
     stage: &Stage,
 ) -> (Vec<Moved>, anyhow::Result<()>) {
-    let bar = ProgressBar::new(u64::from(args.moves));
-    bar.set_style(style("{msg:16} {bar:30} {pos}/{len} eta {eta}"));
+    let bar = progress::bar(args.moves.into(), "{msg:16} {bar:30} {pos}/{len} eta {eta}");
     let max_bytes_per_second = args.max_rate.map(|rate| rate.as_u64());
     let terms = MoveOptions { max_pause: args.max_pause, max_bytes_per_second };
     let (mut moves, actor) = (Vec::new(), global.actor());
@@ -195,7 +185,6 @@ async fn move_all(
         }
         bar.inc(1);
     }
-    bar.finish_and_clear();
     (moves, Ok(()))
 }
 
@@ -211,10 +200,5 @@ async fn read_back(client: &Client, rows: &Arc<Rows>) -> anyhow::Result<drover_b
 async fn remove(client: &Client, interval: &Interval) -> anyhow::Result<()> {
     let bar = ProgressBar::new_spinner().with_message("removing the rows");
     client.delete_range(interval.clone(), |_| bar.tick()).await.context("removing the rows")?;
-    bar.finish_and_clear();
     Ok(())
-}
-
-fn style(template: &str) -> ProgressStyle {
-    ProgressStyle::with_template(template).expect("the template is a constant")
 }

@@ -41,23 +41,19 @@ impl Measurement {
 
     fn json(&self, args: &Args) -> Value {
         let completed = self.report.completed();
-        let kinds: Map<String, Value> = self
-            .report
-            .kinds()
-            .map(|(kind, latencies)| {
-                let us = |quantile| latencies.value_at_quantile(quantile);
-                let figures = json!({
-                    "count": latencies.len(),
-                    "per_second": self.report.per_second(latencies.len()),
-                    "mean_us": latencies.mean(),
-                    "p50_us": us(0.5),
-                    "p99_us": us(0.99),
-                    "p999_us": us(0.999),
-                    "max_us": us(1.0),
-                });
-                (kind.name().to_owned(), figures)
-            })
-            .collect();
+        let kinds = self.report.kinds().map(|(kind, latencies)| {
+            let us = |quantile| latencies.value_at_quantile(quantile);
+            let figures = json!({
+                "count": latencies.len(),
+                "per_second": self.report.per_second(latencies.len()),
+                "mean_us": latencies.mean(),
+                "p50_us": us(0.5),
+                "p99_us": us(0.99),
+                "p999_us": us(0.999),
+                "max_us": us(1.0),
+            });
+            (kind.name().to_owned(), figures)
+        });
         json!({
             "target": if args.target == System::Drover { "drover" } else { "etcd" },
             "client": name(&if args.target == System::Drover { args.client } else { ClientKind::Unary }),
@@ -74,7 +70,7 @@ impl Measurement {
             "abort_share": self.report.abort_share(),
             "node_cpu_us": self.node_cpu_us(),
             "node_bytes": self.usage.map(|(_, end)| end.resident_bytes as u64),
-            "by_request": kinds,
+            "by_request": Map::from_iter(kinds),
         })
     }
 }

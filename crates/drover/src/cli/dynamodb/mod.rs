@@ -25,7 +25,7 @@ use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use drover_client::{Error, Reason};
 use export::DataFile;
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use indicatif::ProgressBar;
 use schema::Schema;
 use serde_json::json;
 use table::Table;
@@ -139,6 +139,5 @@ impl Counts {
 }
 
 fn progress(pass: &'static str, length: u64) -> ProgressBar {
-    let style = ProgressStyle::with_template("{msg} {wide_bar} {percent}% eta {eta}").expect("the template is valid");
-    ProgressBar::new(length).with_style(style).with_message(pass).with_finish(ProgressFinish::AndClear)
+    super::progress::bar(length, "{msg} {wide_bar} {percent}% eta {eta}").with_message(pass)
 }

@@ -12,7 +12,7 @@ use anyhow::{Context, Result};
 use bytes::Bytes;
 use drover_etcdtypes::pb;
 use futures::{StreamExt, TryStreamExt, future, stream};
-use indicatif::{ProgressBar, ProgressFinish};
+use indicatif::ProgressBar;
 use serde_json::json;
 use tonic::Code;
 
@@ -24,8 +24,9 @@ use super::target::PARALLEL;
 use super::{fail, refusal, show_key};
 use crate::cli::backup::quoted;
 use crate::cli::exit::Exit;
-use crate::cli::importing::{interruptible, port_address, show_phase};
+use crate::cli::importing::{interruptible, port_address};
 use crate::cli::output::Output;
+use crate::cli::progress::show_phase;
 use crate::cli::{Global, notice};
 
 /// Drover's revision rises without writes. It takes nine days to gain this much at the default step.
@@ -39,7 +40,7 @@ pub async fn run(global: &Global, args: &ExportArgs, output: &mut Output) -> Res
     let address = port_address(global, "--from", args.from.as_deref(), 2379)?;
     let target = Member::connect(&args.target, global.timeout).await?;
     let source = Member::connect_drover(global, &address).await?;
-    let bar = ProgressBar::new(0).with_finish(ProgressFinish::AndClear);
+    let bar = ProgressBar::new(0);
     let export = Export { source, target, flags: etcdctl_flags(&args.target), bar };
     let snapshot = export.prepare(global).await.context("the export did not start, and nothing was changed")?;
     let done = interruptible(Box::pin(async {

@@ -17,7 +17,8 @@ use super::args::MemberArgs;
 use super::target::PARALLEL;
 use super::{dial, refusal, retry};
 use crate::cli::Global;
-use crate::cli::importing::{read_password, show_phase};
+use crate::cli::importing::read_password;
+use crate::cli::progress::show_phase;
 
 /// As a key, the lowest one. As the end of a range, no bound.
 pub const NUL: Bytes = Bytes::from_static(b"\0");

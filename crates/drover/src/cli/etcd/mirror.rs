@@ -18,7 +18,7 @@ use super::feed::Feed;
 use super::member::{Member, NUL};
 use super::show_key;
 use super::target::{PARALLEL, Rows, Target, show_row};
-use crate::cli::importing::show_phase;
+use crate::cli::progress::show_phase;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

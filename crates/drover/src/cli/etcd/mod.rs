@@ -26,7 +26,7 @@ pub use args::Command;
 use args::ImportArgs;
 use drover_client::{Error, Reason};
 use feed::Compacted;
-use indicatif::{ProgressBar, ProgressFinish};
+use indicatif::ProgressBar;
 use member::Member;
 use mirror::{Mirror, Mismatch, Totals};
 use serde_json::json;
@@ -70,15 +70,14 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> Resu
         Err(error) if !has_begun && exit_for(&error) != Exit::Unknown => return Err(error),
         Err(error) => return fail(global, output, unfinished(name, error)),
     };
-    match global.json {
-        true => output.json(&json!({
-            "state": "imported", "keyspace": name, "keys": keys, "leases": leases, "revision": revision, "base": base,
-        }))?,
-        false => output.line(&format!(
-            "imported and verified {keys} keys and {leases} leases at revision {revision}; point etcd's clients at the \
-             port of keyspace {name}"
-        ))?,
-    }
+    let text = format!(
+        "imported and verified {keys} keys and {leases} leases at revision {revision}; point etcd's clients at the \
+         port of keyspace {name}"
+    );
+    let object = json!({
+        "state": "imported", "keyspace": name, "keys": keys, "leases": leases, "revision": revision, "base": base,
+    });
+    global.print(output, &text, object)?;
     output.flush()?;
     Ok(Exit::Done)
 }
@@ -111,7 +110,7 @@ async fn import(
     target: &Target,
     output: &mut Output,
 ) -> Result<Totals> {
-    let bar = ProgressBar::new(0).with_finish(ProgressFinish::AndClear);
+    let bar = ProgressBar::new(0);
     // An unanswered question outlasts a restart, because a read of the terminal cannot be cancelled.
     let mut confirmation = pin!(confirmed(args));
     for _ in 0..=MAX_RESTARTS {

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::member::{Member, NUL};
 use super::show_key;
-use crate::cli::importing::show_phase;
+use crate::cli::progress::show_phase;
 
 #[derive(PartialEq, Eq)]
 pub struct Entry {

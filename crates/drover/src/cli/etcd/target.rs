@@ -15,6 +15,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use super::member::PAGE_BYTES;
 use super::{refusal, show_key};
 use crate::cli::load::chunks;
+use crate::cli::retry::may_pass;
 
 /// The number of requests in flight.
 pub const PARALLEL: usize = 8;
@@ -182,10 +183,8 @@ async fn check_free(client: &Client, source: &str, is_importing: bool) -> Result
 
 async fn retry<T>(request: impl AsyncFnMut() -> Result<T, Error>) -> Result<T, Error> {
     let is_temporary = |error: &Error| {
-        use Reason::{Timeout, TxnAborted, TxnConflict, TxnTooOld};
-        error.is_transient()
-            || error.is_unknown()
-            || matches!(error.reason, Timeout | TxnConflict | TxnAborted | TxnTooOld)
+        use Reason::{TxnAborted, TxnConflict, TxnTooOld};
+        may_pass(error) || error.is_unknown() || matches!(error.reason, TxnConflict | TxnAborted | TxnTooOld)
     };
     super::retry(is_temporary, request).await
 }

@@ -3,14 +3,14 @@
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use drover_client::{Client, JobId, JobPhase, Reason, SplitJob, SplitJobProgress, SplitJobStatus};
-use indicatif::{ProgressBar, ProgressStyle};
+use drover_client::{Client, JobId, JobPhase, SplitJob, SplitJobProgress, SplitJobStatus};
+use indicatif::ProgressBar;
 
 use super::text::{details, excess_line, headline, line};
 use super::{Printer, json};
 use crate::cli::exit::Exit;
-use crate::cli::notice;
 use crate::cli::output::Output;
+use crate::cli::{notice, progress, retry};
 
 /// Delay before reconnecting, possibly to another node.
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);
@@ -27,21 +27,16 @@ pub async fn watch(
     output: &mut Output,
 ) -> anyhow::Result<Exit> {
     let live = !printer.json && std::io::stdout().is_terminal() && std::io::stderr().is_terminal();
-    let mut view = View { printer, bar: live.then(live_view), printed: None };
+    let bar = live.then(|| progress::bar(0, "{prefix}\n{bar:40} {bytes}/{total_bytes}\n{msg}"));
+    let mut view = View { printer, bar, printed: None };
     let mut last = known.map(|job| SplitJobStatus { job: Some(job), progress: None });
     if let Some(status) = &last {
         view.show(status, output)?;
     }
     loop {
         // The stream closes when its node stops. Reconnect to another node.
-        let mut events = match client.watch_job(job).await {
-            Ok(events) => events,
-            Err(error) if last.is_some() && (error.is_transient() || error.reason == Reason::Timeout) => {
-                tokio::time::sleep(RECONNECT_DELAY).await;
-                continue;
-            }
-            Err(error) => return Err(error.into()),
-        };
+        let pause = |error: &_| (last.is_some() && retry::may_pass(error)).then_some(RECONNECT_DELAY);
+        let mut events = retry::with_pauses(pause, async || client.watch_job(job).await).await?;
         loop {
             match tokio::time::timeout(PROGRESS_INTERVAL, events.next()).await {
                 Ok(Ok(Some(status))) => last = Some(status),
@@ -129,11 +124,6 @@ fn is_due(printed: Option<&(SplitJobStatus, Instant)>, status: &SplitJobStatus, 
         before != status
             && (headline_of(before) != headline_of(status) || now.saturating_duration_since(*at) >= PROGRESS_INTERVAL)
     })
-}
-
-fn live_view() -> ProgressBar {
-    let style = ProgressStyle::with_template("{prefix}\n{bar:40} {bytes}/{total_bytes}\n{msg}");
-    ProgressBar::new(0).with_style(style.expect("the template is a constant"))
 }
 
 fn draw(bar: &ProgressBar, status: &SplitJobStatus) {

@@ -10,12 +10,13 @@ use std::time::{Duration, Instant};
 
 use bytesize::ByteSize;
 use clap::{Subcommand, ValueEnum};
-use drover_client::{AdoptOptions, AttachOptions, Client, Keyspace, KeyspaceOptions, KeyspaceState, Reason};
+use drover_client::{AdoptOptions, AttachOptions, Client, Keyspace, KeyspaceOptions, KeyspaceState};
 
 use super::exit::{Exit, UsageError};
 use super::interrupt::change;
 use super::notation::parse_period;
 use super::output::Output;
+use super::retry::may_pass;
 use super::scope::parse_name;
 use super::settle::Settle;
 use super::{Global, notice};
@@ -139,6 +140,7 @@ pub enum Legacy {
 pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
     let (connect, actor) = (global.connect_cluster(), &global.actor());
     let check = Settle::Check("keyspace status".to_owned());
+    let mut show = |keyspace: Keyspace| report::one(global, output, &keyspace);
     match command {
         Command::Create { name, from_prefix, adopt } => {
             let mut options = KeyspaceOptions::default();
@@ -168,30 +170,21 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             report::policy(global, output, status.adopt)?;
         }
         Command::Legacy { name, mode } => {
-            let changed =
-                change(check, connect.await?.set_keyspace_legacy(&name, mode == Legacy::Refuse, actor)).await?;
-            report::one(global, output, &changed)?;
+            show(change(check, connect.await?.set_keyspace_legacy(&name, mode == Legacy::Refuse, actor)).await?)?;
         }
-        Command::Detach { name } => {
-            report::one(global, output, &change(check, connect.await?.detach_keyspace(&name, actor)).await?)?
-        }
+        Command::Detach { name } => show(change(check, connect.await?.detach_keyspace(&name, actor)).await?)?,
         Command::Attach { name } => {
-            let changed = change(check, connect.await?.attach_keyspace(&name, AttachOptions::default(), actor)).await?;
-            report::one(global, output, &changed)?;
+            show(change(check, connect.await?.attach_keyspace(&name, AttachOptions::default(), actor)).await?)?;
         }
         Command::History { name, max_age } => {
-            let changed = change(check, connect.await?.set_keyspace_history(&name, max_age, actor)).await?;
-            report::one(global, output, &changed)?;
+            show(change(check, connect.await?.set_keyspace_history(&name, max_age, actor)).await?)?;
         }
         Command::Quota { name, bytes, remove: _ } => {
-            let changed = change(Settle::Again, connect.await?.set_keyspace_quota(&name, bytes, actor)).await?;
-            report::one(global, output, &changed)?;
+            show(change(Settle::Again, connect.await?.set_keyspace_quota(&name, bytes, actor)).await?)?;
         }
         Command::List => report::list(global, output, &connect.await?.keyspaces(true).await?.keyspaces)?,
         Command::Status { name: None } => report::status(global, output, &connect.await?.keyspaces(true).await?)?,
-        Command::Status { name: Some(name) } => {
-            report::one(global, output, &connect.await?.keyspace_status(&name, true).await?)?
-        }
+        Command::Status { name: Some(name) } => show(connect.await?.keyspace_status(&name, true).await?)?,
         Command::Drop { name, yes: false } => {
             let effect = "deletes its keys for good, unless it is an alias";
             return Err(UsageError(format!("dropping {name} {effect}; nothing was sent; confirm with --yes")).into());
@@ -235,7 +228,7 @@ async fn follow(global: &Global, client: &Client, mut shown: Keyspace, output: &
                 report::one(global, output, &now)?;
                 shown = now;
             }
-            Err(error) if !error.is_transient() && error.reason != Reason::Timeout => {
+            Err(error) if !may_pass(&error) => {
                 return Err(anyhow::Error::from(error).context("the adoption was started, but cannot be followed"));
             }
             Err(error) if is_due => notice(&format!("waiting for the cluster: {error}")),

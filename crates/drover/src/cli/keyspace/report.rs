@@ -11,13 +11,10 @@ use serde_json::{Value, json};
 use super::super::Global;
 use super::super::compat::format_time;
 use super::super::notation::Notation;
-use super::super::output::Output;
+use super::super::output::{Output, or_mark};
 
 pub fn one(global: &Global, output: &mut Output, keyspace: &Keyspace) -> io::Result<()> {
-    match global.json {
-        true => output.json(&to_json(global.notation(), keyspace)),
-        false => output.line(&summary(global.notation(), keyspace)),
-    }
+    global.print(output, &summary(global.notation(), keyspace), to_json(global.notation(), keyspace))
 }
 
 pub fn list(global: &Global, output: &mut Output, keyspaces: &[Keyspace]) -> io::Result<()> {
@@ -34,12 +31,9 @@ pub fn list(global: &Global, output: &mut Output, keyspaces: &[Keyspace]) -> io:
             state(keyspace),
             if keyspace.prefix.is_empty() { "-".to_owned() } else { notation.format(&keyspace.prefix) },
             Legacy::of(keyspace).map_or("-", Legacy::name).to_owned(),
-            keyspace
-                .row_bytes
-                .or(keyspace.approximate_bytes)
-                .map_or_else(|| "?".to_owned(), |bytes| ByteSize(bytes).to_string()),
+            or_mark("?", keyspace.row_bytes.or(keyspace.approximate_bytes).map(ByteSize)),
         ];
-        row.extend(has_quotas.then(|| keyspace.quota.map_or("-".to_owned(), quota)));
+        row.extend(has_quotas.then(|| or_mark("-", keyspace.quota.map(quota))));
         row
     };
     let mut head = vec!["name", "id", "state", "prefix", "legacy", "size"];

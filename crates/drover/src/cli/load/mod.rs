@@ -36,8 +36,6 @@ use super::{Global, notice};
 const MAX_REPORTED: u64 = 20;
 /// A dry run shows this many rows.
 const PREVIEW_ROWS: usize = 10;
-/// Keys and values in a dry run are cut to this size.
-const PREVIEW_BYTES: usize = 200;
 
 pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<Exit> {
     let mut source = Source::open(&args.file, args.layout(global.hex)?)?;
@@ -75,7 +73,7 @@ async fn check_not_attached(client: &Client) -> Result<(), Error> {
 }
 
 fn dry_run(global: &Global, source: &Source, output: &mut Output) -> anyhow::Result<Exit> {
-    let (limits, mut first, mut oversized) = (Limits::default(), Vec::new(), None);
+    let (limits, mut lines, mut oversized) = (Limits::default(), Vec::new(), None);
     let (now_ms, mut expired) = (SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis(), 0_u64);
     let Counts { rows, malformed } = source.read(&source.bar(), |Row { line, key, value, expire_at, .. }| {
         if key.len() > limits.key_bytes || value.len() > limits.value_bytes {
@@ -83,13 +81,14 @@ fn dry_run(global: &Global, source: &Source, output: &mut Output) -> anyhow::Res
         }
         let has_expired = expire_at.is_some_and(|at| u128::from(at.physical().unix_ms()) <= now_ms);
         expired += u64::from(has_expired);
-        if first.len() < PREVIEW_ROWS {
+        if lines.len() < PREVIEW_ROWS {
             let expiry = match expire_at {
                 Some(at) if has_expired => format!("\texpired at {at}, and would delete the key"),
                 Some(at) => format!("\texpires at {at}"),
                 None => String::new(),
             };
-            first.push((line, preview(global, &key), preview(global, &value) + &expiry));
+            let [key, value] = [key, value].map(|bytes| global.notation().abbreviate(&bytes));
+            lines.push(format!("line {line}: {key}\t{value}{expiry}"));
         }
         ControlFlow::Continue(())
     })?;
@@ -100,18 +99,8 @@ fn dry_run(global: &Global, source: &Source, output: &mut Output) -> anyhow::Res
         notice(&format!("warning: {expired} row(s) have expired, and would delete their keys, even with newer values"));
     }
     let valid = rows - malformed;
-    if global.json {
-        output.json(&json!({ "dry_run": true, "rows": rows, "valid": valid, "written": 0, "malformed": malformed }))?;
-    } else {
-        first.iter().try_for_each(|(line, key, value)| output.line(&format!("line {line}: {key}\t{value}")))?;
-        output.line(&format!("{valid} of {rows} rows would be written, {malformed} malformed"))?;
-    }
+    lines.push(format!("{valid} of {rows} rows would be written, {malformed} malformed"));
+    let object = json!({ "dry_run": true, "rows": rows, "valid": valid, "written": 0, "malformed": malformed });
+    global.print_lines(output, lines, object)?;
     Ok(if malformed == 0 { Exit::Done } else { Exit::Local })
-}
-
-fn preview(global: &Global, bytes: &[u8]) -> String {
-    match bytes.len() {
-        0..=PREVIEW_BYTES => global.notation().format(bytes),
-        size => format!("{}... ({size} bytes)", global.notation().format(&bytes[..PREVIEW_BYTES])),
-    }
 }

@@ -8,12 +8,12 @@ use std::path::Path;
 
 use anyhow::Context;
 use drover_records::{Error, Item, Layout, Reader, Row};
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use indicatif::ProgressBar;
 
 use super::MAX_REPORTED;
 use super::repeats::{EXACT_KEYS, Repeats};
 use crate::cli::exit::UsageError;
-use crate::cli::notice;
+use crate::cli::{notice, progress};
 
 pub struct Source {
     file: File,
@@ -57,11 +57,8 @@ impl Source {
 
     /// A progress bar for one pass over the source.
     pub fn bar(&self) -> ProgressBar {
-        let bar = self.size.map_or_else(ProgressBar::new_spinner, |size| {
-            let style = ProgressStyle::with_template("{bar:30} {bytes}/{total_bytes} {msg} eta {eta}");
-            ProgressBar::new(size).with_style(style.expect("the template is a constant"))
-        });
-        bar.with_finish(ProgressFinish::AndClear)
+        let sized = |size| progress::bar(size, "{bar:30} {bytes}/{total_bytes} {msg} eta {eta}");
+        self.size.map_or_else(ProgressBar::new_spinner, sized)
     }
 
     /// Passes each valid row to `each`. Blocks.

@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use drover_client::{Client, Error, Reason, Timestamp, Versioned};
-use indicatif::{ProgressBar, ProgressFinish};
+use indicatif::ProgressBar;
 use serde_json::json;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -37,7 +37,7 @@ pub async fn run(global: &Global, source: &Source, output: &mut Output) -> anyho
     let mut rows: Vec<(&Bytes, &Expected)> = last.iter().collect();
     rows.sort_unstable_by_key(|&(key, expected)| (expected.line, key));
     let (keys, mut missing, mut different) = (rows.len() as u64, 0, 0);
-    let bar = ProgressBar::new(keys).with_finish(ProgressFinish::AndClear);
+    let bar = ProgressBar::new(keys);
     for batch in chunks(rows, |(key, expected)| key.len() + expected.value_bytes) {
         let keys: Vec<Bytes> = batch.iter().map(|&(key, _)| key.clone()).collect();
         for ((key, expected), (found, read_ts)) in batch.into_iter().zip(values_of(&client, &keys).await?) {

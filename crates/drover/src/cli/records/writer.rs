@@ -85,20 +85,11 @@ mod tests {
     use super::super::super::output::tests::Captured;
     use super::*;
 
-    fn written(format: Format, notation: Notation, rows: &[(Vec<u8>, Vec<u8>)]) -> Vec<u8> {
-        written_with(format, notation, rows, |_| ())
-    }
-
-    fn written_with(
-        format: Format,
-        notation: Notation,
-        rows: &[(Vec<u8>, Vec<u8>)],
-        configure: fn(&mut Writer<'_>),
-    ) -> Vec<u8> {
+    fn written(format: Format, notation: Notation, spreadsheet: bool, rows: &[(Vec<u8>, Vec<u8>)]) -> Vec<u8> {
         let captured = Captured::default();
         let mut output = Output::to(captured.clone());
         let mut writer = Writer::new(format, notation, &mut output);
-        configure(&mut writer);
+        writer.spreadsheet = spreadsheet;
         for (key, value) in rows {
             let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
             let version = Versioned { value, commit_ts: Timestamp::from_raw(65_537), expire_at: None };
@@ -133,12 +124,12 @@ mod tests {
     fn assert_round_trip(rows: &[(Vec<u8>, Vec<u8>)]) {
         for format in [Format::Tsv, Format::Csv, Format::Jsonl] {
             for notation in [Notation::Escaped, Notation::Hex] {
-                let text = written(format, notation, rows);
+                let text = written(format, notation, false, rows);
                 assert_eq!(read_back(format, notation == Notation::Hex, false, text), rows, "{format:?} {notation:?}");
             }
         }
         for format in [Format::Tsv, Format::Csv] {
-            let text = written_with(format, Notation::Escaped, rows, |writer| writer.spreadsheet = true);
+            let text = written(format, Notation::Escaped, true, rows);
             assert_eq!(read_back(format, false, true, text.clone()), rows, "{format:?}");
             let mut cells = read_back(format, false, false, text).into_iter().flat_map(<[_; 2]>::from);
             assert!(!cells.any(|cell| drover_records::spreadsheet::is_formula(&cell)), "{rows:?}");
@@ -166,7 +157,7 @@ mod tests {
     #[test]
     fn hex_notation_applies_to_every_format() {
         let rows = [(b"k\n".to_vec(), b"\xff".to_vec())];
-        let shown = |format, notation| String::from_utf8(written(format, notation, &rows)).unwrap();
+        let shown = |format, notation| String::from_utf8(written(format, notation, false, &rows)).unwrap();
         assert_eq!(shown(Format::Tsv, Notation::Escaped), "k\\x0a\t\\xff\n");
         assert_eq!(shown(Format::Tsv, Notation::Hex), "6b0a\tff\n");
         assert_eq!(shown(Format::Csv, Notation::Hex), "\"6b0a\",\"ff\"\n");

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context;
-use indicatif::{ProgressBar, ProgressFinish};
+use indicatif::ProgressBar;
 
 use super::args::ExportArgs;
 use super::endpoint::{Endpoint, Side};
@@ -17,8 +17,9 @@ use super::writes::Writes;
 use super::{MAX_SKEW_MS, SKEWED, copy, warn_of_notifications};
 use crate::cli::Global;
 use crate::cli::exit::Exit;
-use crate::cli::importing::{interruptible, is_temporary, retry, show_phase};
+use crate::cli::importing::{interruptible, is_temporary, retry};
 use crate::cli::output::Output;
+use crate::cli::progress::show_phase;
 
 /// The default of `proto-max-bulk-len`, which everything in Drover fits.
 const DEFAULT_VALUE_BYTES: usize = 512 << 20;
@@ -100,7 +101,7 @@ async fn prepare(global: &Global, source: Endpoint, target: Endpoint) -> anyhow:
     // The watches start before the first key is read.
     let watch = async || Writes::watch(cluster.clone(), first.clone()).await;
     let writes = retry(is_temporary, watch).await?;
-    let bar = ProgressBar::new(0).with_finish(ProgressFinish::AndClear);
+    let bar = ProgressBar::new(0);
     let databases = list_databases(&mut source, &bar).await?;
     target.select(databases.last().copied().unwrap_or(0));
     target.now_ms().await.context("the target needs each database that has keys in Drover")?;

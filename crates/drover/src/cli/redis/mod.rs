@@ -33,7 +33,6 @@ use args::ImportArgs;
 use endpoint::{Endpoint, Side};
 use feed::Feed;
 use follow::Follower;
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use inventory::{DATABASES, Inventory};
 use pass::{Copier, Pass};
 use reply::{Result, refusal};
@@ -44,6 +43,7 @@ use super::Global;
 use super::exit::{Exit, UsageError};
 use super::importing::{interruptible, is_temporary, retry};
 use super::output::Output;
+use super::progress;
 
 /// Expiries are copied as points in time, so a larger difference between the clocks would distort short TTLs.
 const MAX_SKEW_MS: i64 = 60_000;
@@ -71,10 +71,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
     let limit = target.call(["CONFIG", "GET", "proto-max-bulk-len"]).await.context(UNCHANGED)?;
     let value_bytes = reply::number(&reply::pair(&limit)?[1])?;
     let Inventory { databases, keys, omitted } = Inventory::of(&info);
-    let style = ProgressStyle::with_template("{wide_bar} {percent}%")?;
-    let bar = ProgressBar::new(keys.saturating_mul(if args.follow { 3 } else { 5 }))
-        .with_style(style)
-        .with_finish(ProgressFinish::AndClear);
+    let bar = progress::bar(keys.saturating_mul(if args.follow { 3 } else { 5 }), "{wide_bar} {percent}%");
     let (skipped, patched) = Default::default();
     let mut import = Copier { source, target, databases, value_bytes, skew_ms, skip, skipped, patched, bar };
 

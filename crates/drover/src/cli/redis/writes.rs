@@ -13,6 +13,7 @@ use super::inventory::DATABASES;
 use super::reply::{Result, refusal};
 use super::report::Finding;
 use crate::cli::importing::{retry, show_key};
+use crate::cli::retry::may_pass;
 
 /// The metadata row of a stream's consumer groups extends its parent's key by this mark and two integers.
 const NESTED_MARK: &[u8] = b"\0nested\0";
@@ -50,10 +51,9 @@ impl Writes {
 
     /// Describes a write, if any was acknowledged before this call. Cancelling the call loses none.
     pub async fn find(&mut self, timeout: Duration) -> Result<Option<Finding>> {
-        let is_temporary = |error: &Error| error.is_transient() || error.reason == Reason::Timeout;
         let late =
             || Error::definite(Reason::Timeout, "the watch of Drover's writes made no progress within --timeout");
-        retry(is_temporary, async || tokio::time::timeout(timeout, self.catch_up()).await.map_err(|_| late())?).await
+        retry(may_pass, async || tokio::time::timeout(timeout, self.catch_up()).await.map_err(|_| late())?).await
     }
 
     async fn catch_up(&mut self) -> Result<Option<Finding>> {

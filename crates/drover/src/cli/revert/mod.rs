@@ -10,25 +10,27 @@ mod served;
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
+use anyhow::{Context, Result};
 use bytes::Bytes;
 use drover_backup::{Existing, Progress, Revert, Tally};
 use drover_client::{Client, HoldKeeper, Interval, Reason, Timestamp};
-use indicatif::{ProgressBar, ProgressFinish};
+use futures::TryFutureExt;
+use indicatif::ProgressBar;
 use serde_json::{Map, Value};
 
 use super::backup::{classify, moment, parse_lease};
 use super::exit::{Exit, UsageError};
-use super::interrupt::{interrupted_error, until_signal};
+use super::interrupt::unless_interrupted;
 use super::key_names::KeyNames;
 use super::notation::{RangeArgs, YEAR_2001_MS, parse_period, parse_time};
 use super::output::Output;
+use super::progress::redrawing;
 use super::{Global, notice, objects, scope, tally};
 
 /// The lease until the first write, which is all that a killed preview leaves behind.
 const PREVIEW_LEASE: Duration = Duration::from_secs(300);
 /// The default of `--hold`, which printed commands leave out.
 const DEFAULT_HOLD: &str = "1h";
-const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 const NO_HOLD: &str = "warning: holds need the backup grant, so the old state must stay within storage.gc_retention_ms";
 const SERVED: &str = "For a served keyspace";
 
@@ -180,7 +182,7 @@ fn quoted(name: &str, key: &Bytes) -> String {
 }
 
 /// Returns an exit code if the user declines.
-async fn ask(preview: Vec<String>) -> anyhow::Result<Option<Exit>> {
+async fn ask(preview: Vec<String>) -> Result<Option<Exit>> {
     preview.iter().for_each(|line| notice(line));
     write!(std::io::stderr(), "Continue? [y/N] ")?;
     let answer = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await?.transpose()?;
@@ -199,6 +201,22 @@ async fn release_hold(global: &Global, client: &Client, id: Timestamp) {
     if let Err(error) = client.release_hold(&hold_name(id), &global.actor()).await {
         notice(&format!("warning: the hold {} may remain until its lease ends: {error}", hold_name(id)));
     }
+}
+
+/// Runs the writes of a revert of `things`, and says that the command `again` continues them.
+async fn resumable<T>(global: &Global, again: &str, things: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
+    if !global.json {
+        // A killed process prints no error.
+        notice(&format!("writing; if this is interrupted, continue with:\n  {again}"));
+    }
+    let advice = format!("the revert is unfinished, and some {things} may be written; continue it with `{again}`");
+    unless_interrupted(work).await?.context(advice)
+}
+
+/// The first line of a preview or a result.
+fn headline(written: u64, thing: &str, is_preview: bool, target: &str) -> String {
+    let verb = if is_preview { "would be reverted" } else { "reverted" };
+    format!("{written} {thing}{} {verb} to {target}", if written == 1 { "" } else { "s" })
 }
 
 /// The result as JSON.
@@ -224,13 +242,11 @@ struct Job<'a> {
     revert: Revert,
 }
 
-pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<Exit> {
+pub async fn run(global: &Global, args: Args, output: &mut Output) -> Result<Exit> {
     let interval = args.interval(global)?;
     if !(args.yes || args.dry_run || can_ask()) {
-        return Err(UsageError(
-            "there is no terminal to confirm the revert; nothing was sent; pass --dry-run or --yes".into(),
-        )
-        .into());
+        let why = "there is no terminal to confirm the revert; nothing was sent; pass --dry-run or --yes";
+        return Err(UsageError(why.to_owned()).into());
     }
     let client = global.connect().await?;
     let names = KeyNames::fetch(&client).await?;
@@ -247,11 +263,12 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     let job = Job { global, args, client, interval, to, until, began: earlier.unwrap_or(now), revert };
 
     let keeper = job.take_hold().await?;
-    match job.confirm(output).await {
-        Ok(None) => job.write(keeper, output).await,
-        Ok(Some(exit)) => job.stop(keeper, Ok(exit)).await,
-        Err(error) => job.stop(keeper, Err(error)).await,
+    let Some(end) = job.confirm(output).await.transpose() else { return job.write(keeper, output).await };
+    // This run wrote nothing, but an earlier one still needs its hold.
+    if keeper.is_some() && job.is_new() {
+        release_hold(global, &job.client, job.began).await;
     }
+    end
 }
 
 impl Job<'_> {
@@ -265,7 +282,7 @@ impl Job<'_> {
     }
 
     /// Returns `None` if the user may not take holds.
-    async fn take_hold(&self) -> anyhow::Result<Option<HoldKeeper>> {
+    async fn take_hold(&self) -> Result<Option<HoldKeeper>> {
         let lease = if self.is_new() { PREVIEW_LEASE } else { self.args.hold };
         let keyspaces = [self.client.keyspace_name()];
         match self.client.set_hold_in(&keyspaces, &self.hold(), Some(self.to), lease, &self.global.actor()).await {
@@ -279,7 +296,7 @@ impl Job<'_> {
     }
 
     /// Returns an exit code if nothing is to be written.
-    async fn confirm(&self, output: &mut Output) -> anyhow::Result<Option<Exit>> {
+    async fn confirm(&self, output: &mut Output) -> Result<Option<Exit>> {
         // Even with --yes, this finds missing history or access before the first write.
         let progress = Progress::default();
         let preview = with_spinner(&progress, "compared", self.revert.preview(self.began, &progress)).await;
@@ -294,27 +311,12 @@ impl Job<'_> {
         ask(self.lines(&preview, true)).await
     }
 
-    /// Ends a run that wrote nothing. An earlier run still needs its hold.
-    async fn stop(&self, keeper: Option<HoldKeeper>, result: anyhow::Result<Exit>) -> anyhow::Result<Exit> {
-        if keeper.is_some() && self.is_new() {
-            release_hold(self.global, &self.client, self.began).await;
-        }
-        result
-    }
-
-    async fn write(&self, keeper: Option<HoldKeeper>, output: &mut Output) -> anyhow::Result<Exit> {
+    async fn write(&self, keeper: Option<HoldKeeper>, output: &mut Output) -> Result<Exit> {
         let keeper = keeper.map(|_| self.client.keep_hold(&self.hold(), self.args.hold));
         let again = self.command(if self.args.undo.is_some() { "undo" } else { "resume" });
-        if !self.global.json {
-            // A killed process prints no error.
-            notice(&format!("writing; if this is interrupted, continue with:\n  {again}"));
-        }
         let progress = Progress::default();
-        let done = until_signal(with_spinner(&progress, "done", self.revert.run(self.began, &progress))).await?;
-        let tally = done.unwrap_or_else(|| Err(interrupted_error().into())).map_err(|error| {
-            let advice = format!("the revert is unfinished, and some keys may be written; continue it with `{again}`");
-            explain(self.to, error).context(advice)
-        })?;
+        let work = with_spinner(&progress, "done", self.revert.run(self.began, &progress));
+        let tally = resumable(self.global, &again, "keys", work.map_err(|error| explain(self.to, error))).await?;
         let undo = self.args.undo.is_none().then(|| self.command("undo"));
         let is_held = keeper.is_some();
         drop(keeper);
@@ -345,18 +347,14 @@ impl Job<'_> {
     }
 
     fn lines(&self, tally: &Tally, is_preview: bool) -> Vec<String> {
-        let verb = if is_preview { "would be reverted" } else { "reverted" };
         let target = if self.args.undo.is_some() { self.until } else { self.to };
-        let keys = if tally.written() == 1 { "key" } else { "keys" };
-        let head = format!("{} {keys} {verb} to {}", tally.written(), moment(target));
+        let head = headline(tally.written(), "key", is_preview, &moment(target));
         [head].into_iter().chain(tally::lines(tally, self.global.notation())).collect()
     }
 
     fn report(&self, tally: &Tally, undo: Option<&str>, output: &mut Output) -> std::io::Result<()> {
-        if !self.global.json {
-            return self.lines(tally, self.args.dry_run).iter().try_for_each(|line| output.line(line));
-        }
-        output.json(&summary(tally::fields(tally), [self.began, self.to, self.until], self.args.dry_run, undo))
+        let object = summary(tally::fields(tally), [self.began, self.to, self.until], self.args.dry_run, undo);
+        self.global.print_lines(output, self.lines(tally, self.args.dry_run), object)
     }
 }
 
@@ -377,11 +375,6 @@ fn explain(to: Timestamp, error: drover_backup::Error) -> anyhow::Error {
 }
 
 async fn with_spinner<T>(progress: &Progress, verb: &str, work: impl Future<Output = T>) -> T {
-    let (spinner, mut work) = (ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear), Box::pin(work));
-    loop {
-        match tokio::time::timeout(REDRAW_INTERVAL, &mut work).await {
-            Ok(done) => return done,
-            Err(_) => spinner.set_message(format!("{} keys {verb}", progress.status().rows)),
-        }
-    }
+    let spinner = ProgressBar::new_spinner();
+    redrawing(work, || spinner.set_message(format!("{} keys {verb}", progress.status().rows))).await
 }

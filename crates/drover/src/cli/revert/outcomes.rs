@@ -6,6 +6,7 @@ use serde_json::{Map, Value};
 use crate::cli::Global;
 use crate::cli::notation::Notation;
 use crate::cli::output::Output;
+use crate::cli::tally;
 
 const EXAMPLES: usize = 3;
 
@@ -51,9 +52,7 @@ impl Outcomes {
     pub fn lines(&self, notation: Notation) -> impl Iterator<Item = String> {
         OUTCOMES.into_iter().filter_map(move |(outcome, _, text)| {
             let (count, examples) = self.0.get(&outcome)?;
-            let names: Vec<_> = examples.iter().map(|object| describe(object, notation)).collect();
-            let more = if *count > names.len() as u64 { ", ..." } else { "" };
-            Some(format!("  {count} {text}: {}{more}", names.join(", ")))
+            Some(tally::line(*count, text, examples.iter().map(|object| describe(object, notation)).collect()))
         })
     }
 }

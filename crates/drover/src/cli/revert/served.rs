@@ -6,16 +6,15 @@ use drover_client::{Client, Error, Hold, HoldKeeper, Interval, Reason, Timestamp
 use drover_types::protocols::Protocol;
 use drover_wire::proto::v1::RevertOutcome::{Kept, Lost, Newer, Unchanged};
 use drover_wire::proto::v1::{RevertObjectsRequest, RevertObjectsResponse};
-use indicatif::{ProgressBar, ProgressFinish};
+use indicatif::ProgressBar;
 
 use super::outcomes::{self, Outcomes};
 use super::plan::Plan;
-use super::{Args, NO_HOLD, PREVIEW_LEASE, ask, hold_name, release_hold, summary};
+use super::{Args, NO_HOLD, PREVIEW_LEASE, ask, headline, hold_name, release_hold, resumable, summary};
 use crate::cli::backup::moment;
 use crate::cli::exit::{Exit, UsageError};
-use crate::cli::interrupt::{interrupted_error, until_signal};
 use crate::cli::output::Output;
-use crate::cli::{Global, notice};
+use crate::cli::{Global, notice, retry};
 
 /// One step may copy a large collection.
 const STEP_TIMEOUT: Duration = Duration::from_secs(300);
@@ -152,15 +151,7 @@ impl Job<'_> {
         let Self { global, args, client, plan, began, .. } = self;
         let keeper = keeper.map(|_| client.keep_hold(&hold_name(*began), args.hold));
         let again = plan.command(global, &format!("{} --resume {began}", args.hold_flag()));
-        if !global.json {
-            notice(&format!("writing; if this is interrupted, continue with:\n  {again}"));
-        }
-        let done = until_signal(self.pass(false, args.list, output)).await?;
-        let pass = done.unwrap_or_else(|| Err(interrupted_error().into())).map_err(|error| {
-            error.context(format!(
-                "the revert is unfinished, and some objects may be written; continue it with `{again}`"
-            ))
-        })?;
+        let pass = resumable(global, &again, "objects", self.pass(false, args.list, output)).await?;
         // Skipped objects can be copied for as long as the hold lasts.
         if keeper.map(drop).is_some()
             && let Err(error) = client.raise_hold(&hold_name(*began), plan.to.min(plan.until), args.hold).await
@@ -173,7 +164,7 @@ impl Job<'_> {
 
     async fn pass(&self, dry_run: bool, lists: bool, output: &mut Output) -> anyhow::Result<Pass> {
         let spinner = if lists { ProgressBar::hidden() } else { ProgressBar::new_spinner() };
-        let (spinner, mut pass, mut seen) = (spinner.with_finish(ProgressFinish::AndClear), Pass::default(), 0);
+        let (mut pass, mut seen) = (Pass::default(), 0);
         for (number, plan) in self.databases.iter().enumerate() {
             // The first write to a numbered database creates its keyspace.
             let new_is_empty = number > 0 && plan.from_keyspace.is_none();
@@ -206,16 +197,13 @@ impl Job<'_> {
 
     async fn step(&self, request: &RevertObjectsRequest) -> Result<RevertObjectsResponse, Error> {
         let (client, mut failed) = (self.client.with_deadline(self.global.timeout.max(STEP_TIMEOUT)), None);
-        let mut error = loop {
-            match client.revert_objects(request).await {
-                Ok(step) => return Ok(step),
-                Err(error)
-                    if !is_temporary(&error) || failed.get_or_insert_with(Instant::now).elapsed() > RETRY_FOR =>
-                {
-                    break error;
-                }
-                Err(_) => tokio::time::sleep(RETRY_DELAY).await,
-            }
+        let pause = |error: &Error| {
+            (is_temporary(error) && failed.get_or_insert_with(Instant::now).elapsed() <= RETRY_FOR)
+                .then_some(RETRY_DELAY)
+        };
+        let mut error = match retry::with_pauses(pause, async || client.revert_objects(request).await).await {
+            Ok(step) => return Ok(step),
+            Err(error) => error,
         };
         if error.reason == Reason::SnapshotTooOld {
             error.message = format!(
@@ -232,10 +220,8 @@ impl Job<'_> {
     }
 
     fn lines(&self, Pass { outcomes, .. }: &Pass, is_preview: bool) -> Vec<String> {
-        let verb = if is_preview { "would be reverted" } else { "reverted" };
-        let objects = if outcomes.written() == 1 { "object" } else { "objects" };
         let source = self.plan.from_keyspace.as_ref().map(|name| format!("keyspace {name} at ")).unwrap_or_default();
-        let head = format!("{} {objects} {verb} to {source}{}", outcomes.written(), moment(self.plan.to));
+        let head = headline(outcomes.written(), "object", is_preview, &(source + &moment(self.plan.to)));
         [head].into_iter().chain(outcomes.lines(self.global.notation())).collect()
     }
 
@@ -252,30 +238,23 @@ impl Job<'_> {
     fn report(&self, pass: &Pass, output: &mut Output) -> std::io::Result<()> {
         let Self { global, args, plan, .. } = self;
         if global.json {
-            return output.json(&summary(
-                pass.outcomes.fields(),
-                [self.began, plan.to, plan.until],
-                args.dry_run,
-                None,
-            ));
+            let times = [self.began, plan.to, plan.until];
+            return output.json(&summary(pass.outcomes.fields(), times, args.dry_run, None));
         }
-        self.lines(pass, args.dry_run).iter().try_for_each(|line| output.line(line))?;
+        output.lines(self.lines(pass, args.dry_run))?;
         output.flush()?;
         self.kept_notice(pass).iter().for_each(|line| notice(line));
         if !args.list && pass.outcomes.count(&[Kept, Newer, Lost]) > 0 {
             notice(&format!("to list every object by name:\n  {}", plan.command(global, " --dry-run --list")));
         }
         if let Some(copy) = &pass.copy {
-            notice(&format!(
-                "to copy the old state of a skipped object, if it had one:\n  {}",
-                copy.command(global, "")
-            ));
+            let command = copy.command(global, "");
+            notice(&format!("to copy the old state of a skipped object, if it had one:\n  {command}"));
         }
         Ok(())
     }
 }
 
 fn is_temporary(error: &Error) -> bool {
-    let may_pass = matches!(error.reason, Reason::Timeout | Reason::TxnConflict | Reason::TxnAborted);
-    may_pass || error.is_transient() || error.is_unknown()
+    retry::may_pass(error) || error.is_unknown() || matches!(error.reason, Reason::TxnConflict | Reason::TxnAborted)
 }

@@ -103,9 +103,11 @@ mod tests {
             ..Route::default()
         };
         let routes = [route(1, "", Some("m")), route(2, "m", None)];
-        let range = |id, from: Option<&'static str>, to: Option<&'static str>| {
-            let interval =
-                within(&routes, RouteId(id), from.map(Into::into), to.map(Into::into), drover_types::escape).ok()?;
+        let select = |id, from: Option<&'static str>, to: Option<&'static str>| {
+            within(&routes, RouteId(id), from.map(Into::into), to.map(Into::into), drover_types::escape)
+        };
+        let range = |id, from, to| {
+            let interval = select(id, from, to).ok()?;
             Some((interval.start().clone(), interval.end().as_key().cloned()))
         };
         assert_eq!(range(1, None, None), Some(("".into(), Some("m".into()))));
@@ -115,9 +117,6 @@ mod tests {
         assert_eq!(range(9, Some("c"), None), Some(("c".into(), None)), "the cluster rejects unknown routes");
         assert_eq!(range(2, Some("p"), Some("n")), None);
         assert_eq!(range(1, None, Some("m")), Some(("".into(), Some("m".into()))));
-        let refused = |id, from: Option<&'static str>, to: Option<&'static str>| {
-            within(&routes, RouteId(id), from.map(Into::into), to.map(Into::into), drover_types::escape).unwrap_err().0
-        };
         // The error names the offending bound and the route that contains it.
         for (id, from, to, holder) in [
             (1, Some("m"), None, "\"m\" is in route 2, \"m\" to the end, which group 7 serves"),
@@ -126,7 +125,7 @@ mod tests {
             (2, Some("c"), None, "\"c\" is in route 1, \"\" to before \"m\", which group 7 serves"),
             (2, None, Some("c"), "\"c\" is in route 1"),
         ] {
-            let text = refused(id, from, to);
+            let text = select(id, from, to).unwrap_err().0;
             assert!(text.contains(&format!("is outside route {id}")) && text.contains(holder), "{text}");
         }
     }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::{RouteKeys, serves_keyspace};
 use crate::cli::Global;
-use crate::cli::output::Output;
+use crate::cli::output::{Output, or_mark};
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -56,18 +56,14 @@ fn table(output: &mut Output, routes: &[HotRoute], keys: &RouteKeys) -> io::Resu
             keys.format(&route.start),
             keys.format_end(route.end.as_deref()),
             route.group_id.to_string(),
-            or_unknown(hot.leader),
-            or_unknown(statistics.recent_load),
-            or_unknown(statistics.load.map(|load| format!("{early}{load}"))),
-            or_unknown(statistics.bytes.map(ByteSize)),
+            or_mark("?", hot.leader),
+            or_mark("?", statistics.recent_load),
+            or_mark("?", statistics.load.map(|load| format!("{early}{load}"))),
+            or_mark("?", statistics.bytes.map(ByteSize)),
             pattern(&statistics, keys),
         ]
     });
     output.table(&["route", "start", "end", "group", "leader", "now/s", "average/s", "size", "pattern"], rows.collect())
-}
-
-fn or_unknown(figure: Option<impl ToString>) -> String {
-    figure.map_or_else(|| "?".to_owned(), |figure| figure.to_string())
 }
 
 fn pattern(statistics: &RouteStatistics, keys: &RouteKeys) -> String {
@@ -87,19 +83,16 @@ fn pattern(statistics: &RouteStatistics, keys: &RouteKeys) -> String {
 }
 
 fn json_route(hot: &HotRoute, keys: &RouteKeys) -> Value {
-    let with_key = |mut object: Value, name: &str, key: &[u8]| {
-        keys.add_json(object.as_object_mut().expect("keys are added only to objects"), name, key);
+    let with_key = |mut object: Value, key: &[u8]| {
+        keys.add_json(object.as_object_mut().expect("keys are added only to objects"), "key", key);
         object
     };
     let split = |split: SplitPoint| {
         let SplitPoint { key, load_below, bytes_below, crossing_above, .. } = split;
-        with_key(
-            json!({ "load_below": load_below, "bytes_below": bytes_below, "crossing": crossing_above }),
-            "key",
-            &key,
-        )
+        let figures = json!({ "load_below": load_below, "bytes_below": bytes_below, "crossing": crossing_above });
+        with_key(figures, &key)
     };
-    let hot_key = |hot: HotKey| with_key(json!({ "load": hot.load, "split": hot.split.map(split) }), "key", &hot.key);
+    let hot_key = |hot: HotKey| with_key(json!({ "load": hot.load, "split": hot.split.map(split) }), &hot.key);
     let (route, statistics) = (&hot.route, hot.statistics.clone().unwrap_or_default());
     let object = json!({
         "route": route.route_id,

@@ -14,7 +14,7 @@ use crate::cli::interrupt::change;
 use crate::cli::output::Output;
 use crate::cli::pace::Pace;
 use crate::cli::settle::Settle;
-use crate::cli::{Global, job, notice};
+use crate::cli::{Global, job, notice, retry};
 
 /// Delay before asking a group again to join the routes.
 const JOIN_INTERVAL: Duration = Duration::from_millis(500);
@@ -77,26 +77,15 @@ async fn merge(
     loop {
         // Each step follows from the routes and jobs, so it is safe to repeat until an outage ends.
         let repeats = std::mem::replace(&mut has_begun, true);
-        let advance = async {
-            loop {
-                match client.advance_merge(plan, options, &actor).await {
-                    Err(error)
-                        if repeats
-                            && (error.is_transient() || error.is_unknown() || error.reason == Reason::Timeout) =>
-                    {
-                        tokio::time::sleep(JOIN_INTERVAL).await;
-                    }
-                    advanced => return advanced,
-                }
-            }
-        };
+        let pause =
+            |error: &Error| (repeats && (retry::may_pass(error) || error.is_unknown())).then_some(JOIN_INTERVAL);
+        let advance = retry::with_pauses(pause, async || client.advance_merge(plan, options, &actor).await);
         match change(Settle::Check("route list".to_owned()), advance).await? {
             MergeProgress::Moving(job) => {
                 // Abandoning a job cancels the merge that runs then, but not one that starts during the job's cleanup.
                 let was_abandoned = !repeats && job.phase() == JobPhase::Abandoning;
-                let exit =
-                    job::watch(client, &job::Printer::new(global, client), JobId(job.job_id), Some(*job), output)
-                        .await?;
+                let printer = job::Printer::new(global, client);
+                let exit = job::watch(client, &printer, JobId(job.job_id), Some(*job), output).await?;
                 if exit != Exit::Done && !(was_abandoned && exit == Exit::No) {
                     return Ok(exit);
                 }

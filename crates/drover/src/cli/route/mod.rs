@@ -23,6 +23,7 @@ use super::exit::{Exit, UsageError};
 use super::interrupt::unless_interrupted;
 use super::key_names::KeyNames;
 use super::output::Output;
+use super::retry;
 use super::settle::Settle;
 
 #[derive(Debug, Subcommand)]
@@ -90,6 +91,7 @@ pub enum Command {
 
 /// Maximum attempts of a split or move that races with other catalog changes, without `--expect-version`.
 const SPLIT_ATTEMPTS: usize = 20;
+const RESUME_DELAY: Duration = Duration::from_millis(200);
 
 pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
     let notation = global.notation();
@@ -177,18 +179,17 @@ async fn split(
     expect: Option<CatalogVersion>,
     actor: &str,
 ) -> anyhow::Result<drover_client::SplitRangeResponse> {
-    let mut last = None;
-    for _ in 0..SPLIT_ATTEMPTS {
+    let mut retries = 1..SPLIT_ATTEMPTS;
+    loop {
         let version = match expect {
             Some(version) => version,
             None => client.route_ownership(key.clone()).await.map(|found| CatalogVersion(found.version))?,
         };
         match unless_interrupted(client.split_route(version, route, key.clone(), actor)).await? {
-            Err(error) if expect.is_none() && is_version_conflict(&error) => last = Some(error),
+            Err(error) if expect.is_none() && is_version_conflict(&error) && retries.next().is_some() => {}
             done => return done.map_err(|error| Settle::Check("route list".to_owned()).add_to(error)),
         }
     }
-    Err(last.expect("there was an attempt").into())
 }
 
 /// Whether the catalog version changed and this request definitely did not apply.
@@ -205,13 +206,9 @@ async fn watch(global: &Global, from: Option<CatalogVersion>, output: &mut Outpu
             known = Printer::new(global, &client).event(output, &event)?.or(known);
             output.flush()?;
         }
-        events = loop {
-            tokio::time::sleep(Duration::from_millis(200)).await;
-            match client.watch_routes(known).await {
-                Err(error) if error.is_transient() || error.reason == Reason::Timeout => {}
-                resumed => break resumed?,
-            }
-        };
+        tokio::time::sleep(RESUME_DELAY).await;
+        let pause = |error: &_| retry::may_pass(error).then_some(RESUME_DELAY);
+        events = retry::with_pauses(pause, async || client.watch_routes(known).await).await?;
     }
 }
 

@@ -47,8 +47,8 @@ pub async fn run(
 ) -> anyhow::Result<Exit> {
     let client = global.connect().await?;
     let (printer, names) = (job::Printer::new(global, &client), KeyNames::fetch(&client).await?);
-    let mut last = None;
-    for _ in 0..SPLIT_ATTEMPTS {
+    let mut retries = 1..SPLIT_ATTEMPTS;
+    loop {
         let routes = client.routes().await?;
         if client.keyspace_id() != 0 && routes.routes.iter().all(|route| route.route_id != params.route.0) {
             let advice = format!("nothing was changed; run `drover route list --keyspace {}`", client.keyspace_name());
@@ -68,7 +68,8 @@ pub async fn run(
             return Ok(if plan.refusal.is_none() { Exit::Done } else { Exit::No });
         }
         match unless_interrupted(client.start_move(&request, &global.actor())).await? {
-            Err(error) if params.expect_version.is_none() && is_version_conflict(&error) => last = Some(error),
+            Err(error)
+                if params.expect_version.is_none() && is_version_conflict(&error) && retries.next().is_some() => {}
             Err(error) => return Err(Settle::Check("job list".to_owned()).add_to(error)),
             Ok(started) => {
                 let id = JobId(started.job_id);
@@ -83,5 +84,4 @@ pub async fn run(
             }
         }
     }
-    Err(last.expect("there was an attempt").into())
 }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::RouteKeys;
 use crate::cli::Global;
-use crate::cli::output::Output;
+use crate::cli::output::{Output, or_mark};
 
 pub struct Printer {
     keys: RouteKeys,
@@ -50,12 +50,9 @@ impl Printer {
                 route.group_id.to_string(),
                 route.shard_id.to_string(),
                 state(route),
-                route.acquired_version.map_or_else(|| "-".to_owned(), |version| version.to_string()),
-                if route.leader == 0 { "?".to_owned() } else { route.leader.to_string() },
-                route
-                    .row_bytes
-                    .or(route.approximate_bytes)
-                    .map_or_else(|| "-".to_owned(), |bytes| ByteSize(bytes).to_string()),
+                or_mark("-", route.acquired_version),
+                or_mark("?", present(route.leader)),
+                or_mark("-", route.row_bytes.or(route.approximate_bytes).map(ByteSize)),
             ]
         });
         output.table(&["route", "start", "end", "group", "shard", "state", "version", "leader", "size"], rows.collect())
@@ -133,27 +130,15 @@ mod tests {
     use crate::cli::output::tests::printed;
 
     fn render(json: bool) -> String {
+        let last = Route { route_id: 5, start: "m\0".into(), state: RouteState::Active.into(), ..Route::default() };
         let route = Route {
             route_id: 4,
             start: "a".into(),
             end: Some("m\0".into()),
-            group_id: 2,
-            shard_id: 3,
             leader: 1,
-            state: RouteState::Active.into(),
-            job_id: 0,
             approximate_bytes: Some(2_048),
-            row_bytes: None,
             acquired_version: Some(3),
-        };
-        let last = Route {
-            route_id: 5,
-            start: "m\0".into(),
-            end: None,
-            leader: 0,
-            approximate_bytes: None,
-            acquired_version: None,
-            ..route.clone()
+            ..last.clone()
         };
         printed(|output| Printer { keys: RouteKeys::PLAIN, json }.list(output, CatalogVersion(7), &[route, last]))
     }

@@ -181,7 +181,7 @@ pub fn tree() -> clap::Command {
     tree
 }
 
-/// The commands that completion offers. It leaves out `del`, which may not be allowed where `delete` is.
+/// The commands that completion offers. It leaves out `del`, whose needs depend on its arguments.
 pub fn commands() -> Vec<String> {
     tree().get_subcommands().map(|command| command.get_name().to_owned()).filter(|name| name != "del").collect()
 }

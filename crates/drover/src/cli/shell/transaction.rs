@@ -49,7 +49,7 @@ impl OpenTransaction {
             object["increments"] = increments.iter().map(increment).collect();
             return output.json(&object);
         }
-        contents_lines(notation, id, self.read_only, &contents, age).iter().try_for_each(|line| output.line(line))?;
+        output.lines(contents_lines(notation, id, self.read_only, &contents, age))?;
         if !increments.is_empty() {
             output.line(&count(increments.len(), "increment", "increments"))?;
         }
