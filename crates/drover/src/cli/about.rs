@@ -8,9 +8,7 @@ use clap::Subcommand;
 use clap_complete::Shell;
 use serde_json::json;
 
-use super::Global;
-use super::exit::Exit;
-use super::output::Output;
+use super::{Exit, Global, Output};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 

@@ -5,9 +5,7 @@ use drover_report::json::{Clients, SlowLog};
 use drover_wire::proto::v1::{ClientLoad, ListSlowRequest, SlowCommand, UnansweredNode};
 
 use super::compat::format_time;
-use super::exit::Exit;
-use super::output::Output;
-use super::{Global, notice};
+use super::{Exit, Global, Output, notice};
 
 /// The table leaves out a phase below this part of its command.
 const MIN_PHASE_PERCENT: u64 = 2;

@@ -11,12 +11,8 @@ use drover_report::health::{PAUSED, balance_summary};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 
-use super::exit::Exit;
-use super::interrupt::change;
-use super::output::Output;
 use super::retry::may_pass;
-use super::settle::Settle;
-use super::{Global, notice};
+use super::{Exit, Global, Output, Settle, change, notice};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use drover_report::health::{StopCheck, StopRequest};
 
-use super::exit::Exit;
-use super::output::Output;
-use super::{Global, health, notation};
+use super::{Exit, Global, Output, health, notation};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 

@@ -12,9 +12,7 @@ use drover_tls::{Certificate, Certificates, Files, Revocation, RevocationList, S
 use serde::Serialize;
 use serde_json::json;
 
-use super::exit::{Exit, UsageError};
-use super::output::Output;
-use super::{Global, notice};
+use super::{Exit, Global, Output, UsageError, notice};
 
 const MAX_LIFETIME: Duration = Duration::from_secs(36_525 * 86_400);
 

@@ -5,11 +5,7 @@ use drover_client::{CompatAction, CompatOutcome, CompatResponse, SoftwareVersion
 use drover_report::json;
 use serde_json::json;
 
-use super::Global;
-use super::exit::Exit;
-use super::interrupt::change;
-use super::output::Output;
-use super::settle::Settle;
+use super::{Exit, Global, Output, Settle, change};
 
 #[derive(Debug, Clone, Copy, Subcommand)]
 pub enum Command {

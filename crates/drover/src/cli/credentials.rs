@@ -8,7 +8,7 @@ use clap::Args;
 use drover_client::{ClientBuilder, read_token_file};
 use drover_tls::{Certificates, Dialer, Files};
 
-use super::exit::UsageError;
+use super::UsageError;
 
 const USER: &str = "DROVER_USER";
 const TOKEN: &str = "DROVER_TOKEN";

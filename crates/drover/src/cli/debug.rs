@@ -12,9 +12,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::json;
 
-use super::exit::Exit;
-use super::output::Output;
-use super::{Global, health, notice, status};
+use super::{Exit, Global, Output, health, notice, status};
 
 const BLOCK_BYTES: usize = 512;
 

@@ -5,12 +5,9 @@ use drover_client::{Client, Error, Interval, Reason, Timestamp, WriteAnswer, Wri
 use indicatif::ProgressBar;
 use serde_json::json;
 
-use super::exit::{Exit, UsageError};
 use super::interrupt::unless_interrupted;
-use super::notation::{Notation, RangeArgs};
-use super::output::Output;
-use super::settle::Settle;
-use super::{Global, kv, notice, revert};
+use super::notation::RangeArgs;
+use super::{Exit, Global, Notation, Output, Settle, UsageError, kv, notice, revert};
 
 #[derive(Debug, clap::Args)]
 pub struct Args {

@@ -10,11 +10,9 @@ use drover_datadir::durable;
 use drover_records::spreadsheet::is_formula;
 use indicatif::ProgressBar;
 
-use super::exit::{Exit, UsageError};
 use super::notation::{RangeArgs, parse_time};
-use super::output::Output;
 use super::records::{Format, Writer};
-use super::{Global, notice};
+use super::{Exit, Global, Output, UsageError, notice};
 
 /// How long the hold outlives a dump that is killed.
 const LEASE: Duration = Duration::from_secs(300);

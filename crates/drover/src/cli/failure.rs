@@ -4,11 +4,8 @@ use drover_client::{Error, Reason};
 use drover_report::json::without_nulls;
 use serde_json::{Value, json};
 
-use super::exit::{Exit, UsageError};
-use super::notation::Notation;
-use super::output::Output;
-use super::settle::{Settle, Unsettled};
-use super::{Global, notice};
+use super::settle::Unsettled;
+use super::{Exit, Global, Notation, Output, Settle, UsageError, notice};
 
 /// The syntax in which to suggest the command that settles an unknown outcome.
 #[derive(Debug, Clone, Copy)]

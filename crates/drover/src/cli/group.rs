@@ -14,12 +14,8 @@ use indicatif::ProgressBar;
 use serde_json::json;
 
 use super::balance::wait_for_planner;
-use super::exit::Exit;
-use super::interrupt::change;
-use super::output::Output;
 use super::retry::may_pass;
-use super::settle::Settle;
-use super::{Global, notice};
+use super::{Exit, Global, Output, Settle, change, notice};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

@@ -10,9 +10,7 @@ use drover_report::json::History;
 use drover_wire::proto::v1;
 use futures::future::join_all;
 
-use super::exit::Exit;
-use super::output::Output;
-use super::{ENDPOINTS_ADVICE, Global, notice};
+use super::{ENDPOINTS_ADVICE, Exit, Global, Output, notice};
 
 /// How long to wait for everything but the nodes' status, which needs no catalog and matters most when that is down.
 pub const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);

@@ -6,11 +6,9 @@ use drover_wire::proto::v1::{Object, ObjectHistoryRequest, ObjectVersion};
 use serde_json::Value;
 
 use super::compat::time_of;
-use super::exit::Exit;
 use super::key_names::KeyNames;
 use super::notation::parse_time;
-use super::output::Output;
-use super::{Global, notice, objects};
+use super::{Exit, Global, Output, notice, objects};
 
 /// How often in a row garbage collection may overtake the read.
 const ATTEMPTS: usize = 5;

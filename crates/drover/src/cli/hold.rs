@@ -6,14 +6,10 @@ use clap::Subcommand;
 use drover_client::{Hold, Timestamp};
 use serde_json::{Value, json};
 
-use super::Global;
 use super::compat::time_of;
-use super::exit::Exit;
-use super::interrupt::change;
 use super::notation::{parse_duration, parse_time};
-use super::output::Output;
 use super::scope::parse_name;
-use super::settle::Settle;
+use super::{Exit, Global, Output, Settle, change};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

@@ -11,11 +11,8 @@ use drover_client::{Error, Reason};
 use drover_tls::pem::Pem;
 use rustls::{ClientConfig, RootCertStore};
 
-use super::exit::UsageError;
 use super::interrupt::until_signal;
-use super::notation::Notation;
-use super::output::Output;
-use super::{Global, notice};
+use super::{Global, Notation, Output, UsageError, notice};
 
 /// How often an import checks whether to cut over.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(200);

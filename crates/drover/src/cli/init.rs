@@ -5,11 +5,8 @@ use std::time::Duration;
 use drover_client::Initialized;
 use serde_json::json;
 
-use super::exit::Exit;
 use super::interrupt::unless_interrupted;
-use super::output::Output;
-use super::settle::Settle;
-use super::{Global, endpoint_error, notice};
+use super::{Exit, Global, Output, Settle, endpoint_error, notice};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

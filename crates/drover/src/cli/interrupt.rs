@@ -12,7 +12,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag::register_conditional_default;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use super::settle::Settle;
+use super::Settle;
 
 /// The error for an interrupted request that may have been sent.
 pub fn interrupted_error() -> Error {

@@ -12,11 +12,8 @@ use drover_server::node::{CAPABILITIES, build_version};
 use serde_json::json;
 use toml::toml;
 
-use super::exit::{Exit, UsageError};
-use super::interrupt::change;
 use super::node::check_advice;
-use super::output::Output;
-use super::{Global, notice};
+use super::{Exit, Global, Output, UsageError, change, notice};
 
 /// `drover node join`.
 #[derive(Debug, Args)]

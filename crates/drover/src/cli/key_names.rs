@@ -4,7 +4,7 @@ use drover_client::{Client, Error, Keyspace};
 use drover_types::protocols::Protocol;
 use serde_json::{Map, Value};
 
-use super::notation::Notation;
+use super::Notation;
 
 #[derive(Debug, Clone, Copy)]
 pub struct KeyNames {

@@ -14,13 +14,12 @@ use drover_client::{
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 
-use super::exit::{Exit, UsageError};
-use super::interrupt::change;
 use super::key_names::KeyNames;
-use super::notation::{Notation, RangeArgs, parse_duration, parse_hex, parse_period, parse_time};
-use super::output::Output;
-use super::settle::{Settle, print_verdict};
-use super::{Global, delete_range, history, notice, update, watch, wildcard};
+use super::notation::{RangeArgs, parse_duration, parse_hex, parse_period, parse_time};
+use super::settle::print_verdict;
+use super::{
+    Exit, Global, Notation, Output, Settle, UsageError, change, delete_range, history, notice, update, watch, wildcard,
+};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

@@ -87,10 +87,12 @@ use exit::{Exit, escape_arguments, exit_for, usage_error};
 pub use failure::format_error;
 use failure::{Syntax, print_failure, report_error};
 pub use interrupt::Interrupts;
+use interrupt::change;
 pub use lock::{signals, watchdog};
 use notation::Notation;
 use output::Output;
 use serde_json::Value;
+use settle::Settle;
 
 const ENDPOINTS_ADVICE: &str = "; name a running node in --endpoints or DROVER_ENDPOINTS";
 

@@ -8,13 +8,9 @@ use drover_report::health::Healing;
 use drover_report::{audit, json};
 use serde_json::json;
 
-use super::Global;
 use super::balance::wait_for_planner;
 use super::compat::{format_time, format_version};
-use super::exit::Exit;
-use super::interrupt::change;
-use super::output::Output;
-use super::settle::Settle;
+use super::{Exit, Global, Output, Settle, change};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

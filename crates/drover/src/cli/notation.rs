@@ -5,8 +5,7 @@ pub use drover_records::parse_hex;
 use drover_types::{End, Interval, PhysicalMs, Timestamp, escape, unescape};
 use serde_json::{Map, Value};
 
-use super::exit::UsageError;
-use super::wildcard;
+use super::{UsageError, wildcard};
 
 /// How bytes are written as text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

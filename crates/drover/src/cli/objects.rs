@@ -6,10 +6,8 @@ use drover_wire::proto::v1::{self, Object, ObjectAttribute};
 use serde_json::{Map, Value};
 
 use super::compat::time_of;
-use super::exit::Exit;
-use super::notation::{Notation, RangeArgs, parse_time};
-use super::output::Output;
-use super::{Global, notice};
+use super::notation::{RangeArgs, parse_time};
+use super::{Exit, Global, Notation, Output, notice};
 
 const PAGE: u64 = 1_000;
 

@@ -4,11 +4,9 @@ use bytes::Bytes;
 use drover_client::{Client, Error, Idempotency, Timestamp, TxnId};
 use serde_json::{Value, json};
 
-use super::Global;
 use super::compat::time_of;
-use super::notation::Notation;
-use super::output::Output;
 use super::shell::words::word;
+use super::{Global, Notation, Output};
 
 /// What to do about an unknown outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]

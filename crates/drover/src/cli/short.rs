@@ -8,9 +8,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use drover_client::Timestamp;
 
-use super::exit::UsageError;
 use super::notation::{RangeArgs, parse_duration, parse_period};
-use super::{Global, delete_range, history, kv, update, watch};
+use super::{Global, UsageError, delete_range, history, kv, update, watch};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

@@ -8,10 +8,9 @@ use drover_report::json::{self, NodeReport, extend, present, without};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
-use super::exit::Exit;
 use super::health::{self, Report};
-use super::output::{Output, or_mark};
-use super::{Global, balance};
+use super::output::or_mark;
+use super::{Exit, Global, Output, balance};
 
 pub async fn run(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {
     let report = health::connect_and_fetch(global).await;

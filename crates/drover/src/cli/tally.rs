@@ -3,7 +3,7 @@
 use drover_backup::{Outcome, Tally};
 use serde_json::{Map, Value};
 
-use super::notation::Notation;
+use super::Notation;
 
 /// Each outcome with its JSON field and its description.
 const OUTCOMES: [(Outcome, &str, &str); 7] = [

@@ -13,14 +13,11 @@ use drover_client::{
 use drover_report::json::extend;
 use serde_json::{Map, Value, json};
 
-use super::exit::{Exit, UsageError};
-use super::interrupt::{InFlight, change};
+use super::interrupt::InFlight;
 use super::kv::{no_value_json, row_line};
-use super::notation::Notation;
-use super::output::Output;
-use super::settle::{Settle, print_verdict};
+use super::settle::print_verdict;
 use super::shell::words;
-use super::{Global, notice};
+use super::{Exit, Global, Notation, Output, Settle, UsageError, change, notice};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

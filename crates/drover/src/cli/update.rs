@@ -6,12 +6,9 @@ use bytes::Bytes;
 use drover_client::{Atomic, AtomicAnswer, Client, Edit, Error, Versioned, WriteAnswer, WriteId};
 use serde_json::json;
 
-use super::exit::Exit;
 use super::interrupt::InFlight;
 use super::notation::parse_period;
-use super::output::Output;
-use super::settle::Settle;
-use super::{Global, kv, notice};
+use super::{Exit, Global, Output, Settle, kv, notice};
 
 #[derive(Debug, clap::Args)]
 pub struct IncrementArgs {

@@ -8,12 +8,10 @@ use drover_client::{Error, Interval, Reason, Timestamp, Watch, WatchEvent, Watch
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::{Value, json};
 
-use super::exit::{Exit, UsageError};
 use super::key_names::KeyNames;
 use super::kv::{no_value_json, row_json};
-use super::notation::{Notation, RangeArgs, YEAR_2001_MS, parse_time};
-use super::output::Output;
-use super::{Global, notice, wildcard};
+use super::notation::{RangeArgs, YEAR_2001_MS, parse_time};
+use super::{Exit, Global, Notation, Output, UsageError, notice, wildcard};
 
 /// The interval of `--progress`, and the precision with which `--until` ends.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);

@@ -8,11 +8,7 @@ use serde_json::json;
 
 use super::apply;
 use super::token::{Ttl, describe_expiry, extended, list, parse_ttl};
-use crate::cli::exit::Exit;
-use crate::cli::interrupt::change;
-use crate::cli::output::Output;
-use crate::cli::settle::Settle;
-use crate::cli::{Global, notice};
+use crate::cli::{Exit, Global, Output, Settle, change, notice};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

@@ -11,12 +11,7 @@ pub mod user;
 use drover_client::{Error, Grant};
 use serde_json::{Map, Value, json};
 
-use super::Global;
-use super::exit::Exit;
-use super::interrupt::change;
-use super::notation::Notation;
-use super::output::Output;
-use super::settle::Settle;
+use super::{Exit, Global, Notation, Output, Settle, change};
 
 /// Runs a change to the user, role or token `name`, and prints the outcome that it returns.
 async fn apply(

@@ -6,9 +6,7 @@ use futures::TryFutureExt;
 use serde_json::json;
 
 use super::{apply, changed, format_grants, grants_json};
-use crate::cli::exit::{Exit, UsageError};
-use crate::cli::output::Output;
-use crate::cli::{Global, wildcard};
+use crate::cli::{Exit, Global, Output, UsageError, wildcard};
 
 const BUILT_IN: [[&str; 2]; 3] = [
     ["admin", "everything (built in)"],

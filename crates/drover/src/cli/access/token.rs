@@ -11,12 +11,8 @@ use serde_json::json;
 
 use super::apply;
 use crate::cli::compat::format_time;
-use crate::cli::exit::Exit;
-use crate::cli::interrupt::change;
 use crate::cli::notation::parse_duration;
-use crate::cli::output::Output;
-use crate::cli::settle::Settle;
-use crate::cli::{Global, notice};
+use crate::cli::{Exit, Global, Output, Settle, change, notice};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

@@ -7,9 +7,7 @@ use serde_json::json;
 
 use super::token::describe_expiry;
 use super::{apply, changed, format_grants, format_list, grants_json};
-use crate::cli::Global;
-use crate::cli::exit::Exit;
-use crate::cli::output::Output;
+use crate::cli::{Exit, Global, Output};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

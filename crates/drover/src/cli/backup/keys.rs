@@ -8,7 +8,7 @@ use anyhow::Context;
 use drover_backup::{Identities, Recipients};
 
 use super::job::quoted;
-use crate::cli::exit::UsageError;
+use crate::cli::UsageError;
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 

@@ -30,10 +30,8 @@ pub use job::quoted;
 use job::{Unit, with_bar};
 pub use report::moment;
 
-use super::exit::{Exit, UsageError};
 use super::notation::RangeArgs;
-use super::output::Output;
-use super::{Global, notice};
+use super::{Exit, Global, Output, UsageError, notice};
 
 pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
     match command {

@@ -11,8 +11,7 @@ use drover_client::{Interval, Timestamp};
 use serde_json::{Value, json};
 
 use crate::cli::compat::time_of;
-use crate::cli::output::Output;
-use crate::cli::{Global, notice, tally};
+use crate::cli::{Global, Output, notice, tally};
 
 pub fn moment(at: Timestamp) -> String {
     format!("{at} ({})", time_of(at))

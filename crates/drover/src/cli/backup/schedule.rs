@@ -8,10 +8,8 @@ use drover_backup::{Access, Cluster, Due, Error, Failures, Recipients, Repositor
 use super::args::ScheduleArgs;
 use super::job::{Unit, with_bar};
 use super::{classify, close, report, status};
-use crate::cli::exit::UsageError;
 use crate::cli::interrupt::until_signal;
-use crate::cli::output::Output;
-use crate::cli::{Global, format_error, notice};
+use crate::cli::{Global, Output, UsageError, format_error, notice};
 
 /// The longest wait before the next poll or retry.
 const MAX_WAIT: Duration = Duration::from_secs(60);

@@ -12,10 +12,8 @@ use super::job::{Unit, with_bar};
 use super::keys::{IdentityArgs, RecipientArgs};
 use super::status::announce;
 use super::{classify, close, moment};
-use crate::cli::exit::{Exit, UsageError};
 use crate::cli::interrupt::until_signal;
-use crate::cli::output::Output;
-use crate::cli::{Global, format_error, notice};
+use crate::cli::{Exit, Global, Output, UsageError, format_error, notice};
 
 /// The first and the longest pause after a failure.
 const MIN_BACKOFF: Duration = Duration::from_millis(500);

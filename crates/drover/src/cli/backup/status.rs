@@ -8,11 +8,7 @@ use serde_json::json;
 
 use super::args::TakeArgs;
 use crate::cli::compat::time_of;
-use crate::cli::exit::Exit;
-use crate::cli::interrupt::change;
-use crate::cli::output::Output;
-use crate::cli::settle::Settle;
-use crate::cli::{Global, notice};
+use crate::cli::{Exit, Global, Output, Settle, change, notice};
 
 /// A schedule is overdue after this many periods, which is when its hold ends.
 const OVERDUE_PERIODS: u32 = 3;

@@ -18,10 +18,8 @@ use report::Measurement;
 use tokio::time::Instant;
 use usage::Usage;
 
-use super::exit::{Exit, UsageError};
 use super::notation::parse_duration;
-use super::output::Output;
-use super::{Global, notice};
+use super::{Exit, Global, Output, UsageError, notice};
 
 /// Which system is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -5,7 +5,8 @@ use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
 use super::moves::MEGABYTE;
-use crate::cli::output::{Output, or_mark};
+use crate::cli::Output;
+use crate::cli::output::or_mark;
 
 /// Size and duration of the initial load.
 #[derive(Debug, Clone, Copy)]

@@ -12,11 +12,8 @@ use indicatif::ProgressBar;
 use serde_json::json;
 
 use super::move_report::{Loaded, MoveReport};
-use crate::cli::exit::{Exit, UsageError};
 use crate::cli::notation::parse_duration;
-use crate::cli::output::Output;
-use crate::cli::progress;
-use crate::cli::{Global, notice};
+use crate::cli::{Exit, Global, Output, UsageError, notice, progress};
 
 /// The report uses decimal megabytes.
 pub const MEGABYTE: u64 = 1_000_000;

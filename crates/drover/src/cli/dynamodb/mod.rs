@@ -30,10 +30,8 @@ use schema::Schema;
 use serde_json::json;
 use table::Table;
 
-use super::Global;
-use super::exit::Exit;
 use super::importing::interruptible;
-use super::output::Output;
+use super::{Exit, Global, Output};
 
 const UNCHANGED: &str = "the import did not start, and nothing was changed";
 const UNFINISHED: &str = "the import is unfinished; repeat it with --overwrite";

@@ -8,9 +8,8 @@ use indicatif::ProgressBar;
 use serde_json::{Value, json};
 
 use super::schema::Schema;
-use crate::cli::Global;
-use crate::cli::exit::UsageError;
 use crate::cli::importing::{is_temporary, retry};
+use crate::cli::{Global, UsageError};
 
 pub struct Table {
     client: Client,

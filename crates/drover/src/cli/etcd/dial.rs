@@ -14,7 +14,7 @@ use tonic::codegen::http::uri::Authority;
 use tonic::transport::{Channel, Endpoint};
 
 use super::args::MemberArgs;
-use crate::cli::exit::UsageError;
+use crate::cli::UsageError;
 use crate::cli::importing::tls_config;
 
 /// How long to wait for the alert with which a TLS 1.3 server refuses a certificate after the handshake.

@@ -23,11 +23,9 @@ use super::snapshot::Snapshot;
 use super::target::PARALLEL;
 use super::{fail, refusal, show_key};
 use crate::cli::backup::quoted;
-use crate::cli::exit::Exit;
 use crate::cli::importing::{interruptible, port_address};
-use crate::cli::output::Output;
 use crate::cli::progress::show_phase;
-use crate::cli::{Global, notice};
+use crate::cli::{Exit, Global, Output, notice};
 
 /// Drover's revision rises without writes. It takes nine days to gain this much at the default step.
 const REVISION_MARGIN: i64 = 100_000_000_000;

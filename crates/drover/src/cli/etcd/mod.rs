@@ -32,11 +32,10 @@ use mirror::{Mirror, Mismatch, Totals};
 use serde_json::json;
 use target::Target;
 
-use super::exit::{Exit, UsageError, exit_for};
+use super::exit::exit_for;
 use super::failure::{Syntax, report_error};
 use super::importing::{self, retry, show_key};
-use super::output::Output;
-use super::{Global, notice};
+use super::{Exit, Global, Output, UsageError, notice};
 
 /// How often etcd may compact unread changes before the import gives up.
 const MAX_RESTARTS: u32 = 5;

@@ -20,12 +20,8 @@ use drover_wire::encode_phase;
 pub use printer::Printer;
 pub use watch::watch;
 
-use super::Global;
-use super::exit::Exit;
-use super::interrupt::change;
 use super::notation::parse_duration;
-use super::output::Output;
-use super::settle::Settle;
+use super::{Exit, Global, Output, Settle, change};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

@@ -8,10 +8,9 @@ use serde_json::{Value, json};
 
 use super::json;
 use super::text::{details, excess_line, headline, is_paused, pause_line, phase_name, rate, remark, seconds};
-use crate::cli::Global;
 use crate::cli::compat::format_time;
-use crate::cli::output::Output;
 use crate::cli::route::RouteKeys;
+use crate::cli::{Global, Output};
 
 pub struct Printer {
     pub(super) keys: RouteKeys,

@@ -8,9 +8,7 @@ use indicatif::ProgressBar;
 
 use super::text::{details, excess_line, headline, line};
 use super::{Printer, json};
-use crate::cli::exit::Exit;
-use crate::cli::output::Output;
-use crate::cli::{notice, progress, retry};
+use crate::cli::{Exit, Output, notice, progress, retry};
 
 /// Delay before reconnecting, possibly to another node.
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);

@@ -12,14 +12,10 @@ use bytesize::ByteSize;
 use clap::{Subcommand, ValueEnum};
 use drover_client::{AdoptOptions, AttachOptions, Client, Keyspace, KeyspaceOptions, KeyspaceState};
 
-use super::exit::{Exit, UsageError};
-use super::interrupt::change;
 use super::notation::parse_period;
-use super::output::Output;
 use super::retry::may_pass;
 use super::scope::parse_name;
-use super::settle::Settle;
-use super::{Global, notice};
+use super::{Exit, Global, Output, Settle, UsageError, change, notice};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval between lines of progress within one state.

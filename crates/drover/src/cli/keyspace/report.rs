@@ -8,10 +8,9 @@ use drover_client::{Keyspace, KeyspaceState, KeyspacesStatus, Quota, Tries};
 use drover_report::json::{self, Bootstrap, Legacy, ServedState, extend, variant, without};
 use serde_json::{Value, json};
 
-use super::super::Global;
-use super::super::compat::format_time;
-use super::super::notation::Notation;
-use super::super::output::{Output, or_mark};
+use crate::cli::compat::format_time;
+use crate::cli::output::or_mark;
+use crate::cli::{Global, Notation, Output};
 
 pub fn one(global: &Global, output: &mut Output, keyspace: &Keyspace) -> io::Result<()> {
     global.print(output, &summary(global.notation(), keyspace), to_json(global.notation(), keyspace))

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use bytesize::ByteSize;
 use drover_records::{Column, Encoding, Layout};
 
-use crate::cli::exit::UsageError;
+use crate::cli::UsageError;
 use crate::cli::records::Format;
 
 #[derive(Debug, clap::Args)]

@@ -28,9 +28,7 @@ use drover_types::Limits;
 use serde_json::json;
 use source::{Counts, Source};
 
-use super::exit::Exit;
-use super::output::Output;
-use super::{Global, notice};
+use super::{Exit, Global, Output, notice};
 
 /// Maximum number of malformed or differing rows to report individually. The rest are only counted.
 const MAX_REPORTED: u64 = 20;

@@ -12,8 +12,7 @@ use indicatif::ProgressBar;
 
 use super::MAX_REPORTED;
 use super::repeats::{EXACT_KEYS, Repeats};
-use crate::cli::exit::UsageError;
-use crate::cli::{notice, progress};
+use crate::cli::{UsageError, notice, progress};
 
 pub struct Source {
     file: File,

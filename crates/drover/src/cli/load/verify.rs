@@ -15,9 +15,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::MAX_REPORTED;
 use super::batch::chunks;
 use super::source::{Counts, Source};
-use crate::cli::exit::Exit;
-use crate::cli::output::Output;
-use crate::cli::{Global, notice};
+use crate::cli::{Exit, Global, Output, notice};
 
 struct Expected {
     line: u64,

@@ -19,8 +19,7 @@ use tokio::sync::{Semaphore, mpsc};
 use super::batch::{Put, plan};
 use super::source::{Counts, Source};
 use crate::cli::interrupt::{InFlight, interrupted_error};
-use crate::cli::notice;
-use crate::cli::settle::Settle;
+use crate::cli::{Settle, notice};
 
 /// The capacity of the queue, and so the size of a round. A larger row fills the queue alone.
 const QUEUE_BYTES: usize = 4 << 20;

@@ -13,11 +13,10 @@ use rustix::process::{
 use rustix::termios::tcsetpgrp;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::super::exit::Exit;
-use super::super::notice;
 use super::signals::{Signals, set_ignored};
 use super::tty::Tty;
 use super::watchdog::Watchdog;
+use crate::cli::{Exit, notice};
 
 /// No event reports that a process group is empty, or that a running job has moved to the foreground.
 const POLL: Duration = Duration::from_millis(20);

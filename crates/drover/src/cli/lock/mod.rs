@@ -19,12 +19,11 @@ use serde_json::{Map, Value, json};
 
 use self::job::{Ended, Job};
 use self::signals::Signals;
-use super::exit::{Exit, LockLost};
+use super::exit::LockLost;
 use super::notation::parse_period;
-use super::output::Output;
 use super::short::Quoting;
 use super::watch::Waiter;
-use super::{Global, notice};
+use super::{Exit, Global, Output, notice};
 
 const NOTES: &str = "\
 COMMAND gets the fencing token in DROVER_FENCING_TOKEN. If the lock is lost, its process group gets SIGTERM, and SIGKILL \

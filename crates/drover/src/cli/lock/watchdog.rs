@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use rustix::process::{Pid, getpid};
 
-use super::super::notice;
 use super::job::terminate;
+use crate::cli::notice;
 
 const NAME: &str = "drover-watchdog";
 

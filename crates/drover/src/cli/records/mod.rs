@@ -11,7 +11,7 @@ use clap::ValueEnum;
 use drover_records::Layout;
 pub use writer::Writer;
 
-use super::exit::UsageError;
+use super::UsageError;
 
 /// The format of a data file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -4,10 +4,9 @@ use csv::{QuoteStyle, WriterBuilder};
 use drover_client::Entry;
 use drover_records::spreadsheet::neutralize;
 
-use super::super::kv::{row_json, row_line};
-use super::super::notation::Notation;
-use super::super::output::Output;
 use super::Format;
+use crate::cli::kv::{row_json, row_line};
+use crate::cli::{Notation, Output};
 
 /// Writes rows in one of the formats.
 pub struct Writer<'a> {

@@ -20,10 +20,8 @@ use drover_datadir::{durable, offline};
 use drover_recovery::{Inspection, Plan, PlanOptions, RecoveryError};
 use tokio::task::spawn_blocking;
 
-use super::Global;
-use super::exit::{Exit, UsageError};
 use super::notation::parse_duration;
-use super::output::Output;
+use super::{Exit, Global, Output, UsageError};
 
 /// The start of the year 2000. An earlier timestamp is a mistake, such as a plain Unix time.
 const EARLIEST_MS: u64 = 946_684_800_000;

@@ -8,9 +8,7 @@ use drover_client::{GroupId, Timestamp};
 use drover_recovery::{Inspection, Plan, Recovered};
 use serde_json::json;
 
-use crate::cli::Global;
-use crate::cli::notation::Notation;
-use crate::cli::output::Output;
+use crate::cli::{Global, Notation, Output};
 
 /// How many keys of a transaction the text shows. The plan has all.
 const KEYS_SHOWN: usize = 5;

@@ -12,9 +12,8 @@ use tokio_rustls::TlsConnector;
 use url::Url;
 
 use super::args::ServerArgs;
-use crate::cli::Global;
-use crate::cli::exit::UsageError;
 use crate::cli::importing::{port_address, read_password, tls_config};
+use crate::cli::{Global, UsageError};
 
 const DEFAULT_PORT: u16 = 6379;
 const DUMP_ADVICE: &str = "the import reads a server, not a dump file; load the file into a temporary server of the same \

@@ -15,11 +15,9 @@ use super::report::{Finding, Report};
 use super::server::Server;
 use super::writes::Writes;
 use super::{MAX_SKEW_MS, SKEWED, copy, warn_of_notifications};
-use crate::cli::Global;
-use crate::cli::exit::Exit;
 use crate::cli::importing::{interruptible, is_temporary, retry};
-use crate::cli::output::Output;
 use crate::cli::progress::show_phase;
+use crate::cli::{Exit, Global, Output};
 
 /// The default of `proto-max-bulk-len`, which everything in Drover fits.
 const DEFAULT_VALUE_BYTES: usize = 512 << 20;

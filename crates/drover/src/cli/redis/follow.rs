@@ -18,9 +18,8 @@ use super::pass::{Copier, Outcome, Pass, Place, Places};
 use super::reply::{Result, refusal};
 use super::report::{Finding, Report};
 use super::server::command;
-use crate::cli::Global;
 use crate::cli::importing::{POLL_INTERVAL, announce, confirmed, is_temporary, retry};
-use crate::cli::output::Output;
+use crate::cli::{Global, Output};
 
 /// The import has caught up if a round is this short, or no shorter than the last.
 const SHORT_ROUND: Duration = Duration::from_secs(1);

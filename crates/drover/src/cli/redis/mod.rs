@@ -39,11 +39,8 @@ use reply::{Result, refusal};
 use report::{Finding, Report};
 use server::{Info, Server};
 
-use super::Global;
-use super::exit::{Exit, UsageError};
 use super::importing::{interruptible, is_temporary, retry};
-use super::output::Output;
-use super::progress;
+use super::{Exit, Global, Output, UsageError, progress};
 
 /// Expiries are copied as points in time, so a larger difference between the clocks would distort short TTLs.
 const MAX_SKEW_MS: i64 = 60_000;

@@ -7,10 +7,8 @@ use serde_json::json;
 
 use super::args::ImportArgs;
 use super::inventory::DATABASES;
-use crate::cli::Global;
-use crate::cli::exit::Exit;
 use crate::cli::importing::show_key;
-use crate::cli::output::Output;
+use crate::cli::{Exit, Global, Output};
 
 /// Something that is not copied, or differs.
 pub struct Finding {

@@ -19,13 +19,11 @@ use indicatif::ProgressBar;
 use serde_json::{Map, Value};
 
 use super::backup::{classify, moment, parse_lease};
-use super::exit::{Exit, UsageError};
 use super::interrupt::unless_interrupted;
 use super::key_names::KeyNames;
 use super::notation::{RangeArgs, YEAR_2001_MS, parse_period, parse_time};
-use super::output::Output;
 use super::progress::redrawing;
-use super::{Global, notice, objects, scope, tally};
+use super::{Exit, Global, Output, UsageError, notice, objects, scope, tally};
 
 /// The lease until the first write, which is all that a killed preview leaves behind.
 const PREVIEW_LEASE: Duration = Duration::from_secs(300);

@@ -3,10 +3,7 @@
 use drover_wire::proto::v1::{RevertOutcome, RevertedObject};
 use serde_json::{Map, Value};
 
-use crate::cli::Global;
-use crate::cli::notation::Notation;
-use crate::cli::output::Output;
-use crate::cli::tally;
+use crate::cli::{Global, Notation, Output, tally};
 
 const EXAMPLES: usize = 3;
 

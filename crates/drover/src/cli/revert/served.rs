@@ -12,9 +12,7 @@ use super::outcomes::{self, Outcomes};
 use super::plan::Plan;
 use super::{Args, NO_HOLD, PREVIEW_LEASE, ask, headline, hold_name, release_hold, resumable, summary};
 use crate::cli::backup::moment;
-use crate::cli::exit::{Exit, UsageError};
-use crate::cli::output::Output;
-use crate::cli::{Global, notice, retry};
+use crate::cli::{Exit, Global, Output, UsageError, notice, retry};
 
 /// One step may copy a large collection.
 const STEP_TIMEOUT: Duration = Duration::from_secs(300);

@@ -4,9 +4,8 @@ use bytes::Bytes;
 use drover_client::{End as KeyEnd, Interval, MoveWhat, Route, RouteId};
 use drover_report::hidden::StandIn;
 
-use crate::cli::exit::UsageError;
 use crate::cli::key_names::KeyNames;
-use crate::cli::notation::Notation;
+use crate::cli::{Notation, UsageError};
 
 /// Returns the part of `route` that `--from` and `--to-key` select.
 pub fn resolve(

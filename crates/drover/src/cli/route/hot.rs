@@ -9,8 +9,8 @@ use drover_report::json::extend;
 use serde_json::{Value, json};
 
 use super::{RouteKeys, serves_keyspace};
-use crate::cli::Global;
-use crate::cli::output::{Output, or_mark};
+use crate::cli::output::or_mark;
+use crate::cli::{Global, Output};
 
 #[derive(Debug, clap::Args)]
 pub struct Args {

@@ -3,9 +3,8 @@
 use drover_client::{Client, Interval, Keyspace};
 use serde_json::{Map, Value};
 
-use crate::cli::Global;
 use crate::cli::key_names::KeyNames;
-use crate::cli::notation::Notation;
+use crate::cli::{Global, Notation};
 
 pub struct RouteKeys {
     notation: Notation,

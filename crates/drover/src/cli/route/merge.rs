@@ -9,12 +9,8 @@ use drover_client::{
 use serde_json::{Value, json};
 
 use super::printer::Printer;
-use crate::cli::exit::Exit;
-use crate::cli::interrupt::change;
-use crate::cli::output::Output;
 use crate::cli::pace::Pace;
-use crate::cli::settle::Settle;
-use crate::cli::{Global, job, notice, retry};
+use crate::cli::{Exit, Global, Output, Settle, change, job, notice, retry};
 
 /// Delay before asking a group again to join the routes.
 const JOIN_INTERVAL: Duration = Duration::from_millis(500);

@@ -18,13 +18,9 @@ pub use keys::RouteKeys;
 use moves::{MoveArgs, MoveParams};
 use printer::Printer;
 
-use super::Global;
-use super::exit::{Exit, UsageError};
 use super::interrupt::unless_interrupted;
 use super::key_names::KeyNames;
-use super::output::Output;
-use super::retry;
-use super::settle::Settle;
+use super::{Exit, Global, Output, Settle, UsageError, retry};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

@@ -3,13 +3,10 @@
 use drover_client::{CatalogVersion, GroupId, JobId, MoveRequest, MoveWhat, Route, RouteId};
 
 use super::{SPLIT_ATTEMPTS, is_version_conflict};
-use crate::cli::exit::{Exit, UsageError};
 use crate::cli::interrupt::unless_interrupted;
 use crate::cli::key_names::KeyNames;
-use crate::cli::output::Output;
 use crate::cli::pace::Pace;
-use crate::cli::settle::Settle;
-use crate::cli::{Global, job};
+use crate::cli::{Exit, Global, Output, Settle, UsageError, job};
 
 /// Options of a move.
 #[derive(Debug, Clone, Default, clap::Args)]

@@ -9,8 +9,8 @@ use drover_report::json::{extend, present, without_nulls};
 use serde_json::{Value, json};
 
 use super::RouteKeys;
-use crate::cli::Global;
-use crate::cli::output::{Output, or_mark};
+use crate::cli::output::or_mark;
+use crate::cli::{Global, Output};
 
 pub struct Printer {
     keys: RouteKeys,

@@ -5,16 +5,16 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 use drover_client::{Expectation, Idempotency, Interval, Timestamp, TxnId, Update};
 
-use super::super::exit::{UsageError, escape_arguments, usage_error};
-use super::super::failure::format_error;
-use super::super::kv::{ScanOptions, ValueArgs, literally, ttl_ms};
-use super::super::notation::{Notation, RangeArgs};
-use super::super::short::{Bounds, Quoting, Read, Selection};
-use super::super::{suggest, wildcard};
 use super::external;
 use super::grammar::{CasArgs, Command, Line, Txn, Watch};
 use super::state::Needs;
 use super::watch::Polling;
+use crate::cli::exit::{escape_arguments, usage_error};
+use crate::cli::failure::format_error;
+use crate::cli::kv::{ScanOptions, ValueArgs, literally, ttl_ms};
+use crate::cli::notation::RangeArgs;
+use crate::cli::short::{Bounds, Quoting, Read, Selection};
+use crate::cli::{Notation, UsageError, suggest, wildcard};
 
 /// A parsed shell command.
 #[derive(Debug, Clone, PartialEq, Eq)]

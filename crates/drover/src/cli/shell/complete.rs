@@ -1,11 +1,11 @@
 //! Tab completion.
 
-use super::super::notation::Notation;
-use super::super::terminal::readable;
 use super::known::Known;
 use super::state::{Needs, State};
 use super::words::{Typed, typed, word};
 use super::{external, grammar};
+use crate::cli::Notation;
+use crate::cli::terminal::readable;
 
 /// The session state that completion uses.
 #[derive(Debug, Clone)]

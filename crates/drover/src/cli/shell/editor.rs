@@ -11,9 +11,9 @@ use rustyline::history::FileHistory;
 use rustyline::validate::Validator;
 use rustyline::{CompletionType, Config, Context, Editor as LineEditor, Helper};
 
-use super::super::notice;
 use super::complete::Completion;
 use super::history;
+use crate::cli::notice;
 
 /// Maximum number of history entries.
 const HISTORY_LINES: usize = 1_000;

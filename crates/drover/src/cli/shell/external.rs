@@ -7,9 +7,8 @@ use std::process::Stdio;
 use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 
-use super::super::Global;
-use super::super::exit::{Exit, UsageError};
-use super::super::interrupt::Interrupts;
+use crate::cli::interrupt::Interrupts;
+use crate::cli::{Exit, Global, UsageError};
 
 /// The top-level commands, besides `kv delete-range` and `txn run`.
 pub const COMMANDS: [&str; 32] = [

@@ -6,10 +6,10 @@ use std::time::Duration;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use drover_client::{Timestamp, TxnId};
 
-use super::super::kv::{ScanOptions, SettleArgs};
-use super::super::notation::{parse_duration, parse_time};
-use super::super::short::{Bounds, GetArgs, Keys};
 use super::watch::Polling;
+use crate::cli::kv::{ScanOptions, SettleArgs};
+use crate::cli::notation::{parse_duration, parse_time};
+use crate::cli::short::{Bounds, GetArgs, Keys};
 
 /// Shown at the end of `help`.
 const NOTES: &str = "\

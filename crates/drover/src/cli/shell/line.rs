@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use clap::{CommandFactory, Parser};
 
-use super::super::exit::{UsageError, usage_error};
-use super::super::notation::parse_duration;
-use super::super::{Global, notice};
 use super::words;
+use crate::cli::exit::usage_error;
+use crate::cli::notation::parse_duration;
+use crate::cli::{Global, UsageError, notice};
 
 /// The common flags, which apply to one line.
 #[derive(Debug, Default, Parser)]

@@ -47,11 +47,10 @@ use editor::Editor;
 use script::Script;
 use session::Session;
 
-use super::exit::{Exit, UsageError, exit_for};
+use super::exit::exit_for;
 use super::failure::{Syntax, format_error, report_error};
 use super::interrupt::{Interrupted, Interrupts};
-use super::output::Output;
-use super::{Global, kv, notice};
+use super::{Exit, Global, Output, UsageError, kv, notice};
 
 #[derive(Debug, clap::Args)]
 pub struct Args {

@@ -4,10 +4,9 @@ use bytes::Bytes;
 use drover_client::{Entry, Interval, Timestamp};
 use serde_json::{Value, json};
 
-use super::super::exit::Exit;
-use super::super::kv::{self, ScanOptions};
-use super::super::output::Output;
 use super::session::Session;
+use crate::cli::kv::{self, ScanOptions};
+use crate::cli::{Exit, Output};
 
 impl Session {
     /// Prints the value of a key.

@@ -4,15 +4,12 @@ use bytes::Bytes;
 use drover_client::{Client, Error, Timestamp, TransactionStatus, TxnId};
 use serde_json::{Value, json};
 
-use super::super::exit::{Exit, UsageError};
-use super::super::interrupt::{Interrupted, Interrupts, interrupted_error};
-use super::super::output::Output;
-use super::super::settle::Settle;
-use super::super::{Global, health, kv, notice, status, txn};
 use super::action::Action;
 use super::known::Known;
 use super::state::State;
 use super::transaction::{OpenTransaction, count};
+use crate::cli::interrupt::{Interrupted, Interrupts, interrupted_error};
+use crate::cli::{Exit, Global, Output, Settle, UsageError, health, kv, notice, status, txn};
 
 /// A cluster connection and at most one open transaction.
 pub struct Session {

@@ -7,10 +7,9 @@ use drover_client::{End, Interval, Transaction, TransactionContents, TxnId, Upda
 use drover_report::json::extend;
 use serde_json::{Value, json};
 
-use super::super::notation::Notation;
-use super::super::output::Output;
 use super::state::State;
 use super::words::word;
+use crate::cli::{Notation, Output};
 
 /// An open transaction. It exists only in this process until it commits, so it needs no heartbeat, and dropping it
 /// aborts it.

@@ -6,13 +6,12 @@ use std::time::Duration;
 use drover_client::Error;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use super::super::exit::{Exit, exit_for};
-use super::super::failure::{Syntax, report_error};
-use super::super::interrupt::Interrupted;
-use super::super::notation::parse_duration;
-use super::super::output::Output;
-use super::super::{Global, health, status};
 use super::session::Session;
+use crate::cli::exit::exit_for;
+use crate::cli::failure::{Syntax, report_error};
+use crate::cli::interrupt::Interrupted;
+use crate::cli::notation::parse_duration;
+use crate::cli::{Exit, Global, Output, health, status};
 
 /// Moves the cursor to the top left and clears the screen.
 const CLEAR: &str = "\x1b[H\x1b[2J";

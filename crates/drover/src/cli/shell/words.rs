@@ -7,8 +7,7 @@
 
 use serde::de::IgnoredAny;
 
-use super::super::exit::UsageError;
-use super::super::notation::Notation;
+use crate::cli::{Notation, UsageError};
 
 /// A word and its byte offset in the line, including any opening quote.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,12 +5,9 @@ use clap::Parser;
 use drover_client::{Expectation, Update, WriteKind, WriteOptions};
 use serde_json::json;
 
-use super::super::exit::Exit;
-use super::super::kv;
-use super::super::output::Output;
-use super::super::settle::Settle;
 use super::session::Session;
 use super::transaction::{OpenTransaction, count};
+use crate::cli::{Exit, Output, Settle, kv};
 
 impl Session {
     /// Puts or deletes.
