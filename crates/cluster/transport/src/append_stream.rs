@@ -101,23 +101,10 @@ where
         let stream = connection.bulk.open_stream().ok_or_else(lost)?;
         let open = stream.message(LinkBody::AppendOpen(v1::AppendOpen { group_id: group.0, replica_id: replica.0 }));
         let queued = tokio::time::timeout(stall(&tuning), stream.outbox().send(open)).await;
-        match queued {
-            Ok(Ok(())) => {}
-            Ok(Err(_)) => return Err(lost()),
-            Err(_) => return Err(unreachable("the link is stalled")),
-        }
+        queued.map_err(|_| unreachable("the link is stalled"))?.map_err(|_| lost())?;
+        let (version, requests) = (connection.version, Some(requests));
         let (outgoing, in_flight) = (VecDeque::new(), VecDeque::new());
-        Ok(Self {
-            peer,
-            version: connection.version,
-            floor,
-            tuning,
-            requests: Some(requests),
-            stream,
-            outgoing,
-            reserving: None,
-            in_flight,
-        })
+        Ok(Self { peer, version, floor, tuning, requests, stream, outgoing, reserving: None, in_flight })
     }
 
     fn enqueue(&mut self, request: AppendEntriesRequest<TypeConfig>) {

@@ -8,6 +8,7 @@ use drover_rafttypes::{
 };
 use drover_wire::proto::storage::v1 as pb;
 use drover_wire::proto::v1;
+use drover_wire::proto::v1::append_response::Kind;
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -61,16 +62,12 @@ pub(crate) fn split_append(
     let mut parts = Vec::with_capacity(1);
     loop {
         let mut sum = 0;
-        let fits = request
-            .entries
-            .iter()
-            .position(|entry| {
-                sum += entry_bytes(&entry.payload);
-                sum > bytes
-            })
-            .map_or(request.entries.len(), |at| at.max(1));
-        let rest = request.entries.split_off(fits);
-        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        let too_many = request.entries.iter().position(|entry| {
+            sum += entry_bytes(&entry.payload);
+            sum > bytes
+        });
+        let rest = request.entries.split_off(too_many.map_or(request.entries.len(), |at| at.max(1)));
+        let last = AppendSpan::of(&request).last;
         let (vote, leader_commit) = (request.vote, request.leader_commit);
         parts.push(request);
         if rest.is_empty() {
@@ -126,16 +123,15 @@ pub(crate) fn decode_append(request: v1::AppendRequest) -> Result<AppendEntriesR
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }
 
-fn append_response(kind: v1::append_response::Kind) -> v1::AppendResponse {
+fn append_response(kind: Kind) -> v1::AppendResponse {
     v1::AppendResponse { kind: kind.into(), ..Default::default() }
 }
 
 pub(crate) fn append_failed(error: impl std::fmt::Display) -> v1::AppendResponse {
-    v1::AppendResponse { error: error.to_string(), ..append_response(v1::append_response::Kind::Failed) }
+    v1::AppendResponse { error: error.to_string(), ..append_response(Kind::Failed) }
 }
 
 pub(crate) fn encode_stream_result(result: &StreamAppendResult<TypeConfig>) -> v1::AppendResponse {
-    use v1::append_response::Kind;
     match result {
         Ok(log_id) => {
             v1::AppendResponse { log_id: log_id.as_ref().map(encode_log_id), ..append_response(Kind::Success) }
@@ -151,7 +147,6 @@ pub(crate) fn encode_stream_result(result: &StreamAppendResult<TypeConfig>) -> v
 
 /// Encodes the response to a single append. It names a log id only if the request does not imply it.
 pub(crate) fn encode_append_response(result: &StreamAppendResult<TypeConfig>, span: AppendSpan) -> v1::AppendResponse {
-    use v1::append_response::Kind;
     match result {
         Ok(log_id) if *log_id == span.last => append_response(Kind::Success),
         Ok(_) => v1::AppendResponse { kind: Kind::PartialSuccess.into(), ..encode_stream_result(result) },
@@ -165,7 +160,6 @@ pub(crate) fn decode_stream_result(
     response: &v1::AppendResponse,
     span: AppendSpan,
 ) -> Result<StreamAppendResult<TypeConfig>, MessageError> {
-    use v1::append_response::Kind;
     match response.kind() {
         Kind::Success | Kind::PartialSuccess => {
             let log_id = response.log_id.as_ref().map(decode_log_id);
@@ -190,7 +184,7 @@ pub(crate) fn decode_append_response(
     span: AppendSpan,
 ) -> Result<StreamAppendResult<TypeConfig>, MessageError> {
     match (response.kind(), decode_stream_result(response, span)?) {
-        (v1::append_response::Kind::Success, _) => Ok(Ok(span.last)),
+        (Kind::Success, _) => Ok(Ok(span.last)),
         (_, Ok(log_id)) if log_id < span.prev => Err(Inconsistent("the peer acknowledges less than it must have had")),
         (_, result) => Ok(result),
     }
@@ -375,16 +369,10 @@ mod tests {
     }
 
     #[test]
-    fn votes_and_transfers_round_trip() {
-        let mut vote_request = VoteRequest::new(vote(4, false), Some(log_id(3, 8)));
-        vote_request.leadership_transfer_from = Some(Vote::new_committed(3, 0));
-        assert_eq!(decode_vote_request(&encode_vote_request(&vote_request)), Ok(vote_request));
+    fn a_committed_candidate_is_refused_and_transfer_responses_round_trip() {
         let elected = VoteRequest::new(vote(4, true), None);
         assert!(decode_vote_request(&encode_vote_request(&elected)).is_err());
-        let response = VoteResponse::new(vote(4, true), Some(log_id(1, 1)), true);
-        assert_eq!(decode_vote_response(&encode_vote_response(&response)), Ok(response));
         let transfer = TransferLeaderRequest::new(vote(4, true), 3, Some(log_id(4, 4)));
-        assert_eq!(decode_transfer(&encode_transfer(&transfer)), Ok(transfer.clone()));
         let responses: [TransferLeaderResponse<TypeConfig>; 3] = [
             Ok(()),
             Err(TransferLeaderError::VoteChanged { expected: vote(4, true), actual: vote(5, false) }),

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_seams::{blocking, is_simulated, net};
+use drover_seams::{is_simulated, net};
 use drover_tls::{Dialer, Protocol, race};
 use drover_types::{Error, Reason};
 use drover_wire::proto::v1;
@@ -74,10 +74,7 @@ impl Connection {
         let request = v1::HandshakeRequest { witness, ..handshake::request(me, to, identities.get(to)) };
         let response = client.handshake(request).await.map_err(|s| status_to_error(&s))?.into_inner();
         let peer = handshake::validate_response(me, to, &response)?;
-        let identities = Arc::clone(identities);
-        blocking::aside(move || handshake::validate_store(&identities, peer))
-            .await
-            .map_err(|error| Error::definite(Reason::Internal, error.to_string()))??;
+        handshake::validate_store(identities, peer).await?;
         stamps.map_or(Ok(()), |stamps| stamps.check(to, response.witness.as_ref()))?;
 
         let promise = promises.record(to, Duration::from_millis(response.lease_promise_ms));

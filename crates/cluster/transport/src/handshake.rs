@@ -1,9 +1,12 @@
 //! Builds and validates the handshake messages with which two nodes identify each other.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use drover_catalog::Version;
 use drover_catalog::features::BASELINE;
 use drover_guards::{self as guards, Guard};
+use drover_seams::blocking;
 use drover_types::advice::REPLACE_NODE;
 use drover_types::{ClusterId, Error, NodeId, Reason, StoreId};
 use drover_wire::proto::v1;
@@ -107,12 +110,14 @@ pub(crate) fn validate_response(
     Ok(PeerName { node: to, store })
 }
 
-/// Compares the peer's store id with the recorded one. Blocks on disk I/O for a new peer.
+/// Compares the peer's store id with the recorded one. Waits for the disk for a new peer.
 ///
 /// # Errors
 /// `WRONG_NODE` if the peer's data directory was replaced, `INTERNAL` if the id cannot be persisted; definite.
-pub(crate) fn validate_store(identities: &PeerIdentities, peer: PeerName) -> Result<(), Error> {
-    match identities.check_or_record(peer.node, peer.store) {
+pub(crate) async fn validate_store(identities: &Arc<PeerIdentities>, peer: PeerName) -> Result<(), Error> {
+    let identities = Arc::clone(identities);
+    let checked = blocking::aside(move || identities.check_or_record(peer.node, peer.store)).await;
+    match checked.map_err(|error| Error::definite(Reason::Internal, error.to_string()))? {
         Ok(Identity::Same) => Ok(()),
         Ok(Identity::Replaced { known }) => Err(wrong_node(format!(
             "the data directory of node {} was replaced: its store id is {}, expected {known}; a node that lost its \
@@ -193,6 +198,13 @@ mod tests {
 
     const LEASE: LeaseTerms = LeaseTerms { promise_ms: 600, trust_ms: 500 };
 
+    /// Node 1's verdicts on a request and on a response of `peer`.
+    fn in_both_directions(peer: &PeerOptions) -> [Result<(), Reason>; 2] {
+        let inbound = validate_request(&me(1, 9), &request(peer, NodeId(1), None));
+        let outbound = validate_response(&me(1, 9), peer.node_id, &response(peer, Bytes::new()));
+        [inbound, outbound].map(|verdict| verdict.map(drop).map_err(|error| error.reason))
+    }
+
     #[test]
     fn each_nodes_lease_must_be_shorter_than_the_others_promise() {
         let table = [
@@ -208,12 +220,8 @@ mod tests {
         ];
         for ((promise_ms, trust_ms), fits) in table {
             let lease = LeaseTerms { promise_ms, trust_ms };
-            let peer = PeerOptions { lease, ..me(2, 9) };
-            let request_result = validate_request(&me(1, 9), &request(&peer, NodeId(1), None)).map_err(|e| e.reason);
-            let response_result =
-                validate_response(&me(1, 9), NodeId(2), &response(&peer, Bytes::new())).map_err(|e| e.reason);
-            assert_eq!((request_result.is_ok(), response_result.is_ok()), (fits, fits), "{lease:?}");
-            assert!(fits || request_result == Err(Reason::FailedPrecondition), "{request_result:?}");
+            let expected = if fits { Ok(()) } else { Err(Reason::FailedPrecondition) };
+            assert_eq!(in_both_directions(&PeerOptions { lease, ..me(2, 9) }), [expected; 2], "{lease:?}");
             assert!(LEASE.fit(lease) == lease.fit(LEASE));
         }
     }
@@ -222,9 +230,7 @@ mod tests {
     fn a_peer_below_the_baseline_is_refused_in_both_directions() {
         for (version, expected) in [("0.6.0", Err(Reason::FailedPrecondition)), ("0.7.0", Ok(())), ("1.0.2", Ok(()))] {
             let peer = PeerOptions { version: version.to_owned(), ..me(2, 9) };
-            let inbound = validate_request(&me(1, 9), &request(&peer, NodeId(1), None));
-            let outbound = validate_response(&me(1, 9), NodeId(2), &response(&peer, Bytes::new()));
-            assert_eq!([inbound, outbound].map(|it| it.map(drop).map_err(|e| e.reason)), [expected; 2], "{version}");
+            assert_eq!(in_both_directions(&peer), [expected; 2], "{version}");
         }
     }
 

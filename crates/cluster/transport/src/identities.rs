@@ -27,6 +27,8 @@ const HEADER: usize = 9;
 const ENTRY: usize = 24;
 const CRC: usize = 4;
 
+type Stores = BTreeMap<NodeId, StoreId>;
+
 /// Why the file of peer identities cannot be used. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
@@ -61,7 +63,7 @@ pub(crate) enum Identity {
 #[derive(Debug)]
 pub struct PeerIdentities {
     path: PathBuf,
-    known: Mutex<BTreeMap<NodeId, StoreId>>,
+    known: Mutex<Stores>,
     pub(crate) stamps: Option<Arc<Stamps>>,
 }
 
@@ -98,13 +100,7 @@ impl PeerIdentities {
     /// # Errors
     /// If the file cannot be written; then nothing has changed.
     pub fn forget(&self, node: NodeId) -> Result<(), IdentityError> {
-        let mut known = self.known.lock();
-        let mut next = known.clone();
-        if next.remove(&node).is_some() {
-            self.write(&next)?;
-            *known = next;
-        }
-        Ok(())
+        self.update(&mut self.known.lock(), |next| _ = next.remove(&node))
     }
 
     /// Records the catalog's store ids for unknown peers. Existing records take precedence, because a peer may have
@@ -113,14 +109,11 @@ impl PeerIdentities {
     /// # Errors
     /// If the file cannot be written; then nothing has changed.
     pub fn introduce(&self, registered: BTreeMap<NodeId, StoreId>) -> Result<(), IdentityError> {
-        let mut known = self.known.lock();
-        let mut next = registered;
-        next.extend(known.iter());
-        if next != *known {
-            self.write(&next)?;
-            *known = next;
-        }
-        Ok(())
+        self.update(&mut self.known.lock(), |next| {
+            for (node, store) in registered {
+                next.entry(node).or_insert(store);
+            }
+        })
     }
 
     /// Compares a peer's store id with the recorded one. For a new peer, records the id durably, which blocks on disk
@@ -130,18 +123,20 @@ impl PeerIdentities {
         match known.get(&node) {
             Some(same) if *same == store || !guards::on(Guard::WipedPeerRefused) => Ok(Identity::Same),
             Some(other) => Ok(Identity::Replaced { known: *other }),
-            None => {
-                let mut next = known.clone();
-                next.insert(node, store);
-                self.write(&next)?;
-                *known = next;
-                Ok(Identity::Same)
-            }
+            None => self.update(&mut known, |next| _ = next.insert(node, store)).map(|()| Identity::Same),
         }
     }
 
-    fn write(&self, known: &BTreeMap<NodeId, StoreId>) -> Result<(), IdentityError> {
-        replace_file(&self.path, &encode(known)).map_err(|source| IdentityError::Io { path: self.path.clone(), source })
+    /// Applies `change` to `known` once the result is durable.
+    fn update(&self, known: &mut Stores, change: impl FnOnce(&mut Stores)) -> Result<(), IdentityError> {
+        let mut next = known.clone();
+        change(&mut next);
+        if next != *known {
+            let failed = |source| IdentityError::Io { path: self.path.clone(), source };
+            replace_file(&self.path, &encode(&next)).map_err(failed)?;
+            *known = next;
+        }
+        Ok(())
     }
 }
 
@@ -237,34 +232,19 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_is_remembered_over_a_restart_and_a_replaced_disk_is_noticed() {
+    fn a_store_id_outlasts_restarts_and_the_catalog_until_it_is_forgotten() {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("peers");
-        let peers = PeerIdentities::open(&path).unwrap();
-        assert_eq!(peers.check_or_record(NodeId(2), store(1)).unwrap(), Identity::Same);
-        drop(peers);
-        let peers = PeerIdentities::open(&path).unwrap();
-        assert_eq!(peers.get(NodeId(2)), Some(store(1)));
-        assert_eq!(peers.check_or_record(NodeId(2), store(1)).unwrap(), Identity::Same);
-        assert_eq!(peers.check_or_record(NodeId(2), store(9)).unwrap(), Identity::Replaced { known: store(1) });
-        peers.forget(NodeId(2)).unwrap();
-        drop(peers);
-        let peers = PeerIdentities::open(&path).unwrap();
-        assert_eq!(peers.check_or_record(NodeId(2), store(9)).unwrap(), Identity::Same);
-    }
+        let open = || PeerIdentities::open(dir.path().join("peers")).unwrap();
+        let check = |node, id| open().check_or_record(NodeId(node), store(id)).unwrap();
+        let replaced = |id| Identity::Replaced { known: store(id) };
+        assert_eq!([check(2, 1), check(2, 1), check(2, 9)], [Identity::Same, Identity::Same, replaced(1)]);
+        assert_eq!(open().get(NodeId(2)), Some(store(1)));
 
-    #[test]
-    fn catalog_store_ids_add_peers_but_never_replace_recorded_ones() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("peers");
-        let peers = PeerIdentities::open(&path).unwrap();
-        assert_eq!(peers.check_or_record(NodeId(2), store(1)).unwrap(), Identity::Same);
-        peers.introduce([(NodeId(2), store(8)), (NodeId(3), store(3))].into()).unwrap();
-        drop(peers);
-        let peers = PeerIdentities::open(&path).unwrap();
-        assert_eq!(peers.check_or_record(NodeId(2), store(8)).unwrap(), Identity::Replaced { known: store(1) });
-        assert_eq!(peers.check_or_record(NodeId(3), store(9)).unwrap(), Identity::Replaced { known: store(3) });
-        assert_eq!(peers.check_or_record(NodeId(3), store(3)).unwrap(), Identity::Same);
+        open().introduce([(NodeId(2), store(8)), (NodeId(3), store(3))].into()).unwrap();
+        assert_eq!([check(2, 8), check(3, 9), check(3, 3)], [replaced(1), replaced(3), Identity::Same]);
+
+        open().forget(NodeId(2)).unwrap();
+        assert_eq!(check(2, 9), Identity::Same);
     }
 
     #[test]

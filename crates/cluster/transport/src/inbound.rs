@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use drover_types::{Error, GroupId, Issued, NodeId, Reason, ReplicaId, Step};
 use drover_wire::proto::v1;
+use drover_wire::proto::v1::raft_request::Body as RequestBody;
+use drover_wire::proto::v1::raft_response::Body as ResponseBody;
 use drover_wire::{encode_group_response, error_to_status_bytes};
 use futures::StreamExt;
 use prost::Message;
@@ -70,24 +72,16 @@ impl Inbound {
 
     /// Serves the link until the peer closes it or sends an invalid frame. Returns the error status to send to the
     /// peer, if any.
-    pub(crate) async fn serve(mut self, mut frames: tonic::Streaming<v1::LinkFrame>) -> Option<Status> {
-        loop {
-            match frames.next().await {
-                None => return None,
-                Some(Err(status)) => {
-                    tracing::debug!(node = %self.node, error = %status, "link from peer ended");
-                    return Some(status);
-                }
-                Some(Ok(frame)) => {
-                    PeerStats::inc(&self.stats.frames_received);
-                    PeerStats::add(&self.stats.messages_received, frame.messages.len() as u64);
-                    PeerStats::add(&self.stats.bytes_received, frame.encoded_len() as u64);
-                    for message in frame.messages {
-                        self.dispatch(message).await;
-                    }
-                }
+    pub(crate) async fn serve(mut self, mut frames: tonic::Streaming<v1::LinkFrame>) -> Result<(), Status> {
+        while let Some(frame) = frames.next().await {
+            let frame = frame
+                .inspect_err(|status| tracing::debug!(node = %self.node, error = %status, "link from peer ended"))?;
+            self.stats.frame_received(&frame);
+            for message in frame.messages {
+                self.dispatch(message).await;
             }
         }
+        Ok(())
     }
 
     async fn dispatch(&mut self, message: v1::LinkMessage) {
@@ -135,10 +129,7 @@ impl Inbound {
     }
 
     /// Runs a call in its own task, which holds the permit until it has queued the response.
-    fn spawn<F>(&self, id: u64, permit: OwnedSemaphorePermit, call: F)
-    where
-        F: Future<Output = LinkBody> + Send + 'static,
-    {
+    fn spawn(&self, id: u64, permit: OwnedSemaphorePermit, call: impl Future<Output = LinkBody> + Send + 'static) {
         let outbox = self.outbox.clone();
         tokio::spawn(async move {
             let body = call.await;
@@ -148,30 +139,25 @@ impl Inbound {
     }
 
     async fn group_request(&self, id: u64, request: v1::GroupRequest) {
-        match Arc::clone(&self.calls).try_acquire_owned() {
-            Ok(permit) => {
-                let (service, limit) = (Arc::clone(&self.service), self.max_message_bytes);
-                let outbox = self.outbox.clone();
-                tokio::spawn(async move {
-                    let changes = may_change(&request);
-                    let (response, held) = service.held_group_call(request).await;
-                    let body = LinkBody::GroupResponse(enforce_size_limit(response, changes, limit));
-                    let _ = outbox.send_holding(v1::LinkMessage { id, body: Some(body) }, held).await;
-                    drop(permit);
-                });
-            }
-            Err(_) => self.respond(id, LinkBody::GroupResponse(encode_group_response(Err(overloaded())))).await,
-        }
+        let Ok(permit) = Arc::clone(&self.calls).try_acquire_owned() else {
+            return self.respond(id, LinkBody::GroupResponse(encode_group_response(Err(overloaded())))).await;
+        };
+        let (service, outbox, limit) = (Arc::clone(&self.service), self.outbox.clone(), self.max_message_bytes);
+        tokio::spawn(async move {
+            let changes = may_change(&request);
+            let (response, held) = service.held_group_call(request).await;
+            let body = LinkBody::GroupResponse(enforce_size_limit(response, changes, limit));
+            let _ = outbox.send_holding(v1::LinkMessage { id, body: Some(body) }, held).await;
+            drop(permit);
+        });
     }
 
     async fn timestamp_request(&self, id: u64, request: v1::TimestampRequest) {
-        match Arc::clone(&self.calls).try_acquire_owned() {
-            Ok(permit) => {
-                let service = Arc::clone(&self.service);
-                self.spawn(id, permit, async move { timestamps(service.issue(request).await) });
-            }
-            Err(_) => self.respond(id, timestamps(Err(overloaded()))).await,
-        }
+        let Ok(permit) = Arc::clone(&self.calls).try_acquire_owned() else {
+            return self.respond(id, timestamps(Err(overloaded()))).await;
+        };
+        let service = Arc::clone(&self.service);
+        self.spawn(id, permit, async move { timestamps(service.issue(request).await) });
     }
 
     async fn raft_request(&self, id: u64, request: v1::RaftRequest) {
@@ -253,10 +239,7 @@ fn timestamps(result: Result<Issued, Error>) -> LinkBody {
 }
 
 fn raft_error(error: impl ToString) -> LinkBody {
-    LinkBody::RaftResponse(v1::RaftResponse {
-        body: Some(v1::raft_response::Body::Error(error.to_string())),
-        count: None,
-    })
+    LinkBody::RaftResponse(v1::RaftResponse { body: Some(ResponseBody::Error(error.to_string())), count: None })
 }
 
 async fn raft_call(
@@ -272,32 +255,27 @@ async fn raft_call(
     }
 }
 
-async fn try_raft_call(raft: &dyn RaftEndpoint, request: v1::RaftRequest) -> Result<v1::raft_response::Body, String> {
-    use v1::raft_request::Body as RequestBody;
-    use v1::raft_response::Body as ResponseBody;
-    let text = |error: &dyn std::fmt::Display| error.to_string();
-    let decode_vote = |request: &v1::VoteRequest| codec::decode_vote_request(request).map_err(|e| text(&e));
-    match request.body.ok_or_else(|| text(&MessageError::Inconsistent("the request has no body")))? {
+async fn try_raft_call(
+    raft: &dyn RaftEndpoint,
+    request: v1::RaftRequest,
+) -> Result<ResponseBody, Box<dyn std::error::Error + Send + Sync>> {
+    Ok(match request.body.ok_or(MessageError::Inconsistent("the request has no body"))? {
         RequestBody::Append(request) => {
-            let request = codec::decode_append(request).map_err(|e| text(&e))?;
+            let request = codec::decode_append(request)?;
             let span = codec::AppendSpan::of(&request);
-            let response = raft.append(request).await.map_err(|e| text(&e))?;
-            Ok(ResponseBody::Append(codec::encode_append_response(&response, span)))
+            ResponseBody::Append(codec::encode_append_response(&raft.append(request).await?, span))
         }
         RequestBody::Vote(request) => {
-            let response = raft.vote(decode_vote(&request)?).await.map_err(|e| text(&e))?;
-            Ok(ResponseBody::Vote(codec::encode_vote_response(&response)))
+            ResponseBody::Vote(codec::encode_vote_response(&raft.vote(codec::decode_vote_request(&request)?).await?))
         }
-        RequestBody::PreVote(request) => {
-            let response = raft.pre_vote(decode_vote(&request)?).await.map_err(|e| text(&e))?;
-            Ok(ResponseBody::Vote(codec::encode_vote_response(&response)))
-        }
+        RequestBody::PreVote(request) => ResponseBody::Vote(codec::encode_vote_response(
+            &raft.pre_vote(codec::decode_vote_request(&request)?).await?,
+        )),
         RequestBody::Transfer(request) => {
-            let request = codec::decode_transfer(&request).map_err(|e| text(&e))?;
-            let response = raft.transfer_leader(request).await.map_err(|e| text(&e))?;
-            Ok(ResponseBody::Transfer(codec::encode_transfer_response(&response)))
+            let response = raft.transfer_leader(codec::decode_transfer(&request)?).await?;
+            ResponseBody::Transfer(codec::encode_transfer_response(&response))
         }
-    }
+    })
 }
 
 #[cfg(test)]

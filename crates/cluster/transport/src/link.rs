@@ -38,11 +38,8 @@ impl Drop for Waiting<'_> {
 impl Link {
     pub(crate) fn new(node: NodeId, tuning: &Tuning, stats: Arc<PeerStats>) -> (Self, Frames) {
         let pending = Arc::new(Pending::default());
-        let admit = {
-            let pending = Arc::clone(&pending);
-            Box::new(move |message: &v1::LinkMessage| pending.admit(message))
-        };
-        let (outbox, frames) = outbox(tuning, Arc::clone(&stats), admit);
+        let admitting = Arc::clone(&pending);
+        let (outbox, frames) = outbox(tuning, Arc::clone(&stats), Box::new(move |message| admitting.admit(message)));
         let max_message_bytes = tuning.max_message_bytes;
         (Self { node, outbox, pending, stats, max_message_bytes }, frames)
     }
@@ -64,9 +61,7 @@ impl Link {
         let message = v1::LinkMessage { id, body: Some(body) };
         self.check_size(&message)?;
         let exchange = async {
-            if let Err(Closed) = self.outbox.send(message).await {
-                return Err(Sent::NotSent);
-            }
+            self.outbox.send(message).await.map_err(|Closed| Sent::NotSent)?;
             response.await.unwrap_or(Err(Sent::Unknown))
         };
         match timeout_at(deadline, exchange).await {
@@ -88,11 +83,8 @@ impl Link {
         let bytes = message.encoded_len();
         // A frame adds a tag and a length to its message.
         if bytes.saturating_add(16) > self.max_message_bytes {
-            return Err(CallError::not_sent(
-                self.node,
-                Reason::BatchTooLarge,
-                format!("the message has {bytes} bytes, the limit is {} bytes", self.max_message_bytes),
-            ));
+            let why = format!("the message has {bytes} bytes, the limit is {} bytes", self.max_message_bytes);
+            return Err(CallError::not_sent(self.node, Reason::BatchTooLarge, why));
         }
         Ok(())
     }
@@ -112,24 +104,19 @@ impl Link {
 
     /// Dispatches the peer's responses to their callers until the stream ends. Returns why it ended.
     pub(crate) async fn read(&self, mut frames: tonic::Streaming<v1::LinkFrame>) -> String {
-        loop {
-            match frames.next().await {
-                None => return "the peer closed the link".to_owned(),
-                Some(Err(status)) => return format!("{:?}: {}", status.code(), status.message()),
-                Some(Ok(frame)) => self.dispatch(frame),
+        while let Some(frame) = frames.next().await {
+            let frame = match frame {
+                Ok(frame) => frame,
+                Err(status) => return format!("{:?}: {}", status.code(), status.message()),
+            };
+            self.stats.frame_received(&frame);
+            for message in frame.messages {
+                if !self.pending.complete(message) {
+                    PeerStats::inc(&self.stats.protocol_errors);
+                }
             }
         }
-    }
-
-    fn dispatch(&self, frame: v1::LinkFrame) {
-        PeerStats::inc(&self.stats.frames_received);
-        PeerStats::add(&self.stats.messages_received, frame.messages.len() as u64);
-        PeerStats::add(&self.stats.bytes_received, frame.encoded_len() as u64);
-        for message in frame.messages {
-            if !self.pending.complete(message) {
-                PeerStats::inc(&self.stats.protocol_errors);
-            }
-        }
+        "the peer closed the link".to_owned()
     }
 
     /// Fails all calls. Those already sent have an unknown outcome.
@@ -174,8 +161,7 @@ impl Drop for LinkStream {
     fn drop(&mut self) {
         self.link.pending.forget(self.id);
         let close = self.message(LinkBody::AppendClose(v1::AppendClose {}));
-        let bytes = close.encoded_len();
-        if let Some(slot) = self.link.outbox.try_reserve(bytes) {
+        if let Some(slot) = self.link.outbox.try_reserve(close.encoded_len()) {
             slot.send(close);
         } else if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             let outbox = self.outbox();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use drover_catalog::Version;
 use drover_rafttypes::{Acknowledgements, Node, SnapshotDir, TypeConfig, Vote, VoteCount};
-use drover_types::{GroupId, NodeId, ReplicaId};
+use drover_types::{GroupId, NodeId, Reason, ReplicaId};
 use drover_wire::proto::v1;
 use futures::Stream;
 use openraft::base::{BoxFuture, BoxStream};
@@ -38,15 +38,12 @@ pub struct GroupNetworkFactory {
 
 /// The client for one replica of one group.
 pub struct GroupNetwork {
-    pool: Arc<PeerPool>,
+    shared: GroupNetworkFactory,
     node: NodeId,
-    group: GroupId,
     /// The target replica on that node.
     replica: ReplicaId,
     what: Purpose,
-    floor: VersionFloor,
     listing: snapshot::Listing,
-    acknowledgements: Arc<Acknowledgements>,
 }
 
 /// The kind of traffic that a client carries.
@@ -87,16 +84,8 @@ impl GroupNetworkFactory {
     fn client(&self, target: u64, node: &Node, what: Purpose) -> GroupNetwork {
         let target = NodeId(target);
         self.pool.peer_or_start(target, &node.addr);
-        GroupNetwork {
-            pool: Arc::clone(&self.pool),
-            node: target,
-            group: self.group,
-            replica: node.replica,
-            what,
-            floor: self.floor.clone(),
-            listing: snapshot::Listing::new(self.check.clone()),
-            acknowledgements: self.acknowledgements(),
-        }
+        let listing = snapshot::Listing::new(self.check.clone());
+        GroupNetwork { shared: self.clone(), node: target, replica: node.replica, what, listing }
     }
 }
 
@@ -125,15 +114,12 @@ impl GroupNetwork {
     ) -> Result<(v1::raft_response::Body, Option<VoteCount>), RPCError<TypeConfig>> {
         let limit = option.hard_ttl();
         let deadline = Instant::now() + limit;
-        let request = LinkBody::RaftRequest(v1::RaftRequest {
-            group_id: self.group.0,
-            replica_id: self.replica.0,
-            body: Some(body),
-        });
-        let result =
-            async { self.pool.peer(self.node)?.connection(deadline).await?.control.call(request, deadline).await }
-                .await;
-        match result {
+        let (group_id, replica_id) = (self.shared.group.0, self.replica.0);
+        let request = LinkBody::RaftRequest(v1::RaftRequest { group_id, replica_id, body: Some(body) });
+        let call = async {
+            self.shared.pool.peer(self.node)?.connection(deadline).await?.control.call(request, deadline).await
+        };
+        match call.await {
             Ok(LinkBody::RaftResponse(v1::RaftResponse { body: Some(body), count })) => match body {
                 v1::raft_response::Body::Error(error) => Err(unreachable(&MessageError::Remote(error))),
                 body => Ok((body, count)),
@@ -145,8 +131,9 @@ impl GroupNetwork {
 
     fn failed(&self, error: CallError, action: RPCTypes, timeout: Duration) -> RPCError<TypeConfig> {
         match error.reason {
-            drover_types::Reason::Timeout | drover_types::Reason::TimeoutIndefinite => {
-                RPCError::Timeout(Timeout { action, id: self.pool.options().node_id.0, target: self.node.0, timeout })
+            Reason::Timeout | Reason::TimeoutIndefinite => {
+                let id = self.shared.pool.options().node_id.0;
+                RPCError::Timeout(Timeout { action, id, target: self.node.0, timeout })
             }
             _ => unreachable(&error),
         }
@@ -188,7 +175,7 @@ impl RaftNetworkV2<TypeConfig> for GroupNetwork {
             (v1::raft_response::Body::Append(response), count) => {
                 let result = codec::decode_append_response(&response, span).map_err(|e| unreachable(&e))?;
                 if let (Ok(_), Some(count)) = (&result, count) {
-                    self.acknowledgements.record(self.node, request.vote.leader_id.term, count);
+                    self.shared.acknowledgements.record(self.node, request.vote.leader_id.term, count);
                 }
                 Ok(result.map_err(Into::into))
             }
@@ -210,13 +197,11 @@ impl RaftNetworkV2<TypeConfig> for GroupNetwork {
         if self.what == Purpose::Heartbeats {
             return stream_append_sequential(self, input, option);
         }
-        let tuning = self.pool.options().tuning.clone();
-        let (peer, to) = (self.pool.peer(self.node), (self.group, self.replica));
-        let responses = append_stream::stream_append(peer, to, self.floor.clone(), tuning, input);
-        Box::pin(async move {
-            let responses: BoxStream<'s, _> = responses;
-            Ok(responses)
-        })
+        let GroupNetworkFactory { pool, group, floor, .. } = &self.shared;
+        let (peer, tuning) = (pool.peer(self.node), pool.options().tuning.clone());
+        let responses: BoxStream<'s, _> =
+            append_stream::stream_append(peer, (*group, self.replica), floor.clone(), tuning, input);
+        Box::pin(std::future::ready(Ok(responses)))
     }
 
     async fn vote(
@@ -256,11 +241,12 @@ impl RaftNetworkV2<TypeConfig> for GroupNetwork {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let to = (self.group, self.replica);
+        let GroupNetworkFactory { pool, group, floor, .. } = &self.shared;
+        let to = (*group, self.replica);
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = snapshot::send(&self.pool, self.node, to, &self.floor, &mut self.listing, vote, snapshot) => {
+            sent = snapshot::send(pool, self.node, to, floor, &mut self.listing, vote, snapshot) => {
                 sent.map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))
             }
         }

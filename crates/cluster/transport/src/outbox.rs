@@ -132,12 +132,11 @@ pub(crate) fn outbox(tuning: &Tuning, stats: Arc<PeerStats>, admit: Admit) -> (O
 
 impl Frames {
     fn poll_next_message(&mut self, cx: &mut Context<'_>) -> Poll<Option<Queued>> {
+        if let Some(carried) = self.carried.take() {
+            return Poll::Ready(Some(carried));
+        }
         loop {
-            let next = match self.carried.take() {
-                Some(carried) => return Poll::Ready(Some(carried)),
-                None => std::task::ready!(self.queue.poll_recv(cx)),
-            };
-            match next {
+            match std::task::ready!(self.queue.poll_recv(cx)) {
                 Some(queued) if !(self.admit)(&queued.message) => {}
                 next => return Poll::Ready(next),
             }

@@ -96,11 +96,7 @@ impl Peer {
     }
 
     pub(crate) fn set_address(&self, address: String) {
-        self.shared.address.send_if_modified(|current| {
-            let changed = *current != address;
-            *current = address;
-            changed
-        });
+        self.shared.address.send_if_modified(|current| std::mem::replace(current, address) != *current);
     }
 
     pub(crate) fn address(&self) -> String {
@@ -154,20 +150,17 @@ impl Peer {
         loop {
             match &*state.borrow_and_update() {
                 State::Up(connection) => return Ok(Arc::clone(connection)),
-                State::Down(error) => return Err(self.not_sent(error.reason, error.message.clone())),
+                State::Down(error) => return Err(self.not_sent(error.reason, &error.message)),
                 State::Connecting => {}
             }
-            match timeout_at(deadline, state.changed()).await {
-                Ok(Ok(())) => {}
-                Ok(Err(_)) => return Err(self.not_sent(Reason::ShuttingDown, "this node is stopping".to_owned())),
-                Err(_) => {
-                    return Err(self.not_sent(Reason::Timeout, "the deadline passed while connecting".to_owned()));
-                }
-            }
+            let changed = timeout_at(deadline, state.changed()).await;
+            changed
+                .map_err(|_| self.not_sent(Reason::Timeout, "the deadline passed while connecting"))?
+                .map_err(|_| self.not_sent(Reason::ShuttingDown, "this node is stopping"))?;
         }
     }
 
-    fn not_sent(&self, reason: Reason, message: String) -> CallError {
+    fn not_sent(&self, reason: Reason, message: &str) -> CallError {
         PeerStats::inc(&self.stats.calls_not_sent);
         CallError::not_sent(self.node, reason, message)
     }

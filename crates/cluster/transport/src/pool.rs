@@ -353,16 +353,13 @@ impl PeerPool {
     }
 
     /// The snapshots that this node is sending, or waits to have installed.
-    pub fn outgoing_snapshots(&self) -> Vec<drover_wire::proto::v1::SnapshotProgress> {
+    pub fn outgoing_snapshots(&self) -> Vec<v1::SnapshotProgress> {
         self.outgoing.list()
     }
 
     pub(crate) fn peer(&self, node: NodeId) -> Result<Arc<Peer>, CallError> {
-        self.peers
-            .read()
-            .get(&node)
-            .cloned()
-            .ok_or_else(|| CallError::not_sent(node, Reason::UnknownNode, "its address is not known"))
+        let unknown = || CallError::not_sent(node, Reason::UnknownNode, "its address is not known");
+        self.peers.read().get(&node).cloned().ok_or_else(unknown)
     }
 
     /// Returns the peer, first adding it with `address` if it is not in the address book.

@@ -3,7 +3,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_seams::blocking;
 use drover_types::{Error, GroupId, NodeId, Reason};
 use drover_wire::error_to_status;
 use drover_wire::proto::v1;
@@ -57,19 +56,11 @@ pub fn server_builder(tuning: &Tuning) -> tonic::transport::Server {
 impl InternalServer {
     /// The service of the node that `pool` belongs to.
     pub fn new(pool: Arc<PeerPool>, service: Arc<dyn NodeService>) -> TonicInternalServer<Self> {
-        let limit = pool.options().tuning.max_message_bytes;
-        let keep = Duration::from_millis(pool.options().tuning.snapshot_keep_ms);
-        let stall = Duration::from_millis(pool.options().tuning.snapshot_stall_ms);
-        let snapshots = Arc::new(Receiver::new(Arc::clone(&service), stall, keep));
-        TonicInternalServer::new(Self {
-            pool,
-            service,
-            sessions: Sessions::default(),
-            snapshots,
-            refused: Mutex::default(),
-        })
-        .max_decoding_message_size(limit)
-        .max_encoding_message_size(limit)
+        let tuning = &pool.options().tuning;
+        let [stall, keep] = [tuning.snapshot_stall_ms, tuning.snapshot_keep_ms].map(Duration::from_millis);
+        let (snapshots, limit) = (Arc::new(Receiver::new(Arc::clone(&service), stall, keep)), tuning.max_message_bytes);
+        let server = Self { pool, service, sessions: Sessions::default(), snapshots, refused: Mutex::default() };
+        TonicInternalServer::new(server).max_decoding_message_size(limit).max_encoding_message_size(limit)
     }
 
     fn report_refusal(&self, node: u64, error: &Error) {
@@ -86,7 +77,7 @@ impl InternalServer {
     }
 
     fn peer(&self, metadata: &MetadataMap) -> Result<NodeId, Status> {
-        self.sessions.check(metadata).map_err(|error| error_to_status(&error))
+        self.sessions.check(metadata).map_err(status)
     }
 }
 
@@ -110,13 +101,8 @@ impl Internal for InternalServer {
             return Err(status(error));
         }
         let accepted = match handshake::validate_request(me, &request) {
+            Ok(peer) => handshake::validate_store(self.pool.identities(), peer).await.map(|()| peer),
             Err(error) => Err(error),
-            Ok(peer) => {
-                let identities = Arc::clone(self.pool.identities());
-                blocking::aside(move || handshake::validate_store(&identities, peer).map(|()| peer))
-                    .await
-                    .unwrap_or_else(|error| Err(Error::definite(Reason::Internal, error.to_string())))
-            }
         };
         let peer = accepted.map_err(|error| {
             if error.reason == Reason::WrongCluster {
@@ -175,7 +161,7 @@ impl Internal for InternalServer {
         let (status_sender, final_status) = oneshot::channel();
         let guard = (ended.clone().drop_guard(), self.pool.link_opened_by(node));
         tokio::spawn(async move {
-            if let Some(status) = inbound.serve(request.into_inner()).await {
+            if let Err(status) = inbound.serve(request.into_inner()).await {
                 // The peer may be gone.
                 let _ = status_sender.send(status);
             }

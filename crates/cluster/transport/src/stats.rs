@@ -1,5 +1,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use drover_wire::proto::v1::LinkFrame;
+use prost::Message;
+
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident,)*) => {
         /// Monotonic counters of the traffic with one peer since this node started.
@@ -72,5 +75,11 @@ impl PeerStats {
 
     pub(crate) fn inc(counter: &AtomicU64) {
         Self::add(counter, 1);
+    }
+
+    pub(crate) fn frame_received(&self, frame: &LinkFrame) {
+        Self::inc(&self.frames_received);
+        Self::add(&self.messages_received, frame.messages.len() as u64);
+        Self::add(&self.bytes_received, frame.encoded_len() as u64);
     }
 }

@@ -17,6 +17,8 @@ mod receive;
 mod send;
 mod staging;
 
+#[cfg(feature = "fuzzing")]
+use drover_wire::proto::{storage, v1};
 pub(crate) use listing::Listing;
 pub(crate) use progress::Outgoing;
 pub(crate) use receive::Receiver;
@@ -27,7 +29,7 @@ pub(crate) use send::{TransferLocks, send};
 /// # Panics
 /// If the list does not round-trip.
 #[cfg(feature = "fuzzing")]
-pub(crate) fn round_trips(files: Vec<drover_wire::proto::v1::SnapshotFile>) -> bool {
+pub(crate) fn round_trips(files: Vec<v1::SnapshotFile>) -> bool {
     let Ok(files) = manifest::decode(files) else { return false };
     assert_eq!(manifest::decode(manifest::encode(&files)), Ok(files));
     true
@@ -38,10 +40,7 @@ pub(crate) fn round_trips(files: Vec<drover_wire::proto::v1::SnapshotFile>) -> b
 /// # Panics
 /// If an accepted chunk extends past the end of its file.
 #[cfg(feature = "fuzzing")]
-pub(crate) fn accepts_chunk(
-    files: Vec<drover_wire::proto::v1::SnapshotFile>,
-    chunk: &drover_wire::proto::v1::SnapshotChunk,
-) -> bool {
+pub(crate) fn accepts_chunk(files: Vec<v1::SnapshotFile>, chunk: &v1::SnapshotChunk) -> bool {
     let files = manifest::decode(files).expect("the offered file list is valid");
     let Ok(content) = receive::locate_chunk(&files, chunk) else { return false };
     assert!(u128::from(chunk.offset) + chunk.data.len() as u128 <= u128::from(content.bytes));
@@ -50,10 +49,7 @@ pub(crate) fn accepts_chunk(
 
 /// For fuzzing: whether `request` may install a snapshot with this metadata.
 #[cfg(feature = "fuzzing")]
-pub(crate) fn installs(
-    meta: &drover_wire::proto::storage::v1::SnapshotMeta,
-    request: &drover_wire::proto::v1::InstallSnapshotRequest,
-) -> bool {
+pub(crate) fn installs(meta: &storage::v1::SnapshotMeta, request: &v1::InstallSnapshotRequest) -> bool {
     let Ok(vote) = crate::codec::leader_vote(request.vote.as_ref()) else { return false };
     receive::validate_meta(meta, &vote).is_ok()
 }

@@ -148,11 +148,8 @@ fn missing(files: &[ManifestFile], have: &[u64]) -> Vec<MissingPart> {
 
 impl Transfer<'_> {
     fn error(&self, what: &str, error: impl std::fmt::Display) -> CallError {
-        CallError::unknown(
-            self.peer.node,
-            Reason::Unavailable,
-            format!("snapshot of group {}: {what}: {error}", self.group),
-        )
+        let message = format!("snapshot of group {}: {what}: {error}", self.group);
+        CallError::unknown(self.peer.node, Reason::Unavailable, message)
     }
 
     fn refused(&self, what: &str, status: &tonic::Status) -> CallError {
@@ -283,20 +280,14 @@ async fn read_files(
         let mut offset = from;
         while offset < part.bytes {
             let length = (part.bytes - offset).min(chunk_bytes() as u64);
-            let read = match file {
-                Ok(open) => pooled(move || read_piece(open, length as usize)).await,
-                Err(error) => Err(error),
+            let (open, data) = match pooled(move || read_piece(file?, length as usize)).await {
+                Ok(read) => read,
+                Err(error) => return drop(out.send(Err(error)).await),
             };
-            let (piece, next) = match read {
-                Ok((open, data)) => (Ok((part.file, offset, data)), Some(open)),
-                Err(error) => (Err(error), None),
-            };
-            let taken = out.send(piece).await.is_ok();
-            match next {
-                Some(open) if taken => file = Ok(open),
-                Some(_) | None => return,
+            if out.send(Ok((part.file, offset, data))).await.is_err() {
+                return;
             }
-            offset += length;
+            (file, offset) = (Ok(open), offset + length);
         }
     }
 }

@@ -174,8 +174,7 @@ impl PartFile {
         }
         if complete && checksum(&self.path)? != self.content {
             fs::remove_file(&self.path)?;
-            let what = format!("{} does not match its offered checksum; it will be sent again", self.path.display());
-            return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, StagingError::Damaged(self.path.clone())));
         }
         if complete {
             self.checked.lock().insert(self.content);
