@@ -35,12 +35,7 @@ pub(crate) fn written(kind: &WriteKind) -> Vec<Interval> {
             let keys = step.keys().map(|key| Interval::point(key.clone()));
             keys.chain(step.reads().into_iter().flat_map(intervals)).collect()
         }
-        WriteKind::Put { .. }
-        | WriteKind::Delete { .. }
-        | WriteKind::CompareAndSet { .. }
-        | WriteKind::Atomic { .. }
-        | WriteKind::DeleteRange { .. }
-        | WriteKind::Settle { .. } => vec![kind.footprint()],
+        kind => vec![kind.footprint()],
     }
 }
 
@@ -49,16 +44,16 @@ pub(crate) fn read(op: &ReadOp) -> Vec<Interval> {
     match op {
         // One span must not hold up the others of its batch.
         ReadOp::Watch(_) | ReadOp::WatchAhead { .. } => Vec::new(),
-        ReadOp::Get { key, .. } | ReadOp::LatestCommitTs { key } | ReadOp::HasOutcome { key, .. } => {
-            vec![Interval::point(key.clone())]
-        }
+        ReadOp::Get { key, .. }
+        | ReadOp::LatestCommitTs { key }
+        | ReadOp::HasOutcome { key, .. }
+        | ReadOp::TxnStatus { primary: key, .. } => vec![Interval::point(key.clone())],
         ReadOp::BatchGet { keys, .. } | ReadOp::PrimaryGet { keys, .. } => {
             keys.iter().map(|key| Interval::point(key.clone())).collect()
         }
         ReadOp::Scan(request) | ReadOp::PrimaryScan(request) => vec![request.interval.clone()],
         ReadOp::Changes(query) | ReadOp::Export(query) => vec![query.interval.clone()],
         ReadOp::Refresh { request, .. } => intervals(&request.reads).collect(),
-        ReadOp::TxnStatus { primary, .. } => vec![Interval::point(primary.clone())],
         ReadOp::Summarize { query, .. } => vec![query.interval.clone()],
         ReadOp::Locks { interval, .. } => vec![interval.clone()],
     }

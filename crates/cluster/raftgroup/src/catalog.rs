@@ -48,10 +48,8 @@ impl Group {
         command.now = self.timestamps.timestamps(1, deadline).await?.physical();
         self.confirm_leadership(&leadership, deadline).await?;
         let catalog = Arc::clone(&self.fsm.catalog().borrow());
-        match catalog.dry_run(&command) {
-            Ok((reply, changes)) => Ok((encode_catalog_reply(&reply), changes)),
-            Err(refusal) => Err(catalog_refusal_to_error(&refusal)),
-        }
+        let (reply, changes) = catalog.dry_run(&command).map_err(|refusal| catalog_refusal_to_error(&refusal))?;
+        Ok((encode_catalog_reply(&reply), changes))
     }
 
     /// Returns up to `limit` current catalog rows in their stored encoding.

@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 use drover_raftlog::GroupLogReader;
 use drover_rafttypes::{LogId, TypeConfig};
 use drover_types::{GroupId, NodeId};
+use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{RaftMetrics, ServerState};
@@ -177,7 +178,6 @@ impl Group {
     /// Returns how long ago each follower was sent the last message that it has acknowledged, if that is under `limit`.
     /// Such an acknowledgement counts as a timely response.
     fn recent_acknowledgements(&self, limit: Duration) -> BTreeMap<NodeId, Option<Duration>> {
-        use openraft::Instant as _;
         let sent = self.raft.metrics().borrow_watched().heartbeat.clone().unwrap_or_default();
         let (mut responses, now) = (self.contact.responses.lock(), Instant::now());
         let followers = sent.into_iter().filter(|(node, _)| *node != self.node.0).map(|(node, sent)| {
@@ -266,7 +266,6 @@ impl Group {
     /// or `None` if it has had none since startup. A stored vote does not count: the leader that it names may be long
     /// gone.
     pub fn last_contact(&self) -> Option<Duration> {
-        use openraft::Instant as _;
         // A sole voter is its own quorum. It receives no acknowledgements, so openraft never advances that time.
         if self.is_leader() && self.is_sole_voter() {
             return Some(Duration::ZERO);
@@ -279,7 +278,6 @@ impl Group {
     /// Returns the time since each other voter or learner last responded, omitting those that have not responded to
     /// this leadership. Empty unless this replica leads.
     pub fn follower_silence(&self) -> BTreeMap<NodeId, Duration> {
-        use openraft::Instant as _;
         let Ok(leadership) = self.require_leader() else { return BTreeMap::new() };
         // openraft sees responses to entries, but not to probes.
         let acknowledged = self.raft.metrics().borrow_watched().heartbeat.clone();

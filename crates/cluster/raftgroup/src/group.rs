@@ -334,18 +334,16 @@ impl Group {
         };
         let digest = self.closed.run_until_cancelled(self.fsm.digest(index));
         let taken = tokio::time::timeout_at(deadline.into(), digest).await;
-        let taken = taken.map(|taken| {
-            taken.unwrap_or_else(|| {
-                let message = format!("the replica was stopped before it took its digest at index {index}");
-                Err(Error::definite(Reason::ReplicaStopped, message))
-            })
-        });
         let digest = taken.map_err(|_| {
             let message = format!(
                 "timed out waiting for the replica's digest at index {index}; nothing was changed; a digest reads all \
                  rows, so a large group needs a longer timeout"
             );
             Error::definite(Reason::Timeout, message)
+        })?;
+        let digest = digest.ok_or_else(|| {
+            let message = format!("the replica was stopped before it took its digest at index {index}");
+            Error::definite(Reason::ReplicaStopped, message)
         })??;
         Ok((index, digest.hash, digest.rows))
     }

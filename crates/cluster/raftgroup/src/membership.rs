@@ -92,13 +92,12 @@ impl Group {
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }
-            match self.advance(leadership, plan).await {
-                Ok(true) => {}
-                Ok(false) => tokio::time::sleep(PAUSE).await,
-                Err(error) => {
-                    tracing::debug!(group = %self.id, %error, "membership change failed; retrying");
-                    tokio::time::sleep(PAUSE).await;
-                }
+            let advanced = self.advance(leadership, plan).await;
+            if let Err(error) = &advanced {
+                tracing::debug!(group = %self.id, %error, "membership change failed; retrying");
+            }
+            if !matches!(advanced, Ok(true)) {
+                tokio::time::sleep(PAUSE).await;
             }
         }
     }

@@ -153,12 +153,9 @@ impl Group {
                 Some(why) => Err(Error::definite(Reason::ReplicaStopped, format!("the replica is damaged: {why}"))),
                 None => group.with_move_view(move |view| view.exported(&current)).await,
             };
-            let rest = exported
-                .as_ref()
-                .ok()
-                .filter(|exported| !exported.done)
-                .map(|exported| next_request(&request, exported));
-            Some((exported, rest.map(|rest| (group, rest))))
+            let unfinished = exported.as_ref().ok().filter(|exported| !exported.done);
+            let rest = unfinished.map(|exported| (group, next_request(&request, exported)));
+            Some((exported, rest))
         })
     }
 
@@ -181,10 +178,8 @@ impl Group {
                 "the replica was stopped; read the range from another replica",
             ));
         }
-        match blocking::aside(read).await {
-            Ok(found) => Ok(found.map_err(|error| self.read_error(error))?),
-            Err(error) => Err(Error::definite(Reason::Internal, format!("failed to read a moving range: {error}"))),
-        }
+        let failed = |error| Error::definite(Reason::Internal, format!("failed to read a moving range: {error}"));
+        blocking::aside(read).await.map_err(failed)?.map_err(|error| self.read_error(error))
     }
 }
 

@@ -29,9 +29,15 @@ pub(crate) type LeaseCheck = Box<dyn Fn(Duration) -> bool + Send + Sync>;
 
 /// A dyn-compatible [`RaftNetworkFactory`].
 trait Network: Send + Sync {
-    fn new_client<'a>(&'a mut self, target: u64, node: &'a Node) -> BoxFuture<'a, Box<dyn Link>>;
-    fn new_heartbeat_client<'a>(&'a mut self, target: u64, node: &'a Node) -> BoxFuture<'a, Box<dyn Link>>;
-    fn new_snapshot_client<'a>(&'a mut self, target: u64, node: &'a Node) -> BoxFuture<'a, Box<dyn Link>>;
+    fn client<'a>(&'a mut self, purpose: Purpose, target: u64, node: &'a Node) -> BoxFuture<'a, Box<dyn Link>>;
+}
+
+/// The kind of traffic that a client carries.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Entries,
+    Heartbeats,
+    Snapshots,
 }
 
 /// A dyn-compatible [`RaftNetworkV2`].
@@ -72,20 +78,14 @@ where
     N: RaftNetworkFactory<TypeConfig>,
     N::Network: RaftNetworkV2<TypeConfig, SnapshotData = SnapshotDir>,
 {
-    fn new_client<'a>(&'a mut self, target: u64, node: &'a Node) -> BoxFuture<'a, Box<dyn Link>> {
-        Box::pin(async move { Box::new(RaftNetworkFactory::new_client(self, target, node).await) as Box<dyn Link> })
-    }
-
-    fn new_heartbeat_client<'a>(&'a mut self, target: u64, node: &'a Node) -> BoxFuture<'a, Box<dyn Link>> {
+    fn client<'a>(&'a mut self, purpose: Purpose, target: u64, node: &'a Node) -> BoxFuture<'a, Box<dyn Link>> {
         Box::pin(async move {
-            Box::new(RaftNetworkFactory::new_heartbeat_client(self, target, node).await) as Box<dyn Link>
+            Box::new(match purpose {
+                Purpose::Entries => self.new_client(target, node).await,
+                Purpose::Heartbeats => self.new_heartbeat_client(target, node).await,
+                Purpose::Snapshots => self.new_snapshot_client(target, node).await,
+            }) as Box<dyn Link>
         })
-    }
-
-    fn new_snapshot_client<'a>(&'a mut self, target: u64, node: &'a Node) -> BoxFuture<'a, Box<dyn Link>> {
-        Box::pin(
-            async move { Box::new(RaftNetworkFactory::new_snapshot_client(self, target, node).await) as Box<dyn Link> },
-        )
     }
 }
 
@@ -202,11 +202,11 @@ impl AnyNetwork {
         Self { vote_counts: Some(VoteCounts { acknowledgements, poll: Box::new(poll) }), ..self }
     }
 
-    fn link(&self, target: u64, link: Box<dyn Link>) -> AnyLink {
+    async fn link(&mut self, purpose: Purpose, target: u64, node: &Node) -> AnyLink {
         AnyLink {
-            link,
+            link: self.network.client(purpose, target, node).await,
             target,
-            for_heartbeats: false,
+            for_heartbeats: purpose == Purpose::Heartbeats,
             contact: Arc::clone(&self.contact),
             sending: self.sending.clone(),
             restarts: 0,
@@ -219,17 +219,14 @@ impl RaftNetworkFactory<TypeConfig> for AnyNetwork {
     type Network = AnyLink;
 
     async fn new_client(&mut self, target: u64, node: &Node) -> AnyLink {
-        let link = self.network.new_client(target, node).await;
-        self.link(target, link)
+        self.link(Purpose::Entries, target, node).await
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &Node) -> AnyLink {
-        let link = self.network.new_heartbeat_client(target, node).await;
-        AnyLink { for_heartbeats: true, ..self.link(target, link) }
+        self.link(Purpose::Heartbeats, target, node).await
     }
 
     async fn new_snapshot_client(&mut self, target: u64, node: &Node) -> AnyLink {
-        let link = self.network.new_snapshot_client(target, node).await;
-        self.link(target, link)
+        self.link(Purpose::Snapshots, target, node).await
     }
 }

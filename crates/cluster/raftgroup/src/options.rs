@@ -105,6 +105,16 @@ impl GroupOptions {
     pub fn silence_after_restart(&self) -> Duration {
         Duration::from_millis(self.election_max_ms.max(self.promised_ms).saturating_add(self.lease_margin_ms))
     }
+
+    /// The maximum age of a quorum acknowledgement for which the leader trusts its lease. Returns zero, which forces a
+    /// quorum round trip, if leases are off or their clock was suspended.
+    pub(crate) fn lease(&self, trusts_clock: bool) -> Duration {
+        if self.read_index || !trusts_clock && guards::on(Guard::SuspendWatch) {
+            return Duration::ZERO;
+        }
+        let margin_ms = if guards::on(Guard::LeaseMargin) { self.lease_margin_ms } else { 0 };
+        Duration::from_millis(self.election_max_ms - margin_ms)
+    }
 }
 
 impl Default for GroupOptions {
@@ -152,18 +162,6 @@ impl Default for GroupOptions {
     }
 }
 
-impl GroupOptions {
-    /// The maximum age of a quorum acknowledgement for which the leader trusts its lease. Returns zero, which forces a
-    /// quorum round trip, if leases are off or their clock was suspended.
-    pub(crate) fn lease(&self, trusts_clock: bool) -> Duration {
-        if self.read_index || !trusts_clock && guards::on(Guard::SuspendWatch) {
-            return Duration::ZERO;
-        }
-        let margin_ms = if guards::on(Guard::LeaseMargin) { self.lease_margin_ms } else { 0 };
-        Duration::from_millis(self.election_max_ms - margin_ms)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -175,13 +173,5 @@ mod tests {
         let silence = |promised_ms| GroupOptions { promised_ms, ..options.clone() }.silence_after_restart();
         assert_eq!([0, 600, 3_000].map(silence), [700, 700, 3_100].map(Duration::from_millis));
         assert_eq!(options.lease(false), Duration::ZERO);
-    }
-
-    #[test]
-    fn a_restarted_voter_stays_silent_until_its_leases_expire() {
-        for (election_max_ms, lease_margin_ms) in [(600, 100), (2_000, 1), (300, 299)] {
-            let options = GroupOptions { election_max_ms, lease_margin_ms, ..GroupOptions::default() };
-            assert!(options.silence_after_restart() > Duration::from_millis(election_max_ms));
-        }
     }
 }

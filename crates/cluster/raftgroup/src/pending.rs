@@ -15,25 +15,12 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// One log entry's worth of registered writes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Slot {
     /// Raw form of the first operation's commit timestamp; zero while it is unknown.
     first_ts: AtomicU64,
     gone: AtomicBool,
     changed: Notify,
-}
-
-impl Slot {
-    /// Publishes the timestamps: operation `i` of the entry commits at `first + i`, or later if the oracle has a step.
-    fn assign(&self, first: Timestamp) {
-        self.first_ts.store(first.raw(), Ordering::SeqCst);
-        self.changed.notify_waiters();
-    }
-
-    fn leave(&self) {
-        self.gone.store(true, Ordering::SeqCst);
-        self.changed.notify_waiters();
-    }
 }
 
 /// A write that a read has to wait for.
@@ -52,11 +39,7 @@ impl PendingWrite {
             return true;
         }
         let first = self.slot.first_ts.load(Ordering::SeqCst);
-        match at {
-            None => false,
-            Some(_) if first == 0 => false,
-            Some(at) => first.saturating_add(self.offset) > at.raw(),
-        }
+        first != 0 && at.is_some_and(|at| first.saturating_add(self.offset) > at.raw())
     }
 
     /// Waits until a read at `at` need not wait for this write any longer.
@@ -132,7 +115,7 @@ pub struct Ticket {
 impl PendingRegistry {
     /// Registers the writes of one entry, in entry order. The caller must request their timestamps after this call.
     pub fn register(&self, footprints: Vec<Footprint>) -> Ticket {
-        let slot = Arc::new(Slot { first_ts: AtomicU64::new(0), gone: AtomicBool::new(false), changed: Notify::new() });
+        let slot = Arc::<Slot>::default();
         let mut inner = self.inner.lock();
         for (offset, footprint) in (0..).zip(&footprints) {
             let write = PendingWrite { slot: Arc::clone(&slot), offset };
@@ -150,9 +133,10 @@ impl PendingRegistry {
         Ticket { slot, footprints }
     }
 
-    /// Publishes the timestamps of a ticket's writes.
+    /// Publishes the timestamps: operation `i` of the entry commits at `first + i`, or later if the oracle has a step.
     pub fn assign(&self, ticket: &Ticket, first: Timestamp) {
-        ticket.slot.assign(first);
+        ticket.slot.first_ts.store(first.raw(), Ordering::SeqCst);
+        ticket.slot.changed.notify_waiters();
     }
 
     /// Removes the writes of a ticket: this replica has applied the entry, or nothing was or will be proposed.
@@ -170,7 +154,8 @@ impl PendingRegistry {
             inner.ranges.retain(|(_, write)| !Arc::ptr_eq(&write.slot, &ticket.slot));
         }
         drop(inner);
-        ticket.slot.leave();
+        ticket.slot.gone.store(true, Ordering::SeqCst);
+        ticket.slot.changed.notify_waiters();
     }
 
     /// The writes that are pending right now and that a read of `interval` at `at` (`None`: latest) has to wait for.
@@ -283,20 +268,13 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_ticket_leaves_its_keys_pending() {
+    fn a_key_stays_pending_until_each_of_its_tickets_is_removed() {
         let registry = PendingRegistry::default();
-        drop(registry.register(vec![key("a")]));
-        assert_eq!(registry.blocking_key(b"a", None).len(), 1);
-    }
-
-    #[test]
-    fn two_entries_on_one_key_are_waited_for_separately() {
-        let registry = PendingRegistry::default();
-        let first = registry.register(vec![key("a")]);
-        let second = registry.register(vec![key("a")]);
+        let [first, second, dropped] = ["a", "a", "b"].map(|k| registry.register(vec![key(k)]));
+        drop(dropped);
         registry.remove(first);
         assert_eq!(registry.blocking_key(b"a", None).len(), 1);
         registry.remove(second);
-        assert!(registry.is_empty());
+        assert_eq!((registry.len(), registry.blocking_key(b"b", None).len()), (1, 1));
     }
 }

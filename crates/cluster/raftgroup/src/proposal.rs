@@ -9,7 +9,10 @@ use drover_rafttypes::{ApplyReply, CommandBytes, ControlReply, TypeConfig};
 use drover_types::{Error, Reason};
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
+use openraft::impls::leader_id_std::LeaderId;
 use openraft::raft::WriteRequest;
+use openraft::type_config::alias::CommittedLeaderIdOf;
+use openraft::vote::RaftLeaderId;
 
 use crate::Group;
 use crate::group::GroupRaft;
@@ -37,10 +40,7 @@ pub(crate) fn unknown(what: &str) -> Error {
 }
 
 /// A leader id in the form that log ids carry.
-pub(crate) fn committed(
-    leader: openraft::impls::leader_id_std::LeaderId<u64, u64>,
-) -> openraft::type_config::alias::CommittedLeaderIdOf<TypeConfig> {
-    use openraft::vote::RaftLeaderId;
+pub(crate) fn committed(leader: LeaderId<u64, u64>) -> CommittedLeaderIdOf<TypeConfig> {
     leader.to_committed()
 }
 

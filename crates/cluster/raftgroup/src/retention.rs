@@ -80,12 +80,8 @@ pub fn bytes_kept_on_reclaim(held: u64, keep_bytes: u64) -> Option<u64> {
 /// `held` is purged.
 pub fn decide(flushed: u64, keep_entries: u64, too_long: u64, held: u64, followers: &BTreeMap<u64, Follower>) -> Purge {
     let needed_by = |counts: fn(&Follower) -> bool| {
-        followers
-            .values()
-            .filter(|follower| counts(follower))
-            .map(|follower| follower.matched)
-            .min()
-            .unwrap_or(u64::MAX)
+        let counted = followers.values().filter(|follower| counts(follower));
+        counted.map(|follower| follower.matched).min().unwrap_or(u64::MAX)
     };
     let old = flushed.saturating_sub(keep_entries).min(needed_by(|follower| follower.is_live));
     let long = too_long.min(flushed).min(needed_by(|follower| follower.is_live && follower.is_catching_up));

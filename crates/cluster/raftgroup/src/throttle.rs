@@ -99,16 +99,12 @@ impl Throttle {
     /// Removes a job's limit if it was set in `epoch` or earlier. Returns whether one was removed.
     fn lift(&self, job: JobId, epoch: JobEpoch) -> bool {
         let mut leases = self.leases.lock();
-        let before = leases.len();
-        leases.retain(|lease| {
-            let stays = lease.job != job || lease.epoch > epoch;
-            if !stays {
-                lease.lifted.cancel();
-            }
-            stays
-        });
+        let lifted = leases
+            .extract_if(.., |lease| lease.job == job && lease.epoch <= epoch)
+            .inspect(|lease| lease.lifted.cancel())
+            .count();
         self.any.store(!leases.is_empty(), Ordering::Release);
-        leases.len() < before
+        lifted > 0
     }
 
     /// Returns when a write with this `deadline` may proceed, or `None` for immediately.
@@ -163,11 +159,7 @@ fn writes_into(kind: &WriteKind, interval: &Interval) -> bool {
             _ => false,
         },
         WriteKind::DeleteRange { interval: deleted, .. } => deleted.overlaps(interval),
-        WriteKind::Put { key, .. }
-        | WriteKind::Delete { key }
-        | WriteKind::CompareAndSet { key, .. }
-        | WriteKind::Atomic { key, .. }
-        | WriteKind::Settle { key } => interval.contains(key),
+        kind => interval.contains(kind.record_key()),
     }
 }
 
