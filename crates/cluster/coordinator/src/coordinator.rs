@@ -11,7 +11,7 @@ use drover_catalog::{
 };
 use drover_fsm::{decode_catalog_reply, decode_catalog_row, encode_catalog_command};
 use drover_guards::{self as guards, Guard};
-use drover_raftgroup::SharedTimestamps;
+use drover_raftgroup::{KeyQueues, SharedTimestamps};
 use drover_types::{Error, GroupId, Idempotency, JobId, KeyspaceId, Limits, ReadReply, Reason, Timestamp, WriteKind};
 use drover_wire::{CatalogPart, GroupOp, GroupReply, IdempotencyKey, Request};
 use futures::future::BoxFuture;
@@ -30,7 +30,6 @@ use crate::retry::Repeat;
 use crate::route_cache::RouteCache;
 use crate::standby::{check_latest, check_present, unset_read_ts};
 use crate::txn::Backlog;
-use drover_raftgroup::KeyQueues;
 
 /// Routes client requests to the groups that own their keys.
 pub struct Coordinator {
@@ -410,11 +409,7 @@ mod tests {
     struct FixedTimestamp(Timestamp);
 
     impl drover_raftgroup::TimestampSource for FixedTimestamp {
-        fn timestamps(
-            &self,
-            _count: u32,
-            _deadline: Instant,
-        ) -> futures::future::BoxFuture<'static, Result<Timestamp, drover_types::Error>> {
+        fn timestamps(&self, _count: u32, _deadline: Instant) -> BoxFuture<'static, Result<Timestamp, Error>> {
             Box::pin(std::future::ready(Ok(self.0)))
         }
     }

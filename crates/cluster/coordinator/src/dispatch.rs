@@ -51,11 +51,6 @@ impl Attempts {
         at_deadline(self.unknown, self.last.as_ref())
     }
 
-    /// The error to return when the parking queue rejects the operation.
-    pub(crate) fn parking_rejected(&self, error: Error) -> Error {
-        preserve_unknown(self.unknown, error)
-    }
-
     /// The error to return when the next attempt fails before it is sent.
     pub(crate) fn failed_before_sending(&self, error: Error) -> Error {
         match error.reason {
@@ -87,6 +82,13 @@ pub enum CallError {
     Blocked(Error),
     /// The range is write-fenced.
     Fenced(Error),
+}
+
+impl CallError {
+    pub(crate) fn into_error(self) -> Error {
+        let (Self::Failed(error) | Self::Misrouted(error) | Self::Blocked(error) | Self::Fenced(error)) = self;
+        error
+    }
 }
 
 impl From<Error> for CallError {
@@ -161,15 +163,7 @@ impl Dispatcher {
         repeat: Repeat,
         deadline: Instant,
     ) -> Result<GroupReply, Error> {
-        match self.send_routed(group, op, repeat, &mut Attempts::default(), deadline).await {
-            Ok(answer) => Ok(answer),
-            Err(
-                CallError::Failed(error)
-                | CallError::Misrouted(error)
-                | CallError::Blocked(error)
-                | CallError::Fenced(error),
-            ) => Err(error),
-        }
+        self.send_routed(group, op, repeat, &mut Attempts::default(), deadline).await.map_err(CallError::into_error)
     }
 
     /// This node's route cache.

@@ -30,11 +30,8 @@ impl Coordinator {
         if let Some(why) = self.adoption_obstacle([left, right], deadline).await? {
             return Ok(JoinOutcome::Waiting(why));
         }
-        match self
-            .dispatcher()
-            .send(left.group, GroupOp::JoinIntervals { interval }, Repeat::Recognised, deadline)
-            .await
-        {
+        let op = GroupOp::JoinIntervals { interval };
+        match self.dispatcher().send(left.group, op, Repeat::Recognised, deadline).await {
             Ok(GroupReply::Moved(_)) => Ok(JoinOutcome::Joined),
             Ok(other) => Err(unexpected_response(&other)),
             Err(error) if error.reason == Reason::FailedPrecondition && !error.is_unknown() => {
@@ -65,9 +62,7 @@ impl Coordinator {
                         "the adoption of keyspace {} needs history that route {} lacks",
                         keyspace.name, route.id
                     ),
-                    Err(CallError::Blocked(error) | CallError::Misrouted(error) | CallError::Fenced(error)) => {
-                        error.message
-                    }
+                    Err(error) => error.into_error().message,
                 };
                 return Ok(Some(why));
             }

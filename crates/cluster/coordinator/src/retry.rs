@@ -187,6 +187,8 @@ fn lost(why: &str) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use drover_types::{Attempt, LockInfo, Timestamp, TxnId, TxnRef};
+
     use super::*;
 
     fn definite(reason: Reason) -> Failure {
@@ -210,13 +212,9 @@ mod tests {
 
     #[test]
     fn a_lock_error_leads_to_lock_resolution() {
-        let lock = drover_types::LockInfo {
-            key: "k".into(),
-            txn: drover_types::TxnRef { id: drover_types::TxnId([1; 16]), attempt: drover_types::Attempt::default() },
-            primary: "p".into(),
-            start_ts: drover_types::Timestamp::from_raw(1),
-            expire_at: drover_types::Timestamp::from_raw(2),
-        };
+        let txn = TxnRef { id: TxnId([1; 16]), attempt: Attempt::default() };
+        let [start_ts, expire_at] = [1, 2].map(Timestamp::from_raw);
+        let lock = LockInfo { key: "k".into(), txn, primary: "p".into(), start_ts, expire_at };
         let error = Error::definite(Reason::Locked, "x").with_lock(Some(Box::new(lock)));
         for repeat in [Repeat::Read, Repeat::Recognised, Repeat::Never] {
             let next = decide(repeat, false, Failure::Answered(error.clone()));

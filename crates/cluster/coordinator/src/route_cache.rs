@@ -53,11 +53,9 @@ impl<'a> Waiting<'a> {
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         self.cache.wanted.send_modify(|wanted| {
-            let left = wanted.0.get_mut(&self.version).map(|waiting| {
-                *waiting -= 1;
-                *waiting
-            });
-            if left == Some(0) {
+            let waiting = wanted.0.get_mut(&self.version).expect("a waiter keeps its entry above zero");
+            *waiting -= 1;
+            if *waiting == 0 {
                 wanted.0.remove(&self.version);
             }
         });

@@ -121,12 +121,13 @@ impl Coordinator {
                     "writes to the range are paused for a cutover, and this node has already parked {requests} \
                      writes; nothing happened, try again later"
                 );
-                attempts.parking_rejected(Error::definite(Reason::Unavailable, message).retry_after_ms(RETRY_AFTER_MS))
+                attempts
+                    .failed_before_sending(Error::definite(Reason::Unavailable, message).retry_after_ms(RETRY_AFTER_MS))
             }
             ParkError::Closed => {
                 let message = "writes to the range are paused for a cutover, and this node is stopping; \
                                nothing happened, use another node";
-                attempts.parking_rejected(Error::definite(Reason::ShuttingDown, message))
+                attempts.failed_before_sending(Error::definite(Reason::ShuttingDown, message))
             }
         })
     }

@@ -184,15 +184,12 @@ impl Coordinator {
 
     fn check_ttl(&self, kind: &WriteKind) -> Result<(), Error> {
         match kind {
-            WriteKind::Put { ttl_ms, .. } => self.check_ttl_ms(*ttl_ms),
-            WriteKind::CompareAndSet { update, .. } => match update {
-                Update::Put { ttl_ms, .. } => self.check_ttl_ms(*ttl_ms),
-                Update::Delete => Ok(()),
-            },
-            WriteKind::Atomic { op, .. } => self.check_ttl_ms(op.ttl_ms),
-            WriteKind::Delete { .. } | WriteKind::DeleteRange { .. } | WriteKind::Settle { .. } | WriteKind::Txn(_) => {
-                Ok(())
+            WriteKind::Put { ttl_ms, .. } | WriteKind::CompareAndSet { update: Update::Put { ttl_ms, .. }, .. } => {
+                self.check_ttl_ms(*ttl_ms)
             }
+            WriteKind::Atomic { op, .. } => self.check_ttl_ms(op.ttl_ms),
+            WriteKind::CompareAndSet { update: Update::Delete, .. } | WriteKind::Delete { .. } => Ok(()),
+            WriteKind::DeleteRange { .. } | WriteKind::Settle { .. } | WriteKind::Txn(_) => Ok(()),
         }
     }
 
@@ -279,14 +276,8 @@ mod tests {
     #[test]
     fn steps_that_end_a_transaction_are_never_parked() {
         let txn = TxnRef { id: TxnId([1; 16]), attempt: drover_types::Attempt::default() };
-        let (start_ts, primary) = (drover_types::Timestamp::from_raw(1), bytes::Bytes::from_static(b"k"));
-        let rollback = TxnRollback {
-            txn,
-            start_ts,
-            primary: primary.clone(),
-            cause: RollbackCause::Asked,
-            role: KeyRole::Primary,
-        };
+        let (start_ts, primary, cause) = (Timestamp::from_raw(1), Bytes::from("k"), RollbackCause::Asked);
+        let rollback = TxnRollback { txn, start_ts, primary: primary.clone(), cause, role: KeyRole::Primary };
         let prepare = TxnPrepare {
             txn,
             start_ts,

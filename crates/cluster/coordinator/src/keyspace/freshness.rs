@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use drover_catalog::{CatalogRefusal, RouteMap};
+use drover_catalog::RouteMap;
 use drover_types::{CatalogVersion, Error, Interval, KeyspaceId, Reason};
-use drover_wire::{Request, catalog_refusal_to_error};
+use drover_wire::Request;
 
 use super::location::is_refused;
 use super::{Layout, Scope};
@@ -21,8 +21,7 @@ impl Coordinator {
     /// # Errors
     /// If the catalog cannot be read, or its routes do not arrive in time; definite.
     pub async fn confirmed_routes(&self, deadline: Instant) -> Result<Arc<RouteMap>, Error> {
-        let meta = self.read_meta(deadline).await?;
-        let version = meta.ok_or_else(|| catalog_refusal_to_error(&CatalogRefusal::NotBootstrapped))?.version;
+        let version = self.read_routes_version(deadline).await?;
         if self.routes().current().version() < version {
             self.routes_after(CatalogVersion(version.0 - 1), deadline).await?;
         }

@@ -142,11 +142,8 @@ impl OracleClient {
             let (reply, response) = oneshot::channel();
             let gone = || Error::definite(Reason::ShuttingDown, "this node is stopping; nothing happened");
             queue.send(Waiting { count, deadline, reply }).map_err(|_| gone())?;
-            match tokio::time::timeout_at(deadline.into(), response).await {
-                Ok(Ok(response)) => response,
-                Ok(Err(_)) => Err(gone()),
-                Err(_) => Err(no_oracle("the deadline passed")),
-            }
+            let response = tokio::time::timeout_at(deadline.into(), response).await;
+            response.map_err(|_| no_oracle("the deadline passed"))?.map_err(|_| gone())?
         }
     }
 }

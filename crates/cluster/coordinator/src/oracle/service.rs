@@ -311,15 +311,14 @@ impl Oracle {
         reached(Place::OracleCeiling).await;
         let command = Command::SetCeiling(ceiling).encode(leadership.term)?;
         match self.group.propose_control(leadership, command, deadline).await? {
-            ControlReply::Done => {}
+            ControlReply::Done => Ok(()),
             // An unchanged ceiling is valid only if it was set in this term.
-            ControlReply::AlreadyDone if self.group.fsm().state().oracle_ceiling.term == leadership.term => {}
+            ControlReply::AlreadyDone if self.group.fsm().state().oracle_ceiling.term == leadership.term => Ok(()),
             reply @ (ControlReply::AlreadyDone | ControlReply::Refused(_) | ControlReply::Gated(_)) => {
                 let message = format!("the ceiling was not raised: {reply:?}; nothing was issued");
-                return Err(Error::definite(Reason::Unavailable, message));
+                Err(Error::definite(Reason::Unavailable, message))
             }
         }
-        Ok(())
     }
 
     /// Initializes a new leadership from the replicated ceiling. The proof ensures that everything earlier leaders

@@ -95,9 +95,9 @@ pub(super) mod tests {
         keys.iter().map(|key| key.as_bytes())
     }
 
-    const OPEN: Groups = [(2, false), (2, false), (2, false)];
-    const LAST_FENCED: Groups = [(2, false), (2, false), (2, true)];
-    const LAST_MOVED: Groups = [(2, false), (2, false), (3, false)];
+    pub const OPEN: Groups = [(2, false), (2, false), (2, false)];
+    pub const LAST_FENCED: Groups = [(2, false), (2, false), (2, true)];
+    pub const LAST_MOVED: Groups = [(2, false), (2, false), (3, false)];
     const FIRST_MOVED: Groups = [(4, false), (2, false), (2, false)];
     const MOVED_AND_FENCED: Groups = [(4, false), (2, false), (2, true)];
 

@@ -165,10 +165,9 @@ fn slot(step: &mut Option<(Instant, usize)>, now: Instant) -> Instant {
 
 #[cfg(test)]
 mod tests {
-    use super::super::interest::tests::{keys, map};
+    use super::super::interest::tests::{OPEN, keys, map};
     use super::*;
 
-    const OPEN: [(u64, bool); 3] = [(2, false), (2, false), (2, false)];
     const FENCED: [(u64, bool); 3] = [(2, false), (2, true), (2, true)];
     const LAST_MOVED: [(u64, bool); 3] = [(2, false), (2, true), (3, false)];
 

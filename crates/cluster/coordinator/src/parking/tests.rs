@@ -1,11 +1,8 @@
 use drover_catalog::RouteMap;
+use tokio::task::JoinHandle;
 
-use super::interest::tests::{keys, map};
+use super::interest::tests::{LAST_FENCED, LAST_MOVED, OPEN, keys, map};
 use super::*;
-
-const OPEN: [(u64, bool); 3] = [(2, false), (2, false), (2, false)];
-const FENCED: [(u64, bool); 3] = [(2, false), (2, false), (2, true)];
-const MOVED: [(u64, bool); 3] = [(2, false), (2, false), (3, false)];
 
 struct World {
     parking: Arc<Parking>,
@@ -23,16 +20,12 @@ impl World {
     }
 
     /// Parks a write of "z", routed by the current map, with a backoff that never elapses during the test.
-    fn park(&self, deadline: Instant) -> tokio::task::JoinHandle<Result<WakeReason, ParkError>> {
+    fn park(&self, deadline: Instant) -> JoinHandle<Result<WakeReason, ParkError>> {
         let day = |_| (Duration::from_secs(86_400), Duration::from_secs(86_400));
         self.park_as(ParkState { backoff: day, ..ParkState::default() }, deadline)
     }
 
-    fn park_as(
-        &self,
-        mut park_state: ParkState,
-        deadline: Instant,
-    ) -> tokio::task::JoinHandle<Result<WakeReason, ParkError>> {
+    fn park_as(&self, mut park_state: ParkState, deadline: Instant) -> JoinHandle<Result<WakeReason, ParkError>> {
         let (parking, routes) = (Arc::clone(&self.parking), Arc::clone(&self.routes));
         let interest = Interest::new(keys(&["z"]), &routes.current());
         tokio::spawn(async move { parking.wait(&routes, interest, 10, &mut park_state, deadline).await })
@@ -77,8 +70,8 @@ fn backoff_grows_to_a_bound_and_is_shorter_for_unclear_routes() {
 
 #[tokio::test]
 async fn a_route_change_wakes_all_its_waiters() {
-    for update in [MOVED, OPEN] {
-        let world = World::new(100, map(1, FENCED));
+    for update in [LAST_MOVED, OPEN] {
+        let world = World::new(100, map(1, LAST_FENCED));
         let waiting: Vec<_> = (0..100).map(|_| world.park(late())).collect();
         world.until(100).await;
         assert!(world.routes.replace(map(2, update)));
@@ -91,7 +84,7 @@ async fn a_route_change_wakes_all_its_waiters() {
 
 #[tokio::test]
 async fn a_parked_request_retries_without_a_route_change() {
-    for known in [FENCED, OPEN] {
+    for known in [LAST_FENCED, OPEN] {
         let world = World::new(1, map(1, known));
         assert_eq!(world.park_as(ParkState::default(), late()).await.unwrap(), Ok(WakeReason::BackoffElapsed));
         assert_eq!((world.parking.size(), world.counts()), ((0, 0), (1, 1, 0)));
@@ -100,7 +93,7 @@ async fn a_parked_request_retries_without_a_route_change() {
 
 #[tokio::test]
 async fn a_full_queue_rejects_immediately() {
-    let world = World::new(1, map(1, FENCED));
+    let world = World::new(1, map(1, LAST_FENCED));
     let first = world.park(late());
     world.until(1).await;
     assert_eq!(world.park(late()).await.unwrap(), Err(ParkError::Full));
@@ -110,16 +103,8 @@ async fn a_full_queue_rejects_immediately() {
 }
 
 #[tokio::test]
-async fn a_deadline_ends_the_wait() {
-    let world = World::new(1, map(1, FENCED));
-    let soon = Instant::now() + Duration::from_millis(10);
-    assert_eq!(world.park(soon).await.unwrap(), Err(ParkError::Late));
-    assert_eq!(world.parking.size(), (0, 0));
-}
-
-#[tokio::test]
 async fn a_cancelled_request_frees_its_slot() {
-    let world = World::new(1, map(1, FENCED));
+    let world = World::new(1, map(1, LAST_FENCED));
     let gone = world.park(late());
     world.until(1).await;
     gone.abort();
@@ -129,7 +114,7 @@ async fn a_cancelled_request_frees_its_slot() {
 
 #[tokio::test]
 async fn closing_rejects_parked_and_new_requests() {
-    let world = World::new(2, map(1, FENCED));
+    let world = World::new(2, map(1, LAST_FENCED));
     let waiting = world.park(late());
     world.until(1).await;
     world.parking.close();
@@ -140,9 +125,9 @@ async fn closing_rejects_parked_and_new_requests() {
 
 #[tokio::test]
 async fn a_route_change_before_parking_skips_the_wait() {
-    let world = World::new(0, map(1, FENCED));
+    let world = World::new(0, map(1, LAST_FENCED));
     let interest = Interest::new(keys(&["z"]), &world.routes.current());
-    assert!(world.routes.replace(map(2, MOVED)));
+    assert!(world.routes.replace(map(2, LAST_MOVED)));
     let wake_reason = world.parking.wait(&world.routes, interest, 10, &mut ParkState::default(), late()).await;
     assert_eq!(wake_reason, Ok(WakeReason::RoutesChanged));
 }

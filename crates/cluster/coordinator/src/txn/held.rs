@@ -24,16 +24,11 @@ impl Held {
     pub fn by_attempt(locks: impl IntoIterator<Item = LockInfo>) -> Vec<Self> {
         let mut found: BTreeMap<(TxnId, Attempt), Held> = BTreeMap::new();
         for lock in locks {
-            match found.get_mut(&(lock.txn.id, lock.txn.attempt)) {
-                Some(held) => {
-                    held.keys.push(lock.key.clone());
-                    if held.lock.expire_at < lock.expire_at {
-                        held.lock = lock;
-                    }
-                }
-                None => {
-                    found.insert((lock.txn.id, lock.txn.attempt), Held::one(lock));
-                }
+            let first = || Held { lock: lock.clone(), keys: Vec::new() };
+            let held = found.entry((lock.txn.id, lock.txn.attempt)).or_insert_with(first);
+            held.keys.push(lock.key.clone());
+            if held.lock.expire_at < lock.expire_at {
+                held.lock = lock;
             }
         }
         found.into_values().collect()

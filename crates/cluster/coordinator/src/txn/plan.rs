@@ -59,14 +59,10 @@ impl Plan {
 
     /// The groups with writes, starting with the primary's.
     pub fn writers(&self) -> impl Iterator<Item = (GroupId, &Part)> {
-        let writers = |primary| {
-            let parts = self
-                .parts
-                .iter()
-                .filter(move |(group, part)| (**group == self.primary) == primary && !part.mutations.is_empty());
-            parts.map(|(group, part)| (*group, part))
-        };
-        writers(true).chain(writers(false))
+        let writers =
+            self.parts.iter().filter(|(_, part)| !part.mutations.is_empty()).map(|(group, part)| (*group, part));
+        let primary = writers.clone().filter(|(group, _)| *group == self.primary);
+        primary.chain(writers.filter(|(group, _)| *group != self.primary))
     }
 }
 
@@ -135,10 +131,7 @@ mod tests {
     }
 
     fn reads(keys: &[&'static str], intervals: &[Interval]) -> ReadSet {
-        ReadSet {
-            keys: keys.iter().map(|key| Bytes::from_static(key.as_bytes())).collect(),
-            intervals: intervals.to_vec(),
-        }
+        ReadSet { keys: keys.iter().copied().map(Bytes::from).collect(), intervals: intervals.to_vec() }
     }
 
     #[test]
