@@ -68,14 +68,6 @@ impl HoldMetrics {
     }
 
     pub fn forget(&self) {
-        self.last_backup.reset();
-        self.backup_period.reset();
-        self.standby_lag.set(0);
-        self.standby_lag_limit.set(0);
-        self.standby_failing.set(0);
-        self.oldest_age.set(0);
-        self.count.set(0);
-        self.adoptions.set(0);
-        self.stalled_adoptions.set(0);
+        self.observe(&Catalog::default());
     }
 }

@@ -43,7 +43,7 @@ use prometheus::{
     Registry, TextEncoder,
 };
 pub use protocol::{MethodMetrics, OpenCall};
-pub use replica::{ReplicaMetrics, ReplicaSample};
+pub use replica::{ReplicaMetrics, ReplicaSeries};
 pub use requests::{RequestMetrics, RequestTimer};
 
 type Sampler = Box<dyn Fn(&Metrics) + Send>;
@@ -232,7 +232,7 @@ impl Metrics {
             failed_drivers: families
                 .counter("drover_migration_failed_drivers_total", "Abnormal exits of move job drivers on this node"),
             groups: families.gauges("drover_group_info", "1 for each group that should have a leader", &["group"]),
-            replicas: ReplicaMetrics::register(&families),
+            replicas: ReplicaMetrics::new(registry.clone()),
             raftlog: RaftLogMetrics::register(&families),
             disk: DiskMetrics::register(&families),
             disk_stalled: families.gauge("drover_disk_stalled", "1 while a write or sync exceeds the stall timeout"),
@@ -367,7 +367,7 @@ mod tests {
         let metrics = Metrics::new();
         metrics.requests.start("Get").finish(Ok(()));
         metrics.requests.start("Get").finish(Err(drover_types::Reason::Timeout));
-        metrics.replicas.observe(drover_types::GroupId(1), &ReplicaSample::default());
+        metrics.replicas.of(drover_types::GroupId(1)).apply_progress(1, 1);
         metrics.links.connected.with_label_values(&["2"]).set(1);
         let text = metrics.render().unwrap();
         for line in text.lines().filter(|line| !line.starts_with('#')) {
@@ -377,7 +377,7 @@ mod tests {
             "drover_request_seconds_bucket",
             "drover_request_errors_total",
             "drover_parked_requests_total",
-            "drover_replica_is_leader",
+            "drover_replica_applied_index",
             "drover_disk_full",
             "drover_disk_stalled",
         ] {
@@ -406,7 +406,7 @@ mod tests {
         for total_us in [500_000, 1_500_000, 1_500_000, 250_000] {
             follow_micros(&metrics.raftlog.write_seconds, total_us);
         }
-        metrics.replicas.observe(drover_types::GroupId(2), &ReplicaSample { slowed_us: 7, ..ReplicaSample::default() });
+        metrics.replicas.of(drover_types::GroupId(2)).seconds("drover_replica_slowed_seconds_total", "Delay", 7);
         let text = metrics.render().unwrap();
         assert!(text.contains("drover_raftlog_write_seconds_total 1.5\n"), "{text}");
         assert!(text.contains("drover_replica_slowed_seconds_total{group=\"2\"} 0.000007\n"), "{text}");

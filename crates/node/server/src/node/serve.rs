@@ -56,7 +56,7 @@ use crate::services::objects::ObjectsService;
 use crate::services::reservations::ReservationService;
 use crate::services::transactions::TransactionsService;
 use crate::services::{ClusterService, CompatService, DistributionService, KvService, TxnService};
-use crate::status::{leads_majority, sample};
+use crate::status::{export_replica, leads_majority};
 
 /// Spawns the gRPC server, which runs until `stop`.
 ///
@@ -174,17 +174,7 @@ pub fn export(
         for (id, replica) in directory.replicas() {
             if let Replica::Running(group) = replica {
                 running.insert(id);
-                metrics.replicas.observe(id, &sample(&group));
-                metrics.replicas.observe_scans(id, group.fsm().store().scanned_keys());
-                let comparison = group.fsm().comparison();
-                metrics.replicas.observe_comparison(id, comparison.compared_ms, comparison.differed_ms);
-                metrics.replicas.observe_damage(id, group.fsm().failure().borrow().is_some());
-                metrics.replicas.observe_verification(id, group.fsm().verification());
-                if group.options().load_window.is_some() {
-                    metrics.replicas.observe_load(id, group.stats().load());
-                }
-                metrics.replicas.observe_sleep(id, group.is_asleep());
-                metrics.replicas.observe_strays(id, strays.of(id, group.fsm()));
+                export_replica(&metrics.replicas.of(id), &group, strays.of(id, group.fsm()));
             }
         }
         metrics.replicas.keep_only(&running);

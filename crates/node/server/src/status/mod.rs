@@ -14,6 +14,7 @@
 pub mod clock;
 mod faults;
 mod forks;
+mod metrics;
 mod nodes;
 pub(crate) mod ports;
 mod readiness;
@@ -26,10 +27,11 @@ mod view;
 
 use clock::NodeClock;
 pub(crate) use faults::Faults;
+pub(crate) use metrics::export_replica;
 pub use nodes::Nodes;
 pub(crate) use readiness::REPAIR_CHECK;
 pub use readiness::{Check, Readiness, ReadinessReport, ReadinessSlot};
 pub(crate) use statistics::busiest_range;
 pub use version_gate::VersionGate;
-pub use view::{NodeView, sample};
+pub use view::NodeView;
 pub(crate) use view::{index, leads_majority};

@@ -1,4 +1,4 @@
-//! The node's status, readiness checks and replica statistics.
+//! The node's status and readiness checks.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -7,9 +7,7 @@ use drover_catalog::ReplicaState;
 use drover_coordinator::{GroupDirectory, Replica};
 use drover_datadir::disk::DiskState;
 use drover_datadir::{RecordState, ReplicaRecords};
-use drover_front::metrics::ReplicaSample;
 use drover_front::{DISPUTED, Front};
-use drover_fsm::moving::Fence;
 use drover_raftgroup::Group;
 use drover_rafttypes::LogId;
 use drover_types::{GroupId, NodeId};
@@ -194,42 +192,6 @@ pub fn index(log_id: Option<LogId>) -> u64 {
     log_id.map_or(0, |log_id| log_id.index)
 }
 
-/// Samples a replica's statistics for metrics.
-pub fn sample(group: &Group) -> ReplicaSample {
-    let metrics = group.raft().metrics().borrow_watched().clone();
-    let stats = group.stats().snapshot();
-    let state = group.fsm().state();
-    let store = group.fsm().store().stats();
-    let count = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
-    ReplicaSample {
-        is_leader: leads_majority(group),
-        term: metrics.current_term,
-        last_log_index: metrics.last_log_index.unwrap_or(0),
-        committed_index: index(metrics.local_committed),
-        applied_index: index(metrics.last_applied),
-        flushed_index: index(*group.fsm().flushed_log_id().borrow()),
-        purged_index: index(metrics.purged),
-        state_bytes: store.state_bytes(),
-        flushed_files: store.flushed_files,
-        pending_compaction_bytes: store.pending_compaction_bytes,
-        is_stalled: store.is_stalled(),
-        proposed_entries: stats.entries,
-        proposed_operations: stats.operations,
-        leadership_proofs: stats.proofs,
-        heartbeat_proofs: stats.heartbeat_proofs,
-        waited_reads: stats.waited_reads,
-        held_requests: stats.held_requests,
-        slowed_writes: stats.slowed_writes,
-        slowed_us: stats.slowed_us,
-        swept_versions: stats.swept_versions,
-        leaving_ranges: count(state.moves.sources.len()),
-        fenced_ranges: count(state.moves.sources.iter().filter(|source| source.fence > Fence::Open).count()),
-        arriving_ranges: count(state.moves.imports.len()),
-        ended_moves: count(state.moves.retired.len()),
-        locks: state.locks,
-    }
-}
-
 fn replica_status(id: GroupId, replica: &Replica) -> v1::ReplicaStatus {
     let idle = |role: v1::replica_status::Role, why: &str| v1::ReplicaStatus {
         group_id: id.0,
@@ -243,7 +205,6 @@ fn replica_status(id: GroupId, replica: &Replica) -> v1::ReplicaStatus {
         Replica::Stopped(why) => return idle(v1::replica_status::Role::Stopped, why),
     };
     let metrics = group.raft().metrics().borrow_watched().clone();
-    let sample = sample(group);
     let role = match metrics.state {
         // The Raft task cannot record a new leader while the disk is stalled.
         ServerState::Leader if group.is_withdrawn() => v1::replica_status::Role::Follower,
@@ -254,7 +215,7 @@ fn replica_status(id: GroupId, replica: &Replica) -> v1::ReplicaStatus {
         ServerState::Shutdown => v1::replica_status::Role::Stopped,
     };
     let (verified_unix_ms, verify_by_unix_ms) = group.fsm().verification();
-    let last_log_index = sample.last_log_index;
+    let last_log_index = metrics.last_log_index.unwrap_or(0);
     // A follower's lag is unknown until it has responded to the new leader.
     let lag = |matched: &Option<LogId>| matched.map(|matched| last_log_index.saturating_sub(index(Some(matched))));
     let silences = group.follower_silence().into_iter();
@@ -262,13 +223,13 @@ fn replica_status(id: GroupId, replica: &Replica) -> v1::ReplicaStatus {
     v1::ReplicaStatus {
         group_id: id.0,
         role: role.into(),
-        term: sample.term,
+        term: metrics.current_term,
         leader: metrics.current_leader.filter(|_| !group.is_withdrawn()).unwrap_or(0),
         last_log_index,
-        committed_index: sample.committed_index,
-        applied_index: sample.applied_index,
-        flushed_index: sample.flushed_index,
-        purged_index: sample.purged_index,
+        committed_index: index(metrics.local_committed),
+        applied_index: index(metrics.last_applied),
+        flushed_index: index(*group.fsm().flushed_log_id().borrow()),
+        purged_index: index(metrics.purged),
         voters: metrics.membership_config.membership().voter_ids().collect(),
         learners: metrics.membership_config.membership().non_write_voter_ids().collect(),
         compared_unix_ms: group.fsm().comparison().compared_ms,
@@ -276,7 +237,7 @@ fn replica_status(id: GroupId, replica: &Replica) -> v1::ReplicaStatus {
         damage: group.fsm().failure().borrow().clone().unwrap_or_default(),
         verified_unix_ms,
         verify_by_unix_ms,
-        state_bytes: sample.state_bytes,
+        state_bytes: group.fsm().store().stats().state_bytes(),
         apply_ms: group.fsm().apply_time().as_millis() as u64,
         follower_lag: follower_lag.filter_map(|(node, matched)| Some((*node, lag(matched)?))).collect(),
         follower_silence_ms: silences.map(|(node, time)| (node.0, time.as_millis() as u64)).collect(),
