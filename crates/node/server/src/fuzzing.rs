@@ -1,6 +1,7 @@
 //! Fuzz entry points and seed inputs for the private decoders of a node. Not part of the API.
 
 pub use drover_config::fuzzing::*;
+pub use drover_coordinator::feeds::fuzzing::*;
 pub use drover_datadir::fuzzing::*;
 pub use drover_front::fuzzing::*;
 pub use drover_kit::socket::fuzzing::*;

@@ -141,6 +141,7 @@ pub const ALL: &[Decoder] = &[
     Decoder { name: "etcd_grpc", run: etcd::grpc_request, seeds: etcd::grpc_requests },
     Decoder { name: "etcd_json", run: etcd::json_request, seeds: etcd::json_requests },
     Decoder { name: "etcd_row", run: etcd::row, seeds: etcd::rows },
+    Decoder { name: "feed_ack", run: server::feed_ack, seeds: server::feed_acks },
     Decoder { name: "http_input", run: server::http_input, seeds: server::http_inputs },
     Decoder { name: "resp_command", run: drover_resp::fuzzing::command, seeds: drover_resp::fuzzing::commands },
     Decoder { name: "resp_reply", run: drover_resp::fuzzing::reply, seeds: drover_resp::fuzzing::replies },

@@ -12,6 +12,8 @@
 //! - A position never falls, and the catalog's timestamp never passes it.
 //! - A row is written only after its feed is in the catalog, and deleted only after the feed is dropped or broken.
 
+#[doc(hidden)]
+pub mod fuzzing;
 mod position;
 mod rows;
 mod upkeep;

@@ -36,7 +36,7 @@ pub(crate) async fn read(
     Ok(responses.map_err(|error| error_to_status(&error)).boxed())
 }
 
-fn decode(request: v1::ReadFeedRequest) -> Result<FeedRequest, Error> {
+pub(super) fn decode(request: v1::ReadFeedRequest) -> Result<FeedRequest, Error> {
     let v1::ReadFeedRequest { name, keys, keyspace_id, initial, previous, resume } = request;
     let keys = match keys {
         Some(Keys::Prefix(prefix)) => Some(Interval::prefix(prefix)),
@@ -50,6 +50,10 @@ fn decode(request: v1::ReadFeedRequest) -> Result<FeedRequest, Error> {
 fn encode(FeedBatch { events, token, resolved, initial, created }: FeedBatch) -> v1::FeedBatch {
     let (events, fragment) = (events.into_iter().map(encode_watch_event).collect(), token.is_none());
     v1::FeedBatch { events, token: token.unwrap_or_default(), resolved_ts: resolved.raw(), initial, fragment, created }
+}
+
+pub(super) fn inherit_command(names: Vec<v1::FeedName>) -> FeedCommand {
+    FeedCommand::Inherit(names.into_iter().map(|v1::FeedName { owner, name }| FeedName { owner, name }).collect())
 }
 
 /// The lag above which a feed breaks. Within the retention it keeps nothing, so that is no reason.
@@ -115,9 +119,8 @@ impl FeedsService {
 
     /// Needs the rights of a restore of all keys, because it can keep any user from creating a feed.
     async fn import(&self, session: &Session, names: Vec<v1::FeedName>, deadline: Instant) -> Result<(), Error> {
-        let names = names.into_iter().map(|v1::FeedName { owner, name }| FeedName { owner, name }).collect();
         session.authorize_ranges(KeyspaceId::DEFAULT, &[], &[Interval::all()], None).await?;
-        self.propose(RequestId::default(), actor(String::new()), FeedCommand::Inherit(names), deadline).await.map(drop)
+        self.propose(RequestId::default(), actor(String::new()), inherit_command(names), deadline).await.map(drop)
     }
 
     async fn propose(

@@ -3,11 +3,15 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use drover_catalog::feed::{FeedCommand, FeedName};
 use drover_catalog::job::{JobEvent, JobOptions};
 use drover_catalog::{CatalogCommand, CatalogCommandKind, HoldCommand, PlacementCommand, RequestId};
-use drover_types::{CatalogVersion, ClusterId, End, Error, GroupId, Interval, JobId, NodeId, RouteId, Timestamp};
+use drover_types::{
+    CatalogVersion, ClusterId, End, Error, GroupId, Interval, JobId, Mutation, NodeId, RouteId, Timestamp, TxnUpdate,
+};
 use drover_wire::proto::v1;
-use drover_wire::{Request, WireError, decode_key_range, decode_reservation};
+use drover_wire::proto::v1::run_request::Step;
+use drover_wire::{Request, WireError, decode_key_range, decode_mutation, decode_reservation};
 use prost::Message;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
@@ -18,7 +22,7 @@ use super::cluster_id::check_cluster;
 use super::command::{actor, request_id};
 use super::jobs::filter::{JobFilter, decode_token, encode_token};
 use super::keyspaces::change::Change;
-use super::{auth, history, jobs, last_backups, merge, txn};
+use super::{auth, feeds, history, jobs, last_backups, merge, txn};
 
 /// Whether the bytes are a `grpc-timeout` header.
 ///
@@ -252,7 +256,38 @@ pub fn unary_request(bytes: &[u8]) -> bool {
             let token = super::transactions::token::RunToken::decode(&request.token);
             token.is_ok_and(|token| token.is_none_or(|token| token.encode() == request.token))
         }),
+        65 => read(bytes, |request| {
+            feeds::decode(request).is_ok_and(|it| FeedName { owner: String::new(), name: it.name }.check().is_ok())
+        }),
+        66 => read(bytes, |request: v1::DropFeedRequest| {
+            let name = FeedName { owner: request.owner.unwrap_or_default(), name: request.name };
+            is_feed_change(&request.request_id, FeedCommand::Drop(name))
+        }),
+        67 => read(bytes, |request: v1::InheritFeedsRequest| {
+            is_feed_change(&Bytes::from_static(&[0; 16]), feeds::inherit_command(request.feeds))
+        }),
+        68 => read(bytes, |request: v1::RunRequest| request.step.is_some_and(is_step)),
         _ => false,
+    }
+}
+
+fn is_feed_change(id: &Bytes, command: FeedCommand) -> bool {
+    is_change(id, String::new(), Ok(CatalogCommandKind::Hold(HoldCommand::Feed(command))))
+}
+
+/// Whether a step of `Run` is valid. Asserts that its only atomic operations are increments, which the dialog relies on.
+fn is_step(step: Step) -> bool {
+    match step {
+        Step::Scan(v1::RunScan { keys: Some(v1::run_scan::Keys::Range(range)), .. }) | Step::DeleteRange(range) => {
+            decode_key_range(Some(range)).is_ok()
+        }
+        Step::Scan(scan) => scan.keys.is_some(),
+        Step::Write(write) => write.mutations.into_iter().all(|mutation| {
+            let Ok(Mutation { update, .. }) = decode_mutation(mutation) else { return false };
+            assert_eq!(matches!(update, TxnUpdate::Atomic(_)), update.increments_by().is_some());
+            true
+        }),
+        Step::Get(_) | Step::FeedAck(_) | Step::Commit(_) => true,
     }
 }
 
@@ -306,7 +341,7 @@ pub fn unary_requests() -> Vec<Vec<u8>> {
             txn_id: id(),
             attempt: 1,
             start_ts: 5,
-            mutations: vec![mutation],
+            mutations: vec![mutation.clone()],
             read_keys: vec![key()],
             read_ranges: range().into_iter().collect(),
             timeout_ms: 50,
@@ -486,6 +521,18 @@ pub fn unary_requests() -> Vec<Vec<u8>> {
         }
         .encode_to_vec(),
         v1::SettleRunRequest { token: vec![7; 29].into(), timeout_ms: 50 }.encode_to_vec(),
+        v1::ReadFeedRequest {
+            name: "f".into(),
+            keys: range().map(v1::read_feed_request::Keys::Range),
+            ..Default::default()
+        }
+        .encode_to_vec(),
+        v1::DropFeedRequest { name: "f".into(), owner: Some(actor()), request_id: id(), ..Default::default() }
+            .encode_to_vec(),
+        v1::InheritFeedsRequest { feeds: vec![v1::FeedName { owner: actor(), name: "f".into() }], timeout_ms: 50 }
+            .encode_to_vec(),
+        v1::RunRequest { step: Some(Step::Write(v1::RunWrite { mutations: vec![mutation] })), ..Default::default() }
+            .encode_to_vec(),
     ];
     (0u8..).zip(requests).map(|(call, request)| [&[call][..], &request].concat()).collect()
 }
