@@ -1002,4 +1002,25 @@ guards! {
     /// H87: an isolated leader would go on serving dropped keyspaces, and reporting locks that are resolved.
     ProofExpires:
         "drover-raftgroup::integration" "proven::an_isolated_leader_stops_serving_a_proven_snapshot";
+
+    // Feeds and increments.
+
+    /// H113: a consumer would still acknowledge after another had taken over its feed.
+    FeedConsumerChecked:
+        "drover-e2e::e2e" "feeds::a_transaction_applies_a_batch_once_whoever_takes_over";
+    /// H113: a commit would overwrite a takeover that came after its snapshot.
+    FeedRowValidated:
+        "drover-e2e::e2e" "feeds::a_transaction_applies_a_batch_once_whoever_takes_over";
+    /// H113: a transaction that runs again after an unknown outcome would apply its batch twice.
+    FeedBatchAppliedOnce:
+        "drover-e2e::e2e" "feeds::a_transaction_applies_a_batch_once_whoever_takes_over";
+    /// H114: the node would advance an idle feed past events that its consumer has not acknowledged.
+    FeedWaitsForAck:
+        "drover-e2e::e2e" "feeds::a_resumed_stream_acknowledges_no_event_but_its_first_token_does";
+    /// H114: a feed whose history is gone would be listed as healthy.
+    FeedHistoryChecked:
+        "drover-e2e::e2e" "feeds::limits::a_short_disk_breaks_only_the_feed_that_is_behind";
+    /// H115: a transaction would commit although one of its increments overflows.
+    TxnSumChecked:
+        "drover-coordinator::integration" "increments::a_failed_increment_fails_the_whole_transaction";
 }

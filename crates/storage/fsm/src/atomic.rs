@@ -40,6 +40,7 @@ pub fn evaluate(op: &AtomicOp, current: Option<&Versioned>) -> Result<(Bytes, Ev
 /// The put that a transaction's increment of `key` amounts to. It keeps the expiry of the `current` value.
 pub(crate) fn sum(key: &Bytes, current: Option<Versioned>, by: i64) -> Result<TxnUpdate, Refusal> {
     let sum = add_to_counter(current.as_ref().map(|current| &current.value[..]), by);
+    let sum = if guards::on(Guard::TxnSumChecked) { sum } else { sum.or(Ok(by)) };
     let value = sum.map_err(|error| Refusal::Counter { key: key.clone(), error })?.to_string().into();
     Ok(match current.and_then(|current| current.expire_at) {
         Some(expire_at) => TxnUpdate::PutUntil { value, expire_at },

@@ -5,6 +5,7 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 use drover_catalog::feed::Feed;
+use drover_guards::{self as guards, Guard};
 use drover_types::{Detail, Error, Reason, Timestamp};
 use prost::Message;
 
@@ -115,7 +116,7 @@ impl Token {
     /// Checks that the token's consumer still has the feed, and returns the acknowledged position.
     pub(super) fn acknowledged<'a>(&self, row: Option<&'a Row>) -> Result<&'a Position, Error> {
         let row = row.ok_or_else(not_found)?;
-        if row.consumer != self.consumer {
+        if row.consumer != self.consumer && guards::on(Guard::FeedConsumerChecked) {
             let message = "another consumer has taken over the feed; nothing was changed; stop this one";
             return Err(refusal(Detail::FeedTakenOver, message));
         }
@@ -135,7 +136,8 @@ impl Token {
             let applied = if applies_events { Some(&self.position) } else { applied }.cloned();
             return Ok(Some(Row { consumer: self.consumer, position: self.position.clone(), applied, is_new: false }));
         }
-        if with_writes.is_some() && (self.has_events || Some(&self.position) <= applied) {
+        let is_repeated = self.has_events || Some(&self.position) <= applied;
+        if with_writes.is_some() && is_repeated && guards::on(Guard::FeedBatchAppliedOnce) {
             let message = "this batch of the feed is already acknowledged; nothing was changed; go on to the next";
             return Err(refusal(Detail::FeedAcknowledged, message));
         }

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use drover_catalog::feed::Feed;
+use drover_guards::{self as guards, Guard};
 use drover_types::{
     Detail, Error, Interval, KeyspaceId, Mutation, ReadSet, Reason, ScanLimits, Timestamp, TxnId, TxnUpdate,
 };
@@ -228,6 +229,7 @@ fn request(id: TxnId, start_ts: Timestamp, read: &[u64], changes: Changes) -> Co
     let mutation =
         |(id, row): (u64, Option<Row>)| Mutation { key: key(id), update: row.map_or(TxnUpdate::Delete, put) };
     let mutations = changes.into_iter().map(mutation).collect();
+    let read = if guards::on(Guard::FeedRowValidated) { read } else { &[] };
     let reads = ReadSet { keys: read.iter().copied().map(key).collect(), intervals: Vec::new() };
     CommitRequest { id, number: 1, start_ts, mutations, reads, feed_acks: Vec::new(), timeout_ms: None }
 }

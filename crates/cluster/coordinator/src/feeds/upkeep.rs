@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drover_catalog::feed::{Feed, FeedUpdate};
 use drover_catalog::{CatalogRow, RouteMap};
+use drover_guards::{self as guards, Guard};
 use drover_types::{Error, Reason, Timestamp};
 use drover_wire::{CatalogPart, ReadOptions, Request};
 use futures::FutureExt;
@@ -141,7 +142,7 @@ impl Coordinator {
         }
         // A group gives up the history of all its part of the range at once, so one key of each route tells.
         let mut keys = Vec::new();
-        for span in spans.iter().filter(|_| asks_groups) {
+        for span in spans.iter().filter(|_| asks_groups && guards::on(Guard::FeedHistoryChecked)) {
             let stored = span.stored();
             let starts = routes.intersecting(&stored).map(|route| route.interval.start().max(stored.start()));
             keys.extend(starts.filter_map(|start| span.location.mapping.user_key(start)));

@@ -19,10 +19,16 @@ pub(crate) fn to_user_keys<'k>(mapping: &KeyMapping, keys: impl Iterator<Item = 
     Ok(())
 }
 
-/// Rewrites the key in an error of a request in `id`.
+/// Rewrites the key in an error of a request in `id`. The row of a feed has no user key, and a commit in any keyspace may
+/// meet it, so the error describes it instead.
 pub(crate) fn with_user_keys(routes: &RouteMap, id: KeyspaceId, mut error: Error) -> Error {
     let (Some(marker), Some(Detail::Key(key))) = (marker_of(routes), error.detail()) else { return error };
-    let at = key.start;
+    let (at, key) = (key.start, key.clone());
+    let feed_rows = escape(&marker.prefix_of(KeyspaceId::FEEDS));
+    if error.message.get(key.clone()).is_some_and(|named| named.starts_with(&feed_rows)) {
+        error.message.replace_range(key, "the position or consumer of a feed");
+        return error.with_detail(None);
+    }
     let mut replace = |stored: &[u8], user: &[u8]| {
         let stored = escape(stored);
         let is_found = error.message.get(at..).is_some_and(|rest| rest.starts_with(&stored));

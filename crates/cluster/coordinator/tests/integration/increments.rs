@@ -58,6 +58,7 @@ async fn concurrent_increments_in_one_group_and_across_groups_all_count_once() {
     assert_eq!(fixture.coordinator_value("z", fixture.now().await).await.unwrap(), "12");
 }
 
+/// Hazard H115.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_increment_fails_the_whole_transaction() {
     let fixture = upgraded().await;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use drover_catalog::feed::Feed;
 use drover_coordinator::cursor::Cursor;
 use drover_coordinator::feeds::{self, HISTORY_LOST, Position, Token};
+use drover_guards::{self as guards, Guard};
 use drover_types::watch::{self, Event};
 use drover_types::{Entry, Error, Interval, Reason, ScanLimits, Timestamp};
 use futures::{StreamExt, stream};
@@ -159,7 +160,8 @@ impl Reader {
         let deadline = self.front.deadline(0, Some(CHECK_TIMEOUT));
         let acknowledged = coordinator.feed_position(token, deadline).await?;
         let idle_ms = token.position.ts().physical().unix_ms().saturating_sub(acknowledged.ts().physical().unix_ms());
-        if acknowledged >= token.last_events && Duration::from_millis(idle_ms) >= self.check_period {
+        let is_caught_up = acknowledged >= token.last_events || !guards::on(Guard::FeedWaitsForAck);
+        if is_caught_up && Duration::from_millis(idle_ms) >= self.check_period {
             coordinator.ack_feeds(std::slice::from_ref(token), deadline).await?;
         }
         Ok(())

@@ -4,7 +4,8 @@ use drover_client::FeedQuery;
 
 use super::*;
 use crate::cli::Cli;
-use crate::feeds::{end_of, keys, next_events, query};
+use crate::feeds::{drain, end_of, keys, next_events, query};
+use crate::upgrade::OWN_VERSION;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_user_has_its_own_feeds_within_its_grants_and_up_to_a_limit() {
@@ -45,4 +46,32 @@ async fn a_user_has_its_own_feeds_within_its_grants_and_up_to_a_limit() {
     assert!(ada.feed(query("more", "a/")).await.unwrap_err().message.contains("32 feeds"));
     root.delete_user("ada").await.unwrap();
     assert_eq!(listed(&root).await, []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_feed_without_an_owner_passes_to_the_first_user_who_opens_its_range() {
+    let cluster = Cluster::builder().nodes(1).data_groups(1).start().await.unwrap();
+    let (anyone, _) = crate::holds::connect(&cluster, OWN_VERSION).await;
+    let mut feed = anyone.feed(query("f", "a/")).await.unwrap();
+    anyone.put("a/seen", "1").await.unwrap();
+    next_events(&mut feed).await;
+    feed.ack().await.unwrap();
+    drop(feed);
+    anyone.put("a/missed", "1").await.unwrap();
+
+    let user = async |name: &str, prefix: &'static str| {
+        create(&anyone, name, &[Grant::Read(prefix.into())]).await;
+        let token = anyone.create_token(name, DAY).await.unwrap().token;
+        connect(&cluster, 1, Client::builder().token(token)).await.unwrap()
+    };
+    let (ada, bob, eve) = (user("ada", "a/").await, user("bob", "a/").await, user("eve", "e/").await);
+    assert_eq!(outcome(eve.feed(query("f", "a/")).await), "PERMISSION_DENIED");
+    assert!(eve.feed(query("f", "e/")).await.unwrap().is_new());
+
+    let mut feed = ada.feed(query("f", "a/")).await.unwrap();
+    assert!(!feed.is_new());
+    assert_eq!(keys(&drain(&anyone, &mut feed).await), ["a/missed"]);
+    assert!(bob.feed(query("f", "a/")).await.unwrap().is_new());
+    let owners = anyone.feeds().await.unwrap().feeds.into_iter().map(|feed| feed.owner);
+    assert_eq!(Vec::from_iter(owners), ["ada", "bob", "eve"]);
 }

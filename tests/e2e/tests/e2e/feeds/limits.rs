@@ -1,14 +1,9 @@
 //! What breaks a feed, and what must not.
 
+use drover_client::CompatAction;
 use drover_testkit::cluster::build_with_version;
-use drover_testkit::wait_for_match;
 
 use super::*;
-use crate::watch_service::metric;
-
-fn forgetful_node() -> ClusterBuilder {
-    one_node().set("storage.gc_retention_ms", "2s").set("limits.default_deadline_ms", "2s")
-}
 
 async fn wait_collected(client: &Client, key: &'static str, at: Timestamp) {
     wait_for_match!("the history to go", 2 * TIMEOUT, client.get_at(key, at).await,
@@ -112,6 +107,7 @@ async fn a_quota_refuses_no_acknowledgement_and_a_served_keyspace_has_feeds_too(
     served.ack().await.unwrap();
 }
 
+/// Hazard H114.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn a_short_disk_breaks_only_the_feed_that_is_behind() {
@@ -131,12 +127,80 @@ async fn a_short_disk_breaks_only_the_feed_that_is_behind() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_at_version_0_7_refuses_feeds() {
+#[ignore = "deep tier"]
+async fn initial_rows_take_little_memory_however_many_wait_for_the_consumer() {
+    const BATCHES: usize = 96;
+    const ROWS: usize = 256;
+    let small = one_node().set("storage.block_cache_bytes", "32MiB").set("storage.write_buffer_bytes", "16MiB");
+    let (cluster, client, _) = start(small).await;
+    let key = |n: usize| format!("{}{n:05}", if n < BATCHES * ROWS / 2 { "a" } else { "z" });
+    for batch in 0..BATCHES {
+        put_all(&client, (0..ROWS).map(|row| key(batch * ROWS + row)), &[7; 16 << 10]).await;
+    }
+    // A restart forgets the peak of the load, and a count fills the cache.
+    let node = cluster.node(NodeId(1));
+    node.terminate(TIMEOUT).await.unwrap();
+    node.start_and_wait().await.unwrap();
+    assert_eq!(client.count(Interval::all(), None).await.unwrap(), (BATCHES * ROWS) as u64);
+    let before = node.peak_resident_bytes().unwrap();
+
+    let mut feed = client.feed(query("copy", "").initial()).await.unwrap();
+    client.put("zz", "new").await.unwrap();
+    // A node that read ahead of its consumer would do so now.
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    let (mut events, mut rows) = (Vec::new(), 0);
+    while events.is_empty() {
+        for event in next_events(&mut feed).await.events {
+            if event.kind == EventKind::Initial {
+                assert_eq!(event.key, key(rows));
+                rows += 1;
+            } else {
+                events.push(event);
+            }
+        }
+        feed.ack().await.unwrap();
+    }
+    assert_eq!((rows, keys(&events)), (BATCHES * ROWS, vec!["zz"]));
+    let grown_mib = (node.peak_resident_bytes().unwrap() - before) >> 20;
+    assert!(grown_mib < 128, "384 MiB of rows took {grown_mib} MiB");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_frozen_at_0_7_refuses_feeds_and_increments_and_stores_nothing_for_them() {
     let cluster = one_node().prepare().unwrap();
-    cluster.nodes()[0].set_binary(Some(build_with_version("0.7", cluster.dir()).unwrap()));
+    let node = cluster.node(NodeId(1));
+    node.set_binary(Some(build_with_version("0.7", cluster.dir()).unwrap()));
     cluster.start_all(TIMEOUT).await.unwrap();
-    let (client, _) = connect(&cluster, "0.7").await;
-    let error = client.feed(query("f", "")).await.unwrap_err();
-    assert!(error.reason == Reason::FailedPrecondition && error.message.contains("0.8"), "{error}");
+    connect(&cluster, "0.7").await.0.compat(CompatAction::Freeze, "test").await.unwrap();
+    node.kill().unwrap();
+    node.set_binary(None);
+    node.start_and_wait().await.unwrap();
+    let (client, cli) = connect(&cluster, "0.7").await;
+    let marker = async || client.keyspaces(false).await.unwrap().bootstrap.map(|marker| marker.state);
+    let before = marker().await;
+
+    let increment = async |keys: &[&'static str]| {
+        let txn = client.begin();
+        txn.put("b", "row");
+        keys.iter().for_each(|key| txn.increment(*key, 1).unwrap());
+        txn.commit().await
+    };
+    for error in [
+        client.feed(query("f", "")).await.unwrap_err(),
+        client.drop_feed("f", None, "test").await.unwrap_err(),
+        increment(&["a"]).await.unwrap_err(),
+        increment(&["a", "z"]).await.unwrap_err(),
+    ] {
+        assert_eq!((error.reason, error.is_unknown()), (Reason::FailedPrecondition, false), "{error}");
+        assert!(error.message.contains("0.8"), "{error}");
+    }
     assert_eq!(client.feeds().await.unwrap().feeds, []);
+    assert_eq!(client.count(Interval::all(), None).await.unwrap(), 0);
+    assert_eq!(marker().await, before);
+    assert!(!cli.text("audit").await.contains("-feed"));
+
+    client.compat(CompatAction::Unfreeze, "test").await.unwrap();
+    connect(&cluster, OWN_VERSION).await;
+    client.feed(query("f", "")).await.unwrap();
+    increment(&["a", "z"]).await.unwrap();
 }

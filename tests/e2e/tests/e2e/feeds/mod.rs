@@ -13,6 +13,7 @@ use drover_client::{
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
 use drover_testkit::moves::Churn;
+use drover_testkit::wait_for_match;
 use drover_wire::proto::v1::{self, feeds_client::FeedsClient, run_request::Step, txn_client::TxnClient};
 use drover_wire::status_to_error;
 use tokio::time::timeout;
@@ -20,10 +21,15 @@ use tokio::time::timeout;
 use crate::cli::Cli;
 use crate::holds::{collect, connect, forgetful};
 use crate::upgrade::OWN_VERSION;
+use crate::watch_service::metric;
 
 /// Groups 2 and 3, split at "n".
 fn one_node() -> ClusterBuilder {
     Cluster::builder().nodes(1).data_groups(2)
+}
+
+fn forgetful_node() -> ClusterBuilder {
+    one_node().set("storage.gc_retention_ms", "2s").set("limits.default_deadline_ms", "2s")
 }
 
 async fn start(builder: ClusterBuilder) -> (Cluster, Client, Cli) {
@@ -155,6 +161,7 @@ async fn a_feed_keeps_only_its_own_history_through_a_move_a_merge_and_a_restart(
     assert_eq!(cli.text("feed read indexer --drain --timeout 1m").await, "");
 }
 
+/// Hazard H113.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_applies_a_batch_once_whoever_takes_over() {
     let (cluster, client, _) = start(one_node()).await;
@@ -236,6 +243,70 @@ async fn a_transaction_applies_a_batch_once_whoever_takes_over() {
     assert!(client.feed(query("f", "")).await.unwrap().is_new());
     assert_eq!(detail(apply(&client, "dropped", &batch.token).await), Detail::FeedNotFound);
     assert_eq!(end_of(&mut third).await.detail(), Some(&Detail::FeedNotFound));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_commit_that_races_a_takeover_names_no_internal_key() {
+    let (_cluster, client, _) = start(one_node()).await;
+    client.create_keyspace("index", KeyspaceOptions::default(), "test").await.unwrap();
+    let index = client.keyspace("index").await.unwrap();
+    let mut feed = client.feed(query("f", "files/")).await.unwrap();
+    client.put("files/a", "1").await.unwrap();
+    // One of the two keys in `default` is in another group than the feed's row, so that commit has two phases.
+    for (writer, key) in [(&client, "a"), (&client, "z"), (&index, "a")] {
+        let token = next_events(&mut feed).await.token;
+        let txn = writer.begin();
+        assert_eq!(txn.get(key).await.unwrap(), None);
+        txn.put(key, "applied");
+        txn.ack_feed(token.clone());
+        feed = client.feed(FeedQuery::existing("f")).await.unwrap();
+        let error = txn.commit().await.unwrap_err();
+        assert_eq!(error.reason, Reason::TxnConflict, "{error}");
+        assert!(error.message.contains("consumer of a feed") && !error.message.contains(r"\x"), "{error}");
+        assert_eq!(detail(apply(writer, key, &token).await), Detail::FeedTakenOver);
+    }
+}
+
+/// Hazard H114.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resumed_stream_acknowledges_no_event_but_its_first_token_does() {
+    // With this retention, a stream reads its feed's row every 250 ms.
+    let (cluster, client, _) = start(forgetful_node()).await;
+    let position = async || client.feeds().await.unwrap().feeds[0].position_ts;
+    let mut feed = client.feed(query("f", "")).await.unwrap();
+    let written = client.put("a", "1").await.unwrap();
+    let resume = next_events(&mut feed).await.token;
+    drop(feed);
+
+    let mut feeds = FeedsClient::connect(format!("http://{}", cluster.node(NodeId(1)).grpc_address())).await.unwrap();
+    let request = v1::ReadFeedRequest { name: "f".to_owned(), resume, ..Default::default() };
+    let mut stream = feeds.read(request).await.unwrap().into_inner();
+    let mut next = async || timeout(TIMEOUT, stream.message()).await.unwrap().unwrap().unwrap();
+    let first = next().await;
+    let later = Timestamp::new(written.physical().saturating_add_ms(1_500), 0).raw();
+    while next().await.resolved_ts < later {}
+    assert!(position().await < written.raw());
+
+    assert_eq!(first.events, []);
+    client.ack_feed(&first.token).await.unwrap();
+    wait_for_match!("the idle feed to advance", TIMEOUT, position().await, at if at > later);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backlog_comes_in_large_batches() {
+    let (cluster, client, _) = start(one_node()).await;
+    let mut feed = client.feed(query("f", "")).await.unwrap();
+    // The node sends each of these in a response of its own.
+    for n in 0..60 {
+        client.put(format!("a{n}"), vec![7; 20 << 10]).await.unwrap();
+    }
+    wait_for_match!("the responses", TIMEOUT, metric(&cluster, "drover_watch_events_total").await, sent if sent >= 60.0);
+    let mut sizes = Vec::new();
+    while sizes.iter().sum::<usize>() < 60 {
+        sizes.push(next_events(&mut feed).await.events.len());
+        feed.ack().await.unwrap();
+    }
+    assert!(sizes.len() <= 15, "{sizes:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
