@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::task::{Context, Poll, ready};
 
 use futures::task::AtomicWaker;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::AsyncWrite;
 
 use crate::socket::authority::SETTINGS;
 use crate::socket::cork::Cork;
@@ -73,7 +73,7 @@ impl Drop for LongLived {
     }
 }
 
-/// The server's end of an HTTP/2 connection. Without a limit, it changes nothing.
+/// The write half of a server's HTTP/2 connection. Without a limit, it changes nothing.
 pub(super) struct Advertiser<S> {
     stream: Cork<S>,
     limit: Option<Arc<Limit>>,
@@ -85,12 +85,6 @@ impl<S> Advertiser<S> {
     pub(super) fn new(stream: Cork<S>, limit: Option<Arc<Limit>>) -> Self {
         let initial = limit.as_ref().map(|limit| limit.base);
         Self { stream, limit, initial }
-    }
-}
-
-impl<S: AsyncRead + Unpin> AsyncRead for Advertiser<S> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(cx, into)
     }
 }
 

@@ -148,8 +148,9 @@ pub fn serve_http(
         Version::Http2(http2) => {
             let cork = Cork::new(stream);
             let (flow, round) = (service.service.flow(), Round::default());
-            let stream = Advertiser::new(cork.clone(), flow.as_ref().map(|flow| Arc::clone(&flow.streams().limit)));
-            let io = TokioIo::new(AnyAuthority::new(stream, flow.is_some().then(|| round.clone())));
+            let reader = AnyAuthority::new(cork.clone(), flow.is_some().then(|| round.clone()));
+            let writer = Advertiser::new(cork.clone(), flow.as_ref().map(|flow| Arc::clone(&flow.streams().limit)));
+            let io = TokioIo::new(tokio::io::join(reader, writer));
             let mut connection =
                 drive(cork, http2.serve_connection(io, service), http2::Connection::graceful_shutdown, stop).boxed();
             if let Some(flow) = flow {

@@ -15,13 +15,13 @@ pub mod fuzzing;
 #[cfg(test)]
 mod tests;
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::ops::Range;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use fields::Fields;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, ReadBuf};
 
 use crate::socket::burst::Round;
 use crate::socket::http::PREFACE;
@@ -39,7 +39,7 @@ const PRIORITY_BYTES: usize = 5;
 /// The offset of the type in a frame's header. The flags follow it.
 const TYPE_OFFSET: usize = 3;
 
-/// The server's end of an HTTP/2 connection, on which each `:authority` reads as a valid but meaningless host.
+/// The read half of a server's HTTP/2 connection, on which each `:authority` reads as a valid but meaningless host.
 pub struct AnyAuthority<S> {
     stream: S,
     frames: Frames,
@@ -147,31 +147,5 @@ impl<S: AsyncRead + Unpin> AsyncRead for AnyAuthority<S> {
         let frames = std::mem::take(&mut self.frames.begun);
         self.round.iter().for_each(|round| round.count(frames));
         Poll::Ready(Ok(()))
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for AnyAuthority<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        parts: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, parts)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }

@@ -26,7 +26,8 @@ async fn decode(blocks: &[Vec<u8>]) -> Vec<Request<Incoming>> {
         sender.send(request).unwrap();
         std::future::ready(Ok::<_, !>(Response::new(Empty::<Bytes>::new())))
     });
-    let io = TokioIo::new(AnyAuthority::new(near, None));
+    let (reader, writer) = tokio::io::split(near);
+    let io = TokioIo::new(tokio::io::join(AnyAuthority::new(reader, None), writer));
     tokio::spawn(http2::Builder::new(TokioExecutor::new()).serve_connection(io, service));
     far.write_all(&[&PREFACE[..], &frame(0x4, 0, 0, &[])].concat()).await.unwrap();
     let mut requests = Vec::new();
