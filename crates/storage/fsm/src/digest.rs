@@ -134,28 +134,24 @@ fn scopes(view: &View) -> Vec<DigestScope> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_oldest_digest_is_evicted() {
-        futures::executor::block_on(async {
-            let cache = DigestCache::default();
-            for index in 1..=MAX_DIGESTS as u64 + 1 {
-                cache.begin(index);
-                cache.complete(index, Ok(Digest { hash: u128::from(index), rows: 0 }));
-            }
-            assert_eq!(cache.wait(1).await.unwrap_err().reason, Reason::FailedPrecondition);
-            assert_eq!(cache.wait(2).await.unwrap().hash, 2);
-            cache.complete(1, Ok(Digest::default()));
-            assert!(cache.wait(1).await.is_err(), "a late result does not restore an evicted slot");
-        });
+    #[tokio::test]
+    async fn the_oldest_digest_is_evicted() {
+        let cache = DigestCache::default();
+        for index in 1..=MAX_DIGESTS as u64 + 1 {
+            cache.begin(index);
+            cache.complete(index, Ok(Digest { hash: u128::from(index), rows: 0 }));
+        }
+        assert_eq!(cache.wait(1).await.unwrap_err().reason, Reason::FailedPrecondition);
+        assert_eq!(cache.wait(2).await.unwrap().hash, 2);
+        cache.complete(1, Ok(Digest::default()));
+        assert!(cache.wait(1).await.is_err(), "a late result does not restore an evicted slot");
     }
 
-    #[test]
-    fn wait_blocks_until_a_pending_digest_completes() {
-        futures::executor::block_on(async {
-            let cache = DigestCache::default();
-            cache.begin(7);
-            let (digest, ()) = futures::join!(cache.wait(7), async { cache.complete(7, Ok(Digest::default())) });
-            assert_eq!(digest, Ok(Digest::default()));
-        });
+    #[tokio::test]
+    async fn wait_blocks_until_a_pending_digest_completes() {
+        let cache = DigestCache::default();
+        cache.begin(7);
+        let (digest, ()) = futures::join!(cache.wait(7), async { cache.complete(7, Ok(Digest::default())) });
+        assert_eq!(digest, Ok(Digest::default()));
     }
 }

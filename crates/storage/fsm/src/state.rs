@@ -194,10 +194,11 @@ impl GroupState {
 #[cfg(test)]
 pub(crate) mod tests {
     use bytes::Bytes;
-    use drover_types::End;
+    use drover_types::{Attempt, End, ScanLimits, ScanRequest, TxnId, TxnRef, TxnUpdate};
     use proptest::prelude::*;
 
     use super::*;
+    use crate::Lock;
     use crate::moving::tests_support::source;
 
     /// Returns `[start, end)`. In tests only, an empty `end` means unbounded.
@@ -208,6 +209,37 @@ pub(crate) mod tests {
 
     pub(crate) fn ts(raw: u64) -> Timestamp {
         Timestamp::from_raw(raw)
+    }
+
+    pub(crate) fn ms(unix_ms: u64) -> PhysicalMs {
+        PhysicalMs::new(unix_ms).unwrap()
+    }
+
+    /// A lock of a transaction that began at 5, with the primary "p".
+    pub(crate) fn lock(id: u8, attempt: Attempt) -> Lock {
+        let (txn, update) = (TxnRef { id: TxnId([id; 16]), attempt }, TxnUpdate::Delete);
+        Lock {
+            txn,
+            primary: "p".into(),
+            start_ts: ts(5),
+            expire_at: ts(6),
+            fingerprint: 9,
+            update,
+            leaves_marker: false,
+        }
+    }
+
+    /// A forward scan of all keys from "a", without limits.
+    pub(crate) fn scan(read_ts: u64) -> ScanRequest {
+        ScanRequest {
+            interval: interval("a", ""),
+            read_ts: ts(read_ts),
+            reverse: false,
+            keys_only: false,
+            prefixes_only: false,
+            count_only: false,
+            limits: ScanLimits::default(),
+        }
     }
 
     pub(crate) fn owned(start: &str, end: &str, version: u64) -> OwnedInterval {

@@ -231,18 +231,12 @@ fn raise(mark: &mut Timestamp, to: Timestamp) -> ControlReply {
 
 #[cfg(test)]
 mod tests {
-    use drover_types::{CatalogVersion, RouteId, ShardId};
-
     use super::*;
-    use crate::state::tests::{interval, owned, state, ts};
+    use crate::state::tests::{ms, owned, state, ts};
 
     fn grant(start: &str, end: &str, version: u64) -> Grant {
-        Grant {
-            interval: interval(start, end),
-            route: RouteId(1),
-            shard: ShardId(1),
-            acquired_version: CatalogVersion(version),
-        }
+        let OwnedInterval { interval, route, shard, acquired_version, .. } = owned(start, end, version);
+        Grant { interval, route, shard, acquired_version }
     }
 
     #[test]
@@ -267,7 +261,6 @@ mod tests {
 
     #[test]
     fn a_ceiling_only_rises_and_keeps_the_term_that_raised_it() {
-        let ms = |n| PhysicalMs::new(n).unwrap();
         let mut group = GroupState::default();
         let table = [
             (5, 1, ControlReply::Done, (5, 1)),
@@ -283,7 +276,6 @@ mod tests {
 
     #[test]
     fn only_the_term_that_set_a_ceiling_lowers_it() {
-        let ms = |n| PhysicalMs::new(n).unwrap();
         for (term, can_fall, expected) in [(2, true, 4), (2, false, 9), (3, true, 9)] {
             let mut group = GroupState::default();
             set_ceiling(&mut group, ms(9), 2, can_fall);

@@ -128,12 +128,12 @@ impl TxnMarker {
 
 #[cfg(test)]
 mod tests {
-    use drover_types::{TxnId, TxnRef, TxnUpdate};
+    use drover_types::TxnUpdate;
     use proptest::prelude::*;
 
     use super::*;
     use crate::Lock;
-    use crate::state::tests::ts;
+    use crate::state::tests::{lock, ts};
 
     const ATTEMPT: Attempt = Attempt { number: 2, coordinator: 3 };
     /// The length-prefixed encoding of `ATTEMPT`.
@@ -141,43 +141,23 @@ mod tests {
 
     #[test]
     fn lock_info_does_not_retain_the_locked_value() {
-        let txn = TxnRef { id: TxnId([7; 16]), attempt: ATTEMPT };
         let update = TxnUpdate::Put { value: vec![0; 1 << 20].into(), ttl_ms: None };
-        let lock = Lock {
-            txn,
-            primary: "p".into(),
-            start_ts: ts(5),
-            expire_at: ts(6),
-            fingerprint: 9,
-            update,
-            leaves_marker: false,
-        };
-        let row = lock.encode();
+        let row = Lock { update, ..lock(7, ATTEMPT) }.encode();
         let info = Lock::decode(row.clone()).unwrap().info("k".into());
         assert!(row.is_unique(), "{info:?}");
     }
 
     #[test]
     fn golden_bytes() {
-        let txn = TxnRef { id: TxnId([7; 16]), attempt: ATTEMPT };
-        let lock = |update| Lock {
-            txn,
-            primary: "p".into(),
-            start_ts: ts(5),
-            expire_at: ts(6),
-            fingerprint: 9,
-            update,
-            leaves_marker: false,
-        };
         let head = [&[10, 16][..], &[7; 16], &[18], &GOLDEN_ATTEMPT, &[26, 1, b'p', 32, 5, 40, 6]].concat();
         let put = TxnUpdate::Put { value: "v".into(), ttl_ms: Some(9) };
         for (update, middle) in [(TxnUpdate::Delete, &[][..]), (put, &[50, 1, b'v', 56, 9])] {
-            let golden = [&head, middle, &[65, 9, 0, 0, 0, 0, 0, 0, 0]].concat();
-            assert_eq!(lock(update.clone()).encode(), golden);
-            let marked = (Lock { leaves_marker: true, ..lock(update.clone()) }, [&golden[..], &[72, 1]].concat());
-            assert_eq!(Lock::decode(golden.into()).unwrap(), lock(update));
-            assert_eq!(marked.0.encode(), marked.1);
-            assert_eq!(Lock::decode(marked.1.into()).unwrap(), marked.0);
+            for (leaves_marker, tail) in [(false, &[][..]), (true, &[72, 1])] {
+                let lock = Lock { update: update.clone(), leaves_marker, ..lock(7, ATTEMPT) };
+                let golden = [&head, middle, &[65, 9, 0, 0, 0, 0, 0, 0, 0], tail].concat();
+                assert_eq!(lock.encode(), golden);
+                assert_eq!(Lock::decode(golden.into()).unwrap(), lock);
+            }
         }
 
         let committed = |remote: Vec<Bytes>| TxnRecord {

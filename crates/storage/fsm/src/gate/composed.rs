@@ -24,25 +24,11 @@ mod tests {
     use crate::state::tests::owned;
 
     #[test]
-    fn an_absent_or_older_version_is_stale() {
-        let table = [
-            ("absent", None, false),
-            ("one older", Some(6), false),
-            ("the same", Some(7), true),
-            ("newer", Some(8), true),
-        ];
-        for (case, observed, passes) in table {
-            let got = check(&[owned("a", "b", 7)], observed.map(CatalogVersion));
-            let expect = if passes { Ok(()) } else { Err(Refusal::StaleRoute { acquired_version: CatalogVersion(7) }) };
-            assert_eq!(got, expect, "{case}");
-        }
-    }
-
-    #[test]
-    fn the_highest_acquired_version_in_a_footprint_applies() {
+    fn an_absent_version_or_one_below_the_highest_of_the_footprint_is_stale() {
         let wide = [owned("a", "b", 3), owned("b", "c", 9), owned("c", "d", 5)];
-        let stale = Err(Refusal::StaleRoute { acquired_version: CatalogVersion(9) });
-        assert_eq!(check(&wide, Some(CatalogVersion(8))), stale);
-        assert_eq!(check(&wide, Some(CatalogVersion(9))), Ok(()));
+        let stale = || Err(Refusal::StaleRoute { acquired_version: CatalogVersion(9) });
+        for (observed, expect) in [(None, stale()), (Some(8), stale()), (Some(9), Ok(())), (Some(10), Ok(()))] {
+            assert_eq!(check(&wide, observed.map(CatalogVersion)), expect, "{observed:?}");
+        }
     }
 }

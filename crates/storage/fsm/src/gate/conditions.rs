@@ -38,60 +38,25 @@ pub fn holds(expect: &Expectation, current: Option<&Versioned>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use drover_types::{Attempt, TxnId, TxnRef};
-
     use super::*;
     use crate::state::tests::ts;
 
-    fn put(value: &'static str, commit_ts: u64, expire_at: Option<u64>) -> Option<(Timestamp, Stored)> {
-        Some((ts(commit_ts), Stored::Put { value: value.into(), expire_at: expire_at.map(ts) }))
-    }
-
     #[test]
-    fn tombstones_and_expired_values_count_as_absent() {
+    fn only_a_live_value_is_compared_and_a_tombstone_or_an_expired_value_is_absent() {
         use Expectation::{Absent, Present, Value, Version};
-        let nothing = [None, Some((ts(3), Stored::Tombstone)), put("v", 3, Some(10)), put("v", 3, Some(9))];
-        for version in nothing {
+        let put =
+            |expire_at: Option<u64>| Some((ts(3), Stored::Put { value: "v".into(), expire_at: expire_at.map(ts) }));
+        let dead = [None, Some((ts(3), Stored::Tombstone)), put(Some(10)), put(Some(9))].map(|dead| (dead, false));
+        for (version, is_live) in dead.into_iter().chain([(put(None), true), (put(Some(11)), true)]) {
             let current = live(version.clone(), ts(10));
-            assert_eq!(current, None, "{version:?}");
-            let table = [(Absent, true), (Present, false), (Value("v".into()), false), (Version(ts(3)), false)];
-            for (expect, holds_then) in table {
-                assert_eq!(holds(&expect, current.as_ref()), holds_then, "{version:?} {expect:?}");
+            assert_eq!(current.is_some(), is_live, "{version:?}");
+            assert_eq!(holds(&Absent, current.as_ref()), !is_live, "{version:?}");
+            for matching in [Present, Value("v".into()), Version(ts(3))] {
+                assert_eq!(holds(&matching, current.as_ref()), is_live, "{version:?} {matching:?}");
+            }
+            for other in [Value("".into()), Value("vv".into()), Version(ts(4)), Version(Timestamp::ZERO)] {
+                assert!(!holds(&other, current.as_ref()), "{version:?} {other:?}");
             }
         }
-    }
-
-    #[test]
-    fn a_live_value_is_compared_by_presence_value_or_version() {
-        use Expectation::{Absent, Present, Value, Version};
-        for version in [put("v", 3, None), put("v", 3, Some(11))] {
-            let current = live(version.clone(), ts(10));
-            let table = [
-                (Absent, false),
-                (Present, true),
-                (Value("v".into()), true),
-                (Value("".into()), false),
-                (Value("vv".into()), false),
-                (Version(ts(3)), true),
-                (Version(ts(4)), false),
-                (Version(Timestamp::ZERO), false),
-            ];
-            for (expect, holds_then) in table {
-                assert_eq!(holds(&expect, current.as_ref()), holds_then, "{version:?} {expect:?}");
-            }
-        }
-    }
-
-    #[test]
-    fn a_lock_refuses_and_names_its_key() {
-        assert_eq!(unlocked(None), Ok(()));
-        let lock = LockInfo {
-            key: "k".into(),
-            txn: TxnRef { id: TxnId([1; 16]), attempt: Attempt::default() },
-            primary: "p".into(),
-            start_ts: ts(1),
-            expire_at: ts(2),
-        };
-        assert_eq!(unlocked(Some(lock.clone())), Err(Refusal::Locked { lock: Box::new(lock) }));
     }
 }

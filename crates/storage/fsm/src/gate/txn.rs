@@ -167,17 +167,11 @@ pub fn should_write_marker(marker: &TxnMarker, existing: Option<&TxnMarker>) -> 
 
 #[cfg(test)]
 mod tests {
-    use drover_types::{TxnId, TxnUpdate};
-
     use super::*;
-    use crate::state::tests::{owned, ts};
+    use crate::state::tests::{lock, owned, ts};
 
     fn attempt(number: u32) -> Attempt {
         Attempt { number, coordinator: 0 }
-    }
-
-    fn txn(id: u8, number: u32) -> TxnRef {
-        TxnRef { id: TxnId([id; 16]), attempt: attempt(number) }
     }
 
     #[test]
@@ -255,15 +249,7 @@ mod tests {
 
     #[test]
     fn a_lock_blocks_other_transactions_and_lower_attempts() {
-        let held = |id, number| Lock {
-            txn: txn(id, number),
-            primary: "p".into(),
-            start_ts: ts(1),
-            expire_at: ts(2),
-            fingerprint: 5,
-            update: TxnUpdate::Delete,
-            leaves_marker: false,
-        };
+        let held = |id, number| lock(id, attempt(number));
         let key: bytes::Bytes = "k".into();
         let locked = |lock: &Lock| Err(Refusal::Locked { lock: Box::new(lock.info(key.clone())) });
         let (other, lower, own, higher) = (held(8, 1), held(7, 1), held(7, 2), held(7, 3));
@@ -278,15 +264,11 @@ mod tests {
             ("a higher attempt's", Some(&higher), true, aborted),
         ];
         for (case, held, supersedes, expect) in table {
-            let requester = Requester { txn: txn(7, 2), fingerprint: 5, supersedes };
+            let requester = Requester { txn: own.txn, fingerprint: own.fingerprint, supersedes };
             assert_eq!(check_lock(&key, held, requester), expect, "{case}");
         }
-        let other = Requester { txn: txn(7, 2), fingerprint: 6, supersedes: true };
-        assert_eq!(
-            check_lock(&key, Some(&lower), other),
-            Err(Refusal::TxnReused),
-            "the same id with different mutations"
-        );
+        let reused = check_lock(&key, Some(&lower), Requester { txn: own.txn, fingerprint: 6, supersedes: true });
+        assert_eq!(reused, Err(Refusal::TxnReused), "the same id with different mutations");
     }
 
     /// Hazard H47.

@@ -201,22 +201,36 @@ fn not_too_old(at: Timestamp, oldest: Timestamp) -> Result<(), ReadError> {
 #[cfg(test)]
 mod tests {
     use drover_rafttypes::{Entry, Payload, decode_log_id};
-    use drover_types::{
-        GroupId, JobEpoch, JobId, Limits, Refusal, RouteId, ScanLimits, ScanRequest, ShardId, WriteKind, WriteOp,
-    };
+    use drover_types::{Attempt, GroupId, JobEpoch, JobId, Limits, Refusal, RouteId, ShardId, WriteKind, WriteOp};
     use drover_wire::proto::storage::v1 as pb;
     use openraft::storage::RaftStateMachine;
 
     use super::*;
     use crate::moving::MoveStep;
-    use crate::state::tests::{interval, owned, state, ts};
+    use crate::state::tests::{interval, lock, owned, scan, state, ts};
     use crate::{Command, FsmStateMachine, Grant, MoveCommand, TimedWrite};
 
-    #[test]
-    fn a_snapshot_at_the_oldest_kept_timestamp_is_served_and_one_below_is_refused() {
-        assert_eq!(not_too_old(ts(5), ts(5)), Ok(()));
-        let Err(ReadError::Failed(error)) = not_too_old(ts(4), ts(5)) else { panic!("expected SnapshotTooOld") };
-        assert_eq!(error.reason, Reason::SnapshotTooOld);
+    const OBSERVED: Option<CatalogVersion> = Some(CatalogVersion(1));
+
+    fn open() -> (tempfile::TempDir, FsmStateMachine, FsmHandle) {
+        let dir = tempfile::tempdir().unwrap();
+        let env = drover_mvcc::StoreEnv::new(drover_mvcc::StoreEnvOptions::default()).unwrap();
+        let (machine, handle) = FsmStateMachine::open(env, dir.path(), GroupId(1)).unwrap();
+        (dir, machine, handle)
+    }
+
+    /// Reads "k" in `view` with a get, a batch get and a scan.
+    fn every_read(handle: &FsmHandle, view: &View, at: u64) -> [Result<(), ReadError>; 3] {
+        let limits = Limits::default();
+        [
+            handle.get_in(view, &"k".into(), At::Ts(ts(at)), OBSERVED).map(drop),
+            handle.batch_get_with(view, &["k".into()], ts(at), OBSERVED, &limits, conditions::live).map(drop),
+            handle.scan_with(view, &scan(at), OBSERVED, None).map(drop),
+        ]
+    }
+
+    fn assert_too_old(read: Result<(), ReadError>) {
+        std::assert_matches!(read, Err(ReadError::Failed(Error { reason: Reason::SnapshotTooOld, .. })));
     }
 
     /// A replica that owns all keys from "a", with two versions of "k". A read at 15 has taken its view but has not
@@ -229,23 +243,19 @@ mod tests {
     }
 
     impl RacingRead {
-        const OBSERVED: Option<CatalogVersion> = Some(CatalogVersion(1));
-
         fn new() -> Self {
-            let dir = tempfile::tempdir().unwrap();
-            let env = drover_mvcc::StoreEnv::new(drover_mvcc::StoreEnvOptions::default()).unwrap();
-            let (machine, handle) = FsmStateMachine::open(env, dir.path(), GroupId(1)).unwrap();
+            let (dir, machine, handle) = open();
             let (view, interval) = (handle.view(), interval("a", ""));
             let mut this = Self { machine, handle, view, _dir: dir };
             let (route, shard, acquired_version) = (RouteId(1), ShardId(1), CatalogVersion(1));
             this.apply(1, Command::GrantRange(vec![Grant { interval, route, shard, acquired_version }]));
             for (index, commit_ts) in [(2, 10), (3, 20)] {
                 let kind = WriteKind::Put { key: "k".into(), value: "v".into(), ttl_ms: None };
-                let op = WriteOp { kind, observed_version: Self::OBSERVED, idempotency: None };
+                let op = WriteOp { kind, observed_version: OBSERVED, idempotency: None };
                 this.apply(index, Command::Write(vec![TimedWrite { op, commit_ts: ts(commit_ts) }]));
             }
             this.view = this.handle.view();
-            let kept = this.handle.get(&"k".into(), At::Ts(ts(15)), Self::OBSERVED);
+            let kept = this.handle.get(&"k".into(), At::Ts(ts(15)), OBSERVED);
             std::assert_matches!(kept, Ok(ReadOutcome::Version(Some(_))));
             this
         }
@@ -264,26 +274,6 @@ mod tests {
             let seen = self.view.snapshot.visible(ShardId(1), &LogicalKey::plain("k"), ts(15)).unwrap();
             assert_eq!(seen, None, "nothing was collected");
         }
-
-        /// Completes the read as a get, a batch get and a scan.
-        fn read(&self) -> [Result<(), ReadError>; 3] {
-            let request = ScanRequest {
-                prefixes_only: false,
-                interval: interval("a", ""),
-                read_ts: ts(15),
-                reverse: false,
-                keys_only: false,
-                count_only: false,
-                limits: ScanLimits::default(),
-            };
-            let Self { handle, view, .. } = self;
-            let (observed, limits) = (Self::OBSERVED, Limits::default());
-            [
-                handle.get_in(view, &"k".into(), At::Ts(ts(15)), observed).map(|_| ()),
-                handle.batch_get_with(view, &["k".into()], ts(15), observed, &limits, conditions::live).map(|_| ()),
-                handle.scan_with(view, &request, observed, None).map(|_| ()),
-            ]
-        }
     }
 
     /// Hazard H38.
@@ -291,10 +281,7 @@ mod tests {
     fn a_read_that_races_with_garbage_collection_is_refused() {
         let mut race = RacingRead::new();
         race.collect(4);
-        for refused in race.read() {
-            let Err(ReadError::Failed(error)) = refused else { panic!("the read was served: {refused:?}") };
-            assert_eq!(error.reason, Reason::SnapshotTooOld);
-        }
+        every_read(&race.handle, &race.view, 15).into_iter().for_each(assert_too_old);
     }
 
     /// Hazard H58.
@@ -302,14 +289,12 @@ mod tests {
     fn changes_that_garbage_collection_overtakes_are_refused() {
         let mut race = RacingRead::new();
         let query = |after| drover_types::ChangesQuery::new(interval("a", ""), ts(after), ts(40));
-        assert_eq!(race.handle.changes(&query(5), RacingRead::OBSERVED).unwrap().changes.len(), 2);
+        assert_eq!(race.handle.changes(&query(5), OBSERVED).unwrap().changes.len(), 2);
         race.collect(4);
         // During a page, and between two pages.
         for view in [&race.view, &race.handle.view()] {
-            let refused = race.handle.changes_in(view, &query(5), RacingRead::OBSERVED);
-            let Err(ReadError::Failed(error)) = refused else { panic!("the read was served: {refused:?}") };
-            assert_eq!(error.reason, Reason::SnapshotTooOld);
-            assert!(race.handle.changes_in(view, &query(30), RacingRead::OBSERVED).is_ok());
+            assert_too_old(race.handle.changes_in(view, &query(5), OBSERVED).map(drop));
+            assert!(race.handle.changes_in(view, &query(30), OBSERVED).is_ok());
         }
     }
 
@@ -330,33 +315,20 @@ mod tests {
             let command = MoveCommand { job: JobId(1), epoch: JobEpoch(1), step };
             race.apply(index, Command::Move(Box::new(command)));
         }
-        for refused in race.read() {
-            let moved = matches!(refused, Err(ReadError::Refused(Refusal::RouteMoved { hint: Some(_) })));
-            assert!(moved, "{refused:?}");
+        for refused in every_read(&race.handle, &race.view, 15) {
+            std::assert_matches!(refused, Err(ReadError::Refused(Refusal::RouteMoved { hint: Some(_) })));
         }
     }
 
     /// Creates a replica with `state`, a version of "k" at 10, and a lock on "k". Reads see the lock only if
     /// `state.locks` is nonzero.
     fn published(state: GroupState) -> (tempfile::TempDir, FsmHandle) {
-        let dir = tempfile::tempdir().unwrap();
-        let env = drover_mvcc::StoreEnv::new(drover_mvcc::StoreEnvOptions::default()).unwrap();
-        let (_machine, handle) = FsmStateMachine::open(env, dir.path(), GroupId(1)).unwrap();
+        let (dir, _machine, handle) = open();
         let store = handle.store();
         let mut batch = store.batch();
         let version = drover_mvcc::Stored::Put { value: "v".into(), expire_at: None };
         batch.put_version(ShardId(1), &LogicalKey::plain("k"), ts(10), &version).unwrap();
-        let txn = drover_types::TxnRef { id: drover_types::TxnId([1; 16]), attempt: drover_types::Attempt::default() };
-        let update = drover_types::TxnUpdate::Delete;
-        let lock = Lock {
-            txn,
-            primary: "p".into(),
-            start_ts: ts(10),
-            expire_at: ts(99),
-            fingerprint: 0,
-            update,
-            leaves_marker: false,
-        };
+        let lock = Lock { start_ts: ts(10), expire_at: ts(99), ..lock(1, Attempt::default()) };
         batch.put_lock(ShardId(1), &LogicalKey::plain("k"), lock.encode());
         batch.commit().unwrap();
         let current = handle.shared.cell.load();
@@ -364,50 +336,28 @@ mod tests {
         (dir, handle)
     }
 
-    fn every_read(handle: &FsmHandle, at: u64) -> [Result<(), ReadError>; 3] {
-        let observed = Some(CatalogVersion(1));
-        let request = ScanRequest {
-            prefixes_only: false,
-            interval: interval("a", ""),
-            read_ts: ts(at),
-            reverse: false,
-            keys_only: false,
-            count_only: false,
-            limits: ScanLimits::default(),
-        };
-        [
-            handle.get(&"k".into(), At::Ts(ts(at)), observed).map(|_| ()),
-            handle.batch_get(&["k".into()], ts(at), observed, &Limits::default()).map(|_| ()),
-            handle.scan_page(&request, observed).map(|_| ()),
-        ]
-    }
-
     /// Hazard H36.
     #[test]
     fn a_snapshot_from_before_the_history_of_the_range_is_refused() {
         let owned = OwnedInterval { history_start: ts(20), ..owned("a", "", 1) };
         let (_dir, handle) = published(state(vec![owned]));
-        for refused in every_read(&handle, 19) {
-            let Err(ReadError::Failed(error)) = refused else { panic!("the read was served: {refused:?}") };
-            assert_eq!(error.reason, Reason::SnapshotTooOld);
-        }
-        assert_eq!(every_read(&handle, 20), [Ok(()), Ok(()), Ok(())]);
+        every_read(&handle, &handle.view(), 19).into_iter().for_each(assert_too_old);
+        assert_eq!(every_read(&handle, &handle.view(), 20), [Ok(()), Ok(()), Ok(())]);
     }
 
     /// Hazard H40.
     #[test]
     fn a_lock_blocks_every_read_that_could_see_its_commit() {
         let (_dir, handle) = published(GroupState { locks: 1, ..state(vec![owned("a", "", 1)]) });
-        let observed = Some(CatalogVersion(1));
-        let latest = handle.get(&"k".into(), At::Latest, observed).map(|_| ());
-        let newest = handle.latest_commit_ts(&"k".into(), observed).map(|_| ());
-        for blocked in every_read(&handle, 11).into_iter().chain([latest, newest]) {
+        let latest = handle.get(&"k".into(), At::Latest, OBSERVED).map(|_| ());
+        let newest = handle.latest_commit_ts(&"k".into(), OBSERVED).map(|_| ());
+        for blocked in every_read(&handle, &handle.view(), 11).into_iter().chain([latest, newest]) {
             let Err(ReadError::Refused(Refusal::Locked { lock })) = blocked else { panic!("{blocked:?}") };
             assert_eq!((lock.key.as_ref(), lock.primary.as_ref()), (&b"k"[..], &b"p"[..]));
         }
         // The lock holder started at 10, so it can only commit above 10.
-        assert_eq!(every_read(&handle, 10), [Ok(()), Ok(()), Ok(())]);
-        assert_eq!(handle.get(&"l".into(), At::Latest, observed), Ok(ReadOutcome::Version(None)));
+        assert_eq!(every_read(&handle, &handle.view(), 10), [Ok(()), Ok(()), Ok(())]);
+        assert_eq!(handle.get(&"l".into(), At::Latest, OBSERVED), Ok(ReadOutcome::Version(None)));
     }
 
     #[test]

@@ -126,21 +126,13 @@ pub(super) fn value_bytes(version: &Stored) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use drover_types::{Interval, ScanLimits};
+    use drover_types::ScanLimits;
 
     use super::*;
-    use crate::state::tests::ts;
+    use crate::state::tests::{scan, ts};
 
     fn request(rows: u64, bytes: u64) -> ScanRequest {
-        ScanRequest {
-            prefixes_only: false,
-            interval: Interval::all(),
-            read_ts: ts(10),
-            reverse: false,
-            keys_only: false,
-            count_only: false,
-            limits: ScanLimits { rows, bytes },
-        }
+        ScanRequest { limits: ScanLimits { rows, bytes }, ..scan(10) }
     }
 
     fn put(value: &str) -> Stored {
