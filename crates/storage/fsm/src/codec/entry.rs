@@ -133,30 +133,23 @@ impl Command {
             Command::AdvanceRecordHorizon(ts) => {
                 Body::AdvanceRecordHorizon(pb::AdvanceRecordHorizon { horizon: ts.raw() })
             }
-            Command::RemoveRecords(names) => Body::RemoveRecords(pb::RemoveRecords {
-                records: names
-                    .iter()
-                    .map(|name| pb::RecordName {
-                        route_key: name.route_key.clone(),
-                        idempotency_key: name.idempotency_key.clone(),
-                    })
-                    .collect(),
-            }),
+            Command::RemoveRecords(names) => {
+                let name = |RecordName { route_key, idempotency_key }| pb::RecordName { route_key, idempotency_key };
+                Body::RemoveRecords(pb::RemoveRecords { records: names.iter().cloned().map(name).collect() })
+            }
             Command::TakeDigest { request_id } => Body::TakeDigest(pb::TakeDigest { request_id: *request_id }),
             Command::DigestSpan(cursor) => Body::DigestSpan(cursor.clone()),
             Command::RecordComparison(comparison) => Body::RecordComparison(comparison.clone()),
             Command::MarkLeadership(id) => Body::MarkLeadership(*id),
             Command::AdvanceTxnHorizon(ts) => Body::AdvanceTxnHorizon(pb::AdvanceTxnHorizon { horizon: ts.raw() }),
-            Command::RemoveTxnRecords(names) => Body::RemoveTxnRecords(pb::RemoveTxnRecords {
-                records: names
-                    .iter()
-                    .map(|name| pb::TxnRecordName {
-                        route_key: name.route_key.clone(),
-                        txn_id: encode_txn_id(name.id),
-                        marker: name.marker,
-                    })
-                    .collect(),
-            }),
+            Command::RemoveTxnRecords(names) => {
+                let name = |TxnRecordName { route_key, id, marker }| pb::TxnRecordName {
+                    route_key,
+                    txn_id: encode_txn_id(id),
+                    marker,
+                };
+                Body::RemoveTxnRecords(pb::RemoveTxnRecords { records: names.iter().cloned().map(name).collect() })
+            }
             Command::Move(command) => Body::Move(moving::encode(command)),
             Command::AdvanceJobHorizon(job) => Body::AdvanceJobHorizon(pb::AdvanceJobHorizon { job_id: job.0 }),
             Command::JoinIntervals(interval) => Body::JoinIntervals(encode_range(interval)),
@@ -183,28 +176,20 @@ impl Command {
             format => return Err(ApplyError::UnknownFormat { index, format, known: FORMAT }),
         }
         let command = match message.body.ok_or(ApplyError::UnknownEntry { index })? {
-            Body::WriteBatch(batch) => {
-                let unknown = batch.operations.iter().any(|op| op.kind.is_none());
-                if unknown {
-                    return Err(ApplyError::UnknownEntry { index });
-                }
-                Command::Write(try_map(batch.operations, decode_write).map_err(bad)?)
+            Body::WriteBatch(batch) if batch.operations.iter().any(|op| op.kind.is_none()) => {
+                return Err(ApplyError::UnknownEntry { index });
             }
-            Body::GrantRange(grant) => {
-                Command::GrantRange(grant.grants.into_iter().map(decode_grant).collect::<Result<_, _>>().map_err(bad)?)
-            }
+            Body::WriteBatch(batch) => Command::Write(try_map(batch.operations, decode_write).map_err(bad)?),
+            Body::GrantRange(grant) => Command::GrantRange(try_map(grant.grants, decode_grant).map_err(bad)?),
             Body::SetCeiling(pb::SetCeiling { physical_ms }) => {
                 Command::SetCeiling(PhysicalMs::new(physical_ms).map_err(|e| bad(e.to_string()))?)
             }
             Body::AdvanceSafePoint(advance) => Command::AdvanceSafePoint(Timestamp::from_raw(advance.safe_point)),
             Body::AdvanceRecordHorizon(advance) => Command::AdvanceRecordHorizon(Timestamp::from_raw(advance.horizon)),
-            Body::RemoveRecords(remove) => Command::RemoveRecords(
-                remove
-                    .records
-                    .into_iter()
-                    .map(|name| RecordName { route_key: name.route_key, idempotency_key: name.idempotency_key })
-                    .collect(),
-            ),
+            Body::RemoveRecords(remove) => {
+                let name = |pb::RecordName { route_key, idempotency_key }| RecordName { route_key, idempotency_key };
+                Command::RemoveRecords(remove.records.into_iter().map(name).collect())
+            }
             Body::TakeDigest(pb::TakeDigest { request_id }) => Command::TakeDigest { request_id },
             Body::DigestSpan(cursor) => Command::DigestSpan(cursor),
             Body::RecordComparison(comparison) => Command::RecordComparison(comparison),
@@ -284,7 +269,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::state::tests::{interval, ts};
+    use crate::state::tests::{interval, ms, ts};
 
     fn write(kind: WriteKind, key: Option<&'static str>) -> TimedWrite {
         let idempotency = key.map(|key| Idempotency { key: key.into(), not_after: ts(9) });
@@ -301,13 +286,8 @@ mod tests {
         };
         let name = RecordName { route_key: "r".into(), idempotency_key: "i".into() };
         let delete = WriteKind::Delete { key: "k".into() };
-        let catalog = CatalogCommand {
-            request_id: RequestId([7; 16]),
-            actor: "a".to_owned(),
-            now: PhysicalMs::new(5).unwrap(),
-            follower: None,
-            kind: CatalogCommandKind::Freeze,
-        };
+        let freeze = CatalogCommand::new(RequestId([7; 16]), "a".to_owned(), CatalogCommandKind::Freeze);
+        let catalog = CatalogCommand { now: ms(5), ..freeze };
         let catalog_bytes = [&[0x52, 25, 10, 16][..], &[7; 16], &[18, 1, b'a', 24, 5, 0x72, 0]].concat();
         let txn_name = |marker| TxnRecordName { route_key: "r".into(), id: TxnId([7; 16]), marker };
         let remove = [
@@ -326,7 +306,7 @@ mod tests {
                 Command::GrantRange(vec![grant]),
                 &[0x22, 16, 10, 14, 10, 6, 10, 1, b'a', 18, 1, b'b', 16, 1, 24, 2, 32, 3],
             ),
-            (Command::SetCeiling(PhysicalMs::new(5).unwrap()), &[0x2a, 2, 8, 5]),
+            (Command::SetCeiling(ms(5)), &[0x2a, 2, 8, 5]),
             (Command::AdvanceSafePoint(ts(6)), &[0x32, 2, 8, 6]),
             (Command::AdvanceRecordHorizon(ts(7)), &[0x3a, 2, 8, 7]),
             (Command::RemoveRecords(vec![name]), &[0x42, 8, 10, 6, 10, 1, b'r', 18, 1, b'i']),

@@ -18,17 +18,14 @@ use crate::moving::{
 
 /// Encodes a move command for a log entry.
 pub fn encode(command: &MoveCommand) -> pb::MoveCommand {
+    let prepare = |interval: &Interval, shard: &ShardId, source: &GroupId| pb::PrepareImport {
+        range: Some(encode_range(interval)),
+        shard_id: shard.0,
+        source_group_id: source.0,
+    };
     let step = match &command.step {
-        MoveStep::PrepareImport { interval, shard, source } => Step::PrepareImport(pb::PrepareImport {
-            range: Some(encode_range(interval)),
-            shard_id: shard.0,
-            source_group_id: source.0,
-        }),
-        MoveStep::PrepareMerge { interval, shard, source } => Step::PrepareMerge(pb::PrepareImport {
-            range: Some(encode_range(interval)),
-            shard_id: shard.0,
-            source_group_id: source.0,
-        }),
+        MoveStep::PrepareImport { interval, shard, source } => Step::PrepareImport(prepare(interval, shard, source)),
+        MoveStep::PrepareMerge { interval, shard, source } => Step::PrepareMerge(prepare(interval, shard, source)),
         MoveStep::ArmMigration { interval, target } => {
             Step::ArmMigration(pb::ArmMigration { range: Some(encode_range(interval)), target_group_id: target.0 })
         }
@@ -109,29 +106,20 @@ pub fn decode(message: pb::MoveCommand) -> Result<MoveCommand, String> {
 }
 
 pub(super) fn encode_chunk(chunk: &Chunk) -> pb::ImportChunk {
+    let copied = |row: &RawRow| pb::CopiedRow { key: row.key.clone(), value: row.value.clone().unwrap_or_default() };
+    let tracked = |row: &RawRow| pb::TrackedRow {
+        kind: encode_kind(row.kind).into(),
+        key: row.key.clone(),
+        value: row.value.clone(),
+    };
     let rows = match &chunk.rows {
-        ChunkRows::Copied { kind, from, to, done, rows } => Rows::Copied(pb::CopiedRows {
-            kind: encode_kind(*kind).into(),
-            from: from.clone(),
-            to: to.clone(),
-            done: *done,
-            rows: rows
-                .iter()
-                .map(|row| pb::CopiedRow { key: row.key.clone(), value: row.value.clone().unwrap_or_default() })
-                .collect(),
-        }),
-        ChunkRows::Tracked { from, to, rows } => Rows::Tracked(pb::TrackedRows {
-            from: *from,
-            to: *to,
-            rows: rows
-                .iter()
-                .map(|row| pb::TrackedRow {
-                    kind: encode_kind(row.kind).into(),
-                    key: row.key.clone(),
-                    value: row.value.clone(),
-                })
-                .collect(),
-        }),
+        ChunkRows::Copied { kind, from, to, done, rows } => {
+            let (kind, rows) = (encode_kind(*kind).into(), rows.iter().map(copied).collect());
+            Rows::Copied(pb::CopiedRows { kind, from: from.clone(), to: to.clone(), done: *done, rows })
+        }
+        ChunkRows::Tracked { from, to, rows } => {
+            Rows::Tracked(pb::TrackedRows { from: *from, to: *to, rows: rows.iter().map(tracked).collect() })
+        }
     };
     pb::ImportChunk { armed_at: chunk.armed_at, rows: Some(rows), close: chunk.close.map(encode_checksum) }
 }

@@ -155,15 +155,11 @@ mod tests {
     use drover_catalog::CatalogRow;
     use prost::Message;
 
-    use super::super::row;
+    use super::super::golden::{assert_row, field};
     use super::*;
 
     const USER: &[u8] = &[10, 1, b'u', 18, 1, b'r'];
     const ROLE: &[u8] = &[10, 1, b'r', 18, 2, 10, 0, 18, 3, 18, 1, b'k', 18, 2, 24, 1];
-
-    fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
-        [&[number << 3 | 2, bytes.len() as u8], bytes].concat()
-    }
 
     fn grants() -> BTreeSet<Grant> {
         [Grant::Read("".into()), Grant::Write("k".into()), Grant::Backup].into()
@@ -183,9 +179,7 @@ mod tests {
             (AccessRow::Role("r".into(), grants()), vec![40, 3, b'r'], field(3, ROLE)),
             (AccessRow::Token(token().0), vec![40, 4, 0, 0, 0, 0, 0, 0, 0, 9], field(4, &token().1)),
         ] {
-            let (access, value) = (CatalogRow::Access(access), [vec![0xc2, 2, inner.len() as u8], inner].concat());
-            assert_eq!((row::encode_key(&access.key()), row::encode(&access).to_vec()), (key.clone(), value.clone()));
-            assert_eq!(row::decode(&key, value.into()).unwrap(), access);
+            assert_row(CatalogRow::Access(access), &key, &field(40, &inner));
         }
     }
 

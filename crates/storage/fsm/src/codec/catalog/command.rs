@@ -263,13 +263,12 @@ fn decode_bootstrap(bootstrap: pb::BootstrapCatalog) -> Result<Bootstrap, String
 
 #[cfg(test)]
 mod tests {
-    use drover_catalog::{CatalogSettings, Route, RouteState, Version};
-    use drover_types::{PhysicalMs, ShardId};
+    use drover_catalog::Version;
     use proptest::prelude::*;
 
+    use super::super::golden::{SETTINGS, assert_command, route};
     use super::super::strategies::any_command;
     use super::*;
-    use crate::state::tests::interval;
 
     #[test]
     fn golden_bytes_of_merges() {
@@ -277,15 +276,8 @@ mod tests {
         let options = drover_catalog::job::JobOptions { max_pause_ms: 4, max_bytes_per_second: 5 };
         let start = CatalogCommandKind::StartMerge { expected_version, route: left, neighbour: right, options };
         let merge = CatalogCommandKind::MergeRoutes { expected_version, left, right };
-        let table = [
-            (start, vec![0xf2, 1, 12, 8, 1, 16, 2, 24, 3, 34, 4, 8, 4, 16, 5]),
-            (merge, vec![0xfa, 1, 6, 8, 1, 16, 2, 24, 3]),
-        ];
-        for (kind, golden) in table {
-            let mut bytes = Vec::new();
-            encode_kind(&kind).encode(&mut bytes);
-            assert_eq!(bytes, golden);
-        }
+        assert_command(start, 30, &[8, 1, 16, 2, 24, 3, 34, 4, 8, 4, 16, 5]);
+        assert_command(merge, 31, &[8, 1, 16, 2, 24, 3]);
     }
 
     #[test]
@@ -295,24 +287,10 @@ mod tests {
         let nodes = BTreeSet::from([NodeId(2), NodeId(3)]);
         let (version, capabilities) = (Version::new(1, 2), BTreeSet::from(["x".to_owned()]));
         let (address, admin_address) = ("a".to_owned(), "b".to_owned());
-        let route = Route {
-            id: RouteId(1),
-            interval: interval("a", "b"),
-            group: GroupId(2),
-            shard: ShardId(3),
-            state: RouteState::Active,
-        };
         let bootstrap_node = BootstrapNode { address: address.clone(), admin_address: admin_address.clone() };
         let bootstrap = Bootstrap {
-            settings: CatalogSettings {
-                node_ttl_ms: 1,
-                settle_ms: 2,
-                max_key_bytes: 3,
-                delta_log: 4,
-                audit_log: 5,
-                request_log: 6,
-            },
-            routes: vec![route],
+            settings: SETTINGS,
+            routes: vec![route()],
             groups: [(group, nodes.clone())].into(),
             nodes: [(node, bootstrap_node)].into(),
         };
@@ -334,7 +312,7 @@ mod tests {
         };
         let heartbeat = Heartbeat { node, store, version, capabilities, serving: true };
         let split = Kind::SplitRange { expected_version: CatalogVersion(1), route: RouteId(2), key: "k".into() };
-        let table: Vec<(Kind, u8, Vec<u8>)> = vec![
+        let table: Vec<(Kind, u32, Vec<u8>)> = vec![
             (Kind::Bootstrap(Box::new(bootstrap)), 4, bootstrap_bytes),
             (split, 5, vec![8, 1, 16, 2, 26, 1, b'k']),
             (
@@ -354,17 +332,7 @@ mod tests {
             (Kind::ReadCompat, 16, vec![]),
         ];
         for (kind, field, content) in table {
-            let request_id = RequestId([7; 16]);
-            let now = PhysicalMs::new(5).unwrap();
-            let command = CatalogCommand { request_id, actor: "a".to_owned(), now, follower: None, kind };
-            let tag = match field {
-                16.. => vec![field << 3 | 0x82, 1],
-                _ => vec![field << 3 | 2],
-            };
-            let length = u8::try_from(content.len()).unwrap();
-            let golden = [&[10, 16][..], &[7; 16], &[18, 1, b'a', 24, 5], &tag, &[length], &content].concat();
-            assert_eq!(encode(&command).encode_to_vec(), golden, "{command:?}");
-            assert_eq!(decode(pb::CatalogCommand::decode(golden.as_slice()).unwrap()).unwrap(), command);
+            assert_command(kind, field, &content);
         }
     }
 
@@ -409,13 +377,7 @@ mod tests {
             (descend, format!("\x12\x31\x0a{ancestor}\x12\x05\x0a\x01k\x12\x00\x18\x07")),
             (HistoryCommand::Enforced { version, at: ts(6) }, "\x1a\x04\x08\x03\x10\x06".to_owned()),
         ] {
-            let command =
-                CatalogCommand::new(RequestId::default(), String::new(), CatalogCommandKind::History(command));
-            let golden = bytes(&golden);
-            assert!(
-                encode(&command).encode_to_vec().ends_with(&[&[0xf2, 0x06, golden.len() as u8][..], &golden].concat())
-            );
-            assert_eq!(decode(encode(&command)), Ok(command));
+            assert_command(CatalogCommandKind::History(command), 110, &bytes(&golden));
         }
     }
 

@@ -50,7 +50,8 @@ mod tests {
     use drover_types::Interval;
     use prost::Message;
 
-    use super::super::{hold, row};
+    use super::super::golden::assert_row;
+    use super::super::hold;
     use super::*;
 
     #[test]
@@ -59,10 +60,7 @@ mod tests {
         let (keyspace, keys, broken) = (KeyspaceId(2), Interval::prefix("a"), Some("x".to_owned()));
         let feed = Feed { name: name.clone(), id: 1, keyspace, keys, at, initial: true, broken: broken.clone() };
         let bytes = b"\n\x01o\x12\x01n\x19\x01\0\0\0\0\0\0\0 \x02*\x01a2\x01b8\x05@\x01J\x01x";
-        let stored = CatalogRow::Feed(feed.clone().into());
-        assert_eq!(row::encode_key(&stored.key()), b"\x35o\0n");
-        assert_eq!(row::encode(&stored), [b"\xaa\x03\x1e", &bytes[..]].concat());
-        assert_eq!(row::decode(b"\x35o\0n", row::encode(&stored)).unwrap(), stored);
+        assert_row(CatalogRow::Feed(feed.clone().into()), b"\x35o\0n", &[b"\xaa\x03\x1e", &bytes[..]].concat());
         let table: [(_, &[u8]); 4] = [
             (FeedCommand::Create(feed), &[b":\x1e", &bytes[..]].concat()),
             (FeedCommand::Drop(name.clone()), b"B\x06\n\x01o\x12\x01n"),

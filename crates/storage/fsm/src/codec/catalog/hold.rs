@@ -84,10 +84,11 @@ pub(super) fn decode_backup(last: pb::LastBackup) -> LastBackup {
 
 #[cfg(test)]
 mod tests {
-    use drover_catalog::{CatalogCommand, CatalogCommandKind, CatalogReply, CatalogRow};
+    use drover_catalog::{CatalogCommandKind, CatalogReply, CatalogRow};
     use prost::Message;
 
-    use super::super::{command, decode_catalog_reply, encode_catalog_reply, row};
+    use super::super::golden::{assert_command, assert_row};
+    use super::super::{decode_catalog_reply, encode_catalog_reply};
     use super::*;
     use crate::state::tests::ts;
 
@@ -97,16 +98,10 @@ mod tests {
 
     #[test]
     fn golden_bytes_of_a_last_backup() {
-        let (stored, key) = (CatalogRow::LastBackup(last_backup()), [52, b'r']);
-        let bytes: &[u8] = &[162, 3, 10, 10, 1, b'r', 18, 1, b'i', 24, 5, 32, 7];
-        assert_eq!(row::encode_key(&stored.key()), key);
-        assert_eq!(row::encode(&stored), bytes);
-        assert_eq!(row::decode(&key, bytes.into()).unwrap(), stored);
-
-        let whole = CatalogRow::LastBackup(LastBackup::new("r".into(), "i".into(), ts(5), 7, Some(0)));
-        let bytes: &[u8] = &[162, 3, 12, 10, 1, b'r', 18, 1, b'i', 24, 5, 32, 7, 40, 0];
-        assert_eq!(row::encode(&whole), bytes);
-        assert_eq!(row::decode(&key, bytes.into()).unwrap(), whole);
+        let (key, content) = ([52, b'r'], [10, 1, b'r', 18, 1, b'i', 24, 5, 32, 7]);
+        assert_row(CatalogRow::LastBackup(last_backup()), &key, &[&[162, 3, 10][..], &content].concat());
+        let whole = LastBackup { scope: Some(0), ..last_backup() };
+        assert_row(CatalogRow::LastBackup(whole), &key, &[&[162, 3, 12][..], &content, &[40, 0]].concat());
     }
 
     #[test]
@@ -142,10 +137,7 @@ mod tests {
         assert_eq!(*decode(encode(&hold)).unwrap(), hold);
 
         let set = HoldCommand::Set { name: hold.name, at: ts(5), or_later: true, lease_ms: 7, keyspaces };
-        let command = CatalogCommand::new(Default::default(), String::new(), CatalogCommandKind::Hold(set));
-        let bytes = command::encode(&command).encode_to_vec();
-        assert!(bytes.ends_with(&[218, 5, 14, 10, 9, 10, 1, b'h', 16, 5, 24, 1, 32, 7, 18, 1, b'k']), "{bytes:?}");
-        assert_eq!(command::decode(command::encode(&command)), Ok(command));
+        assert_command(CatalogCommandKind::Hold(set), 91, &[10, 9, 10, 1, b'h', 16, 5, 24, 1, 32, 7, 18, 1, b'k']);
     }
 
     #[test]
@@ -161,9 +153,8 @@ mod tests {
             (CatalogRow::GcFloor(ts(5)), CatalogReply::GcFloor(ts(5)), &[51], &[152, 3, 5]),
         ];
         for (stored, reply, key, bytes) in table {
-            assert_eq!(row::encode_key(&stored.key()), key);
-            assert_eq!([row::encode(&stored), encode_catalog_reply(&reply)], [bytes; 2]);
-            assert_eq!(row::decode(key, bytes.into()).unwrap(), stored);
+            assert_row(stored, key, bytes);
+            assert_eq!(encode_catalog_reply(&reply), bytes);
             assert_eq!(decode_catalog_reply(bytes.into()), Ok(reply));
         }
     }

@@ -246,19 +246,8 @@ fn encode_phase(phase: JobPhase) -> Phase {
 }
 
 fn decode_phase(raw: i32) -> Result<JobPhase, String> {
-    Ok(match Phase::try_from(raw) {
-        Ok(Phase::Planned) => JobPhase::Planned,
-        Ok(Phase::Backfill) => JobPhase::Backfill,
-        Ok(Phase::Fence) => JobPhase::Fence,
-        Ok(Phase::DeltaCopy) => JobPhase::DeltaCopy,
-        Ok(Phase::Cutover) => JobPhase::Cutover,
-        Ok(Phase::Cleanup) => JobPhase::Cleanup,
-        Ok(Phase::Done) => JobPhase::Done,
-        Ok(Phase::Abandoning) => JobPhase::Abandoning,
-        Ok(Phase::Abandoned) => JobPhase::Abandoned,
-        Ok(Phase::Failed) => JobPhase::Failed,
-        Ok(Phase::Unspecified) | Err(_) => return Err(format!("unknown job phase {raw}")),
-    })
+    let phase = JobPhase::ALL.into_iter().find(|phase| i32::from(encode_phase(*phase)) == raw);
+    phase.ok_or_else(|| format!("unknown job phase {raw}"))
 }
 
 #[cfg(test)]

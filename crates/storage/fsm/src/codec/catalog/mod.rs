@@ -7,6 +7,8 @@
 mod access;
 pub mod command;
 mod feed;
+#[cfg(test)]
+mod golden;
 mod hold;
 mod job;
 mod keyspace;
@@ -78,13 +80,8 @@ pub fn catalog_rows(catalog: &Catalog, part: CatalogPart, limit: usize) -> Vec<(
             holds.sort_by_key(|hold| (!hold.keyspaces.is_empty(), hold.at));
             let floor = catalog.gc_floor().map(CatalogRow::GcFloor);
             let feeds = catalog.feeds().cloned().map(CatalogRow::Feed);
-            floor
-                .into_iter()
-                .chain(holds.into_iter().map(CatalogRow::Hold))
-                .chain(feeds)
-                .map(stored)
-                .take(limit)
-                .collect()
+            let rows = floor.into_iter().chain(holds.into_iter().map(CatalogRow::Hold)).chain(feeds);
+            rows.map(stored).take(limit).collect()
         }
         CatalogPart::LastBackups => {
             catalog.last_backups().cloned().map(CatalogRow::LastBackup).map(stored).take(limit).collect()

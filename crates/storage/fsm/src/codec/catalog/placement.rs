@@ -102,10 +102,10 @@ fn decode_nodes(ids: Vec<u64>) -> Result<BTreeSet<NodeId>, String> {
 
 #[cfg(test)]
 mod tests {
-    use drover_catalog::{CatalogCommand, CatalogCommandKind as Kind, GroupDescriptor, Planned, RequestId, Version};
+    use drover_catalog::{CatalogCommandKind as Kind, GroupDescriptor, Planned, Version};
     use prost::Message;
 
-    use super::super::{command, row};
+    use super::super::golden::{assert_command, assert_row};
     use super::*;
 
     const GROUP: GroupId = GroupId(3);
@@ -116,50 +116,29 @@ mod tests {
         use PlacementCommand::*;
         let mut planned = Planned::new(5, 6, "r".to_owned(), Kind::Freeze);
         (planned.groups, planned.replaces) = (vec![GroupDescriptor::founding(GROUP, NODE)], Some(NODE));
-        let placement = |command, bytes: &[u8]| (Kind::Placement(command), 20, bytes.to_vec());
         let settings = [8, 176, 234, 1, 16, 144, 78, 24, 128, 32, 32, 128, 32, 40, 144, 78, 48, 128, 8];
         let group = [8, 3, 18, 8, 8, 4, 16, 1, 24, 2, 32, 1, 24, 2];
-        let table = [
-            (
-                Kind::Found { bootstrap: Box::default(), version: Version::new(0, 3) },
-                19,
-                [&[10, 21, 10, 19][..], &settings, &[18, 2, 16, 3]].concat(),
-            ),
-            placement(SetPolicy { setting: PolicySetting::Mode, value: 2 }, b"\x0a\x08\x0a\x04mode\x10\x02"),
-            placement(
-                CreateGroup { founder: NODE, nodes: [NODE].into(), pinned: true },
-                &[18, 7, 8, 4, 18, 1, 4, 24, 1],
-            ),
-            placement(ActivateGroup { group: GROUP }, &[24, 3]),
-            placement(RetireGroup { group: GROUP, on: true }, &[34, 4, 8, 3, 16, 1]),
-            placement(RemoveGroup { group: GROUP }, &[40, 3]),
-            placement(PinGroup { group: GROUP, on: true }, &[50, 4, 8, 3, 16, 1]),
-            placement(Decommission { node: NODE, on: false }, &[58, 2, 8, 4]),
-            placement(TransferLeader { group: GROUP, to: NODE }, &[66, 4, 8, 3, 16, 4]),
-            (
-                Kind::Planned(Box::new(planned)),
-                21,
-                [&[8, 5, 16, 6, 26, 14][..], &group, &[32, 4, 42, 1, b'r', 50, 2, 114, 0]].concat(),
-            ),
-        ];
-        for (kind, field, content) in table {
-            let sent = CatalogCommand::new(RequestId([7; 16]), String::new(), kind);
-            let header = [field << 3 | 2, 1, u8::try_from(content.len()).unwrap()];
-            let golden = [&[10, 16][..], &[7; 16], &header, &content].concat();
-            assert_eq!(command::encode(&sent).encode_to_vec(), golden, "{sent:?}");
-            assert_eq!(command::decode(pb::CatalogCommand::decode(&*golden).unwrap()), Ok(sent));
-        }
+        let found = Kind::Found { bootstrap: Box::default(), version: Version::new(0, 3) };
+        assert_command(found, 19, &[&[10, 21, 10, 19][..], &settings, &[18, 2, 16, 3]].concat());
+        let placement = |command, content: &[u8]| assert_command(Kind::Placement(command), 20, content);
+        placement(SetPolicy { setting: PolicySetting::Mode, value: 2 }, b"\x0a\x08\x0a\x04mode\x10\x02");
+        placement(CreateGroup { founder: NODE, nodes: [NODE].into(), pinned: true }, &[18, 7, 8, 4, 18, 1, 4, 24, 1]);
+        placement(ActivateGroup { group: GROUP }, &[24, 3]);
+        placement(RetireGroup { group: GROUP, on: true }, &[34, 4, 8, 3, 16, 1]);
+        placement(RemoveGroup { group: GROUP }, &[40, 3]);
+        placement(PinGroup { group: GROUP, on: true }, &[50, 4, 8, 3, 16, 1]);
+        placement(Decommission { node: NODE, on: false }, &[58, 2, 8, 4]);
+        placement(TransferLeader { group: GROUP, to: NODE }, &[66, 4, 8, 3, 16, 4]);
+        let content = [&[8, 5, 16, 6, 26, 14][..], &group, &[32, 4, 42, 1, b'r', 50, 2, 114, 0]].concat();
+        assert_command(Kind::Planned(Box::new(planned)), 21, &content);
     }
 
     #[test]
     fn leader_zones_have_golden_bytes() {
         let policy = Policy { leader_zones: vec!["b".to_owned(), "a".to_owned()], ..Policy::default() };
         assert_eq!(encode_policy(&policy).encode_to_vec(), b"\x1a\x01b\x1a\x01a");
-        let kind = Kind::LeaderZones(policy.leader_zones.clone());
+        assert_command(Kind::LeaderZones(policy.leader_zones.clone()), 95, b"\x0a\x01b\x0a\x01a");
         assert_eq!(decode_policy(&encode_policy(&policy)), Ok(CatalogRow::Policy(policy)));
-        let command = CatalogCommand::new(RequestId::default(), String::new(), kind);
-        assert!(command::encode(&command).encode_to_vec().ends_with(b"\xfa\x05\x06\x0a\x01b\x0a\x01a"));
-        assert_eq!(command::decode(command::encode(&command)), Ok(command));
     }
 
     #[test]
@@ -174,16 +153,10 @@ mod tests {
             replacement: Some((NODE, NodeId(5))),
         };
         let placed = [&[90, 25, 8, 3, 18, 8][..], b"retiring", &[26, 1, 4, 32, 1, 40, 1, 50, 4, 8, 4, 16, 5]].concat();
-        let table: [(_, &[u8], &[u8]); _] = [
-            (CatalogRow::Policy(policy), &[10], b"\x52\x0c\x08\x01\x12\x08\x0a\x04mode\x10\x02"),
-            (CatalogRow::Placement(GROUP, placement), &[11, 0, 0, 0, 0, 0, 0, 0, 3], &placed),
-            (CatalogRow::RemovedGroup(GROUP), &[12, 0, 0, 0, 0, 0, 0, 0, 3], &[96, 3]),
-            (CatalogRow::Decommission(NODE), &[13, 0, 0, 0, 0, 0, 0, 0, 4], &[104, 4]),
-            (CatalogRow::Boundary("k".into()), &[14, b'k'], &[114, 1, b'k']),
-        ];
-        for (stored, key, value) in table {
-            assert_eq!((&*row::encode_key(&stored.key()), &*row::encode(&stored)), (key, value));
-            assert_eq!(row::decode(key, value.to_vec().into()).unwrap(), stored);
-        }
+        assert_row(CatalogRow::Policy(policy), &[10], b"\x52\x0c\x08\x01\x12\x08\x0a\x04mode\x10\x02");
+        assert_row(CatalogRow::Placement(GROUP, placement), &[11, 0, 0, 0, 0, 0, 0, 0, 3], &placed);
+        assert_row(CatalogRow::RemovedGroup(GROUP), &[12, 0, 0, 0, 0, 0, 0, 0, 3], &[96, 3]);
+        assert_row(CatalogRow::Decommission(NODE), &[13, 0, 0, 0, 0, 0, 0, 0, 4], &[104, 4]);
+        assert_row(CatalogRow::Boundary("k".into()), &[14, b'k'], &[114, 1, b'k']);
     }
 }

@@ -134,27 +134,21 @@ fn decode_compat(compat: pb::CompatReply) -> Result<CatalogReply, String> {
 
 #[cfg(test)]
 mod tests {
-    use drover_catalog::{Freeze, Route, RouteState, Version};
-    use drover_types::{GroupId, PhysicalMs, RouteId, ShardId};
+    use drover_catalog::{Freeze, Version};
     use prost::Message;
 
+    use super::super::golden;
     use super::*;
-    use crate::state::tests::interval;
+    use crate::state::tests::ms;
 
     /// The golden test for rows covers the group reply.
     #[test]
     fn golden_bytes_of_every_reply() {
         let (node, high_water, cluster_version) = (NodeId(1), Version::new(1, 2), Some(Version::new(1, 2)));
         let version = CatalogVersion(1);
-        let left = Route {
-            id: RouteId(1),
-            interval: interval("a", "b"),
-            group: GroupId(2),
-            shard: ShardId(3),
-            state: RouteState::Active,
-        };
+        let left = golden::route();
         let route = [16, 8, 1, 18, 6, 10, 1, b'a', 18, 1, b'b', 24, 2, 32, 3, 42, 0];
-        let nine = PhysicalMs::new(9).unwrap();
+        let nine = ms(9);
         let compat_node = CompatNode { node, version: cluster_version, live: true, serving_since: Some(nine) };
         let state = CompatState {
             cluster_version,

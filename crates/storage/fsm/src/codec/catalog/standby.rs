@@ -33,25 +33,19 @@ pub(super) fn decode(message: pb::CatalogStandby) -> Result<Standby, String> {
 }
 
 pub(super) fn encode_command(&StandbyCommand { epoch, version, ref step }: &StandbyCommand) -> pb::StandbyCommand {
-    let (step, progress) = match step {
-        StandbyStep::Claim { promotes: false } => (Step::Follow, None),
-        StandbyStep::Claim { promotes: true } => (Step::Promote, None),
-        StandbyStep::Enforced => (Step::Enforced, None),
-        StandbyStep::Record(progress) => (Step::Record, Some(encode_progress(progress))),
-        StandbyStep::Resume => (Step::Resume, None),
-        StandbyStep::Cancel => (Step::Cancel, None),
-        StandbyStep::Finish => (Step::Finish, None),
-        StandbyStep::Report(failure) => {
-            return pb::StandbyCommand {
-                epoch,
-                version,
-                step: Step::Report.into(),
-                progress: None,
-                failure: failure.clone(),
-            };
+    let plain = |step: Step| pb::StandbyCommand { epoch, version, step: step.into(), ..Default::default() };
+    match step {
+        StandbyStep::Claim { promotes: false } => plain(Step::Follow),
+        StandbyStep::Claim { promotes: true } => plain(Step::Promote),
+        StandbyStep::Enforced => plain(Step::Enforced),
+        StandbyStep::Record(done) => {
+            pb::StandbyCommand { progress: Some(encode_progress(done)), ..plain(Step::Record) }
         }
-    };
-    pb::StandbyCommand { epoch, version, step: step.into(), progress, failure: String::new() }
+        StandbyStep::Resume => plain(Step::Resume),
+        StandbyStep::Cancel => plain(Step::Cancel),
+        StandbyStep::Finish => plain(Step::Finish),
+        StandbyStep::Report(failure) => pb::StandbyCommand { failure: failure.clone(), ..plain(Step::Report) },
+    }
 }
 
 pub(super) fn decode_command(message: pb::StandbyCommand) -> Result<StandbyCommand, String> {

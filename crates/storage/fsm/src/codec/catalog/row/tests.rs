@@ -1,33 +1,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
-use drover_catalog::{CatalogReply, CatalogSettings, Freeze, GroupDescriptor, Route, RouteState, Version};
-use drover_types::{JobId, PhysicalMs};
+use drover_catalog::{CatalogReply, Freeze, GroupDescriptor, Route, RouteState, Version};
 use proptest::prelude::*;
 
+use super::super::golden::{SETTINGS, assert_row, field, route};
 use super::super::strategies::{any_key, any_row};
 use super::*;
-use crate::state::tests::interval;
-
-fn ms(n: u64) -> PhysicalMs {
-    PhysicalMs::new(n).unwrap()
-}
+use crate::state::tests::ms;
 
 #[test]
 fn golden_bytes_of_every_row() {
-    let route = Route {
-        id: RouteId(1),
-        interval: interval("a", "b"),
-        group: GroupId(2),
-        shard: ShardId(3),
-        state: RouteState::WriteFenced { job: JobId(4) },
-    };
+    let active = route();
+    let route = Route { state: RouteState::WriteFenced { job: JobId(4) }, ..route() };
     let route_bytes = [8, 1, 18, 6, 10, 1, b'a', 18, 1, b'b', 24, 2, 32, 3, 50, 2, 8, 4];
-    let active = Route { state: RouteState::Active, ..route.clone() };
-    let settings =
-        CatalogSettings { node_ttl_ms: 1, settle_ms: 2, max_key_bytes: 3, delta_log: 4, audit_log: 5, request_log: 6 };
     let version = Version::new(1, 2);
     let meta = Meta {
-        settings,
+        settings: SETTINGS,
         bootstrap: 7,
         version: CatalogVersion(1),
         revision: 2,
@@ -102,11 +90,8 @@ fn golden_bytes_of_every_row() {
         ),
     ];
     for (row, key, content) in table {
-        assert_eq!(encode_key(&row.key()), key, "{row:?}");
         // The protobuf field number equals the key's tag.
-        let golden = [&[key[0] << 3 | 2, u8::try_from(content.len()).unwrap()][..], &content].concat();
-        assert_eq!(encode(&row), golden, "{row:?}");
-        assert_eq!(decode(&key, golden.into()).unwrap(), row);
+        assert_row(row, &key, &field(key[0].into(), &content));
     }
 }
 
@@ -158,16 +143,7 @@ fn keyspace_rows_have_golden_bytes() {
     (registry.version, registry.last_id, registry.bootstrap_pending) = (CatalogVersion(5), 2, true);
     let mut record = KeyspaceRecord::new(Keyspace::new(2, "a".to_owned(), Some("p".into()), KeyspaceState::Paused));
     (record.options.max_bytes_per_second, record.holds_gc, record.rows) = (9, true, 7);
-    let rows: [(_, &[u8], &[u8]); 2] = [
-        (CatalogRow::Registry(Arc::new(registry)), &[80], &[130, 5, 8, 8, 5, 32, 2, 56, 1, 66, 0]),
-        (
-            CatalogRow::Keyspace(Arc::new(record)),
-            &[81, 0, 0, 0, 0, 0, 0, 0, 2],
-            &[138, 5, 23, 10, 10, 8, 2, 18, 1, 97, 26, 1, 112, 32, 3, 16, 232, 7, 24, 9, 32, 1, 64, 7, 82, 0],
-        ),
-    ];
-    for (row, key, value) in rows {
-        assert_eq!((&encode_key(&row.key())[..], &encode(&row)[..]), (key, value));
-        assert_eq!(decode(key, value.into()).unwrap(), row);
-    }
+    assert_row(CatalogRow::Registry(Arc::new(registry)), &[80], &[130, 5, 8, 8, 5, 32, 2, 56, 1, 66, 0]);
+    let value = [138, 5, 23, 10, 10, 8, 2, 18, 1, 97, 26, 1, 112, 32, 3, 16, 232, 7, 24, 9, 32, 1, 64, 7, 82, 0];
+    assert_row(CatalogRow::Keyspace(Arc::new(record)), &[81, 0, 0, 0, 0, 0, 0, 0, 2], &value);
 }
