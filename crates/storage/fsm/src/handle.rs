@@ -311,45 +311,34 @@ impl Shared {
 
     pub(crate) fn report_failure(&self, severity: Severity, why: &str) {
         // In this order, no watcher takes a fatal failure for damage.
-        self.fatal.send_if_modified(|known| {
-            let is_worse = severity > known.as_ref().map_or(Severity::Files(Grade::Proof), |(worst, _)| *worst);
-            if is_worse {
-                *known = Some((severity, why.to_owned()));
-            }
-            is_worse
+        send_if(&self.fatal, Some((severity, why.to_owned())), |known| {
+            severity > known.as_ref().map_or(Severity::Files(Grade::Proof), |(worst, _)| *worst)
         });
         let mut grade = self.grade.lock();
         let is_stronger = severity.grade() > *grade;
         *grade = severity.grade().max(*grade);
-        self.failure.send_if_modified(|known| {
-            let replaces = known.is_none() || is_stronger;
-            if replaces {
-                *known = Some(why.to_owned());
-            }
-            replaces
-        });
+        send_if(&self.failure, Some(why.to_owned()), |known| known.is_none() || is_stronger);
     }
 
     /// Publishes the catalog to watchers if it has changed.
     pub(crate) fn publish_catalog(&self, next: &Arc<Catalog>) {
-        self.catalog.send_if_modified(|catalog| {
-            let differs = !Arc::ptr_eq(catalog, next);
-            if differs {
-                *catalog = Arc::clone(next);
-            }
-            differs
-        });
+        send_if(&self.catalog, Arc::clone(next), |catalog| !Arc::ptr_eq(catalog, next));
     }
 
     pub(crate) fn raise_flushed(&self, to: Option<LogId>) {
-        self.flushed.send_if_modified(|flushed| {
-            let rises = to > *flushed;
-            if rises {
-                *flushed = to;
-            }
-            rises
-        });
+        send_if(&self.flushed, to, |flushed| to > *flushed);
     }
+}
+
+/// Atomically replaces a watched value with `next` if `is_outdated` holds for it.
+fn send_if<T>(sender: &watch::Sender<T>, next: T, is_outdated: impl FnOnce(&T) -> bool) {
+    sender.send_if_modified(|value| {
+        let replaces = is_outdated(value);
+        if replaces {
+            *value = next;
+        }
+        replaces
+    });
 }
 
 /// Returns the garbage collection rules that take effect once a flush has made `state` durable.
@@ -367,8 +356,5 @@ pub fn gc_rules(state: &GroupState) -> GcRules {
 pub(crate) async fn blocking<T: Send + 'static, E: Into<io::Error> + Send + 'static>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> io::Result<T> {
-    match aside(work).await {
-        Ok(result) => result.map_err(Into::into),
-        Err(error) => Err(io::Error::other(error)),
-    }
+    aside(work).await.map_err(io::Error::other)?.map_err(Into::into)
 }

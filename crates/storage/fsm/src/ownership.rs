@@ -51,42 +51,28 @@ pub struct OwnershipChange {
 }
 
 impl OwnershipChange {
+    /// Describes a change that is not part of a move.
+    fn new(index: u64, step: &'static str, interval: Interval, version: CatalogVersion) -> Self {
+        let (job, epoch, floor, sum) = (JobId(0), JobEpoch(0), Timestamp::ZERO, RowChecksum::default());
+        Self { index, job, epoch, step, fence: "", interval, version, armed_at: 0, floor, sum }
+    }
+
     /// Describes a group's initial grant.
     pub(crate) fn granted(index: u64, grant: &Grant) -> Self {
-        Self {
-            index,
-            job: JobId(0),
-            epoch: JobEpoch(0),
-            step: "grant-range",
-            fence: "",
-            interval: grant.interval.clone(),
-            version: grant.acquired_version,
-            armed_at: 0,
-            floor: Timestamp::ZERO,
-            sum: RowChecksum::default(),
-        }
+        Self::new(index, "grant-range", grant.interval.clone(), grant.acquired_version)
     }
 
     /// Describes the interval that a join produced.
     pub(crate) fn joined(index: u64, joined: OwnedInterval) -> Self {
-        let OwnedInterval { interval, route, shard, acquired_version, .. } = joined;
-        Self { step: "join-intervals", ..Self::granted(index, &Grant { interval, route, shard, acquired_version }) }
+        Self::new(index, "join-intervals", joined.interval, joined.acquired_version)
     }
 
     /// Describes a move step that changed the state.
     pub(crate) fn moved(index: u64, command: &MoveCommand, before: &GroupState, after: &GroupState) -> Option<Self> {
         let MoveCommand { job, epoch, step } = command;
-        let change = |interval: &Interval, version, fence, armed_at, sum| Self {
-            index,
-            job: *job,
-            epoch: *epoch,
-            step: step.name(),
-            fence,
-            interval: interval.clone(),
-            version,
-            armed_at,
-            floor: Timestamp::ZERO,
-            sum,
+        let change = |interval: &Interval, version, fence, armed_at, sum| {
+            let change = Self::new(index, step.name(), interval.clone(), version);
+            Self { job: *job, epoch: *epoch, fence, armed_at, sum, ..change }
         };
         if let MoveStep::Activate(activation) = step {
             let import = before.moves.import(*job)?;
@@ -110,18 +96,9 @@ impl OwnershipChange {
             return None;
         };
         let known = catalog.job(*job)?;
-        Some(Self {
-            index,
-            job: *job,
-            epoch: known.epoch,
-            step: "scanned",
-            fence: "",
-            interval: known.interval.clone(),
-            version: CatalogVersion(0),
-            armed_at: base.armed_at,
-            floor: Timestamp::ZERO,
-            sum: RowChecksum { hash: base.hash, rows: base.rows },
-        })
+        let change = Self::new(index, "scanned", known.interval.clone(), CatalogVersion(0));
+        let sum = RowChecksum { hash: base.hash, rows: base.rows };
+        Some(Self { job: *job, epoch: known.epoch, armed_at: base.armed_at, sum, ..change })
     }
 
     /// Logs the change.
@@ -231,10 +208,11 @@ mod tests {
             commit_ts: ts(9),
         };
         let put = || WriteKind::Put { key: Bytes::from("k"), value: Bytes::new(), ttl_ms: None };
+        let at = |commit_ts| Ok(Outcome::Written { commit_ts: ts(commit_ts) });
         let table = [
-            (put(), Ok(Outcome::Written { commit_ts: ts(9) }), Some(("put", ts(9)))),
+            (put(), at(9), Some(("put", ts(9)))),
             // A retry that returned the recorded outcome.
-            (put(), Ok(Outcome::Written { commit_ts: ts(7) }), None),
+            (put(), at(7), None),
             (put(), Err(drover_types::Refusal::IdempotencySettled), None),
             (WriteKind::Settle { key: Bytes::from("k") }, Ok(Outcome::Settled), None),
             (
@@ -242,11 +220,7 @@ mod tests {
                 Ok(Outcome::RangeDeleted { commit_ts: ts(9), deleted: 3, resume: None }),
                 Some(("delete-range", ts(9))),
             ),
-            (
-                WriteKind::Delete { key: Bytes::from("k") },
-                Ok(Outcome::Written { commit_ts: ts(9) }),
-                Some(("delete", ts(9))),
-            ),
+            (WriteKind::Delete { key: Bytes::from("k") }, at(9), Some(("delete", ts(9)))),
         ];
         for (kind, result, expect) in table {
             assert_eq!(written(&op(kind), &result), expect);

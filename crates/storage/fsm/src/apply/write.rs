@@ -109,14 +109,14 @@ fn run(batch: &mut Batch<'_>, state: &GroupState, write: &TimedWrite) -> Result<
     composed::check(owned, *observed_version)?;
     fence::check(state, checked, Class::New)?;
 
-    let point = Point { state, owned, commit_ts };
+    let point = |key: &Bytes| Point { state, owned, key: LogicalKey::plain(key.clone()), commit_ts };
     let (outcome, delta) = match kind {
-        WriteKind::Put { key, value, ttl_ms } => point.put(batch, key, put(value, *ttl_ms, commit_ts))?,
-        WriteKind::Delete { key } => point.put(batch, key, Stored::Tombstone)?,
+        WriteKind::Put { key, value, ttl_ms } => point(key).put(batch, put(value, *ttl_ms, commit_ts))?,
+        WriteKind::Delete { key } => point(key).put(batch, Stored::Tombstone)?,
         WriteKind::CompareAndSet { key, expect, update } => {
-            point.compare_and_set(batch, key, expect, &stored(&update.clone().into(), commit_ts))?
+            point(key).compare_and_set(batch, expect, &stored(&update.clone().into(), commit_ts))?
         }
-        WriteKind::Atomic { key, op } => point.atomic(batch, key, op)?,
+        WriteKind::Atomic { key, op } => point(key).atomic(batch, op)?,
         WriteKind::DeleteRange { resume, .. } => delete_range(batch, state, owned, &footprint, commit_ts, resume)?,
         WriteKind::Settle { .. } => (Outcome::Settled, StateDelta::default()),
         WriteKind::Txn(_) => unreachable!("transaction steps are dispatched earlier"),
@@ -157,20 +157,20 @@ fn put(value: &Bytes, ttl_ms: Option<u64>, commit_ts: Timestamp) -> Stored {
 struct Point<'a> {
     state: &'a GroupState,
     owned: &'a [OwnedInterval],
+    key: LogicalKey,
     commit_ts: Timestamp,
 }
 
 impl Point<'_> {
     /// Writes a version unconditionally. Reads the store only if a newer version or a lock could exist.
-    fn put(&self, batch: &mut Batch<'_>, key: &Bytes, version: Stored) -> Result<(Outcome, StateDelta), Stop> {
-        let (shard, logical) = (self.owned[0].shard, LogicalKey::plain(key.clone()));
+    fn put(&self, batch: &mut Batch<'_>, version: Stored) -> Result<(Outcome, StateDelta), Stop> {
         let newest = match floor::needs_newest(self.state, self.commit_ts) {
-            true => batch.newest(shard, &logical)?.map(|(at, _)| at),
+            true => batch.newest(self.owned[0].shard, &self.key)?.map(|(at, _)| at),
             false => None,
         };
         floor::check(self.state, self.owned, newest, self.commit_ts)?;
-        conditions::unlocked(self.lock(batch, shard, &logical)?)?;
-        batch.put_version(shard, &logical, self.commit_ts, &version)?;
+        conditions::unlocked(self.lock(batch)?)?;
+        batch.put_version(self.owned[0].shard, &self.key, self.commit_ts, &version)?;
         Ok((Outcome::Written { commit_ts: self.commit_ts }, self.delta(true, false)))
     }
 
@@ -178,12 +178,10 @@ impl Point<'_> {
     fn compare_and_set(
         &self,
         batch: &mut Batch<'_>,
-        key: &Bytes,
         expect: &Expectation,
         update: &Stored,
     ) -> Result<(Outcome, StateDelta), Stop> {
-        let (shard, logical) = (self.owned[0].shard, LogicalKey::plain(key.clone()));
-        let mut current = self.current(batch, shard, &logical)?;
+        let mut current = self.current(batch)?;
         if !conditions::holds(expect, current.as_ref()) && guards::on(Guard::CompareGate) {
             if let Some(large) = current.as_mut().filter(|found| found.value.len() > MAX_COMPARED_BYTES) {
                 large.value = Bytes::new();
@@ -193,14 +191,13 @@ impl Point<'_> {
             let read = guards::on(Guard::FailedCompareIsRead);
             return Ok((Outcome::CompareFailed { current }, self.delta(false, read)));
         }
-        batch.put_version(shard, &logical, self.commit_ts, update)?;
+        batch.put_version(self.owned[0].shard, &self.key, self.commit_ts, update)?;
         Ok((Outcome::Written { commit_ts: self.commit_ts }, self.delta(true, true)))
     }
 
     /// Writes the version that `op` derives from the live value.
-    fn atomic(&self, batch: &mut Batch<'_>, key: &Bytes, op: &AtomicOp) -> Result<(Outcome, StateDelta), Stop> {
-        let (shard, logical) = (self.owned[0].shard, LogicalKey::plain(key.clone()));
-        let current = self.current(batch, shard, &logical)?;
+    fn atomic(&self, batch: &mut Batch<'_>, op: &AtomicOp) -> Result<(Outcome, StateDelta), Stop> {
+        let current = self.current(batch)?;
         let (value, evaluation) = match atomic::evaluate(op, current.as_ref()) {
             Ok(written) => written,
             // The operation comes again under the same idempotency key, so this is not recorded.
@@ -216,15 +213,15 @@ impl Point<'_> {
             (None, _) | (_, Change::Replace(_)) => put(&value, op.ttl_ms, self.commit_ts),
             (Some(Versioned { expire_at, .. }), _) => Stored::Put { value, expire_at },
         };
-        batch.put_version(shard, &logical, self.commit_ts, &version)?;
+        batch.put_version(self.owned[0].shard, &self.key, self.commit_ts, &version)?;
         Ok((Outcome::Atomic { commit_ts: Some(self.commit_ts), evaluation }, self.delta(true, true)))
     }
 
     /// Runs the floor and lock gates, and returns the live value.
-    fn current(&self, batch: &Batch<'_>, shard: ShardId, key: &LogicalKey) -> Result<Option<Versioned>, Stop> {
-        let newest = batch.newest(shard, key)?;
+    fn current(&self, batch: &Batch<'_>) -> Result<Option<Versioned>, Stop> {
+        let newest = batch.newest(self.owned[0].shard, &self.key)?;
         floor::check(self.state, self.owned, newest.as_ref().map(|(at, _)| *at), self.commit_ts)?;
-        conditions::unlocked(self.lock(batch, shard, key)?)?;
+        conditions::unlocked(self.lock(batch)?)?;
         // The floor gate passed, so a read at the commit timestamp sees the newest version.
         Ok(conditions::live(newest, self.commit_ts))
     }
@@ -233,12 +230,12 @@ impl Point<'_> {
         StateDelta { wrote: wrote.then_some(self.commit_ts), read: read.then_some(self.commit_ts), locks: 0 }
     }
 
-    fn lock(&self, batch: &Batch<'_>, shard: ShardId, key: &LogicalKey) -> Result<Option<LockInfo>, Stop> {
+    fn lock(&self, batch: &Batch<'_>) -> Result<Option<LockInfo>, Stop> {
         if self.state.locks == 0 {
             return Ok(None);
         }
-        let lock = batch.lock(shard, key)?.map(Lock::decode).transpose()?;
-        Ok(lock.map(|lock| lock.info(key.route_key.clone())))
+        let lock = batch.lock(self.owned[0].shard, &self.key)?.map(Lock::decode).transpose()?;
+        Ok(lock.map(|lock| lock.info(self.key.route_key.clone())))
     }
 }
 

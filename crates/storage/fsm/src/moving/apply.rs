@@ -124,37 +124,21 @@ impl<R: MovedRows> Work<'_, R> {
             }
             MoveStep::ImportChunk(chunk) => self.import_chunk(job, epoch, chunk),
             MoveStep::ImportTable(table) => self.import_table(job, epoch, table),
+            // Check for locks in the entry that fences, so that no prepare can come in between. A range with locks
+            // cannot be sealed yet, because their transactions may still write to it.
             MoveStep::ApplyWriteFence => {
-                let mut source = self.source(job, epoch)?;
-                // Check for locks in the entry that fences, so that no prepare can come in between. A range with locks
-                // cannot be sealed yet, because their transactions may still write to it.
-                let locked = self.is_locked(&source)?;
-                let changed = source.fence_writes(index, locked)?;
-                Ok(self.save_source(source, changed))
+                self.update_source(job, epoch, |work, source| Ok(source.fence_writes(index, work.is_locked(source)?)?))
             }
             MoveStep::Seal => {
-                let mut source = self.source(job, epoch)?;
-                let locked = self.is_locked(&source)?;
-                let changed = source.seal(index, locked)?;
-                Ok(self.save_source(source, changed))
+                self.update_source(job, epoch, |work, source| Ok(source.seal(index, work.is_locked(source)?)?))
             }
-            MoveStep::ArmReadFence => {
-                let mut source = self.source(job, epoch)?;
-                let changed = source.fence_reads()?;
-                Ok(self.save_source(source, changed))
+            MoveStep::ArmReadFence => self.update_source(job, epoch, |_, source| Ok(source.fence_reads()?)),
+            MoveStep::Clear if self.state.moves.import(job).is_some() => {
+                let mut import = self.import(job, epoch)?;
+                let changed = import.clear();
+                Ok(self.save_import(import, changed))
             }
-            MoveStep::Clear => match self.state.moves.import(job).is_some() {
-                true => {
-                    let mut import = self.import(job, epoch)?;
-                    let changed = import.clear();
-                    Ok(self.save_import(import, changed))
-                }
-                false => {
-                    let mut source = self.source(job, epoch)?;
-                    let changed = source.clear();
-                    Ok(self.save_source(source, changed))
-                }
-            },
+            MoveStep::Clear => self.update_source(job, epoch, |_, source| Ok(source.clear())),
             MoveStep::Activate(activation) => self.activate(job, epoch, activation),
             MoveStep::Release { version } => self.release(job, epoch, *version),
             MoveStep::Retire => self.retire(job, epoch),
@@ -176,10 +160,18 @@ impl<R: MovedRows> Work<'_, R> {
         Ok(import)
     }
 
-    fn save_source(&mut self, source: SourceJob, changed: bool) -> bool {
+    /// Runs `step` on the job's source state, and saves that unless the step is refused.
+    fn update_source(
+        &mut self,
+        job: JobId,
+        epoch: JobEpoch,
+        step: impl FnOnce(&Self, &mut SourceJob) -> Changed<R::Error>,
+    ) -> Changed<R::Error> {
+        let mut source = self.source(job, epoch)?;
+        let changed = step(self, &mut source)?;
         let known = self.state.moves.sources.iter_mut().find(|known| known.job == source.job);
         *known.expect("the job was cloned from this list") = source;
-        changed
+        Ok(changed)
     }
 
     fn save_import(&mut self, import: ImportJob, changed: bool) -> bool {
@@ -231,10 +223,7 @@ impl<R: MovedRows> Work<'_, R> {
         let SourceJob { job, epoch, .. } = armed;
         if let Some(known) = self.state.moves.source(job) {
             return match (&known.interval, known.target) == (&armed.interval, armed.target) {
-                true => {
-                    let known = self.source(job, epoch)?;
-                    Ok(self.save_source(known, false))
-                }
+                true => self.update_source(job, epoch, |_, _| Ok(false)),
                 false => Err(MoveRefusal::Differs { job }.into()),
             };
         }

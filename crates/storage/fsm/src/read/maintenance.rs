@@ -175,12 +175,8 @@ impl FsmHandle {
         visit: &mut dyn FnMut(RecordRow) -> Result<(), ApplyError>,
     ) -> Result<Option<RecordPosition>, ReadError> {
         let view = self.view();
-        let rest = match from {
-            Some(from) => {
-                Interval::new(from.route_key.clone(), End::Unbounded).expect("an unbounded end is above every key")
-            }
-            None => Interval::all(),
-        };
+        let start = from.map(|from| from.route_key.clone()).unwrap_or_default();
+        let rest = Interval::new(start, End::Unbounded).expect("an unbounded end is above every key");
         let (mut resume, mut result, mut scanned, mut key_bytes) = (None, Ok(()), 0, 0);
         for owned in &view.state.owned {
             let Some(part) = owned.interval.intersection(&rest) else { continue };
@@ -199,12 +195,10 @@ impl FsmHandle {
                 result = visit(row);
                 if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             })?;
-            result.map_err(ReadError::from)?;
-            result = Ok(());
-            if resume.is_some() {
+            if resume.is_some() || result.is_err() {
                 break;
             }
         }
-        Ok(resume)
+        Ok(result.map(|()| resume)?)
     }
 }

@@ -64,14 +64,9 @@ impl MoveView {
     /// If the store fails.
     pub fn facts(&self, job: JobId) -> Result<MoveFacts, ReadError> {
         let moves = &self.state.moves;
-        let retired = moves.is_retired(job);
         let source = moves.source(job).map(|source| self.source_facts(source)).transpose()?;
-        Ok(MoveFacts {
-            retired,
-            source,
-            import: moves.import(job).cloned(),
-            store_is_busy: self.home.store().is_busy(),
-        })
+        let (retired, import) = (moves.is_retired(job), moves.import(job).cloned());
+        Ok(MoveFacts { retired, source, import, store_is_busy: self.home.store().is_busy() })
     }
 
     fn source_facts(&self, source: &SourceJob) -> Result<SourceFacts, ReadError> {
@@ -197,19 +192,15 @@ impl MoveView {
             return Ok(RangeLocks::default());
         };
         let (mut locks, mut result) = (RangeLocks::default(), Ok(()));
-        self.snapshot.scan_locks(source.shard, &source.interval, &mut |key, lock| match Lock::decode(lock) {
-            Ok(lock) => {
+        self.snapshot.scan_locks(source.shard, &source.interval, &mut |key, lock| {
+            result = Lock::decode(lock).map(|lock| {
                 if locks.first.len() < limit {
                     locks.first.push((key, lock.start_ts));
                 }
                 locks.oldest = locks.oldest.into_iter().chain([lock.start_ts]).min();
-                ControlFlow::Continue(())
-            }
-            Err(error) => {
-                result = Err(ReadError::from(error));
-                ControlFlow::Break(())
-            }
+            });
+            if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
-        result.map(|()| locks)
+        Ok(result.map(|()| locks)?)
     }
 }

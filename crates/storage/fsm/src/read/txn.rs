@@ -4,9 +4,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use drover_mvcc::RecordKind;
-use drover_types::{
-    CatalogVersion, Interval, KeyRole, LockInfo, LogicalKey, RefreshRequest, Refusal, TxnId, TxnStatus,
-};
+use drover_types::{CatalogVersion, Interval, LockInfo, LogicalKey, RefreshRequest, Refusal, TxnId};
 
 use super::{Admitted, MAX_LISTED_KEY_BYTES};
 use crate::cell::View;
@@ -43,19 +41,6 @@ impl FsmHandle {
             let refresh = |interval| self.refresh_interval(&view, request, primary, interval, budget, observed);
             request.reads.intervals.iter().try_for_each(refresh)
         })
-    }
-
-    /// Returns the status of transaction `id`, as stored under `primary`.
-    ///
-    /// # Errors
-    /// See [`FsmHandle::get`], except that locks cause no error.
-    pub fn txn_status(
-        &self,
-        id: TxnId,
-        primary: &Bytes,
-        observed: Option<CatalogVersion>,
-    ) -> Result<TxnStatus, ReadError> {
-        Ok(self.txn_rows(id, primary, observed)?.status(KeyRole::Unchecked))
     }
 
     /// Returns what `key` stores for transaction `id`.
@@ -100,10 +85,7 @@ impl FsmHandle {
                 }
                 // The values count too, because one entry resolves all of these locks.
                 key_bytes += key.len() + lock.len();
-                match Lock::decode(lock) {
-                    Ok(lock) => locks.push(lock.info(key)),
-                    Err(error) => result = Err(error),
-                }
+                result = Lock::decode(lock).map(|lock| locks.push(lock.info(key)));
                 if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             })?;
             result?;
