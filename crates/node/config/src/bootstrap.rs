@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
+use drover_catalog::{Route, RouteState};
 use drover_types::{End, GroupId, Interval, NodeId, RouteId, ShardId, unescape};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -46,19 +47,6 @@ pub struct RouteSpec {
     pub group: GroupId,
 }
 
-/// A route of the new cluster, with its assigned ids.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BootstrapRoute {
-    /// The id by which operators refer to the route.
-    pub route: RouteId,
-    /// The physical keyspace of its rows.
-    pub shard: ShardId,
-    /// The key range.
-    pub interval: Interval,
-    /// The group that owns the range.
-    pub group: GroupId,
-}
-
 impl Bootstrap {
     /// The node with this id.
     pub fn node(&self, id: NodeId) -> Option<&BootstrapNode> {
@@ -67,16 +55,17 @@ impl Bootstrap {
 
     /// The routes in key order. The n-th gets route id n and shard id n, so nodes agree on the ids even if their files
     /// list the routes in different orders.
-    pub fn assigned_routes(&self) -> Vec<BootstrapRoute> {
+    pub fn assigned_routes(&self) -> Vec<Route> {
         let mut routes: Vec<&RouteSpec> = self.routes.iter().collect();
         routes.sort_by(|a, b| a.interval.start().cmp(b.interval.start()));
         (1..)
             .zip(routes)
-            .map(|(n, route)| BootstrapRoute {
-                route: RouteId(n),
+            .map(|(n, route)| Route {
+                id: RouteId(n),
                 shard: ShardId(n),
                 interval: route.interval.clone(),
                 group: route.group,
+                state: RouteState::Active,
             })
             .collect()
     }
@@ -283,17 +272,17 @@ impl Item for RouteSpec {
         if start == Some(None) {
             fields.report_missing("start", "is missing; use '' for the first route");
         }
+        let mut interval = None;
         if end == Some(Some(Bytes::new())) {
             let message = "the end is empty, so the route covers no key; omit it for a route without an upper bound";
             fields.refuse("end", item.span(), message);
-        } else if let (Some(Some(start)), Some(end)) = (&start, &end)
-            && let Err(error) = Interval::new(start.clone(), end.clone().map_or(End::Unbounded, End::Key))
-        {
-            fields.bad.push(BadValue::new(item.span(), error.to_string()));
+        } else if let (Some(Some(start)), Some(end)) = (start, end) {
+            match Interval::new(start, end.map_or(End::Unbounded, End::Key)) {
+                Ok(valid) => interval = Some(valid),
+                Err(error) => fields.bad.push(BadValue::new(item.span(), error.to_string())),
+            }
         }
-        let interval = || Interval::new(start??, end?.map_or(End::Unbounded, End::Key)).ok();
-        let interval = interval();
-        fields.close((|| Some(Self { interval: interval?, group: group? }))())
+        fields.close(interval.zip(group).map(|(interval, group)| Self { interval, group }))
     }
 }
 
@@ -305,11 +294,7 @@ impl Item for NodeId {
 
 impl<T: Item> SettingValue for Vec<T> {
     const KIND: Kind = Kind::List;
-    const MAY_BE_ABSENT: bool = true;
-
-    fn absent() -> Option<Self> {
-        Some(Self::new())
-    }
+    const ABSENT: Option<fn() -> Self> = Some(Self::default);
 
     fn from_text(text: &str) -> Result<Self, String> {
         let value = DeValue::parse(text).map_err(|error| format!("not a TOML array: {}", error.message()))?;

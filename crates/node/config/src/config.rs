@@ -27,7 +27,8 @@ impl Config {
     }
 
     pub(crate) fn from_text(file: Option<(&Path, &str)>, sources: &Sources) -> Result<Self, ConfigError> {
-        let mut reader = Reader::new(file, sources);
+        let mut reader = Reader::open(file, sources);
+        reader.close();
         let config = Self::read(&mut reader);
         if reader.is_parsed() {
             config.bootstrap.check(config.node.id, !config.cluster.join.0.is_empty(), &mut reader);

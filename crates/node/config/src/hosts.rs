@@ -15,7 +15,7 @@ impl HostNames {
 
 impl SettingValue for HostNames {
     const KIND: Kind = Kind::Text("names, separated by commas");
-    const MAY_BE_ABSENT: bool = true;
+    const ABSENT: Option<fn() -> Self> = Some(Self::default);
 
     fn from_text(text: &str) -> Result<Self, String> {
         let is_label = |label: &str| {
@@ -27,10 +27,6 @@ impl SettingValue for HostNames {
             is_name.then(|| name.to_owned()).ok_or_else(invalid)
         };
         text.split(',').map(str::trim).map(parse).collect::<Result<_, _>>().map(Self)
-    }
-
-    fn absent() -> Option<Self> {
-        Some(Self::default())
     }
 }
 

@@ -41,7 +41,7 @@ mod tls;
 mod value;
 mod variables;
 
-pub use bootstrap::{BootstrapGroup, BootstrapNode, BootstrapRoute, RouteSpec};
+pub use bootstrap::{BootstrapGroup, BootstrapNode, RouteSpec};
 pub use bytesize::ByteSize;
 pub use error::{ConfigError, Origin, Problem};
 pub use etcd::EtcdVersion;

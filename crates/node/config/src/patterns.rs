@@ -15,7 +15,7 @@ impl KeyPatterns {
 
 impl SettingValue for KeyPatterns {
     const KIND: Kind = Kind::Text("patterns, separated by commas");
-    const MAY_BE_ABSENT: bool = true;
+    const ABSENT: Option<fn() -> Self> = Some(Self::default);
 
     fn from_text(text: &str) -> Result<Self, String> {
         let parse = |pattern: &str| match pattern.len() {
@@ -23,9 +23,5 @@ impl SettingValue for KeyPatterns {
             _ => Err("a pattern has 1 to 256 bytes; write them like celery,queue:*".to_owned()),
         };
         text.split(',').map(str::trim).map(parse).collect::<Result<_, _>>().map(Self)
-    }
-
-    fn absent() -> Option<Self> {
-        Some(Self::default())
     }
 }

@@ -67,13 +67,7 @@ pub(super) struct Reader<'i> {
 
 impl<'i> Reader<'i> {
     /// Reads the file, if any, then the variables, then the flags. Later sources override earlier ones.
-    pub fn new(file: Option<(&'i Path, &'i str)>, sources: &Sources) -> Self {
-        let mut reader = Self::open(file, sources);
-        reader.close();
-        reader
-    }
-
-    /// Like [`Reader::new`], but accepts further sources until [`Reader::close`].
+    /// It accepts further sources until [`Reader::close`].
     pub fn open(file: Option<(&'i Path, &'i str)>, sources: &Sources) -> Self {
         let mut reader = Self { file, ..Self::default() };
         reader.read_file();
@@ -205,9 +199,9 @@ impl<'i> Reader<'i> {
         let value = match self.given.remove(path) {
             Some(Raw::Toml(value)) => self.take_toml(path, &value),
             Some(Raw::Text(text)) => self.take_text(path, &text),
-            None => match (setting.default, T::absent()) {
+            None => match (setting.default, T::ABSENT) {
                 (Some(default), _) => self.take_text(path, default),
-                (None, Some(absent)) => Some(absent),
+                (None, Some(absent)) => Some(absent()),
                 (None, None) if self.optional.contains(&path) => None,
                 (None, None) => {
                     self.report_missing(path);
@@ -375,7 +369,7 @@ fn missing(setting: &Setting) -> String {
 fn placeholder<T: SettingValue>(setting: &Setting) -> T {
     let default = || T::from_text(setting.default?).ok();
     let example = || T::from_toml(&DeValue::parse(setting.example?).ok()?).ok();
-    T::absent().or_else(default).or_else(example).expect("every required setting has an example")
+    T::ABSENT.map(|absent| absent()).or_else(default).or_else(example).expect("every required setting has an example")
 }
 
 /// The known name closest to `name`, if it is close enough to suggest a typo.

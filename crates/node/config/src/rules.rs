@@ -89,30 +89,15 @@ fn covers(bound: IpAddr, other: IpAddr) -> bool {
     bound == other || (bound.is_unspecified() && (bound.is_ipv6() || other.is_ipv4()))
 }
 
-fn elections(config: &Config, reader: &mut Reader<'_>) {
-    let raft = &config.raft;
-    at_least(
-        reader,
-        ("raft.election_min_ms", raft.election_min),
-        ("twice raft.heartbeat_ms", &["raft.heartbeat_ms"], raft.heartbeat * 2),
-        "a single late heartbeat must not start an election",
-    );
-    below(
-        reader,
-        ("raft.election_min_ms", raft.election_min),
-        ("raft.election_max_ms", &["raft.election_max_ms"], raft.election_max),
-        "randomized timeouts prevent split votes",
-    );
-    below(
-        reader,
-        ("raft.lease_margin_ms", raft.lease_margin),
-        (
-            "raft.election_max_ms minus raft.heartbeat_ms",
-            &["raft.election_max_ms", "raft.heartbeat_ms"],
-            raft.election_max.saturating_sub(raft.heartbeat),
-        ),
-        "a heartbeat must renew the leader's lease before it expires",
-    );
+fn elections(Config { raft, .. }: &Config, reader: &mut Reader<'_>) {
+    let (min, margin) = (("raft.election_min_ms", raft.election_min), ("raft.lease_margin_ms", raft.lease_margin));
+    let max = ("raft.election_max_ms", raft.election_max);
+    let two_heartbeats = ("twice raft.heartbeat_ms", raft.heartbeat * 2);
+    let last_renewal =
+        ("raft.election_max_ms minus raft.heartbeat_ms", raft.election_max.saturating_sub(raft.heartbeat));
+    at_least(reader, min, two_heartbeats, "a single late heartbeat must not start an election");
+    below(reader, min, max, "randomized timeouts prevent split votes");
+    below(reader, margin, last_renewal, "a heartbeat must renew the leader's lease before it expires");
 }
 
 fn batches(Config { limits, raft, storage, .. }: &Config, reader: &mut Reader<'_>) {
@@ -197,45 +182,35 @@ fn s3(config: &Config, reader: &mut Reader<'_>) {
     }
 }
 
-fn times(config: &Config, reader: &mut Reader<'_>) {
-    let oracle = &config.oracle;
-    at_least(
-        reader,
-        ("oracle.ceiling_ahead_ms", oracle.ceiling_ahead),
-        ("twice oracle.ceiling_renew_ms", &["oracle.ceiling_renew_ms"], oracle.ceiling_renew * 2),
-        "a single late renewal must not stall the oracle",
-    );
-    at_least(
-        reader,
-        ("oracle.max_clock_step_ms", oracle.max_clock_step),
-        ("oracle.ceiling_ahead_ms", &["oracle.ceiling_ahead_ms"], oracle.ceiling_ahead),
-        "advancing to a failed leader's ceiling must not count as a clock error",
-    );
-    at_least(
-        reader,
-        ("storage.gc_retention_ms", config.storage.gc_retention),
-        ("limits.default_deadline_ms", &["limits.default_deadline_ms"], config.limits.default_deadline),
-        "a request's snapshot must stay readable until its deadline",
-    );
+fn times(Config { limits, oracle, storage, .. }: &Config, reader: &mut Reader<'_>) {
+    let ahead = ("oracle.ceiling_ahead_ms", oracle.ceiling_ahead);
+    let two_renewals = ("twice oracle.ceiling_renew_ms", oracle.ceiling_renew * 2);
+    let step = ("oracle.max_clock_step_ms", oracle.max_clock_step);
+    let retention = ("storage.gc_retention_ms", storage.gc_retention);
+    let deadline = ("limits.default_deadline_ms", limits.default_deadline);
+    at_least(reader, ahead, two_renewals, "a single late renewal must not stall the oracle");
+    at_least(reader, step, ahead, "advancing to a failed leader's ceiling must not count as a clock error");
+    at_least(reader, retention, deadline, "a request's snapshot must stay readable until its deadline");
 }
 
-/// A bound: its description, the settings it derives from, and its value.
-type Bound<'a> = (&'a str, &'a [&'static str], Duration);
+/// A bound: its description, which names the settings it derives from, and its value.
+type Bound = (&'static str, Duration);
 
-fn at_least(reader: &mut Reader<'_>, setting: Named<Duration>, bound: Bound<'_>, why: &str) {
-    if setting.1 < bound.2 {
+fn at_least(reader: &mut Reader<'_>, setting: Named<Duration>, bound: Bound, why: &str) {
+    if setting.1 < bound.1 {
         refuse(reader, setting, "below", bound, why);
     }
 }
 
-fn below(reader: &mut Reader<'_>, setting: Named<Duration>, bound: Bound<'_>, why: &str) {
-    if setting.1 >= bound.2 {
+fn below(reader: &mut Reader<'_>, setting: Named<Duration>, bound: Bound, why: &str) {
+    if setting.1 >= bound.1 {
         refuse(reader, setting, "not below", bound, why);
     }
 }
 
-fn refuse(reader: &mut Reader<'_>, setting: Named<Duration>, how: &str, bound: Bound<'_>, why: &str) {
-    let (text, (words, settings, value)) = (humantime::format_duration, bound);
+fn refuse(reader: &mut Reader<'_>, setting: Named<Duration>, how: &str, bound: Bound, why: &str) {
+    let (text, (words, value)) = (humantime::format_duration, bound);
+    let settings: Vec<_> = words.split(' ').filter(|word| word.contains('.')).collect();
     let message = format!("{} is {how} {words} ({}): {why}", text(setting.1), text(value));
-    reader.refuse_constraint(setting.0, settings, message);
+    reader.refuse_constraint(setting.0, &settings, message);
 }

@@ -83,14 +83,6 @@ pub struct WithoutIds {
 }
 
 impl Startup {
-    /// The whole configuration, or the one that still needs ids.
-    pub fn complete(self) -> Result<Config, Box<WithoutIds>> {
-        match self {
-            Startup::WithIds(config) => Ok(config),
-            Startup::WithoutIds(given) => Err(Box::new(given)),
-        }
-    }
-
     /// Like [`Config::load`]. The `short` flags override all `sources`. A start without a file, addresses and ids also
     /// takes the settings that `last_start` finds in the data directory.
     ///

@@ -152,7 +152,7 @@ macro_rules! settings {
                         kind: <$ty as SettingValue>::KIND,
                         default: optional!($($default)?),
                         example: optional!($($example)?),
-                        required: !<$ty as SettingValue>::MAY_BE_ABSENT && {
+                        required: <$ty as SettingValue>::ABSENT.is_none() && {
                             let default: Option<&str> = optional!($($default)?);
                             default.is_none()
                         },

@@ -3,10 +3,6 @@ use std::path::{Path, PathBuf};
 use super::*;
 use crate::Config;
 
-fn example_with(change: impl FnOnce(String) -> String) -> Result<Config, ConfigError> {
-    parse(&change(render::example()), &[], &[])
-}
-
 fn parse(text: &str, env: &[(&str, &str)], flags: &[(&'static str, &str)]) -> Result<Config, ConfigError> {
     let sources = Sources {
         file: None,
@@ -23,8 +19,8 @@ fn line_of(text: &str, needle: &str) -> usize {
 
 #[test]
 fn the_example_is_accepted_and_its_commented_values_are_the_defaults() {
-    let plain = example_with(|text| text).unwrap();
     let example = render::example();
+    let plain = parse(&example, &[], &[]).unwrap();
     let uncommented: Vec<String> = example
         .lines()
         .map(|line| match line.strip_prefix("# ") {
@@ -229,7 +225,7 @@ fn values_of_the_wrong_form_or_out_of_range_are_refused_with_line_and_field() {
         let text = render::example();
         assert!(text.contains(old), "{old}");
         let line = line_of(&text, old);
-        let error = example_with(|text| text.replacen(old, new, 1)).unwrap_err();
+        let error = parse(&text.replacen(old, new, 1), &[], &[]).unwrap_err();
         let problem = error.problems().iter().find(|p| p.to_string().contains(expect));
         let problem = problem.unwrap_or_else(|| panic!("{expect}: {error}"));
         assert!(matches!(problem.origin, Origin::File { line: found, .. } if found == line), "{line}: {error}");
@@ -490,7 +486,7 @@ fn bootstrap(text: &str) -> Result<Config, ConfigError> {
 #[test]
 fn routes_are_numbered_in_key_order_whatever_the_order_of_the_file() {
     let routes = bootstrap(BOOTSTRAP).unwrap().bootstrap.assigned_routes();
-    let numbers: Vec<_> = routes.iter().map(|r| (r.route.0, r.shard.0, r.interval.to_string())).collect();
+    let numbers: Vec<_> = routes.iter().map(|r| (r.id.0, r.shard.0, r.interval.to_string())).collect();
     assert_eq!(numbers, [(1, 1, "[, b\\x00)".to_owned()), (2, 2, "[b\\x00, ∞)".to_owned())]);
     let at = BOOTSTRAP.find("[[bootstrap.routes]]\nstart_hex").unwrap();
     let first = BOOTSTRAP.find("[[bootstrap.routes]]").unwrap();

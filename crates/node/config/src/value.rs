@@ -61,8 +61,8 @@ impl BadValue {
 pub(super) trait SettingValue: Sized {
     /// The value syntax.
     const KIND: Kind;
-    /// Whether the setting may be omitted even without a default.
-    const MAY_BE_ABSENT: bool = false;
+    /// Makes the value of an omitted setting, if it may be omitted even without a default.
+    const ABSENT: Option<fn() -> Self> = None;
 
     /// Parses the text of a variable, a flag or a default.
     fn from_text(text: &str) -> Result<Self, String>;
@@ -72,11 +72,6 @@ pub(super) trait SettingValue: Sized {
         scalar_text(value, Self::KIND)
             .and_then(|text| Self::from_text(&text))
             .map_err(|message| vec![BadValue::new(value.span(), message)])
-    }
-
-    /// The value of an omitted setting.
-    fn absent() -> Option<Self> {
-        None
     }
 
     /// The value as a number, for the range check.
@@ -309,27 +304,19 @@ pub struct Addresses(pub Vec<Address>);
 
 impl SettingValue for Addresses {
     const KIND: Kind = Kind::Text("addresses, separated by commas");
-    const MAY_BE_ABSENT: bool = true;
+    const ABSENT: Option<fn() -> Self> = Some(Self::default);
 
     fn from_text(text: &str) -> Result<Self, String> {
         text.split(',').map(|address| address.trim().parse()).collect::<Result<_, _>>().map(Self)
-    }
-
-    fn absent() -> Option<Self> {
-        Some(Self::default())
     }
 }
 
 impl<T: SettingValue> SettingValue for Option<T> {
     const KIND: Kind = T::KIND;
-    const MAY_BE_ABSENT: bool = true;
+    const ABSENT: Option<fn() -> Self> = Some(Self::default);
 
     fn from_text(text: &str) -> Result<Self, String> {
         T::from_text(text).map(Some)
-    }
-
-    fn absent() -> Option<Self> {
-        Some(None)
     }
 
     fn magnitude(&self) -> Option<u64> {

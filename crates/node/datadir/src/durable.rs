@@ -37,9 +37,18 @@ pub fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
 /// # Errors
 /// If a file system operation fails.
 pub fn create_private(path: &Path) -> io::Result<File> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        Ok(()) | Err(_) => File::options().write(true).create_new(true).mode(0o600).open(path),
+    if_exists(fs::remove_file(path))?;
+    File::options().write(true).create_new(true).mode(0o600).open(path)
+}
+
+/// The result of an operation, or `None` if its file does not exist.
+///
+/// # Errors
+/// Any other error of the operation.
+pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
     }
 }
 

@@ -158,11 +158,8 @@ impl StartRecord {
     /// Reads the record of the directory `root`.
     pub fn load(root: &Path) -> Result<Option<Self>, DataDirError> {
         let path = root.join(FILE);
-        match fs::read_to_string(&path).and_then(|text| toml::from_str(&text).map_err(io::Error::other)) {
-            Ok(record) => Ok(Some(record)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(source) => Err(DataDirError::Io { doing: "read", path, source }),
-        }
+        let record = fs::read_to_string(&path).and_then(|text| toml::from_str(&text).map_err(io::Error::other));
+        durable::if_exists(record).map_err(|source| DataDirError::Io { doing: "read", path, source })
     }
 
     /// Durably replaces the record of the locked directory `root`.
@@ -201,11 +198,7 @@ join = ["a:1", "b:1"]
     fn config(flags: &[(&'static str, &str)]) -> Config {
         let flags =
             flags.iter().chain(&[("node.data_dir", "d")]).map(|&(path, text)| (path, text.to_owned())).collect();
-        Startup::load(&Sources { flags, ..Sources::default() }, &[], |_| Default::default())
-            .unwrap()
-            .complete()
-            .unwrap_err()
-            .config
+        Startup::load(&Sources { flags, ..Sources::default() }, &[], |_| Default::default()).unwrap().config().clone()
     }
 
     /// A value other than the default, for a setting that needs no other.

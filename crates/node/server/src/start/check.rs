@@ -28,15 +28,15 @@ pub struct Checked {
 pub fn check(startup: Startup, options: StartOptions) -> BoxFuture<'static, Result<Checked, StartError>> {
     Box::pin(async move {
         let mut warnings: Vec<String> = Vec::new();
-        let (found, (config, saved, tls)) = match startup.complete() {
-            Ok(config) => {
+        let (found, (config, saved, tls)) = match startup {
+            Startup::WithIds(config) => {
                 let found = with_ids(&config, options)?;
                 let tls = NodeTls::new(&config, &config.node.data_dir).map_err(NodeError::Failed)?;
                 // Such a start replaces a damaged record.
                 let saved = StartRecord::load(&config.node.data_dir).unwrap_or(None);
                 (found, (config, saved, tls))
             }
-            Err(given) => {
+            Startup::WithoutIds(given) => {
                 let found = Inspected::read(&given.config.node.data_dir, None)?;
                 let resolved = resolve(&given, found.as_ref(), options.expect_cluster).await?;
                 warnings.extend(unrecorded_start(&given, found.as_ref(), resolved.1.as_ref()));

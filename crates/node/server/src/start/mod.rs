@@ -77,9 +77,9 @@ pub fn launch(
     options: StartOptions,
     shutdown: Shutdown,
 ) -> BoxFuture<'static, Result<Stopped, StartError>> {
-    match startup.complete() {
-        Ok(config) => with_ids(config, options, shutdown).boxed(),
-        Err(given) => without_ids(*given, options, shutdown).boxed(),
+    match startup {
+        Startup::WithIds(config) => with_ids(config, options, shutdown).boxed(),
+        Startup::WithoutIds(given) => without_ids(given, options, shutdown).boxed(),
     }
 }
 

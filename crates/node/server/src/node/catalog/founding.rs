@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use drover_catalog::{
     Bootstrap, BootstrapNode, CatalogCommand, CatalogCommandKind, CatalogRow, CatalogSettings, RequestId, Route,
-    RouteState, Version,
+    Version,
 };
 use drover_config::Config;
 use drover_coordinator::Coordinator;
@@ -82,13 +82,6 @@ pub fn founding_grants(group: GroupId, coordinator: Arc<Coordinator>) -> GrantSo
 /// If the configuration does not yield a valid command.
 pub fn creation(config: &Config, version: Option<Version>) -> Result<CatalogCommand, Error> {
     let bootstrap = &config.bootstrap;
-    let routes = bootstrap.assigned_routes().into_iter().map(|route| Route {
-        id: route.route,
-        interval: route.interval,
-        group: route.group,
-        shard: route.shard,
-        state: RouteState::Active,
-    });
     let nodes = bootstrap.nodes.iter().map(|node| {
         let (address, admin_address) = (node.grpc.as_str().to_owned(), node.admin.as_str().to_owned());
         (node.id, BootstrapNode { address, admin_address })
@@ -99,7 +92,7 @@ pub fn creation(config: &Config, version: Option<Version>) -> Result<CatalogComm
     };
     let bootstrap = Box::new(Bootstrap {
         settings,
-        routes: routes.collect(),
+        routes: bootstrap.assigned_routes(),
         groups: bootstrap.groups.iter().map(|g| (g.id, g.replicas.iter().copied().collect())).collect(),
         nodes: nodes.collect::<BTreeMap<_, _>>(),
     });
