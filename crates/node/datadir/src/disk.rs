@@ -83,12 +83,7 @@ impl DiskState {
 /// the reserve is zero.
 pub fn is_full(was_full: bool, free_bytes: u64, reserve_bytes: u64) -> bool {
     let clear_bytes = reserve_bytes.saturating_add(reserve_bytes / 4);
-    match () {
-        () if reserve_bytes == 0 => false,
-        () if free_bytes < reserve_bytes => true,
-        () if free_bytes > clear_bytes => false,
-        () => was_full,
-    }
+    reserve_bytes > 0 && (free_bytes < reserve_bytes || (was_full && free_bytes <= clear_bytes))
 }
 
 /// Free space of a simulated disk.

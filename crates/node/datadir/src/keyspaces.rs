@@ -21,10 +21,7 @@ pub const FILE: &str = "keyspaces";
 /// # Errors
 /// If it is damaged or cannot be read.
 pub fn read(root: &Path) -> io::Result<Keyspaces> {
-    let bytes = match fs::read(root.join(FILE)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Keyspaces::default()),
-        bytes => bytes?,
-    };
+    let Some(bytes) = durable::if_exists(fs::read(root.join(FILE)))? else { return Ok(Keyspaces::default()) };
     let checked =
         bytes.split_last_chunk().filter(|(content, crc)| crc_fast::crc32_iscsi(content).to_be_bytes() == **crc);
     let (content, _) = checked.ok_or_else(|| io::Error::other("its checksum does not match"))?;

@@ -56,8 +56,8 @@ mod record;
 mod replicas;
 pub mod untrusted;
 
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use drover_raftlog::LogDir;
 use drover_seams::files::Anchor;
@@ -346,10 +346,7 @@ impl DataDir {
         self.check_ownership()?;
         for path in [self.group(group), self.snapshots().join(group.to_string())] {
             let failed = |source| DataDirError::Io { doing: "remove", path: path.clone(), source };
-            match fs::remove_dir_all(&path) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
-                Ok(()) | Err(_) => {}
-            }
+            durable::if_exists(fs::remove_dir_all(&path)).map_err(failed)?;
             durable::sync_dir(path.parent().unwrap_or(self.root())).map_err(failed)?;
         }
         Ok(())
@@ -361,16 +358,16 @@ impl DataDir {
     }
 }
 
+fn read_if_exists(path: PathBuf) -> Result<Option<Vec<u8>>, DataDirError> {
+    durable::if_exists(fs::read(&path)).map_err(|source| DataDirError::Io { doing: "read", path, source })
+}
+
 fn read_promise(root: &Path) -> Result<u64, DataDirError> {
-    let path = root.join(PROMISE);
-    match fs::read(&path) {
-        Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).trim().parse().unwrap_or_else(|_| {
-            tracing::warn!(assumed_ms = ASSUMED_PROMISE_MS, "the promise file is damaged");
-            ASSUMED_PROMISE_MS
-        })),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
-        Err(source) => Err(DataDirError::Io { doing: "read", path, source }),
-    }
+    let Some(bytes) = read_if_exists(root.join(PROMISE))? else { return Ok(0) };
+    Ok(String::from_utf8_lossy(&bytes).trim().parse().unwrap_or_else(|_| {
+        tracing::warn!(assumed_ms = ASSUMED_PROMISE_MS, "the promise file is damaged");
+        ASSUMED_PROMISE_MS
+    }))
 }
 
 /// Parses a `nodes` file. Returns no addresses if it is not UTF-8.
@@ -396,13 +393,8 @@ fn read_identity(root: &Path) -> Result<Option<Identity>, DataDirError> {
 
 fn read_first_identity(root: &Path, names: &[&str]) -> Result<Option<Identity>, DataDirError> {
     for name in names {
-        let path = root.join(name);
-        match fs::read(&path) {
-            Ok(bytes) => {
-                return Identity::decode(&bytes).map(Some).map_err(|error| DataDirError::identity(root, error));
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(source) => return Err(DataDirError::Io { doing: "read", path, source }),
+        if let Some(bytes) = read_if_exists(root.join(name))? {
+            return Identity::decode(&bytes).map(Some).map_err(|error| DataDirError::identity(root, error));
         }
     }
     Ok(None)

@@ -80,10 +80,7 @@ pub fn is_superseded(root: &Path, cluster: ClusterId) -> io::Result<bool> {
 }
 
 fn read_id(dir: &Path) -> io::Result<Option<Vec<u8>>> {
-    match fs::read(dir.join(LOG_ID)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        read => read.map(Some),
-    }
+    durable::if_exists(fs::read(dir.join(LOG_ID)))
 }
 
 /// Deletes the logs that were set aside, if there are any.

@@ -22,15 +22,14 @@ impl DataDir {
             let refusal = |source| DataDirError::Io { doing: "use", path: dir.clone(), source };
             // Compare store ids, because a recovery changes the cluster id but keeps the store id. Ignore a damaged
             // file.
-            match fs::read(dir.join(FILE)).map(|bytes| Identity::decode(&bytes)) {
-                Ok(Ok(Identity { cluster, node, store, .. })) if store != self.store_id() => {
-                    return Err(refusal(io::Error::other(format!(
-                        "it belongs to node {node} of cluster {cluster}; nothing was changed. Mount this node's own \
-                         volume there"
-                    ))));
-                }
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(refusal(error)),
-                Ok(_) | Err(_) => {}
+            if let Some(bytes) = durable::if_exists(fs::read(dir.join(FILE))).map_err(refusal)?
+                && let Ok(Identity { cluster, node, store, .. }) = Identity::decode(&bytes)
+                && store != self.store_id()
+            {
+                return Err(refusal(io::Error::other(format!(
+                    "it belongs to node {node} of cluster {cluster}; nothing was changed. Mount this node's own \
+                     volume there"
+                ))));
             }
         }
         Ok(())

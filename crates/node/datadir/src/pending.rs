@@ -3,8 +3,8 @@
 //! An empty directory stores its id in `identity.pending`, an identity with zero for the cluster and the node. The
 //! catalog assigns one node id per store id, so a registration that is repeated after a crash returns the same id.
 
+use std::fs;
 use std::path::Path;
-use std::{fs, io};
 
 use drover_types::{ClusterId, NodeId, StoreId};
 
@@ -84,12 +84,9 @@ fn owned(home: Home, identity: Identity, created: bool) -> Result<DataDir, DataD
     let root = data.root();
     // Otherwise a directory that loses its other files would return as the same node, without its votes.
     let path = root.join(PENDING);
-    match fs::remove_file(&path).and_then(|()| durable::sync_dir(root)) {
-        Err(source) if source.kind() != io::ErrorKind::NotFound => {
-            Err(DataDirError::Io { doing: "remove", path, source })
-        }
-        Ok(()) | Err(_) => Ok(data),
-    }
+    let removed = fs::remove_file(&path).and_then(|()| durable::sync_dir(root));
+    durable::if_exists(removed).map_err(|source| DataDirError::Io { doing: "remove", path, source })?;
+    Ok(data)
 }
 
 #[cfg(test)]

@@ -36,13 +36,13 @@ pub struct ReplicaRecord {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RecordState {
     /// The replica is an initial member of its group.
-    Founding,
+    Founding = 1,
     /// The replica was added to an existing group.
-    Held,
+    Held = 2,
     /// The replica has left its group, and the node is deleting its data.
-    Removing,
+    Removing = 3,
     /// The data is deleted. The record keeps the replica id so that it is never opened again.
-    Gone,
+    Gone = 4,
 }
 
 /// The durable records of a node's replicas.
@@ -133,12 +133,7 @@ pub(crate) fn encode(records: &BTreeMap<GroupId, ReplicaRecord>) -> Vec<u8> {
     for (group, record) in records {
         out.extend_from_slice(&group.0.to_be_bytes());
         out.extend_from_slice(&record.id.0.to_be_bytes());
-        out.push(match record.state {
-            RecordState::Founding => 1,
-            RecordState::Held => 2,
-            RecordState::Removing => 3,
-            RecordState::Gone => 4,
-        });
+        out.push(record.state as u8);
     }
     out.extend_from_slice(&crc_fast::crc32_iscsi(&out).to_be_bytes());
     out
